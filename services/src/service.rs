@@ -314,8 +314,10 @@ impl Services {
 
     /// Applies the rights in the map.
     fn authorise(&mut self, out: &mut Outbox) {
-        let access = self.admission.set_access(self.cmap.access());
-        out.effects.extend(access.map(Effect::Authorise));
+        let Some(access) = self.admission.set_access(self.cmap.access()) else { return };
+        // A program that has granted a right relies on it as soon as it has the reply. So the rules go before the reply.
+        let earlier = out.effects.iter().rposition(|effect| matches!(effect, Effect::Authorise(_)));
+        out.effects.insert(earlier.map_or(0, |place| place + 1), Effect::Authorise(access));
     }
 
     /// Handles a client's request. [`Self::permits`] has permitted it.

@@ -119,28 +119,24 @@ impl Responder {
     }
 
     /// Begins to answer. A socket that cannot be bound costs no more than its answers.
+    ///
+    /// Programs can connect as soon as this returns. On a busy machine, the daemon can be ready before the threads have run.
     pub(super) fn start(self, instance: Option<&str>, address: Option<SocketAddr>) {
         let name = instance.map_or_else(|| NAME.to_owned(), |instance| format!("{instance}-{NAME}"));
-        let responder = self.clone();
-        spawn("observe", async move {
-            let bind_local = || {
-                let listener = StdUnixListener::bind_addr(&UnixAddress::from_abstract_name(&name)?)?;
-                listener.set_nonblocking(true)?;
-                UnixListener::from_std(listener)
-            };
-            let listener = bind(&format!("@{name}"), bind_local).await;
-            responder.serve_local(listener).await;
-        });
+        let shown = format!("@{name}");
+        let bind_local = move || {
+            let listener = StdUnixListener::bind_addr(&UnixAddress::from_abstract_name(&name)?)?;
+            listener.set_nonblocking(true).map(|()| listener)
+        };
+        let (listener, responder) = (bind(shown, bind_local, UnixListener::from_std), self.clone());
+        spawn("observe", async move { responder.serve_local(listener.await).await });
         let Some(address) = address else { return };
-        spawn("metrics", async move {
-            let bind_network = || {
-                let listener = StdTcpListener::bind(address)?;
-                listener.set_nonblocking(true)?;
-                TcpListener::from_std(listener)
-            };
-            let listener = bind(&address.to_string(), bind_network).await;
-            self.serve_network(listener).await;
-        });
+        let bind_network = move || {
+            let listener = StdTcpListener::bind(address)?;
+            listener.set_nonblocking(true).map(|()| listener)
+        };
+        let listener = bind(address.to_string(), bind_network, TcpListener::from_std);
+        spawn("metrics", async move { self.serve_network(listener.await).await });
     }
 
     async fn serve_local(self, listener: UnixListener) {
@@ -463,17 +459,23 @@ fn target(line: &str) -> Option<&str> {
     line.strip_prefix("GET ")?.split(' ').next()
 }
 
-/// Binds an address. It may come later than the daemon, or another program may have taken it.
-async fn bind<T>(address: &str, bind: impl Fn() -> io::Result<T>) -> T {
-    let mut is_told = false;
-    loop {
-        match bind() {
+/// Binds an address at once. The future registers the socket with its runtime, or tries again: the address may come later than the
+/// daemon, or another program may have taken it.
+fn bind<S, T>(
+    address: String,
+    bind: impl Fn() -> io::Result<S>,
+    register: fn(S) -> io::Result<T>,
+) -> impl Future<Output = T> {
+    let first = bind();
+    async move {
+        match first.and_then(register) {
             Ok(listener) => return listener,
-            Err(error) => {
-                if !std::mem::replace(&mut is_told, true) {
-                    warn!(address, %error, "cannot offer metrics and history here: trying again");
-                }
-                sleep(RETRY).await;
+            Err(error) => warn!(address, %error, "cannot offer metrics and history here: trying again"),
+        }
+        loop {
+            sleep(RETRY).await;
+            if let Ok(listener) = bind().and_then(register) {
+                return listener;
             }
         }
     }
@@ -521,6 +523,19 @@ mod tests {
         let mut control = SendAncillaryBuffer::new(&mut space);
         assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)), "there is room");
         sendmsg(socket, &[IoSlice::new(b"x")], &mut control, SendFlags::empty()).expect("sent");
+    }
+
+    #[test]
+    fn programs_can_connect_before_the_thread_has_run() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let responder = responder(&directory);
+        for round in 0..8 {
+            let instance = format!("early-{}-{round}", std::process::id());
+            let address =
+                UnixAddress::from_abstract_name(format!("{instance}-{NAME}")).expect("a short name");
+            responder.clone().start(Some(&instance), None);
+            std::os::unix::net::UnixStream::connect_addr(&address).expect("it listens");
+        }
     }
 
     #[test]
