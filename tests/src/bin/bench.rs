@@ -17,7 +17,7 @@ use clap::Parser;
 use tests::system::{
     Crypto, Flavour, NodeNumber, Spec,
     bench::{
-        Candidate, Cost, ETHERNET_MTU, median_by,
+        Candidate, Cost, ETHERNET_MTU, Latency, median_by,
         page::{self, Effort},
         streams,
     },
@@ -30,7 +30,7 @@ use tests::system::{
 struct Arguments {
     /// Measure all figures of this page beside Debian's corosync, and write its tables and pictures.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["with_corosync", "only_corosync", "against",
-        "against_totem", "nodes", "senders", "rates", "sizes", "mtu", "clear", "frames", "calls"])]
+        "against_totem", "nodes", "senders", "rates", "sizes", "mtu", "clear", "frames", "calls", "round_trips"])]
     page: Option<PathBuf>,
     /// Measure Debian's corosync as well, and print the ratio.
     #[arg(long)]
@@ -79,6 +79,9 @@ struct Arguments {
     /// senders than nodes, that node only receives. Needs strace.
     #[arg(long, conflicts_with_all = ["with_corosync", "only_corosync", "rates", "frames"])]
     calls: bool,
+    /// Measure no throughput, but the round trip of a small message: alone, and at half load.
+    #[arg(long, conflicts_with_all = ["nodes", "senders", "rates", "sizes", "frames", "calls"])]
+    round_trips: bool,
 }
 
 fn main() -> ExitCode {
@@ -144,6 +147,10 @@ fn measure(arguments: &Arguments) {
     }
     if !arguments.rates.is_empty() {
         return print_costs(arguments, &mut candidates);
+    }
+    if arguments.round_trips {
+        let names: Vec<_> = candidates.iter().map(Candidate::name).collect();
+        return print!("\n{}", Latency::measure(&mut candidates).table(&names));
     }
     if arguments.calls {
         return print_calls(arguments, &mut candidates);

@@ -6,6 +6,7 @@
 
 pub mod chart;
 mod half_load;
+mod latency;
 pub mod page;
 
 use std::{
@@ -19,6 +20,7 @@ use std::{
 use rustix::process::Signal;
 
 pub use half_load::HalfLoad;
+pub use latency::Latency;
 
 use super::{
     Client, ClientOptions, Cluster, Flavour, HANG, NodeNumber, Process, Report, Spec, eventually, now_ns,

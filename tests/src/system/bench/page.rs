@@ -8,10 +8,12 @@ use std::{fs, path::Path, process::Command, thread, time::Duration};
 use super::{
     Candidate, Cost, ETHERNET_MTU, Idle, Rate,
     chart::{Chart, Curve, grouped, readable},
-    in_turn, median_by, streams,
+    in_turn,
+    latency::{Latency, PERCENTS},
+    median_by, streams,
 };
 use crate::system::{
-    Flavour, NodeNumber, Spec, compile,
+    Flavour, NodeNumber, Spec,
     figures::Load,
     marked_part::{self, MarkedPart},
     sandbox::run,
@@ -53,9 +55,7 @@ struct PageFigures {
     streams: Vec<Throughput>,
     /// For each number of messages a second.
     costs: Vec<(u32, Vec<Cost>)>,
-    /// Round trips in microseconds, ascending: without other load, and at half load.
-    alone: Vec<Vec<f64>>,
-    loaded: Vec<Vec<f64>>,
+    latency: Latency,
 }
 
 struct Throughput {
@@ -101,15 +101,8 @@ impl PageFigures {
             costs.push((per_second, results));
         }
         eprintln!("round trips");
-        let program = compile("cpg_roundtrip", &["-lcpg"]);
-        let alone = in_turn(&mut rings, TURNS, |_, ring| ring.round_trips(&program, TRIPS));
-        eprintln!("round trips at half load");
-        let mut loads: Vec<_> = rings.iter().map(Candidate::half_load).collect();
-        let loaded = in_turn(&mut rings, TURNS, |index, ring| {
-            loads[index].during(|| ring.round_trips(&program, TRIPS))
-        });
-        let [alone, loaded] = [alone, loaded].map(|rings| rings.into_iter().map(ascending_us).collect());
-        Self { setting: setting(effort, busy_percent), starts, streams: throughputs, costs, alone, loaded }
+        let latency = Latency::measure(&mut rings);
+        Self { setting: setting(effort, busy_percent), starts, streams: throughputs, costs, latency }
     }
 
     /// The text between the marks. The pictures are in the directory `pictures`.
@@ -148,13 +141,7 @@ impl PageFigures {
 
         text += "\n### The time of a message\n\n";
         text += &latency;
-        text += "| other load | daemon | median | 90 % | 99 % |\n|---|---|---:|---:|---:|\n";
-        for (load, rings) in [("none", &self.alone), ("half", &self.loaded)] {
-            for (daemon, trips) in DAEMONS.into_iter().zip(rings) {
-                let [median, p90, p99] = PERCENTS.map(|percent| readable(percentile(trips, percent)));
-                text += &format!("| {load} | {daemon} | {median} us | {p90} us | {p99} us |\n");
-            }
-        }
+        text += &self.latency.table(&DAEMONS);
 
         text += "\n### Start and rest\n\n\
                  | daemon | start to ring | idle, of a core, each node | memory, each node |\n\
@@ -181,8 +168,8 @@ impl PageFigures {
         };
         let few = self.costs.iter().find(|(per_second, _)| *per_second == FEW).expect("it is measured");
         let few = |index: usize| format!("{} %", readable(few.1[index].cpu_percent));
-        let alone = |index: usize| format!("{} us", readable(percentile(&self.alone[index], 50)));
-        let loaded = |index: usize| format!("{} us", readable(percentile(&self.loaded[index], 99)));
+        let alone = |index: usize| format!("{} us", readable(percentile(&self.latency.alone[index], 50)));
+        let loaded = |index: usize| format!("{} us", readable(percentile(&self.latency.loaded[index], 99)));
         let (small, large) = (lowest_ratio(|size| size <= 1024), lowest_ratio(|size| size >= 8192));
         [
             ("messages a second, 64 octets to 1 kB: lowest ratio", small, "1".to_owned(), "4"),
@@ -221,7 +208,7 @@ impl PageFigures {
             up: "microseconds",
             places: PERCENTS.map(|percent| format!("{percent} %")).into(),
             curves: curves(&[", no other load", ", half load"], |index, situation| {
-                let trips = [&self.alone, &self.loaded][situation];
+                let trips = [&self.latency.alone, &self.latency.loaded][situation];
                 PERCENTS.map(|percent| percentile(&trips[index], percent)).into()
             }),
         };
@@ -243,13 +230,6 @@ fn curves(situations: &[&str], values: impl Fn(usize, usize) -> Vec<f64>) -> Vec
         }
     }
     curves
-}
-
-/// All turns of one daemon, from nanoseconds to microseconds.
-fn ascending_us(turns: Vec<Vec<u64>>) -> Vec<f64> {
-    let mut trips: Vec<f64> = turns.into_iter().flatten().map(|ns| ns as f64 / 1e3).collect();
-    trips.sort_by(f64::total_cmp);
-    trips
 }
 
 /// Versions, machine and method, as the first lines of the figures. The machine was this busy while both rings were idle.
@@ -305,10 +285,6 @@ const FRAME_OCTETS: f64 = 1400.0;
 /// Messages a second for the cost of a few messages.
 const PACES: [u32; 3] = [10, FEW, 1000];
 const FEW: u32 = 100;
-/// Turns of each daemon, and the round trips in one turn.
-const TURNS: usize = 15;
-const TRIPS: u32 = 300;
-const PERCENTS: [usize; 3] = [50, 90, 99];
 
 #[cfg(test)]
 mod tests {
@@ -330,8 +306,11 @@ mod tests {
                 .flat_map(|senders| SIZES.map(|size| throughput(senders, size)))
                 .collect(),
             costs: PACES.map(|per_second| (per_second, vec![cost(4.0), cost(70.0)])).into(),
-            alone: vec![vec![150.0; 9], vec![400.0; 9]],
-            loaded: vec![vec![450.0; 9], vec![4_000.0; 9]],
+            latency: Latency {
+                alone: vec![vec![150.0; 9], vec![400.0; 9]],
+                loaded: vec![vec![450.0; 9], vec![4_000.0; 9]],
+                loads: vec![24_000.0, 6_000.0],
+            },
         }
     }
 
