@@ -509,7 +509,7 @@ const BEHIND_SHARE: usize = 4;
 const NO_MULTICASTS: u32 = 2;
 /// Size from which on an event with a value of the map is shared.
 const VALUE_BYTES_SHARED: usize = 1024;
-/// The same for an event with a message. A smaller one may have come in a frame, and lie in one buffer with others.
+/// The same for an event with a message. A smaller one may lie in one buffer with others.
 const MESSAGE_BYTES_SHARED: usize = 64 * 1024;
 /// Memory that a queued event needs besides its octets.
 const EVENT_OVERHEAD_BYTES: usize = 64;

@@ -19,7 +19,13 @@ use crate::{
 pub struct Assembler {
     begun: BTreeMap<(NodeId, Lane), Assembly>,
     message_bytes_max: usize,
+    /// The rest of the present chunk.
+    pool: BytesMut,
 }
+
+/// Messages of up to a quarter of this size are cut from chunks, so that not every one needs an allocation. A delivered message
+/// keeps its whole chunk. The IPC server copies messages of this size if a client does not read them.
+const CHUNK_BYTES: usize = 128 * 1024;
 
 #[derive(Debug)]
 struct Assembly {
@@ -30,9 +36,9 @@ struct Assembly {
 
 impl Assembler {
     /// An assembler for messages of at most `message_bytes_max` octets. It uses at most twice that memory for each
-    /// member of the ring.
+    /// member of the ring, and one chunk.
     pub fn new(message_bytes_max: usize) -> Self {
-        Self { begun: BTreeMap::new(), message_bytes_max }
+        Self { begun: BTreeMap::new(), message_bytes_max, pool: BytesMut::new() }
     }
 
     /// Adds the next fragment. Returns the message if this was the last one.
@@ -40,8 +46,7 @@ impl Assembler {
         let (offset, total) = (fragment.offset as usize, fragment.total as usize);
         let place = (sender, fragment.lane());
         if offset == 0 && total <= self.message_bytes_max {
-            let assembly =
-                Assembly { message: fragment.message, total, octets: BytesMut::with_capacity(total) };
+            let assembly = Assembly { message: fragment.message, total, octets: self.allocate(total) };
             self.begun.insert(place, assembly);
         }
         let assembly = self.begun.get_mut(&place)?;
@@ -58,6 +63,19 @@ impl Assembler {
             return None;
         }
         self.begun.remove(&place).map(|whole| whole.octets.freeze())
+    }
+
+    /// An empty buffer with room for so many octets.
+    fn allocate(&mut self, bytes: usize) -> BytesMut {
+        let chunk_bytes = CHUNK_BYTES.min(self.message_bytes_max);
+        if bytes > chunk_bytes / 4 {
+            return BytesMut::with_capacity(bytes);
+        }
+        if !self.pool.try_reclaim(bytes) {
+            self.pool = BytesMut::with_capacity(chunk_bytes);
+        }
+        let rest = self.pool.split_off(bytes);
+        std::mem::replace(&mut self.pool, rest)
     }
 
     /// Discards all incomplete messages, because a regular configuration was installed. Their senders send them again
