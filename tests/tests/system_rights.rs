@@ -150,7 +150,8 @@ fn metrics_and_history_need_a_right() {
         let mut answer = String::new();
         // The daemon reads nothing from a stranger.
         drop(stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()));
-        drop(stream.read_to_string(&mut answer));
+        let read = stream.read_to_string(&mut answer);
+        println!("{path}: {read:?}, {:?}", answer.lines().next());
         answer.split(' ').nth(1).unwrap_or_default().to_owned()
     };
     let both = || {

@@ -133,6 +133,15 @@ fn a_program_lets_another_user_in_at_once_and_a_reload_keeps_him() {
 }
 
 #[test]
+fn a_right_applies_before_the_program_that_grants_it_gets_its_reply() {
+    let mut net = world(1);
+    let request = cmap::Request::Set { key: "uidgid.uid.7".into(), value: Ok(1u8.into()) };
+    net.with(1, |node, now| node.handle_request(now, ClientId(A), Request::Cmap(request)));
+    let effects = net.take(1);
+    assert!(matches!(effects[..], [Effect::Authorise(_), Effect::Reply { .. }]), "{effects:?}");
+}
+
+#[test]
 fn the_ring_forms_anew_when_a_program_asks_and_the_key_says_no_again() {
     let mut net = world(2);
     let before = net.count("stats.srp.operational_entered");
