@@ -232,9 +232,12 @@ impl Candidate {
 
     /// The number of messages that each sender must send for a measurement of this duration.
     fn count(&mut self, size: usize, senders: NodeNumber, duration: Duration) -> u64 {
-        let guess = self.rate(size, (PROBE_OCTETS / size as u64).clamp(20, 10_000), senders);
-        let count = guess.messages_per_s * duration.as_secs_f64() / f64::from(senders);
-        (count as u64).max(20)
+        // The first trial can be over after some milliseconds, in which all memory is new. Then it finds half of the rate.
+        let first = (PROBE_OCTETS / size as u64).clamp(20, 10_000);
+        [duration / 4, duration].into_iter().fold(first, |count, duration| {
+            let each_per_s = self.rate(size, count, senders).messages_per_s / f64::from(senders);
+            ((each_per_s * duration.as_secs_f64()) as u64).max(20)
+        })
     }
 
     /// The processor time of all daemons so far, user and system.

@@ -1,6 +1,8 @@
 //! How long a small message takes to return to its sender: alone, and while other nodes send.
 
-use super::{Candidate, HalfLoad, chart::readable, in_turn};
+use std::path::Path;
+
+use super::{Candidate, HalfLoad, chart::readable, in_turn, round_trips};
 use crate::system::{compile, trials::percentile};
 
 /// Round trips in microseconds, ascending, for each ring.
@@ -8,6 +10,8 @@ use crate::system::{compile, trials::percentile};
 pub struct Latency {
     pub(super) alone: Vec<Vec<f64>>,
     pub(super) loaded: Vec<Vec<f64>>,
+    /// The same load, but the program has real-time priority. So it does not wait for the programs that make the load.
+    pub(super) real_time: Vec<Vec<f64>>,
     /// Half of the messages a second that each ring carries.
     pub(super) loads: Vec<f64>,
 }
@@ -20,8 +24,13 @@ impl Latency {
         let mut loads: Vec<_> = rings.iter().map(Candidate::half_load).collect();
         let loaded =
             in_turn(rings, TURNS, |index, ring| loads[index].during(|| ring.round_trips(&program, TRIPS)));
-        let [alone, loaded] = [alone, loaded].map(|rings| rings.into_iter().map(ascending_us).collect());
-        Self { alone, loaded, loads: loads.iter().map(HalfLoad::messages_per_s).collect() }
+        let real_time = in_turn(rings, TURNS, |index, ring| {
+            let words = ["--rr", "1", &program.to_string_lossy(), "roundtrip", &TRIPS.to_string()];
+            loads[index].during(|| round_trips(&ring.cluster, Path::new("chrt"), words))
+        });
+        let [alone, loaded, real_time] =
+            [alone, loaded, real_time].map(|rings| rings.into_iter().map(ascending_us).collect());
+        Self { alone, loaded, real_time, loads: loads.iter().map(HalfLoad::messages_per_s).collect() }
     }
 
     /// A Markdown table. `names`: those of the rings.
@@ -31,7 +40,10 @@ impl Latency {
             "| other load | daemon | median | 90 % | 99 % |\n|---|---|---:|---:|---:|\n".to_owned();
         let alone = self.alone.iter().map(|trips| ("none".to_owned(), trips));
         let loads = self.loads.iter().map(|load| format!("half: {} messages a second", readable(*load)));
-        for ((load, trips), name) in alone.chain(loads.zip(&self.loaded)).zip(names.iter().cycle()) {
+        let real_time =
+            self.real_time.iter().map(|trips| ("half; the program has real-time priority".to_owned(), trips));
+        let rows = alone.chain(loads.zip(&self.loaded)).chain(real_time);
+        for ((load, trips), name) in rows.zip(names.iter().cycle()) {
             let [median, p90, p99] = PERCENTS.map(|percent| readable(percentile(trips, percent)));
             text += &format!("| {load} | {name} | {median} us | {p90} us | {p99} us |\n");
         }

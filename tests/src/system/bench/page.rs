@@ -309,6 +309,7 @@ mod tests {
             latency: Latency {
                 alone: vec![vec![150.0; 9], vec![400.0; 9]],
                 loaded: vec![vec![450.0; 9], vec![4_000.0; 9]],
+                real_time: vec![vec![300.0; 9], vec![900.0; 9]],
                 loads: vec![24_000.0, 6_000.0],
             },
         }
