@@ -504,8 +504,8 @@ impl Executive {
     }
 
     /// Clients are about to multicast several messages, although only one is here yet.
-    pub fn expect_multicasts(&mut self) {
-        self.ring.expect_messages();
+    pub fn expect_multicasts(&mut self, now: Instant) {
+        self.ring.expect_messages(now);
     }
 
     fn watch(&mut self, now: Instant) {

@@ -7,6 +7,8 @@ mod acceleration;
 mod flow;
 #[path = "rings/hostile.rs"]
 mod hostile;
+#[path = "rings/interactive.rs"]
+mod interactive;
 #[path = "rings/large.rs"]
 mod large;
 #[path = "rings/repair.rs"]

@@ -30,7 +30,7 @@ impl Driver<'_> {
             if !inputs.is_empty() {
                 let wait = if inputs.iter().all(is_multicast) { PAUSED_MAX } else { Duration::ZERO };
                 self.requests.may_wait_until(now + wait);
-                self.notice_stream(&inputs);
+                self.notice_stream(now, &inputs);
             }
         }
         self.clients.begin_turn();
@@ -61,12 +61,12 @@ impl Driver<'_> {
 
     /// A program that waits for each of its messages has usually read its events before it sends the next one. If a program has
     /// not, more messages will probably follow: this process often runs before that program can send the second one.
-    fn notice_stream(&mut self, inputs: &[Input]) {
+    fn notice_stream(&mut self, now: Instant, inputs: &[Input]) {
         if let [input @ Input::Request { client, .. }] = inputs
             && is_multicast(input)
             && self.clients.has_unread_events(*client)
         {
-            self.node.expect_multicasts();
+            self.node.expect_multicasts(now);
         }
     }
 

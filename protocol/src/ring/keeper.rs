@@ -79,6 +79,8 @@ pub(super) enum Pace {
 struct Rotation {
     /// Mean and mean deviation, as of RFC 6298; `None` before the first measurement.
     measured: Option<(Duration, Duration)>,
+    /// The shortest one of this ring.
+    min: Option<Duration>,
 }
 
 impl TokenKeeper {
@@ -240,6 +242,11 @@ impl TokenKeeper {
         self.rotation.resend_wait()
     }
 
+    /// The shortest rotation so far; zero before the first one.
+    pub(super) fn rotation_min(&self) -> Duration {
+        self.rotation.min.unwrap_or_default()
+    }
+
     /// Another member misses the token. If this node would repeat it late, and does not know that it has arrived, it may be
     /// lost: then it is retransmitted now.
     pub(super) fn on_missed(&mut self, common: &mut Common) {
@@ -291,8 +298,9 @@ pub(super) fn predecessor(members: &[Member], me: Member) -> Member {
 }
 
 impl Rotation {
-    /// A rotation that took longer than the longest wait was held up by a loss, and is ignored.
+    /// A rotation that took longer than the longest wait was held up by a loss, and does not count for the mean.
     fn measure(&mut self, took: Duration) {
+        self.min = Some(self.min.map_or(took, |min| min.min(took)));
         if took > RESEND_WAIT_MAX {
             return;
         }

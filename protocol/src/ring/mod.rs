@@ -14,6 +14,7 @@ mod clique;
 mod commit;
 mod common;
 mod damping;
+mod demand;
 mod dispatch;
 mod flow;
 mod gather;
@@ -325,7 +326,7 @@ impl Ring {
     ) -> Result<(), QueueFull> {
         self.common.now = now;
         self.common.packer.push(class, program, guarantee, head, body)?;
-        self.on_sendable();
+        self.on_sendable((class == Class::Client).then_some(program));
         Ok(())
     }
 
@@ -348,7 +349,7 @@ impl Ring {
     pub fn release_clients(&mut self, now: Instant) {
         self.common.now = now;
         self.common.packer.release();
-        self.on_sendable();
+        self.on_sendable(None);
     }
 
     /// Leaves the ring: announces that to all nodes, and stops. Messages that still wait for the token are lost.
@@ -382,13 +383,13 @@ impl Ring {
 
     /// Whether several messages are queued here at once. Then more will follow soon, and they can leave together.
     pub fn is_streaming(&self) -> bool {
-        matches!(&self.state, State::Operational(operational) if operational.is_streaming())
+        matches!(&self.state, State::Operational(operational) if operational.demand.is_streaming(self.common.now))
     }
 
     /// More messages will follow the next one soon. So they can leave together, as if several were queued.
-    pub fn expect_messages(&mut self) {
+    pub fn expect_messages(&mut self, now: Instant) {
         if let State::Operational(operational) = &mut self.state {
-            operational.expect_messages();
+            operational.demand.expect_more(now);
         }
     }
 
@@ -457,9 +458,9 @@ impl Ring {
         &mut self.common.trace
     }
 
-    fn on_sendable(&mut self) {
+    fn on_sendable(&mut self, program: Option<u64>) {
         if let State::Operational(operational) = &mut self.state {
-            operational.on_multicast(&mut self.common);
+            operational.on_multicast(&mut self.common, program);
         }
         self.pump();
     }

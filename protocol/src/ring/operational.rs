@@ -1,5 +1,7 @@
 //! Operational: the ring is installed. The token goes round, and messages are numbered, repaired and delivered.
 
+mod claim;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,6 +10,7 @@ use super::{
     acceleration::Acceleration,
     cause::{GatherCause, Step},
     common::{Common, FRAME_BYTES_USUAL, Visits, weight},
+    demand::Demand,
     flow::{Flow, FlowLimits, URGENT_MAX},
     keeper::{LOSSES_REMEMBERED, Pace, TokenKeeper},
     merge::Merge,
@@ -17,7 +20,7 @@ use super::{
     roll_call::RollCall,
     rules,
     sort_queue::PLACES_MAX,
-    stay::{BATCH_FRAMES, FRAMES_WORTH_IT, LULL, STREAM_INTERVAL, Situation, Visit, proof_at},
+    stay::{Situation, Visit, batch_frames, proof_at},
     timers::Timer,
     trace::TraceEvent,
 };
@@ -25,24 +28,8 @@ use crate::{
     links::{Destination, Routing},
     node::{Member, NodeId},
     time::Instant,
-    wire::{self, FrameKind, HoldCancel, Join, MergeDetect, Regular, Seq, Token},
+    wire::{self, FrameKind, Join, MergeDetect, Regular, Seq, Token},
 };
-
-/// A hold-cancel that brought no token is sent again after the hold time divided by this, at the latest.
-const CANCEL_AGAIN_DIVISOR: u32 = 8;
-
-/// While several members send, a request goes to all in a ring of at most this size. In a larger one, a rotation takes about as
-/// long as members collect messages.
-const REQUESTED_MAX: u64 = 8;
-
-/// The token takes about this long from one member to the next if nothing holds it up.
-const HOP_USUAL: Duration = Duration::from_micros(50);
-
-/// While two members take turns, the token may be at either of them. After this time, it is at the one that has sent last.
-const TURN_REMEMBERED: Duration = Duration::from_millis(5);
-
-/// So many messages at once come from a program that does not wait for one message before it sends the next.
-const STREAM_MIN: u32 = 2;
 
 /// An installed ring (Amir et al. 1995, section 3).
 #[derive(Debug)]
@@ -50,6 +37,7 @@ pub(super) struct Operational {
     pub(super) keeper: TokenKeeper,
     /// Nodes outside the ring.
     pub(super) merge: Merge,
+    pub(super) demand: Demand,
     flow: Flow,
     acceleration: Acceleration,
     relaying: Relaying,
@@ -69,12 +57,6 @@ pub(super) struct Operational {
     turned_at: Instant,
     /// Visits in a row in which the whole ring was idle.
     idle_visits: u32,
-    /// Messages queued here since this node numbered frames.
-    queued: u32,
-    /// Messages that were queued here between the last two times. Zero if none came between the last two visits.
-    queued_prev: u32,
-    /// When the last message was queued here.
-    queued_at: Instant,
     /// The present visit of the token, or the last one.
     visit: Visit,
     /// When this node numbered frames last.
@@ -85,10 +67,14 @@ pub(super) struct Operational {
     passed_at: Option<Instant>,
     /// The token was passed on, and this node had sent last. So it comes back without a rest at another member.
     comes_back: bool,
+    /// The token was passed on with this node's [`Token::haste`]. So no other member keeps it.
+    has_hastened: bool,
     /// The highest `token_seq` in the hold-cancels of other members.
     requested: u64,
     /// Hold-cancels that this node has sent since the last visit.
     cancels: u32,
+    /// The first one waits until the messages are due.
+    defers_cancel: bool,
     /// One of them was sent to all members.
     has_asked_all: bool,
     /// The token, while it stays here.
@@ -113,6 +99,7 @@ impl Operational {
         Self {
             keeper,
             merge: Merge::new(common),
+            demand: Demand::new(now),
             flow: Flow::default(),
             acceleration: Acceleration::new(
                 common.installed.terms.accelerated() && !alone(common),
@@ -127,16 +114,15 @@ impl Operational {
             last,
             turned_at: Instant::ZERO,
             idle_visits: 0,
-            queued: 0,
-            queued_prev: 0,
-            queued_at: now,
             visit: Visit::at(now),
             numbered_at: Instant::ZERO,
             missed_at: None,
             passed_at: None,
             comes_back: false,
+            has_hastened: false,
             requested: 0,
             cancels: 0,
+            defers_cancel: false,
             has_asked_all: false,
             held: None,
             roll_call: None,
@@ -161,11 +147,12 @@ impl Operational {
         }
         self.acceleration.on_requests(token.ring, &token);
         self.relaying.on_requests(token.ring, &token);
-        (self.cancels, self.has_asked_all, self.comes_back) = (0, false, false);
-        if self.queued == 0 && !common.packer.has_sendable() {
-            self.queued_prev = 0;
+        (self.cancels, self.defers_cancel, self.has_asked_all, self.comes_back) = (0, false, false, false);
+        let (others_send, is_hasty) = (token.seq > self.seq_prev, token.haste > 0);
+        if is_hasty {
+            self.demand.on_haste(common.now);
         }
-        self.visit = Visit { others_send: token.seq > self.seq_prev, ..Visit::at(common.now) };
+        self.visit = Visit { others_send, is_hasty, ..Visit::at(common.now) };
         self.visit.numbers_from = self.numbers_from(common, &token);
         let sent = self.send(common, &mut token);
         self.missed_to = rules::requested_up_to(self.seq_prev, token.seq);
@@ -187,21 +174,28 @@ impl Operational {
     /// When this node numbers the messages that wait here. If its programs stream, it collects some: as long as more come, and
     /// for a bounded time. It does not if another member is known to wait for the token.
     fn numbers_from(&self, common: &Common, token: &Token) -> Instant {
-        let limits = limits(common);
-        let is_worth_it = backlog(common, limits) >= FRAMES_WORTH_IT.min(limits.max_messages);
         let lacks = !rules::lacks_nothing(token) || common.installed.queue.aru() < token.seq;
         let is_urgent = lacks
             || self.waits_for_stability(common)
             || self.flow.others_wait(token)
-            || common.packer.has_urgent()
-            || self.is_requested();
+            || self.is_requested()
+            || self.visit.has_more;
         let since = if self.visit.others_send { self.passed_at } else { Some(self.numbered_at) };
-        match since {
-            Some(since) if self.is_streaming() && !is_worth_it && !is_urgent => {
-                (since + STREAM_INTERVAL).min(self.queued_at + LULL).max(common.now)
-            }
-            _ => common.now,
+        since.filter(|_| !is_urgent).map_or(common.now, |since| self.due(common, since, u32::MAX))
+    }
+
+    /// When the messages that wait here are due, if they are collected from `since` on, until they fill `enough` frames.
+    fn due(&self, common: &Common, since: Instant, enough: u32) -> Instant {
+        if common.packer.has_urgent() {
+            return common.now;
         }
+        let limits = limits(common);
+        self.demand.due(common.now, since, backlog(common, limits), enough.min(limits.max_messages))
+    }
+
+    /// Most frames that are numbered in one go, in flow control's units.
+    fn batch_max(&self, common: &Common) -> u32 {
+        if self.demand.has_rivals(common.now) { batch_frames(self.keeper.rotation_min()) } else { u32::MAX }
     }
 
     /// The work on the token is done. It goes on, or stays until the timer expires.
@@ -278,17 +272,18 @@ impl Operational {
 
     /// Numbers waiting messages, up to this weight. Urgent ones may use the second limit. Returns the weight.
     ///
-    /// If no other member has more messages than it may send, this is only a batch, and the token stays for the next one.
-    /// Otherwise all frames are numbered at once, so that the token can overtake them.
+    /// This may be only a batch, and the token stays for the next one. If another member has more messages than it may send, all
+    /// frames are numbered at once, so that the token can overtake them. An interactive program counts more than that.
     fn number(&mut self, common: &mut Common, token: &mut Token, fresh_max: u32, urgent_max: u32) -> u32 {
         if common.now < self.visit.numbers_from {
             return 0;
         }
-        let (is_streaming, is_next_batch) = (self.is_streaming(), self.visit.has_more);
-        if self.queued > 0 {
-            self.queued_prev = std::mem::take(&mut self.queued);
-        }
-        let batch_max = if self.flow.others_wait(token) { fresh_max } else { fresh_max.min(BATCH_FRAMES) };
+        let (is_streaming, is_next_batch) = (self.demand.is_streaming(common.now), self.visit.has_more);
+        let batch_max = if self.flow.others_wait(token) && !self.visit.is_hasty {
+            fresh_max
+        } else {
+            fresh_max.min(self.batch_max(common))
+        };
         let mut fresh = 0;
         while fresh < batch_max || (fresh < urgent_max && common.packer.has_urgent()) {
             let before = self.batch.last().map_or(0, Bytes::len);
@@ -296,6 +291,7 @@ impl Operational {
             fresh += weight(&frame);
             self.batch.push(frame);
         }
+        self.demand.on_numbered(common.now, fresh);
         self.visit.has_more = batch_max <= fresh && fresh < fresh_max;
         if fresh > 0 {
             let now = common.now;
@@ -322,6 +318,7 @@ impl Operational {
         self.comes_back = self.last == (token.seq, common.me.node);
         common.timers.disarm(Timer::TokenHold);
         token.token_seq = token.token_seq.saturating_add(1);
+        self.hasten(common, &mut token);
         // Where nothing waits, throughput is not the limit. A safe message would wait one rotation longer.
         let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
         let follow = if is_busy { self.acceleration.split(token.seq, self.batch.len()) } else { 0 };
@@ -355,7 +352,7 @@ impl Operational {
     /// A ring of one: every numbered frame is stable.
     fn send_alone(&mut self, common: &mut Common) {
         // No message waits for a token here, so none has to wait for others.
-        (self.queued, self.queued_prev) = (0, 0);
+        self.demand = Demand::new(common.now);
         let Some(token) = &mut self.held else { return };
         while number_next(common, token, 0).is_some() {
             common.installed.stable = common.installed.queue.aru();
@@ -368,10 +365,9 @@ impl Operational {
         common.timers.disarm(Timer::TokenLoss);
     }
 
-    /// A message was queued.
-    pub(super) fn on_multicast(&mut self, common: &mut Common) {
-        self.queued = self.queued.saturating_add(1);
-        self.queued_at = common.now;
+    /// A message was queued: of this program, or of the node itself.
+    pub(super) fn on_multicast(&mut self, common: &mut Common, program: Option<u64>) {
+        self.demand.on_queued(common.now, program);
         if !common.packer.has_sendable() {
             return;
         }
@@ -382,89 +378,11 @@ impl Operational {
             // More messages may follow at once. They leave together, when all inputs of this moment are handled.
             self.visit.numbers_from = self.numbers_from(common, token);
             common.timers.arm(Timer::TokenHold, self.visit.numbers_from);
+        } else if self.defers_cancel {
+            self.cancel_hold(common);
         } else if !common.timers.is_armed(Timer::TokenHold) {
             self.want_token(common);
         }
-    }
-
-    /// A message waits, and the token is elsewhere.
-    fn want_token(&mut self, common: &mut Common) {
-        // It comes back at once if this node numbered the last frame, or other ones in the last visit.
-        if self.last.1 == common.me.node || self.visit.numbered_at.is_some() {
-            self.await_token(common);
-        } else {
-            self.cancel_hold(common);
-        }
-    }
-
-    /// A message waits for a token that should be on its way back. If another member may keep it, this node soon requests it.
-    fn await_token(&self, common: &mut Common) {
-        let (is_overtaken, has_sent) = (self.last.1 != common.me.node, self.visit.numbered_at.is_some());
-        // If several nodes stream, a request would only keep the others from collecting messages.
-        let is_kept = if self.is_streaming() {
-            is_overtaken && !has_sent
-        } else {
-            is_overtaken || self.visit.others_send
-        };
-        let wait = match u32::try_from(self.keeper.members()) {
-            Ok(members) if is_kept && (u64::from(members) <= REQUESTED_MAX || !has_sent) => {
-                HOP_USUAL * members
-            }
-            _ => self.keeper.patience(),
-        };
-        common.timers.arm_earlier(Timer::TokenHold, common.now + wait);
-    }
-
-    /// Requests the token from the member where it should rest. This is repeated until the token arrives.
-    fn cancel_hold(&mut self, common: &mut Common) {
-        let notice = HoldCancel { ring: common.installed.ring, token_seq: self.keeper.accepted() };
-        let frame = common.build(|out| notice.encode(out));
-        let (seq, node) = self.last;
-        let is_known = seq == common.installed.high_seen
-            && node != common.me.node
-            && (common.now.since(self.turned_at) >= TURN_REMEMBERED || self.keeper.members() > REQUESTED_MAX);
-        let to = if is_known && self.cancels == 0 { Destination::Node(node) } else { Destination::All };
-        if self.cancels == 0 {
-            common.send(to, frame);
-        } else {
-            // A link may have failed, or the token is lost.
-            common.send_over(Routing::Redundant, to, frame);
-            self.keeper.on_missed(common);
-        }
-        self.cancels = self.cancels.saturating_add(1);
-        self.has_asked_all |= to == Destination::All;
-        let hold = common.settings.token_hold;
-        let wait = if common.is_waiting {
-            // The token is at a member that stands still, and comes as soon as that one is back.
-            hold
-        } else {
-            self.keeper.patience().saturating_mul(self.cancels).min(hold / CANCEL_AGAIN_DIVISOR)
-        };
-        common.timers.arm(Timer::TokenHold, common.now + wait);
-    }
-
-    pub(super) fn on_hold_cancel(&mut self, common: &mut Common, from: Member, notice: HoldCancel) {
-        if notice.ring != common.installed.ring || !rules::may_cancel_hold(common.installed.has_member(from))
-        {
-            return;
-        }
-        let newest = self.keeper.accepted().saturating_add(self.keeper.members().saturating_sub(1));
-        self.requested = self.requested.max(notice.token_seq.min(newest));
-        if self.held.is_none() {
-            // It may be on its way, or lost.
-            return self.keeper.on_missed(common);
-        }
-        if self.is_requested() {
-            self.visit.numbers_from = common.now;
-        }
-        if common.now >= self.visit.numbers_from {
-            self.end_stay(common);
-        }
-    }
-
-    /// Whether another member has requested the token and has not been visited since.
-    fn is_requested(&self) -> bool {
-        self.requested.saturating_add(self.keeper.members()) > self.keeper.accepted()
     }
 
     /// The token's stay is over, or messages have come, or another member requests the token.
@@ -613,15 +531,6 @@ impl Operational {
     pub(super) fn rest(&self, common: &Common) -> Duration {
         let passed_at = self.passed_at.filter(|_| self.comes_back);
         passed_at.map_or(common.settings.token_hold, |passed_at| passed_at.since(common.visits.last))
-    }
-
-    /// Whether programs here send several messages at once.
-    pub(super) fn is_streaming(&self) -> bool {
-        self.queued.max(self.queued_prev) >= STREAM_MIN
-    }
-
-    pub(super) fn expect_messages(&mut self) {
-        self.queued_prev = self.queued_prev.max(STREAM_MIN);
     }
 
     /// Delivers what this visit has made deliverable, and frees frames that no member can request any more.

@@ -7,9 +7,10 @@
 //! - After a frame, the token makes one rotation, which shows whether the frame has arrived. If a node sends often, several
 //!   frames share a rotation.
 //! - If several members send, the token goes round.
-//! - If programs send many messages, their node collects some before it numbers them. So a visit serves many. It does not
-//!   collect while another member requests the token.
-//! - If only one node has much to send, it sends in batches while the token stays. In between it serves its programs, and
+//! - If programs stream, the token stays until their messages are due (`demand.rs`). So a visit serves many. It does not stay
+//!   while another member requests it.
+//! - A member with an interactive program requests the token in advance: it passes it on with haste.
+//! - If other programs may wait, a stream leaves in batches while the token stays. In between the node serves its programs, and
 //!   other members that request the token. So small messages do not wait for the whole visit.
 
 use std::time::Duration;
@@ -23,17 +24,11 @@ const UNPROVEN_MAX: Duration = Duration::from_millis(25);
 /// each message.
 const UNPROVEN_MAX_BUSY: Duration = Duration::from_millis(5);
 
-/// A node whose programs stream numbers their messages at most this often.
-pub(super) const STREAM_INTERVAL: Duration = Duration::from_micros(500);
+/// The frames of a small batch, in flow control's units. So many Ethernet packets are one message for the kernel.
+const BATCH_FRAMES: u32 = 44;
 
-/// If no message has come for this long, the programs wait for what they have sent. Then it is numbered at once.
-pub(super) const LULL: Duration = Duration::from_micros(125);
-
-/// So many frames are worth a visit: sealing and sending them costs as much as the rest of it.
-pub(super) const FRAMES_WORTH_IT: u32 = 8;
-
-/// The frames of a batch, in flow control's units. They cost the daemons of three nodes about 240 microseconds together.
-pub(super) const BATCH_FRAMES: u32 = 32;
+/// The time of such a packet at 1 Gb/s.
+const FRAME_TIME: Duration = Duration::from_micros(12);
 
 /// The next batch waits for the next turn of the node's loop. That is any time after the present one.
 const NEXT_TURN: Duration = Duration::from_nanos(1);
@@ -44,6 +39,8 @@ pub(super) struct Visit {
     pub(super) came_at: Instant,
     /// Other members have numbered frames since the visit before.
     pub(super) others_send: bool,
+    /// A program on another node is interactive, see [`Token::haste`](crate::wire::Token::haste).
+    pub(super) is_hasty: bool,
     /// This node numbers no frames before.
     pub(super) numbers_from: Instant,
     /// When this node numbered the first frame in it.
@@ -59,6 +56,7 @@ impl Visit {
         Self {
             came_at: now,
             others_send: false,
+            is_hasty: false,
             numbers_from: now,
             numbered_at: None,
             proof_at: None,
@@ -118,6 +116,12 @@ pub(super) fn proof_at(first: Instant, now: Instant, interval: Duration, is_busy
     if now + interval < latest { latest } else { now }
 }
 
+/// The frames of a batch for which other programs may have to wait. The token needs at least `rotation` to go round. If the members
+/// are far apart, a small batch would cost much throughput and save little time.
+pub(super) fn batch_frames(rotation: Duration) -> u32 {
+    u32::try_from(rotation.as_micros() / FRAME_TIME.as_micros()).unwrap_or(u32::MAX).max(BATCH_FRAMES)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -164,6 +168,12 @@ mod tests {
             [at(105), at(100)],
             "a busy ring"
         );
+    }
+
+    #[test]
+    fn batches_are_small_only_where_the_members_are_near() {
+        let rotations = [0, 300, 3_000].map(Duration::from_micros);
+        assert_eq!(rotations.map(batch_frames), [44, 44, 250]);
     }
 
     #[test]

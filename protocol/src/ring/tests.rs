@@ -368,7 +368,7 @@ fn a_single_message_waits_for_others_that_are_expected_and_not_for_long() {
         net.say(2, "one");
         net.run_for(Duration::from_micros(1));
         if expects {
-            net.with(2, |ring, _| ring.expect_messages());
+            net.with(2, |ring, now| ring.expect_messages(now));
             assert!(net.nodes[&2].ring.is_streaming());
         }
         net.say(2, "and another one");
@@ -376,6 +376,7 @@ fn a_single_message_waits_for_others_that_are_expected_and_not_for_long() {
         assert_eq!(net.messages(2).len() - before, if expects { 1 } else { 2 });
         net.run_for(Duration::from_micros(50));
         assert_eq!(net.messages(2).len() - before, 2);
+        assert!(!net.nodes[&2].ring.is_streaming(), "after a wait in vain, the next message leaves at once");
         net.run_for(secs(1));
     }
 }

@@ -29,9 +29,14 @@ fn octets(parts: &[&[u8]]) -> Vec<u8> {
 }
 
 fn check(frame: &Frame<'_>, encoded: &[u8], by_hand: &[u8]) {
+    check_extended(frame, encoded, by_hand, by_hand.len());
+}
+
+/// For a frame that older nodes send with only `least` octets.
+fn check_extended(frame: &Frame<'_>, encoded: &[u8], by_hand: &[u8], least: usize) {
     assert_eq!(encoded, by_hand);
     assert_eq!(Frame::decode(by_hand).as_ref(), Ok(frame));
-    for end in 0..by_hand.len() {
+    for end in 0..least {
         assert!(Frame::decode(&by_hand[..end]).is_err(), "cut to {end} octets");
     }
     // The octets of a regular frame are kept as they came, and a part ends with the frame.
@@ -59,14 +64,17 @@ fn token() {
         backlog: 4,
         complete: 5,
         rtr: vec![RetransmitRange { ring: ring(), first: Seq(0x10), count: 1 }],
+        haste: 2,
     };
     let numbers = [
         0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 2, 0, 0, 0, 3,
         0, 0, 0, 4, 0, 5, 0, 1,
     ];
     let range = [0, 0, 0, 0, 0, 0, 0, 0x10, 0, 1];
-    let by_hand = octets(&[&[0, 1], &RING, &numbers, &RING, &range]);
-    check(&Frame::Token(token.clone()), &encode(|out| token.encode(out)), &by_hand);
+    let older = octets(&[&[0, 1], &RING, &numbers, &RING, &range]);
+    let by_hand = octets(&[&older, &[2]]);
+    check_extended(&Frame::Token(token.clone()), &encode(|out| token.encode(out)), &by_hand, older.len());
+    assert_eq!(Frame::decode(&older), Ok(Frame::Token(Token { haste: 0, ..token })));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 use super::{FrameError, FrameKind, Reader, Seq, Writer, put_head};
 use crate::{node::NodeId, ring_id::RingId};
 
-/// Maximum number of ranges in a token's retransmission request list. With a full list a token has 1,326 octets and
+/// Maximum number of ranges in a token's retransmission request list. With a full list a token has 1,327 octets and
 /// still fits a datagram of the usual size.
 pub const RTR_MAX: usize = 48;
 
@@ -23,6 +23,7 @@ pub const RTR_MAX: usize = 48;
 /// | 52..54 | complete   | consecutive visits at members that have recovered all (Recovery)     |
 /// | 54..56 | count      | of the requests, at most [`RTR_MAX`]                                 |
 /// | ..     | rtr        | 26 each: ring, first [`Seq`], number of frames                       |
+/// | last   | haste      | 1 octet; 0 if it is missing                                          |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Token {
     /// The ring of the token. Tokens of other rings are dropped.
@@ -43,6 +44,9 @@ pub struct Token {
     pub complete: u16,
     /// Requests for retransmission.
     pub rtr: Vec<RetransmitRange>,
+    /// So many of the next members should keep their visits short, because a program at the member behind them waits for each of
+    /// its messages. This is a hint: no guarantee depends on it.
+    pub haste: u8,
 }
 
 /// A range of places whose frames a member misses. `ring` is the ring that numbered them: the token's own ring, or an
@@ -70,6 +74,7 @@ impl Token {
             backlog: 0,
             complete: 0,
             rtr: Vec::new(),
+            haste: 0,
         }
     }
 
@@ -90,6 +95,7 @@ impl Token {
             out.put_u64(range.first.0);
             out.put_u16(range.count);
         }
+        out.put_u8(self.haste);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
@@ -105,6 +111,7 @@ impl Token {
             backlog: from.u32()?,
             complete: from.u16()?,
             rtr: Vec::new(),
+            haste: 0,
         };
         if token.aru > token.seq {
             return Err(FrameError::Contradiction { kind, what: "aru above seq" });
@@ -114,6 +121,7 @@ impl Token {
         for _ in 0..count {
             token.rtr.push(RetransmitRange { ring: from.ring()?, first: from.seq()?, count: from.u16()? });
         }
+        token.haste = from.u8().unwrap_or(0);
         Ok(token)
     }
 }

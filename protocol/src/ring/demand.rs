@@ -1,0 +1,176 @@
+//! How the programs of a node send, and when their messages are due.
+//!
+//! A program *streams* if it sends the next message without waiting for the one before. Its messages can wait for each other, so
+//! that a visit of the token serves many. Any other program is *interactive*: each of its messages is due at once, and streams on
+//! all nodes leave in small batches for its sake. `stay.rs` says what the token does meanwhile.
+
+use std::time::Duration;
+
+use crate::time::Instant;
+
+/// What a node knows about its programs, and about interactive ones on other nodes.
+#[derive(Debug)]
+pub(super) struct Demand {
+    /// Messages that were queued since frames were numbered.
+    queued: u32,
+    /// When the first one of them was queued, and the last one.
+    first_at: Instant,
+    last_at: Instant,
+    /// The program that has queued the last message. `None`: it was the node's own.
+    program: Option<u64>,
+    /// Messages in a row that have left alone.
+    singles: u32,
+    bursts: Bursts,
+    streams_until: Instant,
+    interactive_until: Instant,
+    /// Until then, a program on another node may have to wait for the batches of a stream.
+    shared_until: Instant,
+    /// The same for a program on this node. Its messages are collected with those of the stream.
+    neighbour_until: Instant,
+}
+
+impl Demand {
+    pub(super) fn new(now: Instant) -> Self {
+        Self {
+            queued: 0,
+            first_at: now,
+            last_at: now,
+            program: None,
+            singles: 0,
+            bursts: Bursts::default(),
+            streams_until: now,
+            interactive_until: now,
+            shared_until: now,
+            neighbour_until: now,
+        }
+    }
+
+    /// A message was queued: of this program, or of the node itself.
+    pub(super) fn on_queued(&mut self, now: Instant, program: Option<u64>) {
+        if self.queued == 0 {
+            self.first_at = now;
+        } else {
+            self.expect_more(now);
+        }
+        if program.zip(self.program).is_some_and(|(program, before)| program != before) {
+            self.neighbour_until = self.last_at + RIVAL_REMEMBERED;
+        }
+        (self.queued, self.last_at, self.program) = (self.queued.saturating_add(1), now, program);
+    }
+
+    /// More messages will follow soon.
+    pub(super) fn expect_more(&mut self, now: Instant) {
+        self.streams_until = now + STREAM_REMEMBERED;
+        self.singles = 0;
+    }
+
+    /// Frames of this weight were numbered.
+    pub(super) fn on_numbered(&mut self, now: Instant, frames: u32) {
+        let (queued, was_lull) = (std::mem::take(&mut self.queued), now >= self.last_at + LULL);
+        match queued {
+            0 => {}
+            1 if !self.is_streaming(now) => self.on_single(now, frames),
+            // It has waited in vain, and the next one should not.
+            1 if was_lull => self.streams_until = now,
+            _ => self.bursts.count(queued, was_lull),
+        }
+    }
+
+    /// A message has left alone. Streams begin like that, too, so large ones must do it several times.
+    fn on_single(&mut self, now: Instant, frames: u32) {
+        if self.program.is_none() {
+            return;
+        }
+        self.singles = self.singles.saturating_add(1);
+        if frames == 1 || (frames < BULK_FRAMES && self.singles >= SINGLES_MIN) {
+            self.interactive_until = now + INTERACTIVE_REMEMBERED;
+        }
+    }
+
+    /// An interactive program on another node has sent.
+    pub(super) fn on_haste(&mut self, now: Instant) {
+        self.shared_until = now + RIVAL_REMEMBERED;
+    }
+
+    pub(super) fn is_streaming(&self, now: Instant) -> bool {
+        now < self.streams_until
+    }
+
+    pub(super) fn is_interactive(&self, now: Instant) -> bool {
+        now < self.interactive_until && !self.is_streaming(now)
+    }
+
+    /// Whether other programs may have to wait for the batches of a stream.
+    pub(super) fn has_rivals(&self, now: Instant) -> bool {
+        now < self.shared_until.max(self.neighbour_until)
+    }
+
+    /// When the oldest message was queued that has not seen the token.
+    pub(super) fn first_at(&self) -> Instant {
+        self.first_at
+    }
+
+    /// When the waiting messages are due, if the node has collected them from `since` on. They fill `backlog` frames, and `enough` need no
+    /// others. The time is not in the past.
+    pub(super) fn due(&self, now: Instant, since: Instant, backlog: u32, enough: u32) -> Instant {
+        let enough = if now < self.neighbour_until { enough.min(FRAMES_WORTH_IT) } else { enough };
+        if !self.is_streaming(now) || backlog >= enough || self.bursts.is_complete(self.queued) {
+            return now;
+        }
+        let patience = if backlog >= BULK_FRAMES { 2 } else { 1 };
+        (since + STREAM_INTERVAL * patience).min(self.last_at + LULL * patience).max(now)
+    }
+}
+
+/// Detects a program that sends a fixed number of messages and then waits for them. It should not wait for a lull each time.
+#[derive(Debug, Default)]
+struct Bursts {
+    /// Messages that were numbered together last.
+    messages: u32,
+    /// So many more bursts of this size leave at once. The next one checks whether a lull still follows.
+    trusted: u32,
+}
+
+impl Bursts {
+    /// So many messages were numbered together, after a lull or without one.
+    fn count(&mut self, messages: u32, was_lull: bool) {
+        let is_repeated = std::mem::replace(&mut self.messages, messages) == messages;
+        self.trusted = match (is_repeated, was_lull) {
+            (true, true) => BURSTS_TRUSTED,
+            (true, false) => self.trusted.saturating_sub(1),
+            (false, _) => 0,
+        };
+    }
+
+    fn is_complete(&self, queued: u32) -> bool {
+        self.trusted > 0 && queued == self.messages
+    }
+}
+
+/// Bursts between two checks.
+const BURSTS_TRUSTED: u32 = 15;
+
+/// After so many messages that have left alone, a program is interactive even if they have several frames.
+const SINGLES_MIN: u32 = 3;
+
+/// A node collects the messages of a stream for at most this long.
+const STREAM_INTERVAL: Duration = Duration::from_micros(500);
+
+/// So many frames are worth a visit: sealing and sending them costs as much as the rest of it.
+const FRAMES_WORTH_IT: u32 = 8;
+
+/// If no message has come for this long, the programs wait for what they have sent.
+const LULL: Duration = Duration::from_micros(125);
+
+/// If so many frames wait, the interval and the lull are twice as long. They take about as long on a network of 1 Gb/s.
+const BULK_FRAMES: u32 = 32;
+
+/// A stream has ended if no message has had to wait for another one for this long. In a shorter gap, its program may only
+/// wait for a processor.
+const STREAM_REMEMBERED: Duration = Duration::from_millis(3);
+
+/// A program counts as interactive for this long after its message. The rotation that follows the message begins earlier.
+const INTERACTIVE_REMEMBERED: Duration = Duration::from_millis(30);
+
+/// Batches stay small for this long, so that they also are for a program that sends once a second.
+const RIVAL_REMEMBERED: Duration = Duration::from_secs(2);

@@ -1,0 +1,122 @@
+//! How a member with messages gets a token that may stay elsewhere: by a hold-cancel, or in advance by haste.
+
+use std::time::Duration;
+
+use super::Operational;
+use crate::{
+    links::{Destination, Routing},
+    node::Member,
+    ring::{common::Common, rules, timers::Timer},
+    wire::{HoldCancel, Token},
+};
+
+impl Operational {
+    /// A message waits, and the token is elsewhere.
+    pub(super) fn want_token(&mut self, common: &mut Common) {
+        // It comes back at once if this node numbered the last frame, or other ones in the last visit.
+        if self.last.1 == common.me.node || self.visit.numbered_at.is_some() {
+            self.await_token(common);
+        } else {
+            self.cancel_hold(common);
+        }
+    }
+
+    /// A message waits for a token that should be on its way back. If another member may keep it, this node soon requests it.
+    pub(super) fn await_token(&self, common: &mut Common) {
+        let (is_overtaken, has_sent) = (self.last.1 != common.me.node, self.visit.numbered_at.is_some());
+        // If several nodes stream, a request would only keep the others from collecting messages.
+        let is_kept = if self.demand.is_streaming(common.now) {
+            is_overtaken && !has_sent
+        } else {
+            !self.has_hastened && (is_overtaken || self.visit.others_send)
+        };
+        let wait = match u32::try_from(self.keeper.members()) {
+            Ok(members) if is_kept && (u64::from(members) <= REQUESTED_MAX || !has_sent) => {
+                HOP_USUAL * members
+            }
+            _ => self.keeper.patience(),
+        };
+        common.timers.arm_earlier(Timer::TokenHold, common.now + wait);
+    }
+
+    /// Requests the token from the member where it should rest, once the messages are due. This is repeated until it arrives.
+    pub(super) fn cancel_hold(&mut self, common: &mut Common) {
+        let due = self.due(common, self.demand.first_at(), self.batch_max(common));
+        self.defers_cancel = due > common.now && self.cancels == 0;
+        if self.defers_cancel {
+            return common.timers.arm(Timer::TokenHold, due);
+        }
+        let notice = HoldCancel { ring: common.installed.ring, token_seq: self.keeper.accepted() };
+        let frame = common.build(|out| notice.encode(out));
+        let (seq, node) = self.last;
+        let is_known = seq == common.installed.high_seen
+            && node != common.me.node
+            && (common.now.since(self.turned_at) >= TURN_REMEMBERED || self.keeper.members() > REQUESTED_MAX);
+        let to = if is_known && self.cancels == 0 { Destination::Node(node) } else { Destination::All };
+        if self.cancels == 0 {
+            common.send(to, frame);
+        } else {
+            // A link may have failed, or the token is lost.
+            common.send_over(Routing::Redundant, to, frame);
+            self.keeper.on_missed(common);
+        }
+        self.cancels = self.cancels.saturating_add(1);
+        self.has_asked_all |= to == Destination::All;
+        let hold = common.settings.token_hold;
+        let wait = if common.is_waiting {
+            // The token is at a member that stands still, and comes as soon as that one is back.
+            hold
+        } else {
+            self.keeper.patience().saturating_mul(self.cancels).min(hold / CANCEL_AGAIN_DIVISOR)
+        };
+        common.timers.arm(Timer::TokenHold, common.now + wait);
+    }
+
+    pub(in crate::ring) fn on_hold_cancel(&mut self, common: &mut Common, from: Member, notice: HoldCancel) {
+        if notice.ring != common.installed.ring || !rules::may_cancel_hold(common.installed.has_member(from))
+        {
+            return;
+        }
+        let newest = self.keeper.accepted().saturating_add(self.keeper.members().saturating_sub(1));
+        self.requested = self.requested.max(notice.token_seq.min(newest));
+        if self.held.is_none() {
+            // It may be on its way, or lost.
+            return self.keeper.on_missed(common);
+        }
+        if self.is_requested() {
+            self.visit.numbers_from = common.now;
+        }
+        if common.now >= self.visit.numbers_from {
+            self.end_stay(common);
+        }
+    }
+
+    /// Whether another member has requested the token, also by haste, and has not been visited since.
+    pub(super) fn is_requested(&self) -> bool {
+        self.visit.is_hasty || self.requested.saturating_add(self.keeper.members()) > self.keeper.accepted()
+    }
+
+    /// Sets the token's haste if a program here is interactive, and counts it down otherwise. Haste must not keep a token moving that
+    /// has no other reason to come back.
+    pub(super) fn hasten(&mut self, common: &Common, token: &mut Token) {
+        // If the token has overtaken frames, the program may still wait for its message of the visit before.
+        let is_between = self.numbered_at >= common.visits.previous && self.flow.others_wait(token);
+        let returns = self.comes_back || self.visit.numbered_at.is_some() || is_between;
+        self.has_hastened = returns && self.demand.is_interactive(common.now);
+        let others = u8::try_from(self.keeper.members() - 1).unwrap_or(u8::MAX);
+        token.haste = if self.has_hastened { others } else { token.haste.min(others).saturating_sub(1) };
+    }
+}
+
+/// A hold-cancel that brought no token is sent again after the hold time divided by this, at the latest.
+const CANCEL_AGAIN_DIVISOR: u32 = 8;
+
+/// While several members send, a request goes to all in a ring of at most this size. In a larger one, a rotation takes about as
+/// long as members collect messages.
+const REQUESTED_MAX: u64 = 8;
+
+/// The token takes about this long from one member to the next if nothing holds it up.
+const HOP_USUAL: Duration = Duration::from_micros(50);
+
+/// While two members take turns, the token may be at either of them. After this time, it is at the one that has sent last.
+const TURN_REMEMBERED: Duration = Duration::from_millis(5);
