@@ -257,25 +257,27 @@ fn a_node_without_peers_is_a_ring_of_its_own_and_hears_itself() {
 
 #[test]
 fn a_node_that_streams_looks_at_its_programs_after_each_batch() {
-    let mut net = Net::new(3);
-    net.run_for(secs(1));
-    net.nodes.values_mut().for_each(|node| node.ring.common.settings.max_messages = 50);
-    // The token rests here after this.
-    net.say(1, "first");
-    net.run_for(Duration::from_millis(10));
-    for _ in 0..100 {
-        net.send(1, Guarantee::Agreed, Bytes::from(vec![0; 1200]));
-    }
-    net.run_for(Duration::ZERO);
-    assert_eq!(net.messages(1).len(), 1 + 32, "one batch");
-    net.with(1, |ring, now| {
+    let say_small = |ring: &mut Ring, now| {
         let small = Bytes::from_static(b"small");
         ring.multicast(now, Class::Client, 1, Guarantee::Agreed, Bytes::new(), small).unwrap();
-    });
-    net.run_for(Duration::from_millis(10));
-    let messages = net.messages(3);
-    let place = messages.iter().position(|(_, message)| message == "small");
-    assert_eq!((messages.len(), place), (102, Some(34)), "one frame of the other program goes before it");
+    };
+    // Batches are small if the other program has sent lately. Otherwise they are a whole visit.
+    for (silence, batch) in [(Duration::from_millis(10), 44), (secs(3), 50)] {
+        let mut net = Net::new(3);
+        net.run_for(secs(1));
+        net.nodes.values_mut().for_each(|node| node.ring.common.settings.max_messages = 50);
+        // The token rests here after this.
+        net.with(1, say_small);
+        net.run_for(silence);
+        (0..100).for_each(|_| net.send(1, Guarantee::Agreed, Bytes::from(vec![0; 1200])));
+        net.run_for(Duration::ZERO);
+        assert_eq!(net.messages(1).len(), 1 + batch, "one batch");
+        net.with(1, say_small);
+        net.run_for(Duration::from_millis(10));
+        let messages = net.messages(3);
+        let place = messages.iter().rposition(|(_, message)| message == "small");
+        assert_eq!((messages.len(), place), (102, Some(batch + 2)), "one frame of the stream goes before it");
+    }
 }
 
 #[test]

@@ -528,7 +528,9 @@ impl Rings {
             if one >= other {
                 continue;
             }
-            let [a, b] = [one, other].map(|node| self.nodes[&node].member);
+            // An earlier report may have made a node send the frame after which it crashes.
+            let members = [one, other].map(|node| self.nodes.get(&node).map(|node| node.member));
+            let [Some(a), Some(b)] = members else { continue };
             let heard = self.network.passes(one as usize, other as usize)
                 && self.network.passes(other as usize, one as usize);
             if heard {
