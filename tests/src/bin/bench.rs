@@ -17,7 +17,7 @@ use clap::Parser;
 use tests::system::{
     Crypto, Flavour, NodeNumber, Spec,
     bench::{
-        Candidate, Cost, ETHERNET_MTU, Latency, median_by,
+        Candidate, Cost, ETHERNET_MTU, Latency, Rate, median_by, median_ratio,
         page::{self, Effort},
         streams,
     },
@@ -156,7 +156,8 @@ fn measure(arguments: &Arguments) {
         return print_calls(arguments, &mut candidates);
     }
     let headings = candidates.iter().map(|ring| format!(" {} messages/s | MB/s | processor |", ring.name()));
-    let (ratio, rule) = if candidates.len() == 2 { (" ratio |", "---|") } else { ("", "") };
+    let (ratio, rule) =
+        if candidates.len() == 2 { (" ratio | ratio of the processor times |", "---|---|") } else { ("", "") };
     println!("\n| octets |{}{ratio}", headings.collect::<String>());
     println!("|---|{}{rule}", "---|---|---|".repeat(candidates.len()));
     for &size in &arguments.sizes {
@@ -171,19 +172,23 @@ fn measure(arguments: &Arguments) {
     }
 }
 
-/// The processor time is that of all daemons for one message.
+/// The processor time is that of all daemons for one message. A ratio is the median of the ratios of all rounds, because the
+/// machine's speed changes less within a round.
 fn print_row(arguments: &Arguments, candidates: &mut [Candidate], size: usize) {
     let Effort { rounds, duration, .. } = arguments.effort();
-    let rates = streams(candidates, size, arguments.senders(), rounds, duration).into_iter();
-    let rates: Vec<_> = rates.map(|rates| median_by(rates, |rate| rate.messages_per_s)).collect();
+    let results = streams(candidates, size, arguments.senders(), rounds, duration);
     print!("| {size} |");
-    for rate in &rates {
+    for rates in &results {
+        let rate = median_by(rates.clone(), |rate| rate.messages_per_s);
         print!(" {:.0} | {:.1} | {:.1} us |", rate.messages_per_s, rate.octets_per_s / 1e6, rate.cpu_us);
     }
-    match rates[..] {
-        [ours, theirs] => println!(" {:.2} |", ours.messages_per_s / theirs.messages_per_s),
-        _ => println!(),
+    if let [ours, theirs] = &results[..] {
+        for figure in [|rate: &Rate| rate.messages_per_s, |rate: &Rate| rate.cpu_us] {
+            let [ours, theirs] = [ours, theirs].map(|rates| rates.iter().map(figure).collect::<Vec<_>>());
+            print!(" {:.2} |", median_ratio(&ours, &theirs));
+        }
     }
+    println!();
 }
 
 fn print_costs(arguments: &Arguments, candidates: &mut [Candidate]) {
