@@ -2,13 +2,18 @@
 
 use std::{os::fd::AsFd, time::Duration};
 
+use protocol::links::LinkId;
 use rustix::{
     event::{PollFd, PollFlags, poll},
     time::Timespec,
 };
+use smallvec::SmallVec;
 
 use super::Driver;
 use crate::net::Pending;
+
+/// Signals, threads, clients, and a socket for each link.
+const SOURCES_MAX: usize = 3 + LinkId::COUNT;
 
 /// The sources that have input.
 #[derive(Clone, Copy, Debug)]
@@ -36,11 +41,12 @@ impl Driver<'_> {
         let own = [self.signals.as_fd(), self.bell.as_fd()];
         let clients = waits_for_clients.then(|| self.clients.as_fd());
         let all = own.into_iter().chain(clients).chain(self.endpoint.descriptors());
-        let mut sources: Vec<PollFd<'_>> =
+        let mut sources: SmallVec<[PollFd<'_>; SOURCES_MAX]> =
             all.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
         // This fails if a signal arrives meanwhile. Its descriptor is readable in the next turn.
         let _ = poll(&mut sources, longest.as_ref());
-        let found: Vec<PollFlags> = sources.iter().map(PollFd::revents).collect();
+        let found: SmallVec<[PollFlags; SOURCES_MAX]> =
+            sources.into_iter().map(|source| source.revents()).collect();
         let mut found = found.into_iter();
         let mut has_input = || found.next().is_some_and(|flags| !flags.is_empty());
         Woken {

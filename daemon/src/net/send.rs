@@ -17,7 +17,7 @@ use super::{
     Socket,
     errors::{self, Report},
 };
-use crate::sys::{self, Message};
+use crate::sys::{self, Message, PerMessage};
 use throttle::Throttle;
 
 /// Octets that one message may have: the largest UDP payload, without the IPv6 and UDP headers.
@@ -119,8 +119,8 @@ fn parcels<'a>(
     segments_max: usize,
     peers: &[Recipient],
     spares: &[Recipient],
-) -> Vec<Parcel<'a>> {
-    let mut parcels: Vec<Parcel<'a>> = Vec::new();
+) -> PerMessage<Parcel<'a>> {
+    let mut parcels: PerMessage<Parcel<'a>> = PerMessage::new();
     let mut rest = transmits;
     while let (Some(first), Some(run)) = (rest.first(), Run::first(rest, segments_max)) {
         let piece = octets.get(run.start..run.start + run.len).unwrap_or_default();
@@ -177,7 +177,7 @@ impl<'a> Parcel<'a> {
 impl Socket {
     /// Sends these parcels in order, with one system call if none fails.
     fn send_parcels(&mut self, parcels: &[Parcel<'_>]) {
-        let messages: Vec<_> = parcels.iter().map(Parcel::message).collect();
+        let messages: PerMessage<_> = parcels.iter().map(Parcel::message).collect();
         let (mut sent, mut failures) = (0, 0);
         while let Some(parcel) = parcels.get(sent) {
             match sys::send(self.io.as_fd(), &messages[sent..]) {

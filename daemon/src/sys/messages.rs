@@ -8,7 +8,11 @@ use std::{
     ptr,
 };
 
+use smallvec::SmallVec;
 use socket2::SockAddr;
+
+/// One value for each message of a call. The batches of a small ring, and small ones of a larger ring, need no allocation.
+pub(crate) type PerMessage<T> = SmallVec<[T; 16]>;
 
 /// One or several datagrams to one address.
 #[derive(Clone, Copy, Debug)]
@@ -46,13 +50,13 @@ impl SegmentControl {
 ///
 /// If the first message was not sent. If a later one fails, its error is lost, and the next call returns one.
 pub(crate) fn send(socket: BorrowedFd<'_>, messages: &[Message<'_>]) -> io::Result<usize> {
-    let addresses: Vec<SockAddr> = messages.iter().map(|message| message.to.into()).collect();
-    let mut slices: Vec<libc::iovec> = messages.iter().map(|message| slice(message.octets)).collect();
+    let addresses: PerMessage<SockAddr> = messages.iter().map(|message| message.to.into()).collect();
+    let mut slices: PerMessage<libc::iovec> = messages.iter().map(|message| slice(message.octets)).collect();
     let segments = messages.iter().map(|message| message.segment);
-    let mut controls: Vec<Option<SegmentControl>> =
+    let mut controls: PerMessage<Option<SegmentControl>> =
         segments.map(|segment| segment.map(SegmentControl::new)).collect();
     let parts = addresses.iter().zip(&mut slices).zip(&mut controls);
-    let mut headers: Vec<libc::mmsghdr> =
+    let mut headers: PerMessage<libc::mmsghdr> =
         parts.map(|((address, slice), control)| header(address, slice, control.as_mut())).collect();
     let count = libc::c_uint::try_from(headers.len()).unwrap_or(libc::c_uint::MAX);
     // SAFETY: there are at least `count` headers. They point to addresses, slices and control messages that live until the

@@ -7,7 +7,7 @@ use std::{io, os::unix::process::CommandExt, process::Command};
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 
-pub(crate) use self::messages::{Message, send};
+pub(crate) use self::messages::{Message, PerMessage, send};
 
 /// The processor's time-stamp counter. `None` on processors other than x86-64.
 pub(crate) fn ticks() -> Option<u64> {
