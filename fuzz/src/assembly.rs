@@ -5,7 +5,7 @@ use std::{collections::VecDeque, time::Duration};
 use bytes::{Bytes, BytesMut};
 use protocol::{
     BootId, Instant, Member, NodeId, RingId, RingSeq,
-    groups::{Assembler, Packer},
+    groups::{Assembled, Assembler, Packer},
     ring::{Boot, Class, Guarantee, Ring, RingSettings},
     wire::{
         Entries, Fragment, Frame, HoldCancel, Join, Marks, Part, REGULAR_HEAD_BYTES, ReachTable, RegularHead,
@@ -36,7 +36,10 @@ const SENDERS: [(Class, u64); 5] =
 /// arrive in the same order, for all sizes. The frames pass the same checks as those from the network. A message's first
 /// octet is the index of its sender.
 fn messages_come_back(input: &mut Input<'_>) {
-    let room = 272 + usize::from(input.u16() % 1200);
+    // The room in one datagram, and in a train.
+    let choice = usize::from(input.u16());
+    let whole_max = 272 + choice % 1200;
+    let room = (whole_max * (1 + choice / 1200 % 16), whole_max);
     let mut packer = Packer::new(QUEUE_BYTES_MAX, MESSAGE_BYTES_MAX);
     let mut assembler = Assembler::new(MESSAGE_BYTES_MAX);
     let mut sent = SENDERS.map(|_| VecDeque::new());
@@ -90,10 +93,15 @@ fn messages_come_back(input: &mut Input<'_>) {
 }
 
 /// Transfers one frame from the sender to the receiver.
-fn frame(packer: &mut Packer, room: usize, place: u64, assembler: &mut Assembler) -> Vec<Bytes> {
+fn frame(
+    packer: &mut Packer,
+    (room, whole_max): (usize, usize),
+    place: u64,
+    assembler: &mut Assembler,
+) -> Vec<Bytes> {
     let ring = RingId { seq: RingSeq(4), rep: node(1), nonce: 1 };
     let mut entries = BytesMut::new();
-    let Some(packed) = packer.fill(&mut entries, room) else { return Vec::new() };
+    let Some(packed) = packer.fill(&mut entries, room, whole_max) else { return Vec::new() };
     assert!(entries.len() <= room);
     let (guarantee, count) = (packed.guarantee, packed.count);
     let head = RegularHead { guarantee, count, sender: node(1), ring, seq: Seq(place) };
@@ -101,10 +109,11 @@ fn frame(packer: &mut Packer, room: usize, place: u64, assembler: &mut Assembler
     head.encode(&mut octets);
     assert_eq!(octets.len(), REGULAR_HEAD_BYTES);
     octets.extend_from_slice(&entries);
+    let octets = octets.freeze();
     assert!(matches!(Frame::decode(&octets), Ok(Frame::Regular(_))), "what is sent is understood");
     let taken = Entries::new(&head, &octets).filter_map(|entry| match entry.fragment {
         None => Some(Bytes::copy_from_slice(entry.octets)),
-        Some(fragment) => assembler.push(node(1), fragment, entry.octets),
+        Some(fragment) => assembler.push(node(1), fragment, &octets, entry.octets).map(Assembled::joined),
     });
     taken.collect()
 }
@@ -115,7 +124,7 @@ fn pieces_of_any_sender(input: &mut Input<'_>) {
     let mut assembler = Assembler::new(MESSAGE_BYTES_MAX);
     while !input.is_empty() {
         let (from, what) = (input.u8(), input.u8());
-        let octets = vec![what; usize::from(input.u16()) % 3000];
+        let octets = Bytes::from(vec![what; usize::from(input.u16()) % 30_000]);
         let (offset, total) = (input.number() as u32, input.number() as u32);
         // The decoder of frames makes the same check.
         let end = u64::from(offset) + octets.len() as u64;
@@ -123,7 +132,8 @@ fn pieces_of_any_sender(input: &mut Input<'_>) {
             continue;
         }
         let piece = Fragment { message: u32::from(what % 4), offset, total };
-        if let Some(whole) = assembler.push(node(u32::from(from % 4) + 1), piece, &octets) {
+        if let Some(whole) = assembler.push(node(u32::from(from % 4) + 1), piece, &octets, &octets) {
+            let whole = whole.joined();
             assert!(whole.len() == total as usize && whole.len() <= MESSAGE_BYTES_MAX);
         }
         let held = memory::live().saturating_sub(before);

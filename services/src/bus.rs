@@ -151,7 +151,12 @@ impl Bus {
     pub(crate) fn deliver(&mut self, sender: u32, message: Bytes) {
         let (ring, id) = (self.nodes[&sender].ring, self.nodes[&sender].member.node);
         for node in self.nodes.values_mut().filter(|node| node.ring == ring) {
-            let delivery = Delivery { sender: id, guarantee: Guarantee::Agreed, message: message.clone() };
+            let delivery = Delivery {
+                sender: id,
+                guarantee: Guarantee::Agreed,
+                message: message.clone(),
+                rest: Vec::new(),
+            };
             node.services.handle_delivery(Instant::ZERO, delivery, &mut node.out);
             node.collect();
         }

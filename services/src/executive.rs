@@ -78,6 +78,8 @@ pub struct Executive {
     node: NodeId,
     nodes_configured: usize,
     links: Links,
+    /// Where the links open a frame that has come in several datagrams.
+    train: Vec<u8>,
     /// The addresses of all nodes, after the last reload.
     addresses: BTreeMap<NodeId, Addresses>,
     next_move: Option<Move>,
@@ -138,6 +140,7 @@ impl Executive {
             node,
             nodes_configured: settings.links.peers.len() + 1,
             links: Links::new(links, boot.id, boot.seed, now),
+            train: Vec::new(),
             addresses,
             next_move: None,
             courier: Courier::default(),
@@ -174,8 +177,9 @@ impl Executive {
         if mutant!(TimersBeforeInputs) {
             self.handle_timeout(now);
         }
+        let mut train = std::mem::take(&mut self.train);
         for received in datagrams {
-            let opened = self.links.handle_datagram(now, received.source, received.datagram);
+            let opened = self.links.handle_datagram(now, received.source, received.datagram, &mut train);
             // A datagram that completes a peer's session may be followed by frames of that peer. The ring must learn of
             // the peer first.
             while let Some(event) = self.links.poll_event() {
@@ -194,6 +198,7 @@ impl Executive {
                 Err(error) => self.on_datagram_error(now, received.source, error),
             }
         }
+        self.train = train;
         self.ring.handle_drained(now);
         self.settle(now);
     }
@@ -535,6 +540,10 @@ impl Executive {
             Output::StoreRingSeq(seq) => self.out.effects.push_back(Effect::StoreRingSeq(seq)),
             Output::Send { to, routing, frame } => {
                 self.links.send(now, to, routing, &frame);
+                self.announce_transmits();
+            }
+            Output::SendTrain { frame, path_bytes } => {
+                self.links.send_train(&frame, path_bytes);
                 self.announce_transmits();
             }
             Output::CompareLinks(node) => {

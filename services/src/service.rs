@@ -168,9 +168,12 @@ impl Services {
     /// Takes a message at its place in the total order.
     pub(crate) fn handle_delivery(&mut self, now: Instant, delivery: Delivery, out: &mut Outbox) {
         self.cmap.traffic().received(&delivery.message);
-        match Topic::of(&delivery.message) {
+        let topic = Topic::of(&delivery.message);
+        // Only cpg takes a long message in pieces.
+        let delivery = if topic == Some(Topic::Cpg) { delivery } else { delivery.joined() };
+        match topic {
             Some(Topic::Cpg) if self.barrier.admits_clients() => {
-                let fits = self.cpg.handle_message(delivery.sender, &delivery.message, out);
+                let fits = self.cpg.handle_message(delivery, out);
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Cpg) => {

@@ -211,8 +211,10 @@ impl Client {
 
     /// Handles an event that the node sent.
     pub fn handle_event(&mut self, event: Event, history: &mut History) -> Next {
-        let Event::Cpg(event) = event else {
-            panic!("c{} is a cpg client and received {event:?}", self.id.0);
+        let event = match event {
+            Event::Cpg(event) => event,
+            Event::CpgLong(event) => event.joined(),
+            _ => panic!("c{} is a cpg client and received {event:?}", self.id.0),
         };
         if self.state == State::Gone {
             return Next::Wait;

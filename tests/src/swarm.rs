@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 use protocol::{
     Instant, RingSeq,
     links::{LinkId, LinkMode, LinkSettings},
-    ring::Boot,
+    ring::{Boot, RingSettings},
     seal::{ClusterKey, Protection},
 };
 use services::executive::ExecutiveSettings;
@@ -123,6 +123,8 @@ impl Plan {
         let mut schedule = schedule::draw(&mut rng, &scope);
         let deaf = deaf(&mut rng, nodes);
         options.quorum = quorum(seed);
+        // Few runs send enough without a loss for the daemon's number. The generator is separate, see `quorum`.
+        options.trains_after = *Rng::new(seed ^ 0x7472_6169_6e00).pick(&[0, 8, options.trains_after]);
         options.companions = seed.is_multiple_of(3);
         let (mut sick, mut ails) = (None, Duration::ZERO);
         if case.sick && seed % 4 == 1 {
@@ -307,6 +309,8 @@ fn options(rng: &mut Rng) -> Options {
         companions: false,
         trace_datagrams: false,
         accelerated: rng.chance(800),
+        // `Plan::new` lets some clusters begin sooner.
+        trains_after: RingSettings::TRAINS_AFTER,
     }
 }
 

@@ -153,7 +153,7 @@ fn of_two_possible_rings_the_one_with_a_majority_of_the_votes_forms() {
 fn a_change_of_votes_is_known_everywhere_within_a_second_while_all_programs_flood() {
     let mut world = calm_cluster(seed!(), 3, Options::default());
     for name in ["a", "b", "c"] {
-        world.sends(name, 100_000, 1_000, Guarantee::Agreed);
+        world.sends(name, 150_000, 1_000, Guarantee::Agreed);
     }
     world.run_for(Duration::from_millis(100));
     world.set_votes("a", 3);

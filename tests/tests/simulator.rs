@@ -31,4 +31,5 @@ mod scale;
 mod scenarios;
 mod start;
 mod steering;
+mod trains;
 mod upgrade;

@@ -344,6 +344,7 @@ impl Snapshot {
             ("replayed", drops.replayed),
             ("too_old", drops.too_old),
             ("far_ahead", drops.far_ahead),
+            ("broken_train", drops.broken_train),
             ("forged", drops.forged),
             ("malformed", drops.link_frame),
             ("stale", drops.stale),

@@ -5,6 +5,8 @@ mod encode;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::{CsError, RingId};
@@ -302,6 +304,15 @@ pub enum Event {
         /// The numbers of the ring's nodes, in ascending order, at most 128.
         members: Vec<u32>,
     },
+}
+
+/// A message or fragment whose payload is in several pieces. It is encoded as if they were one.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct LongEvent {
+    /// [`Event::Deliver`] or [`Event::PartialDeliver`], with the first piece.
+    pub event: Event,
+    /// The other pieces.
+    pub rest: Arc<[Bytes]>,
 }
 
 /// Whether requests with this id are multicasts.

@@ -370,6 +370,8 @@ pub enum Event {
     Cmap(cmap::Event),
     /// An event from the cpg service.
     Cpg(cpg::Event),
+    /// The same with a payload in pieces. Only a server has it: it is decoded as [`Self::Cpg`].
+    CpgLong(Box<cpg::LongEvent>),
     /// An event from the evs service.
     Evs(evs::Event),
     /// An event from the quorum service.
@@ -402,6 +404,7 @@ impl Encode for Event {
             Self::Cfg(event) => event.encoded_bytes(),
             Self::Cmap(event) => event.encoded_bytes(),
             Self::Cpg(event) => event.encoded_bytes(),
+            Self::CpgLong(event) => event.encoded_bytes(),
             Self::Evs(event) => event.encoded_bytes(),
             Self::Quorum(event) => event.encoded_bytes(),
             Self::Votequorum(event) => event.encoded_bytes(),
@@ -413,6 +416,7 @@ impl Encode for Event {
             Self::Cfg(event) => event.encode(sink),
             Self::Cmap(event) => event.encode(sink),
             Self::Cpg(event) => event.encode(sink),
+            Self::CpgLong(event) => event.encode(sink),
             Self::Evs(event) => event.encode(sink),
             Self::Quorum(event) => event.encode(sink),
             Self::Votequorum(event) => event.encode(sink),

@@ -74,6 +74,7 @@ enum Queued {
     /// allocated.
     Encoded(Box<[u8]>),
     /// A large value of the map, or a large message. It has memory of its own, and all clients that wait for it share that.
+    /// A message in pieces can keep up to twice its length, which the limits do not count.
     Shared(Box<Event>),
 }
 

@@ -1,9 +1,13 @@
 //! Reassembles fragmented messages.
+//!
+//! Fragments are copied together. But a long message in large frames is delivered in pieces, which stay where they have arrived. It
+//! is too long for a processor's cache, so a copy would cost about as much as to open its frames.
 
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 
+use super::packer::PIECE_BYTES_MIN;
 use crate::{
     mutant,
     node::NodeId,
@@ -23,46 +27,75 @@ pub struct Assembler {
     pool: BytesMut,
 }
 
-/// Messages of up to a quarter of this size are cut from chunks, so that not every one needs an allocation. A delivered message
-/// keeps its whole chunk. The IPC server copies messages of this size if a client does not read them.
-const CHUNK_BYTES: usize = 128 * 1024;
+/// A complete message.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Assembled {
+    /// All of it, or its first piece. That has at least 256 octets, so the head of a service is not divided.
+    pub first: Bytes,
+    /// The other pieces. Only messages of 64 KiB or more have any. They keep at most twice the message's length in frames.
+    pub rest: Vec<Bytes>,
+}
 
 #[derive(Debug)]
 struct Assembly {
     message: u32,
     total: usize,
-    octets: BytesMut,
+    /// Octets so far.
+    len: usize,
+    body: Body,
+}
+
+#[derive(Debug)]
+enum Body {
+    Copied(BytesMut),
+    /// Parts of frames, and the octets of these frames. `was_copied`: the last piece has memory of its own.
+    Pieces {
+        pieces: Vec<Bytes>,
+        kept: usize,
+        was_copied: bool,
+    },
 }
 
 impl Assembler {
-    /// An assembler for messages of at most `message_bytes_max` octets. It uses at most twice that memory for each
+    /// A frame of this size or more must have memory of its own, because a message may keep it.
+    pub const LARGE_FRAME_BYTES: usize = 8 * 1024;
+
+    /// An assembler for messages of at most `message_bytes_max` octets. It uses at most four times that memory for each
     /// member of the ring, and one chunk.
     pub fn new(message_bytes_max: usize) -> Self {
         Self { begun: BTreeMap::new(), message_bytes_max, pool: BytesMut::new() }
     }
 
-    /// Adds the next fragment. Returns the message if this was the last one.
-    pub fn push(&mut self, sender: NodeId, fragment: Fragment, octets: &[u8]) -> Option<Bytes> {
+    /// Adds the next fragment, whose `octets` lie in `frame`. Returns the message if this was the last one.
+    pub fn push(
+        &mut self,
+        sender: NodeId,
+        fragment: Fragment,
+        frame: &Bytes,
+        octets: &[u8],
+    ) -> Option<Assembled> {
         let (offset, total) = (fragment.offset as usize, fragment.total as usize);
         let place = (sender, fragment.lane());
         if offset == 0 && total <= self.message_bytes_max {
-            let assembly = Assembly { message: fragment.message, total, octets: self.allocate(total) };
-            self.begun.insert(place, assembly);
+            let body = if total >= LONG_BYTES && octets.len() >= PIECE_BYTES_MIN {
+                Body::Pieces { pieces: Vec::new(), kept: 0, was_copied: false }
+            } else {
+                Body::Copied(self.allocate(total))
+            };
+            self.begun.insert(place, Assembly { message: fragment.message, total, len: 0, body });
         }
         let assembly = self.begun.get_mut(&place)?;
-        let next = assembly.message == fragment.message
-            && assembly.octets.len() == offset
-            && assembly.total == total;
+        let next = assembly.message == fragment.message && assembly.len == offset && assembly.total == total;
         let continues = (next || mutant!(AnyPieceContinues)) && octets.len() <= total - offset;
         if !continues {
             self.begun.remove(&place);
             return None;
         }
-        assembly.octets.extend_from_slice(octets);
-        if assembly.octets.len() < total {
+        assembly.add(frame, octets);
+        if assembly.len < total {
             return None;
         }
-        self.begun.remove(&place).map(|whole| whole.octets.freeze())
+        self.begun.remove(&place).map(|whole| whole.body.finish())
     }
 
     /// An empty buffer with room for so many octets.
@@ -85,6 +118,63 @@ impl Assembler {
     }
 }
 
+impl Assembled {
+    /// The message in one piece. It is copied if it has several.
+    pub fn joined(self) -> Bytes {
+        if self.rest.is_empty() {
+            return self.first;
+        }
+        let pieces: Vec<&[u8]> = std::iter::once(&self.first).chain(&self.rest).map(Bytes::as_ref).collect();
+        pieces.concat().into()
+    }
+}
+
+impl Assembly {
+    fn add(&mut self, frame: &Bytes, octets: &[u8]) {
+        self.len += octets.len();
+        let is_large = frame.len() >= Assembler::LARGE_FRAME_BYTES;
+        match &mut self.body {
+            Body::Copied(copied) => copied.extend_from_slice(octets),
+            Body::Pieces { pieces, kept, was_copied }
+                if is_large && *kept + frame.len() <= 2 * self.total =>
+            {
+                (*kept, *was_copied) = (*kept + frame.len(), false);
+                pieces.push(frame.slice_ref(octets));
+            }
+            // The last frame of a batch is often small.
+            Body::Pieces { pieces, was_copied: was_copied @ false, .. } => {
+                *was_copied = true;
+                pieces.push(Bytes::copy_from_slice(octets));
+            }
+            Body::Pieces { pieces, .. } => {
+                let mut copied = BytesMut::with_capacity(self.total);
+                pieces
+                    .iter()
+                    .map(Bytes::as_ref)
+                    .chain([octets])
+                    .for_each(|piece| copied.extend_from_slice(piece));
+                self.body = Body::Copied(copied);
+            }
+        }
+    }
+}
+
+impl Body {
+    fn finish(self) -> Assembled {
+        match self {
+            Self::Copied(copied) => Assembled { first: copied.freeze(), rest: Vec::new() },
+            Self::Pieces { mut pieces, .. } => Assembled { first: pieces.remove(0), rest: pieces },
+        }
+    }
+}
+
+/// Messages of up to a quarter of this size are cut from chunks, so that not every one needs an allocation. A delivered message
+/// keeps its whole chunk. The IPC server copies messages of this size if a client does not read them.
+const CHUNK_BYTES: usize = 128 * 1024;
+
+/// A message of this length may be delivered in pieces.
+const LONG_BYTES: usize = 64 * 1024;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,41 +187,103 @@ mod tests {
         Fragment { message, offset, total: 6 }
     }
 
+    /// Adds a fragment that is a frame by itself.
+    fn push(
+        assembler: &mut Assembler,
+        sender: NodeId,
+        piece: Fragment,
+        octets: &'static [u8],
+    ) -> Option<Bytes> {
+        assembler.push(sender, piece, &Bytes::from_static(octets), octets).map(Assembled::joined)
+    }
+
+    /// Sends one message in fragments: octets of each one, and of its frame. Returns the lengths of the pieces that are delivered, and
+    /// how many frames these keep.
+    fn pieces(fragments: &[(usize, usize)]) -> (Vec<usize>, usize) {
+        let message: Vec<u8> =
+            (0..fragments.iter().map(|(len, _)| len).sum()).map(|at: usize| (at % 251) as u8).collect();
+        let (mut assembler, mut offset, mut frames, mut whole) =
+            (Assembler::new(1 << 20), 0, Vec::new(), None);
+        for &(len, frame_bytes) in fragments {
+            let mut frame = message[offset..offset + len].to_vec();
+            frame.resize(frame_bytes, 0);
+            let frame = Bytes::from(frame);
+            let fragment = Fragment { message: 2, offset: offset as u32, total: message.len() as u32 };
+            assert_eq!(whole, None, "complete too early");
+            whole = assembler.push(node(1), fragment, &frame, &frame[..len]);
+            frames.push(frame);
+            offset += len;
+        }
+        let whole = whole.expect("the message is complete");
+        assert_eq!(whole.clone().joined(), message);
+        let lens = std::iter::once(&whole.first).chain(&whole.rest).map(Bytes::len).collect();
+        (lens, frames.iter().filter(|frame| !frame.is_unique()).count())
+    }
+
+    const LARGE: (usize, usize) = (22_000, 22_050);
+    const SMALL: (usize, usize) = (1_400, 1_450);
+
+    #[test]
+    fn a_long_message_stays_in_its_large_frames() {
+        let fragments = [(300, 22_050), LARGE, SMALL, LARGE, LARGE, SMALL];
+        assert_eq!(pieces(&fragments), (vec![300, 22_000, 1_400, 22_000, 22_000, 1_400], 4));
+    }
+
+    #[test]
+    fn a_message_is_copied_if_it_would_keep_too_much_memory_or_divide_its_head() {
+        assert_eq!(pieces(&[LARGE, LARGE]), (vec![44_000], 0), "it is short");
+        assert_eq!(
+            pieces(&[LARGE, SMALL, SMALL, LARGE, LARGE]),
+            (vec![68_800], 0),
+            "small frames keep chunks"
+        );
+        assert_eq!(
+            pieces(&[(1_000, 22_050); 70]),
+            (vec![70_000], 0),
+            "its frames are mostly of other messages"
+        );
+        assert_eq!(
+            pieces(&[(100, 22_050), LARGE, LARGE, LARGE]),
+            (vec![66_100], 0),
+            "the first piece is short"
+        );
+    }
+
     #[test]
     fn pieces_of_different_senders_interleave() {
         let mut assembler = Assembler::new(100);
-        assert_eq!(assembler.push(node(1), piece(7, 0), b"abc"), None);
-        assert_eq!(assembler.push(node(2), piece(7, 0), b"uvw"), None);
-        assert_eq!(assembler.push(node(1), piece(7, 3), b"def").unwrap(), "abcdef");
-        assert_eq!(assembler.push(node(2), piece(7, 3), b"xyz").unwrap(), "uvwxyz");
+        assert_eq!(push(&mut assembler, node(1), piece(7, 0), b"abc"), None);
+        assert_eq!(push(&mut assembler, node(2), piece(7, 0), b"uvw"), None);
+        assert_eq!(push(&mut assembler, node(1), piece(7, 3), b"def").unwrap(), "abcdef");
+        assert_eq!(push(&mut assembler, node(2), piece(7, 3), b"xyz").unwrap(), "uvwxyz");
     }
 
     #[test]
     fn a_piece_that_continues_nothing_is_dropped() {
         let mut assembler = Assembler::new(100);
-        assert_eq!(assembler.push(node(1), piece(7, 3), b"def"), None);
-        assert_eq!(assembler.push(node(1), piece(7, 0), b"abc"), None);
-        assert_eq!(assembler.push(node(1), piece(9, 3), b"def"), None, "another message");
-        assert_eq!(assembler.push(node(1), piece(7, 3), b"def"), None, "the first one is discarded");
-        assembler.push(node(1), piece(9, 0), b"abc");
+        assert_eq!(push(&mut assembler, node(1), piece(7, 3), b"def"), None);
+        assert_eq!(push(&mut assembler, node(1), piece(7, 0), b"abc"), None);
+        assert_eq!(push(&mut assembler, node(1), piece(9, 3), b"def"), None, "another message");
+        assert_eq!(push(&mut assembler, node(1), piece(7, 3), b"def"), None, "the first one is discarded");
+        push(&mut assembler, node(1), piece(9, 0), b"abc");
         assembler.clear();
-        assert_eq!(assembler.push(node(1), piece(9, 3), b"def"), None);
+        assert_eq!(push(&mut assembler, node(1), piece(9, 3), b"def"), None);
     }
 
     #[test]
     fn a_message_that_went_before_the_rest_of_another_does_not_end_it() {
         let mut assembler = Assembler::new(100);
         let (client, urgent) = (Lane::Client.number(5), Lane::Urgent.number(5));
-        assert_eq!(assembler.push(node(1), piece(client, 0), b"abc"), None);
-        assert_eq!(assembler.push(node(1), piece(urgent, 0), b"uvw"), None);
-        assert_eq!(assembler.push(node(1), piece(urgent, 3), b"xyz").unwrap(), "uvwxyz");
-        assert_eq!(assembler.push(node(1), piece(client, 3), b"def").unwrap(), "abcdef");
+        assert_eq!(push(&mut assembler, node(1), piece(client, 0), b"abc"), None);
+        assert_eq!(push(&mut assembler, node(1), piece(urgent, 0), b"uvw"), None);
+        assert_eq!(push(&mut assembler, node(1), piece(urgent, 3), b"xyz").unwrap(), "uvwxyz");
+        assert_eq!(push(&mut assembler, node(1), piece(client, 3), b"def").unwrap(), "abcdef");
     }
 
     #[test]
     fn a_message_above_the_limit_takes_no_memory() {
         let mut assembler = Assembler::new(5);
-        assert_eq!(assembler.push(node(1), piece(7, 0), b"abc"), None);
+        assert_eq!(push(&mut assembler, node(1), piece(7, 0), b"abc"), None);
         assert!(assembler.begun.is_empty());
     }
 }

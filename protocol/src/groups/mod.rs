@@ -3,5 +3,5 @@
 mod assembler;
 mod packer;
 
-pub use assembler::Assembler;
+pub use assembler::{Assembled, Assembler};
 pub use packer::{Packed, Packer};

@@ -1,14 +1,14 @@
 //! The backlog of messages that wait for the token, and how they are packed into frames.
 //!
 //! Packing happens when the token is here, and takes all messages that wait. No message is ever delayed to fill a
-//! frame. A message that fits a frame is never split. A larger message is split over several frames, and counts as sent
+//! frame. A message that fits a datagram is never split. A larger message may be split over several frames, and counts as sent
 //! when its last fragment was numbered. If the configuration ends before that, the whole message is sent again in the
 //! next one. So a message always belongs to exactly one configuration.
 //!
 //! Messages of the sync and steering messages go before clients' messages, even before the rest of one that is half
 //! sent. So fragments of two messages can alternate. Their numbers contain the [`Lane`] to which they belong.
 //!
-//! Clients' messages wait in one queue for each program ([`FairQueue`]). So a small message waits for a frame of each
+//! Clients' messages wait in one queue for each program ([`FairQueue`]). So a small message waits for a datagram of each
 //! other program, and not for all that these have queued.
 
 mod fair;
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The minimum size of a first fragment in octets. If less room is left, the message starts in the next frame.
-const PIECE_BYTES_MIN: usize = 256;
+pub(super) const PIECE_BYTES_MIN: usize = 256;
 
 /// The queues of messages, one for each [`Class`].
 #[derive(Debug)]
@@ -194,17 +194,18 @@ impl Packer {
 
     /// Appends entries of at most `room` octets to `out`. `None` if no message may be sent.
     ///
-    /// `room` must be the room in an empty frame; it must be enough for a fragment.
-    pub fn fill(&mut self, out: &mut BytesMut, room: usize) -> Option<Packed> {
-        let room_empty = room;
+    /// `room` must be the room in an empty frame, and `whole_max` that in a frame of one datagram. It must be enough for a fragment.
+    /// Only a message that needs more is ever split.
+    pub fn fill(&mut self, out: &mut BytesMut, room: usize, whole_max: usize) -> Option<Packed> {
         let mut room = room;
         let mut packed: Option<Packed> = None;
         while let Some(class) = self.next_class() {
-            let queue = match class {
-                Class::Sync => &mut self.sync,
-                Class::Steering => &mut self.steering,
-                Class::Client => self.clients.choose(room_empty),
+            let (queue, turn_max) = match class {
+                Class::Sync => (&mut self.sync, usize::MAX),
+                Class::Steering => (&mut self.steering, usize::MAX),
+                Class::Client => self.clients.choose(whole_max),
             };
+            let entry_max = room.min(turn_max);
             let message = queue.messages.front().expect("next_class names a queue that is not empty");
             // A frame with a safe message is delivered only when it is stable. Agreed messages before it must not wait
             // for that.
@@ -212,7 +213,7 @@ impl Packer {
                 break;
             }
             let (offset, left) = (queue.offset, queue.left());
-            if offset == 0 && WHOLE_HEAD_BYTES + left <= room {
+            if offset == 0 && WHOLE_HEAD_BYTES + left <= entry_max {
                 Entry::encode_head(out, None, octets_u16(left));
                 message.copy(0, left, out);
                 room -= WHOLE_HEAD_BYTES + left;
@@ -220,7 +221,7 @@ impl Packer {
                 self.advance(class, left);
                 continue;
             }
-            let starts_later = offset == 0 && WHOLE_HEAD_BYTES + left <= room_empty;
+            let starts_later = offset == 0 && WHOLE_HEAD_BYTES + left <= whole_max;
             if starts_later || room < FRAGMENT_HEAD_BYTES + left.min(PIECE_BYTES_MIN) {
                 break;
             }
@@ -228,7 +229,7 @@ impl Packer {
                 self.splits = self.splits.wrapping_add(1);
                 queue.split = self.splits;
             }
-            let piece = left.min(room - FRAGMENT_HEAD_BYTES);
+            let piece = left.min(entry_max - FRAGMENT_HEAD_BYTES);
             let lane = if class == Class::Client { Lane::Client } else { Lane::Urgent };
             let fragment = Fragment {
                 message: lane.number(queue.split),
@@ -300,7 +301,7 @@ fn octets_u32(len: usize) -> u32 {
 mod tests {
     use super::*;
     use crate::{
-        groups::Assembler,
+        groups::{Assembled, Assembler},
         node::NodeId,
         ring_id::{RingId, RingSeq},
         wire::{Entries, REGULAR_HEAD_BYTES, RegularHead, Seq},
@@ -321,7 +322,7 @@ mod tests {
             packer.push(Class::Client, 0, Guarantee::Agreed, message(96), Bytes::new()).unwrap();
         }
         let mut out = BytesMut::new();
-        let packed = packer.fill(&mut out, 700).unwrap();
+        let packed = packer.fill(&mut out, 700, 700).unwrap();
         assert_eq!((packed.count, out.len()), (7, 700));
         assert_eq!(packer.queued_bytes(), 3 * 96);
     }
@@ -332,9 +333,9 @@ mod tests {
         packer.push(Class::Client, 0, Guarantee::Agreed, message(400), Bytes::new()).unwrap();
         packer.push(Class::Client, 0, Guarantee::Safe, message(400), Bytes::new()).unwrap();
         let mut out = BytesMut::new();
-        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 1, guarantee: Guarantee::Agreed }));
-        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 1, guarantee: Guarantee::Safe }));
-        assert_eq!(packer.fill(&mut out, 700), None);
+        assert_eq!(packer.fill(&mut out, 700, 700), Some(Packed { count: 1, guarantee: Guarantee::Agreed }));
+        assert_eq!(packer.fill(&mut out, 700, 700), Some(Packed { count: 1, guarantee: Guarantee::Safe }));
+        assert_eq!(packer.fill(&mut out, 700, 700), None);
     }
 
     #[test]
@@ -345,9 +346,9 @@ mod tests {
             packer.push(Class::Client, 0, guarantee, message(10), Bytes::new()).unwrap();
         }
         let mut out = BytesMut::new();
-        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 2, guarantee: agreed }));
+        assert_eq!(packer.fill(&mut out, 700, 700), Some(Packed { count: 2, guarantee: agreed }));
         assert_eq!(
-            packer.fill(&mut out, 700),
+            packer.fill(&mut out, 700, 700),
             Some(Packed { count: 3, guarantee: safe }),
             "what follows waits"
         );
@@ -358,12 +359,12 @@ mod tests {
         let mut packer = packer();
         packer.push(Class::Client, 0, Guarantee::Agreed, message(10), message(1990)).unwrap();
         let mut first = BytesMut::new();
-        packer.fill(&mut first, 700).unwrap();
+        packer.fill(&mut first, 700, 700).unwrap();
         packer.hold();
-        assert_eq!(packer.fill(&mut first, 700), None, "clients wait for the barrier");
+        assert_eq!(packer.fill(&mut first, 700, 700), None, "clients wait for the barrier");
         packer.release();
         let mut again = BytesMut::new();
-        packer.fill(&mut again, 700).unwrap();
+        packer.fill(&mut again, 700, 700).unwrap();
         assert_eq!(again[8..], first[8..], "the same piece");
         assert_ne!(again[4..8], first[4..8], "under another number");
         assert_eq!(packer.queued_bytes(), 2000, "it counts until its last piece is numbered");
@@ -372,14 +373,14 @@ mod tests {
     /// The messages that a receiver gets from the next frame, as first octet and length of each.
     fn received(packer: &mut Packer, assembler: &mut Assembler) -> Vec<(u8, usize)> {
         let mut out = BytesMut::new();
-        let Some(Packed { count, guarantee }) = packer.fill(&mut out, 700) else { return Vec::new() };
+        let Some(Packed { count, guarantee }) = packer.fill(&mut out, 700, 700) else { return Vec::new() };
         let sender = NodeId::new(1).unwrap();
         let ring = RingId { seq: RingSeq(4), rep: sender, nonce: 0 };
         let head = RegularHead { guarantee, count, sender, ring, seq: Seq(1) };
-        let frame = [&[0; REGULAR_HEAD_BYTES], &out[..]].concat();
+        let frame = Bytes::from([&[0; REGULAR_HEAD_BYTES], &out[..]].concat());
         let messages = Entries::new(&head, &frame).filter_map(|entry| match entry.fragment {
             None => Some(Bytes::copy_from_slice(entry.octets)),
-            Some(fragment) => assembler.push(sender, fragment, entry.octets),
+            Some(fragment) => assembler.push(sender, fragment, &frame, entry.octets).map(Assembled::joined),
         });
         messages.map(|message| (message[0], message.len())).collect()
     }
@@ -444,10 +445,21 @@ mod tests {
             (0..60_000 / len).for_each(|_| send(&mut packer, program, b'm', len));
         }
         for _ in 0..40 {
-            packer.fill(&mut BytesMut::new(), 700).unwrap();
+            packer.fill(&mut BytesMut::new(), 700, 700).unwrap();
         }
         let sent = [1, 2].map(|program| 60_000 - packer.queued_by(program));
         assert!(sent[0] > 10_000 && sent[0].abs_diff(sent[1]) <= 700, "{sent:?}");
+    }
+
+    #[test]
+    fn programs_have_equal_shares_of_a_train_and_one_alone_fills_it_in_one_piece() {
+        let mut packer = packer();
+        send(&mut packer, 1, b'a', 500_000);
+        assert_eq!(packer.fill(&mut BytesMut::new(), 11_200, 700).map(|packed| packed.count), Some(1));
+        (0..2_000).for_each(|_| send(&mut packer, 2, b's', 200));
+        (0..10).for_each(|_| _ = packer.fill(&mut BytesMut::new(), 11_200, 700));
+        let small = 400_000 - packer.queued_by(2);
+        assert!((45_000..60_000).contains(&small), "{small} of 112,000 octets");
     }
 
     #[test]

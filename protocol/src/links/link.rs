@@ -13,7 +13,7 @@ use super::{
     path::{self, Path},
     stats::{LinkStatus, LinkTraffic},
 };
-use crate::{node::NodeId, time::Instant};
+use crate::{node::NodeId, seal::train::Reassembly, time::Instant};
 
 /// A configured link to a peer, connected or not.
 #[derive(Debug)]
@@ -41,6 +41,7 @@ pub(super) struct Link {
     pub(super) attempts: Attempts,
     pub(super) account: Account,
     pub(super) traffic: LinkTraffic,
+    pub(super) train: Reassembly,
     /// Whether frames to the peer take this link.
     pub(super) in_use: bool,
     /// The peer receives nothing over this link, or avoids it for another reason.
@@ -67,6 +68,7 @@ impl Link {
             attempts: Attempts::new(ATTEMPT_REFILL, ATTEMPT_BURST, now),
             account: Account::new(),
             traffic: LinkTraffic::default(),
+            train: Reassembly::default(),
             in_use: false,
             is_avoided: false,
             standing: Standing::default(),

@@ -49,6 +49,7 @@ mod settings;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod trains;
 
 use std::{collections::VecDeque, net::SocketAddr, ops::Range, time::Duration};
 
@@ -64,7 +65,7 @@ pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic};
 
 use crate::{
     node::{BootId, Member, NodeId},
-    seal::{Class, Header, Sealed, Sealer},
+    seal::{Class, Header, Sealed, Sealer, train::Segment},
     time::Instant,
     version::Versions,
 };
@@ -285,7 +286,8 @@ impl Links {
     }
 
     /// Opens a datagram in place. `None` means that the datagram was link traffic and is already handled; an answer may
-    /// be in [`transmits`](Self::transmits).
+    /// be in [`transmits`](Self::transmits). It may also have been a segment of a [train](crate::seal::train) that is not complete.
+    /// A complete one is opened in `whole`: any vector, whose memory is used again.
     ///
     /// # Errors
     /// The reason why the datagram was dropped. It is also counted in [`stats`](Self::stats).
@@ -294,9 +296,15 @@ impl Links {
         now: Instant,
         source: LinkAddress,
         datagram: &'d mut [u8],
+        whole: &'d mut Vec<u8>,
     ) -> Result<Option<Opened<'d>>, DatagramError> {
         self.stats.received.count(1, datagram.len());
-        self.open(now, source, datagram).inspect_err(|error| self.stats.dropped.count(*error))
+        let opened = match Segment::parse(datagram) {
+            Ok(None) => self.open(now, source, datagram),
+            Ok(Some(segment)) => self.on_segment(now, source, &segment, whole),
+            Err(error) => Err(error.into()),
+        };
+        opened.inspect_err(|error| self.stats.dropped.count(*error))
     }
 
     /// Adds `frame` to the batch, in which it is sealed once.

@@ -52,7 +52,7 @@ pub struct LinkStats {
     pub hints_ignored: u64,
 }
 
-/// Received datagrams that were dropped, one counter for each kind of [`DatagramError`].
+/// Received datagrams that were dropped: one counter for each kind of [`DatagramError`], and one for trains.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Drops {
     /// Shorter than a sealed header and tag.
@@ -87,6 +87,8 @@ pub struct Drops {
     pub link_frame: u64,
     /// Authentic, but with an echo of a challenge that has expired.
     pub stale: u64,
+    /// Segments of a train that came out of turn: an earlier one was lost, or they were overtaken or duplicated. No error reports them.
+    pub broken_train: u64,
 }
 
 impl Drops {
@@ -137,6 +139,7 @@ impl Drops {
             forged,
             link_frame,
             stale,
+            broken_train,
         } = *self;
         [
             too_short,
@@ -155,6 +158,7 @@ impl Drops {
             forged,
             link_frame,
             stale,
+            broken_train,
         ]
         .into_iter()
         .fold(0, u64::wrapping_add)

@@ -22,6 +22,7 @@ mod relay;
 mod replay;
 mod sessions;
 mod sizes;
+mod trains;
 mod versions;
 
 const LATENCY: Duration = Duration::from_millis(1);
@@ -95,8 +96,8 @@ struct Host {
 
 impl Host {
     fn handle(&mut self, now: Instant, source: SocketAddr, datagram: &[u8]) {
-        let mut datagram = datagram.to_vec();
-        match self.links.handle_datagram(now, placed(source), &mut datagram) {
+        let (mut datagram, mut whole) = (datagram.to_vec(), Vec::new());
+        match self.links.handle_datagram(now, placed(source), &mut datagram, &mut whole) {
             Ok(Some(opened)) => self.frames.push((opened.from, opened.frame.to_vec())),
             Ok(None) => {}
             Err(error) => self.errors.push(error),

@@ -23,11 +23,12 @@ use super::{
     trace::{Trace, TraceEvent},
 };
 use crate::{
-    groups::{Assembler, Packer},
+    groups::{Assembled, Assembler, Packer},
     links::{Destination, Routing},
     node::{Member, NodeId},
     random,
     ring_id::{RingId, RingSeq},
+    seal::train,
     time::Instant,
     wire::{Entries, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular, RegularHead, Seq, Stake, Token},
 };
@@ -220,35 +221,62 @@ impl Common {
         self.pool.split().freeze()
     }
 
-    /// Copies a received frame into pooled memory.
+    /// Copies a received frame into pooled memory, or a large one into memory of its own.
     pub(super) fn keep(&mut self, octets: &[u8]) -> Bytes {
+        if octets.len() >= Assembler::LARGE_FRAME_BYTES {
+            return Bytes::copy_from_slice(octets);
+        }
         self.reserve(octets.len());
         self.pool.extend_from_slice(octets);
         self.pool.split().freeze()
     }
 
-    /// Packs waiting messages into the frame for place `seq` of the installed ring. `None` if nothing may be sent.
-    ///
-    /// `before`: the length of the frame before, if both leave together, or 0. If this one is a little shorter and others
-    /// follow, it is padded: the kernel takes datagrams of equal length in one go.
-    pub(super) fn next_frame(&mut self, seq: Seq, before: usize) -> Option<(RegularHead, Bytes)> {
-        let frame_bytes = self.frame_bytes();
-        self.reserve(frame_bytes);
+    /// Packs waiting messages into the frame for place `seq` of the installed ring. `None` if nothing may be sent. The frame may
+    /// fill so many datagrams, at least one. `before`: the length of the frame before, if both leave together, or 0.
+    pub(super) fn next_frame(
+        &mut self,
+        seq: Seq,
+        before: usize,
+        datagrams: usize,
+    ) -> Option<(RegularHead, Bytes)> {
+        let path_bytes = self.frame_bytes();
+        let frame_bytes = train::frame_bytes(datagrams, path_bytes);
+        let is_large = frame_bytes.min(self.packer.queued_bytes()) >= Assembler::LARGE_FRAME_BYTES;
+        let mut own = BytesMut::with_capacity(if is_large { frame_bytes } else { 0 });
+        if !is_large {
+            self.reserve(frame_bytes);
+        }
+        let out = if is_large { &mut own } else { &mut self.pool };
         let (sender, ring) = (self.me.node, self.installed.ring);
         let mut head = RegularHead { guarantee: Guarantee::Agreed, count: 0, sender, ring, seq };
-        head.encode(&mut self.pool);
-        let Some(packed) = self.packer.fill(&mut self.pool, frame_bytes - REGULAR_HEAD_BYTES) else {
-            self.pool.clear();
+        head.encode(out);
+        let (room, whole_max) = (frame_bytes - REGULAR_HEAD_BYTES, path_bytes - REGULAR_HEAD_BYTES);
+        let Some(packed) = self.packer.fill(out, room, whole_max) else {
+            out.clear();
             return None;
         };
         (head.guarantee, head.count) = (packed.guarantee, packed.count);
-        let missing = before.min(frame_bytes).saturating_sub(self.pool.len());
-        if missing <= PADDING_MAX && self.packer.has_sendable() {
-            self.pool.put_bytes(0, missing);
+        head.rewrite(out);
+        if self.packer.has_sendable() {
+            out.put_bytes(0, padding(out.len(), before, path_bytes));
         }
-        let mut frame = self.pool.split();
-        head.rewrite(&mut frame);
-        Some((head, frame.freeze()))
+        Some((head, out.split().freeze()))
+    }
+
+    /// The number of datagrams that a frame needs on the present paths.
+    pub(super) fn datagrams(&self, frame: &[u8]) -> u32 {
+        u32::try_from(train::segments(frame.len(), self.frame_bytes())).unwrap_or(u32::MAX)
+    }
+
+    /// What a frame that was just numbered counts in flow control. A train counts like its datagrams.
+    pub(super) fn fresh_weight(&self, frame: &[u8]) -> u32 {
+        self.datagrams(frame).saturating_mul(weight(&frame[..frame.len().min(self.frame_bytes())]))
+    }
+
+    /// The datagrams of the longest train within this weight. With 1, the frame is no train.
+    pub(super) fn datagrams_within(&self, weight: u32) -> usize {
+        let path_bytes = self.frame_bytes();
+        (weight as usize / path_bytes.div_ceil(FRAME_BYTES_USUAL)).clamp(1, train::segments_max(path_bytes))
     }
 
     fn reserve(&mut self, bytes: usize) {
@@ -272,6 +300,15 @@ impl Common {
         }
     }
 
+    /// Sends a frame that was just numbered to all. If it is larger than the paths carry, it is a train, which is never relayed.
+    pub(super) fn send_fresh(&mut self, routing: Routing, frame: Bytes) {
+        let path_bytes = self.frame_bytes();
+        if frame.len() <= path_bytes {
+            return self.send_over(routing, Destination::All, frame);
+        }
+        self.outputs.push_back(Output::SendTrain { frame, path_bytes });
+    }
+
     /// Sends a frame of any size, in fragments if it is larger than the path carries.
     pub(super) fn send_large(&mut self, routing: Routing, to: Destination, frame: Bytes) {
         self.send_within(routing, to, frame, self.paths.to(to));
@@ -283,8 +320,8 @@ impl Common {
         self.send_within(Routing::Retransmitted, to, frame, FRAME_BYTES_LEAST);
     }
 
-    /// Retransmits a numbered frame. It may be larger than the paths carry now, because they have changed or because a
-    /// node with other paths has numbered it. Returns its weight.
+    /// Retransmits a numbered frame. It may be larger than the paths carry now: it was a train, or they have changed, or a node with
+    /// other paths has numbered it. Then it goes in fragments, because those of several attempts add up. Returns its weight.
     pub(super) fn send_ordered_again(&mut self, routing: Routing, frame: Bytes) -> u32 {
         let weight = weight(&frame);
         weight.max(self.send_within(routing, Destination::All, frame, self.paths.ring()))
@@ -345,11 +382,11 @@ impl Common {
         self.trace.note(|| TraceEvent::Delivered { ring, seq, sender, guarantee });
         for entry in Entries::new(&slot.head, &slot.frame) {
             let message = match entry.fragment {
-                None => Some(slot.frame.slice_ref(entry.octets)),
-                Some(fragment) => self.assembler.push(sender, fragment, entry.octets),
+                None => Some(Assembled { first: slot.frame.slice_ref(entry.octets), rest: Vec::new() }),
+                Some(fragment) => self.assembler.push(sender, fragment, &slot.frame, entry.octets),
             };
-            if let Some(message) = message {
-                self.outputs.push_back(Output::Deliver(Delivery { sender, guarantee, message }));
+            if let Some(Assembled { first: message, rest }) = message {
+                self.outputs.push_back(Output::Deliver(Delivery { sender, guarantee, message, rest }));
             }
         }
         self.installed.delivered = seq;
@@ -391,8 +428,18 @@ pub struct Visits {
 
 /// What a frame counts in flow control: the usual Ethernet packets that its octets would fill. So a full window takes
 /// the same room in the receivers' buffers, whatever the size of frames.
-pub(super) fn weight(frame: &[u8]) -> u32 {
+fn weight(frame: &[u8]) -> u32 {
     u32::try_from(frame.len().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX)
+}
+
+/// Octets of padding for a frame that others follow: the kernel takes datagrams of equal length in one go. A train fills its last
+/// datagram. A single frame is padded only if it is a little shorter than the one `before`.
+fn padding(frame_bytes: usize, before: usize, path_bytes: usize) -> usize {
+    if frame_bytes > path_bytes {
+        return train::frame_bytes(train::segments(frame_bytes, path_bytes), path_bytes) - frame_bytes;
+    }
+    let missing = before.min(path_bytes).saturating_sub(frame_bytes);
+    if missing <= PADDING_MAX { missing } else { 0 }
 }
 
 /// The upper half of the next random number.

@@ -40,6 +40,7 @@ mod stay;
 mod storage;
 mod timers;
 mod trace;
+mod trains;
 
 use std::time::Duration;
 
@@ -230,6 +231,7 @@ impl Ring {
             window_size: _,
             max_messages: _,
             accelerated: _,
+            trains_after: _,
             seqno_unchanged_const: _,
             frame_bytes_max: _,
             message_bytes_max: _,

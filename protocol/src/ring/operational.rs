@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::{
     acceleration::Acceleration,
     cause::{GatherCause, Step},
-    common::{Common, FRAME_BYTES_USUAL, Visits, weight},
+    common::{Common, FRAME_BYTES_USUAL, Visits},
     demand::Demand,
     flow::{Flow, FlowLimits, URGENT_MAX},
     keeper::{LOSSES_REMEMBERED, Pace, TokenKeeper},
@@ -20,9 +20,10 @@ use super::{
     roll_call::RollCall,
     rules,
     sort_queue::PLACES_MAX,
-    stay::{Situation, Visit, batch_frames, proof_at},
+    stay::{CONVERSING, STREAM_MESSAGES, Situation, Visit, batch_frames, proof_at},
     timers::Timer,
     trace::TraceEvent,
+    trains::Trains,
 };
 use crate::{
     links::{Destination, Routing},
@@ -41,6 +42,7 @@ pub(super) struct Operational {
     flow: Flow,
     acceleration: Acceleration,
     relaying: Relaying,
+    trains: Trains,
     /// Frames that were numbered and are not sent yet; they leave when the work on the token is done.
     batch: Vec<Bytes>,
     /// `token.aru` as it was passed on at the previous visit.
@@ -57,6 +59,8 @@ pub(super) struct Operational {
     turned_at: Instant,
     /// Visits in a row in which the whole ring was idle.
     idle_visits: u32,
+    /// What other members have sent since this node passed the token on: messages, or datagrams of larger ones.
+    heard: u32,
     /// The present visit of the token, or the last one.
     visit: Visit,
     /// When this node numbered frames last.
@@ -96,6 +100,9 @@ impl Operational {
             Some(slot) => (slot.head.seq, slot.head.sender),
             None => (Seq(0), installed.ring.rep),
         };
+        let relaying = Relaying::new(installed.members.len());
+        // A member could hand a train on only after its last segment, and the token would wait for that at each hop.
+        let has_trains = installed.terms.trains() && !relaying.is_possible();
         Self {
             keeper,
             merge: Merge::new(common),
@@ -105,7 +112,8 @@ impl Operational {
                 common.installed.terms.accelerated() && !alone(common),
                 common.settings.max_messages,
             ),
-            relaying: Relaying::new(common.installed.members.len()),
+            relaying,
+            trains: Trains::new(common.settings.trains_after.filter(|_| has_trains)),
             batch: Vec::new(),
             aru_prev: Seq(0),
             seq_prev: Seq(0),
@@ -114,6 +122,7 @@ impl Operational {
             last,
             turned_at: Instant::ZERO,
             idle_visits: 0,
+            heard: 0,
             visit: Visit::at(now),
             numbered_at: Instant::ZERO,
             missed_at: None,
@@ -147,6 +156,7 @@ impl Operational {
         }
         self.acceleration.on_requests(token.ring, &token);
         self.relaying.on_requests(token.ring, &token);
+        self.trains.on_token(&token, self.seq_prev);
         (self.cancels, self.defers_cancel, self.has_asked_all, self.comes_back) = (0, false, false, false);
         let (others_send, is_hasty) = (token.seq > self.seq_prev, token.haste > 0);
         if is_hasty {
@@ -212,7 +222,7 @@ impl Operational {
             return self.pass(common, token);
         }
         let routing = self.relaying.choose(token.seq, self.batch.len());
-        self.batch.drain(..).for_each(|frame| common.send_over(routing, Destination::All, frame));
+        self.batch.drain(..).for_each(|frame| common.send_fresh(routing, frame));
         common.timers.arm(Timer::TokenHold, until);
         self.held = Some(token);
     }
@@ -220,12 +230,16 @@ impl Operational {
     fn situation(&self, common: &Common, token: &Token) -> Situation {
         let Visit { came_at, others_send, numbers_from, proof_at, has_more, .. } = self.visit;
         let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
+        let is_conversing =
+            self.demand.is_interactive(common.now) && common.now.since(self.numbered_at) < CONVERSING;
+        let is_pressing = lacks || common.packer.has_sendable() || self.is_requested();
         Situation {
             now: common.now,
             came_at,
             numbers_from,
             has_more: has_more && common.packer.has_sendable() && !self.is_requested(),
-            is_needed: lacks || common.packer.has_sendable() || others_send || self.is_requested(),
+            lingers: is_conversing && self.heard >= STREAM_MESSAGES && !is_pressing && token.backlog == 0,
+            is_needed: is_pressing || others_send,
             is_home: self.last == (token.seq, common.me.node),
             proof_at,
             is_idle: self.idle_visits >= common.settings.seqno_unchanged_const,
@@ -287,10 +301,14 @@ impl Operational {
         let mut fresh = 0;
         while fresh < batch_max || (fresh < urgent_max && common.packer.has_urgent()) {
             let before = self.batch.last().map_or(0, Bytes::len);
-            let Some(frame) = number_next(common, token, before) else { break };
-            fresh += weight(&frame);
+            let train_max = if self.trains.are_allowed() { batch_max.saturating_sub(fresh) } else { 0 };
+            let Some(frame) = number_next(common, token, before, common.datagrams_within(train_max)) else {
+                break;
+            };
+            fresh += common.fresh_weight(&frame);
             self.batch.push(frame);
         }
+        self.trains.on_numbered(fresh);
         self.demand.on_numbered(common.now, fresh);
         self.visit.has_more = batch_max <= fresh && fresh < fresh_max;
         if fresh > 0 {
@@ -314,21 +332,22 @@ impl Operational {
         self.seq_prev = token.seq;
         self.aru_prev = token.aru;
         self.stable_prev = common.installed.stable;
-        self.passed_at = Some(common.now);
+        (self.passed_at, self.heard) = (Some(common.now), 0);
         self.comes_back = self.last == (token.seq, common.me.node);
         common.timers.disarm(Timer::TokenHold);
         token.token_seq = token.token_seq.saturating_add(1);
         self.hasten(common, &mut token);
         // Where nothing waits, throughput is not the limit. A safe message would wait one rotation longer.
         let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
-        let follow = if is_busy { self.acceleration.split(token.seq, self.batch.len()) } else { 0 };
+        let datagrams = self.batch.iter().map(|frame| common.datagrams(frame));
+        let follow = if is_busy { self.acceleration.split(token.seq, datagrams) } else { 0 };
         let precede = self.batch.len() - follow;
         let routing = self.relaying.choose(token.seq, self.batch.len());
         let mut batch = self.batch.drain(..);
-        batch.by_ref().take(precede).for_each(|frame| common.send_over(routing, Destination::All, frame));
+        batch.by_ref().take(precede).for_each(|frame| common.send_fresh(routing, frame));
         let frame = common.build(|out| token.encode(out));
         self.keeper.pass_ordered(common, pace, token.token_seq, token.seq, frame);
-        batch.for_each(|frame| common.send_over(routing, Destination::All, frame));
+        batch.for_each(|frame| common.send_fresh(routing, frame));
         if common.packer.has_sendable() && self.visit.numbered_at.is_none() {
             // After a visit without frames, the token may rest at another member.
             common.timers.arm(Timer::TokenHold, common.now + self.keeper.patience());
@@ -354,7 +373,7 @@ impl Operational {
         // No message waits for a token here, so none has to wait for others.
         self.demand = Demand::new(common.now);
         let Some(token) = &mut self.held else { return };
-        while number_next(common, token, 0).is_some() {
+        while number_next(common, token, 0, 1).is_some() {
             common.installed.stable = common.installed.queue.aru();
             self.seq_prev = token.seq;
             self.aru_prev = token.seq;
@@ -426,6 +445,8 @@ impl Operational {
             common.outputs.push_back(Output::CompareLinks(sender));
         }
         if seq > self.last.0 && common.installed.queue.has(seq) {
+            let amount = common.datagrams(regular.octets).max(regular.head.count.into());
+            self.heard = self.heard.saturating_add(amount);
             let before = std::mem::replace(&mut self.last, (seq, sender)).1;
             if before != sender && before != common.me.node {
                 self.turned_at = common.now;
@@ -542,13 +563,13 @@ impl Operational {
 }
 
 /// Gives the next place to the next frame and keeps the frame; the caller sends it. `None` if nothing may be sent, or
-/// if the queue here is full. `before`: see [`Common::next_frame`].
-fn number_next(common: &mut Common, token: &mut Token, before: usize) -> Option<Bytes> {
+/// if the queue here is full. `before` and `datagrams`: see [`Common::next_frame`].
+fn number_next(common: &mut Common, token: &mut Token, before: usize, datagrams: usize) -> Option<Bytes> {
     let seq = token.seq.next();
     if seq.since(common.installed.queue.released()) > PLACES_MAX || !common.packer.has_sendable() {
         return None;
     }
-    let (head, frame) = common.next_frame(seq, before)?;
+    let (head, frame) = common.next_frame(seq, before, datagrams)?;
     let (ring, guarantee) = (head.ring, head.guarantee);
     common.trace.note(|| TraceEvent::Numbered { ring, seq, guarantee });
     common.stats.sent.count(FrameKind::Regular);

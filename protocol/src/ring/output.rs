@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 pub use crate::guarantee::Guarantee;
 use crate::{
+    groups::Assembled,
     links::{Destination, Routing},
     node::{Member, NodeId},
     ring_id::{RingId, RingSeq},
@@ -30,8 +31,19 @@ pub struct Delivery {
     pub sender: NodeId,
     /// The guarantee that its sender has chosen.
     pub guarantee: Guarantee,
-    /// Head and body together.
+    /// Head and body together, or the first piece of them.
     pub message: Bytes,
+    /// The other pieces of a long message, see [`Assembled`]. Usually there are none.
+    pub rest: Vec<Bytes>,
+}
+
+impl Delivery {
+    /// The same message in one piece. It is copied if it has several.
+    #[must_use]
+    pub fn joined(self) -> Self {
+        let message = Assembled { first: self.message, rest: self.rest }.joined();
+        Self { message, rest: Vec::new(), ..self }
+    }
 }
 
 /// The set of members that deliver what follows.
@@ -70,6 +82,13 @@ pub enum Output {
         routing: Routing,
         /// The plain frame.
         frame: Bytes,
+    },
+    /// Seal the plain frame, and send it to all as a [train](crate::seal::train).
+    SendTrain {
+        /// The plain frame.
+        frame: Bytes,
+        /// The largest frame that one datagram carries to all members, in octets.
+        path_bytes: usize,
     },
     /// Compare the links to this member: a frame that it had sent was lost on its way here.
     CompareLinks(NodeId),

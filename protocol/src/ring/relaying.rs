@@ -52,6 +52,11 @@ impl Relaying {
         }
     }
 
+    /// Whether the ring is large enough.
+    pub(super) fn is_possible(&self) -> bool {
+        self.is_possible
+    }
+
     /// Counts requests for relayed frames. Call this before any request is served.
     pub(super) fn on_requests(&mut self, ring: RingId, token: &Token) {
         self.requested = self.requested.saturating_add(self.recent.requested(ring, token));

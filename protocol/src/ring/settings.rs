@@ -46,9 +46,12 @@ pub struct RingSettings {
     /// Offer to pass the token on before the last frames of a visit (Babay and Amir 2016). It takes effect if all
     /// members of the ring offer it.
     pub accelerated: bool,
+    /// A node sends [trains](crate::seal::train) after so many frames without a loss in the ring, usually
+    /// [`TRAINS_AFTER`](Self::TRAINS_AFTER). `None`: it does not offer them, and so no member of its ring sends any.
+    pub trains_after: Option<u32>,
     /// Idle rotations before the token rests, at least one.
     pub seqno_unchanged_const: u32,
-    /// Largest frame in octets, even if the paths carry larger ones (`Ring::handle_path`).
+    /// Largest frame in one datagram in octets, even if the paths carry larger ones (`Ring::handle_path`).
     pub frame_bytes_max: usize,
     /// Largest message in octets, head and body together.
     pub message_bytes_max: usize,
@@ -63,6 +66,9 @@ pub struct RingSettings {
 const CROWD: usize = 16;
 
 impl RingSettings {
+    /// A network that loses one datagram in a hundred hardly ever carries so many without a loss.
+    pub const TRAINS_AFTER: u32 = 512;
+
     /// These settings with the pace of a cluster of this size. Otherwise a ring of 64 nodes would need more processor time
     /// for joins than one machine has.
     pub(super) fn paced(mut self) -> Self {
@@ -75,6 +81,8 @@ impl RingSettings {
 
     /// The terms that this node offers for a new ring.
     pub(super) fn terms(&self) -> Terms {
-        Terms { features: if self.accelerated { Terms::ACCELERATED } else { 0 }, window: self.window_size }
+        let accelerated = if self.accelerated { Terms::ACCELERATED } else { 0 };
+        let trains = if self.trains_after.is_some() { Terms::TRAINS } else { 0 };
+        Terms { features: accelerated | trains, window: self.window_size }
     }
 }

@@ -10,6 +10,8 @@
 //! - If programs stream, the token stays until their messages are due (`demand.rs`). So a visit serves many. It does not stay
 //!   while another member requests it.
 //! - A member with an interactive program requests the token in advance: it passes it on with haste.
+//! - If only streams send besides it, the token lingers at that member. They collect messages meanwhile, as they would anyway. Without
+//!   this, the token would go round as fast as it can, and the daemons would take the processors from the programs.
 //! - If other programs may wait, a stream leaves in batches while the token stays. In between the node serves its programs, and
 //!   other members that request the token. So small messages do not wait for the whole visit.
 
@@ -23,6 +25,15 @@ const UNPROVEN_MAX: Duration = Duration::from_millis(25);
 /// The same if a member has lacked frames lately, so that it gets them soon, or if programs stream: then a rotation costs little for
 /// each message.
 const UNPROVEN_MAX_BUSY: Duration = Duration::from_millis(5);
+
+/// The token lingers for this long. With a rotation, that is about the time for which streams are collected.
+const LINGER: Duration = Duration::from_micros(400);
+
+/// It lingers only if the interactive program has sent within this time. Otherwise its next message would hardly come meanwhile.
+pub(super) const CONVERSING: Duration = Duration::from_millis(1);
+
+/// And only if the others have sent so many messages in the last rotation. Fewer may be those of programs that wait for them.
+pub(super) const STREAM_MESSAGES: u32 = 4;
 
 /// The frames of a small batch, in flow control's units. So many Ethernet packets are one message for the kernel.
 const BATCH_FRAMES: u32 = 44;
@@ -75,6 +86,8 @@ pub(super) struct Situation {
     pub(super) numbers_from: Instant,
     /// This node has sent a batch, and may send another one.
     pub(super) has_more: bool,
+    /// An interactive program here will soon send again, and the other members only collect streams.
+    pub(super) lingers: bool,
     /// Another member sends or lacks something, a safe message waits, or more messages wait here than a visit may send.
     pub(super) is_needed: bool,
     /// This node has numbered the last frame.
@@ -95,6 +108,9 @@ impl Situation {
         }
         if self.has_more {
             return self.now + NEXT_TURN;
+        }
+        if self.lingers {
+            return self.came_at + LINGER;
         }
         if self.is_needed || !self.is_home {
             return self.now;
@@ -136,6 +152,7 @@ mod tests {
         came_at: Instant::from_nanos(1_000_000_000),
         numbers_from: Instant::from_nanos(1_000_000_000),
         has_more: false,
+        lingers: false,
         is_needed: false,
         is_home: true,
         proof_at: None,

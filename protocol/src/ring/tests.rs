@@ -31,6 +31,7 @@ pub(super) fn settings(node: u32, peers: usize) -> RingSettings {
         window_size: 50,
         max_messages: 17,
         accelerated: true,
+        trains_after: None,
         seqno_unchanged_const: 1,
         frame_bytes_max: 1400,
         message_bytes_max: 1 << 20,
@@ -134,7 +135,7 @@ impl Net {
             match output {
                 Output::StoreRingSeq(seq) => node.ring.handle_stored(self.now, seq),
                 Output::Deliver(delivery) => {
-                    node.seen.push(Seen::Message(delivery.sender.get(), delivery.message));
+                    node.seen.push(Seen::Message(delivery.sender.get(), delivery.joined().message));
                 }
                 Output::Configure(Configuration::Transitional { members, .. }) => {
                     node.seen.push(Seen::Transitional(numbers(&members)));
@@ -145,6 +146,7 @@ impl Net {
                 }
                 Output::CompareLinks(member) => node.compared.push(member.get()),
                 Output::Left => {}
+                Output::SendTrain { .. } => unreachable!("these nodes offer no trains"),
                 Output::Send { to, frame, .. } => {
                     let max = node.ring.common.settings.frame_bytes_max;
                     assert!(frame.len() <= max, "it would not leave the node");

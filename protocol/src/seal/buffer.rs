@@ -10,6 +10,8 @@ use crate::node::NodeId;
 pub struct SealBuffer {
     pub(super) octets: Vec<u8>,
     pub(super) drafts: Vec<Draft>,
+    /// Datagrams that are cut when they are sealed: the place of all their segments, and the octets of one.
+    pub(super) trains: Vec<(Range<usize>, usize)>,
 }
 
 /// A datagram that is not sealed yet. Its frame is in clear, and its header and tag are missing.
@@ -58,6 +60,22 @@ impl SealBuffer {
         start..self.octets.len()
     }
 
+    /// Makes a [train](super::train) of the datagram at `place`, which was appended last. Returns the ranges of its segments. Each has
+    /// `datagram_bytes`, or the last one less. A datagram that is not larger stays as it is.
+    pub fn cut(
+        &mut self,
+        place: &Range<usize>,
+        datagram_bytes: usize,
+    ) -> impl Iterator<Item = Range<usize>> + use<> {
+        let segments = (place.len() - Header::BYTES).div_ceil(datagram_bytes - Header::BYTES);
+        let end = place.end + (segments - 1) * Header::BYTES;
+        if segments > 1 {
+            self.octets.resize(end, 0);
+            self.trains.push((place.start..end, datagram_bytes));
+        }
+        (place.start..end).step_by(datagram_bytes).map(move |start| start..end.min(start + datagram_bytes))
+    }
+
     /// Removes the datagram at `place`, which was appended last.
     pub fn take_back(&mut self, place: &Range<usize>) {
         self.octets.truncate(place.start);
@@ -68,7 +86,10 @@ impl SealBuffer {
     /// # Panics
     /// If one of them is not sealed: its frame would be sent in clear.
     pub fn octets(&self) -> &[u8] {
-        assert!(self.drafts.is_empty(), "datagrams are sealed before they are read");
+        assert!(
+            self.drafts.is_empty() && self.trains.is_empty(),
+            "datagrams are sealed before they are read"
+        );
         &self.octets
     }
 
@@ -76,5 +97,6 @@ impl SealBuffer {
     pub fn clear(&mut self) {
         self.octets.clear();
         self.drafts.clear();
+        self.trains.clear();
     }
 }

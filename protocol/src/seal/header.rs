@@ -85,6 +85,7 @@ pub struct Salt(pub u64);
 /// | 4       | epoch       | derived from the cluster key; selects it during a change   |
 /// | 5       | flags       | 0x01: for one node only; the tag covers its number, too    |
 /// |         |             | 0x02: to be handed on along the ring, see `links/relay.rs` |
+/// |         |             | 0x04: only in the segments of a [train](super::train)      |
 /// | 6..8    | stamp       | of a link frame: see `seal/stamp.rs`; otherwise zero       |
 /// | 8..12   | sender      | [`NodeId`], not zero                                       |
 /// | 12..20  | session     | the sender's [`BootId`]                                    |
@@ -149,6 +150,16 @@ pub enum HeaderError {
     /// The sender's number is zero, which no node has.
     #[error("the sender is node 0")]
     NoSender,
+    /// The datagram is marked as a segment of a train, and cannot be one.
+    #[error("no train has a segment {index} of {count} with {bytes} octets")]
+    Segment {
+        /// The number of the segment, from 0.
+        index: u8,
+        /// The number of segments.
+        count: u8,
+        /// Octets behind the header.
+        bytes: usize,
+    },
 }
 
 impl Header {

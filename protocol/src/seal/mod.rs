@@ -19,6 +19,7 @@
 pub mod header;
 pub mod keys;
 pub mod replay;
+pub mod train;
 
 mod aes_gcm;
 mod buffer;
@@ -191,14 +192,17 @@ impl Sealer {
         Self { secret, cipher, generation: 0, stamper: cluster.stamper().clone(), header }
     }
 
-    /// Seals the datagrams of `batch` that are only laid out, in their order.
+    /// Seals the datagrams of `batch` that are only laid out, in their order, and cuts trains into their segments.
     ///
     /// `salt` must come from the kernel's random number generator, and must be drawn when nothing more is laid out
     /// before this call. Allocates once every 2^26 datagrams.
     pub fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
-        let SealBuffer { octets, drafts } = batch;
+        let SealBuffer { octets, drafts, trains } = batch;
         for draft in drafts.drain(..) {
             self.seal_one(salt, draft, &mut octets[draft.start..draft.start + draft.len]);
+        }
+        for (place, datagram_bytes) in trains.drain(..) {
+            train::cut(&mut octets[place], datagram_bytes);
         }
     }
 

@@ -96,6 +96,9 @@ impl Terms {
     /// request these frames again at once.
     pub const ACCELERATED: u32 = 1;
 
+    /// A frame may travel as a [train](crate::seal::train). Members without this feature would drop its datagrams.
+    pub const TRAINS: u32 = 2;
+
     /// The terms that both members support.
     #[must_use]
     pub fn common(self, other: Self) -> Self {
@@ -105,6 +108,11 @@ impl Terms {
     /// Whether [`Self::ACCELERATED`] is offered.
     pub const fn accelerated(self) -> bool {
         self.features & Self::ACCELERATED != 0
+    }
+
+    /// Whether [`Self::TRAINS`] is offered.
+    pub const fn trains(self) -> bool {
+        self.features & Self::TRAINS != 0
     }
 }
 

@@ -24,6 +24,7 @@ mod joinlist;
 mod joins;
 mod message;
 mod overrun;
+mod payload;
 mod process;
 
 use bytes::Bytes;
@@ -35,7 +36,7 @@ use ipc::message::{
 };
 use protocol::{
     Instant, NodeId, mutant,
-    ring::{Class, Guarantee},
+    ring::{Class, Delivery, Guarantee},
 };
 use tracing::{debug, info, trace, warn};
 
@@ -47,6 +48,7 @@ use self::{
     joins::JoinLimit,
     message::{Content, HeadPool, Ordered},
     overrun::Reading,
+    payload::Payload,
     process::{Assembly, FragmentError, ProcessId},
 };
 use crate::{
@@ -211,17 +213,18 @@ impl Cpg {
     }
 
     /// Handles a cpg message that the ring has delivered. `false`: the message was dropped.
-    pub(crate) fn handle_message(&mut self, sender: NodeId, message: &Bytes, out: &mut Outbox) -> bool {
+    pub(crate) fn handle_message(&mut self, delivery: Delivery, out: &mut Outbox) -> bool {
+        let Delivery { sender, message, rest, .. } = delivery;
         let Ok(Ordered { pid, group, content }) =
-            message::decode(message).inspect_err(|error| trace!(node = %sender, %error, "dropped"))
+            message::decode(&message).inspect_err(|error| trace!(node = %sender, %error, "dropped"))
         else {
             return false;
         };
         let process = ProcessId { node: sender, pid };
         match content {
-            Content::Message(payload) => self.on_message(process, group, payload, out),
+            Content::Message(payload) => self.on_message(process, group, &Payload::new(payload, rest), out),
             Content::Fragment { kind, message_bytes, payload } => {
-                self.on_fragment(process, group, (kind, message_bytes, payload), out)
+                self.on_fragment(process, group, (kind, message_bytes, &Payload::new(payload, rest)), out)
             }
             Content::Join(client) => self.on_join(process, group, client, out),
             Content::Leave(client) => self.on_leave(process, group, client, Reason::Leave, out),
@@ -488,7 +491,7 @@ impl Cpg {
 
 /// Handlers of delivered messages. `false`: the message does not match the current groups and was dropped.
 impl Cpg {
-    fn on_message(&mut self, sender: ProcessId, group: &[u8], payload: Bytes, out: &mut Outbox) -> bool {
+    fn on_message(&mut self, sender: ProcessId, group: &[u8], payload: &Payload, out: &mut Outbox) -> bool {
         let Some(group) = self.groups.group_mut(group) else { return false };
         if group.count(sender, payload.len()).is_none() {
             return false;
@@ -501,9 +504,9 @@ impl Cpg {
                 group: *group.name(),
                 nodeid: sender.node.get(),
                 pid: sender.pid,
-                message: payload.clone(),
+                message: payload.first(),
             };
-            out.notify(client, event);
+            out.notify(client, payload.complete(event));
         }
         true
     }
@@ -512,7 +515,7 @@ impl Cpg {
         &mut self,
         sender: ProcessId,
         group: &[u8],
-        (kind, message_bytes, fragment): (Fragment, u32, Bytes),
+        (kind, message_bytes, fragment): (Fragment, u32, &Payload),
         out: &mut Outbox,
     ) -> bool {
         let Some(group) = self.groups.group_mut(group) else { return false };
@@ -532,9 +535,9 @@ impl Cpg {
                 pid: sender.pid,
                 message_bytes,
                 kind,
-                fragment: fragment.clone(),
+                fragment: fragment.first(),
             };
-            out.notify(client, event);
+            out.notify(client, fragment.complete(event));
         }
         true
     }

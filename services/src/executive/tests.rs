@@ -78,6 +78,7 @@ fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         window_size: 50,
         max_messages: 17,
         accelerated: true,
+        trains_after: Some(RingSettings::TRAINS_AFTER),
         seqno_unchanged_const: 30,
         frame_bytes_max: links.frame_bytes_max(),
         message_bytes_max: MESSAGE_BYTES_MAX,
@@ -243,6 +244,7 @@ impl Net {
     fn heard(&mut self, node: u32) -> Vec<cpg::Event> {
         let event = |effect| match effect {
             Effect::Notify { event: Event::Cpg(event), .. } => Some(event),
+            Effect::Notify { event: Event::CpgLong(event), .. } => Some(event.joined()),
             _ => None,
         };
         self.take(node).into_iter().filter_map(event).collect()

@@ -197,7 +197,8 @@ impl Cluster {
         let (ring, sender) = (self.nodes[&node].ring, self.nodes[&node].member.node);
         let message: Bytes = [&message.head[..], &message.body[..]].concat().into();
         for host in self.nodes.values_mut().filter(|host| host.ring == ring) {
-            let delivery = Delivery { sender, guarantee: Guarantee::Agreed, message: message.clone() };
+            let delivery =
+                Delivery { sender, guarantee: Guarantee::Agreed, message: message.clone(), rest: Vec::new() };
             host.services.handle_delivery(now, delivery, &mut host.out);
             host.turn(now);
         }

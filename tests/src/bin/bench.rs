@@ -156,8 +156,11 @@ fn measure(arguments: &Arguments) {
         return print_calls(arguments, &mut candidates);
     }
     let headings = candidates.iter().map(|ring| format!(" {} messages/s | MB/s | processor |", ring.name()));
-    let (ratio, rule) =
-        if candidates.len() == 2 { (" ratio | ratio of the processor times |", "---|---|") } else { ("", "") };
+    let (ratio, rule) = if candidates.len() == 2 {
+        (" ratio | ratio of the processor times |", "---|---|")
+    } else {
+        ("", "")
+    };
     println!("\n| octets |{}{ratio}", headings.collect::<String>());
     println!("|---|{}{rule}", "---|---|---|".repeat(candidates.len()));
     for &size in &arguments.sizes {

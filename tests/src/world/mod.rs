@@ -105,6 +105,8 @@ pub struct Options {
     pub max_messages: u32,
     /// The token may overtake frames (Accelerated Ring).
     pub accelerated: bool,
+    /// After so many frames without a loss, nodes send trains.
+    pub trains_after: u32,
     /// Rotations without new frames before the token rests.
     pub idle_rotations: u32,
     /// The largest deviation of a clock's rate, in parts per million.
@@ -143,6 +145,7 @@ impl Default for Options {
             window_size: 50,
             max_messages: 17,
             accelerated: true,
+            trains_after: protocol::ring::RingSettings::TRAINS_AFTER,
             idle_rotations: 1,
             drift: 100,
             groups: vec!["alpha"],

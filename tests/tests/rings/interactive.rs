@@ -71,6 +71,44 @@ fn no_stream_keeps_the_token_that_an_interactive_program_waits_for() {
 }
 
 #[test]
+fn beside_streams_the_token_lingers_at_an_interactive_program_and_streams_wait_no_longer_than_alone() {
+    for case in cases([3, 5]) {
+        let mut rings = wide(&case);
+        let (start, visits, mut sent) = (rings.now(), rings.watch.visits.len(), Vec::new());
+        converse(&mut rings, 2_000, 100, |rings, _| {
+            for node in [2, 2, 3, 3] {
+                sent.push((rings.now(), rings.send(node, 100, Guarantee::Agreed)));
+            }
+        });
+        let took = rings.now().since(start);
+        let rotations = (rings.watch.visits.len() - visits) as u32 / case.nodes;
+        let (trip, rotation, longest) = (took / 2_000, took / rotations, longest_wait(&mut rings, &sent));
+        println!(
+            "{case:?}: {trip:?} a round trip, {rotation:?} a rotation, streams wait at most {longest:?}"
+        );
+        // Without it, each round trip is a rotation.
+        assert!(trip <= HOP && rotation >= Duration::from_micros(400), "{case:?}");
+        assert!(longest <= COLLECTED_MAX, "{case:?}: {longest:?}");
+        rings.finish();
+    }
+}
+
+#[test]
+fn two_interactive_programs_do_not_keep_the_token_from_each_other() {
+    for case in cases([3, 5]) {
+        let mut rings = wide(&case);
+        let mut other = rings.send_by(8, 2, 100, Guarantee::Agreed);
+        let longest = converse(&mut rings, 500, 100, |rings, _| {
+            if rings.watch.delivered_at(2, other).is_some() {
+                other = rings.send_by(8, 2, 100, Guarantee::Agreed);
+            }
+        });
+        assert!(longest <= HOP * 3 / 2 * case.nodes + STEP, "{case:?}: {longest:?} is more than a rotation");
+        rings.finish();
+    }
+}
+
+#[test]
 fn on_a_full_network_an_interactive_program_waits_for_small_batches_and_the_network_stays_full() {
     let run = |senders: &[u32], octets: Option<usize>| {
         let mut rings = wide(&Case::of(3));

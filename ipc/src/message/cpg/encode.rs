@@ -1,6 +1,8 @@
 //! Encoding of cpg messages.
 
-use super::{Address, Event, GroupName, MEMBERS_MAX, MEMBERSHIP_ADDRESSES_MAX, Reply, Request, ZeroCopy, id};
+use super::{
+    Address, Event, GroupName, LongEvent, MEMBERS_MAX, MEMBERSHIP_ADDRESSES_MAX, Reply, Request, ZeroCopy, id,
+};
 use crate::message::{
     CsError, Encode, RESPONSE_HEADER_BYTES, Sink, bare,
     layout::{Fixed, length},
@@ -72,12 +74,42 @@ impl Encode for Event {
     }
 
     fn encode(&self, sink: &mut impl Sink) {
-        let bytes = self.encoded_bytes();
+        self.encode_before(0, sink);
+    }
+}
+
+impl Encode for LongEvent {
+    fn encoded_bytes(&self) -> usize {
+        self.event.encoded_bytes() + self.rest.iter().map(|piece| piece.len()).sum::<usize>()
+    }
+
+    fn encode(&self, sink: &mut impl Sink) {
+        self.event.encode_before(self.encoded_bytes() - self.event.encoded_bytes(), sink);
+        self.rest.iter().for_each(|piece| sink.put(piece));
+    }
+}
+
+impl LongEvent {
+    /// The event as a client reads it.
+    ///
+    /// # Panics
+    /// If it has no payload.
+    pub fn joined(&self) -> Event {
+        let mut octets = Vec::with_capacity(self.encoded_bytes());
+        self.encode(&mut octets);
+        Event::decode(&octets.into()).expect("an event that has a payload is decoded as it was encoded")
+    }
+}
+
+impl Event {
+    /// Writes the event. So many `more` octets of its payload will follow.
+    fn encode_before(&self, more: usize, sink: &mut impl Sink) {
+        let bytes = self.encoded_bytes() + more;
         match self {
             Self::Deliver { group, nodeid, pid, message } => {
                 Fixed::<184>::response(id::EVENT_DELIVER, bytes, CsError::Ok)
                     .name(24, group)
-                    .u32(160, length(message.len()))
+                    .u32(160, length(message.len() + more))
                     .u32(168, *nodeid)
                     .u32(176, *pid)
                     .put(sink);
@@ -87,7 +119,7 @@ impl Encode for Event {
                 Fixed::<200>::response(id::EVENT_PARTIAL_DELIVER, bytes, CsError::Ok)
                     .name(24, group)
                     .u32(160, *message_bytes)
-                    .u32(168, length(fragment.len()))
+                    .u32(168, length(fragment.len() + more))
                     .u32(176, *nodeid)
                     .u32(184, *pid)
                     .u32(192, *kind as u32)

@@ -237,6 +237,22 @@ fn a_reply_survives_its_own_encoding() {
 }
 
 #[test]
+fn a_payload_in_pieces_is_encoded_like_one() {
+    let (group, kind) = (name(b"grp"), Fragment::Last);
+    let events = |payload: &'static [u8]| {
+        let (message, fragment) = (Bytes::from(payload), Bytes::from(payload));
+        [
+            Event::Deliver { group, nodeid: 1, pid: 2, message },
+            Event::PartialDeliver { group, nodeid: 1, pid: 2, message_bytes: 99, kind, fragment },
+        ]
+    };
+    for (event, whole) in events(b"he").into_iter().zip(events(b"hello")) {
+        let rest = [Bytes::from("l"), Bytes::from("lo")].into();
+        assert_eq!(encoded(&LongEvent { event, rest }), encoded(&whole));
+    }
+}
+
+#[test]
 fn events_stand_at_corosyncs_offsets() {
     let group = name(b"grp");
     let message = Bytes::from_static(b"hello");

@@ -1,7 +1,7 @@
 //! Clients' messages that wait for the token, in one queue for each program.
 //!
-//! Programs take turns, as in fair queueing (Nagle 1985, RFC 970). A turn is at most the room of one frame. So a message
-//! that fits a frame waits for one frame of each other program, however much they have queued.
+//! Programs take turns, as in fair queueing (Nagle 1985, RFC 970). A turn is at most the room of one datagram. So a message
+//! that fits a datagram waits for one datagram of each other program, however much they have queued.
 //!
 //! Receivers reassemble one client's message of each sender at a time ([`Lane`](crate::wire::Lane)). So only one program
 //! can be sending fragments. Others with a large message wait until that one is complete, and whole messages go between
@@ -21,7 +21,7 @@ pub(super) struct FairQueue {
     turns: VecDeque<u64>,
     /// Octets that the first program has sent in its turn.
     turn_bytes: usize,
-    /// Programs whose first message is larger than a frame. The first of them sends it. The others wait for that.
+    /// Programs whose first message is larger than a datagram. The first of them sends it. The others wait for that.
     large: VecDeque<u64>,
     /// Octets of all messages.
     bytes: usize,
@@ -57,8 +57,9 @@ impl FairQueue {
         queue.push(message);
     }
 
-    /// The queue whose first message is sent next. `room`: octets in an empty frame. There must be a message.
-    pub(super) fn choose(&mut self, room: usize) -> &mut Queue {
+    /// The queue whose first message is sent next, and how many octets its entry may have. `room`: octets in an empty frame of one
+    /// datagram. That is the limit while other programs have turns, also in a larger frame. There must be a message.
+    pub(super) fn choose(&mut self, room: usize) -> (&mut Queue, usize) {
         let program = loop {
             let program = *self.turns.front().expect("the program that may send a large message has turns");
             let entry_bytes = WHOLE_HEAD_BYTES + self.queues.get(&program).map_or(0, Queue::left);
@@ -71,7 +72,8 @@ impl FairQueue {
                 self.turns.pop_front();
             }
         };
-        self.queues.get_mut(&program).expect("a program has turns while it has messages")
+        let queue = self.queues.get_mut(&program).expect("a program has turns while it has messages");
+        (queue, if self.turns.len() > 1 { room } else { usize::MAX })
     }
 
     /// Whether this program may send its large message now. If not, it has its place behind others.

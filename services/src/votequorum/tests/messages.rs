@@ -23,7 +23,7 @@ fn a_message_of_another_configuration_changes_nothing() {
     let now = cluster.now;
     let host = cluster.host(1);
     let sender = host.member.node;
-    let delivery = |message| Delivery { sender, guarantee: Guarantee::Safe, message };
+    let delivery = |message| Delivery { sender, guarantee: Guarantee::Safe, message, rest: Vec::new() };
     host.services.handle_delivery(now, delivery(stale), &mut host.out);
     host.services.handle_delivery(now, delivery(Bytes::from_static(&[3, 99])), &mut host.out);
     host.turn(now);
@@ -39,7 +39,7 @@ fn a_device_with_more_votes_than_can_be_counted_breaks_no_other_node() {
     let message = Ordered::Change(Change::Device(device)).encode(&ring);
     let (now, sender) = (cluster.now, cluster.nodes[&2].member.node);
     let host = cluster.host(1);
-    let delivery = Delivery { sender, guarantee: Guarantee::Agreed, message };
+    let delivery = Delivery { sender, guarantee: Guarantee::Agreed, message, rest: Vec::new() };
     host.services.handle_delivery(now, delivery, &mut host.out);
     host.turn(now);
     let stake = host.services.stake(3);

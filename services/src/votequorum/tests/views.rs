@@ -238,7 +238,7 @@ fn quorum_that_members_may_have_heard_of_and_this_node_never_is_waited_for() {
     let sender = host.member.node;
     host.services.handle_delivery(
         now,
-        Delivery { sender, guarantee: Guarantee::Safe, message: change },
+        Delivery { sender, guarantee: Guarantee::Safe, message: change, rest: Vec::new() },
         &mut host.out,
     );
     host.turn(now);

@@ -111,6 +111,10 @@ pub(crate) fn a_piece_of_another_message_ends_none() {
     let mut assembler = Assembler::new(100);
     let sender = NodeId::new(1).expect("not zero");
     let piece = |message, offset| Fragment { message, offset, total: 6 };
-    assert_eq!(assembler.push(sender, piece(1, 0), b"abc"), None::<Bytes>);
-    assert_eq!(assembler.push(sender, piece(3, 3), b"xyz"), None, "two messages became one");
+    assert_eq!(assembler.push(sender, piece(1, 0), &Bytes::from_static(b"abc"), b"abc"), None);
+    assert_eq!(
+        assembler.push(sender, piece(3, 3), &Bytes::from_static(b"xyz"), b"xyz"),
+        None,
+        "two messages became one"
+    );
 }

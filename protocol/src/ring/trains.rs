@@ -1,0 +1,109 @@
+//! Whether a node sends its frames as trains: sealed once, in several datagrams (`seal/train.rs`).
+//!
+//! A train costs all members less processor time than its datagrams would as single frames. But if one datagram is lost or overtaken,
+//! all are retransmitted. So a node sends trains only after it has sent for a while without any loss in the ring, and stops with the
+//! first one. If trains fail at once, it waits twice as long before the next attempt.
+
+use crate::wire::{Seq, Token};
+
+/// The choice of one node on one ring. Amounts are in flow control's units.
+#[derive(Debug)]
+pub(super) struct Trains {
+    /// [`RingSettings::trains_after`](super::RingSettings::trains_after), if this ring can have trains.
+    least: Option<u32>,
+    /// Frames that this node has numbered since the last loss.
+    lossless: u32,
+    /// Trains begin after so many.
+    needed: u32,
+    /// `token.seq` as this node passed it on before the last time.
+    overdue: Seq,
+}
+
+impl Trains {
+    pub(super) fn new(least: Option<u32>) -> Self {
+        Self { least, lossless: 0, needed: least.unwrap_or(0), overdue: Seq(0) }
+    }
+
+    /// Whether the next frame may be a train.
+    pub(super) fn are_allowed(&self) -> bool {
+        self.least.is_some() && self.lossless >= self.needed
+    }
+
+    /// This node has numbered frames of this weight.
+    pub(super) fn on_numbered(&mut self, frames: u32) {
+        self.lossless = self.lossless.saturating_add(frames);
+    }
+
+    /// The token has come. This node has passed it on with the place `passed`.
+    ///
+    /// A request does not reach this node if a member on the way serves it. But `aru` does: every member has lowered it in the last
+    /// rotation to what it held then, and frames that the token had overtaken were there by then, unless they were lost.
+    pub(super) fn on_token(&mut self, token: &Token, passed: Seq) {
+        let overdue = std::mem::replace(&mut self.overdue, passed);
+        let Some(least) = self.least.filter(|_| token.aru < overdue || !token.rtr.is_empty()) else { return };
+        if let Some(lasted) = self.lossless.checked_sub(self.needed) {
+            self.needed =
+                if lasted < WORTHWHILE { self.needed.saturating_mul(2).clamp(1, NEEDED_MAX) } else { least };
+        }
+        self.lossless = 0;
+    }
+}
+
+/// Trains that end after fewer frames have saved less than their loss costs: that can be all frames of three visits.
+const WORTHWHILE: u32 = 4_096;
+
+/// The longest wait for another attempt. At 1 Gb/s, so many frames take twelve seconds.
+const NEEDED_MAX: u32 = 1 << 20;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        node::NodeId,
+        ring_id::{RingId, RingSeq},
+    };
+
+    /// The token comes with this `aru`, after this node has passed it on with the place `passed`.
+    fn visit(trains: &mut Trains, passed: u64, aru: u64) {
+        let ring = RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 };
+        trains.on_token(&Token { seq: Seq(passed), aru: Seq(aru), ..Token::first(ring) }, Seq(passed));
+    }
+
+    /// How many frames are numbered until trains begin.
+    fn wait(trains: &mut Trains) -> usize {
+        let single = || (!trains.are_allowed()).then(|| trains.on_numbered(1));
+        std::iter::from_fn(single).count()
+    }
+
+    #[test]
+    fn frames_that_the_token_has_overtaken_are_no_loss() {
+        let mut trains = Trains::new(Some(10));
+        assert_eq!(wait(&mut trains), 10);
+        for (passed, aru) in [(10, 0), (20, 10), (30, 20)] {
+            visit(&mut trains, passed, aru);
+        }
+        assert!(trains.are_allowed());
+        visit(&mut trains, 40, 29);
+        assert!(!trains.are_allowed(), "a member lacks a frame although no request has come here");
+    }
+
+    #[test]
+    fn each_failed_attempt_doubles_the_wait_and_a_long_one_ends_that() {
+        let mut trains = Trains::new(Some(10));
+        visit(&mut trains, 1, 0);
+        for (lasts, next_wait) in [(0, 20), (WORTHWHILE - 1, 40), (5, 80), (WORTHWHILE, 10)] {
+            wait(&mut trains);
+            trains.on_numbered(lasts);
+            // One loss shows in several visits.
+            (0..3).for_each(|_| visit(&mut trains, 1, 0));
+            assert_eq!(wait(&mut trains), next_wait);
+        }
+    }
+
+    #[test]
+    fn a_ring_with_a_member_that_cannot_receive_trains_has_none() {
+        let mut trains = Trains::new(None);
+        trains.on_numbered(u32::MAX);
+        assert!(!trains.are_allowed());
+    }
+}
