@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ipc::message::{ClientId, Encode, Event, Incoming, Reply, Request, Service, cfg, evs};
+use ipc::message::{ClientId, Encode, Event, Incoming, Reply, Request, Service, cfg, cpg, evs};
 use protocol::{BootId, Instant, RingSeq, ring::Boot, seal::Salt};
 use services::{
     Executive,
@@ -185,6 +185,16 @@ impl Node {
         let mut octets = Vec::new();
         event.encode(&mut octets);
         assert_eq!(octets.len(), event.encoded_bytes());
-        assert_eq!(Event::decode(service, octets.into()).as_ref(), Ok(event), "as the client reads it");
+        let mut whole = event.clone();
+        if let Event::CpgLong(long) = event {
+            let mut joined = long.event.clone();
+            if let cpg::Event::Deliver { message: first, .. }
+            | cpg::Event::PartialDeliver { fragment: first, .. } = &mut joined
+            {
+                *first = [std::slice::from_ref(&*first), &long.rest].concat().concat().into();
+            }
+            whole = Event::Cpg(joined);
+        }
+        assert_eq!(Event::decode(service, octets.into()), Ok(whole), "as the client reads it");
     }
 }
