@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Candidate, HalfLoad, chart::readable, in_turn, round_trips};
+use super::{Candidate, ETHERNET_MTU, HalfLoad, chart::readable, in_turn, round_trips};
 use crate::system::{compile, trials::percentile};
 
 /// Round trips in microseconds, ascending, for each ring.
@@ -12,6 +12,9 @@ pub struct Latency {
     pub(super) loaded: Vec<Vec<f64>>,
     /// The same load, but the program has real-time priority. So it does not wait for the programs that make the load.
     pub(super) real_time: Vec<Vec<f64>>,
+    /// On an idle ring like the first one, while that one has its load. Only the processors are shared, so no rule for the token
+    /// can make `loaded` faster than this.
+    pub(super) beside: Vec<f64>,
     /// Half of the messages a second that each ring carries.
     pub(super) loads: Vec<f64>,
 }
@@ -22,15 +25,22 @@ impl Latency {
         let program = compile("cpg_roundtrip", &["-lcpg"]);
         let alone = in_turn(rings, TURNS, |_, ring| ring.round_trips(&program, TRIPS));
         let mut loads: Vec<_> = rings.iter().map(Candidate::half_load).collect();
-        let loaded =
-            in_turn(rings, TURNS, |index, ring| loads[index].during(|| ring.round_trips(&program, TRIPS)));
+        let idle = Candidate::start("idle", rings[0].cluster.spec().clone(), ETHERNET_MTU);
+        let mut beside = Vec::new();
+        let loaded = in_turn(rings, TURNS, |index, ring| {
+            if index == 0 {
+                beside.push(loads[index].during(|| idle.round_trips(&program, TRIPS)));
+            }
+            loads[index].during(|| ring.round_trips(&program, TRIPS))
+        });
         let real_time = in_turn(rings, TURNS, |index, ring| {
             let words = ["--rr", "1", &program.to_string_lossy(), "roundtrip", &TRIPS.to_string()];
             loads[index].during(|| round_trips(&ring.cluster, Path::new("chrt"), words))
         });
         let [alone, loaded, real_time] =
             [alone, loaded, real_time].map(|rings| rings.into_iter().map(ascending_us).collect());
-        Self { alone, loaded, real_time, loads: loads.iter().map(HalfLoad::messages_per_s).collect() }
+        let loads = loads.iter().map(HalfLoad::messages_per_s).collect();
+        Self { alone, loaded, real_time, beside: ascending_us(beside), loads }
     }
 
     /// A Markdown table. `names`: those of the rings.
@@ -42,7 +52,8 @@ impl Latency {
         let loads = self.loads.iter().map(|load| format!("half: {} messages a second", readable(*load)));
         let real_time =
             self.real_time.iter().map(|trips| ("half; the program has real-time priority".to_owned(), trips));
-        let rows = alone.chain(loads.zip(&self.loaded)).chain(real_time);
+        let beside = ("half, but on another ring of this machine".to_owned(), &self.beside);
+        let rows = alone.chain(loads.zip(&self.loaded)).chain(real_time).chain([beside]);
         for ((load, trips), name) in rows.zip(names.iter().cycle()) {
             let [median, p90, p99] = PERCENTS.map(|percent| readable(percentile(trips, percent)));
             text += &format!("| {load} | {name} | {median} us | {p90} us | {p99} us |\n");

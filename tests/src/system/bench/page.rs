@@ -310,6 +310,7 @@ mod tests {
                 alone: vec![vec![150.0; 9], vec![400.0; 9]],
                 loaded: vec![vec![450.0; 9], vec![4_000.0; 9]],
                 real_time: vec![vec![300.0; 9], vec![900.0; 9]],
+                beside: vec![350.0; 9],
                 loads: vec![24_000.0, 6_000.0],
             },
         }
@@ -329,6 +330,7 @@ mod tests {
             "| processor time of all daemons for a full frame, 1,400 octets | 7.00 us | 28.0 us | 5.6 us |",
             "| processor time of all daemons at 100 messages a second, of a core | 4.00 % | 70.0 % | 5 % |",
             "| round trip of a small message at half load, 99 % | 450 us | 4,000 us | 500 us |",
+            "| half, but on another ring of this machine | this daemon | 350 us | 350 us | 350 us |",
             "| 1 | 64 | 48,000 | 12,000 | 4.0 | 0.32 us | 1.28 us |",
             "| 3 | 1,047,552 | 48,000 | 12,000 | 4.0 | 5,238 us | 20,951 us |",
         ] {
