@@ -516,6 +516,7 @@ impl Executive {
     fn watch(&mut self, now: Instant) {
         self.watch_wait(now);
         self.links.handle_rotation(now, self.ring.rotation());
+        self.ring.handle_spare_links(self.links.has_spares());
         let ring = RingWatch { operational: self.ring.is_operational(), visits: self.ring.presence() };
         self.services.watch(now, ring, &mut self.out);
     }

@@ -165,6 +165,27 @@ fn faults_of_one_link_change_no_ring_in_any_mode() {
 }
 
 #[test]
+fn a_steady_sender_soon_finds_that_the_link_in_use_has_failed() {
+    // With one link, it would keep the token for up to 180 ms.
+    const INTERVAL: Duration = Duration::from_millis(10);
+    Matrix::new(seed!()).nodes([2, 3]).losses([0]).rounds(6).play(|case| {
+        let mut world = linked(case, Options::default());
+        let send = |world: &mut Cluster, count| {
+            for _ in 0..count {
+                world.sends("a", 1, 100, Guarantee::Agreed);
+                world.run_for(INTERVAL);
+            }
+        };
+        send(&mut world, 20 + 3 * case.round);
+        let before = Before::new(&world);
+        world.fail_switch(0);
+        send(&mut world, 40);
+        println!("{:?}", world.longest_gap_since(before.at));
+        before.check(&world, case, Duration::from_millis(80));
+    });
+}
+
+#[test]
 fn an_idle_ring_survives_the_failure_of_the_link_in_use() {
     // No frame shows the failure, only the token does.
     Matrix::new(seed!()).nodes([2, 3, 8, 16, 32]).losses([0]).rounds(3).play(|case| {

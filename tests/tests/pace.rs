@@ -47,6 +47,69 @@ fn a_message_costs_a_few_packets_at_any_rate() {
     }
 }
 
+/// Node 2 sends so many messages, one after each interval. Returns their ids.
+fn send_steadily(rings: &mut Rings, count: u32, interval: Duration) -> Vec<u64> {
+    let send = |_| {
+        let id = rings.send(2, 100, Guarantee::Agreed);
+        rings.run_for(interval);
+        id
+    };
+    (0..count).map(send).collect()
+}
+
+#[test]
+fn a_steady_sender_keeps_the_token_for_as_long_as_an_idle_ring_does() {
+    for case in cases([2, 3, 8]) {
+        // The daemon's default allowance lasts for a whole rest.
+        let case = case.tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
+        for interval in [1, 10, 20].map(Duration::from_millis) {
+            let mut rings = Rings::formed(&case);
+            let (start, before) = (rings.now(), rings.watch.visits.len());
+            rings.run_for(interval * 200);
+            let (idle, before) = (rings.watch.visits.len() - before, rings.watch.visits.len());
+            send_steadily(&mut rings, 200, interval);
+            let visits = rings.watch.visits.len() - before;
+            println!("{case:?}, {interval:?}: {idle} and {visits} visits in {:?}", rings.now().since(start));
+            // The first message fetches the token, and is a single one.
+            assert!(
+                visits <= idle + 5 * case.nodes as usize,
+                "{case:?}, {interval:?}: {visits}, idle {idle}"
+            );
+            rings.finish();
+        }
+    }
+}
+
+#[test]
+fn a_lost_frame_of_a_steady_sender_does_not_wait_for_the_end_of_the_rest() {
+    const COUNT: u32 = 24;
+    for case in cases([2, 3, 8]) {
+        for (lost, lost_requests) in (1..=COUNT).flat_map(|lost| [(lost, 0), (lost, 1)]) {
+            let mut rings = Rings::formed(&case);
+            let (mut frames, mut requests) = (0, 0);
+            rings.fault(move |passing| {
+                let is_frame = passing.is_data() && passing.to == 1 && !passing.again;
+                let is_request = matches!(passing.frame, Frame::HoldCancel(_)) && passing.from == 1;
+                frames += u32::from(is_frame);
+                requests += u32::from(is_request);
+                let is_lost = is_frame && frames == lost || is_request && requests <= lost_requests;
+                if is_lost { Fate::Lose } else { Fate::Pass }
+            });
+            let ids = send_steadily(&mut rings, COUNT, Duration::from_millis(10));
+            rings.run_until_delivered(Duration::from_secs(1));
+            let longest = ids.iter().map(|&id| wait(&rings, 1, id)).max().expect("some messages");
+            // The next frame shows the gap. After the last frame, the token goes round.
+            let is_shown = lost + lost_requests < COUNT;
+            let most = if is_shown { 13 + 10 * lost_requests } else { 28 + 10 * lost_requests };
+            assert!(
+                longest <= Duration::from_millis(most.into()),
+                "{case:?}: frame {lost} and {lost_requests} requests are lost: {longest:?}"
+            );
+            rings.finish();
+        }
+    }
+}
+
 #[test]
 fn a_program_that_waits_for_its_message_gets_it_at_once() {
     for case in cases([2, 3, 5, 8]) {

@@ -145,6 +145,33 @@ fn a_pause_changes_no_idle_ring_however_long_the_token_has_rested() {
 }
 
 #[test]
+fn a_pause_changes_no_ring_however_long_a_steady_sender_has_kept_the_token() {
+    // Node b takes the token from a, which has sent last and expects it back at once.
+    const INTERVAL: Duration = Duration::from_millis(10);
+    Matrix::new(seed!()).nodes([3]).losses([0]).rounds(10).play(|case| {
+        let mut world = case.daemons_at_rest(Options::default(), Duration::from_secs(15));
+        let send = |world: &mut Cluster, count| {
+            for _ in 0..count {
+                world.sends("b", 1, 100, Guarantee::Agreed);
+                world.run_for(INTERVAL);
+            }
+        };
+        send(&mut world, 5);
+        world.sends("b", 1, 100, Guarantee::Agreed);
+        world.run_for(INTERVAL / 5);
+        world.sends("a", 2, 100, Guarantee::Agreed);
+        world.run_for(INTERVAL);
+        send(&mut world, 2 * case.round);
+        let before = world.rings_told();
+        let pause = Timing::of_daemon(case.nodes).token_timeout.min(Duration::from_secs(1)) * 9 / 10;
+        world.pause("c", pause);
+        send(&mut world, 200);
+        assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 0);
+        world.finish();
+    });
+}
+
+#[test]
 fn clocks_that_are_a_thousandth_fast_or_slow_keep_every_bound() {
     Matrix::new(seed!()).losses([0, 10, 100]).play(|case| {
         let mut world = case.starting(Options { drift: 1000, ..Options::default() });

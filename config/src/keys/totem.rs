@@ -200,7 +200,7 @@ pub(super) static TOTEM: Section = Section {
         no_effect("heartbeat_failures_allowed", HEARTBEAT).map(MapType::U32),
         no_effect("max_network_delay", HEARTBEAT).map(MapType::U32),
         no_effect("block_unlisted_ips", "packets from machines that are not in the list of nodes are always dropped"),
-        no_effect("cancel_token_hold_on_retransmit", "the token is held only while the ring is idle"),
+        no_effect("cancel_token_hold_on_retransmit", "a member that misses a frame always gets the token"),
         no_effect("knet_mtu", "see netmtu").map(MapType::U32),
         no_effect("knet_pmtud_interval", "the path MTU is measured continuously; see netmtu")
             .map(MapType::U32),

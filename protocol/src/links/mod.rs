@@ -333,7 +333,7 @@ impl Links {
                 let place = self.lay_out(Class::Frame, None, frame);
                 self.queue(Recipients::All, &place);
                 let is_redundant = matches!(routing, Routing::Redundant | Routing::Retransmitted);
-                if is_redundant && !self.batch.spares().is_empty() {
+                if is_redundant && self.has_spares() {
                     self.queue(Recipients::Spares, &place);
                 }
             }
@@ -375,6 +375,11 @@ impl Links {
     /// The current status of all configured links, ascending by node and link.
     pub fn links(&self) -> impl Iterator<Item = LinkStatus> {
         self.peers.iter().flat_map(|peer| peer.links.iter().map(|link| link.status(peer.node)))
+    }
+
+    /// Whether a peer with a proven session has a connected link that is not in use.
+    pub fn has_spares(&self) -> bool {
+        !self.batch.spares().is_empty()
     }
 
     /// Whether datagrams are encrypted or at least authenticated.

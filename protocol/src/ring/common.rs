@@ -81,6 +81,8 @@ pub(super) struct Common {
     pub(super) damping: Damping,
     /// How large a frame each path carries.
     paths: Paths,
+    /// Whether a peer can be reached over a link that is not in use.
+    pub(super) has_spare_links: bool,
     /// When the token was here in the installed ring.
     pub(super) visits: Visits,
     /// The places that this node served when the token last had requests.
@@ -125,6 +127,7 @@ impl Common {
             reach: Reach::new(me, Stake::equal(settings.peers + 1)),
             damping: Damping::default(),
             paths: Paths::new(),
+            has_spare_links: false,
             visits: Visits { previous: now, last: now },
             served: BTreeSet::new(),
             repeated_at: Instant::ZERO,

@@ -213,6 +213,12 @@ impl Ring {
         self.common.on_path(member.node, Some(frame_bytes));
     }
 
+    /// Whether a peer can be reached over a link that is not in use. Then the token goes round sooner after a frame, so that a
+    /// failure of the link in use is found sooner.
+    pub fn handle_spare_links(&mut self, has_spare_links: bool) {
+        self.common.has_spare_links = has_spare_links;
+    }
+
     /// Takes over the times and the number of peers from `settings`. A new time takes effect when its timer is armed
     /// next, but a longer token timeout at once. The other settings stay as they are, because the members have agreed on
     /// them.

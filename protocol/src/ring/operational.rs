@@ -20,7 +20,7 @@ use super::{
     roll_call::RollCall,
     rules,
     sort_queue::PLACES_MAX,
-    stay::{CONVERSING, STREAM_MESSAGES, Situation, Visit, batch_frames, proof_at},
+    stay::{CONVERSING, Proof, STREAM_MESSAGES, Situation, Visit, batch_frames, proof_at},
     timers::Timer,
     trace::TraceEvent,
     trains::Trains,
@@ -69,7 +69,7 @@ pub(super) struct Operational {
     missed_at: Option<Instant>,
     /// When this node passed the token on. `None` before the first time: other members may still have to install the ring.
     passed_at: Option<Instant>,
-    /// The token was passed on, and this node had sent last. So it comes back without a rest at another member.
+    /// The token was passed on, and this node had sent last. So it comes back without a rest, unless another member sends.
     comes_back: bool,
     /// The token was passed on with this node's [`Token::haste`]. So no other member keeps it.
     has_hastened: bool,
@@ -81,6 +81,8 @@ pub(super) struct Operational {
     defers_cancel: bool,
     /// One of them was sent to all members.
     has_asked_all: bool,
+    /// When this node last requested the token because it lacked a frame.
+    repair_requested_at: Instant,
     /// The token, while it stays here.
     held: Option<Token>,
     /// A member's pause was announced.
@@ -133,6 +135,7 @@ impl Operational {
             cancels: 0,
             defers_cancel: false,
             has_asked_all: false,
+            repair_requested_at: Instant::ZERO,
             held: None,
             roll_call: None,
         }
@@ -292,7 +295,7 @@ impl Operational {
         if common.now < self.visit.numbers_from {
             return 0;
         }
-        let (is_streaming, is_next_batch) = (self.demand.is_streaming(common.now), self.visit.has_more);
+        let is_next_batch = self.visit.has_more;
         let batch_max = if self.flow.others_wait(token) && !self.visit.is_hasty {
             fresh_max
         } else {
@@ -314,15 +317,28 @@ impl Operational {
         if fresh > 0 {
             let now = common.now;
             let first = *self.visit.numbered_at.get_or_insert(now);
-            let loses = self.missed_at.is_some_and(|last| now.since(last) < LOSSES_REMEMBERED);
             if !is_next_batch {
                 let interval = now.since(self.numbered_at);
-                self.visit.proof_at = Some(proof_at(first, now, interval, loses || is_streaming));
+                self.visit.proof_at =
+                    Some(proof_at(first, now, interval, self.proof(common, fresh < fresh_max)));
             }
             self.numbered_at = now;
             self.last = (token.seq, common.me.node);
         }
         fresh
+    }
+
+    /// What can show that the frames of this visit have arrived. `may_send`: the allowance is not used up.
+    fn proof(&self, common: &Common, may_send: bool) -> Proof {
+        let loses = self.missed_at.is_some_and(|last| common.now.since(last) < LOSSES_REMEMBERED);
+        if loses || self.demand.is_streaming(common.now) {
+            Proof::Busy
+        } else if common.has_spare_links {
+            Proof::Rotation
+        } else {
+            let rest_end = self.visit.came_at + common.settings.token_hold;
+            Proof::NextFrame { until: if may_send { rest_end } else { common.now } }
+        }
     }
 
     /// Sends the frames of this visit and passes the token on. In an accelerated ring the last frames follow the token.
@@ -456,6 +472,9 @@ impl Operational {
                 // This node has asked another member, or none.
                 self.await_token(common);
             }
+            if common.installed.queue.aru() < seq {
+                self.request_repair(common, sender);
+            }
         }
         common.deliver_ready();
     }
@@ -550,7 +569,9 @@ impl Operational {
 
     /// How long the token may have rested since it came here last, or may still rest.
     pub(super) fn rest(&self, common: &Common) -> Duration {
-        let passed_at = self.passed_at.filter(|_| self.comes_back);
+        // A member that has requested the token, or has sent since, may keep it while it sends steadily.
+        let is_taken = self.is_requested() || self.last.1 != common.me.node;
+        let passed_at = self.passed_at.filter(|_| self.comes_back && !is_taken);
         passed_at.map_or(common.settings.token_hold, |passed_at| passed_at.since(common.visits.last))
     }
 

@@ -4,8 +4,8 @@
 //!
 //! - It rests at the node that has numbered the last frame, because the next message probably comes from there. That node
 //!   numbers a new message at once. Another member that has a message requests the token.
-//! - After a frame, the token makes one rotation, which shows whether the frame has arrived. If a node sends often, several
-//!   frames share a rotation.
+//! - After a frame, the token makes one rotation, which shows whether the frame has arrived. If a node sends steadily, its
+//!   frames share a rotation. Each of them shows whether the one before has arrived, and a member that lacks one requests the token.
 //! - If several members send, the token goes round.
 //! - If programs stream, the token stays until their messages are due (`demand.rs`). So a visit serves many. It does not stay
 //!   while another member requests it.
@@ -19,11 +19,10 @@ use std::time::Duration;
 
 use crate::time::Instant;
 
-/// The first frame of a visit waits at most this long for the rotation that shows whether it has arrived.
+/// A frame waits at most this long for the rotation, or for the next frame, that shows whether it has arrived.
 const UNPROVEN_MAX: Duration = Duration::from_millis(25);
 
-/// The same if a member has lacked frames lately, so that it gets them soon, or if programs stream: then a rotation costs little for
-/// each message.
+/// The same in a busy ring.
 const UNPROVEN_MAX_BUSY: Duration = Duration::from_millis(5);
 
 /// The token lingers for this long. With a rotation, that is about the time for which streams are collected.
@@ -43,6 +42,17 @@ const FRAME_TIME: Duration = Duration::from_micros(12);
 
 /// The next batch waits for the next turn of the node's loop. That is any time after the present one.
 const NEXT_TURN: Duration = Duration::from_nanos(1);
+
+/// What can show that the frames of a visit have arrived.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Proof {
+    /// A rotation, or the next frame, if this visit can still number that: its rest and its allowance are limited.
+    NextFrame { until: Instant },
+    /// Only a rotation. If the link in use fails, no next frame arrives either, but the token finds another link.
+    Rotation,
+    /// An early rotation. A member has lacked frames lately, or programs stream: then a rotation costs little for each message.
+    Busy,
+}
 
 /// One visit of the token.
 #[derive(Clone, Copy, Debug)]
@@ -127,8 +137,12 @@ impl Situation {
 /// When the rotation begins that shows whether the frames of a visit have arrived. The first one was numbered at `first`, the
 /// last one now, and the one before it `interval` earlier. If the next one will probably come too late to share the rotation,
 /// the token leaves with the last one.
-pub(super) fn proof_at(first: Instant, now: Instant, interval: Duration, is_busy: bool) -> Instant {
-    let latest = first + if is_busy { UNPROVEN_MAX_BUSY } else { UNPROVEN_MAX };
+pub(super) fn proof_at(first: Instant, now: Instant, interval: Duration, proof: Proof) -> Instant {
+    let latest = match proof {
+        Proof::NextFrame { until } => until.min(now + UNPROVEN_MAX),
+        Proof::Rotation => first + UNPROVEN_MAX,
+        Proof::Busy => first + UNPROVEN_MAX_BUSY,
+    };
     if now + interval < latest { latest } else { now }
 }
 
@@ -174,17 +188,16 @@ mod tests {
 
     #[test]
     fn frames_of_a_busy_sender_share_a_rotation_and_a_single_one_gets_its_own() {
-        let proof_at = |first, now, interval_ms, is_busy| {
-            proof_at(at(first), at(now), Duration::from_millis(interval_ms), is_busy)
+        let proofs = |first, now, interval_ms| {
+            let interval = Duration::from_millis(interval_ms);
+            [Proof::NextFrame { until: at(280) }, Proof::Rotation, Proof::Busy]
+                .map(|proof| proof_at(at(first), at(now), interval, proof))
         };
-        assert_eq!(proof_at(100, 100, 1_000, false), at(100), "the only one for a while");
-        assert_eq!(proof_at(100, 100, 10, false), at(125), "two others will come");
-        assert_eq!(proof_at(100, 120, 10, false), at(120), "the next one comes too late");
-        assert_eq!(
-            [1, 10].map(|interval| proof_at(100, 100, interval, true)),
-            [at(105), at(100)],
-            "a busy ring"
-        );
+        assert_eq!(proofs(100, 100, 25), [100, 100, 100].map(at), "the only one for a while");
+        assert_eq!(proofs(100, 100, 1), [125, 125, 105].map(at), "many others will come");
+        assert_eq!(proofs(100, 100, 10), [125, 125, 100].map(at), "two others will come");
+        assert_eq!(proofs(100, 120, 10), [145, 120, 120].map(at), "the next one is too late for the first");
+        assert_eq!(proofs(100, 275, 10), [275, 275, 275].map(at), "the rest ends before the next one");
     }
 
     #[test]

@@ -1,11 +1,13 @@
-//! How a member with messages gets a token that may stay elsewhere: by a hold-cancel, or in advance by haste.
+//! How a member with messages, or with a gap in its frames, gets a token that may stay elsewhere: by a hold-cancel, or in advance by haste.
 
 use std::time::Duration;
+
+use bytes::Bytes;
 
 use super::Operational;
 use crate::{
     links::{Destination, Routing},
-    node::Member,
+    node::{Member, NodeId},
     ring::{common::Common, rules, timers::Timer},
     wire::{HoldCancel, Token},
 };
@@ -46,8 +48,7 @@ impl Operational {
         if self.defers_cancel {
             return common.timers.arm(Timer::TokenHold, due);
         }
-        let notice = HoldCancel { ring: common.installed.ring, token_seq: self.keeper.accepted() };
-        let frame = common.build(|out| notice.encode(out));
+        let frame = self.request(common);
         let (seq, node) = self.last;
         let is_known = seq == common.installed.high_seen
             && node != common.me.node
@@ -70,6 +71,23 @@ impl Operational {
             self.keeper.patience().saturating_mul(self.cancels).min(hold / CANCEL_AGAIN_DIVISOR)
         };
         common.timers.arm(Timer::TokenHold, common.now + wait);
+    }
+
+    /// A new frame has come, and an earlier one is missing. Only the token can carry a request for it, and the sender may keep the
+    /// token while it sends. If this request is lost, a later frame causes another one.
+    pub(super) fn request_repair(&mut self, common: &mut Common, sender: NodeId) {
+        let waited = common.now.since(self.repair_requested_at.max(common.visits.last));
+        if waited >= REPAIR_PATIENCE && self.held.is_none() {
+            self.repair_requested_at = common.now;
+            let frame = self.request(common);
+            common.send(Destination::Node(sender), frame);
+        }
+    }
+
+    /// A hold-cancel for the next visit.
+    fn request(&self, common: &mut Common) -> Bytes {
+        let notice = HoldCancel { ring: common.installed.ring, token_seq: self.keeper.accepted() };
+        common.build(|out| notice.encode(out))
     }
 
     pub(in crate::ring) fn on_hold_cancel(&mut self, common: &mut Common, from: Member, notice: HoldCancel) {
@@ -110,6 +128,10 @@ impl Operational {
 
 /// A hold-cancel that brought no token is sent again after the hold time divided by this, at the latest.
 const CANCEL_AGAIN_DIVISOR: u32 = 8;
+
+/// A member that lacks a frame requests the token only after this time without a visit or a request. In a busy ring, the token
+/// comes sooner by itself.
+const REPAIR_PATIENCE: Duration = Duration::from_millis(8);
 
 /// While several members send, a request goes to all in a ring of at most this size. In a larger one, a rotation takes about as
 /// long as members collect messages.
