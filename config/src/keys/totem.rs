@@ -60,10 +60,10 @@ pub(super) static TOTEM: Section = Section {
             .reloads()
             .any_number()
             .doc(
-                "How long the token rests at a node while the ring is idle. Must be less than token_retransmit, \
-                 otherwise the other nodes retransmit the token. Above 250 ms, an idle ring needs more packets, \
-                 because the token no longer shows soon enough that all nodes are alive. An idle ring waits for its \
-                 token this much longer than the token timeout.",
+                "How long the token rests at a node while the ring is idle, or while only that node sends. Must be \
+                 less than token_retransmit, otherwise the other nodes retransmit the token. Above 250 ms, an idle \
+                 ring needs more packets, because the token no longer shows soon enough that all nodes are alive. An \
+                 idle ring waits for its token this much longer than the token timeout.",
             ),
         milliseconds("join", 1, 60_000).or("50").common().reloads().any_number().doc(
             "Time between two join messages of a node while a new ring forms. Must be less than consensus.",
