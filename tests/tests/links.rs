@@ -180,7 +180,6 @@ fn a_steady_sender_soon_finds_that_the_link_in_use_has_failed() {
         let before = Before::new(&world);
         world.fail_switch(0);
         send(&mut world, 40);
-        println!("{:?}", world.longest_gap_since(before.at));
         before.check(&world, case, Duration::from_millis(80));
     });
 }
