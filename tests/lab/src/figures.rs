@@ -1,0 +1,452 @@
+//! The figures of redundant links, idle rings, failures and large messages, as one table: `ring-trials figures`.
+//!
+//! Each part starts clusters of its own, with default settings, and prints a row as soon as it is measured. Where
+//! Debian's corosync can do the same, it is measured in the same run. "Processors busy" is the load of the whole machine
+//! during the measurement: near 100 %, the machine is the limit and not the daemon. The table can go to
+//! `docs/performance.md`, too.
+
+use std::{
+    fmt, fs,
+    panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    path::PathBuf,
+    thread,
+    time::{Duration, Instant},
+};
+
+use clap::ValueEnum;
+use serde_json::{Value, json};
+
+use crate::{
+    Client, ClientOptions, Cluster, Event, Flavour, NodeNumber, Spec,
+    bench::{Candidate, ETHERNET_MTU, page::machine},
+    link_trials::{LinkFault, LinkTrials},
+    marked_part::{MarkedPart, TRIALS},
+    trials::{Cut, Nuisance, Trials, percentile},
+};
+
+/// A group of figures.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub enum Part {
+    /// The longest time without a message, and changes of the membership, while an interface of one of two links is down,
+    /// or the link drops all packets or 30 % of them.
+    Links,
+    /// Processor time and packets of an idle node.
+    Idle,
+    /// The time from `kill -9` of a daemon until all survivors have the new configuration.
+    Kill,
+    /// The same from the moment at which all packets of a node are dropped.
+    Cut,
+    /// The time in which all nodes start and form one ring, and the times in which a ring replaces a quarter of its nodes,
+    /// such as those of a rack, and takes them back.
+    Rack,
+    /// The octets that leave each node while one of eight sends large messages.
+    Octets,
+    /// Changes of the membership while all links lose 10 % of their packets, and while one daemon after the other is
+    /// stopped for 600 ms.
+    Quiet,
+}
+
+/// What to measure.
+#[derive(Clone, Debug)]
+pub struct FigureOptions {
+    /// The parts.
+    pub parts: Vec<Part>,
+    /// Numbers of nodes for [`Part::Idle`], [`Part::Kill`], [`Part::Cut`] and [`Part::Rack`].
+    pub sizes: Vec<NodeNumber>,
+    /// Trials of each kind and size.
+    pub trials: usize,
+    /// No further trial of a kind and size begins after this time. [`Part::Quiet`] takes twice as long.
+    pub limit: Duration,
+    /// Measure Debian's corosync as well, in clusters of up to [`DEBIAN_NODES_MAX`] nodes.
+    pub with_corosync: bool,
+    /// Print one JSON object for each row.
+    pub json: bool,
+    /// The page that gets the table, too.
+    pub page: Option<PathBuf>,
+}
+
+/// One row of the table.
+struct Row {
+    what: String,
+    unit: &'static str,
+    flavour: Flavour,
+    nodes: NodeNumber,
+    samples: Vec<f64>,
+    /// The limit for the 99th percentile.
+    bound: f64,
+    busy_percent: f64,
+}
+
+/// What was measured, for the rows that show it.
+struct Measured {
+    flavour: Flavour,
+    nodes: NodeNumber,
+    busy_percent: f64,
+}
+
+/// Measures and prints all figures. Returns whether those of our daemon are within their bounds.
+///
+/// # Panics
+/// If the table is to go to a page, and the page cannot be written or has no place for it, or Debian's corosync is not
+/// installed.
+#[must_use]
+pub fn measure(options: &FigureOptions) -> bool {
+    let page = options.page.as_ref().map(|page| (MarkedPart::new(page, TRIALS), machine()));
+    let mut table = HEADING.to_owned();
+    if !options.json {
+        println!("{HEADING}");
+    }
+    let mut within = true;
+    for &part in &options.parts {
+        let sizes: &[NodeNumber] = match part {
+            Part::Links | Part::Quiet => &[3],
+            Part::Octets => &[8],
+            Part::Idle | Part::Kill | Part::Cut | Part::Rack => &options.sizes,
+        };
+        for &nodes in sizes {
+            let theirs = options.with_corosync && nodes <= DEBIAN_NODES_MAX;
+            for flavour in [Some(Flavour::Ours), theirs.then_some(Flavour::Debian)].into_iter().flatten() {
+                for row in part.try_rows(options, flavour, nodes) {
+                    let line = row.line();
+                    if options.json {
+                        println!("{}", row.json());
+                    } else {
+                        println!("{line}");
+                    }
+                    table += &format!("\n{line}");
+                    within &= flavour == Flavour::Debian || row.is_within();
+                }
+                // After each measurement: all of them take hours, and the next one may be interrupted.
+                if let Some((place, machine)) = &page {
+                    place.replace(&format!("{machine}\n\n{table}\n"));
+                }
+            }
+        }
+    }
+    within
+}
+
+impl Part {
+    /// Measures this part. If that fails, there is one row that says so, and the other parts can still be measured.
+    fn try_rows(self, options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+        let load = Load::now();
+        // The message of the panic goes to the standard error.
+        catch_unwind(AssertUnwindSafe(|| self.rows(options, flavour, nodes))).unwrap_or_else(|_| {
+            let measured = Measured::new(flavour, nodes, &load);
+            vec![measured.row(format!("failed: {self:?}"), "", Vec::new(), f64::INFINITY)]
+        })
+    }
+
+    fn rows(self, options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+        match self {
+            Self::Links => [LinkFault::Down(1), LinkFault::Cut, LinkFault::Loses(30)]
+                .into_iter()
+                .flat_map(|fault| links(options, flavour, nodes, fault))
+                .collect(),
+            Self::Idle => idle(flavour, nodes),
+            Self::Kill => vec![kill(options, flavour, nodes)],
+            Self::Cut => vec![cut(options, flavour, nodes)],
+            Self::Rack => rack(flavour, nodes),
+            Self::Octets => octets(flavour, nodes),
+            Self::Quiet => quiet(options, flavour, nodes),
+        }
+    }
+}
+
+/// Repeats a trial as often as the options say, but not for longer.
+fn repeat(options: &FigureOptions, mut trial: impl FnMut(usize)) {
+    let start = Instant::now();
+    (0..options.trials).take_while(|_| start.elapsed() < options.limit).for_each(&mut trial);
+}
+
+fn links(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber, fault: LinkFault) -> [Row; 2] {
+    let mut trials = LinkTrials::new(flavour, nodes);
+    let (load, mut gaps, mut changes) = (Load::now(), Vec::new(), Vec::new());
+    repeat(options, |_| {
+        trials.strike(fault);
+        trials.work(FAULT);
+        let noticed = trials.recover();
+        gaps.push(noticed.gap.as_secs_f64() * 1e3);
+        changes.push(count(flavour, &noticed.changes));
+    });
+    let fault = match fault {
+        LinkFault::Down(_) => "an interface is down".to_owned(),
+        LinkFault::Cut => "a link drops all packets".to_owned(),
+        LinkFault::Loses(percent) => format!("a link loses {percent} %"),
+    };
+    let measured = Measured::new(flavour, nodes, &load);
+    [
+        measured.row(format!("no message while {fault}"), "ms", gaps, GAP_MAX),
+        measured.row(format!("changes while {fault}"), "", changes, 0.0),
+    ]
+}
+
+/// The number of changes. They are shown, too, because the reason may be the machine.
+fn count(flavour: Flavour, changes: &[Event]) -> f64 {
+    changes.iter().take(CHANGES_SHOWN).for_each(|change| eprintln!("{flavour}: {change:?}"));
+    changes.len() as f64
+}
+
+fn quiet(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+    let (load, duration) = (Load::now(), options.limit * QUIET_LIMITS);
+    // Two clusters at the same time, because neither needs much of the processors.
+    let endured = thread::scope(|scope| {
+        let start = |nuisance| {
+            let spec = Spec { flavour, nodes, ..Spec::default() };
+            scope.spawn(move || Trials::of(spec).endure(nuisance, duration))
+        };
+        let trials = [Nuisance::Loss, Nuisance::Pauses].map(start);
+        trials.map(|trial| trial.join().unwrap_or_else(|panic| resume_unwind(panic)))
+    });
+    let (measured, minutes) = (Measured::new(flavour, nodes, &load), duration.as_secs_f64() / 60.0);
+    let rows = ["10 % loss on all links", "pauses of 600 ms"].into_iter().zip(&endured);
+    let rows = rows.map(|(nuisance, changes)| {
+        let what = format!("changes in {minutes} min with {nuisance}");
+        measured.row(what, "", vec![count(flavour, changes)], 0.0)
+    });
+    rows.collect()
+}
+
+fn idle(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+    let mut cluster = Cluster::start(Spec { flavour, nodes, token_ms: None, ..Spec::default() });
+    let all: Vec<u32> = (1..=u32::from(nodes)).collect();
+    let mut client = cluster.client(1, &ClientOptions::default());
+    client.wait_ring(0, &all);
+    client.quit();
+    // Until the start causes no more packets.
+    thread::sleep(IDLE_START);
+    let mut look = || -> Vec<(f64, f64)> {
+        let look = |node| {
+            let run = cluster.node_mut(node).daemon().run_time();
+            (run.as_secs_f64(), cluster.network().sent(node).datagrams as f64)
+        };
+        (1..=nodes).map(look).collect()
+    };
+    let (load, start, before) = (Load::now(), Instant::now(), look());
+    thread::sleep(IDLE);
+    let seconds = start.elapsed().as_secs_f64();
+    let (measured, after) = (Measured::new(flavour, nodes, &load), look());
+    let pairs = || after.iter().zip(&before);
+    let run = pairs().map(|(after, before)| 100.0 * (after.0 - before.0) / seconds).collect();
+    let sent = pairs().map(|(after, before)| (after.1 - before.1) / seconds).collect();
+    vec![
+        measured.row("idle daemon, of a core", "%", run, IDLE_PERCENT_MAX),
+        measured.row("packets of an idle node", "/s", sent, IDLE_PACKETS_MAX),
+    ]
+}
+
+fn kill(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Row {
+    let mut trials = Trials::of(Spec { flavour, nodes, ..Spec::default() });
+    let (load, mut samples) = (Load::now(), Vec::new());
+    repeat(options, |trial| {
+        let victim = 1 + (trial % usize::from(nodes)) as NodeNumber;
+        samples.push(trials.kill(victim).replaced.as_secs_f64() * 1e3);
+    });
+    Measured::new(flavour, nodes, &load).row("ring without a killed daemon", "ms", samples, KILL_MAX)
+}
+
+fn cut(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Row {
+    // A ring damps peers that it loses repeatedly, so each node is cut off once.
+    let (load, mut samples, mut trials) = (Load::now(), Vec::new(), None);
+    repeat(options, |trial| {
+        let victim = 1 + (trial % usize::from(nodes)) as NodeNumber;
+        if victim == 1 {
+            // The former daemons must have ended before others use the processors.
+            trials = None;
+        }
+        let trials = trials.get_or_insert_with(|| Trials::of(Spec { flavour, nodes, ..Spec::default() }));
+        samples.push(trials.cut(victim).replaced.as_secs_f64() * 1e3);
+    });
+    Measured::new(flavour, nodes, &load).row("ring without a node that is cut off", "ms", samples, CUT_MAX)
+}
+
+fn rack(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+    if nodes < RACKS {
+        return Vec::new();
+    }
+    let (load, spec) = (Load::now(), Spec { flavour, nodes, token_ms: None, ..Spec::default() });
+    let started = Candidate::start("", spec.clone(), ETHERNET_MTU).start_to_ring();
+    let start = Measured::new(flavour, nodes, &load);
+    let (load, mut trials) = (Load::now(), Trials::of(spec));
+    // Each node dies once, so the ring damps none of them.
+    let deaths: Vec<Cut> = (0..RACKS)
+        .map(|rack| {
+            let victims: Vec<NodeNumber> = (1..=nodes).filter(|node| node % RACKS == rack).collect();
+            trials.kill_all(&victims)
+        })
+        .collect();
+    let measured = Measured::new(flavour, nodes, &load);
+    let ms = |time: Duration| time.as_secs_f64() * 1e3;
+    let lost = deaths.iter().map(|death| ms(death.replaced)).collect();
+    let back = deaths.iter().map(|death| ms(death.healed)).collect();
+    vec![
+        start.row("ring of all nodes, after their start", "ms", vec![ms(started)], f64::INFINITY),
+        measured.row("ring without a killed quarter", "ms", lost, f64::INFINITY),
+        measured.row("ring with that quarter, after its start", "ms", back, f64::INFINITY),
+    ]
+}
+
+fn octets(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+    let cluster = Cluster::start(Spec { flavour, nodes, token_ms: None, ..Spec::default() });
+    cluster.network().split_batches();
+    let options = ClientOptions { size: Some(LARGE_OCTETS), verify: false, ..ClientOptions::default() };
+    let mut clients = cluster.clients(&options);
+    let look = || -> Vec<u64> { (1..=nodes).map(|node| cluster.network().sent(node).octets).collect() };
+    let (load, before) = (Load::now(), look());
+    clients.iter_mut().for_each(|client| client.command(&format!("expect {LARGE_MESSAGES}")));
+    clients[0].command(&format!("send {LARGE_MESSAGES}"));
+    let reports: Vec<_> = clients.iter_mut().map(|client| client.wait_reached(0)).collect();
+    let (measured, after) = (Measured::new(flavour, nodes, &load), look());
+    clients.into_iter().map(Client::quit).for_each(drop);
+    let payload = (LARGE_MESSAGES * LARGE_OCTETS) as f64;
+    let mut sent = after.iter().zip(&before).map(|(after, before)| (after - before) as f64 / payload);
+    let sender = sent.next().into_iter().collect();
+    let end = reports.iter().map(|report| report.last_delivery_ns).max().unwrap_or_default();
+    let seconds = (end - reports[0].first_send_ns) as f64 / 1e9;
+    vec![
+        measured.row("octets from the only sender, to the payload", "", sender, OCTETS_MAX),
+        measured.row("octets from each other node, to the payload", "", sent.collect(), f64::INFINITY),
+        measured.row("payload", "MB/s", vec![payload / seconds / 1e6], f64::INFINITY),
+    ]
+}
+
+impl Measured {
+    /// `load`: that at the start of the measurement, which ends now.
+    fn new(flavour: Flavour, nodes: NodeNumber, load: &Load) -> Self {
+        Self { flavour, nodes, busy_percent: load.busy_percent() }
+    }
+
+    fn row(&self, what: impl Into<String>, unit: &'static str, samples: Vec<f64>, bound: f64) -> Row {
+        let Self { flavour, nodes, busy_percent } = *self;
+        Row { what: what.into(), unit, flavour, nodes, samples, bound, busy_percent }
+    }
+}
+
+impl Row {
+    /// The median, the 99th percentile and the largest sample. `None` if nothing was measured.
+    fn summary(&self) -> Option<[f64; 3]> {
+        let mut sorted = self.samples.clone();
+        sorted.sort_by(f64::total_cmp);
+        (!sorted.is_empty()).then(|| [50, 99, 100].map(|percent| percentile(&sorted, percent)))
+    }
+
+    fn is_within(&self) -> bool {
+        self.summary().is_some_and(|[_, p99, _]| p99 <= self.bound)
+    }
+
+    fn json(&self) -> Value {
+        let Self { what, unit, flavour, nodes, samples, bound, busy_percent } = self;
+        let [median, p99, most] = self.summary().map(|figures| figures.map(Some)).unwrap_or_default();
+        let bound = bound.is_finite().then_some(bound);
+        json!({ "figure": what, "unit": unit, "daemon": flavour.to_string(), "nodes": nodes, "trials": samples.len(),
+            "median": median, "p99": p99, "most": most, "bound": bound, "ok": self.is_within(),
+            "busy_percent": busy_percent })
+    }
+
+    /// The row of the table.
+    fn line(&self) -> String {
+        let Self { what, unit, flavour, nodes, samples, bound, busy_percent } = self;
+        let show = |value: f64| format!("{} {unit}", rounded(value)).trim_end().to_owned();
+        let [median, p99, most] = self.summary().map(|figures| figures.map(show)).unwrap_or_default();
+        let verdict = if self.is_within() { "" } else { ", OVER" };
+        let bound = if bound.is_finite() { show(*bound) + verdict } else { String::new() };
+        let trials = samples.len();
+        format!(
+            "| {what} | {flavour} | {nodes} | {trials} | {median} | {p99} | {most} | {bound} | {busy_percent:.0} % |"
+        )
+    }
+}
+
+/// Three digits at least.
+pub(crate) fn rounded(value: f64) -> String {
+    let digits = if value >= 100.0 {
+        0
+    } else if value >= 10.0 {
+        1
+    } else {
+        2
+    };
+    format!("{value:.digits$}")
+}
+
+impl fmt::Display for Flavour {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ours => "ours",
+            Self::Debian => "Debian corosync",
+        })
+    }
+}
+
+/// The processor time of the whole machine, in ticks.
+pub(crate) struct Load {
+    busy: f64,
+    all: f64,
+}
+
+impl Load {
+    pub(crate) fn now() -> Self {
+        let stat = fs::read_to_string("/proc/stat").expect("read the machine's times");
+        let line = stat.lines().next().expect("a line for all processors");
+        let ticks: Vec<f64> =
+            line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect();
+        // The fields are user, nice, system, idle, iowait, irq, softirq, steal; those after it are counted in user.
+        let all = ticks.iter().take(8).sum();
+        Self { busy: all - ticks.iter().skip(3).take(2).sum::<f64>(), all }
+    }
+
+    /// The share of processor time that was used since then, in per cent.
+    pub(crate) fn busy_percent(&self) -> f64 {
+        let now = Self::now();
+        100.0 * (now.busy - self.busy) / (now.all - self.all).max(1.0)
+    }
+}
+
+const HEADING: &str = "| figure | daemon | nodes | trials | median | 99 % | most | bound | processors busy |\n\
+                       |---|---|---:|---:|---:|---:|---:|---:|---:|";
+/// In larger clusters, one trial of Debian's corosync takes up to a minute.
+pub const DEBIAN_NODES_MAX: NodeNumber = 8;
+/// How long a fault of a link lasts.
+const FAULT: Duration = Duration::from_millis(1_500);
+/// The time from the first ring to the measurement of the idle daemons, and the time of the measurement. After packets that
+/// were lost while others started, links are watched for some time.
+const IDLE_START: Duration = Duration::from_secs(60);
+const IDLE: Duration = Duration::from_secs(20);
+/// For [`Part::Rack`], the nodes are in so many racks.
+const RACKS: NodeNumber = 4;
+/// How many times longer than the limit of other trials [`Part::Quiet`] takes.
+const QUIET_LIMITS: u32 = 2;
+/// The most changes of one trial that are shown.
+const CHANGES_SHOWN: usize = 10;
+/// The number and size of the messages for [`Part::Octets`].
+const LARGE_MESSAGES: usize = 100;
+const LARGE_OCTETS: usize = 1_000_000;
+/// Bounds for the 99th percentiles.
+const GAP_MAX: f64 = 250.0;
+const IDLE_PERCENT_MAX: f64 = 0.3;
+const IDLE_PACKETS_MAX: f64 = 20.0;
+const KILL_MAX: f64 = 500.0;
+const CUT_MAX: f64 = 1_500.0;
+const OCTETS_MAX: f64 = 1.5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_has_its_bound_and_says_if_it_is_exceeded_or_nothing_was_measured() {
+        let measured = Measured { flavour: Flavour::Ours, nodes: 3, busy_percent: 6.4 };
+        let row = |samples: &[f64], bound| measured.row("idle", "ms", samples.to_vec(), bound);
+        let rows = [row(&[3.0, 200.0, 1.5], 250.0), row(&[251.0], 250.0), row(&[], f64::INFINITY)];
+        assert_eq!(
+            rows.each_ref().map(Row::line),
+            [
+                "| idle | ours | 3 | 3 | 3.00 ms | 200 ms | 200 ms | 250 ms | 6 % |",
+                "| idle | ours | 3 | 1 | 251 ms | 251 ms | 251 ms | 250 ms, OVER | 6 % |",
+                "| idle | ours | 3 | 0 |  |  |  |  | 6 % |",
+            ]
+        );
+        assert_eq!(rows.each_ref().map(Row::is_within), [true, false, false]);
+        assert_eq!(rows[2].json()["median"], Value::Null);
+    }
+}

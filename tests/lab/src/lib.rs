@@ -1,0 +1,136 @@
+//! Real daemons in network namespaces: the harness of the system and interop tests, of `ring-bench` and `ring-trials`.
+//!
+//! The whole test program runs in namespaces of its own ([`sandbox`]). So all processes that it starts, its mounts and
+//! its files in `/dev/shm` end with it, however it ends. Inside, a [`Cluster`] is a bridge with one network namespace
+//! for each node. Each node has a directory with its files and one real daemon: ours, or Debian's corosync for
+//! comparison. Clients are started inside their node's namespace, because abstract sockets belong to a network
+//! namespace.
+//!
+//! No test sleeps to let something happen. It waits for an event: readiness, a membership, a delivery, the end of a
+//! process. The limits of those waits only prevent a test from hanging; they are not measurements.
+
+mod attack;
+pub mod bench;
+mod client;
+mod cluster;
+pub mod compare;
+pub mod containers;
+mod dialogue;
+mod evs;
+pub mod figures;
+mod files;
+mod host;
+pub mod link_trials;
+mod log;
+pub mod machines;
+mod marked_part;
+mod network;
+mod notify;
+pub mod order;
+pub mod pacemaker;
+mod process;
+mod program;
+pub mod qdevice;
+pub mod quorum_trials;
+mod relay;
+pub mod sandbox;
+pub mod security;
+pub mod sick_node;
+mod slow_names;
+pub mod trials;
+mod watch;
+
+use std::{
+    fmt::Debug,
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::{
+    fs::{Gid, Uid},
+    thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid},
+};
+
+pub use attack::{Datagram, Injector, PORT, Sniffer, record};
+pub use client::{Client, ClientOptions, Departure, Event, Members, Report, settle};
+pub use cluster::{Cluster, Node, NodeNumber, StateFault};
+pub use dialogue::compile;
+pub use evs::{EvsClient, EvsLibrary, EvsReport};
+pub use files::{Crypto, Flavour, Spec};
+pub use host::Host;
+pub use network::{LinkNumber, Namespace, Network, SentPackets};
+pub use process::{Ended, Process};
+pub use program::Program;
+pub use watch::{Info, Watch, Watched};
+
+/// The limit of a wait for an event that must happen. It is long enough for a machine that is busy with other work.
+pub const HANG: Duration = Duration::from_secs(60);
+
+/// `CLOCK_MONOTONIC` in nanoseconds: the one clock that all processes of a test share.
+#[must_use]
+pub fn now_ns() -> u64 {
+    let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
+    u64::try_from(now.tv_sec).expect("the monotonic clock starts at zero") * 1_000_000_000
+        + u64::try_from(now.tv_nsec).expect("a second has nanoseconds")
+}
+
+/// Lets this thread go on as another user, whose only group has the same number.
+///
+/// # Panics
+/// If this is not the real root user.
+pub fn become_user(number: u32) {
+    let (uid, gid) = (Uid::from_raw(number), Gid::from_raw(number));
+    set_thread_groups(&[]).expect("the tests run as root");
+    set_thread_res_gid(gid, gid, gid).expect("the tests run as root");
+    set_thread_res_uid(uid, uid, uid).expect("the tests run as root");
+}
+
+/// Polls until `look` returns a value; `None` after `limit`. For sources without events: external programs that can
+/// only be queried, and files of `/proc`.
+pub fn eventually<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Option<T> {
+    let deadline = Instant::now() + limit;
+    loop {
+        let found = look();
+        if found.is_some() || Instant::now() >= deadline {
+            return found;
+        }
+        thread::sleep(LOOK_PERIOD);
+    }
+}
+
+/// Asserts that nothing happens in a trial. The trial returns what has happened, and [`Cluster::longest_pause`].
+///
+/// If a daemon did not run for longer than `pause`, which the trial itself may cause, the machine stood still or was
+/// too busy. Then what has happened proves nothing, and the trial is repeated.
+///
+/// # Panics
+/// If something happens although all daemons run, or in each of [`ATTEMPTS`] trials.
+pub fn assert_calm<T: Debug>(pause: Duration, mut trial: impl FnMut() -> (Vec<T>, Duration)) {
+    for attempt in 1..=ATTEMPTS {
+        let (happened, longest) = trial();
+        if happened.is_empty() {
+            return;
+        }
+        assert!(longest > pause && attempt < ATTEMPTS, "a daemon paused for {longest:?}: {happened:#?}");
+        println!("a daemon did not run for {longest:?}: the trial is repeated, because of {happened:?}");
+    }
+}
+
+/// Asserts that one of [`ATTEMPTS`] trials succeeds. For what a busy machine can only make worse: a time, or the output
+/// of a command that shows an effect before it is there.
+///
+/// # Panics
+/// With the last error, if all trials fail.
+pub fn assert_in_some_trial(mut trial: impl FnMut() -> Result<(), String>) {
+    for attempt in 1..=ATTEMPTS {
+        let Err(error) = trial() else { return };
+        assert!(attempt < ATTEMPTS, "{error}");
+        println!("the trial is repeated, because of this error: {error}");
+    }
+}
+
+/// The most trials that one assertion takes.
+pub const ATTEMPTS: usize = 3;
+
+/// The polling interval.
+const LOOK_PERIOD: Duration = Duration::from_millis(100);

@@ -1,0 +1,376 @@
+//! The nodes' networks: bridges in a namespace of their own, one namespace for each node, and faults between them. Each
+//! bridge is one link of the cluster.
+//!
+//! Faults are nftables rules on the bridges, where every frame between two nodes passes once for each receiver. For
+//! delays, a [`Relay`] is inserted between a node and the bridge.
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    net::Ipv4Addr,
+    os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
+    process::{Command, Stdio},
+    sync::Mutex,
+    thread,
+    time::Duration,
+};
+
+use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
+
+use crate::{NodeNumber, relay::Relay, sandbox::run};
+
+/// A network namespace. It ends with this value and its last process.
+#[derive(Debug)]
+pub struct Namespace(OwnedFd);
+
+impl Namespace {
+    /// Creates a namespace with its loopback interface up.
+    #[must_use]
+    pub fn new() -> Self {
+        let namespace = thread::spawn(|| {
+            // SAFETY: a network namespace does not touch the file descriptor table, the one thing that threads of a
+            // process rely on sharing; and this thread ends here.
+            unsafe { unshare_unsafe(UnshareFlags::NEWNET) }.expect("make a network namespace");
+            Self(File::open("/proc/thread-self/ns/net").expect("open the new namespace").into())
+        });
+        let namespace = namespace.join().expect("the thread that makes a namespace ends well");
+        namespace.enter(|| run(Command::new("ip").args(["link", "set", "lo", "up"])));
+        namespace
+    }
+
+    /// Runs `inside` on a new thread in the namespace. Its processes and sockets belong to the namespace.
+    ///
+    /// # Panics
+    /// If `inside` panics.
+    pub fn enter<T: Send>(&self, inside: impl FnOnce() -> T + Send) -> T {
+        thread::scope(|scope| {
+            let entered = scope.spawn(|| {
+                move_into_link_name_space(self.0.as_fd(), Some(LinkNameSpaceType::Network))
+                    .expect("enter a network namespace");
+                inside()
+            });
+            entered.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        })
+    }
+
+    /// A path to the namespace for `ip`.
+    pub(crate) fn path(&self) -> String {
+        format!("/proc/{}/fd/{}", std::process::id(), self.0.as_raw_fd())
+    }
+}
+
+impl Default for Namespace {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// The number of a link, from 0.
+pub type LinkNumber = u8;
+
+/// One bridge for each link, and the nodes connected to them.
+#[derive(Debug)]
+pub struct Network {
+    switch: Namespace,
+    nodes: Vec<Namespace>,
+    links: LinkNumber,
+    faults: Mutex<Faults>,
+    slow: Mutex<Option<(NodeNumber, Relay)>>,
+}
+
+/// What a node has sent.
+#[derive(Clone, Copy, Debug)]
+pub struct SentPackets {
+    /// UDP datagrams over IPv4. A batch of equal datagrams counts once, unless batches are split.
+    pub datagrams: u64,
+    /// Octets of all packets on all links, with their headers.
+    pub octets: u64,
+}
+
+#[derive(Debug, Default)]
+struct Faults {
+    /// Frames from the first node to the second are dropped.
+    cuts: Vec<(NodeNumber, NodeNumber)>,
+    /// Links, and the percentage of their frames that are dropped.
+    lossy_links: Vec<(LinkNumber, u8)>,
+    loss_percent: u8,
+    /// A node, and the percentage of frames from and to it that are dropped.
+    lossy: Option<(NodeNumber, u8)>,
+    /// A node, and the largest IP packet in octets that it can send. Larger ones are dropped.
+    narrow: Option<(NodeNumber, u32)>,
+}
+
+impl Network {
+    /// Creates a bridge with nodes 1 to `count`.
+    #[must_use]
+    pub fn new(count: NodeNumber) -> Self {
+        Self::with_links(count, 1)
+    }
+
+    /// Creates this number of bridges, each with nodes 1 to `count`.
+    #[must_use]
+    pub fn with_links(count: NodeNumber, links: LinkNumber) -> Self {
+        let switch = Namespace::new();
+        switch.enter(|| {
+            for link in 0..links {
+                let stranger = Self::address_on(link, STRANGER);
+                ip(&format!(
+                    "link add br{link} type bridge\nlink set br{link} up\naddr add {stranger}/24 dev br{link}\n"
+                ));
+            }
+        });
+        let nodes = (1..=count).map(|number| plug(&switch, number, links)).collect();
+        Self { switch, nodes, links, faults: Mutex::default(), slow: Mutex::default() }
+    }
+
+    /// The IP address of a node on link 0.
+    #[must_use]
+    pub fn address(number: NodeNumber) -> Ipv4Addr {
+        Self::address_on(0, number)
+    }
+
+    /// The IP address of a node on a link.
+    #[must_use]
+    pub fn address_on(link: LinkNumber, number: NodeNumber) -> Ipv4Addr {
+        Ipv4Addr::new(10, 77, link, number)
+    }
+
+    /// The number of links.
+    #[must_use]
+    pub fn links(&self) -> LinkNumber {
+        self.links
+    }
+
+    /// The network namespace of a node.
+    #[must_use]
+    pub fn node(&self, number: NodeNumber) -> &Namespace {
+        &self.nodes[usize::from(number) - 1]
+    }
+
+    /// A namespace at the same bridge that belongs to no node; [`Network::stranger`] is its address.
+    #[must_use]
+    pub fn outside(&self) -> &Namespace {
+        &self.switch
+    }
+
+    /// The address of [`Network::outside`].
+    #[must_use]
+    pub fn stranger() -> Ipv4Addr {
+        Self::address(STRANGER)
+    }
+
+    /// What a node has sent so far, by the counters of its kernel.
+    ///
+    /// # Panics
+    /// If the kernel's tables have an unknown form.
+    #[must_use]
+    pub fn sent(&self, number: NodeNumber) -> SentPackets {
+        let [protocols, interfaces] = self.node(number).enter(|| {
+            ["snmp", "dev"].map(|name| {
+                let file = format!("/proc/thread-self/net/{name}");
+                fs::read_to_string(&file).unwrap_or_else(|error| panic!("{file}: {error}"))
+            })
+        });
+        let count = |text: &str, column: usize| -> u64 {
+            let field = text.split_whitespace().nth(column);
+            field.and_then(|field| field.parse().ok()).expect("a count")
+        };
+        let mut udp = protocols.lines().filter_map(|line| line.strip_prefix("Udp: "));
+        let (names, counts) = (udp.next().expect("a heading"), udp.next().expect("counts"));
+        let column = names.split_whitespace().position(|name| name == "OutDatagrams").expect("a column");
+        let cables =
+            interfaces.lines().filter_map(|line| line.trim_start().strip_prefix("eth")?.split_once(':'));
+        SentPackets {
+            datagrams: count(counts, column),
+            octets: cables.map(|(_, counts)| count(counts, SENT_OCTETS_COLUMN)).sum(),
+        }
+    }
+
+    /// Drops all frames from `from` to `to`. The other direction works.
+    pub fn cut_one_way(&self, from: &[NodeNumber], to: &[NodeNumber]) {
+        self.change(|faults| {
+            for &from in from {
+                faults.cuts.extend(to.iter().map(|&to| (from, to)));
+            }
+        });
+    }
+
+    /// Drops all frames between the two sides.
+    pub fn cut(&self, one: &[NodeNumber], other: &[NodeNumber]) {
+        self.cut_one_way(one, other);
+        self.cut_one_way(other, one);
+    }
+
+    /// Drops each frame with this probability from now on.
+    pub fn lose(&self, percent: u8) {
+        self.change(|faults| faults.loss_percent = percent);
+    }
+
+    /// Drops each frame from and to a node with this probability from now on.
+    pub fn lose_of(&self, number: NodeNumber, percent: u8) {
+        self.change(|faults| faults.lossy = Some((number, percent)));
+    }
+
+    /// Drops each frame on a link with this probability from now on; with 100, the link is cut.
+    pub fn lose_on(&self, link: LinkNumber, percent: u8) {
+        self.change(|faults| faults.lossy_links.push((link, percent)));
+    }
+
+    /// Takes a node's interface on a link down or up. [`heal`](Self::heal) does not take it up.
+    pub fn set_interface(&self, link: LinkNumber, number: NodeNumber, up: bool) {
+        let state = if up { "up" } else { "down" };
+        self.node(number).enter(|| ip(&format!("link set eth{link} {state}\n")));
+    }
+
+    /// Delays each frame from and to a node on link 0 from now on. Only one node can be delayed at a time; further calls change
+    /// nothing.
+    pub fn delay(&self, number: NodeNumber, delay: Duration) {
+        let mut slow = self.slow.lock().expect("no thread panics with this lock");
+        slow.get_or_insert_with(|| {
+            self.switch.enter(|| {
+                ip(&format!(
+                    "link add slow0 type veth peer name slow1\nlink set slow0 up\nlink set slow1 up\n\
+                     link set n{number} nomaster\nlink set slow1 master br0\n"
+                ));
+                (number, Relay::start([&format!("n{number}"), "slow0"], delay))
+            })
+        });
+    }
+
+    /// Drops IP packets of this node that are larger than `octets`. See [`Self::split_batches`].
+    pub fn lose_large(&self, from: NodeNumber, octets: u32) {
+        self.change(|faults| faults.narrow = Some((from, octets)));
+    }
+
+    /// Sets the MTU of a node's interface on link 0 and of its port at the bridge.
+    pub fn set_mtu(&self, number: NodeNumber, octets: u32) {
+        self.node(number).enter(|| ip(&format!("link set eth0 mtu {octets}\n")));
+        self.set_port_mtu(number, octets);
+    }
+
+    /// Sets the MTU of a node's port on link 0 only. Larger packets from and to the node are dropped without an ICMP
+    /// message.
+    pub fn set_port_mtu(&self, number: NodeNumber, octets: u32) {
+        self.switch.enter(|| ip(&format!("link set n{number} mtu {octets}\n")));
+    }
+
+    /// Ends all faults.
+    pub fn heal(&self) {
+        self.change(|faults| *faults = Faults::default());
+        if let Some((number, relay)) = self.slow.lock().expect("no thread panics with this lock").take() {
+            drop(relay);
+            self.switch.enter(|| ip(&format!("link del slow0\nlink set n{number} master br0\n")));
+        }
+    }
+
+    /// Makes every interface send single packets, as a wire carries them. Otherwise one dropped frame could be a batch
+    /// of up to 64 kB.
+    pub fn split_batches(&self) {
+        for (number, node) in (1..).zip(&self.nodes) {
+            for link in 0..self.links {
+                node.enter(|| ip(&format!("link set eth{link} gso_max_segs 1\n")));
+                let port = port(link, number);
+                self.switch.enter(|| ip(&format!("link set {port} gso_max_segs 1\n")));
+            }
+        }
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Faults)) {
+        let mut faults = self.faults.lock().expect("no thread panics with this lock");
+        change(&mut faults);
+        let rules = faults.rules(self.links);
+        self.switch.enter(|| feed(Command::new("nft").args(["-f", "-"]), &rules));
+    }
+}
+
+/// The condition that this share of the packets meets. nft accepts no comparison that is always true.
+fn share(percent: u8) -> String {
+    if percent >= 100 { String::new() } else { format!("numgen random mod 100 < {percent}") }
+}
+
+impl Faults {
+    fn rules(&self, links: LinkNumber) -> String {
+        let mut rules = String::from(
+            "table bridge faults {}\ndelete table bridge faults\ntable bridge faults {\n chain forward {\n  \
+             type filter hook forward priority 0;\n",
+        );
+        for &(from, to) in &self.cuts {
+            for link in 0..links {
+                let (from, to) = (port(link, from), port(link, to));
+                rules.push_str(&format!("  iifname \"{from}\" oifname \"{to}\" drop\n"));
+            }
+        }
+        for &(link, percent) in &self.lossy_links {
+            let prefix = port_prefix(link);
+            rules.push_str(&format!("  iifname \"{prefix}*\" {} drop\n", share(percent)));
+        }
+        if self.loss_percent > 0 {
+            rules.push_str(&format!("  {} drop\n", share(self.loss_percent)));
+        }
+        if let Some((number, percent)) = self.lossy {
+            for link in 0..links {
+                let port = port(link, number);
+                for side in ["iifname", "oifname"] {
+                    rules.push_str(&format!("  {side} \"{port}\" {} drop\n", share(percent)));
+                }
+            }
+        }
+        if let Some((from, octets)) = self.narrow {
+            for link in 0..links {
+                let port = port(link, from);
+                rules.push_str(&format!("  iifname \"{port}\" meta length > {octets} drop\n"));
+            }
+        }
+        rules.push_str(" }\n}\n");
+        rules
+    }
+}
+
+/// Connects a new node to the bridges.
+fn plug(switch: &Namespace, number: NodeNumber, links: LinkNumber) -> Namespace {
+    let (node, switch_path) = (Namespace::new(), switch.path());
+    let (mut inside, mut outside) = (String::new(), String::new());
+    for link in 0..links {
+        let (port, address) = (port(link, number), Network::address_on(link, number));
+        inside.push_str(&format!(
+            "link add eth{link} type veth peer name {port} netns {switch_path}\naddr add {address}/24 dev eth{link}\n\
+             link set eth{link} up\n"
+        ));
+        outside.push_str(&format!("link set {port} master br{link} up\n"));
+    }
+    node.enter(|| ip(&inside));
+    switch.enter(|| ip(&outside));
+    node
+}
+
+/// The interface at a bridge to which a node is connected.
+fn port(link: LinkNumber, number: NodeNumber) -> String {
+    format!("{}{number}", port_prefix(link))
+}
+
+/// All ports of a link begin with this text, and those of other links do not.
+fn port_prefix(link: LinkNumber) -> String {
+    if link == 0 { "n".to_owned() } else { format!("link{link}n") }
+}
+
+fn ip(batch: &str) {
+    feed(Command::new("ip").args(["-batch", "-"]), batch);
+}
+
+/// Runs a command with `input` on its standard input. The command must succeed.
+fn feed(command: &mut Command, input: &str) {
+    let mut child = command
+        .stdin(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    child.stdin.take().expect("stdin is a pipe").write_all(input.as_bytes()).expect("write to a command");
+    let output = child.wait_with_output().expect("wait for a command");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{command:?}: {errors}\n{input}");
+}
+
+/// The column of `/proc/net/dev` with the sent octets, after the name of the interface.
+const SENT_OCTETS_COLUMN: usize = 8;
+/// The last octet of the address that belongs to no node.
+const STRANGER: NodeNumber = 254;

@@ -1,0 +1,30 @@
+//! Other projects' programs on top of this daemon.
+
+use lab::sandbox::Test;
+
+mod crmsh;
+mod debian;
+mod guide;
+mod pacemaker;
+mod package;
+mod pcs;
+mod proxmox;
+mod qdevice;
+mod takeover;
+mod tools;
+
+pub(crate) fn tests() -> Vec<Test> {
+    [
+        crmsh::tests(),
+        debian::tests(),
+        guide::tests(),
+        pacemaker::tests(),
+        package::tests(),
+        pcs::tests(),
+        proxmox::tests(),
+        qdevice::tests(),
+        takeover::tests(),
+        tools::tests(),
+    ]
+    .concat()
+}

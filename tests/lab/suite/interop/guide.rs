@@ -1,0 +1,245 @@
+//! The commands of docs/running-a-cluster.md, in their order, on machines with the package and a real systemd.
+//!
+//! A block that begins with `console` has commands as they are typed, after the name of the machine, and their answers:
+//! `alpha# corosyncctl status`. After `each#`, a command runs on all machines. In an answer, numbers are examples, `...` at the end
+//! of a word or of a line stands for the rest, and alone for any lines. In a command, a word with `...` comes from the last
+//! answer. Comments such as `<!-- gamma# COMMAND -->` are what happens between the commands, and `<!-- EDITOR=COMMAND -->`
+//! types instead of the reader.
+
+use std::{
+    process::{Child, Stdio},
+    time::Instant,
+};
+
+use lab::{
+    HANG, NodeNumber,
+    containers::Containers,
+    eventually,
+    machines::missing,
+    sandbox::{self, Outcome},
+    system_tests,
+};
+
+use crate::system::history::without_busy;
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    use sandbox::Need::{DebianCorosync, Pacemaker};
+    system_tests![
+        [] an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out,
+        [DebianCorosync, Pacemaker] the_commands_of_the_guide_do_what_it_says,
+    ]
+}
+
+fn the_commands_of_the_guide_do_what_it_says() -> Outcome {
+    if let Some(skipped) = missing(&[("/usr/sbin/sshd", "openssh-server")]) {
+        return skipped;
+    }
+    let machines = match Containers::boot_machines(4) {
+        Ok(machines) => machines,
+        Err(reason) => return Outcome::Skipped(reason),
+    };
+    let mut reader = Reader { machines, editor: String::new(), said: String::new(), faults: Vec::new() };
+    let (mut section, mut begin, mut commands) = (String::new(), Instant::now(), 0);
+    for item in items(&of_these_machines(GUIDE)) {
+        match item {
+            Item::Section(title) => {
+                if commands > 0 {
+                    println!("{:5.1} s for {commands} commands: {section}", begin.elapsed().as_secs_f64());
+                }
+                (section, begin, commands) = (title, Instant::now(), 0);
+            }
+            Item::Editor(command) => reader.editor = command,
+            Item::Unseen(place, command) => reader.run(&place, &command, None),
+            Item::Typed { place, command, answer } => {
+                commands += 1;
+                let command = complete(&command, &reader.said);
+                reader.run(&place, &command, Some(&answer));
+            }
+        }
+    }
+    assert!(reader.faults.is_empty(), "{}", reader.faults.join("\n\n"));
+    Outcome::Holds
+}
+
+const GUIDE: &str = include_str!("../../../../docs/running-a-cluster.md");
+
+/// The machines of the guide, and the networks that connect them.
+const MACHINES: [&str; 4] = ["alpha", "beta", "gamma", "delta"];
+const NETWORKS: [(&str, &str); 2] = [("192.0.2.", "10.77.0."), ("198.51.100.", "10.77.1.")];
+
+/// The guide with the names and addresses that the machines have here.
+fn of_these_machines(guide: &str) -> String {
+    let mut text = guide.to_owned();
+    for (number, name) in (1..).zip(MACHINES) {
+        text = text.replace(name, &format!("node{number}"));
+    }
+    NETWORKS.iter().fold(text, |text, (theirs, ours)| text.replace(theirs, ours))
+}
+
+/// What the guide has for this test.
+#[derive(Debug, Eq, PartialEq)]
+enum Item {
+    Section(String),
+    Typed {
+        place: String,
+        command: String,
+        answer: Vec<String>,
+    },
+    /// A command that the reader does not type, and where it runs.
+    Unseen(String, String),
+    Editor(String),
+}
+
+fn items(guide: &str) -> Vec<Item> {
+    let (mut items, mut is_console, mut lines) = (Vec::new(), false, guide.lines());
+    while let Some(line) = lines.next() {
+        if line.starts_with("```") {
+            is_console = line == "```console";
+        } else if is_console {
+            if let Some((place, command)) = prompt(line) {
+                let mut command = command.to_owned();
+                if command.contains("<<'END'") {
+                    let text = lines.by_ref().take_while(|line| *line != "END");
+                    text.for_each(|line| command += &format!("\n{line}"));
+                    command += "\nEND";
+                }
+                items.push(Item::Typed { place: place.to_owned(), command, answer: Vec::new() });
+            } else if let Some(Item::Typed { answer, .. }) = items.last_mut() {
+                answer.push(line.to_owned());
+            }
+        } else if let Some(title) = line.strip_prefix("## ") {
+            items.push(Item::Section(title.to_owned()));
+        } else if let Some(comment) = line.strip_prefix("<!-- ").and_then(|line| line.strip_suffix(" -->")) {
+            items.extend(match (comment.strip_prefix("EDITOR="), prompt(comment)) {
+                (Some(command), _) => Some(Item::Editor(command.to_owned())),
+                (None, Some((place, command))) => Some(Item::Unseen(place.to_owned(), command.to_owned())),
+                (None, None) => None,
+            });
+        }
+    }
+    // The time of the last section is printed, too.
+    items.push(Item::Section(String::new()));
+    items
+}
+
+/// The machine and the command of a line such as `node1# corosyncctl status`.
+fn prompt(line: &str) -> Option<(&str, &str)> {
+    let (place, command) = line.split_once("# ")?;
+    (place == "each" || number(place).is_some()).then_some((place, command))
+}
+
+fn number(place: &str) -> Option<NodeNumber> {
+    place.strip_prefix("node")?.parse().ok()
+}
+
+/// The command, with its last word from the answer that has the same beginning.
+fn complete(command: &str, said: &str) -> String {
+    let beginning = command.strip_suffix("...").and_then(|command| Some(command.rsplit_once(' ')?.0));
+    let line = beginning.and_then(|beginning| said.lines().find(|line| line.starts_with(beginning)));
+    line.unwrap_or(command).to_owned()
+}
+
+/// Types the commands.
+struct Reader {
+    machines: Containers,
+    editor: String,
+    /// The last answer.
+    said: String,
+    faults: Vec<String>,
+}
+
+impl Reader {
+    /// Runs a command on one machine or on all, and compares what it says. The state of a cluster may need some seconds until it
+    /// is as the guide shows it.
+    fn run(&mut self, place: &str, command: &str, answer: Option<&[String]>) {
+        let numbers: Vec<NodeNumber> = number(place).map_or_else(|| (1..=4).collect(), |number| vec![number]);
+        let shows = ["status", "history", "key status"].map(|word| format!("corosyncctl {word}"));
+        let is_repeatable = shows.iter().any(|show| command.starts_with(show));
+        let mut last = Vec::new();
+        let mut attempt = || {
+            last = self.say(&numbers, command);
+            let is_right = |(succeeds, said): &(bool, String)| {
+                *succeeds && answer.is_none_or(|answer| is_shown(answer, said))
+            };
+            last.iter().all(is_right).then_some(())
+        };
+        let is_right = if is_repeatable { eventually(HANG, attempt).is_some() } else { attempt().is_some() };
+        let said: Vec<String> = last.into_iter().map(|(_, said)| said).collect();
+        if !is_right {
+            let wanted = answer.unwrap_or_default().join("\n");
+            self.faults
+                .push(format!("{place}# {command}\n{}\n-- instead of:\n{wanted}", said.join("\n--\n")));
+        }
+        self.said = said.concat();
+    }
+
+    /// Whether the command succeeds on each machine, and what it prints.
+    fn say(&self, numbers: &[NodeNumber], command: &str) -> Vec<(bool, String)> {
+        let start = |&number: &NodeNumber| {
+            let mut shell = self.machines.command(number, &format!("cd /root\n{command}"));
+            shell.env("EDITOR", &self.editor).stdout(Stdio::piped()).spawn().expect("run nsenter")
+        };
+        // All have to run before the first is waited for.
+        let children: Vec<_> = numbers.iter().map(start).collect();
+        let wait = |child: Child| {
+            let output = child.wait_with_output().expect("wait for a command");
+            let said = String::from_utf8_lossy(&output.stdout).into_owned();
+            let said = if command.starts_with("corosyncctl history") { without_busy(&said) } else { said };
+            (output.status.success(), said)
+        };
+        children.into_iter().map(wait).collect()
+    }
+}
+
+/// Whether an answer is as the guide shows it.
+fn is_shown(guide: &[String], said: &str) -> bool {
+    let said: Vec<&str> = said.trim_end().lines().collect();
+    fits(guide, &said)
+}
+
+fn fits(guide: &[String], said: &[&str]) -> bool {
+    match (guide, said) {
+        ([], []) => true,
+        ([any, rest @ ..], _) if any == "..." => {
+            fits(rest, said) || said.split_first().is_some_and(|(_, said)| fits(guide, said))
+        }
+        ([line, guide @ ..], [other, said @ ..]) => is_same(line, other) && fits(guide, said),
+        _ => false,
+    }
+}
+
+/// Whether two lines differ only in numbers, spaces, and in what the guide leaves out.
+fn is_same(guide: &str, said: &str) -> bool {
+    let (mut guide, mut said) = (guide.split_whitespace().peekable(), said.split_whitespace());
+    while let Some(word) = guide.next() {
+        let is_cut = word.ends_with("...");
+        if is_cut && guide.peek().is_none() {
+            return true;
+        }
+        if said.next().is_none_or(|other| !is_cut && plain(word) != plain(other)) {
+            return false;
+        }
+    }
+    said.next().is_none()
+}
+
+/// The word without its number and without the ending of the plural, because 1 second and 2 seconds are both right.
+fn plain(word: &str) -> String {
+    let core = word.trim_end_matches([',', ';', ':', '.', ')']);
+    let is_number = |letter: char| letter.is_ascii_hexdigit() || ".:-/".contains(letter);
+    if core.contains(|letter: char| letter.is_ascii_digit()) && core.chars().all(is_number) {
+        return format!("0{}", &word[core.len()..]);
+    }
+    word.replace("seconds", "second").replace("disturbances", "disturbance")
+}
+
+fn an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out() {
+    let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
+    assert!(is_shown(
+        &lines("...\nkey ahn... of 3 nodes, 1.4c\n\nend"),
+        "a\nb\nkey xyz1 of  12 nodes, 2.18\n\nend\n"
+    ));
+    assert!(!is_shown(&lines("all nodes"), "no nodes") && !is_shown(&[], "a line"));
+    assert!(is_same("changed 1 second ago: it ...", "changed 20 seconds ago: it was so"));
+    assert_eq!(complete("corosync join ahn...", "Run:\ncorosync join secret\n"), "corosync join secret");
+}

@@ -1,0 +1,93 @@
+//! Changes of the configuration as Proxmox makes them: every node writes the same new `corosync.conf` and then asks for
+//! a reload, all at the same moment. They run on our daemon, or with `YARDSTICK=1` in the environment on Debian's
+//! corosync, which checks the test itself.
+
+use std::{env, time::Duration};
+
+use lab::{
+    NodeNumber,
+    machines::{Machines, missing},
+    sandbox::{self, Outcome},
+    system_tests,
+};
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    // Machines need all privileges of root, as pacemaker does.
+    use sandbox::Need::{DebianCorosync, Pacemaker};
+    system_tests![
+        [DebianCorosync, Pacemaker] a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere,
+    ]
+}
+
+/// `PROXMOX_CHANGES` sets the number of changes.
+fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() -> Outcome {
+    if let Some(skipped) = missing(&PROGRAMS) {
+        return skipped;
+    }
+    let changes = env::var("PROXMOX_CHANGES").map_or(100, |text| text.parse().expect("a number of changes"));
+    let mut machines = Machines::new(3);
+    machines.delay_names(Duration::from_millis(40));
+    machines.run_on(&ALL, &format!("{}\n{KEY}\nsystemctl start corosync", write_config(1)));
+    let ring = machines.wait_ring(&ALL);
+    for version in 2..changes + 2 {
+        machines.run_on(&ALL, &write_config(version));
+        machines.run_on(&ALL, "corosync-cfgtool -R");
+        let applied = machines.run_on(&ALL, "corosync-cmapctl -g totem.config_version totem.token");
+        let expected =
+            format!("totem.config_version (u64) = {version}\ntotem.token (u32) = {}\n", token_ms(version));
+        assert_eq!(applied, [expected.as_str(); 3]);
+    }
+    assert_eq!(machines.wait_ring(&ALL), ring);
+    Outcome::Holds
+}
+
+/// A command line that writes a version of the configuration, in the form that `pvecm` gives it.
+///
+/// Every second version lists a fourth node, as `pvecm add` does before that node starts, and `pvecm delnode` undoes.
+fn write_config(version: u32) -> String {
+    let mut nodes = String::new();
+    for id in 1..=3 + version % 2 {
+        nodes.push_str(&format!("  node {{\n    name: node{id}\n    nodeid: {id}\n    quorum_votes: 1\n"));
+        nodes.push_str(&format!("    ring0_addr: node{id}\n  }}\n"));
+    }
+    let token = token_ms(version);
+    format!(
+        "cat >/etc/corosync/new <<'END'
+logging {{
+  debug: off
+  to_syslog: yes
+}}
+
+nodelist {{
+{nodes}}}
+
+quorum {{
+  provider: corosync_votequorum
+}}
+
+totem {{
+  cluster_name: test
+  config_version: {version}
+  interface {{
+    linknumber: 0
+  }}
+  ip_version: ipv4-6
+  link_mode: passive
+  secauth: on
+  token: {token}
+  version: 2
+}}
+END
+mv /etc/corosync/new /etc/corosync/corosync.conf"
+    )
+}
+
+fn token_ms(version: u32) -> u32 {
+    3000 + version
+}
+
+const ALL: [NodeNumber; 3] = [1, 2, 3];
+const PROGRAMS: [(&str, &str); 1] = [("/usr/bin/systemctl", "systemd")];
+
+/// The same key on every node. It protects nothing secret.
+const KEY: &str = "printf %0256d 7 >/etc/corosync/authkey; chmod 400 /etc/corosync/authkey";

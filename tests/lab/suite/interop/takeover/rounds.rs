@@ -1,0 +1,168 @@
+//! Changes there and back, again and again. In every second round, a node loses its power at a random step.
+//!
+//! `tests/run takeover` runs ten rounds. `TAKEOVER_SEED` repeats the choices of a run.
+
+use std::{
+    env, fs,
+    io::{BufRead as _, BufReader},
+    process::Stdio,
+    thread,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use lab::{NodeNumber, containers::Containers, machines::missing, sandbox::Outcome};
+
+use super::{CIB, IS_SUPERVISED, PROCESS, PROGRAMS, daemons};
+
+/// A node that loses its power.
+struct Fault {
+    node: NodeNumber,
+    /// The step after which that happens, as an index into [`STEPS`].
+    step: usize,
+    /// The time between the end of that step and the loss.
+    delay: Duration,
+}
+
+/// What was measured in one change, in seconds.
+struct Change {
+    /// How long pacemaker did not supervise the resource.
+    without_supervision: f64,
+    /// From the loss of the node until the supervision was back; 0 without a loss, and if it was never interrupted.
+    after_loss: f64,
+}
+
+/// The variable of the environment with the number of rounds.
+pub(super) const NUMBER: &str = "TAKEOVER_ROUNDS";
+
+/// The longest time until the supervision is back.
+const SUPERVISION_MAX: f64 = 15.0;
+
+pub(super) fn a_resource_goes_on_through_many_changes_while_nodes_die() -> Outcome {
+    let number = |name: &str| env::var(name).ok().map(|text| text.parse().expect("a number"));
+    if let Some(skipped) = missing(&PROGRAMS) {
+        return skipped;
+    }
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
+    let seed = number("TAKEOVER_SEED").unwrap_or(now);
+    println!("TAKEOVER_SEED={seed}");
+    let mut rng = fastrand::Rng::with_seed(seed);
+    let mut nodes = match Containers::boot(3, CIB) {
+        Ok(nodes) => nodes,
+        Err(reason) => return Outcome::Skipped(reason),
+    };
+    nodes.wait(2, IS_SUPERVISED);
+    let process = nodes.run(2, PROCESS);
+    let mut watcher = nodes.command(2, WATCH).stdout(Stdio::null()).spawn().expect("run nsenter");
+
+    let mut longest: f64 = 0.0;
+    for change in 0..2 * number(NUMBER).expect("the test is listed only with a number of rounds") {
+        // Of the two changes of every second round, one meets a fault.
+        let has_fault = change / 2 % 2 == 1 && change % 2 == (seed + change / 4) % 2;
+        // The resource runs on node 2. Its process would end with that node.
+        let fault = has_fault.then(|| Fault {
+            node: [1, 3][rng.usize(..2)],
+            step: rng.usize(..STEPS.len()),
+            delay: Duration::from_millis(rng.u64(..1000)),
+        });
+        let result = change_daemon(&mut nodes, fault.as_ref());
+        assert_eq!(nodes.run(2, PROCESS), process, "the resource must go on");
+        let told = fault.map_or_else(String::new, |Fault { node, step, delay }| {
+            let (step, after) = (STEPS[step], result.after_loss);
+            format!("; node {node} lost {delay:.1?} after \"{step}\", supervision back {after:.1} s later")
+        });
+        let (round, seconds) = (change / 2 + 1, result.without_supervision);
+        println!("round {round}: to {}, {seconds:.1} s without supervision{told}", daemons(&nodes)[0]);
+        longest = longest.max(if has_fault { result.after_loss } else { seconds });
+    }
+    drop(nodes);
+    watcher.wait().expect("wait for a child");
+    assert!(longest <= SUPERVISION_MAX, "supervision came back after {longest:.1} s");
+    Outcome::Holds
+}
+
+/// Changes all nodes to the daemon that they do not run, and waits until they have come to rest.
+fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
+    let before = daemons(nodes);
+    let begin = uptime();
+    let mut command = if before[0] == "corosync" {
+        nodes.run(1, "dpkg --install /opt/ours.deb");
+        nodes.command(1, "corosyncctl takeover")
+    } else {
+        nodes.command(1, "corosyncctl takeover --back")
+    };
+    let mut leader = command.stdout(Stdio::piped()).spawn().expect("run nsenter");
+    let output = BufReader::new(leader.stdout.take().expect("stdout is a pipe"));
+    let (mut report, mut step, mut loss) = (String::new(), 0, None);
+    for line in output.lines().map_while(Result::ok) {
+        report += &format!("{line}\n");
+        if STEPS.get(step).is_some_and(|text| line.contains(text)) {
+            if let Some(fault) = fault.filter(|fault| fault.step == step) {
+                thread::sleep(fault.delay);
+                loss = Some(uptime());
+                nodes.cut_power(fault.node);
+            }
+            step += 1;
+        }
+    }
+    let status = leader.wait().expect("wait for a child");
+    if let Some(fault) = fault {
+        assert!(loss.is_some(), "the command has never reached \"{}\": {report}", STEPS[fault.step]);
+        nodes.power_on(&[fault.node]).expect("the node has booted before");
+    } else {
+        assert!(status.success(), "{status}: {report}");
+    }
+    nodes.wait(2, IS_SUPERVISED);
+    for node in [1, 2, 3] {
+        nodes.wait(node, "! test -e /var/lib/corosync/takeover");
+    }
+    let after = daemons(nodes);
+    assert!(after.iter().all(|daemon| *daemon == after[0]), "{after:?}: {report}");
+    assert!(fault.is_some() || after != before, "{report}");
+    measure(&nodes.run(2, "cat /run/supervision"), begin, loss)
+}
+
+/// Judges the lines that [`WATCH`] has written since `begin`: the time, and 1 if the resource was supervised from then on.
+fn measure(log: &str, begin: f64, loss: Option<f64>) -> Change {
+    let (mut since, mut change) = (None, Change { without_supervision: 0.0, after_loss: 0.0 });
+    for line in log.lines() {
+        let (time, is_supervised) = line.split_once(' ').expect("two words");
+        let time: f64 = time.parse().expect("a number");
+        if is_supervised == "0" {
+            since = Some(time);
+        } else if let Some(since) = since.take().filter(|since| *since >= begin) {
+            change.without_supervision = change.without_supervision.max(time - since);
+            if let Some(loss) = loss.filter(|loss| *loss < time) {
+                change.after_loss = time - loss.max(since);
+            }
+        }
+    }
+    change
+}
+
+/// Seconds since this machine has booted. Its containers have the same clock.
+fn uptime() -> f64 {
+    let text = fs::read_to_string("/proc/uptime").expect("procfs is mounted");
+    text.split(' ').next().and_then(|word| word.parse().ok()).expect("a number")
+}
+
+/// What `corosyncctl takeover` prints after each step.
+const STEPS: [&str; 7] = [
+    "prepared",
+    "is installed",
+    "maintenance mode",
+    "in one ring",
+    "has been stopped",
+    "in one ring",
+    "supervises the resources",
+];
+
+/// Writes a line whenever pacemaker begins or ends to supervise the resource. 105 means that there is no such setting.
+const WATCH: &str = r#"
+    last=
+    while sleep 0.1; do
+        mode=$(timeout 2 cibadmin --query --local --xpath "//nvpair[@name='maintenance-mode']")
+        case "$? $mode" in 105\ * | 0\ *'"false"'*) now=1 ;; *) now=0 ;; esac
+        [ "$now" = "$last" ] || echo "$(cut -d ' ' -f 1 /proc/uptime) $now" >>/run/supervision
+        last=$now
+    done
+"#;

@@ -1,0 +1,54 @@
+//! This daemon in network namespaces, with Debian's client libraries.
+
+use lab::sandbox::Test;
+
+mod cfg;
+mod clients;
+mod cluster;
+mod cmap;
+mod doctor;
+mod evs;
+mod failover;
+mod faults;
+pub(crate) mod history;
+mod hostile;
+mod links;
+mod mtu;
+mod nodes;
+mod order;
+mod performance;
+mod quorum;
+mod report;
+mod rights;
+mod start;
+mod state_dir;
+mod steering;
+mod upgrade;
+
+pub(crate) fn tests() -> Vec<Test> {
+    [
+        cfg::tests(),
+        clients::tests(),
+        cluster::tests(),
+        cmap::tests(),
+        doctor::tests(),
+        evs::tests(),
+        failover::tests(),
+        faults::tests(),
+        history::tests(),
+        hostile::tests(),
+        links::tests(),
+        mtu::tests(),
+        nodes::tests(),
+        order::tests(),
+        performance::tests(),
+        quorum::tests(),
+        report::tests(),
+        rights::tests(),
+        start::tests(),
+        state_dir::tests(),
+        steering::tests(),
+        upgrade::tests(),
+    ]
+    .concat()
+}

@@ -1,0 +1,193 @@
+//! `corosyncctl doctor`, `top` and `bench` with real daemons: faults are injected, and must be found with their nodes.
+
+use std::{
+    fs,
+    process::{Command, Output},
+    time::Instant,
+};
+
+use lab::{
+    ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Spec, StateFault, eventually, sandbox,
+    system_tests,
+};
+use serde_json::Value;
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    use sandbox::Need::Libcpg;
+    system_tests![
+        [] each_fault_is_found_with_its_node,
+        [] a_node_without_a_daemon_and_one_without_a_ring_are_judged,
+        [] a_user_who_may_only_read_gets_the_same_diagnosis,
+        [] the_members_and_what_they_send_are_shown,
+        [Libcpg] a_measurement_ends_when_other_programs_send,
+    ]
+}
+
+fn ours() -> Spec {
+    Spec { flavour: Flavour::Ours, ..Spec::default() }
+}
+
+fn each_fault_is_found_with_its_node() {
+    let mut cluster = Cluster::new(ours());
+    cluster.network().split_batches();
+    cluster.node_mut(3).put_state_on_tmpfs();
+    for number in 1..=3 {
+        cluster.start_node(number);
+    }
+    wait_whole(&cluster);
+    let began = Instant::now();
+    let mut diagnosis = doctor(&cluster, 1).1;
+    println!("the diagnosis took {} ms", began.elapsed().as_millis());
+    let faults = ["file_differs", "link_loses", "state_dir", "silent", "absent", "clocks", "config_differs"];
+    // A busy node can be silent for a moment.
+    let is_healthy = eventually(HANG, || {
+        diagnosis = doctor(&cluster, 1).1;
+        faults.iter().all(|fault| nodes(&diagnosis, fault).is_empty()).then_some(())
+    });
+    assert!(is_healthy.is_some(), "{diagnosis:#}");
+
+    cluster.node(2).edit_config(|text| text.replace("token = 1000", "token = 1500"));
+    wait_finding(&cluster, "file_differs", 2);
+
+    cluster.node_mut(3).break_state(StateFault::Full);
+    let found = wait_finding(&cluster, "state_dir", 3);
+    assert_eq!(found["level"], "critical", "{found:#}");
+    cluster.node_mut(3).mend_state(StateFault::Full);
+
+    // Where the system refuses this priority, the finding is there from the start.
+    let daemon = cluster.node_mut(1).daemon().pid().to_string();
+    let changed = Command::new("chrt").args(["--other", "--pid", "0", &daemon]).status().expect("run chrt");
+    assert!(changed.success(), "{changed}");
+    wait_finding(&cluster, "no_real_time", 1);
+
+    cluster.network().lose_of(2, 15);
+    wait_finding(&cluster, "link_loses", 2);
+}
+
+fn a_node_without_a_daemon_and_one_without_a_ring_are_judged() {
+    let totem = "\n[quorum]\nprovider = \"corosync_votequorum\"\n".to_owned();
+    let mut cluster = Cluster::start(Spec { totem, ..ours() });
+    wait_whole(&cluster);
+    cluster.node_mut(2).terminate();
+    assert_eq!(cluster.node_mut(2).wait_end(), Ended::Exit(0));
+    let (code, there) = doctor(&cluster, 2);
+    assert_eq!(code, Some(11), "{there:#}");
+    assert!(codes(&there).contains(&"no_daemon"), "{there:#}");
+    wait_finding(&cluster, "absent", 2);
+    wait_finding_of_all(&cluster, 1, "fragile_quorum");
+
+    cluster.network().set_interface(0, 2, false);
+    cluster.start_node(2);
+    // Its interface is down, but has the address. So the node is alone, and without quorum.
+    wait_finding_of_all(&cluster, 2, "no_quorum");
+}
+
+fn a_user_who_may_only_read_gets_the_same_diagnosis() {
+    let cluster = Cluster::start(ours());
+    wait_whole(&cluster);
+    let grant = ["-s", "uidgid.uid.4711", "str", "read"];
+    let granted = cluster.run_on(1, sandbox::program("corosync-cmapctl"), grant);
+    assert!(granted.status.success(), "{granted:?}");
+    // The user may not reach the directory of the build.
+    let tool = sandbox::root().join("corosyncctl");
+    fs::copy(sandbox::program("corosyncctl"), &tool).expect("copy a tool");
+    let tool = tool.to_string_lossy().into_owned();
+    let as_user = ["--reuid", "4711", "--regid", "4711", "--clear-groups", tool.as_str(), "doctor", "--json"];
+    let mut diagnosis = Value::Null;
+    let is_whole = eventually(HANG, || {
+        diagnosis = parse(&cluster.run_on(1, "setpriv", as_user)).1;
+        (reported(&diagnosis) == 3).then_some(())
+    });
+    assert!(is_whole.is_some(), "{diagnosis:#}");
+}
+
+fn the_members_and_what_they_send_are_shown() {
+    let cluster = Cluster::start(ours());
+    wait_whole(&cluster);
+    let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--once", "--interval", "0.5"]);
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(text.starts_with("cluster test: 3 of 3 nodes, "), "{text}");
+    for line in ["node 1 \"node1\"", "node 2 \"node2\"", "node 3 \"node3\"", "PROGRAM"] {
+        assert!(text.contains(line), "{line}: {text}");
+    }
+    let (code, view) = parse(&cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--json"]));
+    assert_eq!((code, &view["members"]), (Some(0), &serde_json::json!([1, 2, 3])));
+}
+
+fn a_measurement_ends_when_other_programs_send() {
+    let cluster = Cluster::start(ours());
+    wait_whole(&cluster);
+    let bench = || cluster.run_on(1, sandbox::program("corosyncctl"), ["bench", "--seconds", "5", "--json"]);
+    let (code, results) = parse(&bench());
+    assert_eq!(code, Some(0), "{results:#}");
+    for figure in ["round_trip_median_us", "small_messages_per_second", "large_messages_per_second"] {
+        assert!(results[figure].as_f64().is_some_and(|figure| figure > 0.0), "{results:#}");
+    }
+    println!("{results:#}");
+
+    let options = ClientOptions { size: Some(64), verify: false, ..ClientOptions::default() };
+    let mut sender = cluster.client(2, &options);
+    sender.wait_members(0, &[2]);
+    sender.command("send 10000000");
+    let (code, refused) = parse(&bench());
+    assert_eq!(code, Some(1), "{refused:#}");
+    assert!(
+        refused["error"].as_str().is_some_and(|text| text.contains("other programs send")),
+        "{refused:#}"
+    );
+}
+
+/// The exit status and the diagnosis of a node.
+fn doctor(cluster: &Cluster, number: NodeNumber) -> (Option<i32>, Value) {
+    parse(&cluster.run_on(number, sandbox::program("corosyncctl"), ["doctor", "--json"]))
+}
+
+/// Waits until all three nodes are in one ring, and report.
+fn wait_whole(cluster: &Cluster) {
+    let is_whole = || (reported(&doctor(cluster, 1).1) == 3).then_some(());
+    assert!(eventually(HANG, is_whole).is_some(), "{:#}", doctor(cluster, 1).1);
+}
+
+/// The number of nodes that have reported.
+fn reported(diagnosis: &Value) -> usize {
+    let nodes = diagnosis["nodes"].as_array().into_iter().flatten();
+    nodes.filter(|node| node["reported"] == true).count()
+}
+
+fn parse(output: &Output) -> (Option<i32>, Value) {
+    let value = serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    (output.status.code(), value)
+}
+
+fn findings(diagnosis: &Value) -> impl Iterator<Item = &Value> {
+    diagnosis["findings"].as_array().into_iter().flatten()
+}
+
+fn codes(diagnosis: &Value) -> Vec<&str> {
+    findings(diagnosis).filter_map(|finding| finding["code"].as_str()).collect()
+}
+
+/// The nodes that findings with this code name.
+fn nodes(diagnosis: &Value, code: &str) -> Vec<u64> {
+    let named = findings(diagnosis).filter(|finding| finding["code"] == code);
+    named.flat_map(|finding| finding["nodes"].as_array()).flatten().filter_map(Value::as_u64).collect()
+}
+
+/// Waits until node 1 finds this fault at a node. Returns the finding.
+fn wait_finding(cluster: &Cluster, code: &str, node: u64) -> Value {
+    let found = eventually(HANG, || {
+        let (_, diagnosis) = doctor(cluster, 1);
+        findings(&diagnosis).find(|finding| finding["code"] == code && names(finding, node)).cloned()
+    });
+    found.unwrap_or_else(|| panic!("no {code} of node {node}: {:#}", doctor(cluster, 1).1))
+}
+
+fn names(finding: &Value, node: u64) -> bool {
+    finding["nodes"].as_array().is_some_and(|nodes| nodes.iter().any(|other| other.as_u64() == Some(node)))
+}
+
+/// Waits until a node has this finding about the whole cluster.
+fn wait_finding_of_all(cluster: &Cluster, number: NodeNumber, code: &str) {
+    let found = eventually(HANG, || codes(&doctor(cluster, number).1).contains(&code).then_some(()));
+    assert!(found.is_some(), "no {code}: {:#}", doctor(cluster, number).1);
+}

@@ -1,0 +1,447 @@
+//! Faults that an administrator meets, one after the other in a running cluster. After each, the first lines of
+//! `corosyncctl history` name the cause and the node, and a metric has moved. docs/testing.md lists all such faults; those that
+//! need no kernel are played elsewhere.
+
+use std::{
+    fs,
+    net::UdpSocket,
+    path::Path,
+    process::{Command, Output},
+    thread,
+    time::{Duration, Instant},
+};
+
+use lab::{
+    Cluster, Ended, Flavour, HANG, Network, NodeNumber, Spec, StateFault, eventually,
+    sandbox::{self, program},
+    system_tests,
+};
+
+use crate::system::history::{is_told, wait_metric, wait_told};
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    system_tests![
+        [] the_first_lines_of_the_history_name_cause_and_node_of_each_fault_and_a_metric_moves,
+    ]
+}
+
+/// A fault, and what must show it.
+struct Fault<'a> {
+    name: &'a str,
+    /// What the first lines of the history on node 1 contain.
+    words: &'a [&'a str],
+    /// A node, and a sample in its metrics that moves.
+    sample: (NodeNumber, &'a str),
+}
+
+/// A cluster, and the faults that it has had.
+struct Trial {
+    cluster: Cluster,
+    faults: usize,
+    /// What was not shown.
+    missing: Vec<String>,
+}
+
+/// All nodes with quorum. Each pair has two links.
+const NODES: NodeNumber = 4;
+
+impl Trial {
+    fn new() -> Self {
+        let spec = Spec { flavour: Flavour::Ours, nodes: NODES, links: 2, ..Spec::default() };
+        let mut cluster = Cluster::new(spec);
+        // One dropped packet must not be a whole batch.
+        cluster.network().split_batches();
+        (2..=3).for_each(|number| cluster.node_mut(number).put_state_on_tmpfs());
+        for number in 1..=NODES {
+            let section = "\n[quorum]\nprovider = \"corosync_votequorum\"\n";
+            cluster.node(number).edit_config(|text| text + section);
+            cluster.start_node(number);
+        }
+        let trial = Self { cluster, faults: 0, missing: Vec::new() };
+        trial.wait_whole(NODES);
+        trial
+    }
+
+    /// Injects a fault, and waits until the history and the metrics show it. If they do not, the others are played nevertheless.
+    fn play(&mut self, fault: &Fault<'_>, inject: impl FnOnce(&mut Cluster)) {
+        let Fault { name, words, sample: (number, sample) } = *fault;
+        let (before, begin) = (value(&self.cluster, number, sample), Instant::now());
+        inject(&mut self.cluster);
+        let told = is_told(&self.cluster, words);
+        let moves = || (value(&self.cluster, number, sample) != before).then_some(());
+        if eventually(HANG, moves).is_none() {
+            self.missing.push(format!("{name}: on node {number}, {sample} stays at {before:?}"));
+        }
+        self.faults += 1;
+        let time = begin.elapsed().as_secs_f64();
+        match told {
+            Ok(line) => println!("{:2} {name}, {time:.1} s: {}", self.faults, line.trim()),
+            Err(text) => self.missing.push(format!("{name}: the first lines never have {words:?}:\n{text}")),
+        }
+    }
+
+    /// Waits until nodes 1 to `count` are one ring.
+    fn wait_whole(&self, count: NodeNumber) {
+        for number in 1..=count {
+            wait_metric(&self.cluster, number, &format!("corosync_ring_members {count}"));
+        }
+    }
+
+    fn heal(&self, count: NodeNumber) {
+        self.cluster.network().heal();
+        self.wait_whole(count);
+    }
+}
+
+fn the_first_lines_of_the_history_name_cause_and_node_of_each_fault_and_a_metric_moves() {
+    let mut trial = Trial::new();
+    network(&mut trial);
+    machines(&mut trial);
+    strangers(&mut trial);
+    partition(&mut trial);
+    assert!(trial.missing.is_empty(), "{}", trial.missing.join("\n\n"));
+    println!("{0} of {0} faults are named, and each has moved its metric", trial.faults);
+}
+
+/// Cables, switches and addresses.
+fn network(trial: &mut Trial) {
+    let link = Fault {
+        name: "one of two links is cut",
+        words: &["ink 0 of node 2 (node2) has failed"],
+        sample: (1, "corosync_link_up{node=\"2\",link=\"0\"}"),
+    };
+    trial.play(&link, |cluster| cluster.network().set_interface(0, 2, false));
+    trial.cluster.network().set_interface(0, 2, true);
+
+    let narrow = Fault {
+        name: "a path carries smaller packets",
+        words: &["of node 3 (node3) carries only smaller packets"],
+        sample: (1, "corosync_last_event_timestamp_seconds{kind=\"path_mtu\",node=\"3\",cause=\"path_mtu\"}"),
+    };
+    // An idle ring has no large packets that could be lost.
+    let mut load = trial.cluster.command(1, program("corosyncctl"));
+    let mut load = load.args(["bench", "--seconds", "10"]).spawn().expect("run a tool");
+    trial.play(&narrow, |cluster| cluster.network().set_port_mtu(3, 1400));
+    load.kill().expect("it is a child");
+    load.wait().expect("it is a child");
+    trial.cluster.network().set_port_mtu(3, 1500);
+
+    let losses = Fault {
+        name: "30 % of the packets are lost",
+        words: &["node 4 (node4)", " packets"],
+        sample: (1, "corosync_last_event_timestamp_seconds{kind=\"losses\",node=\"4\",cause=\"losses\"}"),
+    };
+    trial.play(&losses, |cluster| cluster.network().lose_of(4, 30));
+    trial.heal(NODES);
+
+    let one_way = Fault {
+        name: "one direction is cut",
+        words: &["ackets passed from nodes", "to node 2 (node2), but not back"],
+        sample: (1, "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"silent\"}"),
+    };
+    trial.play(&one_way, |cluster| {
+        cluster.network().cut_one_way(&[2], &[1, 3, 4]);
+        wait_metric(
+            cluster,
+            2,
+            "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"1\",cause=\"one_way\"} ",
+        );
+        cluster.network().heal();
+    });
+    trial.wait_whole(NODES);
+
+    let cable = Fault {
+        name: "the cable is cut",
+        words: &["othing was received from node 3 (node3)"],
+        sample: (1, "corosync_peer_up{node=\"3\"}"),
+    };
+    trial.play(&cable, |cluster| {
+        cluster.network().cut(&[3], &[1, 2, 4]);
+        // Its own account tells a cut from a machine that has stopped.
+        wait_metric(cluster, 3, "corosync_ring_members 1");
+    });
+    trial.heal(NODES);
+    wait_told(&trial.cluster, &["ode 3 (node3) was cut off"]);
+
+    let address = Fault {
+        name: "another machine has the address",
+        words: &["ackets to node 2 (node2) did not arrive: another machine answers at its address"],
+        sample: (
+            1,
+            "corosync_last_event_timestamp_seconds{kind=\"address_taken\",node=\"2\",cause=\"address_taken\"}",
+        ),
+    };
+    trial.play(&address, |cluster| take_address(cluster, 2, &[1, 3, 4]));
+    give_address_back(&trial.cluster, 2, &[1, 3, 4]);
+    trial.wait_whole(NODES);
+}
+
+/// Daemons, disks and files.
+fn machines(trial: &mut Trial) {
+    let pause = Fault {
+        name: "a machine is paused",
+        words: &["ode 3 (node3) did not run for"],
+        sample: (3, "corosync_pauses_total"),
+    };
+    trial.play(&pause, |cluster| {
+        cluster.node_mut(3).pause();
+        wait_metric(cluster, 1, "corosync_ring_members 3");
+        cluster.node_mut(3).resume();
+    });
+    trial.wait_whole(NODES);
+
+    let overdue = Fault {
+        name: "a pause is longer than announced",
+        words: &["ode 3 (node3) did not run for", "beyond the announced time"],
+        sample: (1, "corosync_events_total{kind=\"pause_over\"}"),
+    };
+    trial.play(&overdue, |cluster| {
+        // A ring that has just formed refuses it.
+        let announce = || ctl(cluster, &["pause-expected", "--node", "3", "--for", "2s"]).status.success();
+        assert!(eventually(HANG, || announce().then_some(())).is_some(), "the others do not wait for node 3");
+        cluster.node_mut(3).pause();
+        wait_metric(cluster, 1, "corosync_ring_members 3");
+        cluster.node_mut(3).resume();
+    });
+    trial.wait_whole(NODES);
+
+    let killed = Fault {
+        name: "a daemon is killed",
+        words: &["orosync on node 2 (node2) has ended"],
+        sample: (1, "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"crashed\"}"),
+    };
+    trial.play(&killed, |cluster| {
+        cluster.node_mut(2).kill();
+    });
+    trial.cluster.start_node(2);
+    trial.wait_whole(NODES);
+    wait_told(&trial.cluster, &["orosync on node 2 (node2) has ended without notice"]);
+
+    let gone = Fault {
+        name: "a machine loses its power",
+        words: &["othing was received from node 3 (node3)", "its power had failed"],
+        sample: (1, "corosync_ring_member{node=\"3\"}"),
+    };
+    trial.play(&gone, |cluster| {
+        cluster.network().cut(&[3], &[1, 2, 4]);
+        cluster.node_mut(3).kill();
+    });
+    trial.cluster.network().heal();
+    trial.cluster.start_node(3);
+    trial.wait_whole(NODES);
+
+    let differs = Fault {
+        name: "a file differs at a reload",
+        words: &["reload was refused because of node 2 (node2)", "cluster_name"],
+        sample: (1, "corosync_events_total{kind=\"reload_refused\"}"),
+    };
+    trial.play(&differs, |cluster| {
+        cluster.node(2).edit_config(|text| text.replace("\"test\"", "\"other\""));
+        assert!(!ctl(cluster, &["reload"]).status.success());
+    });
+    trial.cluster.node(2).edit_config(|text| text.replace("\"other\"", "\"test\""));
+
+    let disk = Fault {
+        name: "a disk is read-only",
+        words: &["ode 3 (node3)", "Read-only file system"],
+        sample: (3, "corosync_state_directory_writable"),
+    };
+    trial.play(&disk, |cluster| {
+        cluster.node_mut(3).break_state(StateFault::ReadOnly);
+        // This is an event that the history has to write.
+        assert!(ctl(cluster, &["reload"]).status.success());
+    });
+    trial.cluster.node_mut(3).mend_state(StateFault::ReadOnly);
+
+    let full = Fault {
+        name: "a disk is full",
+        words: &["ode 2 (node2)", "No space left on device"],
+        sample: (2, "corosync_state_directory_writable"),
+    };
+    trial.play(&full, |cluster| {
+        cluster.node_mut(2).break_state(StateFault::Full);
+        // The last block of the history has room for some more events.
+        let is_noticed = || {
+            ctl(cluster, &["reload"]);
+            (value(cluster, 2, full.sample.1).as_deref() == Some("0")).then_some(())
+        };
+        eventually(HANG, is_noticed);
+    });
+    trial.cluster.node_mut(2).mend_state(StateFault::Full);
+}
+
+/// The machine of node 4 stops, comes back with various faults, and at last belongs to the cluster no more.
+fn strangers(trial: &mut Trial) {
+    let stopped = Fault {
+        name: "a daemon is stopped",
+        words: &["ode 4 (node4) was stopped"],
+        sample: (1, "corosync_ring_member{node=\"4\"}"),
+    };
+    trial.play(&stopped, stop);
+
+    // A node reports that once in ten minutes. On a busy machine, some may have done so already.
+    let is_new = |number: &NodeNumber| value(&trial.cluster, *number, SLOW).as_deref() == Some("0");
+    let number = [3, 2, 1].into_iter().find(is_new).unwrap_or(3);
+    let words = format!("ode {number} (node{number}): corosync was late for");
+    let slow = Fault {
+        name: "a machine is slow",
+        words: &[&words],
+        sample: (number, "corosync_late_seconds_total"),
+    };
+    trial.play(&slow, |cluster| slow_down(cluster, number));
+
+    let key = Fault {
+        name: "a node has another key",
+        words: &["packets of node 4 (node4) are refused", "another cluster key"],
+        sample: (1, "corosync_dropped_packets_total{reason=\"other_key\"}"),
+    };
+    let right = fs::read(trial.cluster.node(4).directory().join("authkey")).expect("read a key");
+    trial.play(&key, |cluster| {
+        cluster.node(4).set_key(&[7; 256]);
+        cluster.start_node(4);
+    });
+    stop(&mut trial.cluster);
+    trial.cluster.node(4).set_key(&right);
+
+    let port = Fault {
+        name: "another program has the UDP port",
+        words: &["ode 4 (node4)", "no socket on link 1", "another program has taken its UDP port"],
+        sample: (4, "corosync_socket_open{link=\"1\"}"),
+    };
+    let taken = trial.cluster.network().node(4).enter(|| {
+        let address = (Network::address_on(1, 4), PORT + 1);
+        UdpSocket::bind(address).expect("the port is free")
+    });
+    trial.play(&port, |cluster| {
+        cluster.start_node(4);
+    });
+    drop(taken);
+    stop(&mut trial.cluster);
+
+    let removed = Fault {
+        name: "a removed node runs again",
+        words: &["packets of node 4 are refused", "it is not in the node list"],
+        sample: (1, "corosync_dropped_packets_total{reason=\"unknown_sender\"}"),
+    };
+    trial.play(&removed, |cluster| {
+        // Each node of these tests has a key file of its own, so `corosyncctl node remove` is refused.
+        for number in 1..=3 {
+            cluster.node(number).edit_config(|text| {
+                let (others, last) = text.rsplit_once("\n[[nodelist.node]]").expect("a list of nodes");
+                let behind = last.find("\n[").map_or("", |at| &last[at..]);
+                format!("{others}{behind}")
+            });
+        }
+        let reloaded = ctl(cluster, &["reload"]);
+        assert!(reloaded.status.success(), "{reloaded:?}");
+        cluster.start_node(4);
+    });
+    stop(&mut trial.cluster);
+
+    let number = Fault {
+        name: "another machine has the number",
+        words: &["nother machine, 10.77.", "uses the number of node 2 (node2)"],
+        sample: (1, "corosync_events_total{kind=\"duplicate_node\"}"),
+    };
+    trial.play(&number, |cluster| {
+        cluster.node(4).edit_config(|text| {
+            let mut text = text.split("\n[[nodelist.node]]").next().expect("a first part").to_owned();
+            for (id, place) in [(1, 1), (2, 4)] {
+                let [first, second] = [0, 1].map(|link| Network::address_on(link, place));
+                text += &format!(
+                    "\n[[nodelist.node]]\nnodeid = {id}\nring0_addr = \"{first}\"\nring1_addr = \"{second}\"\n"
+                );
+            }
+            text
+        });
+        cluster.start_node(4);
+        assert!(matches!(cluster.node_mut(4).wait_end(), Ended::Exit(code) if code != 0));
+    });
+}
+
+/// All nodes lose each other.
+fn partition(trial: &mut Trial) {
+    let quorum = Fault {
+        name: "quorum is lost by a partition",
+        words: &["ode 1 (node1) received nothing from nodes 2 (node2) and 3 (node3)"],
+        sample: (1, "corosync_quorate"),
+    };
+    trial.play(&quorum, |cluster| {
+        cluster.network().cut(&[1], &[2, 3]);
+        cluster.network().cut(&[2], &[3]);
+        // Until then, two of them may still be one part.
+        (1..=3).for_each(|number| wait_metric(cluster, number, "corosync_ring_members 1"));
+    });
+    trial.heal(3);
+    wait_told(&trial.cluster, &["o packets passed between node 1 (node1) and", "the network was split"]);
+}
+
+/// Lets a daemon run for a tenth of the time, until it has noticed that.
+fn slow_down(cluster: &mut Cluster, number: NodeNumber) {
+    let begin = Instant::now();
+    while value(cluster, number, SLOW).as_deref() == Some("0") && begin.elapsed() < HANG {
+        // These sleeps are the fault itself. They do not wait for an event.
+        cluster.node_mut(number).pause();
+        thread::sleep(Duration::from_millis(180));
+        cluster.node_mut(number).resume();
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Ends the daemon of node 4 in order.
+fn stop(cluster: &mut Cluster) {
+    cluster.node_mut(4).terminate();
+    assert_eq!(cluster.node_mut(4).wait_end(), Ended::Exit(0));
+}
+
+/// A machine without corosync takes the addresses of a node: from now on, packets of `others` for this node go to that machine.
+fn take_address(cluster: &Cluster, node: NodeNumber, others: &[NodeNumber]) {
+    for link in 0..2 {
+        let address = Network::address_on(link, node);
+        let machine = cluster.network().outside();
+        let shown = machine.enter(|| {
+            ip(&format!("address add {address}/24 dev br{link}"));
+            ip(&format!("-oneline link show dev br{link}"))
+        });
+        let (_, hardware) = shown.split_once("link/ether ").expect("a bridge has an address");
+        let hardware = hardware.split(' ').next().expect("a word");
+        for &other in others {
+            let neighbour = format!("neigh replace {address} lladdr {hardware} dev eth{link}");
+            cluster.network().node(other).enter(|| ip(&neighbour));
+        }
+    }
+}
+
+fn give_address_back(cluster: &Cluster, node: NodeNumber, others: &[NodeNumber]) {
+    for link in 0..2 {
+        let address = Network::address_on(link, node);
+        cluster.network().outside().enter(|| ip(&format!("address del {address}/24 dev br{link}")));
+        for &other in others {
+            cluster.network().node(other).enter(|| ip(&format!("neigh del {address} dev eth{link}")));
+        }
+    }
+}
+
+/// Runs `ip` in the network namespace of this thread. Returns what it prints.
+fn ip(arguments: &str) -> String {
+    let output = Command::new("ip").args(arguments.split(' ')).output().expect("run ip");
+    assert!(output.status.success(), "ip {arguments}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Runs corosyncctl on node 1.
+fn ctl(cluster: &Cluster, arguments: &[&str]) -> Output {
+    cluster.run_on(1, Path::new(&program("corosyncctl")), arguments)
+}
+
+/// The value of a sample in the metrics of a node. `None`: it has no such sample, or no daemon.
+fn value(cluster: &Cluster, number: NodeNumber, sample: &str) -> Option<String> {
+    let text = cluster.metrics(number);
+    text.lines().find_map(|line| line.strip_prefix(sample)?.strip_prefix(' ').map(str::to_owned))
+}
+
+/// Counts how often a node has reported that its machine is slow.
+const SLOW: &str = "corosync_events_total{kind=\"slow\"}";
+
+/// The UDP port of link 0.
+const PORT: u16 = 5405;

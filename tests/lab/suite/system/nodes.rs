@@ -1,0 +1,365 @@
+//! Nodes come, move, get other names and go while real daemons run, each by one command. A node that was away gets the
+//! newer configuration, and an invitation works once.
+
+use std::{fs, process::Stdio, time::Instant};
+
+use lab::{Cluster, Ended, Flavour, HANG, NodeNumber, Spec, eventually, sandbox, system_tests};
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    system_tests![
+        [] a_new_machine_is_a_member_after_two_commands,
+        [] a_corosync_conf_is_changed_in_the_same_way,
+        [] machines_that_join_at_the_same_time_wait_for_each_other,
+        [] an_invitation_works_once_and_not_for_ever,
+        [] a_node_moves_and_is_renamed_and_removed_while_the_others_go_on,
+        [] a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes,
+        [] a_change_is_applied_everywhere_or_nowhere,
+        [] a_change_is_made_neither_from_an_older_file_nor_without_quorum,
+        [] a_change_does_not_undo_what_was_edited_while_its_node_was_away,
+    ]
+}
+
+fn a_new_machine_is_a_member_after_two_commands() {
+    let mut cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let begin = Instant::now();
+    let line = invite(&cluster, &["node", "add", "node4"]);
+    let said = join(&cluster, &line).expect("the invitation is valid");
+    assert!(said.contains("This machine is node 4 \"node4\" of the cluster \"test\"."), "{said}");
+    cluster.start_node(4);
+    wait_members(&cluster, &[1, 2, 3, 4]);
+    println!("from an installed package to a member: {:.1} s", begin.elapsed().as_secs_f64());
+    for number in 1..=4 {
+        let texts = ["name = \"node4\"\nring0_addr = \"10.77.0.4\"\n", "config_version = 1\n"];
+        wait_config(&cluster, number, |text| texts.iter().all(|part| text.contains(part)));
+    }
+    let key = |number| fs::read(cluster.node(number).directory().join("authkey")).expect("read a key");
+    assert_eq!(key(4), key(1));
+}
+
+fn a_corosync_conf_is_changed_in_the_same_way() {
+    let spec = Spec { flavour: Flavour::Ours, nodes: 4, hosts: true, ..Spec::default() };
+    let mut cluster = three_and_a_machine(&spec);
+    let line = invite(&cluster, &["node", "add", "node4"]);
+    join(&cluster, &line).expect("the invitation is valid");
+    cluster.start_node(4);
+    wait_members(&cluster, &[1, 2, 3, 4]);
+    succeed(&cluster, 4, &["config", "set", "totem.token", "1500"]);
+    succeed(&cluster, 1, &["node", "remove", "node4"]);
+    assert_eq!(cluster.node_mut(4).wait_end(), Ended::Exit(0));
+    wait_members(&cluster, &[1, 2, 3]);
+    wait_config(&cluster, 2, |text| text.contains("  token: 1500\n") && !text.contains("node4"));
+}
+
+fn machines_that_join_at_the_same_time_wait_for_each_other() {
+    let mut cluster = prepare(&Spec { flavour: Flavour::Ours, hosts: true, ..Spec::default() });
+    cluster.node(1).edit_config(|text| {
+        let start = text.find("  node {\n    nodeid: 2").expect("there are three nodes");
+        format!("{}}}\n", &text[..start])
+    });
+    for number in [2, 3] {
+        for file in ["corosync.conf", "authkey"] {
+            fs::remove_file(cluster.node(number).directory().join(file)).expect("remove a file");
+        }
+    }
+    start_nodes(&mut cluster, &[1]);
+    let [mut second, mut third] = [2, 3].map(|number| {
+        let line = invite(&cluster, &["node", "add", &format!("node{number}")]);
+        let mut command = cluster.command(number, sandbox::program("corosync"));
+        command.args(["join", &line, "--directory"]).arg(cluster.node(number).directory());
+        command
+    });
+    assert!(second.status().expect("run the daemon's program").success());
+    // Until the second node runs, the first one has one of two votes.
+    let third = third.stderr(Stdio::piped()).spawn().expect("run the daemon's program");
+    cluster.start_node(2);
+    let third = third.wait_with_output().expect("it ends");
+    assert!(third.status.success(), "{}", String::from_utf8_lossy(&third.stderr));
+    cluster.start_node(3);
+    wait_members(&cluster, &[1, 2, 3]);
+}
+
+fn an_invitation_works_once_and_not_for_ever() {
+    let cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let refused = |line: &str, wanted: &str| {
+        let mut said = String::new();
+        // A node that is busy may not answer at once, and one that has stopped to listen may just do so.
+        let is_refused = eventually(HANG, || {
+            said = join(&cluster, line).expect_err("the invitation is not valid");
+            said.contains(wanted).then_some(())
+        });
+        assert!(is_refused.is_some(), "{said}");
+        let files = fs::read_dir(cluster.node(4).directory()).expect("a directory");
+        let names: Vec<_> = files.flatten().map(|file| file.file_name()).collect();
+        assert!(!names.iter().any(|name| name == "authkey"), "a refused machine gets no key: {names:?}");
+    };
+    let first = invite(&cluster, &["node", "add", "node4"]);
+    let wrong = first.replace(&first[first.len() - 6..], "aaaaaa");
+    refused(&wrong, "incomplete or has a mistake");
+
+    // The second line renews the invitation. So the node listens, but does not know the first one.
+    let second = invite(&cluster, &["node", "add", "node4"]);
+    refused(&first, "it was used, revoked or has expired");
+    succeed(&cluster, 1, &["node", "revoke", "node4"]);
+    refused(&second, "no node answers");
+
+    let short = invite(&cluster, &["node", "add", "node4", "--valid", "1s"]);
+    cluster.node(1).wait_log("invitation expired");
+    refused(&short, "no node answers");
+
+    let last = invite(&cluster, &["node", "add", "node4"]);
+    let _other = invite(&cluster, &["node", "add", "node5"]);
+    join(&cluster, &last).expect("the invitation is valid");
+    for file in ["corosync.toml", "authkey"] {
+        fs::remove_file(cluster.node(4).directory().join(file)).expect("remove a file");
+    }
+    refused(&last, "it was used, revoked or has expired");
+}
+
+fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
+    // The token timeout is long, so that a busy machine does not break the ring.
+    let mut cluster = start(&Spec { flavour: Flavour::Ours, token_ms: Some(5000), ..Spec::default() });
+    let before = ring(&cluster);
+    let add = cluster.run_on(3, "ip", ["addr", "add", "10.77.0.33/24", "dev", "eth0"]);
+    assert!(add.status.success(), "{add:?}");
+    succeed(&cluster, 1, &["node", "move", "node3", "10.77.0.33"]);
+    succeed(&cluster, 2, &["node", "rename", "node3", "gamma"]);
+    let shown = || {
+        let (_, said) = ctl(&cluster, 1, &["status"]);
+        let is_there = said.contains("node 3 \"gamma\"") && said.contains("10.77.0.33");
+        (is_there && !said.contains("not in the ring")).then_some(())
+    };
+    assert!(eventually(HANG, shown).is_some(), "{}", ctl(&cluster, 1, &["status"]).1);
+    assert_eq!(ring(&cluster), before, "the ring stays");
+
+    succeed(&cluster, 1, &["node", "remove", "gamma"]);
+    assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(0));
+    wait_members(&cluster, &[1, 2]);
+    let left = fs::read_to_string(cluster.node(3).config()).expect("read what is left");
+    assert!(left.starts_with("# This node was removed from the cluster \"test\"."), "{left}");
+    let (code, said) = ctl(&cluster, 1, &["node", "remove", "gamma"]);
+    assert_eq!(code, Some(1), "{said}");
+}
+
+fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes() {
+    let mut cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    cluster.node_mut(2).terminate();
+    assert_eq!(cluster.node_mut(2).wait_end(), Ended::Exit(0));
+    wait_members(&cluster, &[1, 3]);
+    let line = invite(&cluster, &["node", "add", "node4"]);
+    join(&cluster, &line).expect("the invitation is valid");
+    cluster.start_node(4);
+    wait_members(&cluster, &[1, 3, 4]);
+    succeed(&cluster, 3, &["config", "set", "totem.token", "1700"]);
+
+    cluster.start_node(2);
+    wait_members(&cluster, &[1, 2, 3, 4]);
+    wait_config(&cluster, 2, |text| text.contains("token = 1700") && text.contains("node4"));
+    let old = cluster.node(2).directory().join("corosync.toml.old");
+    let old = fs::read_to_string(old).expect("read a file");
+    assert!(old.contains("token = 1000") && !old.contains("node4"), "{old}");
+    let mut said = String::new();
+    let is_applied = eventually(HANG, || {
+        let asked = ["-g", "runtime.config.totem.token"];
+        let output = cluster.run_on(2, sandbox::program("corosync-cmapctl"), asked);
+        said = String::from_utf8_lossy(&output.stdout).into_owned();
+        (said == "runtime.config.totem.token (u32) = 1700\n").then_some(())
+    });
+    assert!(is_applied.is_some(), "{said}");
+}
+
+fn a_change_is_applied_everywhere_or_nowhere() {
+    let cluster = start(&Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.tokn", "1500"]);
+    assert_eq!(code, Some(8), "{said}");
+    assert!(said.contains("did you mean totem.token?"), "{said}");
+    let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.cluster_name", "other"]);
+    assert_eq!(code, Some(8), "{said}");
+    assert!(said.contains("a reload cannot change it"), "{said}");
+    // Only the machine of node 3 can know that.
+    let (code, said) = ctl(&cluster, 1, &["node", "move", "node3", "10.77.0.99"]);
+    assert_eq!(code, Some(8), "{said}");
+    assert!(said.contains("node 3: ") && said.contains("no interface of this node has it"), "{said}");
+    for number in 1..=3 {
+        let text = fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
+        assert!(!text.contains("config_version"), "node {number}: {text}");
+    }
+
+    let mut command = cluster.command(2, sandbox::program("corosyncctl"));
+    let editor = "sed -i s/1000/1500/";
+    let output = command.args(["config", "edit"]).env("EDITOR", editor).env_remove("VISUAL").output();
+    let output = output.expect("run a tool");
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    for number in 1..=3 {
+        cluster.node(number).wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
+        cluster.node(number).wait_log("the new configuration is in the file");
+        let text = fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
+        assert!(text.contains("token = 1500\n") && text.contains("config_version = 1\n"), "{text}");
+    }
+}
+
+fn a_change_is_made_neither_from_an_older_file_nor_without_quorum() {
+    let mut cluster = start(&Spec { flavour: Flavour::Ours, hosts: true, ..Spec::default() });
+    let read = |cluster: &Cluster, number| {
+        fs::read_to_string(cluster.node(number).config()).expect("read a configuration")
+    };
+    let older = read(&cluster, 1);
+    succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
+    (1..=3).for_each(|number| cluster.node(number).wait_log("the new configuration is in the file"));
+    // A program that manages files puts its own one back.
+    cluster.node(1).edit_config(|_| older);
+    let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.join", "60"]);
+    assert_eq!(code, Some(8), "{said}");
+    assert!(said.contains("an older file has replaced it"), "{said}");
+    let text = read(&cluster, 2);
+    assert!(text.contains("token: 1500\n") && !text.contains("join: 60"), "{text}");
+
+    for number in [1, 3] {
+        cluster.node_mut(number).terminate();
+        assert_eq!(cluster.node_mut(number).wait_end(), Ended::Exit(0));
+    }
+    wait_members(&cluster, &[2]);
+    // An editor that is called nevertheless fails, and the status is 1.
+    let mut command = cluster.command(2, sandbox::program("corosyncctl"));
+    let output = command.args(["config", "edit"]).env("EDITOR", "false").env_remove("VISUAL").output();
+    let output = output.expect("run a tool");
+    assert_eq!(output.status.code(), Some(3), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+fn a_change_does_not_undo_what_was_edited_while_its_node_was_away() {
+    let mut cluster = start(&Spec { flavour: Flavour::Ours, ..Spec::default() });
+    cluster.node_mut(3).terminate();
+    assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(0));
+    wait_members(&cluster, &[1, 2]);
+    for number in [1, 2] {
+        cluster.node(number).edit_config(|text| text.replace("token = 1000", "token = 1500"));
+    }
+    succeed(&cluster, 1, &["reload"]);
+    cluster.start_node(3);
+    wait_members(&cluster, &[1, 2, 3]);
+
+    let (code, said) = ctl(&cluster, 3, &["config", "set", "totem.join", "60"]);
+    assert_eq!(code, Some(8), "{said}");
+    assert!(said.contains("node 1: ") && said.contains("but both have config_version 0"), "{said}");
+    // What the answer recommends.
+    succeed(&cluster, 1, &["config", "set", "totem.config_version", "1"]);
+    succeed(&cluster, 3, &["config", "set", "totem.join", "60"]);
+    for number in 1..=3 {
+        let text = || fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
+        let has_both = || text().contains("token = 1500\n") && text().contains("join = 60\n");
+        assert!(eventually(HANG, || has_both().then_some(())).is_some(), "node {number}: {}", text());
+    }
+}
+
+/// A cluster whose files are the same on all nodes, as after an installation by this guide.
+fn prepare(spec: &Spec) -> Cluster {
+    let cluster = Cluster::new(spec.clone());
+    for number in 1..=spec.nodes {
+        let node = cluster.node(number);
+        let directory = format!("{}/", node.directory().display());
+        node.edit_config(|text| text.replace(&directory, ""));
+    }
+    cluster
+}
+
+fn start(spec: &Spec) -> Cluster {
+    let mut cluster = prepare(spec);
+    let numbers: Vec<NodeNumber> = (1..=spec.nodes).collect();
+    start_nodes(&mut cluster, &numbers);
+    cluster
+}
+
+/// Three nodes that run, and a fourth machine on which only the package is installed.
+fn three_and_a_machine(spec: &Spec) -> Cluster {
+    let mut cluster = prepare(spec);
+    for number in 1..=3 {
+        cluster.node(number).edit_config(|text| without_node4(&text));
+    }
+    for file in [spec.file_name(), "authkey"] {
+        fs::remove_file(cluster.node(4).directory().join(file)).expect("remove a file");
+    }
+    start_nodes(&mut cluster, &[1, 2, 3]);
+    cluster
+}
+
+/// The text without the section of node 4, which is the last one.
+fn without_node4(text: &str) -> String {
+    match text.find("\n[[nodelist.node]]\nnodeid = 4") {
+        Some(start) => text[..start].to_owned(),
+        None => {
+            let start = text.find("  node {\n    nodeid: 4").expect("there are four nodes");
+            format!("{}}}\n", &text[..start])
+        }
+    }
+}
+
+fn start_nodes(cluster: &mut Cluster, numbers: &[NodeNumber]) {
+    for &number in numbers {
+        cluster.start_node(number);
+    }
+    for &number in numbers {
+        cluster.node_mut(number).wait_ready();
+    }
+    wait_members(cluster, numbers);
+}
+
+/// Runs `corosyncctl node add` on node 1. Returns the invitation in the command that it prints.
+fn invite(cluster: &Cluster, arguments: &[&str]) -> String {
+    let output = cluster.run_on(1, sandbox::program("corosyncctl"), arguments);
+    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let line = said.strip_prefix("corosync join ").map(|line| line.trim_end().to_owned());
+    line.unwrap_or_else(|| panic!("{said}{errors}\n{}", cluster.node(1).log()))
+}
+
+/// Runs `corosync join` on machine 4. Returns what it says.
+fn join(cluster: &Cluster, invitation: &str) -> Result<String, String> {
+    let mut command = cluster.command(4, sandbox::program("corosync"));
+    command.args(["join", invitation, "--directory"]).arg(cluster.node(4).directory());
+    let output = command.output().expect("run the daemon's program");
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    if output.status.success() { Ok(said) } else { Err(said) }
+}
+
+/// Runs corosyncctl. Returns its exit status and all that it prints.
+fn ctl(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) -> (Option<i32>, String) {
+    let mut command = cluster.command(number, sandbox::program("corosyncctl"));
+    let output = command.args(arguments).stdout(Stdio::piped()).output().expect("run a tool");
+    let text = |octets: &[u8]| String::from_utf8_lossy(octets).into_owned();
+    (output.status.code(), text(&output.stdout) + &text(&output.stderr))
+}
+
+fn succeed(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) {
+    let (code, said) = ctl(cluster, number, arguments);
+    assert_eq!(code, Some(0), "{arguments:?}: {said}\n{}", cluster.node(number).log());
+}
+
+/// Waits until all these nodes are in one ring, without others.
+fn wait_members(cluster: &Cluster, numbers: &[NodeNumber]) {
+    let members = |number: NodeNumber| {
+        let output = cluster.run_on(number, sandbox::program("corosyncctl"), ["status", "--json"]);
+        let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
+        let members = status["members"].as_array()?.iter().filter_map(serde_json::Value::as_u64);
+        Some(members.collect::<Vec<u64>>())
+    };
+    let wanted: Vec<u64> = numbers.iter().map(|number| u64::from(*number)).collect();
+    let are_together = || {
+        let all = numbers.iter().all(|&number| members(number).as_ref() == Some(&wanted));
+        all.then_some(())
+    };
+    let found = eventually(2 * HANG, are_together);
+    assert!(found.is_some(), "{numbers:?} are not together:\n{}", cluster.node(numbers[0]).log());
+}
+
+/// The identifier of node 1's ring.
+fn ring(cluster: &Cluster) -> serde_json::Value {
+    let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["status", "--json"]);
+    let status: serde_json::Value = serde_json::from_slice(&output.stdout).expect("the status of a ring");
+    status["ring"].clone()
+}
+
+/// Waits until the configuration file of a node is as it should be. A daemon applies a change before it has written it.
+fn wait_config(cluster: &Cluster, number: NodeNumber, is_right: impl Fn(&str) -> bool) {
+    let read = || fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
+    let found = eventually(HANG, || is_right(&read()).then_some(()));
+    assert!(found.is_some(), "node {number}: {}", read());
+}

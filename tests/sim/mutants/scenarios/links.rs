@@ -1,0 +1,81 @@
+//! Checks of incoming datagrams.
+
+use protocol::links::Drops;
+use protocol::ring::Guarantee;
+use protocol::seal::{ClusterKey, Protection};
+use sim::{
+    network::Quality,
+    node::address,
+    seed,
+    world::{Cluster, Options, Seed},
+};
+
+use super::ms;
+
+fn sealed(seed: Seed, quality: Quality) -> Cluster {
+    let protection = Protection::Aes256Gcm(ClusterKey(vec![42; 128].into()));
+    let mut world =
+        Cluster::started(seed, ["a", "b", "c"], Options { protection, quality, ..Options::default() });
+    world.run_until_operational();
+    world
+}
+
+/// The numbers of datagrams that a node's links have dropped, by reason.
+fn dropped(world: &Cluster, index: usize) -> Drops {
+    world.nodes()[index].machine.as_ref().expect("it runs").links().stats().dropped
+}
+
+/// Forged datagrams with much higher packet numbers must not move a replay window. Members' datagrams are still
+/// accepted.
+pub(crate) fn a_forged_number_moves_no_window() {
+    let mut world = sealed(seed!(), Quality::default());
+    world.run_for(ms(1000));
+    let before = world.rings();
+    for _ in 0..200 {
+        let Some(captured) = world.network().pick_captured() else { continue };
+        let mut octets = captured.datagram.to_vec();
+        // The packet number is the last field of the header.
+        let Some(number) = octets.get_mut(20..28) else { continue };
+        number.copy_from_slice(&500_000_u64.to_be_bytes());
+        world.inject(address(captured.from), captured.to, &octets);
+        world.run_for(ms(1));
+    }
+    world.run_for(ms(5000));
+    assert_eq!(world.rings(), before, "forged datagrams changed the ring");
+    world.finish();
+}
+
+/// A network that only reorders datagrams must not cause drops.
+pub(crate) fn a_late_datagram_is_not_an_old_one() {
+    let mut world = sealed(seed!(), Quality { reorder: 200, ..Quality::default() });
+    // Datagrams from before a session was established are invalid in that session.
+    world.run_for(ms(1000));
+    let before: Vec<Drops> = (0..3).map(|index| dropped(&world, index)).collect();
+    world.each_sends(200, Guarantee::Agreed);
+    world.run_until_delivered();
+    for (index, before) in before.into_iter().enumerate() {
+        assert_eq!(dropped(&world, index), before, "node {index} dropped what came late");
+    }
+    world.finish();
+}
+
+/// The links must drop every replayed datagram.
+pub(crate) fn what_comes_again_is_dropped() {
+    let mut world = sealed(seed!(), Quality::default());
+    world.run_for(ms(1000));
+    let count = |world: &Cluster| {
+        (0..3).map(|index| dropped(world, index)).map(|d| d.replayed + d.too_old).sum::<u64>()
+    };
+    let mut again = 0;
+    let before = count(&world);
+    for _ in 0..300 {
+        let Some(captured) = world.network().pick_captured() else { continue };
+        // Datagrams from just before a session was established cannot be detected as replays.
+        world.inject(address(captured.from), captured.to, &captured.datagram);
+        world.run_for(ms(1));
+        again += 1;
+    }
+    let noticed = count(&world) - before;
+    assert!(noticed * 10 >= again * 8, "{again} datagrams were replayed, {noticed} were dropped");
+    world.finish();
+}

@@ -1,0 +1,74 @@
+//! The token, the total order, and retransmission.
+
+use protocol::{ring::Guarantee, wire::Frame};
+use sim::rings::{Case, Fate, HOP, Rings};
+
+use super::ms;
+
+/// Frames arrive a little later than the token that includes them, and none is lost. No node may request a
+/// retransmission.
+pub(crate) fn frames_that_the_token_overtakes_are_not_asked_for() {
+    let mut rings = Rings::formed(&Case::of(4));
+    rings.fault(|passing| if passing.is_data() { Fate::Late(HOP) } else { Fate::Pass });
+    for _ in 0..20 {
+        rings.send(1, 1200, Guarantee::Agreed);
+        rings.send(3, 1200, Guarantee::Agreed);
+        rings.run_for(ms(1));
+    }
+    rings.run_until_delivered(ms(1000));
+    assert_eq!(rings.watch.counts.data_again, 0, "frames sent again though none was lost");
+    rings.finish();
+}
+
+/// One node misses a frame for so long that the ring would hold the token if there were no requests. As soon as frames
+/// pass again, the node must receive it at once.
+pub(crate) fn a_token_that_carries_requests_is_not_held() {
+    let mut rings = Rings::formed(&Case::of(4));
+    rings.fault(|passing| if passing.is_data() && passing.to == 3 { Fate::Lose } else { Fate::Pass });
+    rings.send(2, 100, Guarantee::Agreed);
+    rings.run_for(ms(100));
+    rings.end_fault();
+    let took = rings.run_until_delivered(ms(5000));
+    assert!(took < ms(5), "the frame that could not pass before took {took:?}");
+    rings.finish();
+}
+
+/// One node misses a frame, another one a later frame, each for some time, and tokens are duplicated. A node that
+/// catches up does not prove that the other has its frame, too. All messages are safe, so a frame that counts as stable
+/// too early is detected.
+pub(crate) fn what_counts_as_held_by_all_is_held_by_all() {
+    let pairs =
+        (1..=3).flat_map(|one| (1..=3).map(move |other| (one, other))).filter(|(one, other)| one != other);
+    for (one, other) in pairs {
+        for (copies_one, copies_other) in (1..=4).flat_map(|i| (1..=4).map(move |j| (i, j))) {
+            let mut rings = Rings::formed(&Case::of(3));
+            let (mut left_one, mut left_other) = (copies_one, copies_other);
+            let first = rings.watch.visits.last().map_or(0, |visit| visit.seq);
+            rings.fault(move |passing| {
+                let place = match passing.frame {
+                    Frame::Token(_) => return Fate::Repeat(vec![HOP / 5]),
+                    Frame::Regular(regular) => regular.head.seq.0 - first,
+                    _ => return Fate::Pass,
+                };
+                let left = match place {
+                    9 if passing.to == one => &mut left_one,
+                    11 if passing.to == other => &mut left_other,
+                    _ => return Fate::Pass,
+                };
+                if *left == 0 {
+                    return Fate::Pass;
+                }
+                *left -= 1;
+                Fate::Lose
+            });
+            for _ in 0..40 {
+                (1..=3).for_each(|node| {
+                    rings.send(node, 1200, Guarantee::Safe);
+                });
+                rings.run_for(HOP * 3);
+            }
+            rings.run_until_delivered(ms(2000));
+            rings.finish();
+        }
+    }
+}

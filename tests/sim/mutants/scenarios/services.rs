@@ -1,0 +1,120 @@
+//! The sync barrier and process groups.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use protocol::{Instant, NodeId, groups::Assembler, ring::Guarantee, wire::Fragment};
+use sim::{
+    seed,
+    world::{Cluster, Options},
+};
+
+use super::ms;
+
+/// Node B has returned, and nodes C and D crash at different moments of the barrier that follows. The abandoned
+/// barrier's reports of D must not count. D installs the ring first, so it reports first.
+pub(crate) fn what_a_node_reported_before_it_died_in_the_barrier_is_forgotten() {
+    let seed = seed!();
+    let returns = || {
+        let mut world = Cluster::new(seed.clone(), ["a", "b", "c", "d"]);
+        world.run_until_operational();
+        world.crash("b");
+        world.run_until_operational();
+        world.restart("b");
+        world
+    };
+    let end = end_of_barrier(returns(), 4);
+    for steps in 0..BARRIER_STEPS {
+        let mut world = returns();
+        world.run_until(end - STEP * steps);
+        world.crash("c");
+        world.crash("d");
+        world.run_for(ms(3000));
+        world.finish();
+    }
+}
+
+/// The distance between two of these moments, and their number.
+const STEP: Duration = Duration::from_micros(200);
+const BARRIER_STEPS: u32 = 30;
+
+/// Joinlists of many frames are on their way when the ring changes again. Frames that were queued for the first barrier
+/// must not count in the second.
+pub(crate) fn what_was_queued_for_an_abandoned_barrier_does_not_count() {
+    let groups: Vec<&'static str> = (0..150).map(|n| &*format!("{n:0>120}").leak()).collect();
+    let seed = seed!();
+    let returns = || {
+        let options = Options { netmtu: 576, max_messages: 1, groups: groups.clone(), ..Options::default() };
+        let mut world = Cluster::started(seed.clone(), ["a", "b", "c"], options);
+        world.run_until_operational();
+        world.crash("c");
+        world.run_until_operational();
+        world.restart("c");
+        world
+    };
+    let end = end_of_barrier(returns(), 3);
+    for steps in 1..=LISTS_STEPS {
+        let mut world = returns();
+        world.run_until(end - LISTS_STEP * steps);
+        world.crash("c");
+        world.run_until_operational();
+        world.finish();
+    }
+}
+
+/// The time at which A's clients are notified of the ring with this many members. It is the same in each run until the
+/// test interferes.
+fn end_of_barrier(mut world: Cluster, members: usize) -> Instant {
+    let start = world.now();
+    while world.rings().get(&0).cloned().flatten().is_none_or(|(_, nodes)| nodes.len() < members) {
+        world.run_for(STEP);
+        assert!(world.now().since(start) < ms(5000), "the returned node is not in the ring");
+    }
+    world.now()
+}
+
+/// The same for joinlists of hundreds of frames.
+const LISTS_STEP: Duration = Duration::from_millis(4);
+const LISTS_STEPS: u32 = 15;
+
+/// Clients send more than fits into a few visits of the token, and then leave.
+pub(crate) fn what_a_program_sent_before_it_left_is_heard() {
+    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    world.run_until_operational();
+    world.sends("a", 300, 1_000, Guarantee::Agreed);
+    let leaves = world.clients().find(|client| client.node == 0 && !client.watcher).map(|client| client.id);
+    world.depart(leaves.expect("a program on node a"));
+    world.run_for(ms(500));
+    world.finish();
+}
+
+/// Node A has three of five votes. It announces a pause, but it is cut off and starts again.
+pub(crate) fn nobody_waits_for_a_node_that_may_have_quorum_alone() {
+    let options =
+        Options { quorum: Some(votes::Options::default()), votes: vec![3, 1, 1], ..Options::default() };
+    let mut world = Cluster::started(seed!(), ["a", "b", "c"], options);
+    world.run_until_operational();
+    world.run_until_quorate(&["a", "b", "c"], ms(5000));
+    world.expect_pause("b", "a", 30);
+    world.run_for(ms(1000));
+    world.cut(["a"], ["b", "c"]);
+    world.crash("a");
+    world.restart("a");
+    world.run_for(ms(15_000));
+    world.heal();
+    world.run_until_operational();
+    world.finish();
+}
+
+/// A fragment that does not continue its sender's current message must not complete it.
+pub(crate) fn a_piece_of_another_message_ends_none() {
+    let mut assembler = Assembler::new(100);
+    let sender = NodeId::new(1).expect("not zero");
+    let piece = |message, offset| Fragment { message, offset, total: 6 };
+    assert_eq!(assembler.push(sender, piece(1, 0), &Bytes::from_static(b"abc"), b"abc"), None);
+    assert_eq!(
+        assembler.push(sender, piece(3, 3), &Bytes::from_static(b"xyz"), b"xyz"),
+        None,
+        "two messages became one"
+    );
+}

@@ -1,0 +1,288 @@
+//! Runs the swarm with many seeds. Prints every violation with the command that repeats it.
+//!
+//! ```text
+//! cargo run --release -p sim --bin storm -- --seeds 1000
+//! cargo run --release -p sim --bin storm -- --seed 17
+//! cargo run --release -p sim --bin storm -- --seed 17 --shrink
+//! ```
+
+use std::{
+    collections::BTreeMap,
+    panic::{AssertUnwindSafe, catch_unwind},
+    process::ExitCode,
+    sync::{
+        Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use clap::Parser;
+use services::Executive;
+use sim::{
+    case::Case,
+    invariants::Violation,
+    machine::Machine,
+    points::{OF_SICKNESS, POINTS, Points},
+    shrink::shrink,
+    swarm::{self, Counts, Outcome, Plan},
+};
+
+/// Runs random clusters with random faults in virtual time.
+#[derive(Parser)]
+struct Arguments {
+    /// Run only this seed, twice, and compare the two runs.
+    #[arg(long)]
+    seed: Option<u64>,
+    /// With `--seed`: print the schedule with the numbers of its actions.
+    #[arg(long)]
+    list: bool,
+    /// Reduce failing cases, with at most this many runs for each.
+    #[arg(long, default_missing_value = "300", num_args = 0..=1)]
+    shrink: Option<usize>,
+    /// Number of seeds; 100 if there is no limit of time.
+    #[arg(long)]
+    seeds: Option<u64>,
+    /// The first seed.
+    #[arg(long, default_value_t = 0)]
+    from: u64,
+    /// Ends after this many minutes, even if seeds are left.
+    #[arg(long)]
+    minutes: Option<u64>,
+    /// Number of threads.
+    #[arg(long, default_value_t = 2)]
+    threads: usize,
+    /// Fail if one of the rare situations did not occur.
+    #[arg(long)]
+    require_points: bool,
+    /// Print the summary as JSON.
+    #[arg(long)]
+    json: bool,
+    /// Break this rule of the protocol, to test whether a property detects it.
+    #[cfg(feature = "mutants")]
+    #[arg(long)]
+    mutant: Option<String>,
+    #[command(flatten)]
+    case: Case,
+}
+
+fn main() -> ExitCode {
+    let arguments = Arguments::parse();
+    match arguments.seed {
+        Some(seed) => one(&arguments, seed),
+        None => many(&arguments),
+    }
+}
+
+impl Arguments {
+    fn number_of_seeds(&self) -> Option<u64> {
+        self.seeds.or_else(|| self.minutes.is_none().then_some(100))
+    }
+
+    /// Runs with the rule broken that `--mutant` names.
+    #[cfg(feature = "mutants")]
+    fn breaking<T>(&self, run: impl FnOnce() -> T) -> T {
+        use protocol::mutant::{self, Mutant};
+        let named = |name: &String| Mutant::ALL.iter().copied().find(|mutant| format!("{mutant:?}") == *name);
+        mutant::with(self.mutant.as_ref().and_then(named), run)
+    }
+
+    #[cfg(not(feature = "mutants"))]
+    #[expect(clippy::unused_self, reason = "with the feature it says which rule is broken")]
+    fn breaking<T>(&self, run: impl FnOnce() -> T) -> T {
+        run()
+    }
+}
+
+/// Runs one seed twice.
+fn one(arguments: &Arguments, seed: u64) -> ExitCode {
+    if arguments.list {
+        let plan = Plan::new(seed, &arguments.case);
+        println!("{} nodes, {:?}", plan.nodes, plan.options);
+        let kept = |number| arguments.case.keep.as_ref().is_none_or(|kept| kept.0.contains(&number));
+        for (number, timed) in plan.schedule.iter().enumerate().filter(|(number, _)| kept(*number)) {
+            println!("{number:4} {timed}");
+        }
+    }
+    let first = run(arguments, seed, &arguments.case);
+    println!("seed {seed}: {:?}, trace {:016x}", first.counts, first.digest);
+    let second = run(arguments, seed, &arguments.case).digest;
+    if second != first.digest {
+        println!("seed {seed} gave {:016x} first and then {second:016x}", first.digest);
+        return ExitCode::FAILURE;
+    }
+    if first.violations.is_empty() {
+        return ExitCode::SUCCESS;
+    }
+    tell(arguments, seed, &first.violations);
+    ExitCode::FAILURE
+}
+
+/// The totals of all runs.
+#[derive(Default)]
+struct Total {
+    seeds: u64,
+    failed: Vec<u64>,
+    properties: BTreeMap<&'static str, u64>,
+    counts: Counts,
+    points: Points,
+    told: Option<Instant>,
+}
+
+/// Runs many seeds, each once.
+fn many(arguments: &Arguments) -> ExitCode {
+    let (next, total) = (AtomicU64::new(arguments.from), Mutex::new(Total::default()));
+    let start = Instant::now();
+    let end = arguments.number_of_seeds().map(|seeds| arguments.from.saturating_add(seeds));
+    let time = arguments.minutes.map(|minutes| Duration::from_secs(60 * minutes));
+    let is_over =
+        |seed: u64| end.is_some_and(|end| seed >= end) || time.is_some_and(|time| start.elapsed() >= time);
+    std::thread::scope(|scope| {
+        for _ in 0..arguments.threads {
+            scope.spawn(|| {
+                loop {
+                    let seed = next.fetch_add(1, Ordering::Relaxed);
+                    if is_over(seed) {
+                        break;
+                    }
+                    let outcome = run(arguments, seed, &arguments.case);
+                    if !outcome.violations.is_empty() {
+                        tell(arguments, seed, &outcome.violations);
+                    }
+                    let mut total = total.lock().expect("no thread panics with it");
+                    total.add(seed, outcome);
+                    total.progress(arguments, start);
+                }
+            });
+        }
+    });
+    let mut total = total.into_inner().expect("all threads are done");
+    total.failed.sort_unstable();
+    let expected = |point: &&str| arguments.case.sick || !OF_SICKNESS.contains(point);
+    let missing: Vec<&str> = total.points.missing().filter(expected).collect();
+    if arguments.json {
+        println!("{}", total.json(start.elapsed()));
+    } else {
+        total.print(start.elapsed());
+        println!(
+            "points not met: {}",
+            if missing.is_empty() { "none".to_owned() } else { missing.join(", ") }
+        );
+    }
+    let complete = !arguments.require_points || missing.is_empty();
+    if total.failed.is_empty() && complete { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+impl Total {
+    fn add(&mut self, seed: u64, outcome: Outcome) {
+        self.seeds += 1;
+        self.counts += outcome.counts;
+        self.points += &outcome.points;
+        for violation in &outcome.violations {
+            *self.properties.entry(violation.property).or_default() += 1;
+        }
+        if !outcome.violations.is_empty() {
+            self.failed.push(seed);
+        }
+    }
+
+    /// Prints the progress every [`PROGRESS`].
+    fn progress(&mut self, arguments: &Arguments, start: Instant) {
+        let now = Instant::now();
+        if now.duration_since(*self.told.get_or_insert(start)) < PROGRESS {
+            return;
+        }
+        self.told = Some(now);
+        let rate = self.seeds as f64 / now.duration_since(start).as_secs_f64();
+        let (seeds, failed) = (self.seeds, self.failed.len());
+        match arguments.minutes {
+            Some(minutes) => {
+                eprint!("{} of {minutes} minutes: {seeds} seeds", start.elapsed().as_secs() / 60);
+            }
+            None => eprint!("{seeds} of {} seeds", arguments.number_of_seeds().unwrap_or_default()),
+        }
+        eprintln!(" from {}, {failed} failed, {rate:.1} seeds/s", arguments.from);
+    }
+
+    fn print(&self, wall: Duration) {
+        let (counts, wall) = (&self.counts, wall.as_secs_f64());
+        println!(
+            "{} seeds, {} failed {:?}; {:.1} seeds/s, {:.2} cluster-hours, {} events ({:.0} k/s), {} memberships \
+             (at most {} to rest), {} deliveries, {} actions, {:?}",
+            self.seeds,
+            self.failed.len(),
+            self.properties,
+            self.seeds as f64 / wall,
+            counts.time.as_secs_f64() / 3600.0,
+            counts.events,
+            counts.events as f64 / wall / 1000.0,
+            counts.memberships,
+            counts.rings_to_rest,
+            counts.deliveries,
+            counts.actions,
+            counts.network,
+        );
+        for name in POINTS {
+            println!("{:>12} {name}", self.points.count(name));
+        }
+    }
+
+    fn json(&self, wall: Duration) -> serde_json::Value {
+        let points: BTreeMap<&str, u64> =
+            POINTS.iter().map(|name| (*name, self.points.count(name))).collect();
+        serde_json::json!({
+            "seeds": self.seeds,
+            "failed": self.failed,
+            "properties": self.properties,
+            "wall_seconds": wall.as_secs_f64(),
+            "cluster_hours": self.counts.time.as_secs_f64() / 3600.0,
+            "events": self.counts.events,
+            "memberships": self.counts.memberships,
+            "deliveries": self.counts.deliveries,
+            "actions": self.counts.actions,
+            "rings_to_rest_max": self.counts.rings_to_rest,
+            "points": points,
+        })
+    }
+}
+
+/// Prints the violations of a run, and the commands that repeat it.
+fn tell(arguments: &Arguments, seed: u64, violations: &[Violation]) {
+    let mut text: String = violations.iter().map(|violation| format!("seed {seed}: {violation}\n")).collect();
+    text += &format!("  repeat: {}\n", arguments.case.seed(seed).repeat);
+    if let (Some(runs), Some(first)) = (arguments.shrink, violations.first()) {
+        let actions = Plan::new(seed, &arguments.case).schedule.len();
+        let small = shrink(&arguments.case, actions, runs, |case| {
+            run(arguments, seed, case).violations.iter().any(|violation| violation.property == first.property)
+        });
+        text += &format!("  smaller: {}\n", small.seed(seed).repeat);
+        let plan = Plan::new(seed, &small);
+        for number in small.keep.iter().flat_map(|kept| &kept.0) {
+            text += &plan
+                .schedule
+                .get(*number)
+                .map(|timed| format!("  {number:4} {timed}\n"))
+                .unwrap_or_default();
+        }
+    }
+    print!("{text}");
+}
+
+/// Runs a seed. A panic counts as a violation.
+fn run(arguments: &Arguments, seed: u64, case: &Case) -> Outcome {
+    let attempt = || arguments.breaking(|| swarm::run(case.seed(seed), case, <Executive as Machine>::start));
+    catch_unwind(AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().cloned();
+        let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
+        let violation = Violation { property: "no panic", story: text.unwrap_or_default() };
+        Outcome {
+            violations: vec![violation],
+            digest: 0,
+            counts: Counts::default(),
+            points: Points::default(),
+        }
+    })
+}
+
+/// The time between two lines of progress.
+const PROGRESS: Duration = Duration::from_secs(20);

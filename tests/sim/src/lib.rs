@@ -1,0 +1,27 @@
+//! The deterministic simulator and its invariants.
+//!
+//! [`world::World`] runs a whole cluster in one process: nodes as values, a network, disks, clients and virtual time,
+//! all from one seed. A [`history::History`] records what nodes and clients observe, and the [`invariants`] check it.
+
+pub mod availability;
+pub mod case;
+pub mod client;
+pub mod disk;
+pub mod history;
+pub mod invariants;
+pub mod liveness;
+pub mod machine;
+pub mod network;
+pub mod node;
+pub mod payload;
+pub mod points;
+pub mod ring_history;
+pub mod rings;
+pub mod rng;
+pub mod schedule;
+pub mod shrink;
+pub mod swarm;
+pub mod toy;
+pub mod trace;
+pub mod workload;
+pub mod world;
