@@ -4,7 +4,7 @@
 //! # Example
 //!
 #![cfg_attr(feature = "async", doc = "```no_run")]
-#![cfg_attr(feature = "async", doc = include_str!("../../examples/cpg.rs"))]
+#![cfg_attr(feature = "async", doc = include_str!("../examples/cpg.rs"))]
 #![cfg_attr(feature = "async", doc = "```")]
 
 mod assembly;

@@ -3,7 +3,7 @@
 //! # Example
 //!
 //! ```no_run
-#![doc = include_str!("../../examples/cmap.rs")]
+#![doc = include_str!("../examples/cmap.rs")]
 //! ```
 
 mod dialogues;
