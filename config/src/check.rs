@@ -33,7 +33,7 @@ use crate::{
     value::Account,
 };
 
-/// Maximum backlog of messages that wait for the token, in octets.
+/// Maximum backlog of messages that wait for the token, in bytes.
 const SEND_QUEUE_BYTES_MAX: usize = 8 << 20;
 /// The group of pacemaker's daemons, which may always connect.
 const PACEMAKER_GROUP: &str = "haclient";

@@ -267,7 +267,7 @@ pub(crate) fn toml_text(text: &str) -> String {
 }
 
 pub(crate) fn toml_name(name: &str) -> String {
-    let bare = name.bytes().all(|octet| octet.is_ascii_alphanumeric() || octet == b'_' || octet == b'-');
+    let bare = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-');
     if bare { name.to_owned() } else { quoted_toml(name) }
 }
 

@@ -91,7 +91,7 @@ impl ConfigText {
     pub fn new(text: &str, file: &Path) -> Result<Self, EditError> {
         let mut text = text.to_owned();
         if text.len() > FILE_BYTES_MAX {
-            return Err(EditError::Value(format!("the text has more than {FILE_BYTES_MAX} octets")));
+            return Err(EditError::Value(format!("the text has more than {FILE_BYTES_MAX} bytes")));
         }
         if !text.is_empty() && !text.ends_with('\n') {
             text.push('\n');

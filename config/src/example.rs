@@ -73,7 +73,7 @@ pub(crate) fn facts(key: &Key) -> String {
             let list: Vec<String> = choices.iter().map(|choice| format!("\"{choice}\"")).collect();
             format!("One of {}.", list.join(", "))
         }
-        Kind::Text { bytes_max } => format!("A string of at most {bytes_max} octets."),
+        Kind::Text { bytes_max } => format!("A string of at most {bytes_max} bytes."),
         Kind::Path => "A file name; relative names start at the directory of this file.".to_owned(),
         Kind::Address => "An IP address or a host name.".to_owned(),
         Kind::Dscp => "A number from 0 to 63, or a name.".to_owned(),

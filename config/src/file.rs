@@ -15,7 +15,7 @@ use crate::{
     value::{Meaning, convert, free_text},
 };
 
-/// Maximum file size in octets. A list of 128 nodes needs about ten thousand. The worst invalid file of this size is
+/// Maximum file size in bytes. A list of 128 nodes needs about ten thousand. The worst invalid file of this size is
 /// rejected in about 90 ms.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 18;
 
@@ -266,7 +266,7 @@ impl Reader<'_> {
     /// Adds a key that only other programs read.
     fn other(&mut self, item: &Item<'_>, found: &mut Found) {
         let name = item.name.as_ref();
-        let allowed = |octet: u8| octet.is_ascii_alphanumeric() || b"_-/:.".contains(&octet);
+        let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_-/:.".contains(&byte);
         if !name.bytes().all(allowed) || name.len() > OTHER_NAME_BYTES_MAX {
             let message = format!(
                 "{} is not a valid cmap key: use at most {OTHER_NAME_BYTES_MAX} letters, digits and any of _-/:.",
@@ -333,7 +333,7 @@ fn is_off(content: &Content<'_>) -> bool {
 /// Maximum number of keys for other programs in one section.
 const OTHERS_MAX: usize = 256;
 
-/// Maximum length of a key name for other programs, in octets. Full cmap keys can have 255.
+/// Maximum length of a key name for other programs, in bytes. Full cmap keys can have 255.
 const OTHER_NAME_BYTES_MAX: usize = 200;
 
 /// The most similar name in the section, if one is similar enough for a suggestion.

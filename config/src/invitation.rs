@@ -3,7 +3,7 @@
 //! `corosyncctl node add` prints it, and `corosync join` reads it. It consists of lower-case letters and digits, 5 bits
 //! each, so that it survives shells, chats and telephones:
 //!
-//! | octets | field     | note                                                         |
+//! | bytes | field     | note                                                         |
 //! |--------|-----------|--------------------------------------------------------------|
 //! | 0      | format    | 1                                                            |
 //! | 1..17  | secret    |                                                              |
@@ -48,20 +48,20 @@ const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 impl InvitationLine {
     /// The text to type.
     pub fn to_text(&self) -> String {
-        let mut octets = Zeroizing::new(vec![FORMAT]);
-        octets.extend_from_slice(&*self.secret);
+        let mut bytes = Zeroizing::new(vec![FORMAT]);
+        bytes.extend_from_slice(&*self.secret);
         for (link, address) in &self.addresses {
             match address.ip() {
-                IpAddr::V4(ip) => octets.extend([&[*link, 4][..], &ip.octets()].concat()),
-                IpAddr::V6(ip) => octets.extend([&[*link, 6][..], &ip.octets()].concat()),
+                IpAddr::V4(ip) => bytes.extend([&[*link, 4][..], &ip.octets()].concat()),
+                IpAddr::V6(ip) => bytes.extend([&[*link, 6][..], &ip.octets()].concat()),
             }
-            octets.extend(address.port().to_be_bytes());
+            bytes.extend(address.port().to_be_bytes());
         }
-        let check = check(&octets);
-        octets.extend(check);
+        let check = check(&bytes);
+        bytes.extend(check);
         let (mut text, mut bits, mut count) = (String::new(), 0_u32, 0);
-        for octet in octets.iter() {
-            (bits, count) = (bits << 8 | u32::from(*octet), count + 8);
+        for byte in bytes.iter() {
+            (bits, count) = (bits << 8 | u32::from(*byte), count + 8);
             while count >= 5 {
                 count -= 5;
                 text.push(letter(bits >> count));
@@ -83,17 +83,17 @@ impl InvitationLine {
         if text.len() > TEXT_BYTES_MAX {
             return Err(damaged);
         }
-        let mut octets = Zeroizing::new(Vec::new());
+        let mut bytes = Zeroizing::new(Vec::new());
         let (mut bits, mut count) = (0_u32, 0);
         for given in text.trim().bytes().map(|letter| letter.to_ascii_lowercase()) {
             let value = LETTERS.iter().position(|letter| *letter == given).ok_or(damaged)?;
             (bits, count) = (bits << 5 | u32::try_from(value).unwrap_or_default(), count + 5);
             if count >= 8 {
                 count -= 8;
-                octets.push((bits >> count).to_le_bytes()[0]);
+                bytes.push((bits >> count).to_le_bytes()[0]);
             }
         }
-        let (content, sum) = octets.split_last_chunk::<2>().ok_or(damaged)?;
+        let (content, sum) = bytes.split_last_chunk::<2>().ok_or(damaged)?;
         if check(content) != *sum {
             return Err(damaged);
         }
@@ -107,9 +107,9 @@ impl InvitationLine {
     }
 }
 
-fn addresses(mut octets: &[u8]) -> Option<Vec<(u8, SocketAddr)>> {
+fn addresses(mut bytes: &[u8]) -> Option<Vec<(u8, SocketAddr)>> {
     let mut addresses = Vec::new();
-    while let [link, family, rest @ ..] = octets {
+    while let [link, family, rest @ ..] = bytes {
         let (ip, rest): (IpAddr, &[u8]) = match family {
             4 => rest.split_first_chunk::<4>().map(|(ip, rest)| ((*ip).into(), rest))?,
             6 => rest.split_first_chunk::<16>().map(|(ip, rest)| ((*ip).into(), rest))?,
@@ -117,9 +117,9 @@ fn addresses(mut octets: &[u8]) -> Option<Vec<(u8, SocketAddr)>> {
         };
         let (port, rest) = rest.split_first_chunk::<2>()?;
         addresses.push((*link, SocketAddr::new(ip, u16::from_be_bytes(*port))));
-        octets = rest;
+        bytes = rest;
     }
-    octets.is_empty().then_some(addresses)
+    bytes.is_empty().then_some(addresses)
 }
 
 fn letter(bits: u32) -> char {
@@ -127,10 +127,10 @@ fn letter(bits: u32) -> char {
 }
 
 /// CRC-16 with the polynomial of CCITT.
-fn check(octets: &[u8]) -> [u8; 2] {
+fn check(bytes: &[u8]) -> [u8; 2] {
     let mut sum = 0xffff_u16;
-    for octet in octets {
-        sum ^= u16::from(*octet) << 8;
+    for byte in bytes {
+        sum ^= u16::from(*byte) << 8;
         for _ in 0..8 {
             sum = if sum & 0x8000 == 0 { sum << 1 } else { sum << 1 ^ 0x1021 };
         }

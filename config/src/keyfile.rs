@@ -22,9 +22,9 @@ use zeroize::Zeroizing;
 
 use crate::Config;
 
-/// Minimum length of a key, in octets.
+/// Minimum length of a key, in bytes.
 pub const KEY_BYTES_MIN: usize = LinkSettings::KEY_BYTES_MIN;
-/// Maximum length of a key, in octets.
+/// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 4096;
 
 /// Why a key file cannot be used.
@@ -37,9 +37,9 @@ pub enum KeyFileError {
     #[error("it is not a regular file")]
     NotRegular,
     /// It is too short or too long.
-    #[error("it has {bytes} octets, but must have between {KEY_BYTES_MIN} and {KEY_BYTES_MAX}")]
+    #[error("it has {bytes} bytes, but must have between {KEY_BYTES_MIN} and {KEY_BYTES_MAX}")]
     Size {
-        /// Size of the file in octets.
+        /// Size of the file in bytes.
         bytes: u64,
     },
     /// All users can read or change it, so it gives no protection.
@@ -187,14 +187,14 @@ fn has(path: &Path, key: &ClusterKey) -> bool {
 const KEY_MODE: u32 = 0o400;
 
 /// Replaces a file as a whole, on stable storage. It gets these permissions.
-pub(crate) fn write(path: &Path, octets: &[u8], mode: u32) -> io::Result<()> {
+pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = with_ending(path, ".tmp");
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o400).open(&temporary)?;
-    file.write_all(octets)?;
+    file.write_all(bytes)?;
     // The daemon's umask does not count.
     file.set_permissions(fs::Permissions::from_mode(mode))?;
     file.sync_all()?;
@@ -257,8 +257,8 @@ mod tests {
     }
 
     /// A key with its fingerprint, and the same as [`offer`] gets it. The key is not encrypted here.
-    fn new_key(octet: u8) -> ((ClusterKey, Fingerprint), Vec<u8>) {
-        let (key, fingerprint) = (ClusterKey(Zeroizing::new(vec![octet; 256])), Fingerprint(octet.into()));
+    fn new_key(byte: u8) -> ((ClusterKey, Fingerprint), Vec<u8>) {
+        let (key, fingerprint) = (ClusterKey(Zeroizing::new(vec![byte; 256])), Fingerprint(byte.into()));
         let wrapped = [&fingerprint.0.to_be_bytes()[..], &key.0].concat();
         ((key, fingerprint), wrapped)
     }
@@ -274,8 +274,8 @@ mod tests {
         };
         let ((present, of_present), _) = new_key(7);
         // The first change does not get further than this.
-        for octet in [1, 2] {
-            let (_, wrapped) = new_key(octet);
+        for byte in [1, 2] {
+            let (_, wrapped) = new_key(byte);
             offer(&path, (&present, of_present), &wrapped).expect("stored");
             assert_eq!(stored(&path), Some(wrapped));
             assert_eq!(content(), [7; 64]);
@@ -313,9 +313,9 @@ mod tests {
             [(0, false), (31, false), (32, true), (4096, true), (4097, false), (100_000, false)]
         {
             let result = read(&key_file(&directory, bytes, 0o600));
-            assert_eq!(result.is_ok(), good, "{bytes} octets: {result:?}");
+            assert_eq!(result.is_ok(), good, "{bytes} bytes: {result:?}");
             if let Err(error) = result {
-                assert!(error.to_string().starts_with(&format!("it has {bytes} octets")), "{error}");
+                assert!(error.to_string().starts_with(&format!("it has {bytes} bytes")), "{error}");
             }
         }
     }

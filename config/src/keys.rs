@@ -157,9 +157,9 @@ pub enum Kind {
     Boolean,
     /// One of these strings.
     Choice(&'static [&'static str]),
-    /// A string of 1 to `bytes_max` octets without control characters.
+    /// A string of 1 to `bytes_max` bytes without control characters.
     Text {
-        /// Maximum length in octets.
+        /// Maximum length in bytes.
         bytes_max: usize,
     },
     /// A file name. Relative names start at the directory of the configuration file.
@@ -202,8 +202,8 @@ pub enum Unit {
     None,
     /// Milliseconds.
     Milliseconds,
-    /// Octets.
-    Octets,
+    /// Bytes.
+    Bytes,
     /// Frames.
     Frames,
 }
@@ -214,7 +214,7 @@ impl Unit {
         match self {
             Self::None => "",
             Self::Milliseconds => " ms",
-            Self::Octets => " octets",
+            Self::Bytes => " bytes",
             Self::Frames => " frames",
         }
     }

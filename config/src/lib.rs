@@ -208,13 +208,13 @@ fn parse_on(host: &dyn Host, text: &str, file_name: &str, directory: &Path) -> R
     Ok(Config { warnings: report.warnings(), text: text.into(), ..config })
 }
 
-/// The text with a replacement for each octet that is not UTF-8, except for the non-breaking space of Latin-1: corosync reads
+/// The text with a replacement for each byte that is not UTF-8, except for the non-breaking space of Latin-1: corosync reads
 /// that as white space.
-fn text_in_any_set(octets: &[u8]) -> String {
-    let mut text = String::with_capacity(octets.len());
-    for chunk in octets.utf8_chunks() {
+fn text_in_any_set(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
         text.push_str(chunk.valid());
-        let replaced = |octet: &u8| if *octet == 0xA0 { ' ' } else { char::REPLACEMENT_CHARACTER };
+        let replaced = |byte: &u8| if *byte == 0xA0 { ' ' } else { char::REPLACEMENT_CHARACTER };
         text.extend(chunk.invalid().iter().map(replaced));
     }
     text
@@ -225,17 +225,17 @@ fn text_in_any_set(octets: &[u8]) -> String {
 fn read_text(path: &Path) -> io::Result<String> {
     let invalid = |message: String| io::Error::new(io::ErrorKind::InvalidData, message);
     let file = keyfile::open_regular(path)?.ok_or_else(|| invalid("it is not a regular file".to_owned()))?;
-    let mut octets = Vec::new();
-    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut octets)?;
-    if octets.len() > FILE_BYTES_MAX {
-        return Err(invalid(format!("it has more than {FILE_BYTES_MAX} octets")));
+    let mut bytes = Vec::new();
+    file.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
+        return Err(invalid(format!("it has more than {FILE_BYTES_MAX} bytes")));
     }
-    String::from_utf8(octets).or_else(|error| {
+    String::from_utf8(bytes).or_else(|error| {
         let offset = error.utf8_error().valid_up_to();
         let text = text_in_any_set(error.as_bytes());
         match Dialect::of(path, &text) {
             Dialect::Conf => Ok(text),
-            Dialect::Toml => Err(invalid(format!("it is not UTF-8 text: octet {} is wrong", offset + 1))),
+            Dialect::Toml => Err(invalid(format!("it is not UTF-8 text: byte {} is wrong", offset + 1))),
         }
     })
 }

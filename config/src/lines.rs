@@ -15,7 +15,7 @@ pub(crate) struct Lines<'t> {
 impl<'t> Lines<'t> {
     /// Finds the lines of a text.
     pub(crate) fn new(text: &'t str, file: &str) -> Self {
-        let ends = text.bytes().enumerate().filter(|(_, octet)| *octet == b'\n');
+        let ends = text.bytes().enumerate().filter(|(_, byte)| *byte == b'\n');
         let starts = std::iter::once(0).chain(ends.map(|(offset, _)| offset + 1)).collect();
         Self { file: file.into(), text, starts }
     }

@@ -52,7 +52,7 @@ const INTRODUCTION: &str = "The configuration file is written in TOML. Its secti
                             as in corosync.conf(5); keys that exist only here are marked as new. Times are in \
                             milliseconds. The daemon checks the whole file before it uses any of it. Unknown \
                             names, wrong types, values out of range and contradictions are all reported at once, \
-                            as file:line:column: message. The file can have at most 262144 octets. If there is no \
+                            as file:line:column: message. The file can have at most 262144 bytes. If there is no \
                             corosync.toml, the daemon reads corosync.conf from the same directory, in its own \
                             syntax and with the same rules; corosyncctl(8) converts it. If both exist, only \
                             corosync.toml is read, and a reload is refused if corosync.conf was changed later.";

@@ -316,7 +316,7 @@ pub struct SystemSettings {
 /// Settings of the history and the metrics.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ObserveSettings {
-    /// `system.history_bytes`: how much room the history may take, in octets.
+    /// `system.history_bytes`: how much room the history may take, in bytes.
     pub history_bytes: u64,
     /// `system.metrics_address`: where metrics are offered over TCP.
     pub metrics_address: Option<SocketAddr>,

@@ -159,7 +159,7 @@ pub(crate) fn from_text(key: &Key, text: &str) -> Result<Value, String> {
     match key.kind {
         Kind::Integer { min, max, unit } => {
             let number = without_unit(text, unit);
-            let digits = !number.is_empty() && number.bytes().all(|octet| octet.is_ascii_digit());
+            let digits = !number.is_empty() && number.bytes().all(|byte| byte.is_ascii_digit());
             match number.parse::<i128>() {
                 Ok(number) => integer(key, Some(number), min, max, unit).map(Value::Integer),
                 Err(_) if digits => integer(key, None, min, max, unit).map(Value::Integer),
@@ -275,16 +275,16 @@ fn nodeid(key: &Key, number: Option<i128>) -> Result<String, String> {
     integer(key, number, 1, u64::from(u32::MAX), Unit::None).map(|number| number.to_string())
 }
 
-/// Maximum length of a path in octets (`PATH_MAX` without the NUL).
+/// Maximum length of a path in bytes (`PATH_MAX` without the NUL).
 const PATH_BYTES_MAX: usize = 4095;
 
-/// Maximum length of a host name, in octets.
+/// Maximum length of a host name, in bytes.
 const ADDRESS_BYTES_MAX: usize = 255;
 
 /// The highest code point: it has 6 bits.
 const DSCP_MAX: u64 = 63;
 
-/// Maximum length of a value that this daemon does not interpret, in octets.
+/// Maximum length of a value that this daemon does not interpret, in bytes.
 const ANY_BYTES_MAX: usize = 4095;
 
 /// Highest user or group id. System calls use the next one, 2^32 - 1, for "none".
@@ -316,7 +316,7 @@ fn plain(key: &Key, text: &str, bytes_max: usize) -> Result<String, String> {
 /// Checks the length of a text, and that it has no control characters.
 fn bounded(name: &str, text: &str, bytes_max: usize) -> Result<(), String> {
     if text.len() > bytes_max {
-        return Err(format!("{name} has {} octets, but must not have more than {bytes_max}", text.len()));
+        return Err(format!("{name} has {} bytes, but must not have more than {bytes_max}", text.len()));
     }
     if text.chars().any(char::is_control) {
         return Err(format!("{name} must not contain control characters"));
@@ -328,7 +328,7 @@ fn bounded(name: &str, text: &str, bytes_max: usize) -> Result<(), String> {
 /// root's number.
 fn account(key: &Key, text: &str) -> Result<Account, String> {
     let name = plain(key, text, 255)?;
-    if !name.bytes().all(|octet| octet.is_ascii_digit()) {
+    if !name.bytes().all(|byte| byte.is_ascii_digit()) {
         return Ok(Account::Name(name));
     }
     let number = name.parse().ok().filter(|number| u64::from(*number) <= ACCOUNT_MAX);
@@ -344,7 +344,7 @@ fn mistyped(key: &Key, value: &DeValue<'_>) -> String {
 fn wanted(key: &Key) -> String {
     match key.kind {
         Kind::Integer { unit: Unit::Milliseconds, .. } => "a whole number of milliseconds".to_owned(),
-        Kind::Integer { unit: Unit::Octets, .. } => "a whole number of octets".to_owned(),
+        Kind::Integer { unit: Unit::Bytes, .. } => "a whole number of bytes".to_owned(),
         Kind::Integer { .. } => "a whole number".to_owned(),
         Kind::Boolean => "true or false".to_owned(),
         Kind::Choice(choices) => alternatives(choices),

@@ -3,7 +3,7 @@
 //! `corosync` without `-f` starts the same program again, in a session of its own. It ends when that process has
 //! started or failed, with its exit status. So an init script learns whether the start was successful.
 //!
-//! Standard error of the new process is a pipe to the first one. What comes through it is for the caller. The octet
+//! Standard error of the new process is a pipe to the first one. What comes through it is for the caller. The byte
 //! [`END`] and the exit status end it.
 
 use std::{
@@ -163,9 +163,9 @@ fn write_pid(file: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    fn forwarded(octets: &[u8]) -> (Option<u8>, String) {
+    fn forwarded(bytes: &[u8]) -> (Option<u8>, String) {
         let mut told = Vec::new();
-        let status = forward(octets, &mut told).expect("a vector takes everything");
+        let status = forward(bytes, &mut told).expect("a vector takes everything");
         (status, String::from_utf8_lossy(&told).into_owned())
     }
 

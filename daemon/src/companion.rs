@@ -42,7 +42,7 @@ const NAME: &str = "corosync-notice";
 /// When the copies of a notice are sent: how long after the one before. A notice that is lost costs the others 0.2 s.
 const COPIES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(2), Duration::from_millis(8)];
 
-/// The longest message to the companion, in octets: 127 peers with eight IPv6 addresses each.
+/// The longest message to the companion, in bytes: 127 peers with eight IPv6 addresses each.
 const MESSAGE_BYTES_MAX: usize = 1 << 16;
 
 /// Separates the addresses of a message from the datagram.
@@ -191,7 +191,7 @@ fn last_message(socket: impl AsFd) -> Vec<u8> {
 
 /// The recipients of a message, and the datagram.
 fn parse(message: &[u8]) -> Option<(Vec<SocketAddr>, &[u8])> {
-    let end = message.iter().position(|octet| *octet == END)?;
+    let end = message.iter().position(|byte| *byte == END)?;
     let to = str::from_utf8(&message[..end]).ok()?.split_whitespace();
     Some((to.filter_map(|address| address.parse().ok()).collect(), &message[end + 1..]))
 }
@@ -238,9 +238,9 @@ mod tests {
         deliver(&to, datagram);
         for peer in &peers {
             for _ in COPIES {
-                let mut octets = [0; 16];
-                let len = peer.recv(&mut octets).expect("it was sent before");
-                assert_eq!(&octets[..len], b"new\0\0");
+                let mut bytes = [0; 16];
+                let len = peer.recv(&mut bytes).expect("it was sent before");
+                assert_eq!(&bytes[..len], b"new\0\0");
             }
         }
     }

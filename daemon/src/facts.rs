@@ -11,7 +11,7 @@
 //! | `rtt`        | the longest round trip to another node, smoothed, in microseconds                                |
 //! | `pause`      | the last time that the daemon did not run although it had to, and no pause was announced: for how long in milliseconds, and how many seconds ago |
 //! | `no_socket`  | a link without a socket                                                                          |
-//! | `mtu`        | a link, and the largest path MTU there in octets                                                 |
+//! | `mtu`        | a link, and the largest path MTU there in bytes                                                 |
 //! | `link`       | node, link, `up` or `down`, percentage of lost packets from and to the node, path MTU, quality. Only links that are not in perfect order |
 //! | `real_time`  | `yes`, `no`, or `off` if the configuration does not want it                                      |
 //! | `locked`     | whether the memory is locked: `yes` or `no`                                                      |
@@ -25,7 +25,7 @@
 //! | `key`        | fingerprint of the cluster key in use; `none` without a key                                      |
 //! | `key_age`    | seconds since the key file was changed                                                           |
 //! | `state_dir`  | the state directory                                                                              |
-//! | `state_free` | its free space in octets                                                                         |
+//! | `state_free` | its free space in bytes                                                                         |
 //! | `state_write`| how long it took to put a small file there on stable storage, in microseconds                    |
 //! | `state_error`| why that failed                                                                                  |
 //! | `late`       | `state_dir` or `file`: it was not checked in time                                                |
@@ -70,7 +70,7 @@ impl Facts {
     }
 }
 
-/// Most octets of one value.
+/// Most bytes of one value.
 const VALUE_BYTES_MAX: usize = 300;
 
 /// Most changes, errors and the like, of each kind.

@@ -26,7 +26,7 @@ struct Mark {
     inode: u64,
     /// Seconds and nanoseconds.
     modified: (i64, i64),
-    octets: u64,
+    bytes: u64,
 }
 
 impl Installation {
@@ -57,7 +57,7 @@ impl Mark {
     fn of(file: &Path) -> Option<Self> {
         let metadata = file.metadata().ok()?;
         let modified = (metadata.mtime(), metadata.mtime_nsec());
-        Some(Self { inode: metadata.ino(), modified, octets: metadata.len() })
+        Some(Self { inode: metadata.ino(), modified, bytes: metadata.len() })
     }
 }
 

@@ -57,8 +57,8 @@ fn encode_addresses(addresses: &[(u8, IpAddr)]) -> Vec<u8> {
     lines.collect::<String>().into_bytes()
 }
 
-fn decode_addresses(octets: &[u8]) -> Result<Addresses, OtherVersion> {
-    let text = std::str::from_utf8(octets).map_err(|_| OtherVersion)?;
+fn decode_addresses(bytes: &[u8]) -> Result<Addresses, OtherVersion> {
+    let text = std::str::from_utf8(bytes).map_err(|_| OtherVersion)?;
     let address = |line: &str| {
         let (link, address) = line.split_once(' ')?;
         Some((link.parse().ok()?, address.parse().ok()?))
@@ -66,7 +66,7 @@ fn decode_addresses(octets: &[u8]) -> Result<Addresses, OtherVersion> {
     text.lines().map(|line| address(line).ok_or(OtherVersion)).collect()
 }
 
-/// The answer to a machine: what it needs, or why it is refused. Integers have their most significant octet first.
+/// The answer to a machine: what it needs, or why it is refused. Integers have their most significant byte first.
 fn encode_answer(answer: &Result<Welcome, String>) -> Vec<u8> {
     let mut out = Vec::new();
     match answer {
@@ -89,22 +89,22 @@ fn encode_answer(answer: &Result<Welcome, String>) -> Vec<u8> {
     out
 }
 
-fn decode_answer(mut octets: &[u8]) -> Result<Result<Welcome, String>, OtherVersion> {
-    let text = |octets: &[u8]| String::from_utf8(octets.to_vec()).map_err(|_| OtherVersion);
-    match octets.try_get_u8()? {
-        0 => return Ok(Err(text(octets)?)),
+fn decode_answer(mut data: &[u8]) -> Result<Result<Welcome, String>, OtherVersion> {
+    let text = |data: &[u8]| String::from_utf8(data.to_vec()).map_err(|_| OtherVersion);
+    match data.try_get_u8()? {
+        0 => return Ok(Err(text(data)?)),
         1 => {}
         _ => return Err(OtherVersion),
     }
-    let nodeid = octets.try_get_u32()?;
+    let nodeid = data.try_get_u32()?;
     let mut part = || {
-        let bytes = usize::try_from(octets.try_get_u32()?).unwrap_or(usize::MAX);
-        let (part, rest) = octets.split_at_checked(bytes).ok_or(OtherVersion)?;
-        octets = rest;
+        let bytes = usize::try_from(data.try_get_u32()?).unwrap_or(usize::MAX);
+        let (part, rest) = data.split_at_checked(bytes).ok_or(OtherVersion)?;
+        data = rest;
         text(part)
     };
     let (file_name, text) = (part()?, part()?);
-    let key = (!octets.is_empty()).then(|| ClusterKey(octets.to_vec().into()));
+    let key = (!data.is_empty()).then(|| ClusterKey(data.to_vec().into()));
     Ok(Ok(Welcome { nodeid, file_name, text, key }))
 }
 
@@ -125,15 +125,15 @@ mod tests {
             text: "[totem]\n".to_owned(),
             key: Some(ClusterKey(vec![7; 64].into())),
         };
-        let octets = encode_answer(&Ok(welcome));
-        let answer = decode_answer(&octets).expect("of this version").expect("welcome");
+        let bytes = encode_answer(&Ok(welcome));
+        let answer = decode_answer(&bytes).expect("of this version").expect("welcome");
         assert_eq!(
             (answer.nodeid, answer.file_name.as_str(), answer.text.as_str()),
             (4, "corosync.toml", "[totem]\n")
         );
         assert_eq!(answer.key.map(|key| key.0.to_vec()), Some(vec![7; 64]));
-        for length in 0..octets.len() - 64 {
-            assert!(decode_answer(&octets[..length]).is_err(), "{length}");
+        for length in 0..bytes.len() - 64 {
+            assert!(decode_answer(&bytes[..length]).is_err(), "{length}");
         }
         let refusal = decode_answer(&encode_answer(&Err("no room".to_owned()))).expect("of this version");
         assert_eq!(refusal.err().as_deref(), Some("no room"));

@@ -12,7 +12,7 @@ use tracing::{error, info};
 
 use crate::sys;
 
-/// Length of a new key in octets, the same as that of corosync-keygen.
+/// Length of a new key in bytes, the same as that of corosync-keygen.
 const KEY_BYTES: usize = 256;
 
 /// A salt for a batch of packets.
@@ -71,7 +71,7 @@ pub(crate) fn receive(running: &Config, wrapped: &[u8]) -> Result<ClusterKey, St
         .or_else(|| secret(running, stored(running)?).unwrap_key(wrapped))
         .ok_or(OTHER_KEY)?;
     if !(KEY_BYTES_MIN..=KEY_BYTES_MAX).contains(&key.0.len()) {
-        return Err(format!("the new cluster key has {} octets", key.0.len()));
+        return Err(format!("the new cluster key has {} bytes", key.0.len()));
     }
     let file = &running.key_file;
     wrap(running, &key)

@@ -26,10 +26,10 @@ pub(crate) use self::errors::Reason;
 pub(crate) use self::receive::{Pending, Receiver};
 use self::{errors::Report, send::SendLog};
 
-/// Requested size of the socket's send and receive buffers, in octets each.
+/// Requested size of the socket's send and receive buffers, in bytes each.
 const BUFFER_BYTES: usize = 8 << 20;
 
-/// Smallest buffer size without a warning, in octets. The burst of one token rotation may not fit into a smaller
+/// Smallest buffer size without a warning, in bytes. The burst of one token rotation may not fit into a smaller
 /// buffer; then datagrams are lost on a healthy network.
 const BUFFER_BYTES_WANTED: usize = 1 << 20;
 
@@ -127,7 +127,7 @@ fn enlarge_buffers(io: &UdpSocket) {
     // The kernel doubles the requested size to account for its own overhead, and reports the doubled value.
     let receive = sockopt::socket_recv_buffer_size(io).unwrap_or(0) / 2;
     let send = sockopt::socket_send_buffer_size(io).unwrap_or(0) / 2;
-    debug!(receive, send, "socket buffer sizes in octets");
+    debug!(receive, send, "socket buffer sizes in bytes");
     if receive < BUFFER_BYTES_WANTED || send < BUFFER_BYTES_WANTED {
         warn!(
             receive,
@@ -152,8 +152,8 @@ mod mark_tests {
 
     /// The traffic class of the next datagram that arrives.
     fn class(peer: &UdpSocket) -> Option<u8> {
-        let (mut octets, mut control) = ([0; 16], [0; 256]);
-        let mut slices = [IoSliceMut::new(&mut octets)];
+        let (mut bytes, mut control) = ([0; 16], [0; 256]);
+        let mut slices = [IoSliceMut::new(&mut bytes)];
         let flags = MsgFlags::empty();
         let datagram = recvmsg::<SockaddrStorage>(peer.as_raw_fd(), &mut slices, Some(&mut control), flags);
         let datagram = datagram.expect("a datagram arrives in time");

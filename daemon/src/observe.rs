@@ -76,7 +76,7 @@ pub(crate) enum Call {
 /// Calls that wait for the loop. The threads wait when there are more.
 const CALLS_MAX: usize = 8;
 
-/// Octets of this node's rows that go to another node. They pass through the ring.
+/// Bytes of this node's rows that go to another node. They pass through the ring.
 const SENT_BYTES_MAX: usize = 512 * 1024;
 
 impl Observer {

@@ -133,9 +133,9 @@ impl<D: Disk> StateDir<D> {
     /// Reads the ring sequence. If the file is not usable, the result is far above all sequences that were used,
     /// never low.
     pub(crate) fn load(&self) -> Loaded {
-        let record = match self.disk.read(&self.name(), record::OCTETS_MAX as u64) {
-            Ok(octets) if octets.len() == size_of::<u64>() => Err(Unusable::Corosync),
-            Ok(octets) => Record::decode(&octets).map_err(Unusable::Record),
+        let record = match self.disk.read(&self.name(), record::BYTES_MAX as u64) {
+            Ok(bytes) if bytes.len() == size_of::<u64>() => Err(Unusable::Corosync),
+            Ok(bytes) => Record::decode(&bytes).map_err(Unusable::Record),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Loaded { ring_seq: RingSeq::default(), origin: Origin::Missing };
             }
@@ -160,12 +160,12 @@ impl<D: Disk> StateDir<D> {
 
     /// Reads the votes. Blocks until the disk responds.
     pub(crate) fn load_votes(&self) -> LoadedVotes {
-        let octets = match self.disk.read(&self.votes_name(), ballots::OCTETS_MAX as u64 + 1) {
-            Ok(octets) => octets,
+        let bytes = match self.disk.read(&self.votes_name(), ballots::BYTES_MAX as u64 + 1) {
+            Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return LoadedVotes::Missing,
             Err(error) => return LoadedVotes::Unusable(Unusable::Unreadable(error.kind())),
         };
-        match Ballots::decode(&octets) {
+        match Ballots::decode(&bytes) {
             Ok(ballots) if ballots.node == self.node => LoadedVotes::Stored(ballots.votes),
             Ok(ballots) => LoadedVotes::Unusable(Unusable::Foreign(ballots.node)),
             Err(error) => LoadedVotes::Unusable(error.into()),
@@ -182,17 +182,17 @@ impl<D: Disk> StateDir<D> {
     pub(crate) fn probe(&self) -> io::Result<()> {
         self.disk.make()?;
         let name = format!(".probe_{}", self.node);
-        let written = self.write_new(&name, &[0; record::OCTETS]);
+        let written = self.write_new(&name, &[0; record::BYTES]);
         let removed = self.disk.remove(&name);
         written.and(removed)
     }
 
     /// Replaces a file atomically: after a crash it has the old or the new content.
-    fn replace(&self, name: &str, octets: &[u8]) -> io::Result<()> {
+    fn replace(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         // The directory may have been removed while the node runs.
         self.disk.make()?;
         let temporary = format!(".{name}.new");
-        let written = self.write_new(&temporary, octets).and_then(|()| self.disk.rename(&temporary, name));
+        let written = self.write_new(&temporary, bytes).and_then(|()| self.disk.rename(&temporary, name));
         if written.is_err() {
             let _ = self.disk.remove(&temporary);
         }
@@ -201,13 +201,13 @@ impl<D: Disk> StateDir<D> {
     }
 
     /// Writes a new file and waits until its content is on stable storage.
-    fn write_new(&self, name: &str, octets: &[u8]) -> io::Result<()> {
+    fn write_new(&self, name: &str, bytes: &[u8]) -> io::Result<()> {
         match self.disk.remove(name) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
         let mut file = self.disk.create(name)?;
-        self.disk.write(&mut file, octets)?;
+        self.disk.write(&mut file, bytes)?;
         self.disk.sync(&mut file)
     }
 

@@ -1,6 +1,6 @@
 //! The client's side of a connection: set-up, and three parts that block only in calls named `wait` or `pause`.
 //!
-//! [`Requests`], [`Replies`] and [`Events`] can be used by different threads. They handle octets, order and
+//! [`Requests`], [`Replies`] and [`Events`] can be used by different threads. They handle bytes, order and
 //! back-pressure, but not the messages of a service. `corosync-client` builds blocking and asynchronous calls on
 //! them.
 //!
@@ -8,7 +8,7 @@
 //!
 //! - There is no signal when a full ring has room again or when flow control ends. A sender must try again.
 //! - A reply wakes a semaphore, not a descriptor. Only a thread can wait for it.
-//! - An event wakes the descriptor, with one octet for each event.
+//! - An event wakes the descriptor, with one byte for each event.
 
 mod events;
 mod impostor;
@@ -60,11 +60,11 @@ pub enum ConnectionError {
     #[error("the daemon closed the connection")]
     Disconnected,
     /// The message is larger than the limit. Nothing was sent.
-    #[error("message of {bytes} octets, the limit is {max}")]
+    #[error("message of {bytes} bytes, the limit is {max}")]
     TooBig {
-        /// The message's size in octets.
+        /// The message's size in bytes.
         bytes: usize,
-        /// The limit in octets.
+        /// The limit in bytes.
         max: usize,
     },
     /// The daemon sent an invalid message.
@@ -175,15 +175,15 @@ fn connect(name: &str) -> Result<OwnedFd, ConnectionError> {
 }
 
 fn receive_welcome(stream: &OwnedFd) -> Result<Welcome, ConnectionError> {
-    let mut octets = vec![0; Welcome::BYTES];
+    let mut bytes = vec![0; Welcome::BYTES];
     let mut have = 0;
-    while have < octets.len() {
-        match net::recv(stream, &mut octets[have..], RecvFlags::empty()) {
+    while have < bytes.len() {
+        match net::recv(stream, &mut bytes[have..], RecvFlags::empty()) {
             Ok((0, _)) => return Err(ConnectionError::Disconnected),
             Ok((some, _)) => have += some,
             Err(Errno::INTR) => {}
             Err(errno) => return Err(errno.into()),
         }
     }
-    Welcome::decode(&octets).ok_or_else(|| Errno::PROTO.into())
+    Welcome::decode(&bytes).ok_or_else(|| Errno::PROTO.into())
 }

@@ -4,18 +4,18 @@ use crate::setup::{Hello, Welcome};
 pub use crate::shm::fuzzing::Ring;
 
 /// Decodes a client's hello. If that succeeds, the hello must survive encoding and decoding.
-pub fn hello(octets: &[u8; Hello::BYTES]) {
-    if let Some(hello) = Hello::decode(octets) {
+pub fn hello(bytes: &[u8; Hello::BYTES]) {
+    if let Some(hello) = Hello::decode(bytes) {
         assert_eq!(Hello::decode(&hello.encode()), Some(hello));
     }
 }
 
-/// Size of a server's answer in octets.
+/// Size of a server's answer in bytes.
 pub const WELCOME_BYTES: usize = Welcome::BYTES;
 
 /// Decodes a server's answer. If that succeeds, the answer must survive encoding and decoding.
-pub fn welcome(octets: &[u8]) {
-    if let Some(welcome) = Welcome::decode(octets) {
+pub fn welcome(bytes: &[u8]) {
+    if let Some(welcome) = Welcome::decode(bytes) {
         assert_eq!(Welcome::decode(&welcome.encode()), Some(welcome));
     }
 }

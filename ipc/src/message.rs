@@ -1,7 +1,7 @@
 //! Requests, replies and events as values, and their byte layouts.
 //!
 //! This module does no input or output. [`Incoming::decode`] and the `decode` functions of the client's side accept
-//! any octets: invalid input results in a [`MessageError`]. The layouts are those of corosync 3.1 on 64-bit Linux.
+//! any bytes: invalid input results in a [`MessageError`]. The layouts are those of corosync 3.1 on 64-bit Linux.
 
 pub mod cfg;
 pub mod cmap;
@@ -27,43 +27,43 @@ use layout::{Fixed, i32_at};
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClientId(pub u64);
 
-/// Size of a request's header in octets: id at offset 0, size at offset 8.
+/// Size of a request's header in bytes: id at offset 0, size at offset 8.
 pub const REQUEST_HEADER_BYTES: usize = 16;
 
-/// Size of the header of replies and events in octets: id at offset 0, size at offset 8, error at offset 16.
+/// Size of the header of replies and events in bytes: id at offset 0, size at offset 8, error at offset 16.
 pub const RESPONSE_HEADER_BYTES: usize = 24;
 
-/// Size of the largest request, reply or event in octets. The buffers of the client libraries have this size. A
+/// Size of the largest request, reply or event in bytes. The buffers of the client libraries have this size. A
 /// larger event would block their ring for ever.
 pub const MESSAGE_BYTES_MAX: usize = 1_048_576;
 
-/// Why octets are not a valid message. The sender violates the protocol.
+/// Why bytes are not a valid message. The sender violates the protocol.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum MessageError {
     /// The message is shorter than its fixed part, or shorter than a length that it contains.
-    #[error("message {id} needs {need} octets, {have} received")]
+    #[error("message {id} needs {need} bytes, {have} received")]
     Truncated {
         /// The message's id.
         id: i32,
-        /// The number of octets needed.
+        /// The number of bytes needed.
         need: usize,
-        /// The number of octets received.
+        /// The number of bytes received.
         have: usize,
     },
     /// The size in the header does not match the message.
-    #[error("the header states {size} octets, {have} received")]
+    #[error("the header states {size} bytes, {have} received")]
     Size {
         /// The size in the header.
         size: i32,
-        /// The number of octets received.
+        /// The number of bytes received.
         have: usize,
     },
     /// The message is larger than any client can receive.
-    #[error("message of {bytes} octets, the limit is {max}")]
+    #[error("message of {bytes} bytes, the limit is {max}")]
     TooBig {
-        /// The message's size in octets.
+        /// The message's size in bytes.
         bytes: usize,
-        /// The limit in octets.
+        /// The limit in bytes.
         max: usize,
     },
     /// A field has an invalid value.
@@ -200,7 +200,7 @@ impl Incoming {
     }
 }
 
-/// Removes octets beyond the size in the header. A chunk may be longer than its message, but not shorter.
+/// Removes bytes beyond the size in the header. A chunk may be longer than its message, but not shorter.
 fn trim(mut message: Bytes, header_bytes: usize) -> Result<Bytes, MessageError> {
     const GOODBYE: i32 = -3;
     let have = message.len();
@@ -245,7 +245,7 @@ impl Reply {
     /// Decodes the cpg service's reply to `request`.
     ///
     /// # Errors
-    /// The octets are not a valid reply to this request.
+    /// The bytes are not a valid reply to this request.
     pub fn decode(request: &cpg::Request, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         let reply = cpg::Reply::decode(request, &message);
@@ -260,7 +260,7 @@ impl Reply {
     /// Decodes the cfg service's reply to `request`.
     ///
     /// # Errors
-    /// The octets are not a valid reply to this request.
+    /// The bytes are not a valid reply to this request.
     pub fn decode_cfg(request: &cfg::Request, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         // One of the service's own replies also has id 0, but it is much longer.
@@ -274,7 +274,7 @@ impl Reply {
     /// Decodes the cmap service's reply to `request`.
     ///
     /// # Errors
-    /// The octets are not a valid reply to this request.
+    /// The bytes are not a valid reply to this request.
     pub fn decode_cmap(request: &cmap::Request, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         // The reply to [`cmap::Request::Set`] also is a header with id 0, so a refusal cannot be distinguished from
@@ -289,7 +289,7 @@ impl Reply {
     /// Decodes the quorum service's reply to `request`.
     ///
     /// # Errors
-    /// The octets are not a valid reply to this request.
+    /// The bytes are not a valid reply to this request.
     pub fn decode_quorum(request: &quorum::Request, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         // One of the service's own replies also has id 0, but it is longer.
@@ -304,7 +304,7 @@ impl Reply {
     /// with id 0. For these requests, a refusal is returned as [`votequorum::Reply::Status`].
     ///
     /// # Errors
-    /// The octets are not a valid reply to this request.
+    /// The bytes are not a valid reply to this request.
     pub fn decode_votequorum(request: &votequorum::Request, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         let refusal =
@@ -318,7 +318,7 @@ impl Reply {
     /// Decodes the evs service's reply to `request`.
     ///
     /// # Errors
-    /// The octets are not a valid reply to this request.
+    /// The bytes are not a valid reply to this request.
     pub fn decode_evs(request: &evs::Request, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         // The service's own replies never have id 0.
@@ -384,7 +384,7 @@ impl Event {
     /// Decodes an event. Payloads are slices of `message`.
     ///
     /// # Errors
-    /// The octets are not a valid event of this service.
+    /// The bytes are not a valid event of this service.
     pub fn decode(service: Service, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         match service {

@@ -82,9 +82,9 @@ pub struct Server {
     queued_bytes: usize,
     /// Events that are not sent yet, because those before them have used up [`Self::event_budget`].
     left: VecDeque<(ClientId, Event)>,
-    /// Octets of events that may still be sent before the next [`Self::catch_up`].
+    /// Bytes of events that may still be sent before the next [`Self::catch_up`].
     event_budget: usize,
-    /// Octets of queued events that may still be copied before the next [`Self::poll`].
+    /// Bytes of queued events that may still be copied before the next [`Self::poll`].
     copy_budget: usize,
     /// Events of connections that have ended. Each [`Self::poll`] frees some.
     unread: Vec<Unread>,
@@ -476,7 +476,7 @@ impl Server {
         }
     }
 
-    /// Of the user whose clients have the most octets of unread events, the client with the most. With many connections,
+    /// Of the user whose clients have the most bytes of unread events, the client with the most. With many connections,
     /// a user could otherwise stay below another user's only one.
     fn hoarder(&self) -> Option<ClientId> {
         let mut users = BTreeMap::<u32, usize>::new();
@@ -639,7 +639,7 @@ const EVENTS_MAX: usize = 64;
 const ADMITTED_MAX: usize = 64;
 /// Most outcomes that one poll takes from the thread for zero-copy buffers. Each can have a message of 1 MiB.
 const BUFFER_RESULTS_MAX: usize = 4;
-/// Octets of events that are sent to clients between two polls, and of queued events, too. Copying them takes a few
+/// Bytes of events that are sent to clients between two polls, and of queued events, too. Copying them takes a few
 /// milliseconds at most.
 const COPY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most unread events of ended connections that one poll frees. That takes a millisecond or two. It is more than a turn of
@@ -647,10 +647,10 @@ const COPY_BYTES_MAX: usize = 8 * 1024 * 1024;
 const FREED_MAX: usize = 32 * 1024;
 /// The list of events that are left keeps memory for so many.
 const LEFT_KEPT: usize = 1024;
-/// What an event costs besides its octets: in the same time, about so many octets could be copied.
+/// What an event costs besides its bytes: in the same time, about so many bytes could be copied.
 const EVENT_COST_BYTES: usize = 1024;
 /// How long a client may take to read its last reply.
 const CLOSING_TIME: Duration = Duration::from_secs(1);
-/// Upper bound for the octets in a request ring.
+/// Upper bound for the bytes in a request ring.
 const RING_BYTES: usize = MESSAGE_BYTES_MAX + 4096;
 const NOT_AT_ALL: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };

@@ -1,5 +1,5 @@
-//! The set-up of a connection: socket names, the client's hello (24 octets) and the server's answer (12,328
-//! octets).
+//! The set-up of a connection: socket names, the client's hello (24 bytes) and the server's answer (12,328
+//! bytes).
 
 use rustix::{io::Errno, net::SocketAddrUnix};
 
@@ -37,7 +37,7 @@ pub(crate) fn socket_name(instance: Option<&str>, service: Service) -> String {
 /// The first message of a client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Hello {
-    /// The largest message that the client wants to send or receive, in octets.
+    /// The largest message that the client wants to send or receive, in bytes.
     pub(crate) message_bytes_max: u32,
 }
 
@@ -48,20 +48,20 @@ impl Hello {
     pub(crate) const USUAL: Self = Self { message_bytes_max: MESSAGE_BYTES_MAX as u32 };
 
     pub(crate) fn encode(self) -> [u8; Self::BYTES] {
-        let mut octets = [0; Self::BYTES];
-        octets[0..4].copy_from_slice(&AUTHENTICATE.to_ne_bytes());
-        octets[8..12].copy_from_slice(&(Self::BYTES as u32).to_ne_bytes());
-        octets[16..20].copy_from_slice(&self.message_bytes_max.to_ne_bytes());
-        octets
+        let mut bytes = [0; Self::BYTES];
+        bytes[0..4].copy_from_slice(&AUTHENTICATE.to_ne_bytes());
+        bytes[8..12].copy_from_slice(&(Self::BYTES as u32).to_ne_bytes());
+        bytes[16..20].copy_from_slice(&self.message_bytes_max.to_ne_bytes());
+        bytes
     }
 
-    /// `None` if the octets are not an authentication request.
-    pub(crate) fn decode(octets: &[u8; Self::BYTES]) -> Option<Self> {
-        let [a, b, c, d, ..] = *octets;
+    /// `None` if the bytes are not an authentication request.
+    pub(crate) fn decode(bytes: &[u8; Self::BYTES]) -> Option<Self> {
+        let [a, b, c, d, ..] = *bytes;
         if i32::from_ne_bytes([a, b, c, d]) != AUTHENTICATE {
             return None;
         }
-        let message_bytes_max = u32::from_ne_bytes(*octets[16..].first_chunk()?);
+        let message_bytes_max = u32::from_ne_bytes(*bytes[16..].first_chunk()?);
         Some(Self { message_bytes_max })
     }
 }
@@ -89,27 +89,27 @@ impl Welcome {
 
     /// The encoded answer. It must be sent in one piece.
     pub(crate) fn encode(&self) -> Box<[u8]> {
-        let mut octets = vec![0; Self::BYTES].into_boxed_slice();
-        octets[0..4].copy_from_slice(&AUTHENTICATE.to_ne_bytes());
-        octets[8..12].copy_from_slice(&(Self::BYTES as u32).to_ne_bytes());
+        let mut bytes = vec![0; Self::BYTES].into_boxed_slice();
+        bytes[0..4].copy_from_slice(&AUTHENTICATE.to_ne_bytes());
+        bytes[8..12].copy_from_slice(&(Self::BYTES as u32).to_ne_bytes());
         match self {
             Self::Granted { transport, request, response, event } => {
-                octets[24..28].copy_from_slice(&(*transport as u32).to_ne_bytes());
-                octets[28..32].copy_from_slice(&(MESSAGE_BYTES_MAX as u32).to_ne_bytes());
+                bytes[24..28].copy_from_slice(&(*transport as u32).to_ne_bytes());
+                bytes[28..32].copy_from_slice(&(MESSAGE_BYTES_MAX as u32).to_ne_bytes());
                 for (offset, path) in [(40, request), (4136, response), (8232, event)] {
-                    octets[offset..offset + path.len()].copy_from_slice(path.as_bytes());
+                    bytes[offset..offset + path.len()].copy_from_slice(path.as_bytes());
                 }
             }
             // The number must be negative. The libraries take a positive number for success.
-            Self::Refused(errno) => octets[16..20].copy_from_slice(&(-errno.raw_os_error()).to_ne_bytes()),
+            Self::Refused(errno) => bytes[16..20].copy_from_slice(&(-errno.raw_os_error()).to_ne_bytes()),
         }
-        octets
+        bytes
     }
 
-    /// `None` if the octets are not a valid answer.
-    pub(crate) fn decode(octets: &[u8]) -> Option<Self> {
-        let number = |offset: usize| Some(i32::from_ne_bytes(*octets.get(offset..)?.first_chunk()?));
-        if octets.len() != Self::BYTES || number(0)? != AUTHENTICATE {
+    /// `None` if the bytes are not a valid answer.
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Self> {
+        let number = |offset: usize| Some(i32::from_ne_bytes(*bytes.get(offset..)?.first_chunk()?));
+        if bytes.len() != Self::BYTES || number(0)? != AUTHENTICATE {
             return None;
         }
         let error = number(16)?;
@@ -118,8 +118,8 @@ impl Welcome {
             return Some(Self::Refused(Errno::from_raw_os_error(errno)));
         }
         let path = |offset: usize| {
-            let field = octets.get(offset..offset + PATH_BYTES)?;
-            let text = field.split(|&octet| octet == 0).next()?;
+            let field = bytes.get(offset..offset + PATH_BYTES)?;
+            let text = field.split(|&byte| byte == 0).next()?;
             String::from_utf8(text.to_vec()).ok()
         };
         Some(Self::Granted {
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_is_24_octets() {
+    fn a_hello_is_24_bytes() {
         let mut expected = [0; 24];
         expected[..4].fill(0xFF);
         expected[8] = 24;
@@ -175,20 +175,20 @@ mod tests {
 
     #[test]
     fn a_refusal_is_a_negative_errno_and_zeros() {
-        let octets = Welcome::Refused(Errno::ACCESS).encode();
-        assert_eq!(octets.len(), 12_328);
-        assert_eq!(octets[16..20], (-13_i32).to_le_bytes());
-        assert!(octets[20..].iter().all(|&octet| octet == 0));
-        assert_eq!(Welcome::decode(&octets), Some(Welcome::Refused(Errno::ACCESS)));
+        let bytes = Welcome::Refused(Errno::ACCESS).encode();
+        assert_eq!(bytes.len(), 12_328);
+        assert_eq!(bytes[16..20], (-13_i32).to_le_bytes());
+        assert!(bytes[20..].iter().all(|&byte| byte == 0));
+        assert_eq!(Welcome::decode(&bytes), Some(Welcome::Refused(Errno::ACCESS)));
     }
 
     #[test]
     fn a_refusal_with_a_number_that_is_no_errno_is_no_answer() {
         for (error, known) in [(-1, true), (-4095, true), (-4096, false), (65_535, false), (i32::MIN, false)]
         {
-            let mut octets = Welcome::Refused(Errno::ACCESS).encode();
-            octets[16..20].copy_from_slice(&error.to_le_bytes());
-            assert_eq!(Welcome::decode(&octets).is_some(), known, "{error}");
+            let mut bytes = Welcome::Refused(Errno::ACCESS).encode();
+            bytes[16..20].copy_from_slice(&error.to_le_bytes());
+            assert_eq!(Welcome::decode(&bytes).is_some(), known, "{error}");
         }
     }
 
@@ -196,13 +196,13 @@ mod tests {
     fn a_welcome_names_three_paths() {
         let [request, response, event] = ["/d/a", "/d/b", "/d/c"].map(String::from);
         let welcome = Welcome::Granted { transport: Transport::SharedMemory, request, response, event };
-        let octets = welcome.encode();
-        assert_eq!(octets.len(), 12_328);
-        assert_eq!(octets[16..32], [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 16, 0]);
-        assert_eq!(octets[40..45], *b"/d/a\0");
-        assert_eq!(octets[4136..4141], *b"/d/b\0");
-        assert_eq!(octets[8232..8237], *b"/d/c\0");
-        assert_eq!(Welcome::decode(&octets), Some(welcome));
-        assert_eq!(Welcome::decode(&octets[1..]), None);
+        let bytes = welcome.encode();
+        assert_eq!(bytes.len(), 12_328);
+        assert_eq!(bytes[16..32], [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 16, 0]);
+        assert_eq!(bytes[40..45], *b"/d/a\0");
+        assert_eq!(bytes[4136..4141], *b"/d/b\0");
+        assert_eq!(bytes[8232..8237], *b"/d/c\0");
+        assert_eq!(Welcome::decode(&bytes), Some(welcome));
+        assert_eq!(Welcome::decode(&bytes[1..]), None);
     }
 }

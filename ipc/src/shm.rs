@@ -103,7 +103,7 @@ impl ServerRings {
         self.requests.peek().map(|id| i32::from_ne_bytes(id.to_ne_bytes()))
     }
 
-    /// The next request. Its octets are copied once.
+    /// The next request. Its bytes are copied once.
     pub(crate) fn read_request(&mut self, pool: &mut BytesMut) -> Result<Option<Bytes>, RingError> {
         self.requests.read(pool)
     }

@@ -14,7 +14,7 @@
 //!     | <----- pong(b', echo of A and a')|     round trip measured
 //! ```
 //!
-//! All frames of this exchange have the base size: 576 octets as an IPv4 packet, 1,280 as an IPv6 packet. A session is
+//! All frames of this exchange have the base size: 576 bytes as an IPv4 packet, 1,280 as an IPv6 packet. A session is
 //! proven only over a path that carries packets of this size in both directions. It ends when the path no longer does.
 //! Larger sizes are searched for afterwards (`path.rs`) and reported to the ring. The ring's frames are as large as all
 //! paths allow.
@@ -127,11 +127,11 @@ pub enum LinkEvent {
         node: NodeId,
         /// The link to it.
         link: LinkId,
-        /// The largest frame that the link carries, in octets; `None` if it is not connected.
+        /// The largest frame that the link carries, in bytes; `None` if it is not connected.
         frame_bytes: Option<usize>,
     },
     /// Another size of packets passes to a peer than before. It comes when the search for that size is finished. Sizes are
-    /// octets of IP packets.
+    /// bytes of IP packets.
     PathMtu {
         /// The peer.
         node: NodeId,
@@ -163,7 +163,7 @@ pub enum LinkEvent {
     Path {
         /// The peer at the other end of the path.
         member: Member,
-        /// The largest frame that reaches the peer, in octets.
+        /// The largest frame that reaches the peer, in bytes.
         frame_bytes: usize,
     },
     /// The peer sends, but the machine at its address has reported that no daemon runs there. So another machine has this
@@ -217,7 +217,7 @@ pub struct Links {
     /// Not later than the earliest deadline of any peer. A received frame moves its peer's deadline away; recomputing
     /// the minimum over all peers for each frame would cost too much.
     due: Instant,
-    /// The largest IP packet that this node sends, in octets.
+    /// The largest IP packet that this node sends, in bytes.
     netmtu: usize,
     frame_bytes_max: usize,
     challenges: Challenges,
@@ -280,7 +280,7 @@ impl Links {
         }
     }
 
-    /// The largest frame that [`send`](Self::send) accepts, in octets.
+    /// The largest frame that [`send`](Self::send) accepts, in bytes.
     pub const fn frame_bytes_max(&self) -> usize {
         self.frame_bytes_max
     }
@@ -395,7 +395,7 @@ impl Links {
         source: LinkAddress,
         datagram: &'d mut [u8],
     ) -> Result<Option<Opened<'d>>, DatagramError> {
-        let octets = datagram.len();
+        let data = datagram.len();
         let sealed = Sealed::parse(datagram)?;
         let Header { sender: node, session: boot, class, .. } = sealed.header;
         self.filter(&sealed.header)?;
@@ -430,7 +430,7 @@ impl Links {
         }
         match class {
             Class::Frame => {
-                link.traffic.received_frames.count(1, octets);
+                link.traffic.received_frames.count(1, data);
                 Ok(Some(Opened { from, frame }))
             }
             Class::Link => {
@@ -444,7 +444,7 @@ impl Links {
                     _ if bytes > base => &mut traffic.received_size_tests,
                     _ => &mut traffic.received_pings,
                 };
-                counter.count(1, octets);
+                counter.count(1, data);
                 let result = self.on_proven(now, index, at, frame, bytes);
                 self.hasten(index);
                 result.map(|()| None)
@@ -475,7 +475,7 @@ impl Links {
     }
 
     /// Adds a link frame to the batch and queues it. If `node` is given, only that node can open it. Returns its length
-    /// when sealed, in octets.
+    /// when sealed, in bytes.
     fn post(&mut self, class: Class, node: Option<NodeId>, to: Recipients, frame: &[u8]) -> usize {
         let place = self.lay_out(class, node, frame);
         self.stats.sent.count(self.copies(to), place.len());

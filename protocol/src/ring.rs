@@ -338,17 +338,17 @@ impl Ring {
         Ok(())
     }
 
-    /// Octets of messages that wait for the token.
+    /// Bytes of messages that wait for the token.
     pub fn queued_bytes(&self) -> usize {
         self.common.packer.queued_bytes()
     }
 
-    /// Octets of messages of [`Class::Steering`] that wait for the token.
+    /// Bytes of messages of [`Class::Steering`] that wait for the token.
     pub fn steering_bytes(&self) -> usize {
         self.common.packer.steering_bytes()
     }
 
-    /// Octets of messages of [`Class::Client`] that one program has sent and that wait for the token.
+    /// Bytes of messages of [`Class::Client`] that one program has sent and that wait for the token.
     pub fn queued_by(&self, program: u64) -> usize {
         self.common.packer.queued_by(program)
     }
@@ -414,7 +414,7 @@ impl Ring {
         (room / frame_bytes, queued.div_ceil(frame_bytes))
     }
 
-    /// The largest frame that reaches all members of the ring, in octets.
+    /// The largest frame that reaches all members of the ring, in bytes.
     pub fn frame_bytes(&self) -> usize {
         self.common.frame_bytes().max(1)
     }

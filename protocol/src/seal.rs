@@ -8,7 +8,7 @@
 //! The memory of a virtual machine can be set back to a snapshot, or copied. Then packet numbers come again, with other
 //! frames. So the nonce contains a random [`Salt`], too. Datagrams are laid out in a [`SealBuffer`], and sealed with one
 //! salt when the batch is complete. The salt is drawn after that: a copy of the memory that contains the salt contains
-//! the same batch, and can only seal the same octets again.
+//! the same batch, and can only seal the same bytes again.
 //!
 //! The cluster's key can change while sessions last. Each session then has new keys, and its packet numbers go on. So a
 //! key and a nonce never come together twice, and the replay window stays.
@@ -45,10 +45,10 @@ use keys::SessionSecret;
 use replay::{ReplayError, ReplayWindow};
 use stamp::Stamper;
 
-/// Length in octets of the authentication tag behind a sealed frame, for every suite.
+/// Length in bytes of the authentication tag behind a sealed frame, for every suite.
 pub const TAG_BYTES: usize = 16;
 
-/// Octets that sealing adds to a frame.
+/// Bytes that sealing adds to a frame.
 pub const OVERHEAD_BYTES: usize = Header::BYTES + TAG_BYTES;
 
 /// The cluster's shared secret, from `/etc/corosync/authkey`. `Debug` does not print it.
@@ -148,15 +148,15 @@ const fn generation_of(number: u64) -> u64 {
     number >> GENERATION_SHIFT
 }
 
-/// The associated data: the header's octets and the recipient, which the tag covers in addition to the frame.
+/// The associated data: the header's bytes and the recipient, which the tag covers in addition to the frame.
 ///
 /// The recipient is not transmitted. Sender and receiver each insert it, zero for "all", so a datagram for one node
 /// does not open at another.
 fn associated(header: &[u8; Header::BYTES], to: Option<NodeId>) -> [u8; Header::BYTES + 4] {
-    let mut octets = [0; Header::BYTES + 4];
-    octets[..Header::BYTES].copy_from_slice(header);
-    octets[Header::BYTES..].copy_from_slice(&to.map_or(0, NodeId::get).to_be_bytes());
-    octets
+    let mut bytes = [0; Header::BYTES + 4];
+    bytes[..Header::BYTES].copy_from_slice(header);
+    bytes[Header::BYTES..].copy_from_slice(&to.map_or(0, NodeId::get).to_be_bytes());
+    bytes
 }
 
 /// Seals the datagrams of this node's incarnation.
@@ -197,12 +197,12 @@ impl Sealer {
     /// `salt` must come from the kernel's random number generator, and must be drawn when nothing more is laid out
     /// before this call. Allocates once every 2^26 datagrams.
     pub fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
-        let SealBuffer { octets, drafts, trains } = batch;
+        let SealBuffer { bytes, drafts, trains } = batch;
         for draft in drafts.drain(..) {
-            self.seal_one(salt, draft, &mut octets[draft.start..draft.start + draft.len]);
+            self.seal_one(salt, draft, &mut bytes[draft.start..draft.start + draft.len]);
         }
         for (place, datagram_bytes) in trains.drain(..) {
-            train::cut(&mut octets[place], datagram_bytes);
+            train::cut(&mut bytes[place], datagram_bytes);
         }
     }
 
@@ -268,7 +268,7 @@ impl Sealer {
         let mut batch = SealBuffer::default();
         batch.lay_out(class, to, frame);
         self.seal(salt, &mut batch);
-        batch.octets().to_vec()
+        batch.bytes().to_vec()
     }
 }
 
@@ -294,12 +294,12 @@ impl<'d> Sealed<'d> {
         Ok(Self { header: Header::decode(head)?, head: *head, text, tag: *tag })
     }
 
-    /// Length in octets of the whole datagram.
+    /// Length in bytes of the whole datagram.
     pub fn datagram_bytes(&self) -> usize {
         OVERHEAD_BYTES + self.text.len()
     }
 
-    /// Length in octets of the frame inside.
+    /// Length in bytes of the frame inside.
     pub fn frame_bytes(&self) -> usize {
         self.text.len()
     }

@@ -3,7 +3,7 @@
 //! Every frame starts with its kind and the version of the format. Decoding gives a valid value, or an error that names
 //! the fault. So later code need not check lengths again.
 //!
-//! | octets | field   | note                                   |
+//! | bytes | field   | note                                   |
 //! |--------|---------|----------------------------------------|
 //! | 0      | kind    | [`FrameKind`]                          |
 //! | 1      | version | [`VERSION`]                            |
@@ -68,7 +68,7 @@ impl fmt::Display for Seq {
     }
 }
 
-/// The kind of a frame; the value is its first octet.
+/// The kind of a frame; the value is its first byte.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub enum FrameKind {
@@ -135,9 +135,9 @@ impl fmt::Display for FrameKind {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum FrameError {
     /// The frame is too short for a kind and a version.
-    #[error("a frame of {have} octets is too short")]
+    #[error("a frame of {have} bytes is too short")]
     Empty {
-        /// Its length in octets.
+        /// Its length in bytes.
         have: usize,
     },
     /// The kind is unknown.
@@ -150,13 +150,13 @@ pub enum FrameError {
         got: u8,
     },
     /// The frame ends too early.
-    #[error("{kind} needs {need} octets, {have} left")]
+    #[error("{kind} needs {need} bytes, {have} left")]
     Truncated {
         /// The kind in the frame's head.
         kind: FrameKind,
-        /// Octets that the next field needs.
+        /// Bytes that the next field needs.
         need: usize,
-        /// Octets that are left.
+        /// Bytes that are left.
         have: usize,
     },
     /// A list has too many entries.
@@ -196,7 +196,7 @@ pub enum FrameError {
 pub enum Frame<'a> {
     /// The regular token.
     Token(Token),
-    /// An ordered frame. Its octets are borrowed, not copied.
+    /// An ordered frame. Its bytes are borrowed, not copied.
     Regular(Regular<'a>),
     /// A proposal of members for a new ring.
     Join(Join),
@@ -237,12 +237,12 @@ impl<'a> Frame<'a> {
     ///
     /// # Errors
     /// If it is not a well-formed frame of [`VERSION`].
-    pub fn decode(octets: &'a [u8]) -> Result<Self, FrameError> {
-        let kind = frame_kind(octets)?;
-        let body = octets.get(2..).unwrap_or_default();
+    pub fn decode(bytes: &'a [u8]) -> Result<Self, FrameError> {
+        let kind = frame_kind(bytes)?;
+        let body = bytes.get(2..).unwrap_or_default();
         match kind {
             FrameKind::Token => Token::decode(body).map(Self::Token),
-            FrameKind::Regular => Regular::decode(octets).map(Self::Regular),
+            FrameKind::Regular => Regular::decode(bytes).map(Self::Regular),
             FrameKind::Join => Join::decode(body).map(Self::Join),
             FrameKind::CommitToken => CommitToken::decode(body).map(Self::CommitToken),
             FrameKind::MergeDetect => MergeDetect::decode(body).map(Self::MergeDetect),
@@ -255,8 +255,8 @@ impl<'a> Frame<'a> {
     }
 }
 
-fn frame_kind(octets: &[u8]) -> Result<FrameKind, FrameError> {
-    let &[kind, version, ..] = octets else { return Err(FrameError::Empty { have: octets.len() }) };
+fn frame_kind(bytes: &[u8]) -> Result<FrameKind, FrameError> {
+    let &[kind, version, ..] = bytes else { return Err(FrameError::Empty { have: bytes.len() }) };
     if version != VERSION {
         return Err(FrameError::Version { got: version });
     }

@@ -27,9 +27,9 @@ use crate::{
 
 /// The ring's send queue, as far as back-pressure needs it.
 pub(crate) trait Queue {
-    /// Octets that wait for the token.
+    /// Bytes that wait for the token.
     fn queued_bytes(&self) -> usize;
-    /// Octets of clients' messages that wait for the token and come from this [program](OrderedMessage::program).
+    /// Bytes of clients' messages that wait for the token and come from this [program](OrderedMessage::program).
     fn queued_by(&self, program: u64) -> usize;
     /// Queues a message. The caller has checked that there is room.
     fn push(&mut self, message: OrderedMessage);
@@ -46,13 +46,13 @@ pub(crate) struct Overflow {
 /// The limits, and the messages that wait because of them.
 #[derive(Debug)]
 pub(crate) struct Backpressure {
-    /// Largest message in octets.
+    /// Largest message in bytes.
     message_bytes_max: usize,
-    /// Capacity of the ring's queue in octets.
+    /// Capacity of the ring's queue in bytes.
     queue_bytes_max: usize,
-    /// If more octets than this are in the queue, clients are held.
+    /// If more bytes than this are in the queue, clients are held.
     hold_above: usize,
-    /// They are held until no more octets than this are left.
+    /// They are held until no more bytes than this are left.
     open_at: usize,
     flow: FlowControl,
     /// Clients that are held alone, with their [programs](OrderedMessage::program).
@@ -63,11 +63,11 @@ pub(crate) struct Backpressure {
     waiting_bytes: usize,
 }
 
-/// Most octets of clients' multicasts that wait here. This is several times what the server reads of their requests at
+/// Most bytes of clients' multicasts that wait here. This is several times what the server reads of their requests at
 /// once, and nothing more comes after clients were held.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A program with fewer octets in the queue than this is not held alone. So few clients are.
+/// A program with fewer bytes in the queue than this is not held alone. So few clients are.
 const SHARE_BYTES_MIN: usize = 256 * 1024;
 
 impl Backpressure {
@@ -94,7 +94,7 @@ impl Backpressure {
         if self.held.contains_key(&client) { FlowControl::MulticastsHeld } else { self.flow }
     }
 
-    /// Octets that wait here.
+    /// Bytes that wait here.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }

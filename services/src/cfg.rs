@@ -178,9 +178,9 @@ impl Cfg {
     /// Stores the digest and the cluster key of `sender`. A shorter part is ignored, and so is what a later version has
     /// appended.
     pub(crate) fn stage(&mut self, sender: NodeId, part: &[u8]) {
-        let octets = part.as_chunks().0;
-        if let [a, b, c, key, ..] = octets {
-            let parts = [a, b, c].map(|octets| u64::from_be_bytes(*octets));
+        let bytes = part.as_chunks().0;
+        if let [a, b, c, key, ..] = bytes {
+            let parts = [a, b, c].map(|bytes| u64::from_be_bytes(*bytes));
             let key = Fingerprint(u64::from_be_bytes(*key));
             self.staged.insert(sender, (Digest::from_parts(parts), key));
         }

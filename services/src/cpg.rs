@@ -59,7 +59,7 @@ use crate::{
     sync::Completion,
 };
 
-/// Largest ordered message in octets: the largest request with the longest head. The ring's `message_bytes_max` must
+/// Largest ordered message in bytes: the largest request with the longest head. The ring's `message_bytes_max` must
 /// not be lower.
 pub(crate) const MESSAGE_BYTES_MAX: usize = (1 << 20) + message::HEAD_BYTES_MAX;
 
@@ -81,7 +81,7 @@ pub(crate) struct Cpg {
     heads: HeadPool,
     handles: Handles,
     joins: JoinLimit,
-    /// Octets that were delivered to local clients since the last look at how they read.
+    /// Bytes that were delivered to local clients since the last look at how they read.
     unwatched: u64,
 }
 

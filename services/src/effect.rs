@@ -19,7 +19,7 @@ use crate::{
 pub struct Received<'a> {
     /// The link over which it came, and the sender's address, which may be forged.
     pub source: LinkAddress,
-    /// Its octets.
+    /// Its bytes.
     pub datagram: &'a mut [u8],
 }
 

@@ -68,7 +68,7 @@ pub enum NodeEvent {
     LinkUp(NodeId, LinkId),
     /// One of several links to a peer has failed.
     LinkDown(NodeId, LinkId),
-    /// Another size of packets passes on the path to a peer than before. Sizes are octets of IP packets.
+    /// Another size of packets passes on the path to a peer than before. Sizes are bytes of IP packets.
     PathMtu {
         /// The peer.
         node: NodeId,
@@ -385,7 +385,7 @@ impl NodeEvent {
             }
             Self::PathMtu { node, link, mtu, before } => {
                 let text = format!(
-                    "packets of up to {mtu} octets pass to node {node} on link {link}, and {before} octets before"
+                    "packets of up to {mtu} bytes pass to node {node} on link {link}, and {before} bytes before"
                 );
                 let facts = EventKind::PATH_MTU.says(text).about(&[*node]).on(*link).because("path_mtu");
                 EventFacts { is_warning: mtu < before, ..facts }

@@ -43,7 +43,7 @@ use crate::{
     steering::RingNeed,
 };
 
-/// Largest ordered message in octets: the largest payload with the largest number of groups. The ring's
+/// Largest ordered message in bytes: the largest payload with the largest number of groups. The ring's
 /// `message_bytes_max` must not be lower.
 pub(crate) const MESSAGE_BYTES_MAX: usize =
     message::HEAD_BYTES + Subscriptions::ENTRIES_MAX * Group::BYTES + PAYLOAD_BYTES_MAX;

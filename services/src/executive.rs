@@ -211,14 +211,14 @@ impl Executive {
         self.settle(now);
     }
 
-    /// This node's interface sends no IP packet above `mtu` octets to `address`.
+    /// This node's interface sends no IP packet above `mtu` bytes to `address`.
     pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
         self.notice_pause(now);
         self.links.handle_interface_mtu(now, address, mtu);
         self.settle(now);
     }
 
-    /// A router drops IP packets above `mtu` octets that go to `address`; `quoted` is the beginning of the datagram
+    /// A router drops IP packets above `mtu` bytes that go to `address`; `quoted` is the beginning of the datagram
     /// that it returned.
     pub fn handle_packet_too_big(&mut self, now: Instant, address: LinkAddress, mtu: usize, quoted: &[u8]) {
         self.notice_pause(now);
@@ -408,7 +408,7 @@ impl Executive {
         &self.ring
     }
 
-    /// Octets of clients' messages that wait for a place in the ring's queue.
+    /// Bytes of clients' messages that wait for a place in the ring's queue.
     pub fn waiting_bytes(&self) -> usize {
         self.backpressure.waiting_bytes()
     }

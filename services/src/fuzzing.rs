@@ -12,7 +12,7 @@ pub fn votes(ballot: &[u8], change: &[u8]) {
     crate::votequorum::fuzzing::change(crate::votequorum::fuzzing::part(ballot), change);
 }
 
-/// Decodes an ordered message of the cpg service. If that succeeds, encoding it again must give the same octets.
+/// Decodes an ordered message of the cpg service. If that succeeds, encoding it again must give the same bytes.
 pub fn cpg_message(message: &Bytes) {
     crate::cpg::fuzzing::message(message);
 }

@@ -4,9 +4,9 @@
 //! part follows when the one before it was delivered. So even long histories leave the ring to other messages. Members that
 //! do not answer, for example because their version has no history, are named at the end.
 //!
-//! A message, integers with the most significant octet first:
+//! A message, integers with the most significant byte first:
 //!
-//! | octets | field  | note                                                        |
+//! | bytes | field  | note                                                        |
 //! |--------|--------|-------------------------------------------------------------|
 //! | 0      | topic  | [`Topic::History`]                                          |
 //! | 1      | kind   | 1 ask, 2 part, 3 last part                                  |
@@ -95,7 +95,7 @@ struct Answer {
 /// How long a node waits for the next part.
 const PART_MAX: Duration = Duration::from_secs(3);
 
-/// Octets of rows in one message.
+/// Bytes of rows in one message.
 const PART_BYTES: usize = 32 * 1024;
 
 impl HistoryExchange {
@@ -340,8 +340,8 @@ mod tests {
             }
         }
 
-        /// Delivers all messages. Each node in `answering` has a history of `octets` octets.
-        fn run(&mut self, answering: &[usize], octets: usize) {
+        /// Delivers all messages. Each node in `answering` has a history of `bytes` bytes.
+        fn run(&mut self, answering: &[usize], bytes: usize) {
             while let Some((sender, message)) = self.queue.pop_front() {
                 for at in 0..3 {
                     self.with(at, |exchange, out| {
@@ -351,7 +351,7 @@ mod tests {
                         self.steps[at].pop_if(|step| matches!(step, HistoryStep::Read(_))),
                         answering.contains(&at),
                     ) {
-                        let rows = vec![b'0' + at as u8; octets].into();
+                        let rows = vec![b'0' + at as u8; bytes].into();
                         self.with(at, |exchange, out| exchange.handle_read(request, rows, out));
                     }
                 }
@@ -365,12 +365,12 @@ mod tests {
         let mut members = Members::new();
         members.with(0, |exchange, out| exchange.ask(Instant::ZERO, 7, out));
         members.run(&[1, 2], 3 * PART_BYTES + 5);
-        let mut octets = [0; 2];
+        let mut bytes = [0; 2];
         for step in &members.steps[0][..members.steps[0].len() - 1] {
             let HistoryStep::Part { node, rows } = step else { panic!("{step:?}") };
-            octets[node.get() as usize - 2] += rows.len();
+            bytes[node.get() as usize - 2] += rows.len();
         }
-        assert_eq!(octets, [3 * PART_BYTES + 5; 2]);
+        assert_eq!(bytes, [3 * PART_BYTES + 5; 2]);
         assert_eq!(members.steps[0].last(), Some(&HistoryStep::Complete { missing: Vec::new() }));
         assert!(members.steps[1].is_empty() && members.steps[2].is_empty());
     }
@@ -403,15 +403,15 @@ mod tests {
     }
 
     #[test]
-    fn octets_are_where_the_table_says() {
-        let octets = |message: Ordered| {
+    fn bytes_are_where_the_table_says() {
+        let bytes = |message: Ordered| {
             let message = message.send();
             [&message.head[..], &message.body[..]].concat()
         };
-        let ask = octets(Ordered::Ask { number: 5, since: 6 });
+        let ask = bytes(Ordered::Ask { number: 5, since: 6 });
         assert_eq!(ask, *b"\x07\x01\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06");
         let rows = Bytes::from_static(b"rows");
-        let part = octets(Ordered::Part { to: node(2), number: 5, is_last: true, rows: rows.clone() });
+        let part = bytes(Ordered::Part { to: node(2), number: 5, is_last: true, rows: rows.clone() });
         assert_eq!(part, *b"\x07\x03\0\0\0\0\0\0\0\x05\0\0\0\x02rows");
         let decoded = decode(&part.clone().into());
         assert_eq!(decoded, Some(Ordered::Part { to: node(2), number: 5, is_last: true, rows }));

@@ -14,7 +14,7 @@ use crate::{
     settings::ExecutiveSettings,
 };
 
-/// The service to which an ordered message belongs: its first octet.
+/// The service to which an ordered message belongs: its first byte.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub(crate) enum Topic {
@@ -68,7 +68,7 @@ pub(crate) struct OrderedMessage {
 }
 
 impl OrderedMessage {
-    /// Octets of head and body together.
+    /// Bytes of head and body together.
     pub(crate) fn len(&self) -> usize {
         self.head.len() + self.body.len()
     }

@@ -273,7 +273,7 @@ impl Services {
         self.cmap.on_connection(client, change);
     }
 
-    /// The state of a link to another node has changed. `frame_bytes`: the largest frame that it carries, in octets;
+    /// The state of a link to another node has changed. `frame_bytes`: the largest frame that it carries, in bytes;
     /// `None` if it is not connected.
     pub(crate) fn handle_link(&mut self, node: NodeId, link: LinkId, frame_bytes: Option<usize>) {
         self.cfg.handle_link(node, link, frame_bytes);

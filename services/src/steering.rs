@@ -53,7 +53,7 @@ impl SteeringLimit {
 /// Requests of one client between two visits of the token. With changes of votes they fill about one frame.
 const CLIENT_MAX: u32 = 16;
 
-/// Octets of steering messages that may wait when another one is admitted. It is enough for the joins of all processes
+/// Bytes of steering messages that may wait when another one is admitted. It is enough for the joins of all processes
 /// that a node can have in groups.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 

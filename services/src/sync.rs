@@ -11,9 +11,9 @@
 //! If a peer leaves out a part or sends one twice, only the contribution of that peer is void. All members receive the
 //! same messages, so they all reach this result.
 //!
-//! A message, integers with the most significant octet first:
+//! A message, integers with the most significant byte first:
 //!
-//! | octets | field   | note                                               |
+//! | bytes | field   | note                                               |
 //! |--------|---------|----------------------------------------------------|
 //! | 0      | topic   | [`Topic::Sync`]                                    |
 //! | 1      | kind    | 1 part, 2 done                                     |
@@ -244,7 +244,7 @@ impl Progress {
     }
 }
 
-/// Octets before the data of a part.
+/// Bytes before the data of a part.
 const HEAD_BYTES: usize = 23;
 const KIND_PART: u8 = 1;
 const KIND_DONE: u8 = 2;

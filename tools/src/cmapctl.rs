@@ -112,7 +112,7 @@ fn act(options: Options) -> Result<u8, Failure> {
     }
     let daemon = &options.daemon;
     let cmap = connect(daemon, map)?;
-    let style = Style { octets: options.binary, quiet: options.quiet, json: options.json };
+    let style = Style { bytes: options.binary, quiet: options.quiet, json: options.json };
     match &options {
         Options { set: true, names, .. } => set(daemon, &cmap, names),
         Options { get: true, names, .. } => get(&cmap, names, style),

@@ -26,7 +26,7 @@ struct Options {
     #[arg(short, long, value_name = "CHARACTER")]
     delimiter: Option<String>,
 
-    /// Print group names unchanged, including unprintable octets.
+    /// Print group names unchanged, including unprintable bytes.
     #[arg(short = 'e', long = "no-escape")]
     no_escape: bool,
 

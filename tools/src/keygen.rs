@@ -24,8 +24,8 @@ struct Options {
     #[arg(short = 'k', long = "key-file", value_name = "FILE", default_value = "/etc/corosync/authkey")]
     key_file: PathBuf,
 
-    /// Length of the key in octets, from 128 to 4096.
-    #[arg(short, long, value_name = "OCTETS", default_value_t = 256, value_parser = clap::value_parser!(u16).range(128..=4096))]
+    /// Length of the key in bytes, from 128 to 4096.
+    #[arg(short, long, value_name = "BYTES", default_value_t = 256, value_parser = clap::value_parser!(u16).range(128..=4096))]
     size: u16,
 
     /// Ignored. Accepted for compatibility.

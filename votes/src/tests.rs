@@ -111,7 +111,7 @@ fn a_node_that_has_not_been_assembled_has_no_quorum() {
 
 #[test]
 fn six_hundred_votes_split_unevenly_are_quorum_for_the_larger_side_only() {
-    // Scenario 78: if quorum were stored in one octet, it would be 45.
+    // Scenario 78: if quorum were stored in one byte, it would be 45.
     let options =
         Options { nodes: vec![Voter { node: 1, votes: 299 }, Voter { node: 2, votes: 301 }], ..options(2) };
     nodes!(options => a b);

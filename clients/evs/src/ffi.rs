@@ -361,7 +361,7 @@ impl Callbacks {
                     unsafe { deliver(handle, *nodeid, message.as_ptr().cast(), message.len()) };
                 } else {
                     let mut words = vec![0_u64; message.len().div_ceil(size_of::<u64>())];
-                    // SAFETY: copies `message.len()` octets into a new buffer that has room for them.
+                    // SAFETY: copies `message.len()` bytes into a new buffer that has room for them.
                     unsafe {
                         words
                             .as_mut_ptr()
@@ -406,7 +406,7 @@ unsafe fn copy_groups(groups: *const EvsGroup, entries: usize) -> Result<Vec<Gro
     if entries > GROUPS_MAX {
         return Err(CsError::TooManyGroups);
     }
-    // SAFETY: not null. The caller guarantees the number of elements, and octets need no alignment.
+    // SAFETY: not null. The caller guarantees the number of elements, and bytes need no alignment.
     let groups = unsafe { slice::from_raw_parts(groups, entries) };
     Ok(groups.iter().map(|group| Group(group.key)).collect())
 }

@@ -144,7 +144,7 @@ impl Instance {
             let failed =
                 |error: &_| if self.is_finalized() { Ok(Next::Finalized) } else { Err(code_of(error)) };
             match event {
-                Ok(Some(octets)) => match message::Event::decode(Service::Evs, octets) {
+                Ok(Some(bytes)) => match message::Event::decode(Service::Evs, bytes) {
                     Ok(message::Event::Evs(event)) => return Ok(Next::Event(event)),
                     _ => return Err(CsError::Library),
                 },
@@ -163,11 +163,11 @@ impl Instance {
         self.call(&request, &request, Urgency::Other).map_or_else(|error| error, |reply| code(&reply))
     }
 
-    /// Sends a request and waits for the reply. `octets` encodes the request; `request` is of the same kind and selects
+    /// Sends a request and waits for the reply. `bytes` encodes the request; `request` is of the same kind and selects
     /// the decoder of the reply.
-    fn call(&self, octets: &impl Encode, request: &Request, urgency: Urgency) -> Result<Reply, CsError> {
+    fn call(&self, bytes: &impl Encode, request: &Request, urgency: Urgency) -> Result<Reply, CsError> {
         let mut calls = lock(&self.calls);
-        let reply = calls.exchange(octets, urgency).map_err(|error| match error {
+        let reply = calls.exchange(bytes, urgency).map_err(|error| match error {
             _ if self.is_finalized() => CsError::BadHandle,
             error => error,
         })?;

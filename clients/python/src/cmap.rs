@@ -89,7 +89,7 @@ fn read(value: &Bound<'_, PyAny>, kind: Option<&str>) -> PyResult<Value> {
         None if value.is_instance_of::<PyFloat>() => Kind::Double,
         None => Kind::U32,
     };
-    let octets = |value: &[u8]| {
+    let bytes = |value: &[u8]| {
         Value::decode(kind as u8, value).map_err(|error| PyValueError::new_err(error.to_string()))
     };
     Ok(match kind {
@@ -103,8 +103,8 @@ fn read(value: &Bound<'_, PyAny>, kind: Option<&str>) -> PyResult<Value> {
         Kind::U64 => Value::U64(value.extract()?),
         Kind::Float => Value::Float(value.extract()?),
         Kind::Double => Value::Double(value.extract()?),
-        Kind::String => octets(value.call_method1("encode", TEXT)?.extract()?)?,
-        Kind::Binary => octets(value.extract()?)?,
+        Kind::String => bytes(value.call_method1("encode", TEXT)?.extract()?)?,
+        Kind::Binary => bytes(value.extract()?)?,
     })
 }
 
@@ -124,7 +124,7 @@ impl ToPython for Value {
             Self::String(text) => {
                 Ok(PyBytes::new(py, text.as_bytes()).call_method1("decode", TEXT)?.unbind())
             }
-            Self::Binary(octets) => Ok(PyBytes::new(py, &octets).into_any().unbind()),
+            Self::Binary(bytes) => Ok(PyBytes::new(py, &bytes).into_any().unbind()),
         }
     }
 }
@@ -165,5 +165,5 @@ impl ToPython for Event {
     }
 }
 
-/// The encoding of texts, whose octets the map does not restrict. Octets that are not UTF-8 survive a read and a write.
+/// The encoding of texts, whose bytes the map does not restrict. Bytes that are not UTF-8 survive a read and a write.
 const TEXT: (&str, &str) = ("utf-8", "surrogateescape");

@@ -72,7 +72,7 @@ pub(crate) fn guarantee(safe: bool) -> Guarantee {
 fn name(group: &[u8]) -> PyResult<GroupName> {
     GroupName::new(group).ok_or_else(|| {
         let (bytes, max) = (group.len(), GroupName::BYTES_MAX);
-        PyValueError::new_err(format!("a group's name has at most {max} octets, not {bytes}"))
+        PyValueError::new_err(format!("a group's name has at most {max} bytes, not {bytes}"))
     })
 }
 

@@ -52,7 +52,7 @@ fn keys(groups: &[PyBackedBytes]) -> PyResult<Vec<Group>> {
     let key = |group: &PyBackedBytes| {
         Group::new(group).ok_or_else(|| {
             let (bytes, max) = (group.len(), Group::BYTES);
-            PyValueError::new_err(format!("a group's key has at most {max} octets, not {bytes}"))
+            PyValueError::new_err(format!("a group's key has at most {max} bytes, not {bytes}"))
         })
     };
     groups.iter().map(key).collect()

@@ -266,8 +266,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     }
                 };
                 if let Some(message) = message {
-                    let octets = serde_json::to_vec(&message).expect("strings and numbers");
-                    client.multicast(Guarantee::Safe, octets).await?;
+                    let bytes = serde_json::to_vec(&message).expect("strings and numbers");
+                    client.multicast(Guarantee::Safe, bytes).await?;
                 }
             }
         }

@@ -236,8 +236,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
                     },
                 };
                 for message in messages {
-                    let octets = serde_json::to_vec(&message).expect("strings and numbers");
-                    client.multicast(Guarantee::Safe, octets).await?;
+                    let bytes = serde_json::to_vec(&message).expect("strings and numbers");
+                    client.multicast(Guarantee::Safe, bytes).await?;
                 }
             }
         }

@@ -159,8 +159,8 @@ async fn session(group: GroupName) -> Result<(AsyncClient, Events), Error> {
 }
 
 async fn send(client: &AsyncClient, message: &Message) -> Result<(), Error> {
-    let octets = serde_json::to_vec(message).expect("strings and numbers");
-    client.multicast(Guarantee::Agreed, octets).await
+    let bytes = serde_json::to_vec(message).expect("strings and numbers");
+    client.multicast(Guarantee::Agreed, bytes).await
 }
 
 #[tokio::main(flavor = "current_thread")]

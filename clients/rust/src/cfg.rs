@@ -56,7 +56,7 @@ calls! {
         _ => None,
     });
 
-    /// Ends the daemon of a node at once. `reason` is written to its log, at most 255 octets.
+    /// Ends the daemon of a node at once. `reason` is written to its log, at most 255 bytes.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: the node is not a member of the cluster now.
@@ -171,16 +171,16 @@ impl Protocol for Cfg {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, octets: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
-        Ok(match message::Reply::decode_cfg(request, octets)? {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+        Ok(match message::Reply::decode_cfg(request, bytes)? {
             message::Reply::Cfg(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
             _ => Err(CsError::Library),
         })
     }
 
-    fn decode_event((): &mut (), octets: Bytes) -> Result<Option<Event>, MessageError> {
-        match message::Event::decode(Service::Cfg, octets)? {
+    fn decode_event((): &mut (), bytes: Bytes) -> Result<Option<Event>, MessageError> {
+        match message::Event::decode(Service::Cfg, bytes)? {
             message::Event::Cfg(event) => Ok(Some(event)),
             _ => Ok(None),
         }

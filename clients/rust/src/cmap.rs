@@ -123,16 +123,16 @@ impl Protocol for Cmap {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, octets: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
-        Ok(match message::Reply::decode_cmap(request, octets)? {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+        Ok(match message::Reply::decode_cmap(request, bytes)? {
             message::Reply::Cmap(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
             _ => Err(CsError::Library),
         })
     }
 
-    fn decode_event((): &mut (), octets: Bytes) -> Result<Option<Event>, MessageError> {
-        match message::Event::decode(Service::Cmap, octets)? {
+    fn decode_event((): &mut (), bytes: Bytes) -> Result<Option<Event>, MessageError> {
+        match message::Event::decode(Service::Cmap, bytes)? {
             message::Event::Cmap(event) => Ok(Some(event)),
             _ => Ok(None),
         }

@@ -219,23 +219,23 @@ impl<P: Protocol> Core<P> {
 impl<P: Protocol> Inbox<P> {
     fn next(&mut self, look: Look) -> Result<Option<P::Event>, Error> {
         loop {
-            let octets = match self.parked.pop_front() {
-                Some(octets) => {
-                    self.parked_bytes -= octets.len();
-                    octets
+            let bytes = match self.parked.pop_front() {
+                Some(bytes) => {
+                    self.parked_bytes -= bytes.len();
+                    bytes
                 }
                 None => {
-                    let octets = match look {
+                    let bytes = match look {
                         Look::DecoderState => self.events.try_read()?,
                         Look::Closer => self.events.try_next()?,
                     };
-                    match octets {
-                        Some(octets) => octets,
+                    match bytes {
+                        Some(bytes) => bytes,
                         None => return Ok(None),
                     }
                 }
             };
-            if let Some(event) = P::decode_event(&mut self.memory, octets)? {
+            if let Some(event) = P::decode_event(&mut self.memory, bytes)? {
                 return Ok(Some(event));
             }
         }
@@ -295,7 +295,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Most octets of parked events.
+/// Most bytes of parked events.
 const PARKED_BYTES_MAX: usize = 64 << 20;
 /// Interval for checking whether the queue has room. The daemon does not signal this.
 const PAUSE: Duration = Duration::from_micros(500);

@@ -196,17 +196,17 @@ impl Protocol for Cpg {
 
     fn decode_reply(
         request: &Self::Request,
-        octets: Bytes,
+        bytes: Bytes,
     ) -> Result<Result<Self::Reply, CsError>, MessageError> {
-        Ok(match message::Reply::decode(request, octets)? {
+        Ok(match message::Reply::decode(request, bytes)? {
             message::Reply::Cpg(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
             _ => Err(CsError::Library),
         })
     }
 
-    fn decode_event(memory: &mut Assembly, octets: Bytes) -> Result<Option<Event>, MessageError> {
-        match message::Event::decode(Service::Cpg, octets)? {
+    fn decode_event(memory: &mut Assembly, bytes: Bytes) -> Result<Option<Event>, MessageError> {
+        match message::Event::decode(Service::Cpg, bytes)? {
             message::Event::Cpg(event) => Ok(memory.handle(event)),
             _ => Ok(None),
         }

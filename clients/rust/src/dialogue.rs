@@ -23,13 +23,13 @@ pub(crate) trait Protocol: Send + Sync + 'static {
     /// Decodes a reply. The inner error is the code of a general refusal, which is not a reply of the service itself.
     fn decode_reply(
         request: &Self::Request,
-        octets: Bytes,
+        bytes: Bytes,
     ) -> Result<Result<Self::Reply, CsError>, MessageError>;
 
     /// Decodes an event. `None`: it is a part of a message that is not complete yet.
     fn decode_event(
         memory: &mut Self::DecoderState,
-        octets: Bytes,
+        bytes: Bytes,
     ) -> Result<Option<Self::Event>, MessageError>;
 }
 

@@ -67,11 +67,11 @@ pub enum Error {
     /// The message is too large for this call.
     ///
     /// Nothing was sent. Send smaller messages.
-    #[error("message of {bytes} octets, more than {max}")]
+    #[error("message of {bytes} bytes, more than {max}")]
     TooBig {
-        /// Size of the message in octets.
+        /// Size of the message in bytes.
         bytes: usize,
-        /// Largest size for this call in octets.
+        /// Largest size for this call in bytes.
         max: usize,
     },
     /// The daemon sent invalid data. The versions do not match, or another program writes to the shared memory.

@@ -67,7 +67,7 @@ calls! {
     });
 
     /// Sends a message to all groups that this client has joined. Waits until the daemon has accepted it. At most
-    /// [`PAYLOAD_BYTES_MAX`] octets. Without a joined group, the call succeeds, and the message is dropped.
+    /// [`PAYLOAD_BYTES_MAX`] bytes. Without a joined group, the call succeeds, and the message is dropped.
     ///
     /// # Errors
     /// [`Error::TooBig`].
@@ -75,7 +75,7 @@ calls! {
         = Multicast::new(Request::MulticastJoined { guarantee: guarantee as u32, message: message.into() })?;
 
     /// Sends a message to these groups, joined or not. Waits until the daemon has accepted it. At most
-    /// [`PAYLOAD_BYTES_MAX`] octets. Without any group, the call succeeds, and the message is dropped.
+    /// [`PAYLOAD_BYTES_MAX`] bytes. Without any group, the call succeeds, and the message is dropped.
     ///
     /// # Errors
     /// [`Error::TooBig`]. [`CsError::TooManyGroups`]: more than [`CALL_GROUPS_MAX`].
@@ -105,16 +105,16 @@ impl Protocol for Evs {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, octets: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
-        Ok(match message::Reply::decode_evs(request, octets)? {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+        Ok(match message::Reply::decode_evs(request, bytes)? {
             message::Reply::Evs(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
             _ => Err(CsError::Library),
         })
     }
 
-    fn decode_event((): &mut (), octets: Bytes) -> Result<Option<Event>, MessageError> {
-        match message::Event::decode(Service::Evs, octets)? {
+    fn decode_event((): &mut (), bytes: Bytes) -> Result<Option<Event>, MessageError> {
+        match message::Event::decode(Service::Evs, bytes)? {
             message::Event::Evs(event) => Ok(Some(event)),
             _ => Ok(None),
         }

@@ -45,7 +45,7 @@
 //! use corosync_client::{Guarantee, cpg};
 //!
 //! let client = cpg::Client::connect(None)?;
-//! client.join(cpg::GroupName::new(b"example").expect("at most 128 octets"))?;
+//! client.join(cpg::GroupName::new(b"example").expect("at most 128 bytes"))?;
 //! client.multicast(Guarantee::Safe, b"hello")?;
 //! while let Some(event) = client.dispatch(None)? {
 //!     println!("{event:?}");

@@ -93,17 +93,17 @@ impl Protocol for Quorum {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, octets: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
-        Ok(match message::Reply::decode_quorum(request, octets)? {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+        Ok(match message::Reply::decode_quorum(request, bytes)? {
             message::Reply::Quorum(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
             _ => Err(CsError::Library),
         })
     }
 
-    fn decode_event((): &mut (), octets: Bytes) -> Result<Option<Event>, MessageError> {
+    fn decode_event((): &mut (), bytes: Bytes) -> Result<Option<Event>, MessageError> {
         use message::quorum::Event as Told;
-        let message::Event::Quorum(event) = message::Event::decode(Service::Quorum, octets)? else {
+        let message::Event::Quorum(event) = message::Event::decode(Service::Quorum, bytes)? else {
             return Ok(None);
         };
         Ok(match event {

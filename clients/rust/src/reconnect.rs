@@ -9,7 +9,7 @@
 //! # fn main() -> Result<(), corosync_client::Error> {
 //! use corosync_client::{Error, cpg, reconnect::Backoff};
 //!
-//! let group = cpg::GroupName::new(b"example").expect("at most 128 octets");
+//! let group = cpg::GroupName::new(b"example").expect("at most 128 bytes");
 //! loop {
 //!     // Waits for the daemon without limit. Errors that waiting cannot solve, such as a refusal, end the program.
 //!     let client = Backoff::default().run(|| {

@@ -116,16 +116,16 @@ impl Protocol for Votequorum {
     type Event = Event;
     type DecoderState = ();
 
-    fn decode_reply(request: &Request, octets: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
-        Ok(match message::Reply::decode_votequorum(request, octets)? {
+    fn decode_reply(request: &Request, bytes: Bytes) -> Result<Result<Reply, CsError>, MessageError> {
+        Ok(match message::Reply::decode_votequorum(request, bytes)? {
             message::Reply::Votequorum(reply) => Ok(reply),
             message::Reply::Refused(code) => Err(code),
             _ => Err(CsError::Library),
         })
     }
 
-    fn decode_event((): &mut (), octets: Bytes) -> Result<Option<Event>, MessageError> {
-        match message::Event::decode(Service::Votequorum, octets)? {
+    fn decode_event((): &mut (), bytes: Bytes) -> Result<Option<Event>, MessageError> {
+        match message::Event::decode(Service::Votequorum, bytes)? {
             message::Event::Votequorum(event) => Ok(Some(event)),
             _ => Ok(None),
         }

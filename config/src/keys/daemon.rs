@@ -100,7 +100,7 @@ pub(super) static SYSTEM: Section = Section {
             "The directory for state that must survive a restart. If it is missing, the daemon creates it, and the \
              node starts like a new one. Each daemon needs its own directory.",
         ),
-        integer("history_bytes", 1024 * 1024, 1024 * 1024 * 1024, Unit::Octets).or("16777216").ours().doc(
+        integer("history_bytes", 1024 * 1024, 1024 * 1024 * 1024, Unit::Bytes).or("16777216").ours().doc(
             "How much room the history of this node may take in the state directory. `corosyncctl history` shows it. If \
              it is full, the oldest events are removed.",
         ),

@@ -98,13 +98,13 @@ pub(super) static TOTEM: Section = Section {
             "After this many rotations of the token without a new message, the token rests at the node that has sent \
              the last one. More rotations cost processor time and gain nothing.",
         ),
-        integer("netmtu", LinkSettings::NETMTU_MIN as u64, 65_535, Unit::Octets)
+        integer("netmtu", LinkSettings::NETMTU_MIN as u64, 65_535, Unit::Bytes)
             .or("9216")
             .theirs("65536")
             .any_number()
             .doc(
                 "The largest IP packet that a node sends. Rarely needed: each node measures the path MTU to every \
-                 other node, from 576 octets (IPv6: 1280) up to this limit, and detects changes.",
+                 other node, from 576 bytes (IPv6: 1280) up to this limit, and detects changes.",
             ),
         choice("crypto_cipher", &["aes256", "aes192", "aes128", "none"])
             .or("\"aes256\"")
@@ -131,7 +131,7 @@ pub(super) static TOTEM: Section = Section {
         ),
         path("keyfile").or("\"/etc/corosync/authkey\"").reloads().doc(
             "The file with the shared key of the cluster. It must be the same on all nodes. corosync-keygen(8) \
-             creates it. It must have 32 to 4096 octets and must not be accessible to all users.",
+             creates it. It must have 32 to 4096 bytes and must not be accessible to all users.",
         ),
         integer("mcastport", 1, 65_535, Unit::None)
             .or("5405")

@@ -62,7 +62,7 @@ fn numbers_out_of_range_are_refused_not_wrapped() {
     assert_eq!(problems("[totem]\nversion = 1\n"), ["c:10:11: version is 1, but must be 2"]);
     assert_eq!(
         problems("[totem]\nnetmtu = 65536\n"),
-        ["c:10:10: netmtu is 65536, but must be between 576 and 65535 octets"]
+        ["c:10:10: netmtu is 65536, but must be between 576 and 65535 bytes"]
     );
     assert_eq!(
         problems("[totem]\ntoken = 1000.0\n"),
@@ -398,7 +398,7 @@ fn texts_are_neither_empty_nor_endless_nor_unprintable() {
     let long = "x".repeat(256);
     assert_eq!(
         problems(&format!("[totem]\ncluster_name = \"{long}\"\n")),
-        ["c:10:16: cluster_name has 256 octets, but must not have more than 255"]
+        ["c:10:16: cluster_name has 256 bytes, but must not have more than 255"]
     );
     assert_eq!(
         problems("[system]\nipc_instance = \"a/b\"\n"),

@@ -284,11 +284,11 @@ fn a_file_that_cannot_be_read_is_a_problem_with_a_place() {
         line.replace(&*path.to_string_lossy(), "F")
     };
     fs::write(&path, vec![b'#'; (1 << 18) + 1]).expect("the directory is ours");
-    assert_eq!(first_line(&path), "F:1:1: cannot read the configuration: it has more than 262144 octets");
+    assert_eq!(first_line(&path), "F:1:1: cannot read the configuration: it has more than 262144 bytes");
     fs::write(&path, b"# \xff").expect("the directory is ours");
     assert_eq!(
         first_line(&path),
-        "F:1:1: cannot read the configuration: it is not UTF-8 text: octet 3 is wrong"
+        "F:1:1: cannot read the configuration: it is not UTF-8 text: byte 3 is wrong"
     );
     assert_eq!(
         first_line(directory.path()),

@@ -224,6 +224,6 @@ fn free_port(nodes: &[u32]) -> io::Result<u16> {
     Err(last)
 }
 
-fn write_private(file: &Path, octets: &[u8]) -> io::Result<()> {
-    fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?.write_all(octets)
+fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
+    fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?.write_all(bytes)
 }

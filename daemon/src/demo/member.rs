@@ -32,7 +32,7 @@ pub(super) struct Member {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seen {
     pub(super) messages: usize,
-    pub(super) octets: usize,
+    pub(super) bytes: usize,
     /// Senders in order of delivery, from the first message on, each with its number of successive messages.
     turns: Vec<(u32, usize)>,
     order: DefaultHasher,
@@ -99,7 +99,7 @@ impl Member {
 impl Seen {
     fn take(&mut self, node: u32, message: &[u8]) {
         self.messages += 1;
-        self.octets += message.len();
+        self.bytes += message.len();
         (node, message).hash(&mut self.order);
         // One turn more than is printed, so that the count of the last printed turn is complete.
         let full = self.turns.len() > TURNS;

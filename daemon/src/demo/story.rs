@@ -42,13 +42,13 @@ struct Round {
     name: &'static str,
     guarantee: Guarantee,
     messages: usize,
-    octets_max: usize,
+    bytes_max: usize,
 }
 
 const ROUND_AGREED: Round =
-    Round { name: "agreed", guarantee: Guarantee::Agreed, messages: 2000, octets_max: 8192 };
+    Round { name: "agreed", guarantee: Guarantee::Agreed, messages: 2000, bytes_max: 8192 };
 const ROUND_SAFE: Round =
-    Round { name: "safe", guarantee: Guarantee::Safe, messages: 500, octets_max: 1 << 16 };
+    Round { name: "safe", guarantee: Guarantee::Safe, messages: 500, bytes_max: 1 << 16 };
 
 impl Story {
     pub(super) fn new(cluster: Arc<Mutex<Cluster>>, timeline: Timeline) -> Self {
@@ -101,9 +101,9 @@ impl Story {
         self.timeline.event(
             round.name,
             format_args!(
-                "{senders} clients send {} messages each at the same time, with up to {} octets",
+                "{senders} clients send {} messages each at the same time, with up to {} bytes",
                 thousands(round.messages as u128),
-                thousands(round.octets_max as u128)
+                thousands(round.bytes_max as u128)
             ),
         );
         self.members.iter_mut().for_each(|member| member.seen = Seen::default());
@@ -120,11 +120,11 @@ impl Story {
             ));
         }
         self.check_one_order(wanted)?;
-        let octets = self.members.first().map_or(0, |member| member.seen.octets);
+        let bytes = self.members.first().map_or(0, |member| member.seen.bytes);
         self.timeline.checked(format_args!(
             "all clients received the same {} messages in the same order: {:.1} MB in {:.0} ms",
             thousands(wanted as u128),
-            octets as f64 / 1e6,
+            bytes as f64 / 1e6,
             seconds * 1e3
         ));
         Ok(())
@@ -237,7 +237,7 @@ impl Story {
     fn send_and_watch(&mut self, round: Round, wanted: usize) -> Result<(), Failed> {
         let deadline = Instant::now() + PATIENCE;
         let mut sent = vec![0; self.members.len()];
-        let mut message: Vec<u8> = (0..=u8::MAX).cycle().take(round.octets_max).collect();
+        let mut message: Vec<u8> = (0..=u8::MAX).cycle().take(round.bytes_max).collect();
         while self.members.iter().any(|member| member.seen.messages < wanted) {
             if Instant::now() > deadline {
                 let what = format!("the delivery of {wanted} messages");
@@ -246,9 +246,9 @@ impl Story {
             let mut stuck = true;
             for (member, sent) in self.members.iter_mut().zip(&mut sent) {
                 while *sent < round.messages {
-                    let octets = length(member.node, *sent, round.octets_max);
-                    let message = message.get_mut(..octets).expect("no message is longer than the longest");
-                    message.iter_mut().zip(sent.to_be_bytes()).for_each(|(octet, number)| *octet = number);
+                    let bytes = length(member.node, *sent, round.bytes_max);
+                    let message = message.get_mut(..bytes).expect("no message is longer than the longest");
+                    message.iter_mut().zip(sent.to_be_bytes()).for_each(|(byte, number)| *byte = number);
                     if !member.send(round.guarantee, message)? {
                         break;
                     }

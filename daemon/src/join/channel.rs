@@ -36,7 +36,7 @@ const GREETING: [u8; 8] = *b"crsjoin1";
 const NONCE_BYTES: usize = 16;
 const TAG_BYTES: usize = 16;
 
-/// Longest message in octets: a configuration file and a key.
+/// Longest message in bytes: a configuration file and a key.
 const MESSAGE_BYTES_MAX: usize = 1 << 19;
 
 /// Time for the first exchange. A stranger can occupy the node for that long.
@@ -169,7 +169,7 @@ fn sealers(secret: &Secret, machine: &[u8], node: &[u8]) -> [Sealer; 2] {
 
 fn expand(salt: &[u8], secret: &Secret, purpose: &[u8], out: &mut [u8]) {
     let hkdf = Hkdf::<Sha256>::new(Some(salt), &**secret);
-    hkdf.expand(purpose, out).expect("32 octets are within HKDF's limit");
+    hkdf.expand(purpose, out).expect("32 bytes are within HKDF's limit");
 }
 
 fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
@@ -209,8 +209,8 @@ mod tests {
         (machine, listener.accept().expect("it has connected").0)
     }
 
-    fn secret(octet: u8) -> Secret {
-        Zeroizing::new([octet; 16])
+    fn secret(byte: u8) -> Secret {
+        Zeroizing::new([byte; 16])
     }
 
     #[test]

@@ -43,7 +43,7 @@ const QUORUM_MAX: Duration = Duration::from_secs(10);
 /// Most requests of clients that wait for the thread.
 const REQUESTS_MAX: usize = 16;
 
-/// Longest name of a node in octets.
+/// Longest name of a node in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
 /// The invitations, as the loop sees them.
@@ -418,9 +418,9 @@ ring0_addr = \"127.0.0.2\"
         std::fs::write(&file, format!("[totem]\nmcastport = {port}\n[system]\nlocal_nodeid = 1\n{TEXT}"))
             .expect("the directory is ours");
         let mut host = Host::new(file, None);
-        let invite = |seconds, octet, name: &str| Invitation {
+        let invite = |seconds, byte, name: &str| Invitation {
             seconds,
-            secret: InvitationSecret([octet; 16]),
+            secret: InvitationSecret([byte; 16]),
             name: name.to_owned(),
             addresses: String::new(),
         };
@@ -428,7 +428,7 @@ ring0_addr = \"127.0.0.2\"
         assert_eq!(host.on_request(invite(60, 1, "gamma")), CsError::Ok);
         assert_eq!(host.listeners.len(), 1);
         assert_eq!(host.on_request(invite(60, 2, "gamma")), CsError::Ok);
-        let valid = |host: &Host, octet| host.with(id_of(&[octet; 16].into())).is_some();
+        let valid = |host: &Host, byte| host.with(id_of(&[byte; 16].into())).is_some();
         assert_eq!([valid(&host, 1), valid(&host, 2)], [false, true], "the new one replaces it");
         assert_eq!(host.on_request(invite(0, 0, "gamma")), CsError::Ok);
         host.expire(Instant::now());

@@ -157,8 +157,8 @@ mod tests {
     struct Lines(Arc<Mutex<Vec<u8>>>);
 
     impl io::Write for Lines {
-        fn write(&mut self, octets: &[u8]) -> io::Result<usize> {
-            self.0.lock().expect("no panic while locked").write(octets)
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.0.lock().expect("no panic while locked").write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {

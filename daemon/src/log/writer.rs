@@ -186,11 +186,11 @@ mod tests {
     }
 
     impl Write for Gate {
-        fn write(&mut self, octets: &[u8]) -> io::Result<usize> {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             // After the sender is dropped, all writes pass.
             let _ = self.open.recv();
-            let _ = self.taken.send(String::from_utf8_lossy(octets).into_owned());
-            Ok(octets.len())
+            let _ = self.taken.send(String::from_utf8_lossy(bytes).into_owned());
+            Ok(bytes.len())
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -227,9 +227,9 @@ mod tests {
     struct Numbered(usize, std::sync::mpsc::Sender<(usize, String)>);
 
     impl Write for Numbered {
-        fn write(&mut self, octets: &[u8]) -> io::Result<usize> {
-            let _ = self.1.send((self.0, String::from_utf8_lossy(octets).into_owned()));
-            Ok(octets.len())
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            let _ = self.1.send((self.0, String::from_utf8_lossy(bytes).into_owned()));
+            Ok(bytes.len())
         }
 
         fn flush(&mut self) -> io::Result<()> {

@@ -27,7 +27,7 @@ pub(crate) struct Report {
     pub(crate) peer: LinkAddress,
     /// Why it was not delivered.
     pub(crate) reason: Reason,
-    octets: [u8; QUOTED_BYTES],
+    bytes: [u8; QUOTED_BYTES],
     len: usize,
 }
 
@@ -38,17 +38,17 @@ pub(crate) enum Reason {
     PortClosed,
     /// A router reports that the datagram is larger than the MTU of the next hop.
     PacketTooBig {
-        /// That MTU, in octets.
+        /// That MTU, in bytes.
         mtu: usize,
     },
     /// The datagram is larger than the MTU of this node's own interface.
     Interface {
-        /// That MTU, in octets.
+        /// That MTU, in bytes.
         mtu: usize,
     },
 }
 
-/// Octets of the datagram that are kept: its header, which identifies the session.
+/// Bytes of the datagram that are kept: its header, which identifies the session.
 const QUOTED_BYTES: usize = protocol::seal::Header::BYTES;
 
 /// Entries read from the queue in one call.
@@ -57,18 +57,18 @@ const ENTRIES_MAX: usize = 64;
 /// Reports kept until the node takes them. Further ones are dropped, because they repeat the same information.
 const KEPT_MAX: usize = 64;
 
-/// Octets for the control messages of an entry: the error, and what the socket requests with every datagram.
+/// Bytes for the control messages of an entry: the error, and what the socket requests with every datagram.
 const CONTROL_BYTES: usize = 512;
 
 impl Report {
     /// A report that this node's own interface has refused a datagram.
     pub(super) fn interface(peer: LinkAddress, mtu: usize) -> Self {
-        Self { peer, reason: Reason::Interface { mtu }, octets: [0; QUOTED_BYTES], len: 0 }
+        Self { peer, reason: Reason::Interface { mtu }, bytes: [0; QUOTED_BYTES], len: 0 }
     }
 
     /// The beginning of the datagram, as far as the error message contained it.
     pub(crate) fn quoted(&self) -> &[u8] {
-        &self.octets[..self.len]
+        &self.bytes[..self.len]
     }
 }
 
@@ -144,9 +144,9 @@ pub(super) fn is_about_earlier(error: &io::Error) -> bool {
 
 /// Reads the next entry of the error queue.
 fn read_entry(link: LinkId, io: &impl AsRawFd) -> Result<Entry, Errno> {
-    let mut octets = [0; QUOTED_BYTES];
+    let mut bytes = [0; QUOTED_BYTES];
     let mut control = [0; CONTROL_BYTES];
-    let mut slices = [IoSliceMut::new(&mut octets)];
+    let mut slices = [IoSliceMut::new(&mut bytes)];
     let flags = MsgFlags::MSG_ERRQUEUE | MsgFlags::MSG_DONTWAIT;
     let entry = recvmsg::<SockaddrStorage>(io.as_raw_fd(), &mut slices, Some(&mut control), flags)?;
     let reason = entry.cmsgs().ok().and_then(|mut messages| messages.find_map(|message| reason(&message)));
@@ -154,7 +154,7 @@ fn read_entry(link: LinkId, io: &impl AsRawFd) -> Result<Entry, Errno> {
     Ok(match (reason, peer) {
         (Some(Reason::Interface { mtu }), _) => Entry::Interface { mtu },
         (Some(reason), Some(address)) => {
-            Entry::Remote(Report { peer: LinkAddress { link, address }, reason, octets, len })
+            Entry::Remote(Report { peer: LinkAddress { link, address }, reason, bytes, len })
         }
         _ => Entry::Other,
     })

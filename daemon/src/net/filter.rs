@@ -37,7 +37,7 @@ fn attach(io: &UdpSocket, cluster_tag: u16) -> std::io::Result<()> {
 /// Jumps count from the next instruction: first if the condition holds, then if not.
 fn program(cluster_tag: u16) -> [SockFilter; 13] {
     const ALL: u32 = u32::MAX;
-    // The last segment of a train may have one octet.
+    // The last segment of a train may have one byte.
     let shortest = UDP_BYTES + u32::try_from(Header::BYTES + 1).unwrap_or_default();
     let random = SKF_AD_OFF.wrapping_add(SKF_AD_RANDOM).cast_unsigned();
     let step = |code: u32, k| SockFilter::new(code as u16, 0, 0, k);
@@ -75,9 +75,9 @@ mod tests {
         let to = receiver.local_addr().expect("bound");
         let mut good = vec![0; Header::BYTES + 1];
         good[..4].copy_from_slice(&[Header::VERSION << 4 | 1, 0, 0xab, 0xcd]);
-        let with = |at: usize, octet: u8| {
+        let with = |at: usize, byte: u8| {
             let mut wrong = good.clone();
-            wrong[at] = octet;
+            wrong[at] = byte;
             wrong
         };
         for wrong in
@@ -91,9 +91,9 @@ mod tests {
         sender.send_to(&good, to).expect("sent");
         let mut passed = 0;
         loop {
-            let mut octets = [0; 2_000];
-            let len = receiver.recv(&mut octets).expect("the good datagram arrives");
-            if octets[..len] == good {
+            let mut bytes = [0; 2_000];
+            let len = receiver.recv(&mut bytes).expect("the good datagram arrives");
+            if bytes[..len] == good {
                 break;
             }
             passed += 1;

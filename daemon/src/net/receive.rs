@@ -14,16 +14,16 @@ use super::{Socket, errors};
 /// The receive buffers. They are reused for every batch.
 pub(crate) struct Receiver {
     /// The buffers, and room to align them.
-    octets: Box<[u8]>,
+    bytes: Box<[u8]>,
     meta: [RecvMeta; BATCH_SIZE],
     /// Empty between two batches; kept to reuse its allocation.
     datagrams: Vec<Received<'static>>,
 }
 
-/// Octets of one buffer. The kernel may coalesce datagrams of one sender, up to the largest UDP payload.
+/// Bytes of one buffer. The kernel may coalesce datagrams of one sender, up to the largest UDP payload.
 const BUFFER_BYTES: usize = 1 << 16;
 
-/// Buffers begin where pages do, as the kernel's copy of a large datagram often does. The allocator would put them 16 octets
+/// Buffers begin where pages do, as the kernel's copy of a large datagram often does. The allocator would put them 16 bytes
 /// further. At that distance, an AMD Zen 3 copies fifteen times slower (`rep movsb`).
 const ALIGNMENT: usize = 4096;
 
@@ -40,7 +40,7 @@ impl Receiver {
     /// Allocates buffers for a full batch. The kernel provides their pages on first use.
     pub(crate) fn new() -> Self {
         Self {
-            octets: vec![0; BATCH_SIZE * BUFFER_BYTES + ALIGNMENT].into_boxed_slice(),
+            bytes: vec![0; BATCH_SIZE * BUFFER_BYTES + ALIGNMENT].into_boxed_slice(),
             meta: [RecvMeta::default(); BATCH_SIZE],
             datagrams: Vec::new(),
         }
@@ -59,7 +59,7 @@ impl Receiver {
     ) -> io::Result<Pending> {
         let Poll::Ready(count) = self.fill(socket)? else { return Ok(Pending::Drained) };
         let mut datagrams = emptied(std::mem::take(&mut self.datagrams));
-        for (buffer, meta) in buffers(&mut self.octets).zip(&self.meta[..count]) {
+        for (buffer, meta) in buffers(&mut self.bytes).zip(&self.meta[..count]) {
             // A stride of zero cannot split the buffer; it occurs only with an empty datagram, which is ignored.
             let (Some(filled), 1..) = (buffer.get_mut(..meta.len), meta.stride) else { continue };
             let cut = filled.chunks_mut(meta.stride);
@@ -74,7 +74,7 @@ impl Receiver {
     }
 
     fn fill(&mut self, socket: &Socket) -> io::Result<Poll<usize>> {
-        let mut buffers = buffers(&mut self.octets);
+        let mut buffers = buffers(&mut self.bytes);
         let mut slices: [IoSliceMut<'_>; BATCH_SIZE] =
             std::array::from_fn(|_| IoSliceMut::new(buffers.next().unwrap_or_default()));
         match socket.state.recv(UdpSockRef::from(&socket.io), &mut slices, &mut self.meta) {
@@ -93,9 +93,9 @@ impl std::fmt::Debug for Receiver {
     }
 }
 
-fn buffers(octets: &mut [u8]) -> impl Iterator<Item = &mut [u8]> {
-    let start = octets.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-    octets[start..].chunks_exact_mut(BUFFER_BYTES)
+fn buffers(bytes: &mut [u8]) -> impl Iterator<Item = &mut [u8]> {
+    let start = bytes.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    bytes[start..].chunks_exact_mut(BUFFER_BYTES)
 }
 
 /// Clears a vector and changes its lifetime. `collect` reuses the allocation of the emptied vector.

@@ -20,7 +20,7 @@ use super::{
 use crate::sys::{self, Message, PerMessage};
 use throttle::Throttle;
 
-/// Octets that one message may have: the largest UDP payload, without the IPv6 and UDP headers.
+/// Bytes that one message may have: the largest UDP payload, without the IPv6 and UDP headers.
 const RUN_BYTES_MAX: usize = 65_535 - 40 - 8;
 
 /// Why datagrams could not be sent.
@@ -61,11 +61,11 @@ const PEERS_MAX: usize = 256;
 /// Successive datagrams with the same recipients and the same length. Only the last one may be shorter.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 struct Run {
-    /// Offset of the run in the batch, in octets.
+    /// Offset of the run in the batch, in bytes.
     start: usize,
-    /// Total length, in octets.
+    /// Total length, in bytes.
     len: usize,
-    /// Length of each datagram, except perhaps the last, in octets.
+    /// Length of each datagram, except perhaps the last, in bytes.
     segment: usize,
     /// Number of datagrams.
     count: usize,
@@ -77,11 +77,11 @@ struct Run {
 #[derive(Clone, Copy, Debug)]
 struct Parcel<'a> {
     to: LinkAddress,
-    /// Offset in the batch, in octets.
+    /// Offset in the batch, in bytes.
     start: usize,
     /// Not empty.
-    octets: &'a [u8],
-    /// Length of each datagram, except perhaps the last, in octets.
+    bytes: &'a [u8],
+    /// Length of each datagram, except perhaps the last, in bytes.
     segment: usize,
     /// It is a single datagram that probes the path MTU.
     probe: bool,
@@ -91,18 +91,18 @@ struct Parcel<'a> {
 /// repetition.
 const AGAIN_MAX: u32 = 2;
 
-/// Sends `transmits`, which refer to parts of `octets`, in order, each through the socket of its link. `peers` and
+/// Sends `transmits`, which refer to parts of `bytes`, in order, each through the socket of its link. `peers` and
 /// `spares` are the recipients behind [`Recipients::All`] and [`Recipients::Spares`]; each gets only the datagrams that
 /// reach it. Datagrams that cannot be sent are lost. Never blocks.
 pub(super) fn send(
     sockets: &mut [Socket],
-    octets: &[u8],
+    bytes: &[u8],
     transmits: &[Transmit],
     peers: &[Recipient],
     spares: &[Recipient],
 ) {
     let segments_max = sockets.iter().map(Socket::segments_max).min().unwrap_or(1);
-    let parcels = parcels(octets, transmits, segments_max, peers, spares);
+    let parcels = parcels(bytes, transmits, segments_max, peers, spares);
     for parcels in parcels.chunk_by(|one, next| one.to.link == next.to.link) {
         let link = parcels.first().map(|parcel| parcel.to.link);
         if let Some(socket) = sockets.iter_mut().find(|socket| Some(socket.bound.link) == link) {
@@ -114,7 +114,7 @@ pub(super) fn send(
 /// What to send to which address, in order. If the next parcel to an address follows in the batch and is not larger than a
 /// datagram of the last one, both are one message. So a token arrives together with the frames before it.
 fn parcels<'a>(
-    octets: &'a [u8],
+    bytes: &'a [u8],
     transmits: &[Transmit],
     segments_max: usize,
     peers: &[Recipient],
@@ -123,7 +123,7 @@ fn parcels<'a>(
     let mut parcels: PerMessage<Parcel<'a>> = PerMessage::new();
     let mut rest = transmits;
     while let (Some(first), Some(run)) = (rest.first(), Run::first(rest, segments_max)) {
-        let piece = octets.get(run.start..run.start + run.len).unwrap_or_default();
+        let piece = bytes.get(run.start..run.start + run.len).unwrap_or_default();
         let one;
         let recipients = match first.to {
             Recipients::All => peers,
@@ -139,9 +139,9 @@ fn parcels<'a>(
                 continue;
             }
             let start = run.start + run.len - reaching.len();
-            let parcel = Parcel { to, start, octets: reaching, segment: run.segment, probe: run.probe };
+            let parcel = Parcel { to, start, bytes: reaching, segment: run.segment, probe: run.probe };
             match parcels.last_mut().filter(|last| last.takes(&parcel, segments_max)) {
-                Some(last) => last.octets = &octets[last.start..start + reaching.len()],
+                Some(last) => last.bytes = &bytes[last.start..start + reaching.len()],
                 None => parcels.push(parcel),
             }
         }
@@ -153,24 +153,24 @@ fn parcels<'a>(
 impl<'a> Parcel<'a> {
     /// The number of datagrams.
     fn count(&self) -> usize {
-        self.octets.len().div_ceil(self.segment)
+        self.bytes.len().div_ceil(self.segment)
     }
 
     /// Whether the next parcel can be the last datagram of this one.
     fn takes(&self, next: &Self, segments_max: usize) -> bool {
-        let len = self.octets.len();
+        let len = self.bytes.len();
         let follows = next.to == self.to && next.start == self.start + len && !self.probe && !next.probe;
         let fits = next.count() == 1
-            && next.octets.len() <= self.segment
+            && next.bytes.len() <= self.segment
             && len.is_multiple_of(self.segment)
-            && len + next.octets.len() <= RUN_BYTES_MAX
+            && len + next.bytes.len() <= RUN_BYTES_MAX
             && self.count() < segments_max;
         follows && fits
     }
 
     fn message(&self) -> Message<'a> {
         let segment = u16::try_from(self.segment).ok().filter(|_| self.count() > 1);
-        Message { to: self.to.address, octets: self.octets, segment }
+        Message { to: self.to.address, bytes: self.bytes, segment }
     }
 }
 
@@ -203,11 +203,11 @@ impl Socket {
                 // The kernel may refuse only to divide the message: send the datagrams one by one.
                 self.on_undivided(error);
                 // No parcel takes another one any more, so their places do not matter.
-                let datagrams = parcel.octets.chunks(parcel.segment);
-                let datagrams: Vec<_> = datagrams.map(|octets| Parcel { octets, ..*parcel }).collect();
+                let datagrams = parcel.bytes.chunks(parcel.segment);
+                let datagrams: Vec<_> = datagrams.map(|bytes| Parcel { bytes, ..*parcel }).collect();
                 self.send_parcels(&datagrams);
             }
-            Failure::TooLarge => self.on_too_large(to, error, parcel.octets.len(), parcel.probe),
+            Failure::TooLarge => self.on_too_large(to, error, parcel.bytes.len(), parcel.probe),
             _ => self.log.lost(to, error, count),
         }
     }
@@ -264,11 +264,11 @@ impl Run {
     }
 
     /// The datagrams of this run that are not larger than `width`: all, only the shorter last one, or none.
-    fn within(self, octets: &[u8], width: usize) -> &[u8] {
+    fn within(self, bytes: &[u8], width: usize) -> &[u8] {
         let last = self.len - self.segment * (self.count - 1);
         match (self.segment <= width, last <= width) {
-            (true, _) => octets,
-            (false, true) => octets.get(self.len - last..).unwrap_or_default(),
+            (true, _) => bytes,
+            (false, true) => bytes.get(self.len - last..).unwrap_or_default(),
             (false, false) => &[],
         }
     }
@@ -408,9 +408,9 @@ mod tests {
     #[test]
     fn a_peer_with_a_small_path_gets_what_fits() {
         let run = Run::first(&transmits(&[1400, 1400, 200]), 64).expect("a run");
-        let octets = vec![0; 3000];
+        let bytes = vec![0; 3000];
         assert_eq!(
-            [2000, 1400, 1399, 200, 199].map(|width| run.within(&octets, width).len()),
+            [2000, 1400, 1399, 200, 199].map(|width| run.within(&bytes, width).len()),
             [3000, 3000, 200, 200, 0]
         );
     }
@@ -424,9 +424,9 @@ mod tests {
         let mut batch = transmits(&[1400, 1400, 600, 60]);
         batch[3].to = Recipients::One(next);
         let peers = [(near, 1000), (next, 1400)].map(|(to, datagram_bytes)| Recipient { to, datagram_bytes });
-        let octets = vec![0; 3460];
-        let parcels = parcels(&octets, &batch, 64, &peers, &[]);
-        let sent: Vec<_> = parcels.iter().map(|parcel| (parcel.to, parcel.octets.len())).collect();
+        let bytes = vec![0; 3460];
+        let parcels = parcels(&bytes, &batch, 64, &peers, &[]);
+        let sent: Vec<_> = parcels.iter().map(|parcel| (parcel.to, parcel.bytes.len())).collect();
         assert_eq!(sent, [(near, 600), (next, 3400), (next, 60)]);
         assert_eq!(parcels.iter().map(Parcel::count).collect::<Vec<_>>(), [1, 3, 1]);
         let segments = parcels.iter().map(|parcel| parcel.message().segment);
@@ -443,10 +443,10 @@ mod tests {
         let sent = |lens: &[usize], segments_max| {
             let mut batch = transmits(lens);
             batch.last_mut().expect("the token").to = Recipients::One(next.into());
-            let octets: Vec<u8> = (0..lens.iter().sum()).map(|place: usize| (place % 251) as u8).collect();
-            let parcels = parcels(&octets, &batch, segments_max, &peers, &[]);
+            let bytes: Vec<u8> = (0..lens.iter().sum()).map(|place: usize| (place % 251) as u8).collect();
+            let parcels = parcels(&bytes, &batch, segments_max, &peers, &[]);
             let to_next = parcels.iter().filter(|parcel| parcel.to == next.into());
-            assert_eq!(to_next.flat_map(|parcel| parcel.octets).copied().collect::<Vec<_>>(), octets);
+            assert_eq!(to_next.flat_map(|parcel| parcel.bytes).copied().collect::<Vec<_>>(), bytes);
             parcels.iter().map(Parcel::count).collect::<Vec<_>>()
         };
         assert_eq!(sent(&[600, 60], 64), [1, 2]);
@@ -462,8 +462,8 @@ mod tests {
         let peers = [Recipient { to: next.into(), datagram_bytes: 1400 }];
         let mut batch = transmits(&[1400, 60, 50]);
         batch[1..].iter_mut().for_each(|datagram| datagram.to = Recipients::One(next.into()));
-        let octets = vec![0; 1510];
-        let parcels = parcels(&octets, &batch, 64, &peers, &[]);
+        let bytes = vec![0; 1510];
+        let parcels = parcels(&bytes, &batch, 64, &peers, &[]);
         assert_eq!(parcels.iter().map(Parcel::count).collect::<Vec<_>>(), [1, 2]);
     }
 

@@ -11,8 +11,8 @@ fn wide(addresses: &[SocketAddr]) -> Vec<Recipient> {
 }
 
 impl Socket {
-    fn send(&mut self, octets: &[u8], transmits: &[Transmit], peers: &[Recipient]) {
-        send::send(std::slice::from_mut(self), octets, transmits, peers, &[]);
+    fn send(&mut self, bytes: &[u8], transmits: &[Transmit], peers: &[Recipient]) {
+        send::send(std::slice::from_mut(self), bytes, transmits, peers, &[]);
     }
 }
 
@@ -38,13 +38,13 @@ fn receive(socket: &Socket, receiver: &mut Receiver, count: usize) -> Vec<(Socke
 
 /// Datagrams of these lengths, each filled with its own number.
 fn pieces(lens: &[usize], to: Recipients) -> (Vec<u8>, Vec<Transmit>) {
-    let mut octets = Vec::new();
+    let mut bytes = Vec::new();
     let mut transmits = Vec::new();
     for (number, &len) in lens.iter().enumerate() {
-        transmits.push(Transmit { to, start: octets.len(), len, probe: false });
-        octets.resize(octets.len() + len, u8::try_from(number).expect("few datagrams"));
+        transmits.push(Transmit { to, start: bytes.len(), len, probe: false });
+        bytes.resize(bytes.len() + len, u8::try_from(number).expect("few datagrams"));
     }
-    (octets, transmits)
+    (bytes, transmits)
 }
 
 #[test]
@@ -54,14 +54,14 @@ fn datagrams_sent_in_one_call_arrive_as_they_were_sent_at_every_peer() {
     let addresses = peers.each_ref().map(Socket::local_addr);
     let mut lens = vec![1400; 100];
     lens.extend([300, 1, 1400, 1400, 20]);
-    let (octets, transmits) = pieces(&lens, Recipients::All);
-    sender.send(&octets, &transmits, &wide(&addresses));
+    let (bytes, transmits) = pieces(&lens, Recipients::All);
+    sender.send(&bytes, &transmits, &wide(&addresses));
     let mut receiver = Receiver::new();
     for peer in &peers {
         let arrived = receive(peer, &mut receiver, lens.len());
         for ((source, datagram), transmit) in arrived.iter().zip(&transmits) {
             assert_eq!(*source, sender.local_addr());
-            assert!(datagram == &octets[transmit.start..transmit.start + transmit.len]);
+            assert!(datagram == &bytes[transmit.start..transmit.start + transmit.len]);
         }
         assert_eq!(receiver.receive(peer, |_| panic!("nothing more")).expect("received"), Pending::Drained);
     }
@@ -71,8 +71,8 @@ fn datagrams_sent_in_one_call_arrive_as_they_were_sent_at_every_peer() {
 fn one_recipient_alone_gets_what_is_for_it() {
     let mut sender = socket();
     let (first, second) = (socket(), socket());
-    let (octets, transmits) = pieces(&[8, 8], Recipients::One(second.local_addr().into()));
-    sender.send(&octets, &transmits, &wide(&[first.local_addr()]));
+    let (bytes, transmits) = pieces(&[8, 8], Recipients::One(second.local_addr().into()));
+    sender.send(&bytes, &transmits, &wide(&[first.local_addr()]));
     let mut receiver = Receiver::new();
     assert_eq!(receive(&second, &mut receiver, 2).len(), 2);
     assert_eq!(
@@ -86,8 +86,8 @@ fn datagrams_that_cannot_leave_are_counted_and_the_others_go_out() {
     let mut sender = socket();
     let peer = socket();
     // Larger than any datagram, between two good ones.
-    let (octets, transmits) = pieces(&[100, 65_530, 100], Recipients::All);
-    sender.send(&octets, &transmits, &wide(&[peer.local_addr()]));
+    let (bytes, transmits) = pieces(&[100, 65_530, 100], Recipients::All);
+    sender.send(&bytes, &transmits, &wide(&[peer.local_addr()]));
     assert_eq!(receive(&peer, &mut Receiver::new(), 2).len(), 2);
     assert_eq!(sender.lost(send::Failure::TooLarge), 1);
 }
@@ -119,8 +119,8 @@ fn closed() -> SocketAddr {
 fn a_closed_port_is_told_with_the_beginning_of_the_datagram() {
     let mut sender = socket();
     let closed = closed();
-    let (octets, transmits) = pieces(&[1400], Recipients::One(closed.into()));
-    sender.send(&octets, &transmits, &[]);
+    let (bytes, transmits) = pieces(&[1400], Recipients::One(closed.into()));
+    sender.send(&bytes, &transmits, &[]);
     let mut waiting = [PollFd::new(&sender.io, PollFlags::ERR)];
     let limit = Timespec { tv_sec: 10, tv_nsec: 0 };
     assert_eq!(poll(&mut waiting, Some(&limit)).expect("polled"), 1);
@@ -128,7 +128,7 @@ fn a_closed_port_is_told_with_the_beginning_of_the_datagram() {
     let told: Vec<_> = sender.take_reports().collect();
     assert_eq!(told.len(), 1);
     assert_eq!((told[0].peer, told[0].reason), (closed.into(), Reason::PortClosed));
-    assert_eq!(told[0].quoted(), &octets[..protocol::seal::Header::BYTES]);
+    assert_eq!(told[0].quoted(), &bytes[..protocol::seal::Header::BYTES]);
     assert_eq!(sender.take_reports().count(), 0);
 }
 
@@ -138,13 +138,13 @@ fn datagrams_to_a_closed_port_stop_no_others() {
     let (mut sender, peer) = (socket(), socket());
     let addresses = [closed(), peer.local_addr(), closed()];
     for round in 0..200 {
-        let (octets, transmits) = pieces(&[40, 1400, 1400, 30], Recipients::All);
-        sender.send(&octets, &transmits, &wide(&addresses));
+        let (bytes, transmits) = pieces(&[40, 1400, 1400, 30], Recipients::All);
+        sender.send(&bytes, &transmits, &wide(&addresses));
         assert_eq!(receive(&peer, &mut Receiver::new(), 4).len(), 4, "round {round}");
         // The sender must still be able to receive, too.
-        let (octets, transmits) = pieces(&[9], Recipients::One(sender.local_addr().into()));
+        let (bytes, transmits) = pieces(&[9], Recipients::One(sender.local_addr().into()));
         let mut peer_sender = socket();
-        peer_sender.send(&octets, &transmits, &[]);
+        peer_sender.send(&bytes, &transmits, &[]);
         assert_eq!(receive(&sender, &mut Receiver::new(), 1).len(), 1, "round {round}");
     }
     assert!(sender.take_reports().count() <= 64);

@@ -16,7 +16,7 @@ use std::{
 #[derive(Debug)]
 pub(super) struct History {
     directory: PathBuf,
-    /// Octets that all segments together may have.
+    /// Bytes that all segments together may have.
     bytes_max: u64,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Account {
 /// Number of segments that the history is divided into.
 const SEGMENTS: u64 = 8;
 
-/// Octets that are written at once. No segment is larger than its share by more.
+/// Bytes that are written at once. No segment is larger than its share by more.
 const PIECE_BYTES: usize = 16 * 1024;
 
 /// The longest row that is read.
@@ -47,7 +47,7 @@ impl History {
         &self.directory
     }
 
-    /// Appends whole rows. Returns how many octets were written before the disk refused more; they are whole rows, too.
+    /// Appends whole rows. Returns how many bytes were written before the disk refused more; they are whole rows, too.
     pub(super) fn append(&self, rows: &str) -> (usize, io::Result<()>) {
         let mut written = 0;
         while let Some(rest) = rows.get(written..).filter(|rest| !rest.is_empty()) {
@@ -66,20 +66,20 @@ impl History {
         let share = self.bytes_max / SEGMENTS;
         let last = segments.last().copied().unwrap_or_default();
         let mut file = self.open(last.max(1))?;
-        let mut octets = file.metadata()?.len();
-        if octets > 0 && octets + rows.len() as u64 >= share {
+        let mut bytes = file.metadata()?.len();
+        if bytes > 0 && bytes + rows.len() as u64 >= share {
             file = self.open(last + 1)?;
-            octets = file.metadata()?.len();
+            bytes = file.metadata()?.len();
             let kept = usize::try_from(SEGMENTS - 1).unwrap_or_default();
             for number in &segments[..segments.len().saturating_sub(kept)] {
                 fs::remove_file(self.path(*number))?;
             }
         }
-        let is_cut = octets > 0 && !ends_with_line_feed(&mut file)?;
+        let is_cut = bytes > 0 && !ends_with_line_feed(&mut file)?;
         let written = if is_cut { file.write_all(b"\n") } else { Ok(()) };
         written.and_then(|()| file.write_all(rows.as_bytes())).inspect_err(|_| {
             // A full disk may have taken a part of the rows.
-            let _ = file.set_len(octets);
+            let _ = file.set_len(bytes);
         })
     }
 
@@ -93,7 +93,7 @@ impl History {
 
     /// The rows from `since` on, in milliseconds since 1970. If they are too many, the oldest are left out.
     pub(super) fn read(&self, since: u64, bytes_max: usize) -> Account {
-        let (mut rows, mut octets) = (VecDeque::new(), 0);
+        let (mut rows, mut bytes) = (VecDeque::new(), 0);
         let segments = self.segments().unwrap_or_default();
         // If segments were removed, the rest reaches back far enough only with an earlier row.
         let mut is_late = segments.first().is_some_and(|first| *first > 1);
@@ -112,12 +112,12 @@ impl History {
                     is_late = false;
                     continue;
                 }
-                octets += row.len();
+                bytes += row.len();
                 rows.push_back(row);
-                while octets > bytes_max
+                while bytes > bytes_max
                     && let Some(oldest) = rows.pop_front()
                 {
-                    octets -= oldest.len();
+                    bytes -= oldest.len();
                     is_long = true;
                 }
             }
@@ -133,7 +133,7 @@ impl History {
             file.seek(SeekFrom::Start(from)).ok()?;
             let mut end = Vec::new();
             file.take(ROW_BYTES_MAX).read_to_end(&mut end).ok()?;
-            let mut rows = end.split_inclusive(|octet| *octet == b'\n').rev();
+            let mut rows = end.split_inclusive(|byte| *byte == b'\n').rev();
             rows.find(|row| row.ends_with(b"}\n") && time_of(row).is_some()).map(<[u8]>::to_vec)
         })
     }
@@ -166,7 +166,7 @@ impl History {
 /// What the names of segments end with: each line is a JSON object.
 const SUFFIX: &str = ".jsonl";
 
-/// The first rows of a text that has whole rows: at most `bytes_max` octets, and at least one row.
+/// The first rows of a text that has whole rows: at most `bytes_max` bytes, and at least one row.
 fn whole_rows(rows: &str, bytes_max: usize) -> &str {
     let end = |part: &str| part.rfind('\n').map(|at| at + 1);
     let fitting = rows.get(..rows.floor_char_boundary(bytes_max)).and_then(end);
@@ -184,7 +184,7 @@ fn ends_with_line_feed(file: &mut File) -> io::Result<bool> {
 /// The time of a row, in milliseconds since 1970. `None`: it is no row.
 pub(super) fn time_of(row: &[u8]) -> Option<u64> {
     let rest = row.strip_prefix(b"{\"time\":")?;
-    let digits = rest.split(|octet| !octet.is_ascii_digit()).next()?;
+    let digits = rest.split(|byte| !byte.is_ascii_digit()).next()?;
     std::str::from_utf8(digits).ok()?.parse().ok()
 }
 
@@ -197,7 +197,7 @@ mod tests {
     }
 
     fn times(rows: &[u8]) -> Vec<u64> {
-        rows.split_inclusive(|octet| *octet == b'\n').filter_map(time_of).collect()
+        rows.split_inclusive(|byte| *byte == b'\n').filter_map(time_of).collect()
     }
 
     fn history(bytes_max: u64) -> (tempfile::TempDir, History) {
@@ -206,7 +206,7 @@ mod tests {
         (directory, history)
     }
 
-    fn octets(history: &History) -> u64 {
+    fn bytes(history: &History) -> u64 {
         let files = fs::read_dir(&history.directory).expect("it exists");
         files.map(|file| file.expect("listed").metadata().expect("it exists").len()).sum()
     }
@@ -218,7 +218,7 @@ mod tests {
         for time in (0..20_000).step_by(100) {
             let rows: String = (time..time + 100).map(row).collect();
             assert!(matches!(history.append(&rows), (written, Ok(())) if written == rows.len()));
-            assert!(octets(&history) <= LIMIT, "{}", octets(&history));
+            assert!(bytes(&history) <= LIMIT, "{}", bytes(&history));
         }
         let all = history.read(0, usize::MAX);
         let kept = times(&all.rows);

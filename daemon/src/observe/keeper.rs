@@ -46,7 +46,7 @@ enum Order {
 /// Orders that wait while the disk does not answer.
 const ORDERS_MAX: usize = 1024;
 
-/// Octets of rows that are kept while the disk is full.
+/// Bytes of rows that are kept while the disk is full.
 const UNWRITTEN_MAX: usize = 1024 * 1024;
 
 /// Time between the last row and the wait for stable storage. A power failure costs the rows of this time.
@@ -103,7 +103,7 @@ impl Keeper {
         }
     }
 
-    /// Reads the rows from `since` on, in milliseconds since 1970, and hands them to `reply`: at most `bytes_max` octets,
+    /// Reads the rows from `since` on, in milliseconds since 1970, and hands them to `reply`: at most `bytes_max` bytes,
     /// the latest ones. If earlier ones are missing, the first row says so. If the disk does not answer, `reply` is dropped.
     ///
     /// `reply` runs on the thread of the history, which has a descriptor table of its own. So it may wake other threads and

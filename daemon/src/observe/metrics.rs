@@ -311,9 +311,9 @@ impl Snapshot {
         let sent = |link: &LinkStatus| -> Traffic { link.traffic.sent() };
         let received = |link: &LinkStatus| -> Traffic { link.traffic.received() };
         counters("link_sent_packets", "Packets to the node.", &|link| sent(link).datagrams);
-        counters("link_sent_bytes", "Octets to the node.", &|link| sent(link).octets);
+        counters("link_sent_bytes", "Bytes to the node.", &|link| sent(link).bytes);
         counters("link_received_packets", "Packets from the node.", &|link| received(link).datagrams);
-        counters("link_received_bytes", "Octets from the node.", &|link| received(link).octets);
+        counters("link_received_bytes", "Bytes from the node.", &|link| received(link).bytes);
         let unsent = &self.host.sockets.unsent;
         counters("link_refused_packets", "Packets that this machine has refused to send.", &|link| {
             let to = LinkAddress { link: link.link, address: link.address };

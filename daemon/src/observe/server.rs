@@ -84,10 +84,10 @@ const LOOP_MAX: Duration = Duration::from_secs(5);
 /// The longest time without a step of a collection. The ring gives up earlier.
 const STEP_MAX: Duration = Duration::from_secs(10);
 
-/// Octets of a request that are read.
+/// Bytes of a request that are read.
 const REQUEST_BYTES: usize = 4096;
 
-/// Octets of the other members' rows in an answer. A collection ends when it has more.
+/// Bytes of the other members' rows in an answer. A collection ends when it has more.
 const COLLECTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The rest after a collection of histories, in times of its duration, and at most.
@@ -100,7 +100,7 @@ const LOCAL_MAX: usize = 8;
 /// Connections over TCP. They share the text of the metrics.
 const NETWORK_MAX: usize = 64;
 
-/// Octets of this node's own rows in an answer.
+/// Bytes of this node's own rows in an answer.
 const OWN_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Parts of histories that wait until they are collected. The loop drops the collection if it is full.
@@ -289,7 +289,7 @@ async fn collect(mut steps: mpsc::Receiver<HistoryStep>) -> Collected {
             HistoryStep::Part { node, rows } => {
                 let waiting = cut.entry(node).or_default();
                 waiting.extend_from_slice(&rows);
-                if let Some(end) = waiting.iter().rposition(|octet| *octet == b'\n') {
+                if let Some(end) = waiting.iter().rposition(|byte| *byte == b'\n') {
                     let rest = waiting.split_off(end + 1);
                     whole.append(&mut std::mem::replace(waiting, rest));
                 }
@@ -407,12 +407,12 @@ impl Connection {
         let mut request = Vec::new();
         while !request.windows(4).any(|end| end == b"\r\n\r\n") && request.len() < REQUEST_BYTES {
             let mut part = [0; 1024];
-            let octets =
+            let bytes =
                 self.when_ready(Interest::READABLE, |socket| read_untrusted(socket, &mut part)).await?;
-            if octets == 0 {
+            if bytes == 0 {
                 break;
             }
-            request.extend_from_slice(part.get(..octets).unwrap_or_default());
+            request.extend_from_slice(part.get(..bytes).unwrap_or_default());
         }
         let text = String::from_utf8_lossy(&request);
         Ok(text.lines().next().unwrap_or_default().to_owned())
@@ -598,7 +598,7 @@ mod tests {
     #[tokio::test]
     async fn a_descriptor_that_a_program_sends_along_keeps_no_other_waiting() {
         const LINGER: Duration = Duration::from_secs(20);
-        // Its last octets find no room. So the kernel closes it after this time, and the thread that closes it waits.
+        // Its last bytes find no room. So the kernel closes it after this time, and the thread that closes it waits.
         let listener = StdTcpListener::bind("127.0.0.1:0").expect("bound");
         let lingering =
             net::TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");

@@ -34,9 +34,9 @@ pub(super) struct Ballots {
     pub(super) votes: StoredVotes,
 }
 
-/// Maximum length of the file: all electorates at their largest, with 22 octets for each voter, and 11 octets for each node in
+/// Maximum length of the file: all electorates at their largest, with 22 bytes for each voter, and 11 bytes for each node in
 /// the list of tie-breakers.
-pub(super) const OCTETS_MAX: usize =
+pub(super) const BYTES_MAX: usize =
     192 + (3 + Ballot::PENDING_MAX) * (96 + (22 + 11) * Electorate::VOTERS_MAX);
 
 const MAGIC: &str = "corosync-votes ";
@@ -64,8 +64,8 @@ impl Ballots {
     }
 
     /// Reads a file of this release, or of a later one with the same version.
-    pub(super) fn decode(octets: &[u8]) -> Result<Self, RecordError> {
-        ballots_of(checked(octets, MAGIC, VERSION)?).ok_or(RecordError::Damaged)
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        ballots_of(checked(bytes, MAGIC, VERSION)?).ok_or(RecordError::Damaged)
     }
 }
 
@@ -207,7 +207,7 @@ mod tests {
     fn no_part_of_a_record_and_no_wrong_bit_is_taken_for_one() {
         let good = ballots().encode().into_bytes();
         for len in 0..good.len() {
-            assert!(Ballots::decode(&good[..len]).is_err(), "{len} octets");
+            assert!(Ballots::decode(&good[..len]).is_err(), "{len} bytes");
         }
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
@@ -266,7 +266,7 @@ mod tests {
         };
         let ballots = Ballots { node: NodeId::new(u32::MAX).expect("not 0"), votes };
         let text = ballots.encode();
-        assert!(text.len() <= OCTETS_MAX, "{} octets", text.len());
+        assert!(text.len() <= BYTES_MAX, "{} bytes", text.len());
         assert_eq!(Ballots::decode(text.as_bytes()), Ok(ballots));
     }
 }

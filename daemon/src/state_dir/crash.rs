@@ -148,9 +148,9 @@ impl Disk for &Recorder {
         Ok(file)
     }
 
-    fn write(&self, file: &mut FileNo, octets: &[u8]) -> io::Result<()> {
-        let half = Step::Write(*file, octets[..octets.len() / 2].to_vec());
-        self.act(Step::Write(*file, octets.to_vec()), Some(half))
+    fn write(&self, file: &mut FileNo, bytes: &[u8]) -> io::Result<()> {
+        let half = Step::Write(*file, bytes[..bytes.len() / 2].to_vec());
+        self.act(Step::Write(*file, bytes.to_vec()), Some(half))
     }
 
     fn sync(&self, file: &mut FileNo) -> io::Result<()> {
@@ -181,15 +181,15 @@ impl Disk for &Image {
     }
 
     fn read(&self, name: &str, max: u64) -> io::Result<Vec<u8>> {
-        let octets = self.get(name).ok_or(io::ErrorKind::NotFound)?;
-        Ok(octets[..octets.len().min(max as usize)].to_vec())
+        let bytes = self.get(name).ok_or(io::ErrorKind::NotFound)?;
+        Ok(bytes[..bytes.len().min(max as usize)].to_vec())
     }
 
     fn create(&self, _name: &str) -> io::Result<()> {
         unreachable!("loading changes nothing")
     }
 
-    fn write(&self, _file: &mut (), _octets: &[u8]) -> io::Result<()> {
+    fn write(&self, _file: &mut (), _bytes: &[u8]) -> io::Result<()> {
         unreachable!("loading changes nothing")
     }
 
@@ -213,8 +213,8 @@ impl Disk for &Image {
 /// Where a crash can cut an incomplete write.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Tearing {
-    /// After every octet.
-    Octets,
+    /// After every byte.
+    Bytes,
     /// At sector or page boundaries only. The files are smaller, so a write is complete or absent.
     Sectors,
 }
@@ -225,7 +225,7 @@ struct Moment<'a> {
     base: &'a [(String, Vec<u8>)],
     /// Changes of names, and whether each is stable.
     names: Vec<(&'a Step, bool)>,
-    /// For each file, the octets that are stable and those that are not.
+    /// For each file, the bytes that are stable and those that are not.
     contents: BTreeMap<FileNo, (Vec<u8>, Vec<u8>)>,
     promised: Promised,
     /// The highest number of expected votes that was reported as stored.
@@ -235,8 +235,8 @@ struct Moment<'a> {
 impl<'a> Moment<'a> {
     fn after(base: &'a [(String, Vec<u8>)], steps: &'a [Step]) -> Self {
         let mut moment = Self { base, ..Self::default() };
-        for (number, (_, octets)) in base.iter().enumerate() {
-            moment.contents.insert(number, (octets.clone(), Vec::new()));
+        for (number, (_, bytes)) in base.iter().enumerate() {
+            moment.contents.insert(number, (bytes.clone(), Vec::new()));
         }
         for step in steps {
             moment.take(step);
@@ -251,8 +251,8 @@ impl<'a> Moment<'a> {
                 self.names.push((step, false));
             }
             Step::Rename(..) | Step::Remove(_) => self.names.push((step, false)),
-            Step::Write(file, octets) => {
-                self.contents.entry(*file).or_default().1.extend_from_slice(octets);
+            Step::Write(file, bytes) => {
+                self.contents.entry(*file).or_default().1.extend_from_slice(bytes);
             }
             Step::Sync(file) => {
                 let (stable, pending) = self.contents.entry(*file).or_default();
@@ -336,13 +336,13 @@ const UNCERTAIN_MAX: usize = 8;
 /// All contents that a file can have after a crash, if only `stable` was synced.
 fn torn(stable: &[u8], pending: &[u8], tearing: Tearing) -> BTreeSet<Vec<u8>> {
     let cuts: Vec<usize> = match tearing {
-        Tearing::Octets => (0..=pending.len()).collect(),
+        Tearing::Bytes => (0..=pending.len()).collect(),
         Tearing::Sectors => vec![0, pending.len()],
     };
     let mut contents = BTreeSet::new();
     for cut in cuts {
         let (front, back) = pending.split_at(cut);
-        let filled = |octet: u8, len: usize| vec![octet; len];
+        let filled = |byte: u8, len: usize| vec![byte; len];
         // In this order: cut short; full length with zeros at the end; full length with old data at the end; only the
         // end written.
         contents.insert([stable, front].concat());
@@ -417,10 +417,10 @@ fn calls(reservations: u64) -> usize {
 #[test]
 fn no_crash_leads_to_a_sequence_that_was_used_before() {
     let mut crashes = Crashes::new();
-    // No faults, and a cut after every octet.
+    // No faults, and a cut after every byte.
     let disk = Recorder::default();
     history(&disk, RingSeq(0), 8);
-    crashes.try_all(disk, RingSeq(0), Tearing::Octets);
+    crashes.try_all(disk, RingSeq(0), Tearing::Bytes);
     // Each single call fails, in both ways. Then each pair of calls fails, in shorter incarnations.
     const FAULTS: [Fault; 2] = [Fault::Refused, Fault::Half];
     for fault in FAULTS {
@@ -449,7 +449,7 @@ fn a_second_life_that_crashes_as_well_goes_on_above_the_first() {
     let mut first = Crashes::new();
     let disk = Recorder::default();
     history(&disk, RingSeq(0), 2);
-    first.try_all(disk, RingSeq(0), Tearing::Octets);
+    first.try_all(disk, RingSeq(0), Tearing::Bytes);
     let mut second = Crashes::new();
     for (image, promised) in &first.seen {
         let loaded = StateDir { disk: image, node: node() }.load();
@@ -466,15 +466,15 @@ fn what_a_crash_leaves_reads_the_same_on_a_real_disk() {
     let mut crashes = Crashes::new();
     let disk = Recorder::default();
     history(&disk, RingSeq(0), 2);
-    crashes.try_all(disk, RingSeq(0), Tearing::Octets);
+    crashes.try_all(disk, RingSeq(0), Tearing::Bytes);
     let directory = tempfile::tempdir().expect("a temporary directory");
     let real = StateDir { disk: Directory(directory.path().to_owned()), node: node() };
     for (image, _) in &crashes.seen {
         for entry in std::fs::read_dir(directory.path()).expect("listed") {
             std::fs::remove_file(entry.expect("listed").path()).expect("removed");
         }
-        for (name, octets) in image {
-            std::fs::write(directory.path().join(name), octets).expect("written");
+        for (name, bytes) in image {
+            std::fs::write(directory.path().join(name), bytes).expect("written");
         }
         let (model, real) = (StateDir { disk: image, node: node() }.load(), real.load());
         assert_eq!(model.origin, real.origin);
@@ -498,7 +498,7 @@ fn a_disk_that_does_not_wait_for_contents_leaves_files_that_are_not_believed() {
     let mut crashes = Crashes::new();
     let disk = Recorder::new(Image::new(), &[], Lie::Sync);
     history(&disk, RingSeq(0), 2);
-    crashes.try_all(disk, RingSeq(0), Tearing::Octets);
+    crashes.try_all(disk, RingSeq(0), Tearing::Bytes);
     assert_eq!(crashes.reused, [], "the checksum keeps even that from doing harm");
     let damaged = |(image, _): &&(Image, Promised)| {
         matches!(StateDir { disk: image, node: node() }.load().origin, Origin::Unusable(_))
@@ -561,7 +561,7 @@ fn no_crash_leads_to_votes_that_are_older_than_those_that_were_stored() {
     let disk = whole();
     votes_history(&disk, 3);
     let calls = disk.0.borrow().calls;
-    let mut points = try_votes(disk, Tearing::Octets);
+    let mut points = try_votes(disk, Tearing::Bytes);
     for fault in [Fault::Refused, Fault::Half] {
         for at in 1..=calls {
             let disk = Recorder::new(Image::new(), &[(at, fault)], Lie::None);

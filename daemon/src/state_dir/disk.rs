@@ -20,14 +20,14 @@ pub(crate) trait Disk {
     /// Creates the directory with mode 0700 if it does not exist.
     fn make(&self) -> io::Result<()>;
 
-    /// Reads the first `max` octets of a file. Does not follow a symbolic link, and does not block on a FIFO.
+    /// Reads the first `max` bytes of a file. Does not follow a symbolic link, and does not block on a FIFO.
     fn read(&self, name: &str, max: u64) -> io::Result<Vec<u8>>;
 
     /// Creates a file. Fails if the name exists.
     fn create(&self, name: &str) -> io::Result<Self::File>;
 
     /// Appends to a file.
-    fn write(&self, file: &mut Self::File, octets: &[u8]) -> io::Result<()>;
+    fn write(&self, file: &mut Self::File, bytes: &[u8]) -> io::Result<()>;
 
     /// Waits until the content of a file is on stable storage.
     fn sync(&self, file: &mut Self::File) -> io::Result<()>;
@@ -76,9 +76,9 @@ impl Disk for Directory {
             .read(true)
             .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
             .open(self.path(name))?;
-        let mut octets = Vec::new();
-        file.take(max).read_to_end(&mut octets)?;
-        Ok(octets)
+        let mut bytes = Vec::new();
+        file.take(max).read_to_end(&mut bytes)?;
+        Ok(bytes)
     }
 
     fn create(&self, name: &str) -> io::Result<File> {
@@ -90,8 +90,8 @@ impl Disk for Directory {
             .open(self.path(name))
     }
 
-    fn write(&self, file: &mut File, octets: &[u8]) -> io::Result<()> {
-        file.write_all(octets)
+    fn write(&self, file: &mut File, bytes: &[u8]) -> io::Result<()> {
+        file.write_all(bytes)
     }
 
     fn sync(&self, file: &mut File) -> io::Result<()> {

@@ -21,9 +21,9 @@ pub(super) struct Record {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum RecordError {
     /// The file is shorter than a record.
-    #[error("it is {have} octets long instead of {OCTETS}")]
+    #[error("it is {have} bytes long instead of {BYTES}")]
     Length {
-        /// Length of the file in octets.
+        /// Length of the file in bytes.
         have: usize,
     },
     /// A later version of this program has written the file.
@@ -34,11 +34,11 @@ pub(crate) enum RecordError {
     Damaged,
 }
 
-/// Length of a record in octets.
-pub(super) const OCTETS: usize = 67;
+/// Length of a record in bytes.
+pub(super) const BYTES: usize = 67;
 
 /// The longest record of a later release that is read.
-pub(super) const OCTETS_MAX: usize = 1024;
+pub(super) const BYTES_MAX: usize = 1024;
 
 const VERSION: u32 = 1;
 const MAGIC: &str = "corosync-ringid ";
@@ -50,11 +50,11 @@ impl Record {
     }
 
     /// Reads a record of this release, or of a later one with the same version.
-    pub(super) fn decode(octets: &[u8]) -> Result<Self, RecordError> {
-        if octets.len() < OCTETS {
-            return Err(RecordError::Length { have: octets.len() });
+    pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
+        if bytes.len() < BYTES {
+            return Err(RecordError::Length { have: bytes.len() });
         }
-        let text = checked(octets, MAGIC, VERSION)?;
+        let text = checked(bytes, MAGIC, VERSION)?;
         let field = |name: &str| {
             let mut fields = text.split(' ').filter_map(|word| word.split_once('='));
             let (_, digits) = fields.find(|(found, _)| *found == name)?;
@@ -67,8 +67,8 @@ impl Record {
 }
 
 /// The text of a file before its checksum. The file begins with `magic` and the version, and ends with the checksum.
-pub(super) fn checked<'a>(octets: &'a [u8], magic: &str, version: u32) -> Result<&'a str, RecordError> {
-    let text = std::str::from_utf8(octets).map_err(|_| RecordError::Damaged)?;
+pub(super) fn checked<'a>(bytes: &'a [u8], magic: &str, version: u32) -> Result<&'a str, RecordError> {
+    let text = std::str::from_utf8(bytes).map_err(|_| RecordError::Damaged)?;
     let rest = text.strip_prefix(magic).ok_or(RecordError::Damaged)?;
     if rest.split(' ').next().and_then(|found| found.parse().ok()) != Some(version) {
         return Err(RecordError::Version);
@@ -79,10 +79,10 @@ pub(super) fn checked<'a>(octets: &'a [u8], magic: &str, version: u32) -> Result
 }
 
 /// CRC-32 (ISO 3309). Calculated bit by bit: records are written rarely, so speed does not matter.
-pub(super) fn crc32(octets: &[u8]) -> u32 {
-    !octets.iter().fold(u32::MAX, |crc, &octet| {
+pub(super) fn crc32(bytes: &[u8]) -> u32 {
+    !bytes.iter().fold(u32::MAX, |crc, &byte| {
         (0..8).fold(
-            crc ^ u32::from(octet),
+            crc ^ u32::from(byte),
             |crc, _| {
                 if crc & 1 == 1 { (crc >> 1) ^ 0xedb8_8320 } else { crc >> 1 }
             },
@@ -102,7 +102,7 @@ mod tests {
     fn a_record_reads_like_this() {
         let line = record().encode();
         assert_eq!(&line[..54], "corosync-ringid 1 node=00000002 mark=0000000000000c04 ");
-        assert_eq!(line.len(), OCTETS);
+        assert_eq!(line.len(), BYTES);
         assert_eq!(Record::decode(line.as_bytes()), Ok(record()));
     }
 

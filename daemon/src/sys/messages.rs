@@ -18,8 +18,8 @@ pub(crate) type PerMessage<T> = SmallVec<[T; 16]>;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Message<'a> {
     pub(crate) to: SocketAddr,
-    pub(crate) octets: &'a [u8],
-    /// The kernel divides the octets into datagrams of this length, and the last one may be shorter. `None`: they are
+    pub(crate) bytes: &'a [u8],
+    /// The kernel divides the bytes into datagrams of this length, and the last one may be shorter. `None`: they are
     /// one datagram.
     pub(crate) segment: Option<u16>,
 }
@@ -51,7 +51,7 @@ impl SegmentControl {
 /// If the first message was not sent. If a later one fails, its error is lost, and the next call returns one.
 pub(crate) fn send(socket: BorrowedFd<'_>, messages: &[Message<'_>]) -> io::Result<usize> {
     let addresses: PerMessage<SockAddr> = messages.iter().map(|message| message.to.into()).collect();
-    let mut slices: PerMessage<libc::iovec> = messages.iter().map(|message| slice(message.octets)).collect();
+    let mut slices: PerMessage<libc::iovec> = messages.iter().map(|message| slice(message.bytes)).collect();
     let segments = messages.iter().map(|message| message.segment);
     let mut controls: PerMessage<Option<SegmentControl>> =
         segments.map(|segment| segment.map(SegmentControl::new)).collect();
@@ -60,13 +60,13 @@ pub(crate) fn send(socket: BorrowedFd<'_>, messages: &[Message<'_>]) -> io::Resu
         parts.map(|((address, slice), control)| header(address, slice, control.as_mut())).collect();
     let count = libc::c_uint::try_from(headers.len()).unwrap_or(libc::c_uint::MAX);
     // SAFETY: there are at least `count` headers. They point to addresses, slices and control messages that live until the
-    // end of this function, and the slices to the octets of `messages`. The kernel writes only to the headers.
+    // end of this function, and the slices to the bytes of `messages`. The kernel writes only to the headers.
     let sent = unsafe { libc::sendmmsg(socket.as_raw_fd(), headers.as_mut_ptr(), count, 0) };
     usize::try_from(sent).map_err(|_| io::Error::last_os_error())
 }
 
-fn slice(octets: &[u8]) -> libc::iovec {
-    libc::iovec { iov_base: octets.as_ptr().cast_mut().cast(), iov_len: octets.len() }
+fn slice(bytes: &[u8]) -> libc::iovec {
+    libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() }
 }
 
 fn header(

@@ -51,8 +51,8 @@ fn corosync(directory: &Path) -> Output {
     command.env_remove("NOTIFY_SOCKET").env_remove("JOURNAL_STREAM").output().expect("it runs")
 }
 
-fn text(octets: &[u8]) -> String {
-    String::from_utf8_lossy(octets).into_owned()
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 #[test]

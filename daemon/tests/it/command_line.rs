@@ -12,8 +12,8 @@ fn corosync(arguments: &[&str]) -> Output {
     command.args(arguments).env_remove("COROSYNC_MAIN_CONFIG_FILE").output().expect("it runs")
 }
 
-fn text(octets: &[u8]) -> String {
-    String::from_utf8_lossy(octets).into_owned()
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// A configuration of one node on loopback, with `more` at its end.

@@ -236,7 +236,7 @@ fn a_damaged_state_file_is_named_and_never_believed() {
     fs::create_dir(directory.join("state")).expect("created");
     fs::write(directory.join("state/ringid_1"), "corosync-ringid 1 node=0000").expect("written");
     let log = whole_log(&cluster);
-    assert!(log.contains("state/ringid_1 cause=it is 27 octets long instead of 67"), "{log}");
+    assert!(log.contains("state/ringid_1 cause=it is 27 bytes long instead of 67"), "{log}");
 }
 
 #[test]

@@ -191,7 +191,7 @@ fn free_port(nodes: &[(u32, IpAddr)]) -> u16 {
     }
 }
 
-fn write_private(file: &Path, octets: &[u8]) {
+fn write_private(file: &Path, bytes: &[u8]) {
     let created = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
-    std::io::Write::write_all(&mut created.expect("created"), octets).expect("written");
+    std::io::Write::write_all(&mut created.expect("created"), bytes).expect("written");
 }

@@ -23,7 +23,7 @@ pub struct Events {
     stream: Stream,
     channel: Channel,
     pool: BytesMut,
-    /// Events that were read, but whose octets on the stream were not. The octets are read together when the ring
+    /// Events that were read, but whose bytes on the stream were not. The bytes are read together when the ring
     /// is empty. This takes one system call for a burst instead of one for each event.
     doorbells_due: usize,
 }
@@ -36,9 +36,9 @@ pub(super) enum Channel {
 
 /// The state of the stream while the ring is empty.
 enum Silence {
-    /// Octets of events that were already read are consumed. There may be new events now.
+    /// Bytes of events that were already read are consumed. There may be new events now.
     Over,
-    /// The stream holds the octet of an event that was not read.
+    /// The stream holds the byte of an event that was not read.
     Rung,
     Lasts,
     Forever,
@@ -63,8 +63,8 @@ impl Events {
                 Silence::Over if self.doorbells_due > 0 => {}
                 // If the connection has ended, the stream is readable, so the caller's next wait returns at once.
                 Silence::Over => return self.try_read(),
-                // An event is written before its octet, so it must be in the ring now. If it is not, the server
-                // rang without an event. The octet is then consumed, or it would wake this client again and again.
+                // An event is written before its byte, so it must be in the ring now. If it is not, the server
+                // rang without an event. The byte is then consumed, or it would wake this client again and again.
                 Silence::Rung => match self.try_read()? {
                     Some(event) => return Ok(Some(event)),
                     None => self.doorbells_due += 1,
@@ -102,16 +102,16 @@ impl Events {
         }
     }
 
-    /// Consumes the octets of events that were read, and detects the end of the connection.
+    /// Consumes the bytes of events that were read, and detects the end of the connection.
     fn silence(&mut self) -> Result<Silence, ConnectionError> {
-        let mut octets = [0; DOORBELLS_AT_ONCE];
-        let due = self.doorbells_due.min(octets.len());
-        // Octets of unread events stay on the stream. Otherwise the descriptor would not be readable for them.
-        let (octets, flags) = match due {
-            0 => (&mut octets[..1], RecvFlags::DONTWAIT | RecvFlags::PEEK),
-            due => (&mut octets[..due], RecvFlags::DONTWAIT),
+        let mut bytes = [0; DOORBELLS_AT_ONCE];
+        let due = self.doorbells_due.min(bytes.len());
+        // Bytes of unread events stay on the stream. Otherwise the descriptor would not be readable for them.
+        let (bytes, flags) = match due {
+            0 => (&mut bytes[..1], RecvFlags::DONTWAIT | RecvFlags::PEEK),
+            due => (&mut bytes[..due], RecvFlags::DONTWAIT),
         };
-        match net::recv(self.stream.as_fd(), octets, flags) {
+        match net::recv(self.stream.as_fd(), bytes, flags) {
             Ok((0, _)) | Err(Errno::CONNRESET) => Ok(Silence::Forever),
             Ok(_) if due == 0 => Ok(Silence::Rung),
             Ok((_, taken)) => {

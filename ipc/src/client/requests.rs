@@ -75,7 +75,7 @@ impl Requests {
             Channel::Ring(ring) => match ring.write(request) {
                 Ok(()) => {
                     self.doorbells_owed += 1;
-                    // If octets are left, the request still counts as sent: it is in the ring.
+                    // If bytes are left, the request still counts as sent: it is in the ring.
                     self.try_flush()?;
                     Ok(Sent::Yes)
                 }
@@ -99,7 +99,7 @@ impl Requests {
         }
     }
 
-    /// Notifies the server of requests that it was not notified of. Returns `false` if octets are left: try again
+    /// Notifies the server of requests that it was not notified of. Returns `false` if bytes are left: try again
     /// later. The stream is full only if the server has many requests to read, so a late notification causes no
     /// delay.
     ///
@@ -107,8 +107,8 @@ impl Requests {
     /// The connection has ended.
     pub fn try_flush(&mut self) -> Result<bool, ConnectionError> {
         while self.doorbells_owed > 0 {
-            let octets = &[0; DOORBELLS_AT_ONCE][..self.doorbells_owed.min(DOORBELLS_AT_ONCE)];
-            match net::send(self.stream.as_fd(), octets, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
+            let bytes = &[0; DOORBELLS_AT_ONCE][..self.doorbells_owed.min(DOORBELLS_AT_ONCE)];
+            match net::send(self.stream.as_fd(), bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
                 Ok(sent) => self.doorbells_owed -= sent.min(self.doorbells_owed),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return Ok(false),

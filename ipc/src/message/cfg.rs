@@ -24,7 +24,7 @@ pub enum Request {
     KillNode {
         /// The node to terminate.
         nodeid: u32,
-        /// The reason for that node's log. At most [`REASON_BYTES_MAX`] octets without a zero.
+        /// The reason for that node's log. At most [`REASON_BYTES_MAX`] bytes without a zero.
         reason: String,
     },
     /// Id 3: this node leaves the cluster and shuts down. The reply is sent when the decision is known.
@@ -269,7 +269,7 @@ pub enum Event {
     },
 }
 
-/// Longest reason of a [`Request::KillNode`] in octets, without its terminating zero.
+/// Longest reason of a [`Request::KillNode`] in bytes, without its terminating zero.
 pub const REASON_BYTES_MAX: usize = 255;
 
 /// The longest pause that [`Request::ExpectPause`] can announce, in seconds.
@@ -281,11 +281,11 @@ pub const INTERFACES_MAX: usize = 16;
 /// A link as seen from this node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Interface {
-    /// The link's number, a space, and this node's address. Only the first 127 octets are sent.
+    /// The link's number, a space, and this node's address. Only the first 127 bytes are sent.
     pub name: String,
     /// One character for each node, in ascending order of node numbers: `n` for this node, `d` for a node without this
     /// link, otherwise a digit. The digit is the sum of 1 (enabled), 2 (connected) and 4 (connected dynamically). Only
-    /// the first 511 octets are sent.
+    /// the first 511 bytes are sent.
     pub status: String,
 }
 
@@ -306,7 +306,7 @@ impl NodeStatus {
     pub const VERSION: u32 = 1;
     /// The number of links that a message has room for.
     pub const LINKS_MAX: usize = 8;
-    /// Size of the message in octets.
+    /// Size of the message in bytes.
     const BYTES: usize = 40 + Self::LINKS_MAX * LinkStatus::BYTES;
 }
 
@@ -315,7 +315,7 @@ impl NodeStatus {
 pub struct LinkStatus {
     /// Whether the node answers on this link.
     pub connected: bool,
-    /// The largest frame that the link can carry, in octets.
+    /// The largest frame that the link can carry, in bytes.
     pub mtu: u32,
     /// This node's address.
     pub source: IpAddr,
@@ -324,7 +324,7 @@ pub struct LinkStatus {
 }
 
 impl LinkStatus {
-    /// Octets of one link in a message.
+    /// Bytes of one link in a message.
     const BYTES: usize = 520;
 }
 
@@ -358,13 +358,13 @@ mod id {
     pub(super) const REPLY_NODE_STATUS_GET: i32 = 16;
 }
 
-/// The offsets in a [`Request::KillNode`]. The reason is a `cs_name_t`: a length of two octets, followed at once by
+/// The offsets in a [`Request::KillNode`]. The reason is a `cs_name_t`: a length of two bytes, followed at once by
 /// the text.
 mod kill_node {
     pub(super) const NODEID: usize = 16;
     pub(super) const REASON_LENGTH: usize = 24;
     pub(super) const REASON: usize = 26;
-    /// Longest text in octets, with its terminating zero.
+    /// Longest text in bytes, with its terminating zero.
     pub(super) const REASON_BYTES: usize = super::REASON_BYTES_MAX + 1;
     pub(super) const BYTES: usize = 288;
 }
@@ -394,7 +394,7 @@ mod family {
 /// Size of an address in a message, for both families.
 const ADDRESS_BYTES: usize = 16;
 
-/// The beginning of a text: as many whole characters as fit into this many octets.
+/// The beginning of a text: as many whole characters as fit into this many bytes.
 fn beginning(text: &str, bytes_max: usize) -> &str {
     let fits = (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end));
     fits.unwrap_or_default()

@@ -34,7 +34,7 @@ pub enum Request {
     Get {
         /// The key to read.
         key: Name,
-        /// Size of the client's buffer in octets. 0 requests only type and length of the value.
+        /// Size of the client's buffer in bytes. 0 requests only type and length of the value.
         room: u64,
     },
     /// Adds to an integer value.
@@ -112,7 +112,7 @@ pub enum Found {
     Size {
         /// The value's type.
         kind: Kind,
-        /// The value's length in octets. A text counts with its terminating zero.
+        /// The value's length in bytes. A text counts with its terminating zero.
         bytes: u64,
     },
     /// The value itself.
@@ -126,7 +126,7 @@ pub struct Entry {
     pub key: Key,
     /// The type of the key's value.
     pub kind: Kind,
-    /// The value's length in octets. A text counts with its terminating zero.
+    /// The value's length in bytes. A text counts with its terminating zero.
     pub bytes: u64,
 }
 
@@ -236,14 +236,14 @@ mod id {
     pub(super) const REPLY_SET_CURRENT_MAP: i32 = 10;
 }
 
-/// Size of a `mar_name_t`: 2 octets of length, 6 unused octets, and 256 octets of name.
+/// Size of a `mar_name_t`: 2 bytes of length, 6 unused bytes, and 256 bytes of name.
 const NAME_FIELD_BYTES: usize = 264;
 
-/// Octets before the value in a [`Request::Set`].
+/// Bytes before the value in a [`Request::Set`].
 const SET_BYTES: usize = 296;
 
-/// Octets before the value in a [`Reply::Get`].
+/// Bytes before the value in a [`Reply::Get`].
 const GET_REPLY_BYTES: usize = 40;
 
-/// Octets before the values in an event. The new value comes first, then the old one.
+/// Bytes before the values in an event. The new value comes first, then the old one.
 const NOTIFY_BYTES: usize = 336;

@@ -13,29 +13,29 @@ use super::{CsError, RingId};
 
 pub(super) use decode::decode;
 
-/// A group's name: up to 128 octets. Names are ordered by length first, then by octets. pacemaker counts the
+/// A group's name: up to 128 bytes. Names are ordered by length first, then by bytes. pacemaker counts the
 /// terminating NUL as part of the name. An empty name is valid.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct GroupName {
     len: u8,
-    octets: [u8; Self::BYTES_MAX],
+    bytes: [u8; Self::BYTES_MAX],
 }
 
 impl GroupName {
-    /// Length of the longest name in octets.
+    /// Length of the longest name in bytes.
     pub const BYTES_MAX: usize = 128;
 
     /// The name, or `None` if it is longer than [`Self::BYTES_MAX`].
     pub fn new(name: &[u8]) -> Option<Self> {
         let len = u8::try_from(name.len()).ok().filter(|&len| usize::from(len) <= Self::BYTES_MAX)?;
-        let mut octets = [0; Self::BYTES_MAX];
-        octets.get_mut(..name.len())?.copy_from_slice(name);
-        Some(Self { len, octets })
+        let mut bytes = [0; Self::BYTES_MAX];
+        bytes.get_mut(..name.len())?.copy_from_slice(name);
+        Some(Self { len, bytes })
     }
 
-    /// The octets of the name.
+    /// The bytes of the name.
     pub fn as_bytes(&self) -> &[u8] {
-        self.octets.get(..usize::from(self.len)).unwrap_or_default()
+        self.bytes.get(..usize::from(self.len)).unwrap_or_default()
     }
 }
 
@@ -107,7 +107,7 @@ pub enum IterationKind {
 }
 
 impl Address {
-    /// Size of an address in a message, in octets.
+    /// Size of an address in a message, in bytes.
     const BYTES: usize = 24;
 }
 
@@ -121,7 +121,7 @@ pub const MEMBERSHIP_ADDRESSES_MAX: usize = 384;
 /// Flag of a join: deliver the current totem configuration immediately after the join.
 pub const JOIN_INITIAL_TOTEM_CONF: u32 = 0x01;
 
-/// Largest message that `cpg_mcast_joined` sends in one piece, in octets.
+/// Largest message that `cpg_mcast_joined` sends in one piece, in bytes.
 pub const ATOMIC_MESSAGE_BYTES_MAX: usize = 1_048_576 - 1024;
 
 /// A client's requests.
@@ -187,11 +187,11 @@ pub enum Request {
     PartialMulticast {
         /// As in [`Request::Multicast`].
         guarantee: u32,
-        /// Size of the whole message in octets.
+        /// Size of the whole message in bytes.
         message_bytes: u32,
         /// `None` if the number is not valid. The reply is then `InvalidParam`.
         kind: Option<Fragment>,
-        /// The octets of this fragment.
+        /// The bytes of this fragment.
         fragment: Bytes,
     },
 }
@@ -209,7 +209,7 @@ impl Request {
 pub enum ZeroCopy {
     /// Id 9: use a file of the client as a buffer.
     Allocate {
-        /// Size of the buffer in octets, including its own header of 56 octets.
+        /// Size of the buffer in bytes, including its own header of 56 bytes.
         map_bytes: u64,
         /// Path of the file, without its NUL.
         path: Bytes,
@@ -278,11 +278,11 @@ pub enum Event {
         nodeid: u32,
         /// The sender's process id.
         pid: u32,
-        /// Size of the whole message in octets.
+        /// Size of the whole message in bytes.
         message_bytes: u32,
         /// The fragment's position in the message.
         kind: Fragment,
-        /// The octets of this fragment.
+        /// The bytes of this fragment.
         fragment: Bytes,
     },
     /// Id 4: the group has new members, or members have left.

@@ -1,7 +1,7 @@
 //! The evs service's messages: extended virtual synchrony for client programs.
 //!
 //! The layouts are those of corosync's evs service over libqb (version 1.99, the last one that had it), with one
-//! addition. A configuration change also contains its kind and its ring id, in octets that were always zero before.
+//! addition. A configuration change also contains its kind and its ring id, in bytes that were always zero before.
 //! Clients that do not know the addition read the same fields as before.
 
 mod decode;
@@ -16,16 +16,16 @@ use super::{CsError, RingId};
 pub(super) use decode::decode;
 pub use encode::Multicast;
 
-/// A group's key: 32 octets, all of which are significant.
+/// A group's key: 32 bytes, all of which are significant.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Group(pub [u8; Self::BYTES]);
 
 impl Group {
-    /// Length of a key in octets.
+    /// Length of a key in bytes.
     pub const BYTES: usize = 32;
 
-    /// The key that starts with these octets and is padded with zeros, as C initialises an array from a string.
-    /// `None` if there are more than [`Self::BYTES`] octets.
+    /// The key that starts with these bytes and is padded with zeros, as C initialises an array from a string.
+    /// `None` if there are more than [`Self::BYTES`] bytes.
     pub fn new(name: &[u8]) -> Option<Self> {
         let mut key = [0; Self::BYTES];
         key.get_mut(..name.len())?.copy_from_slice(name);
@@ -35,7 +35,7 @@ impl Group {
 
 impl std::fmt::Display for Group {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let end = self.0.iter().rposition(|&octet| octet != 0).map_or(0, |last| last + 1);
+        let end = self.0.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
         write!(f, "{}", self.0.get(..end).unwrap_or_default().escape_ascii())
     }
 }
@@ -199,7 +199,7 @@ mod id {
 
 /// The layout of the reply to a membership request.
 ///
-/// | octets     | field   | note                    |
+/// | bytes     | field   | note                    |
 /// |------------|---------|-------------------------|
 /// | 0..24      | header  | id 6                    |
 /// | 24..28     | local   | the number of this node |
@@ -214,14 +214,14 @@ mod membership {
 
 /// The layout of a configuration change.
 ///
-/// | octets     | field   | note                                                                           |
+/// | bytes     | field   | note                                                                           |
 /// |------------|---------|--------------------------------------------------------------------------------|
-/// | 0..24      | header  | id 1; octets 20..24, unused in corosync, hold the [`ConfigurationKind`](super) |
-/// | 24..48     | counts  | of members, left and joined, 8 octets each                                     |
+/// | 0..24      | header  | id 1; bytes 20..24, unused in corosync, hold the [`ConfigurationKind`](super) |
+/// | 24..48     | counts  | of members, left and joined, 8 bytes each                                     |
 /// | 48..1584   | members | 384 entries                                                                    |
 /// | 1584..3120 | left    | 384 entries                                                                    |
 /// | 3120..4640 | joined  | 380 entries                                                                    |
-/// | 4640..4656 | ring    | in place of corosync's last 4 entries: node at octet 0, sequence at octet 8    |
+/// | 4640..4656 | ring    | in place of corosync's last 4 entries: node at byte 0, sequence at byte 8    |
 mod configuration {
     pub(super) const BYTES: usize = 4656;
     pub(super) const KIND: usize = 20;

@@ -7,7 +7,7 @@ use super::{
     layout::{i32_at, u32_at},
 };
 
-/// Above this length in octets, more than half of a well-formed message is payload.
+/// Above this length in bytes, more than half of a well-formed message is payload.
 const PADDED_BYTES_MIN: usize = 128;
 
 /// A message and its id. Call [`Self::need`] before reading fields: a field beyond the end reads as 0.
@@ -23,7 +23,7 @@ impl<'a> Fields<'a> {
         Self { id: i32_at(message, 0).unwrap_or(-1), message }
     }
 
-    /// Checks that the message has at least `need` octets.
+    /// Checks that the message has at least `need` bytes.
     pub(super) fn need(self, need: usize) -> Result<Self, MessageError> {
         let have = self.message.len();
         if have < need { Err(MessageError::Truncated { id: self.id, need, have }) } else { Ok(self) }
@@ -38,8 +38,8 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn u16(self, offset: usize) -> u16 {
-        let octets = self.message.get(offset..).and_then(|rest| rest.first_chunk());
-        octets.copied().map_or(0, u16::from_ne_bytes)
+        let bytes = self.message.get(offset..).and_then(|rest| rest.first_chunk());
+        bytes.copied().map_or(0, u16::from_ne_bytes)
     }
 
     pub(super) fn i32(self, offset: usize) -> i32 {
@@ -51,11 +51,11 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn u64(self, offset: usize) -> u64 {
-        let octets = self.message.get(offset..).and_then(|rest| rest.first_chunk());
-        octets.copied().map_or(0, u64::from_ne_bytes)
+        let bytes = self.message.get(offset..).and_then(|rest| rest.first_chunk());
+        bytes.copied().map_or(0, u64::from_ne_bytes)
     }
 
-    /// A ring id of 16 octets: the representative at offset 0, the sequence at offset 8.
+    /// A ring id of 16 bytes: the representative at offset 0, the sequence at offset 8.
     pub(super) fn ring(self, offset: usize) -> RingId {
         RingId { nodeid: self.u32(offset), seq: self.u64(offset + 8) }
     }
@@ -78,19 +78,19 @@ impl<'a> Fields<'a> {
         error.ok_or(MessageError::Value { id: self.id, field: "error", value })
     }
 
-    /// A text in a field of `bytes` octets, up to its first zero.
+    /// A text in a field of `bytes` bytes, up to its first zero.
     pub(super) fn text(self, offset: usize, bytes: usize) -> String {
-        let field = self.octets(offset, bytes);
-        let len = field.iter().position(|&octet| octet == 0).unwrap_or(field.len());
+        let field = self.bytes(offset, bytes);
+        let len = field.iter().position(|&byte| byte == 0).unwrap_or(field.len());
         String::from_utf8_lossy(field.get(..len).unwrap_or_default()).into_owned()
     }
 
-    /// `bytes` octets of the message. Empty if the message is too short.
-    pub(super) fn octets(self, offset: usize, bytes: usize) -> &'a [u8] {
+    /// `bytes` bytes of the message. Empty if the message is too short.
+    pub(super) fn bytes(self, offset: usize, bytes: usize) -> &'a [u8] {
         self.message.get(offset..offset.saturating_add(bytes)).unwrap_or_default()
     }
 
-    /// `bytes` octets of the message, as a slice without a copy.
+    /// `bytes` bytes of the message, as a slice without a copy.
     ///
     /// # Errors
     /// The message is too short.

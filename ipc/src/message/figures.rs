@@ -11,7 +11,7 @@ pub struct ClientFigures {
     pub service: Service,
     /// The client's process id.
     pub pid: u32,
-    /// The process's name, at most 15 octets. Empty if it is not known.
+    /// The process's name, at most 15 bytes. Empty if it is not known.
     pub name: String,
     /// Number of requests received.
     pub requests: u64,
@@ -31,7 +31,7 @@ pub struct ClientFigures {
     pub holds: u64,
     /// Number of events that are queued until the client reads.
     pub queued_events: u32,
-    /// Memory that these events take, in octets.
+    /// Memory that these events take, in bytes.
     pub queued_bytes: u64,
 }
 

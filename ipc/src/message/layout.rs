@@ -1,26 +1,26 @@
-//! Encoding of values as octets: the destination of a message, and fields at fixed offsets.
+//! Encoding of values as bytes: the destination of a message, and fields at fixed offsets.
 //!
-//! All integers are in the host's byte order. It is little endian on all machines that this crate supports. Octets
+//! All integers are in the host's byte order. It is little endian on all machines that this crate supports. Bytes
 //! between fields are written as zeros and ignored when read.
 
 /// The destination of an encoded message, written from front to back: a shared-memory ring, a datagram or a vector.
 pub trait Sink {
-    /// Appends these octets.
-    fn put(&mut self, octets: &[u8]);
+    /// Appends these bytes.
+    fn put(&mut self, bytes: &[u8]);
 }
 
 impl Sink for Vec<u8> {
-    fn put(&mut self, octets: &[u8]) {
-        self.extend_from_slice(octets);
+    fn put(&mut self, bytes: &[u8]) {
+        self.extend_from_slice(bytes);
     }
 }
 
 /// A value that can be sent as one message.
 pub trait Encode {
-    /// Size of the whole message in octets, including its header.
+    /// Size of the whole message in bytes, including its header.
     fn encoded_bytes(&self) -> usize;
 
-    /// Writes exactly [`Self::encoded_bytes`] octets. A payload is written directly, without an intermediate copy.
+    /// Writes exactly [`Self::encoded_bytes`] bytes. A payload is written directly, without an intermediate copy.
     fn encode(&self, sink: &mut impl Sink);
 }
 
@@ -43,30 +43,30 @@ impl<const N: usize> Fixed<N> {
         Self([0; N])
     }
 
-    /// The fixed part of a request, with its 16-octet header. `bytes` is the size of the whole request.
+    /// The fixed part of a request, with its 16-byte header. `bytes` is the size of the whole request.
     pub(super) fn request(id: i32, bytes: usize) -> Self {
         Self::new().i32(0, id).u32(8, length(bytes))
     }
 
-    /// The fixed part of a reply or event, with its 24-octet header. `bytes` is the size of the whole message.
+    /// The fixed part of a reply or event, with its 24-byte header. `bytes` is the size of the whole message.
     pub(super) fn response(id: i32, bytes: usize, error: super::CsError) -> Self {
         Self::request(id, bytes).i32(16, error as i32)
     }
 
     pub(super) fn i32(self, offset: usize, value: i32) -> Self {
-        self.octets(offset, &value.to_ne_bytes())
+        self.bytes(offset, &value.to_ne_bytes())
     }
 
     pub(super) fn u32(self, offset: usize, value: u32) -> Self {
-        self.octets(offset, &value.to_ne_bytes())
+        self.bytes(offset, &value.to_ne_bytes())
     }
 
     pub(super) fn u64(self, offset: usize, value: u64) -> Self {
-        self.octets(offset, &value.to_ne_bytes())
+        self.bytes(offset, &value.to_ne_bytes())
     }
 
-    pub(super) fn octets(mut self, offset: usize, octets: &[u8]) -> Self {
-        self.0[offset..offset + octets.len()].copy_from_slice(octets);
+    pub(super) fn bytes(mut self, offset: usize, bytes: &[u8]) -> Self {
+        self.0[offset..offset + bytes.len()].copy_from_slice(bytes);
         self
     }
 

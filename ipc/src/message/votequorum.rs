@@ -75,12 +75,12 @@ pub enum Request {
     },
 }
 
-/// A quorum device's name: 1 to 254 octets, none of them zero.
+/// A quorum device's name: 1 to 254 bytes, none of them zero.
 #[derive(Clone, Eq, PartialEq)]
 pub struct DeviceName(Arc<[u8]>);
 
 impl DeviceName {
-    /// Size of the name's field in octets, including the terminating zero.
+    /// Size of the name's field in bytes, including the terminating zero.
     pub const FIELD_BYTES: usize = 255;
 
     /// The name. `None` if it is empty, too long or contains a zero.
@@ -89,7 +89,7 @@ impl DeviceName {
         fits.then(|| Self(name.into()))
     }
 
-    /// The octets of the name, without a terminating zero.
+    /// The bytes of the name, without a terminating zero.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

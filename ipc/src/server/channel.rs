@@ -88,7 +88,7 @@ impl ClientChannel {
         }
     }
 
-    /// Whether each event needs one octet on the stream socket, its doorbell.
+    /// Whether each event needs one byte on the stream socket, its doorbell.
     pub(super) fn has_doorbells(&self) -> bool {
         matches!(self, Self::Rings(_))
     }

@@ -51,7 +51,7 @@ pub(super) struct Connection {
     pub(super) wants_room: bool,
     /// When to try again to send the queued events. `None` if no events are queued.
     pub(super) retry: Option<Retry>,
-    /// Doorbells that are due: one octet for each event that was sent but not announced.
+    /// Doorbells that are due: one byte for each event that was sent but not announced.
     owed: usize,
     queue: VecDeque<Queued>,
     queue_bytes: usize,
@@ -103,7 +103,7 @@ pub(super) enum State {
     Open,
     /// The client is gone. Requests that it sent before are still read, up to this limit.
     HungUp {
-        /// Octets of requests that may still be read.
+        /// Bytes of requests that may still be read.
         bytes_left: usize,
     },
     /// The server has ended the connection and waits until the client closes it. The client can thus read its last
@@ -118,7 +118,7 @@ pub(super) struct Retry {
     after: Duration,
 }
 
-/// How many requests may still be taken, in number and in octets.
+/// How many requests may still be taken, in number and in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Budget {
     pub(super) requests: usize,
@@ -140,9 +140,9 @@ impl Budget {
 pub(super) struct Shared<'a> {
     pub(super) memory: &'a mut BufferPool,
     pub(super) limits: &'a Limits,
-    /// Octets of queued events that may still be copied in this turn of the loop.
+    /// Bytes of queued events that may still be copied in this turn of the loop.
     pub(super) copy_budget: &'a mut usize,
-    /// Octets of queued events of all clients.
+    /// Bytes of queued events of all clients.
     pub(super) queued_bytes: &'a mut usize,
     /// Whether multicasts are not read, because the server is behind with its events.
     pub(super) holds_multicasts: bool,
@@ -258,16 +258,16 @@ impl Connection {
         self.figures.holds += u64::from(self.figures.is_held && !was_held);
     }
 
-    /// Octets of queued events.
+    /// Bytes of queued events.
     pub(super) fn queue_bytes(&self) -> usize {
         self.queue_bytes
     }
 
-    /// Reads the client's doorbells, as many as one call returns. If octets are left, the next poll reports them.
+    /// Reads the client's doorbells, as many as one call returns. If bytes are left, the next poll reports them.
     pub(super) fn drain_doorbells(&self, descriptors: Descriptors) -> Stream {
         match receive(&self.socket, &mut [0; 512], descriptors) {
-            Ok(Received::Octets(0)) => Stream::Closed,
-            Ok(Received::Octets(_)) | Err(Errno::AGAIN | Errno::INTR) => Stream::Open,
+            Ok(Received::Bytes(0)) => Stream::Closed,
+            Ok(Received::Bytes(_)) | Err(Errno::AGAIN | Errno::INTR) => Stream::Open,
             Ok(Received::WithDescriptors) => Stream::WithDescriptors,
             Err(_) => Stream::Closed,
         }
@@ -457,8 +457,8 @@ impl Connection {
     /// that does not come. With fewer, it would never look for the event.
     pub(super) fn ring_doorbells(&mut self) -> Doorbells {
         while self.owed > 0 {
-            let octets = &[0; 1024][..self.owed.min(1024)];
-            match send(&self.socket, octets, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
+            let bytes = &[0; 1024][..self.owed.min(1024)];
+            match send(&self.socket, bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT) {
                 Ok(sent) => self.owed -= sent,
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => return Doorbells::Owed,
@@ -473,14 +473,14 @@ impl Connection {
 impl Encode for Queued {
     fn encoded_bytes(&self) -> usize {
         match self {
-            Self::Encoded(octets) => octets.len(),
+            Self::Encoded(bytes) => bytes.len(),
             Self::Shared(event) => event.encoded_bytes(),
         }
     }
 
     fn encode(&self, sink: &mut impl Sink) {
         match self {
-            Self::Encoded(octets) => sink.put(octets),
+            Self::Encoded(bytes) => sink.put(bytes),
             Self::Shared(event) => event.encode(sink),
         }
     }
@@ -512,7 +512,7 @@ const NO_MULTICASTS: u32 = 2;
 const VALUE_BYTES_SHARED: usize = 1024;
 /// The same for an event with a message. A smaller one may lie in one buffer with others.
 const MESSAGE_BYTES_SHARED: usize = 64 * 1024;
-/// Memory that a queued event needs besides its octets.
+/// Memory that a queued event needs besides its bytes.
 const EVENT_OVERHEAD_BYTES: usize = 64;
 /// First delay before queued events are sent again. A client gives no signal when it has read events, so the server
 /// must poll.

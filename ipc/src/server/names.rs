@@ -17,14 +17,14 @@ pub(super) fn user_of(address: &SocketAddrUnix) -> Option<u32> {
     let protocol = Some(netlink::SOCK_DIAG);
     let kernel = net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol).ok()?;
     net::send(&kernel, &request(), SendFlags::empty()).ok()?;
-    let mut octets = vec![0; ANSWER_BYTES];
+    let mut data = vec![0; ANSWER_BYTES];
     for _ in 0..ANSWERS_MAX {
-        let bytes = match net::recv(&kernel, &mut octets[..], RecvFlags::empty()) {
+        let bytes = match net::recv(&kernel, &mut data[..], RecvFlags::empty()) {
             Ok((bytes, _)) => bytes,
             Err(Errno::INTR) => continue,
             Err(_) => return None,
         };
-        for (kind, socket) in messages(octets.get(..bytes)?) {
+        for (kind, socket) in messages(data.get(..bytes)?) {
             if kind != SOCK_DIAG_BY_FAMILY {
                 // The end of the list, or an error.
                 return None;
@@ -42,23 +42,23 @@ fn request() -> [u8; 40] {
     const REQUEST_ALL: u16 = 0x301;
     const STATES: u32 = 1 << 10 | 1 << 7;
     const NAME_AND_USER: u32 = 0x41;
-    let mut octets = [0; 40];
-    octets[..4].copy_from_slice(&40_u32.to_ne_bytes());
-    octets[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
-    octets[6..8].copy_from_slice(&REQUEST_ALL.to_ne_bytes());
-    octets[16] = 1; // AF_UNIX
-    octets[20..24].copy_from_slice(&STATES.to_ne_bytes());
-    octets[28..32].copy_from_slice(&NAME_AND_USER.to_ne_bytes());
-    octets
+    let mut bytes = [0; 40];
+    bytes[..4].copy_from_slice(&40_u32.to_ne_bytes());
+    bytes[4..6].copy_from_slice(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
+    bytes[6..8].copy_from_slice(&REQUEST_ALL.to_ne_bytes());
+    bytes[16] = 1; // AF_UNIX
+    bytes[20..24].copy_from_slice(&STATES.to_ne_bytes());
+    bytes[28..32].copy_from_slice(&NAME_AND_USER.to_ne_bytes());
+    bytes
 }
 
 /// The kinds and contents of netlink messages.
-fn messages(mut octets: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+fn messages(mut data: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     from_fn(move || {
-        let bytes = u32::from_ne_bytes(*octets.first_chunk()?) as usize;
-        let kind = u16::from_ne_bytes(*octets.get(4..)?.first_chunk()?);
-        let content = octets.get(16..bytes)?;
-        octets = octets.get(bytes.next_multiple_of(4)..).unwrap_or_default();
+        let bytes = u32::from_ne_bytes(*data.first_chunk()?) as usize;
+        let kind = u16::from_ne_bytes(*data.get(4..)?.first_chunk()?);
+        let content = data.get(16..bytes)?;
+        data = data.get(bytes.next_multiple_of(4)..).unwrap_or_default();
         Some((kind, content))
     })
 }
@@ -78,12 +78,12 @@ fn user_in(socket: &[u8], wanted: &[u8]) -> Option<u32> {
     user.filter(|_| is_wanted)
 }
 
-fn attributes(mut octets: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+fn attributes(mut data: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     from_fn(move || {
-        let bytes = usize::from(u16::from_ne_bytes(*octets.first_chunk()?));
-        let kind = u16::from_ne_bytes(*octets.get(2..)?.first_chunk()?);
-        let value = octets.get(4..bytes)?;
-        octets = octets.get(bytes.next_multiple_of(4)..).unwrap_or_default();
+        let bytes = usize::from(u16::from_ne_bytes(*data.first_chunk()?));
+        let kind = u16::from_ne_bytes(*data.get(2..)?.first_chunk()?);
+        let value = data.get(4..bytes)?;
+        data = data.get(bytes.next_multiple_of(4)..).unwrap_or_default();
         Some((kind, value))
     })
 }

@@ -63,20 +63,20 @@ pub struct Limits {
     pub descriptors_reserved: u64,
     /// How long a client may take to send its hello.
     pub handshake_timeout: Duration,
-    /// Octets of events queued for one client, besides those in its ring. A client that exceeds the limit is
+    /// Bytes of events queued for one client, besides those in its ring. A client that exceeds the limit is
     /// disconnected.
     pub event_queue_bytes_max: usize,
-    /// Octets of events queued for all clients together.
+    /// Bytes of events queued for all clients together.
     pub event_queues_bytes_max: usize,
     /// Zero-copy buffers of one client.
     pub zero_copy_buffers_max: usize,
     /// Requests read from one client before the next client's turn.
     pub turn_requests_max: usize,
-    /// Octets of requests read from one client before the next client's turn. The last request may exceed it.
+    /// Bytes of requests read from one client before the next client's turn. The last request may exceed it.
     pub turn_bytes_max: usize,
     /// Requests read in one [`Server::poll`](super::Server::poll).
     pub poll_requests_max: usize,
-    /// Octets of requests read in one [`Server::poll`](super::Server::poll). The last request may exceed it.
+    /// Bytes of requests read in one [`Server::poll`](super::Server::poll). The last request may exceed it.
     pub poll_bytes_max: usize,
 }
 
@@ -144,25 +144,25 @@ pub enum GoneCause {
     #[error("the client closed the connection")]
     Closed,
     /// The client does not read its events.
-    #[error("unread events take {bytes} octets, the limit is {max}")]
+    #[error("unread events take {bytes} bytes, the limit is {max}")]
     EventQueueFull {
-        /// Octets that would be queued.
+        /// Bytes that would be queued.
         bytes: usize,
-        /// The limit in octets, [`Limits::event_queue_bytes_max`].
+        /// The limit in bytes, [`Limits::event_queue_bytes_max`].
         max: usize,
     },
     /// The unread events of all clients exceed the limit. The clients of this user have the most, and this one of them.
-    #[error("{bytes} octets of unread events, the limit for all clients is {max}; this user has the most")]
+    #[error("{bytes} bytes of unread events, the limit for all clients is {max}; this user has the most")]
     EventQueuesFull {
-        /// Octets that would be queued for all clients.
+        /// Bytes that would be queued for all clients.
         bytes: usize,
-        /// The limit in octets, [`Limits::event_queues_bytes_max`].
+        /// The limit in bytes, [`Limits::event_queues_bytes_max`].
         max: usize,
     },
     /// An event does not fit the client's channel. Without the event, the client would have a gap in its order.
-    #[error("an event of {bytes} octets does not fit the client's channel")]
+    #[error("an event of {bytes} bytes does not fit the client's channel")]
     EventTooBig {
-        /// The event's size in octets.
+        /// The event's size in bytes.
         bytes: usize,
     },
     /// The client sends requests but does not read the replies.

@@ -15,7 +15,7 @@ use rustix::{
 
 use crate::shm::close_without_waiting;
 
-/// What happens to descriptors that a client sends along with its octets.
+/// What happens to descriptors that a client sends along with its bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Descriptors {
     /// The kernel refuses them.
@@ -27,13 +27,13 @@ pub(super) enum Descriptors {
 /// What a socket had to read.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Received {
-    /// The number of octets. 0: the client has closed the connection.
-    Octets(usize),
+    /// The number of bytes. 0: the client has closed the connection.
+    Bytes(usize),
     /// There are descriptors. Nothing was read.
     WithDescriptors,
 }
 
-/// Reads octets from a stream without waiting.
+/// Reads bytes from a stream without waiting.
 pub(super) fn receive(
     socket: impl AsFd + Copy,
     into: &mut [u8],
@@ -47,25 +47,25 @@ pub(super) fn receive(
             if seen.flags.contains(ReturnFlags::CTRUNC) {
                 return Ok(Received::WithDescriptors);
             }
-            // Descriptors may arrive at this moment, but only behind the octets that were seen.
+            // Descriptors may arrive at this moment, but only behind the bytes that were seen.
             seen.bytes
         }
     };
     if clean == 0 {
-        return Ok(Received::Octets(0));
+        return Ok(Received::Bytes(0));
     }
     let (bytes, _) = recv(socket, &mut into[..clean], RecvFlags::DONTWAIT)?;
-    Ok(Received::Octets(bytes))
+    Ok(Received::Bytes(bytes))
 }
 
-/// Reads octets of a program that may have sent descriptors along, without waiting. For servers of other protocols on Unix sockets,
+/// Reads bytes of a program that may have sent descriptors along, without waiting. For servers of other protocols on Unix sockets,
 /// which close them with [`close_untrusted`].
 ///
 /// # Errors
 /// There are descriptors, which are not received, or the socket has an error.
 pub fn read_untrusted(socket: impl AsFd + Copy, into: &mut [u8]) -> io::Result<usize> {
     match receive(socket, into, Descriptors::Possible)? {
-        Received::Octets(octets) => Ok(octets),
+        Received::Bytes(bytes) => Ok(bytes),
         Received::WithDescriptors => Err(io::ErrorKind::InvalidData.into()),
     }
 }
@@ -119,12 +119,12 @@ pub fn close_untrusted(socket: OwnedFd) {
 }
 
 fn holds_descriptors(socket: &OwnedFd) -> bool {
-    let mut octets = [0; 4096];
+    let mut bytes = [0; 4096];
     loop {
-        match receive(socket, &mut octets, Descriptors::Possible) {
-            Ok(Received::Octets(0)) => return false,
+        match receive(socket, &mut bytes, Descriptors::Possible) {
+            Ok(Received::Bytes(0)) => return false,
             Ok(Received::WithDescriptors) => return true,
-            Ok(Received::Octets(_)) | Err(Errno::INTR) => {}
+            Ok(Received::Bytes(_)) | Err(Errno::INTR) => {}
             Err(_) => return false,
         }
     }
@@ -167,18 +167,18 @@ mod tests {
     }
 
     #[test]
-    fn octets_before_descriptors_are_read_and_closing_does_not_wait() {
+    fn bytes_before_descriptors_are_read_and_closing_does_not_wait() {
         let (client, server) = UnixStream::pair().expect("sockets");
         let (listener, stream) = lingering();
         rustix::io::write(&client, b"ab").expect("room");
         let server = OwnedFd::from(server);
-        let mut octets = [0; 8];
-        let read = |octets: &mut [u8]| receive(&server, octets, Descriptors::Possible);
-        assert_eq!(read(&mut octets), Ok(Received::Octets(2)));
-        assert_eq!(read(&mut octets), Err(Errno::AGAIN));
+        let mut bytes = [0; 8];
+        let read = |bytes: &mut [u8]| receive(&server, bytes, Descriptors::Possible);
+        assert_eq!(read(&mut bytes), Ok(Received::Bytes(2)));
+        assert_eq!(read(&mut bytes), Err(Errno::AGAIN));
         send_along(&client, &stream);
         drop(stream);
-        assert_eq!(read(&mut octets), Ok(Received::WithDescriptors));
+        assert_eq!(read(&mut bytes), Ok(Received::WithDescriptors));
         let start = Instant::now();
         close_untrusted(server);
         assert!(start.elapsed() < LINGER / 2, "it waited for {:?}", start.elapsed());

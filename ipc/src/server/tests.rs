@@ -185,11 +185,11 @@ fn dial(instance: &str) -> Result<OwnedFd, Errno> {
 /// Sends a hello and waits for the answer. Does not open any file.
 fn greet(socket: &OwnedFd) -> Option<Welcome> {
     net::send(socket, &Hello::USUAL.encode(), SendFlags::NOSIGNAL).ok()?;
-    let mut octets = vec![0; Welcome::BYTES];
+    let mut data = vec![0; Welcome::BYTES];
     let wait = Timespec::try_from(LONG).ok()?;
     retry_on_intr(|| poll(&mut [PollFd::new(socket, PollFlags::IN)], Some(&wait))).ok()?;
-    let (bytes, _) = net::recv(socket, &mut octets[..], RecvFlags::WAITALL).ok()?;
-    Welcome::decode(&octets[..bytes])
+    let (bytes, _) = net::recv(socket, &mut data[..], RecvFlags::WAITALL).ok()?;
+    Welcome::decode(&data[..bytes])
 }
 
 /// Connects over the socket transport, as far as the server's answer.
@@ -217,7 +217,7 @@ fn wait_until(what: &str, is_so: impl Fn() -> bool) {
     }
 }
 
-/// A connection that the kernel closes only after [`LINGER`]: there is no room for its last octets. The thread that closes
+/// A connection that the kernel closes only after [`LINGER`]: there is no room for its last bytes. The thread that closes
 /// the last copy waits.
 struct Lingering {
     _listener: TcpListener,
@@ -237,13 +237,13 @@ impl Lingering {
         Self { _listener: listener, stream }
     }
 
-    /// Sends the only copy along with these octets.
-    fn send(self, socket: impl AsFd, octets: &[u8]) {
+    /// Sends the only copy along with these bytes.
+    fn send(self, socket: impl AsFd, bytes: &[u8]) {
         let descriptors = [self.stream.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)), "there is room");
-        if net::sendmsg(socket, &[IoSlice::new(octets)], &mut control, SendFlags::empty()).is_err() {
+        if net::sendmsg(socket, &[IoSlice::new(bytes)], &mut control, SendFlags::empty()).is_err() {
             // From Linux 6.16 on, the kernel refuses it. Then this process has the last copy.
             sockopt::set_socket_linger(&self.stream, None).expect("an option");
         }
@@ -330,9 +330,9 @@ fn what_others_send_to_a_clients_socket_is_dropped() {
     let running = Running::start("foreign", Transport::Socket, Limits::default());
     let Some((_stream, names)) = as_user(FRIEND, || half_open(&running.instance)) else { return };
     let send = || {
-        let mut octets = Vec::new();
-        cpg::Request::LocalGet.encode(&mut octets);
-        net::send(datagrams_to(&names), &octets, SendFlags::empty()).is_ok()
+        let mut bytes = Vec::new();
+        cpg::Request::LocalGet.encode(&mut bytes);
+        net::send(datagrams_to(&names), &bytes, SendFlags::empty()).is_ok()
     };
     assert_eq!(as_user(STRANGER, send), Some(true));
     let own = cpg::Request::MembershipGet { group: GroupName::new(b"g") };
@@ -590,8 +590,8 @@ fn a_large_message_waits_without_a_copy_and_a_small_one_holds_no_buffer() {
     let running = Running::start("copies", Transport::SharedMemory, Limits::default());
     let (_client, id) = running.join();
     let are_held = running.with(move |server| {
-        [100_000, 100].map(|octets| {
-            let message = bytes::Bytes::from(vec![0; octets]);
+        [100_000, 100].map(|bytes| {
+            let message = bytes::Bytes::from(vec![0; bytes]);
             let group = GroupName::new(b"g").expect("short");
             let deliver = cpg::Event::Deliver { group, nodeid: 1, pid: 1, message: message.clone() };
             let event = Event::Cpg(deliver);

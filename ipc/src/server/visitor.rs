@@ -55,10 +55,10 @@ pub(super) enum Stage {
     },
 }
 
-/// The octets of a hello that have arrived.
+/// The bytes of a hello that have arrived.
 #[derive(Debug, Default)]
 pub(super) struct Greeting {
-    octets: [u8; Hello::BYTES],
+    bytes: [u8; Hello::BYTES],
     have: usize,
 }
 
@@ -102,9 +102,9 @@ impl Visitor {
     /// Sends the answer in one piece, as the libraries require. Returns `false` if it did not fit. It always fits on a
     /// socket that nothing was sent to before.
     pub(super) fn answer(&self, welcome: &Welcome) -> bool {
-        let octets = welcome.encode();
-        let sent = send(&self.socket, &octets, SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
-        sent == Ok(octets.len())
+        let bytes = welcome.encode();
+        let sent = send(&self.socket, &bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
+        sent == Ok(bytes.len())
     }
 
     /// Whether the client has mapped its files. If not, the next look is due later.
@@ -122,15 +122,15 @@ impl Visitor {
 impl Greeting {
     pub(super) fn receive(&mut self, socket: &OwnedFd, descriptors: Descriptors) -> Progress {
         while self.have < Hello::BYTES {
-            match receive(socket, &mut self.octets[self.have..], descriptors) {
-                Ok(Received::Octets(0) | Received::WithDescriptors) => return Progress::Nonsense,
-                Ok(Received::Octets(some)) => self.have += some,
+            match receive(socket, &mut self.bytes[self.have..], descriptors) {
+                Ok(Received::Bytes(0) | Received::WithDescriptors) => return Progress::Nonsense,
+                Ok(Received::Bytes(some)) => self.have += some,
                 Err(Errno::AGAIN) => return Progress::Wait,
                 Err(Errno::INTR) => {}
                 Err(_) => return Progress::Nonsense,
             }
         }
-        match Hello::decode(&self.octets) {
+        match Hello::decode(&self.bytes) {
             Some(hello) if hello.message_bytes_max as usize > MESSAGE_BYTES_MAX => Progress::TooBig,
             Some(_) => Progress::Introduced,
             None => Progress::Nonsense,

@@ -1,13 +1,13 @@
 //! A client's zero-copy buffers: files that the client creates and the server reads payloads from.
 //!
-//! | octets | content                                      | written by                |
+//! | bytes | content                                      | written by                |
 //! |--------|----------------------------------------------|---------------------------|
 //! | 0..4   | size of the buffer                           | the library               |
 //! | 8..16  | the server's token                           | the server, at allocation |
 //! | 16..56 | a multicast request without its message      | the library, before a send|
 //! | 56..   | the message                                  | the application           |
 //!
-//! The server never maps the buffers. If a client truncates a file, a read returns fewer octets, but a mapping
+//! The server never maps the buffers. If a client truncates a file, a read returns fewer bytes, but a mapping
 //! would raise SIGBUS. The payload is thus copied once, like that of all other messages, in spite of the name
 //! "zero-copy".
 //!
@@ -193,7 +193,7 @@ impl Buffers {
         let mut header = [0; HEADER_BYTES];
         read_whole(&buffer.file, &mut header, 0).map_err(CsError::from_errno)?;
         let number =
-            |offset: usize| header.get(offset..)?.first_chunk().map(|octets| u32::from_ne_bytes(*octets));
+            |offset: usize| header.get(offset..)?.first_chunk().map(|data| u32::from_ne_bytes(*data));
         let (Some(guarantee), Some(bytes)) = (number(GUARANTEE_OFFSET), number(LENGTH_OFFSET)) else {
             return Err(CsError::InvalidParam);
         };

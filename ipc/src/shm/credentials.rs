@@ -25,7 +25,7 @@ pub struct Credentials {
 pub(crate) fn peer_credentials(socket: BorrowedFd<'_>) -> io::Result<Credentials> {
     let mut credentials = libc::ucred { pid: 0, uid: 0, gid: 0 };
     let mut len = size_of::<libc::ucred>() as libc::socklen_t;
-    // SAFETY: `credentials` has the `len` octets that the kernel may write; any octets are valid.
+    // SAFETY: `credentials` has the `len` bytes that the kernel may write; any bytes are valid.
     let result = unsafe {
         libc::getsockopt(
             socket.as_raw_fd(),
@@ -46,7 +46,7 @@ pub(crate) fn peer_credentials(socket: BorrowedFd<'_>) -> io::Result<Credentials
 pub(crate) enum Datagram {
     /// It was received. The user id is that of its sender.
     From {
-        /// Size in octets.
+        /// Size in bytes.
         bytes: usize,
         /// `None` if the socket passes no credentials, or if the datagram was too long.
         uid: Option<u32>,
@@ -81,7 +81,7 @@ struct Received {
 
 fn receive(socket: BorrowedFd<'_>, into: &mut [u8], flags: libc::c_int) -> io::Result<Received> {
     let mut piece = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
-    let mut control = Control { octets: [0; CONTROL_BYTES] };
+    let mut control = Control { bytes: [0; CONTROL_BYTES] };
     // SAFETY: zeros are a valid `msghdr`.
     let mut message: libc::msghdr = unsafe { MaybeUninit::zeroed().assume_init() };
     message.msg_iov = &raw mut piece;
@@ -113,7 +113,7 @@ fn receive(socket: BorrowedFd<'_>, into: &mut [u8], flags: libc::c_int) -> io::R
 /// unknown sender attaches do not fit, and the kernel closes them.
 #[repr(C, align(8))]
 struct Control {
-    octets: [u8; CONTROL_BYTES],
+    bytes: [u8; CONTROL_BYTES],
 }
 
 // SAFETY: pure arithmetic.

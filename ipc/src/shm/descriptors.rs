@@ -1,4 +1,4 @@
-//! Descriptors that clients send along with octets.
+//! Descriptors that clients send along with bytes.
 //!
 //! If a receiver leaves such a descriptor unread, the kernel closes it in the receiver's thread. That can take as long
 //! as the sender wants: a TCP connection with `SO_LINGER`, for example, is closed only after its timeout.
@@ -111,7 +111,7 @@ mod tests {
             kept.write_all(b"x").expect("it is still open here");
             let _ = is_ended.recv();
         });
-        other.read_exact(&mut [0]).expect("an octet");
+        other.read_exact(&mut [0]).expect("a byte");
         drop(left);
         peer.set_read_timeout(Some(LONG)).expect("an option");
         assert_eq!(peer.read(&mut [0]).expect("the other end is closed"), 0);

@@ -291,7 +291,7 @@ impl Directory {
                 protection = Protection::Open;
             }
             let stat = fs::fstat(file)?;
-            // A block has 512 octets.
+            // A block has 512 bytes.
             let allocated = u64::try_from(stat.st_blocks).unwrap_or(0) * 512;
             if allocated.min(stat.st_size as u64) < *bytes {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "the client has cut its files"));
@@ -357,10 +357,10 @@ fn give(file: BorrowedFd<'_>, client: Credentials) -> io::Result<()> {
 }
 
 fn random_name() -> io::Result<String> {
-    let mut octets = [0; 6];
-    getrandom::fill(&mut octets).map_err(|error| io::Error::other(error.to_string()))?;
-    let letter = |octet: u8| char::from(LETTERS[usize::from(octet) % LETTERS.len()]);
-    Ok(octets.into_iter().map(letter).collect())
+    let mut bytes = [0; 6];
+    getrandom::fill(&mut bytes).map_err(|error| io::Error::other(error.to_string()))?;
+    let letter = |byte: u8| char::from(LETTERS[usize::from(byte) % LETTERS.len()]);
+    Ok(bytes.into_iter().map(letter).collect())
 }
 
 /// A memory file system for this purpose only. The unit `run-corosync-ipc.mount` provides it.

@@ -49,7 +49,7 @@ impl Ring {
         Self { reader, writer, header, data, pool: BytesMut::new() }
     }
 
-    /// Resets both ends and the header. The data area keeps its old contents, which are now meaningless octets.
+    /// Resets both ends and the header. The data area keeps its old contents, which are now meaningless bytes.
     pub fn restart(&mut self) {
         for offset in [WRITE_INDEX, READ_INDEX] {
             self.header.u32(offset).store(0, Ordering::Relaxed);
@@ -93,8 +93,8 @@ impl Ring {
     ///
     /// # Errors
     /// The ring is broken.
-    pub fn write(&mut self, octets: &[u8]) -> Result<bool, RingError> {
-        match self.writer.write(octets) {
+    pub fn write(&mut self, bytes: &[u8]) -> Result<bool, RingError> {
+        match self.writer.write(bytes) {
             Ok(()) => Ok(true),
             Err(WriteError::Full) => Ok(false),
             Err(WriteError::Broken(error)) => Err(error),

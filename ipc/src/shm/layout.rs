@@ -2,7 +2,7 @@
 //!
 //! The header file:
 //!
-//! | octets     | field        | note                                                     |
+//! | bytes     | field        | note                                                     |
 //! |------------|--------------|----------------------------------------------------------|
 //! | 0..4       | write index  | first word of the next chunk; set by the writer          |
 //! | 4..8       | read index   | first word of the oldest chunk; set by the reader        |
@@ -13,7 +13,7 @@
 //! | 8208..8240 | semaphore    | counts chunks, see [`super::semaphore`]                  |
 //! | 8240..8244 | flow control | only in the request ring: what the client may send       |
 //!
-//! The data file is a ring of 32-bit words. A chunk consists of its length in octets, a magic number and the
+//! The data file is a ring of 32-bit words. A chunk consists of its length in bytes, a magic number and the
 //! payload, padded to a whole word. All word indexes wrap, including those of length and magic number.
 
 use crate::message::MESSAGE_BYTES_MAX;
@@ -43,7 +43,7 @@ pub(super) const WORDS: u32 = (DATA_FILE_BYTES / 4) as u32;
 
 /// Words in front of a chunk's payload.
 pub(super) const CHUNK_HEADER_WORDS: u32 = 2;
-/// A chunk of n octets needs n octets and this margin to be free.
+/// A chunk of n bytes needs n bytes and this margin to be free.
 pub(super) const CHUNK_MARGIN_BYTES: usize = 12;
 
 /// Magic number of a chunk that is being written.
@@ -55,7 +55,7 @@ pub(super) const MAGIC_CONSUMED: u32 = 0xD0D0_D0D0;
 
 /// Size of a control file of the socket transport. The file holds the flow control of the requests.
 pub(super) const CONTROL_FILE_BYTES: usize = 24;
-/// Octet offset of the flow-control word in a control file.
+/// Byte offset of the flow-control word in a control file.
 pub(super) const CONTROL_FLOW: usize = 4;
 
 const _: () = {

@@ -1,7 +1,7 @@
 //! Files mapped into memory. Another process may write to them or truncate them at any time.
 //!
 //! [`Area`] is the only access to that memory, and its interface is safe. It checks bounds against sizes held in
-//! this process, gives out atomics, and copies. It never creates a reference to plain octets in shared memory.
+//! this process, gives out atomics, and copies. It never creates a reference to plain bytes in shared memory.
 
 use std::{
     io,
@@ -27,7 +27,7 @@ pub(super) struct Area {
 }
 
 impl Area {
-    /// Maps these files next to each other, each with the given number of octets. A fault in one of them breaks
+    /// Maps these files next to each other, each with the given number of bytes. A fault in one of them breaks
     /// all.
     ///
     /// # Errors
@@ -51,7 +51,7 @@ impl Area {
         self.map.listed.is_broken()
     }
 
-    /// The 32-bit word at this octet offset.
+    /// The 32-bit word at this byte offset.
     pub(super) fn u32(&self, offset: usize) -> &AtomicU32 {
         let word = self.at(offset, 4).cast::<u32>();
         assert!(word.is_aligned(), "words are aligned");
@@ -60,7 +60,7 @@ impl Area {
         unsafe { AtomicU32::from_ptr(word.as_ptr()) }
     }
 
-    /// The 64-bit word at this octet offset.
+    /// The 64-bit word at this byte offset.
     pub(super) fn u64(&self, offset: usize) -> &AtomicU64 {
         let word = self.at(offset, 8).cast::<u64>();
         assert!(word.is_aligned(), "double words are aligned");
@@ -68,18 +68,18 @@ impl Area {
         unsafe { AtomicU64::from_ptr(word.as_ptr()) }
     }
 
-    /// Copies `into.len()` octets out of shared memory. The peer may change them even during the copy.
+    /// Copies `into.len()` bytes out of shared memory. The peer may change them even during the copy.
     // Not inlined: otherwise the compiler could remove the copy and read the shared memory again.
     #[inline(never)]
     pub(super) fn copy_out(&self, offset: usize, into: &mut [MaybeUninit<u8>]) {
         let len = into.len();
         let from = self.at(offset, len);
         // SAFETY: `at` checked the source. The destination belongs to this process and has the same length. If the
-        // peer writes during the copy, only the values of octets change, and all values are valid.
+        // peer writes during the copy, only the values of bytes change, and all values are valid.
         unsafe { from.copy_to_nonoverlapping(NonNull::from(into).cast(), len) };
     }
 
-    /// Copies these octets into shared memory.
+    /// Copies these bytes into shared memory.
     #[inline(never)]
     pub(super) fn copy_in(&self, offset: usize, from: &[u8]) {
         let into = self.at(offset, from.len());
@@ -88,17 +88,17 @@ impl Area {
         unsafe { into.copy_from_nonoverlapping(NonNull::from(from).cast(), from.len()) };
     }
 
-    /// Size of the area in octets.
+    /// Size of the area in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The address of `len` octets at this offset. Offsets come from this process's own indexes, never unchecked
+    /// The address of `len` bytes at this offset. Offsets come from this process's own indexes, never unchecked
     /// from the peer.
     fn at(&self, offset: usize, len: usize) -> NonNull<u8> {
         assert!(
             offset.checked_add(len).is_some_and(|end| end <= self.bytes),
-            "{len} octets at {offset} of {}",
+            "{len} bytes at {offset} of {}",
             self.bytes
         );
         // SAFETY: the sum lies within the mapping. It was just checked against the area, and an area lies within

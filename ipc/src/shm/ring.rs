@@ -39,11 +39,11 @@ pub enum RingError {
         magic: u32,
     },
     /// A chunk is longer than the written part of the ring, or longer than the largest message.
-    #[error("chunk has {bytes} octets, the limit is {max}")]
+    #[error("chunk has {bytes} bytes, the limit is {max}")]
     Length {
-        /// The chunk's length in octets, as its header states it.
+        /// The chunk's length in bytes, as its header states it.
         bytes: u32,
-        /// The largest possible length in octets.
+        /// The largest possible length in bytes.
         max: usize,
     },
 }
@@ -84,7 +84,7 @@ impl Reader {
         counted.then(|| word(&self.data, first).load(Ordering::Acquire))
     }
 
-    /// Removes the oldest chunk, if there is one. Its octets are copied once, to the end of `pool`.
+    /// Removes the oldest chunk, if there is one. Its bytes are copied once, to the end of `pool`.
     pub(super) fn read(&mut self, pool: &mut BytesMut) -> Result<Option<Bytes>, RingError> {
         if Semaphore::of(&self.header).try_take() {
             self.take(pool).map(Some)
@@ -157,7 +157,7 @@ impl Reader {
         let spare = pool.spare_capacity_mut();
         self.data.copy_out(start, &mut spare[..first]);
         self.data.copy_out(0, &mut spare[first..bytes]);
-        // SAFETY: the pool was empty, and its first `bytes` octets were just initialised.
+        // SAFETY: the pool was empty, and its first `bytes` bytes were just initialised.
         unsafe { pool.set_len(bytes) };
         pool.split().freeze()
     }
@@ -183,7 +183,7 @@ impl Writer {
         self.next = word;
     }
 
-    /// Writes a message as one chunk and posts the semaphore. The octets are copied once, into the ring.
+    /// Writes a message as one chunk and posts the semaphore. The bytes are copied once, into the ring.
     pub(super) fn write(&mut self, message: &(impl Encode + ?Sized)) -> Result<(), WriteError> {
         let bytes = message.encoded_bytes();
         assert!(bytes <= MESSAGE_BYTES_MAX, "callers check the size of what they send");
@@ -239,13 +239,13 @@ struct Filling<'a> {
 }
 
 impl Sink for Filling<'_> {
-    fn put(&mut self, octets: &[u8]) {
-        assert!(octets.len() <= self.left, "a message is as long as it says");
-        self.left -= octets.len();
-        let (first, second) = octets.split_at(octets.len().min(self.data.bytes() - self.position));
+    fn put(&mut self, bytes: &[u8]) {
+        assert!(bytes.len() <= self.left, "a message is as long as it says");
+        self.left -= bytes.len();
+        let (first, second) = bytes.split_at(bytes.len().min(self.data.bytes() - self.position));
         self.data.copy_in(self.position, first);
         self.data.copy_in(0, second);
-        self.position = (self.position + octets.len()) % self.data.bytes();
+        self.position = (self.position + bytes.len()) % self.data.bytes();
     }
 }
 

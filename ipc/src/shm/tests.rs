@@ -58,7 +58,7 @@ fn chunks_of_all_sizes_go_round_the_ring_many_times() {
         let bytes = (round * round * 37) % 20_011;
         writer.write(&pattern(bytes)[..]).expect("room");
         let chunk = reader.read(&mut pool).expect("whole").expect("there");
-        assert!(chunk[..] == pattern(bytes)[..], "{bytes} octets in round {round}");
+        assert!(chunk[..] == pattern(bytes)[..], "{bytes} bytes in round {round}");
         assert_eq!(reader.read(&mut pool), Ok(None));
     }
 }

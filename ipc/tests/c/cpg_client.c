@@ -211,12 +211,12 @@ static void check_second_process(cpg_handle_t handle)
 	CHECK(pipe(release) == 0);
 	pid_t child = fork();
 	if (child == 0) {
-		char octet;
+		char byte;
 		close(release[1]);
 		cpg_handle_t own = connect_to_cpg();
 		CHECK_OK(cpg_join(own, &group));
 		/* Ends without leaving the group, after the parent has received the join. */
-		_exit(read(release[0], &octet, 1) == 1 ? 0 : 1);
+		_exit(read(release[0], &byte, 1) == 1 ? 0 : 1);
 	}
 	wait_for(handle, &changes, before + 1);
 	CHECK(members == 2 && joined == 1 && left == 0);
@@ -305,7 +305,7 @@ static double now(void)
 	return (double)time.tv_sec + (double)time.tv_nsec / 1e9;
 }
 
-/* Sends messages and receives them, with at most `window` octets in flight. */
+/* Sends messages and receives them, with at most `window` bytes in flight. */
 static void bench_messages(cpg_handle_t handle, size_t length, unsigned long count, size_t window)
 {
 	unsigned char *message = calloc(1, length);

@@ -20,8 +20,8 @@ use crate::daemon::{Daemon, instance, settings};
 const SOON: Option<Duration> = Some(Duration::from_secs(60));
 const BOTH: [Transport; 2] = [Transport::SharedMemory, Transport::Socket];
 
-fn name(octets: &[u8]) -> GroupName {
-    GroupName::new(octets).expect("short")
+fn name(bytes: &[u8]) -> GroupName {
+    GroupName::new(bytes).expect("short")
 }
 
 /// A daemon and connected clients in group "g". The events of the joins are already read.
@@ -103,8 +103,8 @@ fn messages_of_every_size_arrive_whole_and_in_order() {
             one.multicast(Guarantee::Agreed, &pattern(size + round)).expect("sent");
         }
         for size in sizes {
-            assert!(message(&one) == pattern(size + round), "{size} octets at the sender");
-            assert!(message(&two) == pattern(size + round), "{size} octets at the other");
+            assert!(message(&one) == pattern(size + round), "{size} bytes at the sender");
+            assert!(message(&two) == pattern(size + round), "{size} bytes at the other");
         }
     }
 }

@@ -59,11 +59,11 @@ impl Raw {
     }
 
     fn hello(bytes_max: u32) -> [u8; 24] {
-        let mut octets = [0; 24];
-        octets[..4].fill(0xFF);
-        octets[8] = 24;
-        octets[16..20].copy_from_slice(&bytes_max.to_le_bytes());
-        octets
+        let mut bytes = [0; 24];
+        bytes[..4].fill(0xFF);
+        bytes[8] = 24;
+        bytes[16..20].copy_from_slice(&bytes_max.to_le_bytes());
+        bytes
     }
 
     fn greet(mut stream: UnixStream, hello: &[u8]) -> Self {
@@ -110,7 +110,7 @@ impl Raw {
 
     fn path(&self, ring: Ring, file: &str) -> PathBuf {
         let offset = ring as usize;
-        let text: Vec<u8> = self.welcome[offset..].iter().copied().take_while(|octet| *octet != 0).collect();
+        let text: Vec<u8> = self.welcome[offset..].iter().copied().take_while(|byte| *byte != 0).collect();
         PathBuf::from(format!("{}-{file}", String::from_utf8(text).expect("a path")))
     }
 
@@ -129,9 +129,9 @@ impl Raw {
     }
 
     fn number(&self, ring: Ring, file: &str, offset: u64) -> u32 {
-        let mut octets = [0; 4];
-        self.open(ring, file).read_exact_at(&mut octets, offset).expect("there");
-        u32::from_le_bytes(octets)
+        let mut bytes = [0; 4];
+        self.open(ring, file).read_exact_at(&mut bytes, offset).expect("there");
+        u32::from_le_bytes(bytes)
     }
 
     /// Writes a chunk at the start of the request ring as a library does, but neither posts the semaphore nor rings
@@ -153,21 +153,21 @@ impl Raw {
     }
 
     fn request(&mut self, request: &impl Encode) {
-        let mut octets = Vec::new();
-        request.encode(&mut octets);
-        self.chunk(&octets);
+        let mut bytes = Vec::new();
+        request.encode(&mut bytes);
+        self.chunk(&bytes);
         self.post();
         self.ring();
     }
 
     /// As [`Self::request`], but after a first chunk of this many words, including its header.
-    fn second_request(&mut self, words: u32, octets: &[u8]) {
+    fn second_request(&mut self, words: u32, bytes: &[u8]) {
         let start = u64::from(words) * 4;
         let data = self.open(Ring::Request, "data");
-        data.write_all_at(octets, start + 8).expect("written");
-        data.write_all_at(&(octets.len() as u32).to_le_bytes(), start).expect("written");
+        data.write_all_at(bytes, start + 8).expect("written");
+        data.write_all_at(&(bytes.len() as u32).to_le_bytes(), start).expect("written");
         data.write_all_at(&COMMITTED.to_le_bytes(), start + 4).expect("written");
-        let end = words + 2 + (octets.len() as u32).div_ceil(4);
+        let end = words + 2 + (bytes.len() as u32).div_ceil(4);
         self.put(Ring::Request, "header", WRITE_INDEX, end);
         self.post();
         self.ring();
@@ -240,9 +240,9 @@ fn group() -> GroupName {
 }
 
 fn local_get() -> Vec<u8> {
-    let mut octets = Vec::new();
-    Request::LocalGet.encode(&mut octets);
-    octets
+    let mut bytes = Vec::new();
+    Request::LocalGet.encode(&mut bytes);
+    bytes
 }
 
 /// Checks that the correct client still receives replies and its own messages.

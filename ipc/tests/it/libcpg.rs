@@ -112,7 +112,7 @@ fn in_namespace(test: &str, body: impl FnOnce(&Path)) {
         .env(SEND_BUFFER_MAX, std::fs::read_to_string("/proc/sys/net/core/wmem_max").unwrap_or_default())
         .output()
         .expect("it runs");
-    let said = [&output.stdout, &output.stderr].map(|octets| String::from_utf8_lossy(octets));
+    let said = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success(), "the test inside failed:\n{}", said.concat());
 }
 

@@ -33,7 +33,7 @@ impl Pretend {
         Self { server, observe, members: BTreeMap::new(), iterations: BTreeMap::new(), handle: 0 }
     }
 
-    /// Runs until a command returns `Break`. Each command is announced by one octet on `wake`.
+    /// Runs until a command returns `Break`. Each command is announced by one byte on `wake`.
     pub(crate) fn run(&mut self, wake: &UnixStream, commands: &mpsc::Receiver<Command>) {
         let mut inputs = Vec::new();
         loop {
@@ -43,7 +43,7 @@ impl Pretend {
             poll(&mut polled, None).expect("poll");
             if !polled[1].revents().is_empty() {
                 std::io::Read::read(&mut &*wake, &mut [0]).expect("a command");
-                let command = commands.recv().expect("a command for each octet");
+                let command = commands.recv().expect("a command for each byte");
                 if command(&mut self.server).is_break() {
                     return;
                 }

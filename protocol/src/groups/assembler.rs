@@ -30,7 +30,7 @@ pub struct Assembler {
 /// A complete message.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Assembled {
-    /// All of it, or its first piece. That has at least 256 octets, so the head of a service is not divided.
+    /// All of it, or its first piece. That has at least 256 bytes, so the head of a service is not divided.
     pub first: Bytes,
     /// The other pieces. Only messages of 64 KiB or more have any. They keep at most twice the message's length in frames.
     pub rest: Vec<Bytes>,
@@ -40,7 +40,7 @@ pub struct Assembled {
 struct Assembly {
     message: u32,
     total: usize,
-    /// Octets so far.
+    /// Bytes so far.
     len: usize,
     body: Body,
 }
@@ -48,7 +48,7 @@ struct Assembly {
 #[derive(Debug)]
 enum Body {
     Copied(BytesMut),
-    /// Parts of frames, and the octets of these frames. `was_copied`: the last piece has memory of its own.
+    /// Parts of frames, and the bytes of these frames. `was_copied`: the last piece has memory of its own.
     Pieces {
         pieces: Vec<Bytes>,
         kept: usize,
@@ -60,24 +60,24 @@ impl Assembler {
     /// A frame of this size or more must have memory of its own, because a message may keep it.
     pub const LARGE_FRAME_BYTES: usize = 8 * 1024;
 
-    /// An assembler for messages of at most `message_bytes_max` octets. It uses at most four times that memory for each
+    /// An assembler for messages of at most `message_bytes_max` bytes. It uses at most four times that memory for each
     /// member of the ring, and one chunk.
     pub fn new(message_bytes_max: usize) -> Self {
         Self { begun: BTreeMap::new(), message_bytes_max, pool: BytesMut::new() }
     }
 
-    /// Adds the next fragment, whose `octets` lie in `frame`. Returns the message if this was the last one.
+    /// Adds the next fragment, whose `bytes` lie in `frame`. Returns the message if this was the last one.
     pub fn push(
         &mut self,
         sender: NodeId,
         fragment: Fragment,
         frame: &Bytes,
-        octets: &[u8],
+        bytes: &[u8],
     ) -> Option<Assembled> {
         let (offset, total) = (fragment.offset as usize, fragment.total as usize);
         let place = (sender, fragment.lane());
         if offset == 0 && total <= self.message_bytes_max {
-            let body = if total >= LONG_BYTES && octets.len() >= PIECE_BYTES_MIN {
+            let body = if total >= LONG_BYTES && bytes.len() >= PIECE_BYTES_MIN {
                 Body::Pieces { pieces: Vec::new(), kept: 0, was_copied: false }
             } else {
                 Body::Copied(self.allocate(total))
@@ -86,19 +86,19 @@ impl Assembler {
         }
         let assembly = self.begun.get_mut(&place)?;
         let next = assembly.message == fragment.message && assembly.len == offset && assembly.total == total;
-        let continues = (next || mutant!(AnyPieceContinues)) && octets.len() <= total - offset;
+        let continues = (next || mutant!(AnyPieceContinues)) && bytes.len() <= total - offset;
         if !continues {
             self.begun.remove(&place);
             return None;
         }
-        assembly.add(frame, octets);
+        assembly.add(frame, bytes);
         if assembly.len < total {
             return None;
         }
         self.begun.remove(&place).map(|whole| whole.body.finish())
     }
 
-    /// An empty buffer with room for so many octets.
+    /// An empty buffer with room for so many bytes.
     fn allocate(&mut self, bytes: usize) -> BytesMut {
         let chunk_bytes = CHUNK_BYTES.min(self.message_bytes_max);
         if bytes > chunk_bytes / 4 {
@@ -130,28 +130,28 @@ impl Assembled {
 }
 
 impl Assembly {
-    fn add(&mut self, frame: &Bytes, octets: &[u8]) {
-        self.len += octets.len();
+    fn add(&mut self, frame: &Bytes, bytes: &[u8]) {
+        self.len += bytes.len();
         let is_large = frame.len() >= Assembler::LARGE_FRAME_BYTES;
         match &mut self.body {
-            Body::Copied(copied) => copied.extend_from_slice(octets),
+            Body::Copied(copied) => copied.extend_from_slice(bytes),
             Body::Pieces { pieces, kept, was_copied }
                 if is_large && *kept + frame.len() <= 2 * self.total =>
             {
                 (*kept, *was_copied) = (*kept + frame.len(), false);
-                pieces.push(frame.slice_ref(octets));
+                pieces.push(frame.slice_ref(bytes));
             }
             // The last frame of a batch is often small.
             Body::Pieces { pieces, was_copied: was_copied @ false, .. } => {
                 *was_copied = true;
-                pieces.push(Bytes::copy_from_slice(octets));
+                pieces.push(Bytes::copy_from_slice(bytes));
             }
             Body::Pieces { pieces, .. } => {
                 let mut copied = BytesMut::with_capacity(self.total);
                 pieces
                     .iter()
                     .map(Bytes::as_ref)
-                    .chain([octets])
+                    .chain([bytes])
                     .for_each(|piece| copied.extend_from_slice(piece));
                 self.body = Body::Copied(copied);
             }
@@ -192,12 +192,12 @@ mod tests {
         assembler: &mut Assembler,
         sender: NodeId,
         piece: Fragment,
-        octets: &'static [u8],
+        bytes: &'static [u8],
     ) -> Option<Bytes> {
-        assembler.push(sender, piece, &Bytes::from_static(octets), octets).map(Assembled::joined)
+        assembler.push(sender, piece, &Bytes::from_static(bytes), bytes).map(Assembled::joined)
     }
 
-    /// Sends one message in fragments: octets of each one, and of its frame. Returns the lengths of the pieces that are delivered, and
+    /// Sends one message in fragments: bytes of each one, and of its frame. Returns the lengths of the pieces that are delivered, and
     /// how many frames these keep.
     fn pieces(fragments: &[(usize, usize)]) -> (Vec<usize>, usize) {
         let message: Vec<u8> =

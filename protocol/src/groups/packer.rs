@@ -24,7 +24,7 @@ use crate::{
     wire::{Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, WHOLE_HEAD_BYTES},
 };
 
-/// The minimum size of a first fragment in octets. If less room is left, the message starts in the next frame.
+/// The minimum size of a first fragment in bytes. If less room is left, the message starts in the next frame.
 pub(super) const PIECE_BYTES_MIN: usize = 256;
 
 /// The queues of messages, one for each [`Class`].
@@ -45,9 +45,9 @@ pub struct Packer {
 #[derive(Debug, Default)]
 struct Queue {
     messages: VecDeque<Queued>,
-    /// Octets of all queued messages.
+    /// Bytes of all queued messages.
     bytes: usize,
-    /// Number of octets of the first message that are already numbered.
+    /// Number of bytes of the first message that are already numbered.
     offset: usize,
     /// The number of the last message that was split.
     split: u32,
@@ -59,15 +59,15 @@ impl Queue {
         self.messages.push_back(message);
     }
 
-    /// Octets of the first message that are not numbered yet.
+    /// Bytes of the first message that are not numbered yet.
     fn left(&self) -> usize {
         self.messages.front().map_or(0, Queued::len) - self.offset
     }
 
-    /// The next octets of the first message were numbered. Returns whether the message is complete; then it is removed.
-    fn advance(&mut self, octets: usize) -> bool {
-        if octets < self.left() {
-            self.offset += octets;
+    /// The next bytes of the first message were numbered. Returns whether the message is complete; then it is removed.
+    fn advance(&mut self, bytes: usize) -> bool {
+        if bytes < self.left() {
+            self.offset += bytes;
             return false;
         }
         self.offset = 0;
@@ -88,15 +88,15 @@ impl Queued {
         self.head.len() + self.body.len()
     }
 
-    /// Appends the octets `offset..offset + len`.
+    /// Appends the bytes `offset..offset + len`.
     fn copy(&self, offset: usize, len: usize, out: &mut BytesMut) {
-        let mut octets = self.head.as_ref().chain(self.body.as_ref());
-        octets.advance(offset);
-        let mut octets = octets.take(len);
-        while octets.has_remaining() {
-            let chunk = octets.chunk();
+        let mut bytes = self.head.as_ref().chain(self.body.as_ref());
+        bytes.advance(offset);
+        let mut bytes = bytes.take(len);
+        while bytes.has_remaining() {
+            let chunk = bytes.chunk();
             out.extend_from_slice(chunk);
-            octets.advance(chunk.len());
+            bytes.advance(chunk.len());
         }
     }
 }
@@ -111,7 +111,7 @@ pub struct Packed {
 }
 
 impl Packer {
-    /// An empty packer. Clients' messages may use `queue_bytes_max` octets, and each message `message_bytes_max`.
+    /// An empty packer. Clients' messages may use `queue_bytes_max` bytes, and each message `message_bytes_max`.
     pub fn new(queue_bytes_max: usize, message_bytes_max: usize) -> Self {
         Self {
             sync: Queue::default(),
@@ -152,17 +152,17 @@ impl Packer {
         Ok(())
     }
 
-    /// Octets of all waiting messages.
+    /// Bytes of all waiting messages.
     pub fn queued_bytes(&self) -> usize {
         self.sync.bytes + self.steering.bytes + self.clients.bytes()
     }
 
-    /// Octets of the waiting clients' messages of one program. A message counts until its last octet is numbered.
+    /// Bytes of the waiting clients' messages of one program. A message counts until its last byte is numbered.
     pub fn queued_by(&self, program: u64) -> usize {
         self.clients.bytes_of(program)
     }
 
-    /// Octets of the waiting steering messages.
+    /// Bytes of the waiting steering messages.
     pub fn steering_bytes(&self) -> usize {
         self.steering.bytes
     }
@@ -192,7 +192,7 @@ impl Packer {
         self.held = false;
     }
 
-    /// Appends entries of at most `room` octets to `out`. `None` if no message may be sent.
+    /// Appends entries of at most `room` bytes to `out`. `None` if no message may be sent.
     ///
     /// `room` must be the room in an empty frame, and `whole_max` that in a frame of one datagram. It must be enough for a fragment.
     /// Only a message that needs more is ever split.
@@ -214,7 +214,7 @@ impl Packer {
             }
             let (offset, left) = (queue.offset, queue.left());
             if offset == 0 && WHOLE_HEAD_BYTES + left <= entry_max {
-                Entry::encode_head(out, None, octets_u16(left));
+                Entry::encode_head(out, None, bytes_u16(left));
                 message.copy(0, left, out);
                 room -= WHOLE_HEAD_BYTES + left;
                 Packed::add(&mut packed, message.guarantee);
@@ -233,10 +233,10 @@ impl Packer {
             let lane = if class == Class::Client { Lane::Client } else { Lane::Urgent };
             let fragment = Fragment {
                 message: lane.number(queue.split),
-                offset: octets_u32(offset),
-                total: octets_u32(message.len()),
+                offset: bytes_u32(offset),
+                total: bytes_u32(message.len()),
             };
-            Entry::encode_head(out, Some(fragment), octets_u16(piece));
+            Entry::encode_head(out, Some(fragment), bytes_u16(piece));
             message.copy(offset, piece, out);
             room -= FRAGMENT_HEAD_BYTES + piece;
             Packed::add(&mut packed, message.guarantee);
@@ -245,16 +245,16 @@ impl Packer {
         packed
     }
 
-    /// The next octets of this class were numbered.
-    fn advance(&mut self, class: Class, octets: usize) {
+    /// The next bytes of this class were numbered.
+    fn advance(&mut self, class: Class, bytes: usize) {
         match class {
             Class::Sync => {
-                self.sync.advance(octets);
+                self.sync.advance(bytes);
             }
             Class::Steering => {
-                self.steering.advance(octets);
+                self.steering.advance(bytes);
             }
-            Class::Client => self.clients.advance(octets),
+            Class::Client => self.clients.advance(bytes),
         }
     }
 
@@ -289,11 +289,11 @@ impl Packed {
     }
 }
 
-fn octets_u16(len: usize) -> u16 {
-    u16::try_from(len).expect("an entry is part of a frame, and frames are below 65,536 octets")
+fn bytes_u16(len: usize) -> u16 {
+    u16::try_from(len).expect("an entry is part of a frame, and frames are below 65,536 bytes")
 }
 
-fn octets_u32(len: usize) -> u32 {
+fn bytes_u32(len: usize) -> u32 {
     u32::try_from(len).expect("messages are bounded by message_bytes_max, far below 4 GiB")
 }
 
@@ -370,7 +370,7 @@ mod tests {
         assert_eq!(packer.queued_bytes(), 2000, "it counts until its last piece is numbered");
     }
 
-    /// The messages that a receiver gets from the next frame, as first octet and length of each.
+    /// The messages that a receiver gets from the next frame, as first byte and length of each.
     fn received(packer: &mut Packer, assembler: &mut Assembler) -> Vec<(u8, usize)> {
         let mut out = BytesMut::new();
         let Some(Packed { count, guarantee }) = packer.fill(&mut out, 700, 700) else { return Vec::new() };
@@ -379,8 +379,8 @@ mod tests {
         let head = RegularHead { guarantee, count, sender, ring, seq: Seq(1) };
         let frame = Bytes::from([&[0; REGULAR_HEAD_BYTES], &out[..]].concat());
         let messages = Entries::new(&head, &frame).filter_map(|entry| match entry.fragment {
-            None => Some(Bytes::copy_from_slice(entry.octets)),
-            Some(fragment) => assembler.push(sender, fragment, &frame, entry.octets).map(Assembled::joined),
+            None => Some(Bytes::copy_from_slice(entry.bytes)),
+            Some(fragment) => assembler.push(sender, fragment, &frame, entry.bytes).map(Assembled::joined),
         });
         messages.map(|message| (message[0], message.len())).collect()
     }
@@ -459,7 +459,7 @@ mod tests {
         (0..2_000).for_each(|_| send(&mut packer, 2, b's', 200));
         (0..10).for_each(|_| _ = packer.fill(&mut BytesMut::new(), 11_200, 700));
         let small = 400_000 - packer.queued_by(2);
-        assert!((45_000..60_000).contains(&small), "{small} of 112,000 octets");
+        assert!((45_000..60_000).contains(&small), "{small} of 112,000 bytes");
     }
 
     #[test]

@@ -21,9 +21,9 @@ pub enum Recipients {
 pub struct Transmit {
     /// The recipients.
     pub to: Recipients,
-    /// Offset of its first octet in [`TransmitBatch::bytes`].
+    /// Offset of its first byte in [`TransmitBatch::bytes`].
     pub start: usize,
-    /// Its length in octets.
+    /// Its length in bytes.
     pub len: usize,
     /// The datagram probes the path MTU. It must not be sent together with others as one message, and an error that says
     /// it is too large is no fault.
@@ -35,7 +35,7 @@ pub struct Transmit {
 pub struct Recipient {
     /// Where to send.
     pub to: LinkAddress,
-    /// The largest datagram known to reach this address, in octets. A larger one need not be sent.
+    /// The largest datagram known to reach this address, in bytes. A larger one need not be sent.
     pub datagram_bytes: usize,
 }
 
@@ -53,9 +53,9 @@ pub struct TransmitBatch {
 }
 
 impl TransmitBatch {
-    /// The octets of all datagrams. [`Transmit::start`] and [`Transmit::len`] select one. They must be sealed.
+    /// The bytes of all datagrams. [`Transmit::start`] and [`Transmit::len`] select one. They must be sealed.
     pub fn bytes(&self) -> &[u8] {
-        self.bytes.octets()
+        self.bytes.bytes()
     }
 
     /// The datagrams, in the order in which they must be sent.

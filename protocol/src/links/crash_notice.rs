@@ -36,7 +36,7 @@ pub struct CrashNotice {
     pub to: Vec<LinkAddress>,
 }
 
-/// Length of the frame in octets. No other frame to all peers is as long, so recorded ones cost no attempt to open them.
+/// Length of the frame in bytes. No other frame to all peers is as long, so recorded ones cost no attempt to open them.
 const NOTICE_BYTES: usize = LinkFrame::BYTES + 8;
 
 impl Links {
@@ -55,7 +55,7 @@ impl Links {
         alone.lay_out(Class::Link, None, &frame.encode_padded(NOTICE_BYTES));
         self.sealer.seal(salt, &mut alone);
         let to = self.peers.iter().flat_map(|peer| peer.links.iter().map(Link::to)).collect();
-        CrashNotice { datagram: alone.octets().to_vec(), to }
+        CrashNotice { datagram: alone.bytes().to_vec(), to }
     }
 
     /// Whether a datagram is probably a crash notice. This takes little time.

@@ -65,7 +65,7 @@ pub enum Kind {
 /// The padding is not read: a later version may begin it with more fields, such as bits for features. A node that does not
 /// speak that version then finds zeros there, or ignores them.
 ///
-/// | octets | field          | note                                                      |
+/// | bytes | field          | note                                                      |
 /// |--------|----------------|-----------------------------------------------------------|
 /// | 0      | kind           | 1 hello, 2 ping, 3 pong, 4 probe, 5 refused, 6 doubt, 7 crashed |
 /// | 1      | avoided        | [`avoided`](Self::avoided), one bit for each link         |
@@ -95,24 +95,24 @@ pub struct LinkFrame {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum LinkFrameError {
     /// The frame is too short.
-    #[error("a link frame has at least {} octets, not {have}", LinkFrame::BYTES)]
+    #[error("a link frame has at least {} bytes, not {have}", LinkFrame::BYTES)]
     Length {
-        /// Its length in octets.
+        /// Its length in bytes.
         have: usize,
     },
     /// The frame has an unknown kind.
     #[error("link frame kind {kind} is unknown")]
     Kind {
-        /// The code in the first octet.
+        /// The code in the first byte.
         kind: u8,
     },
     /// A hello has an echo, or the doubted node is none.
-    #[error("reserved octets of a link frame are set")]
+    #[error("reserved bytes of a link frame are set")]
     Reserved,
 }
 
 impl LinkFrame {
-    /// Length in octets without padding.
+    /// Length in bytes without padding.
     pub const BYTES: usize = 40;
 
     /// The echo; `None` for a hello, a doubt and a crash notice.
@@ -131,8 +131,8 @@ impl LinkFrame {
             }
             _ => self.echo().unwrap_or(NO_ECHO),
         };
-        let mut octets = [0; Self::BYTES];
-        octets[0] = match self.kind {
+        let mut bytes = [0; Self::BYTES];
+        bytes[0] = match self.kind {
             Kind::Hello => 1,
             Kind::Ping(_) => 2,
             Kind::Pong(_) => 3,
@@ -141,35 +141,35 @@ impl LinkFrame {
             Kind::Doubt(_) => 6,
             Kind::Crashed => 7,
         };
-        octets[1] = self.avoided;
-        octets[2..4].copy_from_slice(&[self.versions.oldest, self.versions.newest]);
-        octets[4..12].copy_from_slice(&self.challenge.0.to_be_bytes());
-        octets[12..20].copy_from_slice(&echo.session.0.to_be_bytes());
-        octets[20..28].copy_from_slice(&echo.challenge.0.to_be_bytes());
+        bytes[1] = self.avoided;
+        bytes[2..4].copy_from_slice(&[self.versions.oldest, self.versions.newest]);
+        bytes[4..12].copy_from_slice(&self.challenge.0.to_be_bytes());
+        bytes[12..20].copy_from_slice(&echo.session.0.to_be_bytes());
+        bytes[20..28].copy_from_slice(&echo.challenge.0.to_be_bytes());
         let Tally { sent, seen, received } = self.tally;
-        octets[28..32].copy_from_slice(&sent.to_be_bytes());
-        octets[32..36].copy_from_slice(&seen.to_be_bytes());
-        octets[36..40].copy_from_slice(&received.to_be_bytes());
-        octets
+        bytes[28..32].copy_from_slice(&sent.to_be_bytes());
+        bytes[32..36].copy_from_slice(&seen.to_be_bytes());
+        bytes[36..40].copy_from_slice(&received.to_be_bytes());
+        bytes
     }
 
-    /// Encodes the frame, padded with zeros to `bytes` octets if that is longer.
+    /// Encodes the frame, padded with zeros to `bytes` bytes if that is longer.
     pub fn encode_padded(&self, bytes: usize) -> Vec<u8> {
-        let mut octets = self.encode().to_vec();
-        octets.resize(bytes.max(Self::BYTES), 0);
-        octets
+        let mut data = self.encode().to_vec();
+        data.resize(bytes.max(Self::BYTES), 0);
+        data
     }
 
     /// Decodes a frame with its padding.
     ///
     /// # Errors
-    /// If the octets are not a valid link frame.
-    pub fn decode(octets: &[u8]) -> Result<Self, LinkFrameError> {
-        let octets =
-            octets.first_chunk::<{ Self::BYTES }>().ok_or(LinkFrameError::Length { have: octets.len() })?;
-        let word = |at: usize| octets[at..at + 8].iter().fold(0, |word, octet| word << 8 | u64::from(*octet));
+    /// If the bytes are not a valid link frame.
+    pub fn decode(bytes: &[u8]) -> Result<Self, LinkFrameError> {
+        let bytes =
+            bytes.first_chunk::<{ Self::BYTES }>().ok_or(LinkFrameError::Length { have: bytes.len() })?;
+        let word = |at: usize| bytes[at..at + 8].iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
         let echo = Echo { session: BootId(word(12)), challenge: Challenge(word(20)) };
-        let kind = match octets[0] {
+        let kind = match bytes[0] {
             1 if echo == NO_ECHO => Kind::Hello,
             7 if echo == NO_ECHO => Kind::Crashed,
             1 | 7 => return Err(LinkFrameError::Reserved),
@@ -184,10 +184,10 @@ impl LinkFrame {
             }
             kind => return Err(LinkFrameError::Kind { kind }),
         };
-        let half = |at: usize| octets[at..at + 4].iter().fold(0, |half, octet| half << 8 | u32::from(*octet));
+        let half = |at: usize| bytes[at..at + 4].iter().fold(0, |half, byte| half << 8 | u32::from(*byte));
         let tally = Tally { sent: half(28), seen: half(32), received: half(36) };
-        let versions = Versions { oldest: octets[2], newest: octets[3] };
-        Ok(Self { kind, avoided: octets[1], versions, challenge: Challenge(word(4)), tally })
+        let versions = Versions { oldest: bytes[2], newest: bytes[3] };
+        Ok(Self { kind, avoided: bytes[1], versions, challenge: Challenge(word(4)), tally })
     }
 }
 
@@ -212,13 +212,13 @@ mod tests {
     const TALLY: Tally = Tally { sent: 0x102, seen: 3, received: 4 };
 
     #[test]
-    fn a_link_frame_is_these_octets() {
+    fn a_link_frame_is_these_bytes() {
         let echo = Echo { session: BootId(0xfedc_ba98_7654_3210), challenge: Challenge(1_000_000_000) };
         for (code, kind) in
             [(2, Kind::Ping(echo)), (3, Kind::Pong(echo)), (4, Kind::Probe(echo)), (5, Kind::Refused(echo))]
         {
-            let mut octets = PING;
-            octets[0] = code;
+            let mut bytes = PING;
+            bytes[0] = code;
             let frame = LinkFrame {
                 kind,
                 avoided: 0b10,
@@ -226,8 +226,8 @@ mod tests {
                 challenge: Challenge(0x1234),
                 tally: TALLY,
             };
-            assert_eq!(frame.encode(), octets);
-            assert_eq!(LinkFrame::decode(&octets), Ok(frame));
+            assert_eq!(frame.encode(), bytes);
+            assert_eq!(LinkFrame::decode(&bytes), Ok(frame));
         }
         let mut hello = PING;
         hello[0] = 1;
@@ -245,25 +245,25 @@ mod tests {
 
     #[test]
     fn a_doubt_names_a_member() {
-        let mut octets = PING;
-        octets[0] = 6;
-        octets[20..28].copy_from_slice(&3_u64.to_be_bytes());
-        let frame = LinkFrame::decode(&octets).unwrap();
+        let mut bytes = PING;
+        bytes[0] = 6;
+        bytes[20..28].copy_from_slice(&3_u64.to_be_bytes());
+        let frame = LinkFrame::decode(&bytes).unwrap();
         let member = Member { node: NodeId::new(3).unwrap(), boot: BootId(0xfedc_ba98_7654_3210) };
         assert_eq!((frame.kind, frame.echo()), (Kind::Doubt(member), None));
-        assert_eq!(frame.encode(), octets);
-        octets[20] = 1;
-        assert_eq!(LinkFrame::decode(&octets), Err(LinkFrameError::Reserved), "no node has this number");
+        assert_eq!(frame.encode(), bytes);
+        bytes[20] = 1;
+        assert_eq!(LinkFrame::decode(&bytes), Err(LinkFrameError::Reserved), "no node has this number");
     }
 
     #[test]
     fn a_crash_notice_has_no_content() {
-        let mut octets = [0; LinkFrame::BYTES];
-        octets[0] = 7;
-        let frame = LinkFrame::decode(&octets).unwrap();
-        assert_eq!((frame.kind, frame.echo(), frame.encode()), (Kind::Crashed, None, octets));
-        octets[19] = 1;
-        assert_eq!(LinkFrame::decode(&octets), Err(LinkFrameError::Reserved));
+        let mut bytes = [0; LinkFrame::BYTES];
+        bytes[0] = 7;
+        let frame = LinkFrame::decode(&bytes).unwrap();
+        assert_eq!((frame.kind, frame.echo(), frame.encode()), (Kind::Crashed, None, bytes));
+        bytes[19] = 1;
+        assert_eq!(LinkFrame::decode(&bytes), Err(LinkFrameError::Reserved));
     }
 
     #[test]
@@ -271,10 +271,10 @@ mod tests {
         for length in 0..PING.len() {
             assert_eq!(LinkFrame::decode(&PING[..length]), Err(LinkFrameError::Length { have: length }));
         }
-        let with = |at: usize, octet: u8| {
-            let mut octets = PING;
-            octets[at] = octet;
-            LinkFrame::decode(&octets)
+        let with = |at: usize, byte: u8| {
+            let mut bytes = PING;
+            bytes[at] = byte;
+            LinkFrame::decode(&bytes)
         };
         assert_eq!(with(0, 0), Err(LinkFrameError::Kind { kind: 0 }));
         assert_eq!(with(0, 8), Err(LinkFrameError::Kind { kind: 8 }));
@@ -290,9 +290,9 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_octets_decode_or_fail(octets in proptest::collection::vec(any::<u8>(), 0..50)) {
-            if let Ok(frame) = LinkFrame::decode(&octets) {
-                prop_assert_eq!(&frame.encode()[..], &octets[..LinkFrame::BYTES]);
+        fn any_bytes_decode_or_fail(bytes in proptest::collection::vec(any::<u8>(), 0..50)) {
+            if let Ok(frame) = LinkFrame::decode(&bytes) {
+                prop_assert_eq!(&frame.encode()[..], &bytes[..LinkFrame::BYTES]);
             }
         }
     }

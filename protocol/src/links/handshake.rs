@@ -390,7 +390,7 @@ impl Links {
         self.events.push_back(LinkEvent::DuplicateNode { incumbent, refused, source });
     }
 
-    /// Sends a link frame with a new challenge to one node, padded to `bytes` octets. Only pings may exceed the base
+    /// Sends a link frame with a new challenge to one node, padded to `bytes` bytes. Only pings may exceed the base
     /// size.
     pub(super) fn say(&mut self, now: Instant, node: NodeId, to: LinkAddress, kind: Kind, bytes: usize) {
         if self.refused {
@@ -418,7 +418,7 @@ impl Links {
             }
         }
         let frame = LinkFrame { kind, avoided, versions: self.versions, challenge, tally };
-        let octets = self.post(Class::Link, Some(node), Recipients::One(to), &frame.encode_padded(bytes));
+        let data = self.post(Class::Link, Some(node), Recipients::One(to), &frame.encode_padded(bytes));
         if let Some((index, at)) = place {
             let traffic = &mut self.peers[index].links[at].traffic;
             let counter = match kind {
@@ -426,7 +426,7 @@ impl Links {
                 _ if bytes > base => &mut traffic.sent_size_tests,
                 _ => &mut traffic.sent_pings,
             };
-            counter.count(1, octets);
+            counter.count(1, data);
         }
     }
 

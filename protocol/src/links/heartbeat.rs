@@ -235,7 +235,7 @@ impl Links {
         self.ping(now, index, at, bytes);
     }
 
-    /// Sends a ping over a link to a peer with a session, in a frame of `bytes` octets.
+    /// Sends a ping over a link to a peer with a session, in a frame of `bytes` bytes.
     pub(super) fn ping(&mut self, now: Instant, index: usize, link: usize, bytes: usize) {
         let peer = &self.peers[index];
         let Some(session) = &peer.session else { return };

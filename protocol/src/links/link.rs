@@ -108,7 +108,7 @@ impl Link {
         young || self.account.is_suspicious()
     }
 
-    /// The largest frame that the path carries, in octets; 0 while the link is not connected.
+    /// The largest frame that the path carries, in bytes; 0 while the link is not connected.
     pub(super) fn frame_bytes(&self) -> usize {
         self.contact.as_ref().map_or(0, |contact| path::frame_bytes(contact.path.mtu(), self.address))
     }

@@ -31,7 +31,7 @@ const COMMON: [usize; 13] =
 /// Number of sizes that are tried at once when no size of [`COMMON`] is left.
 const DIVISIONS: usize = 4;
 
-/// The search stops when the remaining interval is this small, in octets.
+/// The search stops when the remaining interval is this small, in bytes.
 const GRAIN: usize = 8;
 
 /// After this many lost pings, a larger size counts as too large.
@@ -47,7 +47,7 @@ const ANSWER_MIN: Duration = Duration::from_millis(40);
 /// Time between two attempts to raise the size in use.
 const RAISE_EVERY: Duration = Duration::from_secs(10);
 
-/// State of the search on the path to one peer. Sizes are octets of IP packets.
+/// State of the search on the path to one peer. Sizes are bytes of IP packets.
 #[derive(Debug)]
 pub(super) struct Path {
     base: usize,
@@ -89,7 +89,7 @@ impl Path {
         }
     }
 
-    /// The largest packet size that is known to pass, in octets.
+    /// The largest packet size that is known to pass, in bytes.
     pub(super) fn mtu(&self) -> usize {
         self.mtu
     }
@@ -219,12 +219,12 @@ impl Path {
 }
 
 impl Links {
-    /// Handles a report of this node's own interface: it sends no packet above `mtu` octets to this address.
+    /// Handles a report of this node's own interface: it sends no packet above `mtu` bytes to this address.
     pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
         self.on_mtu_report(now, address, mtu);
     }
 
-    /// Handles a report of a router: it drops packets above `mtu` octets to this address. `quoted` is the beginning of
+    /// Handles a report of a router: it drops packets above `mtu` bytes to this address. `quoted` is the beginning of
     /// the datagram that caused the report, as far as it was returned.
     ///
     /// The report is ignored unless it quotes a datagram that this incarnation sent recently.
@@ -313,22 +313,22 @@ impl Links {
     }
 }
 
-/// The base size for this address family, in octets of the IP packet.
+/// The base size for this address family, in bytes of the IP packet.
 pub(super) fn base(address: SocketAddr, netmtu: usize) -> usize {
     netmtu.min(if address.is_ipv6() { IPV6_BASE } else { IPV4_BASE })
 }
 
-/// The frame size in octets whose sealed datagram fills an IP packet of the base size.
+/// The frame size in bytes whose sealed datagram fills an IP packet of the base size.
 pub(super) fn base_frame_bytes(address: SocketAddr, netmtu: usize) -> usize {
     frame_bytes(base(address, netmtu), address)
 }
 
-/// The frame size in octets whose sealed datagram fills an IP packet of `mtu` octets.
+/// The frame size in bytes whose sealed datagram fills an IP packet of `mtu` bytes.
 pub(super) fn frame_bytes(mtu: usize, address: SocketAddr) -> usize {
     datagram_bytes(mtu, address).saturating_sub(OVERHEAD_BYTES)
 }
 
-/// The UDP payload of an IP packet of `mtu` octets, without the IP and UDP headers.
+/// The UDP payload of an IP packet of `mtu` bytes, without the IP and UDP headers.
 pub(super) fn datagram_bytes(mtu: usize, address: SocketAddr) -> usize {
     mtu.saturating_sub(if address.is_ipv6() { 48 } else { 28 })
 }

@@ -43,7 +43,7 @@ pub(super) struct Peer {
     pub(super) quality: Quality,
     /// Since when all connected links to the peer have been poor.
     pub(super) all_poor_since: Option<Instant>,
-    /// The frame size that was reported last, in octets.
+    /// The frame size that was reported last, in bytes.
     pub(super) frame_bytes: usize,
     /// The last crash notice that ended a session: its incarnation and its packet number.
     pub(super) crash_notice: Option<(BootId, u64)>,
@@ -199,6 +199,6 @@ pub(super) struct Claim {
     /// The cluster key with which it was sealed.
     pub(super) cluster_key: Fingerprint,
     pub(super) frame: LinkFrame,
-    /// Length of the frame in octets, including its padding.
+    /// Length of the frame in bytes, including its padding.
     pub(super) bytes: usize,
 }

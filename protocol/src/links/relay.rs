@@ -34,7 +34,7 @@ impl Links {
         sealed: Sealed<'d>,
     ) -> Result<Option<Opened<'d>>, DatagramError> {
         let Header { sender: node, session: boot, class, .. } = sealed.header;
-        let octets = sealed.datagram_bytes();
+        let bytes = sealed.datagram_bytes();
         let Some((by, at)) = self.connected_at(source) else {
             return Err(DatagramError::UnlistedSource { node, source_address: source.address });
         };
@@ -57,7 +57,7 @@ impl Links {
             _ => {}
         }
         if opened.is_ok() {
-            self.peers[by].links[at].traffic.received_frames.count(1, octets);
+            self.peers[by].links[at].traffic.received_frames.count(1, bytes);
         }
         opened.map(Some)
     }

@@ -127,7 +127,7 @@ pub struct LinkSettings {
     pub cluster_name: String,
     /// All other nodes of the cluster.
     pub peers: Vec<PeerSettings>,
-    /// The largest IP packet that may be sent, in octets (corosync's `netmtu`). At least 576; 9,216 by default. The
+    /// The largest IP packet that may be sent, in bytes (corosync's `netmtu`). At least 576; 9,216 by default. The
     /// links detect how much each path carries, up to this size.
     pub netmtu: u16,
     /// Time between two heartbeats to a peer. 100 ms by default; 10 ms to 2 s.
@@ -163,7 +163,7 @@ impl LinkSettings {
     pub const HEARTBEATS_PER_TIMEOUT: u32 = 3;
     /// The default priority of a link.
     pub const PRIORITY_DEFAULT: u8 = 1;
-    /// Minimum length of the cluster key in octets.
+    /// Minimum length of the cluster key in bytes.
     pub const KEY_BYTES_MIN: usize = 32;
 
     /// Settings with default values for the fields that have one.
@@ -182,7 +182,7 @@ impl LinkSettings {
         }
     }
 
-    /// The largest frame that, sealed, fits into one IPv4 packet of `netmtu` octets. Over IPv6 the limit is 20 octets
+    /// The largest frame that, sealed, fits into one IPv4 packet of `netmtu` bytes. Over IPv6 the limit is 20 bytes
     /// lower; there, the size that the links find for the path applies.
     pub fn frame_bytes_max(&self) -> usize {
         usize::from(self.netmtu).saturating_sub(IPV4_UDP_BYTES + OVERHEAD_BYTES)
@@ -251,16 +251,16 @@ impl LinkSettings {
     }
 }
 
-/// Length of an IPv4 and a UDP header in octets.
+/// Length of an IPv4 and a UDP header in bytes.
 const IPV4_UDP_BYTES: usize = 28;
 
 /// Why link settings are invalid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum LinkSettingsError {
     /// The key is too short to be secure.
-    #[error("the key has {have} octets, fewer than {}", LinkSettings::KEY_BYTES_MIN)]
+    #[error("the key has {have} bytes, fewer than {}", LinkSettings::KEY_BYTES_MIN)]
     KeyTooShort {
-        /// Its length in octets.
+        /// Its length in bytes.
         have: usize,
     },
     /// The largest packet is smaller than every path must carry.

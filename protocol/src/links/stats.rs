@@ -15,21 +15,21 @@ use crate::{
 pub struct Traffic {
     /// Number of datagrams.
     pub datagrams: u64,
-    /// Sum of their sizes in octets.
-    pub octets: u64,
+    /// Sum of their sizes in bytes.
+    pub bytes: u64,
 }
 
 impl Traffic {
     fn sum(parts: [Self; 4]) -> Self {
         parts.into_iter().fold(Self::default(), |sum, part| Self {
             datagrams: sum.datagrams.wrapping_add(part.datagrams),
-            octets: sum.octets.wrapping_add(part.octets),
+            bytes: sum.bytes.wrapping_add(part.bytes),
         })
     }
 
-    pub(super) fn count(&mut self, datagrams: usize, octets: usize) {
+    pub(super) fn count(&mut self, datagrams: usize, bytes: usize) {
         self.datagrams = self.datagrams.wrapping_add(datagrams as u64);
-        self.octets = self.octets.wrapping_add(datagrams as u64 * octets as u64);
+        self.bytes = self.bytes.wrapping_add(datagrams as u64 * bytes as u64);
     }
 }
 
@@ -228,7 +228,7 @@ pub struct PeerStatus {
     pub session: Option<BootId>,
     /// Quality of the best link to the peer.
     pub quality: Quality,
-    /// The largest frame that reaches the peer over all links in use, in octets; 0 while the peer is down.
+    /// The largest frame that reaches the peer over all links in use, in bytes; 0 while the peer is down.
     pub frame_bytes: usize,
     /// Set if the peer was refused and has no session since: the versions that it speaks, and when it was last refused.
     pub refused: Option<(Versions, Instant)>,
@@ -257,9 +257,9 @@ pub struct LinkStatus {
     pub lost_from_percent: u32,
     /// Share of link frames to the peer that are lost, in per cent, over the last ones.
     pub lost_to_percent: u32,
-    /// The largest IP packet known to reach the peer, in octets; `None` while the link is not connected.
+    /// The largest IP packet known to reach the peer, in bytes; `None` while the link is not connected.
     pub path_mtu: Option<usize>,
-    /// The largest frame that fits such a packet, in octets; 0 while the link is not connected.
+    /// The largest frame that fits such a packet, in bytes; 0 while the link is not connected.
     pub frame_bytes: usize,
     /// Counters.
     pub traffic: LinkTraffic,

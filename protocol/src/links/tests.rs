@@ -48,7 +48,7 @@ fn home(id: u32) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, u8::try_from(id).unwrap()], 5405))
 }
 
-/// The address on this link of the node that has `home` on link 0. The second octet is the number of the link.
+/// The address on this link of the node that has `home` on link 0. The second byte is the number of the link.
 fn on_link(home: SocketAddr, link: u8) -> SocketAddr {
     let SocketAddr::V4(address) = home else { return home };
     let [net, _, subnet, host] = address.ip().octets();
@@ -137,7 +137,7 @@ impl Host {
 struct Packet {
     from: SocketAddr,
     to: SocketAddr,
-    octets: Vec<u8>,
+    bytes: Vec<u8>,
 }
 
 /// Faults of the network; rates in thousandths of the packets.
@@ -285,7 +285,7 @@ impl World {
                 owners = vec![owners.swap_remove(turn)];
             }
             for host in owners {
-                host.handle(self.now, packet.from, &packet.octets);
+                host.handle(self.now, packet.from, &packet.bytes);
             }
         }
     }
@@ -315,7 +315,7 @@ impl World {
     }
 
     fn put_in_the_air(&mut self, packet: Packet) {
-        let len = packet.octets.len();
+        let len = packet.bytes.len();
         let is_stopped = self.cut_paths.contains(&(packet.from, packet.to))
             || self.weather.size_max > 0 && len > self.weather.size_max
             || self.narrow_from.is_some_and(|(from, size_max)| packet.from == from && len > size_max);
@@ -356,10 +356,10 @@ fn outgoing(links: &mut Links, from: SocketAddr) -> Vec<Packet> {
     let batch = links.transmits();
     let mut packets = Vec::new();
     for Transmit { to, start, len, .. } in batch.transmits() {
-        let octets = &batch.bytes()[*start..start + len];
+        let bytes = &batch.bytes()[*start..start + len];
         packets.extend(batch.addresses(*to).map(|to| {
             let from = on_link(from, to.link.get());
-            Packet { from, to: to.address, octets: octets.to_vec() }
+            Packet { from, to: to.address, bytes: bytes.to_vec() }
         }));
     }
     batch.clear();

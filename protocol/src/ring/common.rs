@@ -43,13 +43,13 @@ const DAMPING_TIMEOUTS: u32 = 3;
 /// Frames are cut from chunks of this size, so that not every frame needs an allocation.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Octets of a usual Ethernet packet.
+/// Bytes of a usual Ethernet packet.
 pub(super) const FRAME_BYTES_USUAL: usize = 1_500;
 
-/// At most so many octets of padding. A little more room than this is filled with the beginning of the next message.
+/// At most so many bytes of padding. A little more room than this is filled with the beginning of the next message.
 const PADDING_MAX: usize = 272;
 
-/// Octets of a frame that fits, sealed, into the smallest packet that every link carries: 576 octets.
+/// Bytes of a frame that fits, sealed, into the smallest packet that every link carries: 576 bytes.
 pub(super) const FRAME_BYTES_LEAST: usize = 496;
 
 /// Most fragments of a frame.
@@ -225,12 +225,12 @@ impl Common {
     }
 
     /// Copies a received frame into pooled memory, or a large one into memory of its own.
-    pub(super) fn keep(&mut self, octets: &[u8]) -> Bytes {
-        if octets.len() >= Assembler::LARGE_FRAME_BYTES {
-            return Bytes::copy_from_slice(octets);
+    pub(super) fn keep(&mut self, bytes: &[u8]) -> Bytes {
+        if bytes.len() >= Assembler::LARGE_FRAME_BYTES {
+            return Bytes::copy_from_slice(bytes);
         }
-        self.reserve(octets.len());
-        self.pool.extend_from_slice(octets);
+        self.reserve(bytes.len());
+        self.pool.extend_from_slice(bytes);
         self.pool.split().freeze()
     }
 
@@ -343,11 +343,11 @@ impl Common {
         let count = frame.len().div_ceil(room);
         let (id, total) = (digest(&frame), u8::try_from(count).unwrap_or(u8::MAX));
         if room + PART_HEAD_BYTES > self.settings.frame_bytes_max {
-            trace!(octets = frame.len(), "a control frame is too large to be sent");
+            trace!(bytes = frame.len(), "a control frame is too large to be sent");
             return 0;
         }
-        for (index, octets) in (0..total).zip(frame.chunks(room)) {
-            let part = self.build(|out| Part { id, index, count: total, octets }.encode(out));
+        for (index, bytes) in (0..total).zip(frame.chunks(room)) {
+            let part = self.build(|out| Part { id, index, count: total, bytes }.encode(out));
             self.send_over(routing, to, part);
         }
         u32::from(total)
@@ -362,7 +362,7 @@ impl Common {
         self.installed.high_seen = self.installed.high_seen.max(regular.head.seq);
         let (ring, seq) = (regular.head.ring, regular.head.seq);
         self.trace.note(|| TraceEvent::Held { ring, seq });
-        let frame = self.keep(regular.octets);
+        let frame = self.keep(regular.bytes);
         self.installed.insert(regular.head, frame);
     }
 
@@ -385,8 +385,8 @@ impl Common {
         self.trace.note(|| TraceEvent::Delivered { ring, seq, sender, guarantee });
         for entry in Entries::new(&slot.head, &slot.frame) {
             let message = match entry.fragment {
-                None => Some(Assembled { first: slot.frame.slice_ref(entry.octets), rest: Vec::new() }),
-                Some(fragment) => self.assembler.push(sender, fragment, &slot.frame, entry.octets),
+                None => Some(Assembled { first: slot.frame.slice_ref(entry.bytes), rest: Vec::new() }),
+                Some(fragment) => self.assembler.push(sender, fragment, &slot.frame, entry.bytes),
             };
             if let Some(Assembled { first: message, rest }) = message {
                 self.outputs.push_back(Output::Deliver(Delivery { sender, guarantee, message, rest }));
@@ -429,13 +429,13 @@ pub struct Visits {
     pub last: Instant,
 }
 
-/// What a frame counts in flow control: the usual Ethernet packets that its octets would fill. So a full window takes
+/// What a frame counts in flow control: the usual Ethernet packets that its bytes would fill. So a full window takes
 /// the same room in the receivers' buffers, whatever the size of frames.
 fn weight(frame: &[u8]) -> u32 {
     u32::try_from(frame.len().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX)
 }
 
-/// Octets of padding for a frame that others follow: the kernel takes datagrams of equal length in one go. A train fills its last
+/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length in one go. A train fills its last
 /// datagram. A single frame is padded only if it is a little shorter than the one `before`.
 fn padding(frame_bytes: usize, before: usize, path_bytes: usize) -> usize {
     if frame_bytes > path_bytes {

@@ -461,7 +461,7 @@ impl Operational {
             common.outputs.push_back(Output::CompareLinks(sender));
         }
         if seq > self.last.0 && common.installed.queue.has(seq) {
-            let amount = common.datagrams(regular.octets).max(regular.head.count.into());
+            let amount = common.datagrams(regular.bytes).max(regular.head.count.into());
             self.heard = self.heard.saturating_add(amount);
             let before = std::mem::replace(&mut self.last, (seq, sender)).1;
             if before != sender && before != common.me.node {

@@ -87,7 +87,7 @@ pub enum Output {
     SendTrain {
         /// The plain frame.
         frame: Bytes,
-        /// The largest frame that one datagram carries to all members, in octets.
+        /// The largest frame that one datagram carries to all members, in bytes.
         path_bytes: usize,
     },
     /// Compare the links to this member: a frame that it had sent was lost on its way here.
@@ -102,11 +102,11 @@ pub enum Output {
 
 /// The queue of messages that wait for the token is full. Nothing was queued.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("{bytes} octets do not fit into the send queue: {queued} of {max} are in use")]
+#[error("{bytes} bytes do not fit into the send queue: {queued} of {max} are in use")]
 pub struct QueueFull {
-    /// Octets of the message.
+    /// Bytes of the message.
     pub bytes: usize,
-    /// Octets in the queue.
+    /// Bytes in the queue.
     pub queued: usize,
     /// The limit.
     pub max: usize,

@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{node::Member, wire::Part};
 
-/// Most incomplete frames, and most octets of their fragments. Beyond either limit, the oldest frame is dropped.
+/// Most incomplete frames, and most bytes of their fragments. Beyond either limit, the oldest frame is dropped.
 const BEGUN_MAX: usize = 512;
 const BYTES_MAX: usize = 8 << 20;
 
@@ -42,9 +42,9 @@ impl Parts {
         let begun = self.begun.get_mut(place)?;
         let piece = begun.parts.get_mut(usize::from(part.index))?;
         if piece.is_none() {
-            *piece = Some(Bytes::copy_from_slice(part.octets));
-            begun.bytes += part.octets.len();
-            self.bytes += part.octets.len();
+            *piece = Some(Bytes::copy_from_slice(part.bytes));
+            begun.bytes += part.bytes.len();
+            self.bytes += part.bytes.len();
         }
         if begun.parts.iter().any(Option::is_none) {
             while self.begun.len() > BEGUN_MAX || self.bytes > BYTES_MAX {
@@ -55,7 +55,7 @@ impl Parts {
         let Begun { parts, bytes, .. } = self.begun.remove(place)?;
         self.bytes -= bytes;
         let mut frame = BytesMut::with_capacity(bytes);
-        parts.iter().flatten().for_each(|octets| frame.extend_from_slice(octets));
+        parts.iter().flatten().for_each(|data| frame.extend_from_slice(data));
         // If the path MTU has changed between two sendings, their fragments do not fit together. The next sending will.
         (digest(&frame) == part.id).then(|| frame.freeze())
     }
@@ -63,10 +63,10 @@ impl Parts {
 
 /// Distinguishes the frames of one sender. Members are trusted, so the digest need not resist deliberate collisions.
 pub(super) fn digest(frame: &[u8]) -> u64 {
-    let word = |octets: &[u8]| octets.iter().fold(0_u64, |word, octet| word << 8 | u64::from(*octet));
-    // FNV-1a (Fowler, Noll and Vo) over words instead of octets. The shift mixes the high bits into the low ones.
-    frame.chunks(8).fold(frame.len() as u64 ^ 0xcbf2_9ce4_8422_2325, |digest, octets| {
-        let mixed = (digest ^ word(octets)).wrapping_mul(0x0000_0100_0000_01b3);
+    let word = |bytes: &[u8]| bytes.iter().fold(0_u64, |word, byte| word << 8 | u64::from(*byte));
+    // FNV-1a (Fowler, Noll and Vo) over words instead of bytes. The shift mixes the high bits into the low ones.
+    frame.chunks(8).fold(frame.len() as u64 ^ 0xcbf2_9ce4_8422_2325, |digest, bytes| {
+        let mixed = (digest ^ word(bytes)).wrapping_mul(0x0000_0100_0000_01b3);
         mixed ^ mixed >> 32
     })
 }
@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn parts_come_in_any_order_and_what_is_lost_comes_with_the_next_sending() {
         let one = digest(b"abcdefghi");
-        let part = |id, index, octets| Part { id, index, count: 3, octets };
+        let part = |id, index, bytes| Part { id, index, count: 3, bytes };
         let mut parts = Parts::default();
         assert_eq!(parts.take(from(1), &part(one, 2, b"ghi")), None);
         assert_eq!(parts.take(from(1), &part(2, 0, b"uvw")), None, "another frame");
@@ -97,9 +97,9 @@ mod tests {
     #[test]
     fn fragments_of_two_sizes_are_never_put_together() {
         let id = digest(b"abcdefgh");
-        let part = |index, octets| Part { id, index, count: 3, octets };
+        let part = |index, bytes| Part { id, index, count: 3, bytes };
         let mut parts = Parts::default();
-        // The path carried four octets, then three: in both cases there are three fragments.
+        // The path carried four bytes, then three: in both cases there are three fragments.
         assert_eq!(parts.take(from(1), &part(0, b"abcd")), None);
         assert_eq!(parts.take(from(1), &part(1, b"def")), None);
         assert_eq!(parts.take(from(1), &part(2, b"gh")), None, "this is no frame that was sent");
@@ -111,10 +111,9 @@ mod tests {
     #[test]
     fn what_never_ends_takes_bounded_memory() {
         let mut parts = Parts::default();
-        let octets = vec![7; 60_000];
+        let bytes = vec![7; 60_000];
         for id in 0..10_000 {
-            parts
-                .take(from(id % 7), &Part { id, index: 0, count: 2, octets: &octets[..60_000 >> (id % 16)] });
+            parts.take(from(id % 7), &Part { id, index: 0, count: 2, bytes: &bytes[..60_000 >> (id % 16)] });
             assert!(parts.begun.len() <= BEGUN_MAX && parts.bytes <= BYTES_MAX);
         }
         let held: usize =

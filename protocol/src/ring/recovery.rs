@@ -121,7 +121,7 @@ impl Recovery {
                 let (ring, seq) = (regular.head.ring, regular.head.seq);
                 common.trace.note(|| TraceEvent::Held { ring, seq });
                 common.trace.meet(Point::EarlyFrame);
-                let frame = common.keep(regular.octets);
+                let frame = common.keep(regular.bytes);
                 self.early.insert(regular.head, frame);
             }
         } else if regular.head.ring == common.installed.ring && self.plan.has(regular.head.seq) {

@@ -51,11 +51,11 @@ pub struct RingSettings {
     pub trains_after: Option<u32>,
     /// Idle rotations before the token rests, at least one.
     pub seqno_unchanged_const: u32,
-    /// Largest frame in one datagram in octets, even if the paths carry larger ones (`Ring::handle_path`).
+    /// Largest frame in one datagram in bytes, even if the paths carry larger ones (`Ring::handle_path`).
     pub frame_bytes_max: usize,
-    /// Largest message in octets, head and body together.
+    /// Largest message in bytes, head and body together.
     pub message_bytes_max: usize,
-    /// Octets of messages that may wait for the token.
+    /// Bytes of messages that may wait for the token.
     pub send_queue_bytes_max: usize,
     /// Number of configured nodes besides this one. If it is zero, the node forms a ring at once and does not wait for
     /// peers.

@@ -190,10 +190,10 @@ impl Net {
             }
             self.now = self.now.max(next);
             if frame == Some(next) {
-                let (_, (from, to, octets)) = self.flying.pop_first().unwrap();
+                let (_, (from, to, bytes)) = self.flying.pop_first().unwrap();
                 if self.nodes.contains_key(&to) {
                     self.with(to, |ring, now| {
-                        ring.handle_frame(now, from, &octets).unwrap();
+                        ring.handle_frame(now, from, &bytes).unwrap();
                         ring.handle_drained(now);
                     });
                 }

@@ -1,4 +1,4 @@
-//! The AES-256-GCM suite, with two implementations of the cipher that write the same octets.
+//! The AES-256-GCM suite, with two implementations of the cipher that write the same bytes.
 //!
 //! | module | implementation | used for datagrams |
 //! |---|---|---|
@@ -45,7 +45,7 @@ pub(super) struct AesGcmCipher {
 }
 
 impl AesGcmCipher {
-    /// Uses 32 octets as the key and 12 as the initialisation vector.
+    /// Uses 32 bytes as the key and 12 as the initialisation vector.
     pub(super) fn new(material: &[u8; 44]) -> Self {
         let (key, rest) = material.split_first_chunk::<32>().expect("44 is more than 32");
         let iv = rest.first_chunk::<12>().expect("44 less 32 is 12");
@@ -77,8 +77,8 @@ impl AesGcmCipher {
     pub(super) fn nonce(&self, number: u64, Salt(salt): Salt) -> [u8; 12] {
         let mut nonce = *self.iv;
         let [.., a, b, c, d] = number.to_be_bytes();
-        for (octet, bits) in nonce.iter_mut().zip([a, b, c, d].into_iter().chain(salt.to_be_bytes())) {
-            *octet ^= bits;
+        for (byte, bits) in nonce.iter_mut().zip([a, b, c, d].into_iter().chain(salt.to_be_bytes())) {
+            *byte ^= bits;
         }
         nonce
     }

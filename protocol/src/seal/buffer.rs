@@ -8,9 +8,9 @@ use crate::node::NodeId;
 /// Datagrams of one batch. [`Sealer::seal`](super::Sealer::seal) seals those that are only laid out.
 #[derive(Debug, Default)]
 pub struct SealBuffer {
-    pub(super) octets: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     pub(super) drafts: Vec<Draft>,
-    /// Datagrams that are cut when they are sealed: the place of all their segments, and the octets of one.
+    /// Datagrams that are cut when they are sealed: the place of all their segments, and the bytes of one.
     pub(super) trains: Vec<(Range<usize>, usize)>,
 }
 
@@ -44,20 +44,20 @@ impl SealBuffer {
     }
 
     fn place(&mut self, frame: &[u8]) -> Range<usize> {
-        let start = self.octets.len();
-        self.octets.extend_from_slice(&[0; Header::BYTES]);
-        self.octets.extend_from_slice(frame);
-        self.octets.extend_from_slice(&[0; TAG_BYTES]);
-        start..self.octets.len()
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(&[0; Header::BYTES]);
+        self.bytes.extend_from_slice(frame);
+        self.bytes.extend_from_slice(&[0; TAG_BYTES]);
+        start..self.bytes.len()
     }
 
     /// Appends a copy of a datagram that another node has sealed, and returns its range.
     pub fn copy(&mut self, sealed: &Sealed<'_>) -> Range<usize> {
-        let start = self.octets.len();
-        self.octets.extend_from_slice(&sealed.head);
-        self.octets.extend_from_slice(sealed.text);
-        self.octets.extend_from_slice(&sealed.tag);
-        start..self.octets.len()
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(&sealed.head);
+        self.bytes.extend_from_slice(sealed.text);
+        self.bytes.extend_from_slice(&sealed.tag);
+        start..self.bytes.len()
     }
 
     /// Makes a [train](super::train) of the datagram at `place`, which was appended last. Returns the ranges of its segments. Each has
@@ -70,7 +70,7 @@ impl SealBuffer {
         let segments = (place.len() - Header::BYTES).div_ceil(datagram_bytes - Header::BYTES);
         let end = place.end + (segments - 1) * Header::BYTES;
         if segments > 1 {
-            self.octets.resize(end, 0);
+            self.bytes.resize(end, 0);
             self.trains.push((place.start..end, datagram_bytes));
         }
         (place.start..end).step_by(datagram_bytes).map(move |start| start..end.min(start + datagram_bytes))
@@ -78,24 +78,24 @@ impl SealBuffer {
 
     /// Removes the datagram at `place`, which was appended last.
     pub fn take_back(&mut self, place: &Range<usize>) {
-        self.octets.truncate(place.start);
+        self.bytes.truncate(place.start);
     }
 
     /// The sealed datagrams.
     ///
     /// # Panics
     /// If one of them is not sealed: its frame would be sent in clear.
-    pub fn octets(&self) -> &[u8] {
+    pub fn bytes(&self) -> &[u8] {
         assert!(
             self.drafts.is_empty() && self.trains.is_empty(),
             "datagrams are sealed before they are read"
         );
-        &self.octets
+        &self.bytes
     }
 
     /// Removes all datagrams and keeps the allocated memory.
     pub fn clear(&mut self) {
-        self.octets.clear();
+        self.bytes.clear();
         self.drafts.clear();
         self.trains.clear();
     }

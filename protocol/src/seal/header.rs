@@ -74,9 +74,9 @@ impl Class {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Salt(pub u64);
 
-/// The first octets of every datagram, in clear and covered by its tag. Numbers are big-endian.
+/// The first bytes of every datagram, in clear and covered by its tag. Numbers are big-endian.
 ///
-/// | octets  | field       | note                                                       |
+/// | bytes  | field       | note                                                       |
 /// |---------|-------------|------------------------------------------------------------|
 /// | 0       | version     | upper four bits, 2                                         |
 /// | 0       | suite       | lower four bits, [`Suite`]                                 |
@@ -121,9 +121,9 @@ pub struct Header {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum HeaderError {
     /// The datagram is shorter than header and tag.
-    #[error("{have} octets are too few for a sealed datagram")]
+    #[error("{have} bytes are too few for a sealed datagram")]
     TooShort {
-        /// The datagram's length in octets.
+        /// The datagram's length in bytes.
         have: usize,
     },
     /// The datagram has another version of this protocol, or belongs to another protocol.
@@ -151,19 +151,19 @@ pub enum HeaderError {
     #[error("the sender is node 0")]
     NoSender,
     /// The datagram is marked as a segment of a train, and cannot be one.
-    #[error("no train has a segment {index} of {count} with {bytes} octets")]
+    #[error("no train has a segment {index} of {count} with {bytes} bytes")]
     Segment {
         /// The number of the segment, from 0.
         index: u8,
         /// The number of segments.
         count: u8,
-        /// Octets behind the header.
+        /// Bytes behind the header.
         bytes: usize,
     },
 }
 
 impl Header {
-    /// Length of the header in octets.
+    /// Length of the header in bytes.
     pub const BYTES: usize = 36;
     /// The protocol version. It covers the header and everything inside the datagram.
     pub const VERSION: u8 = 2;
@@ -173,27 +173,27 @@ impl Header {
 
     /// Encodes the header.
     pub fn encode(&self) -> [u8; Self::BYTES] {
-        let mut octets = [0; Self::BYTES];
-        octets[0] = Self::VERSION << 4 | self.suite.code();
-        octets[1] = self.class.code();
-        octets[2..4].copy_from_slice(&self.cluster_tag.to_be_bytes());
-        octets[4] = self.epoch;
-        octets[5] = if self.addressed { Self::FLAG_ADDRESSED } else { 0 };
-        octets[5] |= if self.relayed { Self::FLAG_RELAYED } else { 0 };
-        octets[6..8].copy_from_slice(&self.stamp.to_be_bytes());
-        octets[8..12].copy_from_slice(&self.sender.get().to_be_bytes());
-        octets[12..20].copy_from_slice(&self.session.0.to_be_bytes());
-        octets[20..28].copy_from_slice(&self.number.to_be_bytes());
-        octets[28..36].copy_from_slice(&self.salt.0.to_be_bytes());
-        octets
+        let mut bytes = [0; Self::BYTES];
+        bytes[0] = Self::VERSION << 4 | self.suite.code();
+        bytes[1] = self.class.code();
+        bytes[2..4].copy_from_slice(&self.cluster_tag.to_be_bytes());
+        bytes[4] = self.epoch;
+        bytes[5] = if self.addressed { Self::FLAG_ADDRESSED } else { 0 };
+        bytes[5] |= if self.relayed { Self::FLAG_RELAYED } else { 0 };
+        bytes[6..8].copy_from_slice(&self.stamp.to_be_bytes());
+        bytes[8..12].copy_from_slice(&self.sender.get().to_be_bytes());
+        bytes[12..20].copy_from_slice(&self.session.0.to_be_bytes());
+        bytes[20..28].copy_from_slice(&self.number.to_be_bytes());
+        bytes[28..36].copy_from_slice(&self.salt.0.to_be_bytes());
+        bytes
     }
 
     /// Decodes a header.
     ///
     /// # Errors
     /// If it is not a valid header of this version.
-    pub fn decode(octets: &[u8; Self::BYTES]) -> Result<Self, HeaderError> {
-        let [version, class, tag0, tag1, epoch, flags, stamp0, stamp1, a0, a1, a2, a3, rest @ ..] = octets;
+    pub fn decode(bytes: &[u8; Self::BYTES]) -> Result<Self, HeaderError> {
+        let [version, class, tag0, tag1, epoch, flags, stamp0, stamp1, a0, a1, a2, a3, rest @ ..] = bytes;
         let (session, rest) = rest.split_at(8);
         let (number, salt) = rest.split_at(8);
         if version >> 4 != Self::VERSION {
@@ -219,16 +219,16 @@ impl Header {
     }
 }
 
-/// The number in up to eight octets.
-fn be_u64(octets: &[u8]) -> u64 {
-    octets.iter().fold(0, |number, octet| number << 8 | u64::from(*octet))
+/// The number in up to eight bytes.
+fn be_u64(bytes: &[u8]) -> u64 {
+    bytes.iter().fold(0, |number, byte| number << 8 | u64::from(*byte))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const OCTETS: [u8; 36] = [
+    const BYTES: [u8; 36] = [
         0x21, 0x01, 0xab, 0xcd, 0x00, 0x01, 0x07,
         0x08, // version 2 suite 1, class, tag, epoch, flags, stamp
         0x00, 0x00, 0x01, 0x02, // sender 258
@@ -254,23 +254,23 @@ mod tests {
     }
 
     #[test]
-    fn a_header_is_these_octets() {
-        assert_eq!(header().encode(), OCTETS);
-        assert_eq!(Header::decode(&OCTETS), Ok(header()));
+    fn a_header_is_these_bytes() {
+        assert_eq!(header().encode(), BYTES);
+        assert_eq!(Header::decode(&BYTES), Ok(header()));
     }
 
     #[test]
     fn what_means_nothing_is_named() {
-        let with = |at: usize, octet: u8| {
-            let mut octets = OCTETS;
-            octets[at] = octet;
-            Header::decode(&octets)
+        let with = |at: usize, byte: u8| {
+            let mut bytes = BYTES;
+            bytes[at] = byte;
+            Header::decode(&bytes)
         };
         assert_eq!(with(0, 0x11), Err(HeaderError::Version { version: 1 }));
         assert_eq!(with(0, 0x2f), Err(HeaderError::Suite { code: 15 }));
         assert_eq!(with(1, 2), Err(HeaderError::Class { code: 2 }));
         assert_eq!(with(5, 0x03), Err(HeaderError::Reserved));
-        let mut nobody = OCTETS;
+        let mut nobody = BYTES;
         nobody[8..12].fill(0);
         assert_eq!(Header::decode(&nobody), Err(HeaderError::NoSender));
     }

@@ -5,9 +5,9 @@
 //! session     = Expand(root,    "totem session 1"    | suite u8 | sender u32 | boot u64, 32)
 //! generation  = Expand(session, "totem generation 1" | number >> 26 as u64, 44) = key 32 | iv 12
 //! fingerprint = Expand(root,    "totem fingerprint 1", 8)
-//! epoch       = first octet of the fingerprint
+//! epoch       = first byte of the fingerprint
 //! stamp key   = Expand(root,    "totem stamp 1", 16)
-//! tag         = first two octets of Expand(Extract(salt = "totem cluster tag 1", cluster name), "", 2)
+//! tag         = first two bytes of Expand(Extract(salt = "totem cluster tag 1", cluster name), "", 2)
 //! ```
 //!
 //! Numbers are big-endian. The suite is part of the derivation, so no key is used with two algorithms. Keys are wiped
@@ -76,7 +76,7 @@ impl ClusterSecret {
         self.fingerprint
     }
 
-    /// The octet in headers that selects the key. Two keys have the same octet once in 256 times.
+    /// The byte in headers that selects the key. Two keys have the same byte once in 256 times.
     pub const fn epoch(&self) -> u8 {
         self.fingerprint.0.to_be_bytes()[0]
     }
@@ -160,16 +160,16 @@ fn cluster_tag(cluster_name: &str) -> u16 {
     let mut tag = [0; 2];
     Hkdf::<Sha256>::new(Some(b"totem cluster tag 1"), cluster_name.as_bytes())
         .expand(&[], &mut tag)
-        .expect("two octets are within HKDF's limit");
+        .expect("two bytes are within HKDF's limit");
     u16::from_be_bytes(tag)
 }
 
 fn expand<const N: usize>(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; N]> {
     let mut derived = Zeroizing::new([0; N]);
     Hkdf::<Sha256>::from_prk(secret)
-        .expect("32 octets are a key for SHA-256")
+        .expect("32 bytes are a key for SHA-256")
         .expand_multi_info(info, derived.as_mut_slice())
-        .expect("a few dozen octets are within HKDF's limit");
+        .expect("a few dozen bytes are within HKDF's limit");
     derived
 }
 

@@ -30,13 +30,13 @@ impl Stamper {
 
     /// The stamp of an encoded header. The header's own stamp does not matter.
     pub(super) fn stamp(&self, head: &[u8; Header::BYTES]) -> u16 {
-        let mut octets = [0; 16];
-        octets[..2].copy_from_slice(&head[..2]);
-        octets[2..4].copy_from_slice(&head[4..6]);
-        octets[4..].copy_from_slice(&head[8..20]);
-        let mut block = Block::from(octets);
+        let mut bytes = [0; 16];
+        bytes[..2].copy_from_slice(&head[..2]);
+        bytes[2..4].copy_from_slice(&head[4..6]);
+        bytes[4..].copy_from_slice(&head[8..20]);
+        let mut block = Block::from(bytes);
         self.0.encrypt_block(&mut block);
-        block.iter_mut().zip(&head[20..]).for_each(|(octet, more)| *octet ^= more);
+        block.iter_mut().zip(&head[20..]).for_each(|(byte, more)| *byte ^= more);
         self.0.encrypt_block(&mut block);
         u16::from_be_bytes([block[0], block[1]])
     }

@@ -85,7 +85,7 @@ fn keys_are_derived_as_documented() {
 }
 
 #[test]
-fn datagrams_are_these_octets() {
+fn datagrams_are_these_bytes() {
     // Computed with AES, GHASH and HMAC of other implementations: key 00..1f, cluster "alpha", node 3.
     let mut aes = Sealer::new(&cluster(&Protection::Aes256Gcm(key(0))), sender());
     aes.skip_to((1 << 26) + 7);
@@ -390,7 +390,7 @@ fn the_former_cluster_key_cannot_continue_a_session() {
 }
 
 #[test]
-fn two_cluster_keys_with_the_same_octet_in_headers_are_told_apart() {
+fn two_cluster_keys_with_the_same_byte_in_headers_are_told_apart() {
     for [before, after] in changes(SAME_EPOCH) {
         assert_eq!(before.epoch(), after.epoch());
         let mut sealer = Sealer::new(&before, sender());
@@ -415,19 +415,19 @@ fn a_batch_has_no_gaps_and_its_room_is_reused() {
     assert_eq!((first.start, first.end, second.end), (0, second.start, 2 * (HELLO.len() + OVERHEAD_BYTES)));
     pair.sealer.seal(SALT, &mut batch);
     // What follows in the same batch may get another salt, and leaves the rest as it is.
-    let before = batch.octets().to_vec();
+    let before = batch.bytes().to_vec();
     let third = batch.lay_out(Class::Frame, None, HELLO);
     pair.sealer.seal(Salt(1), &mut batch);
-    assert_eq!(batch.octets()[..second.end], before);
+    assert_eq!(batch.bytes()[..second.end], before);
     for place in [first, second, third] {
-        let datagram = batch.octets()[place].to_vec();
+        let datagram = batch.bytes()[place].to_vec();
         assert_eq!(pair.open(&datagram).unwrap(), HELLO);
     }
-    let (place, room) = (batch.octets().as_ptr(), batch.octets.capacity());
+    let (place, room) = (batch.bytes().as_ptr(), batch.bytes.capacity());
     batch.clear();
     batch.lay_out(Class::Frame, None, HELLO);
     pair.sealer.seal(SALT, &mut batch);
-    assert_eq!((batch.octets().as_ptr(), batch.octets.capacity()), (place, room));
+    assert_eq!((batch.bytes().as_ptr(), batch.bytes.capacity()), (place, room));
 }
 
 #[test]
@@ -435,7 +435,7 @@ fn a_batch_has_no_gaps_and_its_room_is_reused() {
 fn nothing_is_read_in_clear() {
     let mut batch = SealBuffer::default();
     batch.lay_out(Class::Frame, None, HELLO);
-    batch.octets();
+    batch.bytes();
 }
 
 #[test]
@@ -446,7 +446,7 @@ fn a_key_changes_between_laying_out_and_sealing() {
     batch.lay_out(Class::Frame, None, HELLO);
     sealer.change_key(&secrets[1]);
     sealer.seal(SALT, &mut batch);
-    let mut datagram = batch.octets().to_vec();
+    let mut datagram = batch.bytes().to_vec();
     assert_eq!(Sealed::parse(&mut datagram).unwrap().open_once(&secrets[1], node(9)).unwrap(), HELLO);
 }
 
@@ -468,7 +468,7 @@ fn a_memory_that_is_set_back_uses_no_nonce_twice() {
     };
     assert!(shown(twins([1, 2], [&known, &secret])) < 8);
     assert_eq!(shown(twins([1, 1], [&known, &secret])), 64, "this is what the salt prevents");
-    // A copy that already has the salt has the whole batch, and seals the same octets again.
+    // A copy that already has the salt has the whole batch, and seals the same bytes again.
     let [one, other] = twins([1, 1], [&secret, &secret]);
     assert_eq!(one, other);
 }
@@ -487,7 +487,7 @@ fn a_stamp_belongs_to_one_key_and_one_header() {
     for at in [4, 11, 12, 19, 20, 27, 28, 35] {
         let mut changed = good.clone();
         changed[at] ^= 1;
-        assert!(!is_stamped(&changed, &ours), "octet {at}");
+        assert!(!is_stamped(&changed, &ours), "byte {at}");
     }
     let header = Sealed::parse(&mut good.clone()).unwrap().header;
     assert!(ours.sign().is_on(&header));
@@ -496,11 +496,11 @@ fn a_stamp_belongs_to_one_key_and_one_header() {
 
 proptest! {
     #[test]
-    fn any_octets_are_refused_without_a_panic(octets in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn any_bytes_are_refused_without_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
         let cluster = cluster(&suites()[0]);
         let mut opener = Opener::after(&cluster, sender(), 0);
-        let mut octets = octets;
-        if let Ok(sealed) = Sealed::parse(&mut octets) {
+        let mut bytes = bytes;
+        if let Ok(sealed) = Sealed::parse(&mut bytes) {
             prop_assert!(opener.open(sealed, node(9)).is_err());
         }
     }

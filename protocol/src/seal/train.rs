@@ -10,13 +10,13 @@
 //!
 //! Each segment repeats the [`Header`], with these differences:
 //!
-//! | octet | field | note                                   |
+//! | byte | field | note                                   |
 //! |-------|-------|----------------------------------------|
 //! | 5     | flags | 0x04 is set in addition                |
 //! | 6     | index | of the segment, from 0                 |
 //! | 7     | count | of segments, from 2 to [`SEGMENTS_MAX`] |
 //!
-//! A segment has no tag of its own. Its octets are only copied, until the whole is opened like any other datagram. So a forged
+//! A segment has no tag of its own. Its bytes are only copied, until the whole is opened like any other datagram. So a forged
 //! segment can spoil a train, but it cannot change a frame.
 
 use super::{Header, HeaderError, OVERHEAD_BYTES, TAG_BYTES};
@@ -60,11 +60,11 @@ pub fn sealed_head(head: &[u8; Header::BYTES]) -> [u8; Header::BYTES] {
 }
 
 /// The train that is arriving over one link. Segments must come in their order. Otherwise the train is lost, and the ring
-/// retransmits its frame. It holds at most [`FRAME_BYTES_MAX`] octets, with header and tag.
+/// retransmits its frame. It holds at most [`FRAME_BYTES_MAX`] bytes, with header and tag.
 #[derive(Debug, Default)]
 pub struct Reassembly {
     /// The header, and the pieces so far. Empty between two trains.
-    octets: Vec<u8>,
+    bytes: Vec<u8>,
     /// The index of the next segment.
     next: u8,
     shape: Shape,
@@ -74,7 +74,7 @@ pub struct Reassembly {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct Shape {
     segments: usize,
-    /// Octets of each segment. The last one may be shorter.
+    /// Bytes of each segment. The last one may be shorter.
     datagram_bytes: usize,
 }
 
@@ -97,29 +97,29 @@ impl Reassembly {
     pub fn take(&mut self, segment: &Segment<'_>, whole: &mut Vec<u8>) -> Arrival {
         let Segment { head, index, count, piece } = *segment;
         let shape = Shape { segments: count.into(), datagram_bytes: Header::BYTES + piece.len() };
-        if self.octets.first_chunk() != Some(&head) {
+        if self.bytes.first_chunk() != Some(&head) {
             if index > 0 {
                 return Arrival::Ignored;
             }
-            self.octets.clear();
-            self.octets.extend_from_slice(&head);
+            self.bytes.clear();
+            self.bytes.extend_from_slice(&head);
             (self.next, self.shape) = (0, shape);
         }
         let is_last = index + 1 == count;
         let is_short_end = is_last
             && shape.segments == self.shape.segments
             && shape.datagram_bytes < self.shape.datagram_bytes;
-        let fits = self.octets.len() + piece.len() <= FRAME_BYTES_MAX + OVERHEAD_BYTES;
+        let fits = self.bytes.len() + piece.len() <= FRAME_BYTES_MAX + OVERHEAD_BYTES;
         if index != self.next || !(shape == self.shape || is_short_end) || !fits {
             return Arrival::Ignored;
         }
-        self.octets.extend_from_slice(piece);
+        self.bytes.extend_from_slice(piece);
         self.next += 1;
         if !is_last {
             return Arrival::Taken;
         }
-        std::mem::swap(&mut self.octets, whole);
-        self.octets.clear();
+        std::mem::swap(&mut self.bytes, whole);
+        self.bytes.clear();
         Arrival::Complete { segments: shape.segments }
     }
 }
@@ -129,7 +129,7 @@ pub const fn segments(frame_bytes: usize, path_bytes: usize) -> usize {
     (frame_bytes + TAG_BYTES).div_ceil(path_bytes + TAG_BYTES)
 }
 
-/// Octets of the frame that fills so many datagrams, at least one.
+/// Bytes of the frame that fills so many datagrams, at least one.
 pub const fn frame_bytes(segments: usize, path_bytes: usize) -> usize {
     segments * (path_bytes + TAG_BYTES) - TAG_BYTES
 }
@@ -139,27 +139,27 @@ pub fn segments_max(path_bytes: usize) -> usize {
     ((FRAME_BYTES_MAX + TAG_BYTES) / (path_bytes + TAG_BYTES)).clamp(1, SEGMENTS_MAX)
 }
 
-/// Cuts a sealed datagram into segments, in place. It lies at the start of `octets`, which has the length of all segments.
-pub(super) fn cut(octets: &mut [u8], datagram_bytes: usize) {
-    let mut head = *octets.first_chunk::<{ Header::BYTES }>().expect("a sealed datagram has a header");
-    let count = octets.len().div_ceil(datagram_bytes);
+/// Cuts a sealed datagram into segments, in place. It lies at the start of `bytes`, which has the length of all segments.
+pub(super) fn cut(bytes: &mut [u8], datagram_bytes: usize) {
+    let mut head = *bytes.first_chunk::<{ Header::BYTES }>().expect("a sealed datagram has a header");
+    let count = bytes.len().div_ceil(datagram_bytes);
     head[FLAGS] |= FLAG_SEGMENT;
     head[COUNT] = u8::try_from(count).expect("links send no more than SEGMENTS_MAX");
     // From the end, because each piece moves into the place of the next one.
     for index in (0..head[COUNT]).rev() {
         let start = usize::from(index) * datagram_bytes;
-        let (piece, end) = (start + Header::BYTES, octets.len().min(start + datagram_bytes));
+        let (piece, end) = (start + Header::BYTES, bytes.len().min(start + datagram_bytes));
         let shift = usize::from(index) * Header::BYTES;
-        octets.copy_within(piece - shift..end - shift, piece);
+        bytes.copy_within(piece - shift..end - shift, piece);
         head[INDEX] = index;
-        octets[start..piece].copy_from_slice(&head);
+        bytes[start..piece].copy_from_slice(&head);
     }
 }
 
 /// Most datagrams of a train. With more, little work is left to share, and one loss costs more.
 pub const SEGMENTS_MAX: usize = 16;
 
-/// Most octets of a frame in a train. It stays in a processor's first cache while it is reassembled and opened.
+/// Most bytes of a frame in a train. It stays in a processor's first cache while it is reassembled and opened.
 pub const FRAME_BYTES_MAX: usize = 27 * 1024;
 
 /// Places in the header. Index and count are where link frames have their stamp.

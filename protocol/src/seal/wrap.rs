@@ -3,7 +3,7 @@
 //! It needs protection of its own: with the suite HMAC-SHA256 frames are not encrypted, and frames stay in memory for a
 //! while. Whoever has the present key can open it.
 //!
-//! | octets | field       | note                                                             |
+//! | bytes | field       | note                                                             |
 //! |--------|-------------|------------------------------------------------------------------|
 //! | 0..8   | fingerprint | of the new key; a node that has it already need not open the rest |
 //! | 8..20  | nonce       | random                                                           |
@@ -17,7 +17,7 @@ use super::{
     aes_gcm::{Aead, portable::Aes256Gcm},
 };
 
-/// Octets before the encrypted key.
+/// Bytes before the encrypted key.
 const HEAD_BYTES: usize = 20;
 
 impl ClusterSecret {
@@ -47,7 +47,7 @@ impl ClusterSecret {
 impl Fingerprint {
     /// The fingerprint of a wrapped key, not authenticated.
     pub fn of_wrapped(wrapped: &[u8]) -> Option<Self> {
-        wrapped.first_chunk().map(|octets| Self(u64::from_be_bytes(*octets)))
+        wrapped.first_chunk().map(|bytes| Self(u64::from_be_bytes(*bytes)))
     }
 }
 
@@ -75,8 +75,8 @@ mod tests {
         for at in 0..wrapped.len() {
             let mut changed = wrapped.clone();
             changed[at] ^= 1;
-            assert!(secret(7).unwrap_key(&changed).is_none(), "octet {at}");
-            assert!(secret(7).unwrap_key(&wrapped[..at]).is_none(), "{at} octets");
+            assert!(secret(7).unwrap_key(&changed).is_none(), "byte {at}");
+            assert!(secret(7).unwrap_key(&wrapped[..at]).is_none(), "{at} bytes");
         }
     }
 }

@@ -8,21 +8,21 @@ use crate::{
     ring_id::RingId,
 };
 
-/// Maximum size of a report's bit map in octets. It has one bit for each place between aru and the highest place seen.
+/// Maximum size of a report's bit map in bytes. It has one bit for each place between aru and the highest place seen.
 const HELD_BYTES_MAX: usize = 2048;
 
-/// Maximum number of octets that a later version may add to a report.
+/// Maximum number of bytes that a later version may add to a report.
 const MORE_BYTES_MAX: usize = 1024;
 
 /// The commit token visits the members of the new ring twice. In the first rotation each member adds a report about its
 /// old ring. In the second rotation all members read the reports (Amir et al. 1995, section 4.3).
 ///
-/// | octets | field | note                                                    |
+/// | bytes | field | note                                                    |
 /// |--------|-------|---------------------------------------------------------|
 /// | 0..16  | ring  | the new [`RingId`]                                      |
 /// | 16..20 | hop   | grows by one at every hop; identifies resent tokens     |
 /// | 20..22 | count | of the members, at most [`MEMBERS_MAX`]                 |
-/// | ..     | entries | 12 for the member, 2 = octets of its report, or 0 if it has not reported yet, then the report |
+/// | ..     | entries | 12 for the member, 2 = bytes of its report, or 0 if it has not reported yet, then the report |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CommitToken {
     /// The new ring.
@@ -44,7 +44,7 @@ pub struct CommitEntry {
 
 /// A member's report about its old ring, and its terms for the new one.
 ///
-/// | octets | field        | note                                                           |
+/// | bytes | field        | note                                                           |
 /// |--------|--------------|----------------------------------------------------------------|
 /// | 0..4   | features     | of [`Terms`]                                                   |
 /// | 4..8   | window       | of [`Terms`]                                                   |
@@ -55,7 +55,7 @@ pub struct CommitEntry {
 /// | 48..56 | high_seen    | the highest place that it has seen                             |
 /// | 56..58 | count        | obligations, at most [`MEMBERS_MAX`]                           |
 /// | ..     | obligations  | 4 each, ascending                                              |
-/// | ..     | held         | 2 = octets of the bit map, then the bit map                    |
+/// | ..     | held         | 2 = bytes of the bit map, then the bit map                    |
 /// | ..     | more         | what a later version has added, at most 1,024                  |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CommitReport {
@@ -130,15 +130,15 @@ impl Held {
         if self.0.len() <= offset / 8 {
             self.0.resize(offset / 8 + 1, 0);
         }
-        if let Some(octet) = self.0.get_mut(offset / 8) {
-            *octet |= 1 << (offset % 8);
+        if let Some(byte) = self.0.get_mut(offset / 8) {
+            *byte |= 1 << (offset % 8);
         }
     }
 
     /// Whether the place `aru + 1 + offset` is in the set.
     pub fn contains(&self, offset: u64) -> bool {
-        let octet = usize::try_from(offset / 8).ok().and_then(|i| self.0.get(i));
-        octet.is_some_and(|octet| octet >> (offset % 8) & 1 == 1)
+        let byte = usize::try_from(offset / 8).ok().and_then(|i| self.0.get(i));
+        byte.is_some_and(|byte| byte >> (offset % 8) & 1 == 1)
     }
 }
 
@@ -173,8 +173,8 @@ impl CommitToken {
             out.put_u16(0);
             if let Some(report) = &entry.report {
                 report.encode(out);
-                let octets = u16::try_from(out.len() - start - 2).expect("all parts of a report have limits");
-                out[start..start + 2].copy_from_slice(&octets.to_be_bytes());
+                let bytes = u16::try_from(out.len() - start - 2).expect("all parts of a report have limits");
+                out[start..start + 2].copy_from_slice(&bytes.to_be_bytes());
             }
         }
     }
@@ -190,7 +190,7 @@ impl CommitToken {
             let member = from.member()?;
             let report = match usize::from(from.u16()?) {
                 0 => None,
-                octets => Some(CommitReport::decode(Reader::new(kind, from.take(octets)?))?),
+                bytes => Some(CommitReport::decode(Reader::new(kind, from.take(bytes)?))?),
             };
             entries.push(CommitEntry { member, report });
         }
@@ -235,8 +235,8 @@ impl CommitReport {
         let count = from.count(MEMBERS_MAX, 4)?;
         let obligations = (0..count).map(|_| from.node()).collect::<Result<Vec<_>, _>>()?;
         super::check_sorted(kind, &obligations)?;
-        let octets = from.count(HELD_BYTES_MAX, 1)?;
-        let held = Held(from.take(octets)?.to_vec());
+        let bytes = from.count(HELD_BYTES_MAX, 1)?;
+        let held = Held(from.take(bytes)?.to_vec());
         let count = from.remaining();
         if count > MORE_BYTES_MAX {
             return Err(FrameError::TooMany { kind, count, max: MORE_BYTES_MAX });

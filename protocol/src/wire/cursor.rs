@@ -17,8 +17,8 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    pub(crate) fn new(kind: FrameKind, octets: &'a [u8]) -> Self {
-        Self { kind, rest: octets }
+    pub(crate) fn new(kind: FrameKind, bytes: &'a [u8]) -> Self {
+        Self { kind, rest: bytes }
     }
 
     pub(crate) fn take(&mut self, need: usize) -> Result<&'a [u8], FrameError> {
@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn u8(&mut self) -> Result<u8, FrameError> {
-        self.array::<1>().map(|[octet]| octet)
+        self.array::<1>().map(|[byte]| byte)
     }
 
     pub(crate) fn u16(&mut self) -> Result<u16, FrameError> {
@@ -70,8 +70,8 @@ impl<'a> Reader<'a> {
         Ok(RingId { seq: RingSeq(self.u64()?), rep: self.node()?, nonce: self.u32()? })
     }
 
-    /// Reads a count of items that follow, each of at least `item_bytes` octets. The count is compared with its limit
-    /// and with the octets left, so that a forged count cannot cause a large allocation.
+    /// Reads a count of items that follow, each of at least `item_bytes` bytes. The count is compared with its limit
+    /// and with the bytes left, so that a forged count cannot cause a large allocation.
     pub(crate) fn count(&mut self, max: usize, item_bytes: usize) -> Result<usize, FrameError> {
         let count = usize::from(self.u16()?);
         if count > max {

@@ -7,7 +7,7 @@ use crate::ring_id::RingId;
 
 /// A request for the token, which may rest at another member.
 ///
-/// Body: the ring's id, then the token's `token_seq` (8 octets).
+/// Body: the ring's id, then the token's `token_seq` (8 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct HoldCancel {
     /// The sender's ring.
@@ -26,7 +26,7 @@ pub struct Leave {
 
 /// The acknowledgement of a duplicate token, so that the predecessor stops resending it.
 ///
-/// Body: the ring's id, then the token's `token_seq` (8 octets).
+/// Body: the ring's id, then the token's `token_seq` (8 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct TokenAck {
     /// The token's ring.
@@ -37,7 +37,7 @@ pub struct TokenAck {
 
 /// A call to the other members of a ring, or an answer to it. Either shows that its sender is in the ring.
 ///
-/// Body: the ring's id, the time of the call (8 octets), and flags (1 octet): 1 for an answer, 2 if its sender waits for the
+/// Body: the ring's id, the time of the call (8 bytes), and flags (1 byte): 1 for an answer, 2 if its sender waits for the
 /// caller.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RollCall {

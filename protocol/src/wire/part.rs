@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::{FrameError, FrameKind, Reader, put_head};
 
-/// Octets before the fragment's content, frame head included.
+/// Bytes before the fragment's content, frame head included.
 pub const PART_HEAD_BYTES: usize = 12;
 
 /// A fragment of a frame that does not fit one datagram.
@@ -14,7 +14,7 @@ pub const PART_HEAD_BYTES: usize = 12;
 /// complete the old ones. If the path MTU has changed in between, they do not fit: the digest shows that, and the receiver
 /// drops them and waits for the next sending.
 ///
-/// | octets | field | note                                       |
+/// | bytes | field | note                                       |
 /// |--------|-------|--------------------------------------------|
 /// | 0..8   | id    | a digest of the frame                      |
 /// | 8      | index | number of the fragment, from 0             |
@@ -29,7 +29,7 @@ pub struct Part<'a> {
     /// Number of fragments in the frame.
     pub count: u8,
     /// The content of the fragment.
-    pub octets: &'a [u8],
+    pub bytes: &'a [u8],
 }
 
 impl<'a> Part<'a> {
@@ -39,17 +39,17 @@ impl<'a> Part<'a> {
         out.put_u64(self.id);
         out.put_u8(self.index);
         out.put_u8(self.count);
-        out.extend_from_slice(self.octets);
+        out.extend_from_slice(self.bytes);
     }
 
     pub(super) fn decode(body: &'a [u8]) -> Result<Self, FrameError> {
         let kind = FrameKind::Part;
         let mut from = Reader::new(kind, body);
         let (id, index, count) = (from.u64()?, from.u8()?, from.u8()?);
-        let octets = from.take(from.remaining())?;
-        if index >= count || octets.is_empty() {
+        let bytes = from.take(from.remaining())?;
+        if index >= count || bytes.is_empty() {
             return Err(FrameError::Contradiction { kind, what: "empty fragment, or index not below count" });
         }
-        Ok(Self { id, index, count, octets })
+        Ok(Self { id, index, count, bytes })
     }
 }

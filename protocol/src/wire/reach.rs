@@ -42,11 +42,11 @@ impl Marks {
     }
 
     fn decode(from: &mut Reader<'_>, kind: FrameKind, count: usize) -> Result<Self, FrameError> {
-        let mut octets = [0; 16];
-        for (to, octet) in octets.iter_mut().zip(from.take(count.div_ceil(8))?) {
-            *to = *octet;
+        let mut bytes = [0; 16];
+        for (to, byte) in bytes.iter_mut().zip(from.take(count.div_ceil(8))?) {
+            *to = *byte;
         }
-        let marks = Self(u128::from_le_bytes(octets));
+        let marks = Self(u128::from_le_bytes(bytes));
         if marks.span() > count {
             return Err(FrameError::Contradiction { kind, what: "marks more members than it lists" });
         }
@@ -84,7 +84,7 @@ impl Default for Stake {
 
 /// A list of members, and for some of them a row with the members that they reach in both directions.
 ///
-/// | octets | field   | note                                                                 |
+/// | bytes | field   | note                                                                 |
 /// |--------|---------|----------------------------------------------------------------------|
 /// | 0..2   | count   | of the members, at most [`MEMBERS_MAX`]                              |
 /// | ..     | members | 12 each, ascending                                                   |
@@ -191,7 +191,7 @@ impl ReachTable {
     }
 }
 
-/// Octets of a row before its first marks.
+/// Bytes of a row before its first marks.
 const ROW_HEAD_BYTES: usize = 12;
 const FLAG_POOR: u8 = 1;
 const FLAG_DOUBTFUL: u8 = 1 << 1;

@@ -5,16 +5,16 @@ use bytes::{BufMut, BytesMut};
 use super::{FrameError, FrameKind, Reader, Seq, Writer, put_head};
 use crate::{guarantee::Guarantee, node::NodeId, ring_id::RingId};
 
-/// Octets before the first entry.
+/// Bytes before the first entry.
 pub const REGULAR_HEAD_BYTES: usize = 34;
-/// Octets before a whole message inside a frame.
+/// Bytes before a whole message inside a frame.
 pub const WHOLE_HEAD_BYTES: usize = 4;
-/// Octets before a fragment of a message inside a frame.
+/// Bytes before a fragment of a message inside a frame.
 pub const FRAGMENT_HEAD_BYTES: usize = 16;
 
 /// The fixed part of an ordered frame.
 ///
-/// | octets | field  | note                                            |
+/// | bytes | field  | note                                            |
 /// |--------|--------|-------------------------------------------------|
 /// | 0..2   | head   | kind, version                                   |
 /// | 2      | flags  | 1 = safe                                        |
@@ -38,13 +38,13 @@ pub struct RegularHead {
     pub seq: Seq,
 }
 
-/// An ordered frame that is completely checked. The octets are borrowed.
+/// An ordered frame that is completely checked. The bytes are borrowed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Regular<'a> {
     /// The fixed part.
     pub head: RegularHead,
     /// The whole frame, head included.
-    pub octets: &'a [u8],
+    pub bytes: &'a [u8],
 }
 
 impl RegularHead {
@@ -70,9 +70,9 @@ impl RegularHead {
 
 impl<'a> Regular<'a> {
     /// Checks a whole frame.
-    pub(super) fn decode(octets: &'a [u8]) -> Result<Self, FrameError> {
+    pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, FrameError> {
         let kind = FrameKind::Regular;
-        let mut from = Reader::new(kind, octets);
+        let mut from = Reader::new(kind, bytes);
         from.take(2)?;
         let flags = from.u8()?;
         let reserved = from.u8()?;
@@ -96,26 +96,26 @@ impl<'a> Regular<'a> {
         for _ in 0..count {
             Entry::read(&mut from)?;
         }
-        Ok(Self { head, octets })
+        Ok(Self { head, bytes })
     }
 }
 
 /// A message, or a fragment of one.
 ///
-/// | octets | field  | note                                                   |
+/// | bytes | field  | note                                                   |
 /// |--------|--------|--------------------------------------------------------|
 /// | 0      | flags  | 0 = whole message, 1 = fragment                        |
 /// | 1      | –      | 0                                                      |
-/// | 2..4   | len    | octets that follow the entry's head                    |
+/// | 2..4   | len    | bytes that follow the entry's head                    |
 /// | 4..8   | message | fragment only: the sender's number of the message; its last bit is the [`Lane`] |
 /// | 8..12  | offset | fragment only: its offset in the message               |
-/// | 12..16 | total  | fragment only: octets of the whole message             |
+/// | 12..16 | total  | fragment only: bytes of the whole message             |
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Entry<'a> {
     /// The fragment's position; `None` for a whole message.
     pub fragment: Option<Fragment>,
     /// The content of the message or fragment.
-    pub octets: &'a [u8],
+    pub bytes: &'a [u8],
 }
 
 /// A sender can have two incomplete messages at a time, one in each lane. In one lane, a message ends before the next
@@ -140,9 +140,9 @@ impl Lane {
 pub struct Fragment {
     /// The sender's number of the message.
     pub message: u32,
-    /// Offset of the fragment in the message, in octets.
+    /// Offset of the fragment in the message, in bytes.
     pub offset: u32,
-    /// Octets of the whole message.
+    /// Bytes of the whole message.
     pub total: u32,
 }
 
@@ -154,7 +154,7 @@ impl Fragment {
 }
 
 impl<'a> Entry<'a> {
-    /// Appends the head of an entry whose `len` octets the caller appends next.
+    /// Appends the head of an entry whose `len` bytes the caller appends next.
     pub(crate) fn encode_head(out: &mut BytesMut, fragment: Option<Fragment>, len: u16) {
         out.put_u8(u8::from(fragment.is_some()));
         out.put_u8(0);
@@ -178,14 +178,14 @@ impl<'a> Entry<'a> {
             0 => None,
             _ => Some(Fragment { message: from.u32()?, offset: from.u32()?, total: from.u32()? }),
         };
-        let octets = from.take(len)?;
+        let bytes = from.take(len)?;
         if let Some(Fragment { offset, total, .. }) = fragment {
-            let end = u64::from(offset) + octets.len() as u64;
-            if octets.is_empty() || end > u64::from(total) {
+            let end = u64::from(offset) + bytes.len() as u64;
+            if bytes.is_empty() || end > u64::from(total) {
                 return Err(FrameError::Contradiction { kind, what: "a fragment exceeds its message" });
             }
         }
-        Ok(Self { fragment, octets })
+        Ok(Self { fragment, bytes })
     }
 }
 
@@ -198,8 +198,8 @@ pub struct Entries<'a> {
 
 impl<'a> Entries<'a> {
     /// The entries of a checked frame.
-    pub fn new(head: &RegularHead, octets: &'a [u8]) -> Self {
-        let body = octets.get(REGULAR_HEAD_BYTES..).unwrap_or_default();
+    pub fn new(head: &RegularHead, bytes: &'a [u8]) -> Self {
+        let body = bytes.get(REGULAR_HEAD_BYTES..).unwrap_or_default();
         Self { left: head.count, from: Reader::new(FrameKind::Regular, body) }
     }
 }

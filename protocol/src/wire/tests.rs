@@ -1,4 +1,4 @@
-//! Encodes and decodes every frame against bytes written by hand, and decodes random octets.
+//! Encodes and decodes every frame against bytes written by hand, and decodes random bytes.
 
 use bytes::BytesMut;
 use proptest::prelude::*;
@@ -24,7 +24,7 @@ fn ring() -> RingId {
 
 const RING: [u8; 16] = [0, 0, 0, 0, 0, 0, 1, 2, 0, 0, 0, 1, 0xaa, 0xbb, 0xcc, 0xdd];
 
-fn octets(parts: &[&[u8]]) -> Vec<u8> {
+fn bytes(parts: &[&[u8]]) -> Vec<u8> {
     parts.concat()
 }
 
@@ -32,16 +32,16 @@ fn check(frame: &Frame<'_>, encoded: &[u8], by_hand: &[u8]) {
     check_extended(frame, encoded, by_hand, by_hand.len());
 }
 
-/// For a frame that older nodes send with only `least` octets.
+/// For a frame that older nodes send with only `least` bytes.
 fn check_extended(frame: &Frame<'_>, encoded: &[u8], by_hand: &[u8], least: usize) {
     assert_eq!(encoded, by_hand);
     assert_eq!(Frame::decode(by_hand).as_ref(), Ok(frame));
     for end in 0..least {
-        assert!(Frame::decode(&by_hand[..end]).is_err(), "cut to {end} octets");
+        assert!(Frame::decode(&by_hand[..end]).is_err(), "cut to {end} bytes");
     }
-    // The octets of a regular frame are kept as they came, and a part ends with the frame.
+    // The bytes of a regular frame are kept as they came, and a part ends with the frame.
     if !matches!(frame, Frame::Part(_) | Frame::Regular(_)) {
-        let later = octets(&[by_hand, b"fields of a later version"]);
+        let later = bytes(&[by_hand, b"fields of a later version"]);
         assert_eq!(Frame::decode(&later).as_ref(), Ok(frame));
     }
 }
@@ -71,8 +71,8 @@ fn token() {
         0, 0, 0, 4, 0, 5, 0, 1,
     ];
     let range = [0, 0, 0, 0, 0, 0, 0, 0x10, 0, 1];
-    let older = octets(&[&[0, 1], &RING, &numbers, &RING, &range]);
-    let by_hand = octets(&[&older, &[2]]);
+    let older = bytes(&[&[0, 1], &RING, &numbers, &RING, &range]);
+    let by_hand = bytes(&[&older, &[2]]);
     check_extended(&Frame::Token(token.clone()), &encode(|out| token.encode(out)), &by_hand, older.len());
     assert_eq!(Frame::decode(&older), Ok(Frame::Token(Token { haste: 0, ..token })));
 }
@@ -89,7 +89,7 @@ fn regular() {
         Entry::encode_head(out, Some(fragment), 3);
         out.extend_from_slice(b"abc");
     });
-    let by_hand = octets(&[
+    let by_hand = bytes(&[
         &[1, 1, 1, 0, 0, 2, 0, 0, 0, 3],
         &RING,
         &[0, 0, 0, 0, 0, 0, 0, 9],
@@ -98,10 +98,10 @@ fn regular() {
         &[1, 0, 0, 3, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 5],
         b"abc",
     ]);
-    check(&Frame::Regular(Regular { head, octets: &by_hand }), &encoded, &by_hand);
+    check(&Frame::Regular(Regular { head, bytes: &by_hand }), &encoded, &by_hand);
     let entries: Vec<_> = Entries::new(&head, &by_hand).collect();
-    let whole = Entry { fragment: None, octets: b"hi" };
-    assert_eq!(entries, [whole, Entry { fragment: Some(fragment), octets: b"abc" }]);
+    let whole = Entry { fragment: None, bytes: b"hi" };
+    assert_eq!(entries, [whole, Entry { fragment: Some(fragment), bytes: b"abc" }]);
 }
 
 fn reach() -> ReachTable {
@@ -124,7 +124,7 @@ fn reach_by_hand() -> Vec<u8> {
         0, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 3, 0b110, 0b010, 0b100, // owner, version, stake, flags, marks
         2, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 0, 0b001,
     ];
-    octets(&[&[0, 3], &one(1), &one(2), &one(3), &rows])
+    bytes(&[&[0, 3], &one(1), &one(2), &one(3), &rows])
 }
 
 #[test]
@@ -132,18 +132,18 @@ fn join() {
     let (fail, heard, chosen) = (Marks(0b010), Marks(0b111), Marks(0b101));
     let join = Join { ring_seq: RingSeq(8), serial: 9, reach: reach(), fail, heard, chosen };
     let head = [2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9];
-    let by_hand = octets(&[&head, &reach_by_hand(), &[0b010, 0b111, 0b101]]);
+    let by_hand = bytes(&[&head, &reach_by_hand(), &[0b010, 0b111, 0b101]]);
     check(&Frame::Join(join.clone()), &encode(|out| join.encode(out)), &by_hand);
     let mut beyond = by_hand.clone();
     *beyond.last_mut().unwrap() = 0b1000;
     assert!(Frame::decode(&beyond).is_err(), "a fourth of three members");
     let one = |id| [0, 0, 0, id, id, 0, 0, 0, 0, 0, 0xb0, 0x07];
-    let unsorted = octets(&[&head, &[0, 2], &one(2), &one(1), &[0, 0, 0, 0, 0]]);
+    let unsorted = bytes(&[&head, &[0, 2], &one(2), &one(1), &[0, 0, 0, 0, 0]]);
     assert_eq!(Frame::decode(&unsorted), Err(FrameError::Unsorted { kind: FrameKind::Join }));
     for owners in [[2, 0], [0, 0], [0, 3]] {
         let row = |owner| [owner, 0, 0, 0, 7, 0, 2, 0, 0, 0, 4, 0, 0];
-        let table = octets(&[&reach_by_hand()[..38], &[0, 2], &row(owners[0]), &row(owners[1])]);
-        let rows = Frame::decode(&octets(&[&head, &table, &[0, 0, 0]])).err();
+        let table = bytes(&[&reach_by_hand()[..38], &[0, 2], &row(owners[0]), &row(owners[1])]);
+        let rows = Frame::decode(&bytes(&[&head, &table, &[0, 0, 0]])).err();
         assert_eq!(rows, Some(FrameError::Unsorted { kind: FrameKind::Join }), "rows of {owners:?}");
     }
 }
@@ -152,7 +152,7 @@ fn join() {
 fn merge_detect() {
     let (members, chosen) = (Marks(0b001), Marks(0b111));
     let notice = MergeDetect { ring: ring(), serial: 9, reach: reach(), members, chosen };
-    let by_hand = octets(&[&[4, 1], &RING, &[0, 0, 0, 9], &reach_by_hand(), &[0b001, 0b111]]);
+    let by_hand = bytes(&[&[4, 1], &RING, &[0, 0, 0, 9], &reach_by_hand(), &[0b001, 0b111]]);
     check(&Frame::MergeDetect(notice.clone()), &encode(|out| notice.encode(out)), &by_hand);
 }
 
@@ -191,7 +191,7 @@ fn commit_token() {
         CommitEntry { member: member(2), report: None },
     ];
     let token = CommitToken { ring: ring(), hop: 6, entries };
-    let by_hand = octets(&[
+    let by_hand = bytes(&[
         &[3, 1],
         &RING,
         &[0, 0, 0, 6, 0, 2],
@@ -209,17 +209,17 @@ fn commit_token() {
 fn notices_and_parts() {
     let ring = ring();
     let leave = Leave { ring };
-    check(&Frame::Leave(leave), &encode(|out| leave.encode(out)), &octets(&[&[6, 1], &RING]));
+    check(&Frame::Leave(leave), &encode(|out| leave.encode(out)), &bytes(&[&[6, 1], &RING]));
     let (request, ack) = (HoldCancel { ring, token_seq: 5 }, TokenAck { ring, token_seq: 5 });
-    let by_hand = |kind| octets(&[&[kind, 1], &RING, &[0, 0, 0, 0, 0, 0, 0, 5]]);
+    let by_hand = |kind| bytes(&[&[kind, 1], &RING, &[0, 0, 0, 0, 0, 0, 0, 5]]);
     check(&Frame::HoldCancel(request), &encode(|out| request.encode(out)), &by_hand(5));
     check(&Frame::TokenAck(ack), &encode(|out| ack.encode(out)), &by_hand(7));
     for (is_answer, awaits_caller, flags) in [(false, false, 0), (true, false, 1), (true, true, 3)] {
         let call = RollCall { ring, called_at: 5, is_answer, awaits_caller };
-        let by_hand = octets(&[&by_hand(9), &[flags]]);
+        let by_hand = bytes(&[&by_hand(9), &[flags]]);
         check(&Frame::RollCall(call), &encode(|out| call.encode(out)), &by_hand);
     }
-    let part = Part { id: 1, index: 2, count: 3, octets: b"x" };
+    let part = Part { id: 1, index: 2, count: 3, bytes: b"x" };
     check(&Frame::Part(part), &encode(|out| part.encode(out)), &[8, 1, 0, 0, 0, 0, 0, 0, 0, 1, 2, 3, b'x']);
 }
 
@@ -229,17 +229,17 @@ fn what_cannot_be_is_refused() {
     assert_eq!(Frame::decode(&[10, 1]), Err(FrameError::UnknownKind(10)));
     assert_eq!(Frame::decode(&[0, 2]), Err(FrameError::Version { got: 2 }));
     // A count that exceeds the frame's length causes no allocation.
-    let greedy = octets(&[&[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9, 0, 128]]);
+    let greedy = bytes(&[&[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9, 0, 128]]);
     assert!(matches!(Frame::decode(&greedy), Err(FrameError::Truncated { .. })));
-    let too_many = octets(&[&[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9, 0xff, 0xff]]);
+    let too_many = bytes(&[&[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9, 0xff, 0xff]]);
     assert!(matches!(Frame::decode(&too_many), Err(FrameError::TooMany { count: 65535, max: 128, .. })));
 }
 
 proptest! {
     #[test]
     fn rubbish_never_panics_and_what_decodes_survives_its_encoding(kind in 0_u8..11, body: Vec<u8>) {
-        let octets = octets(&[&[kind, VERSION], &body]);
-        let Ok(frame) = Frame::decode(&octets) else { return Ok(()) };
+        let bytes = bytes(&[&[kind, VERSION], &body]);
+        let Ok(frame) = Frame::decode(&bytes) else { return Ok(()) };
         let mut again = BytesMut::new();
         match &frame {
             Frame::Token(token) => token.encode(&mut again),
@@ -252,7 +252,7 @@ proptest! {
             Frame::Part(part) => part.encode(&mut again),
             Frame::RollCall(call) => call.encode(&mut again),
             Frame::Regular(regular) => {
-                let entries = Entries::new(&regular.head, regular.octets).count();
+                let entries = Entries::new(&regular.head, regular.bytes).count();
                 prop_assert_eq!(entries, usize::from(regular.head.count));
                 return Ok(());
             }

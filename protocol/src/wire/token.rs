@@ -5,13 +5,13 @@ use bytes::{BufMut, BytesMut};
 use super::{FrameError, FrameKind, Reader, Seq, Writer, put_head};
 use crate::{node::NodeId, ring_id::RingId};
 
-/// Maximum number of ranges in a token's retransmission request list. With a full list a token has 1,327 octets and
+/// Maximum number of ranges in a token's retransmission request list. With a full list a token has 1,327 bytes and
 /// still fits a datagram of the usual size.
 pub const RTR_MAX: usize = 48;
 
 /// The token gives its holder the right to send. A ring has exactly one.
 ///
-/// | octets | field      | note                                                                 |
+/// | bytes | field      | note                                                                 |
 /// |--------|------------|----------------------------------------------------------------------|
 /// | 0..16  | ring       | [`RingId`]                                                           |
 /// | 16..24 | token_seq  | grows by one at every hop                                            |
@@ -23,7 +23,7 @@ pub const RTR_MAX: usize = 48;
 /// | 52..54 | complete   | consecutive visits at members that have recovered all (Recovery)     |
 /// | 54..56 | count      | of the requests, at most [`RTR_MAX`]                                 |
 /// | ..     | rtr        | 26 each: ring, first [`Seq`], number of frames                       |
-/// | last   | haste      | 1 octet; 0 if it is missing                                          |
+/// | last   | haste      | 1 byte; 0 if it is missing                                          |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Token {
     /// The ring of the token. Tokens of other rings are dropped.

@@ -124,8 +124,8 @@ impl Digest {
         Self(SECTIONS.map(|section| {
             let mut fold = Fold::default();
             for (name, value) in common.values.iter().filter(|(name, _)| name.starts_with(section)) {
-                fold.octets(name.as_bytes());
-                fold.octets(value.as_bytes());
+                fold.bytes(name.as_bytes());
+                fold.bytes(value.as_bytes());
             }
             fold.0
         }))
@@ -169,9 +169,9 @@ impl Default for Fold {
 }
 
 impl Fold {
-    fn octets(&mut self, octets: &[u8]) {
-        for &octet in octets {
-            self.0 = (self.0 ^ u64::from(octet)).wrapping_mul(0x0100_0000_01b3);
+    fn bytes(&mut self, bytes: &[u8]) {
+        for &byte in bytes {
+            self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
         // Separates the values: without it, "ab", "c" and "a", "bc" would have the same hash.
         self.0 = (self.0 ^ 0xff).wrapping_mul(0x0100_0000_01b3);
@@ -214,7 +214,7 @@ mod tests {
     fn where_a_text_ends_matters() {
         let fold = |texts: &[&str]| {
             let mut fold = Fold::default();
-            texts.iter().for_each(|text| fold.octets(text.as_bytes()));
+            texts.iter().for_each(|text| fold.bytes(text.as_bytes()));
             fold.0
         };
         assert_ne!(fold(&["ab", "c"]), fold(&["a", "bc"]));

@@ -17,17 +17,17 @@
 //! Versions are those of `totem.config_version`, which each distributed file raises. A file without a version is
 //! version 0 and is not announced.
 //!
-//! A frame, integers with the most significant octet first:
+//! A frame, integers with the most significant byte first:
 //!
-//! | octets | field   | note                                                                    |
+//! | bytes | field   | note                                                                    |
 //! |--------|---------|-------------------------------------------------------------------------|
 //! | 0      | kind    | [`KIND`]; the kinds of the ring's frames are below 0x80                  |
 //! | 1      | format  | 1                                                                       |
 //! | 2      | what    | 1 news, 2 have, 3 ask, 4 piece                                          |
 //! | 3..11  | version | of the file                                                             |
-//! | 11..15 | offset  | in *ask* and *piece*: of the octets in the text                         |
-//! | 15..19 | total   | in *piece*: octets of the whole text                                    |
-//! | 19..   | octets  | in *piece*                                                              |
+//! | 11..15 | offset  | in *ask* and *piece*: of the bytes in the text                         |
+//! | 15..19 | total   | in *piece*: bytes of the whole text                                    |
+//! | 19..   | bytes  | in *piece*                                                              |
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -38,17 +38,17 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use protocol::{Instant, NodeId};
 use tracing::{debug, info};
 
-/// The first octet of each frame.
+/// The first byte of each frame.
 pub(crate) const KIND: u8 = 0x80;
 const FORMAT: u8 = 1;
 
-/// Octets before those of the text.
+/// Bytes before those of the text.
 const HEAD_BYTES: usize = 19;
 
-/// Longest text in octets. The daemon reads no longer file.
+/// Longest text in bytes. The daemon reads no longer file.
 const TEXT_BYTES_MAX: usize = 1 << 18;
 
-/// Most octets in one frame. It stays far below the sizes that only some networks carry well.
+/// Most bytes in one frame. It stays far below the sizes that only some networks carry well.
 const FRAME_BYTES_MAX: usize = 8 * 1024;
 
 /// The size of a frame that each session carries.
@@ -85,7 +85,7 @@ pub(crate) struct Courier {
 
 #[derive(Debug)]
 struct Peer {
-    /// The largest frame that reaches it, in octets.
+    /// The largest frame that reaches it, in bytes.
     frame_bytes: usize,
     /// The next announcement to it.
     news_at: Option<Instant>,
@@ -115,9 +115,9 @@ pub(crate) enum Note {
     Piece {
         version: u64,
         offset: u32,
-        /// Octets of the whole text.
+        /// Bytes of the whole text.
         total: u32,
-        octets: Bytes,
+        bytes: Bytes,
     },
 }
 
@@ -228,8 +228,8 @@ impl Courier {
                 self.send(from, &Note::News(self.version));
             }
             Note::Ask(version, offset) => self.answer(from, version, offset),
-            Note::Piece { version, offset, total, octets } => {
-                self.on_piece(now, from, version, (offset, total, &octets));
+            Note::Piece { version, offset, total, bytes } => {
+                self.on_piece(now, from, version, (offset, total, &bytes));
             }
         }
         Ok(())
@@ -242,7 +242,7 @@ impl Courier {
             self.coming = Some((version, BytesMut::new()));
         }
         if let Some((coming, text)) = &self.coming {
-            let note = Note::Ask(*coming, octets_u32(text.len()));
+            let note = Note::Ask(*coming, bytes_u32(text.len()));
             self.send(from, &note);
         }
     }
@@ -253,8 +253,8 @@ impl Courier {
         let room = peer.frame_bytes - HEAD_BYTES;
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(self.text.len());
         let end = self.text.len().min(start.saturating_add(room));
-        let octets = self.text.slice(start..end);
-        let note = Note::Piece { version, offset, total: octets_u32(self.text.len()), octets };
+        let bytes = self.text.slice(start..end);
+        let note = Note::Piece { version, offset, total: bytes_u32(self.text.len()), bytes };
         self.send(to, &note);
     }
 
@@ -263,17 +263,17 @@ impl Courier {
         now: Instant,
         from: NodeId,
         version: u64,
-        (offset, total, octets): (u32, u32, &[u8]),
+        (offset, total, bytes): (u32, u32, &[u8]),
     ) {
         let total = usize::try_from(total).unwrap_or(usize::MAX);
         let Some((_, text)) = self.coming.as_mut().filter(|(coming, _)| *coming == version) else { return };
-        let is_next = octets_u32(text.len()) == offset && !octets.is_empty();
-        if !is_next || total > TEXT_BYTES_MAX || text.len() + octets.len() > total {
+        let is_next = bytes_u32(text.len()) == offset && !bytes.is_empty();
+        if !is_next || total > TEXT_BYTES_MAX || text.len() + bytes.len() > total {
             // A late copy, or a fault of the sender. The next announcement begins again here.
             debug!(node = %from, version, offset, "part of a configuration file dropped");
             return;
         }
-        text.extend_from_slice(octets);
+        text.extend_from_slice(bytes);
         if text.len() < total {
             return self.fetch(from, version);
         }
@@ -312,12 +312,12 @@ impl Note {
                 out.put_u64(*version);
                 out.put_u32(*offset);
             }
-            Self::Piece { version, offset, total, octets } => {
+            Self::Piece { version, offset, total, bytes } => {
                 out.put_u8(4);
                 out.put_u64(*version);
                 out.put_u32(*offset);
                 out.put_u32(*total);
-                out.put_slice(octets);
+                out.put_slice(bytes);
             }
         }
         out.freeze()
@@ -340,7 +340,7 @@ impl Note {
                 version,
                 offset: rest.try_get_u32()?,
                 total: rest.try_get_u32()?,
-                octets: Bytes::copy_from_slice(rest),
+                bytes: Bytes::copy_from_slice(rest),
             },
             _ => return Err(NoteError::Unknown(format, what)),
         })
@@ -348,8 +348,8 @@ impl Note {
 }
 
 /// A length as a field. All texts are far shorter than 4 GiB.
-fn octets_u32(octets: usize) -> u32 {
-    u32::try_from(octets).unwrap_or(u32::MAX)
+fn bytes_u32(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
 #[cfg(test)]
@@ -445,7 +445,7 @@ mod tests {
         let mut courier = Courier::default();
         courier.handle_path(node(1), 1_000);
         let piece =
-            |offset, total| Note::Piece { version: 3, offset, total, octets: Bytes::from_static(b"four") };
+            |offset, total| Note::Piece { version: 3, offset, total, bytes: Bytes::from_static(b"four") };
         for note in [piece(0, 4), Note::News(3), piece(4, 8), piece(0, 3), piece(0, u32::MAX)] {
             courier.handle_frame(at(0), node(1), &note.encode()).expect("a frame");
         }
@@ -455,15 +455,15 @@ mod tests {
     }
 
     #[test]
-    fn octets_are_where_the_table_says() {
-        let piece = Note::Piece { version: 9, offset: 2, total: 5, octets: Bytes::from_static(b"cde") };
-        let octets = b"\x80\x01\x04\0\0\0\0\0\0\0\x09\0\0\0\x02\0\0\0\x05cde";
-        assert_eq!(piece.encode()[..], octets[..]);
+    fn bytes_are_where_the_table_says() {
+        let piece = Note::Piece { version: 9, offset: 2, total: 5, bytes: Bytes::from_static(b"cde") };
+        let bytes = b"\x80\x01\x04\0\0\0\0\0\0\0\x09\0\0\0\x02\0\0\0\x05cde";
+        assert_eq!(piece.encode()[..], bytes[..]);
         for note in [Note::News(1), Note::Have(2), Note::Ask(3, 4), piece] {
             assert_eq!(Note::decode(&note.encode()), Ok(note));
         }
         for length in 0..HEAD_BYTES {
-            assert_eq!(Note::decode(&octets[..length]), Err(NoteError::Truncated), "{length}");
+            assert_eq!(Note::decode(&bytes[..length]), Err(NoteError::Truncated), "{length}");
         }
         assert_eq!(Note::decode(b"\x80\x02\x01"), Err(NoteError::Unknown(2, 1)));
         assert_eq!(Note::decode(b"\x80\x01\x05\0\0\0\0\0\0\0\0"), Err(NoteError::Unknown(1, 5)));

@@ -9,13 +9,13 @@ use super::{
 
 /// Decodes an ordered message or a frame about configuration files, encodes it again, and decodes the result. Both
 /// values must be equal.
-pub fn cfg_message(octets: &Bytes) {
-    if let Ok(note) = Note::decode(octets) {
+pub fn cfg_message(bytes: &Bytes) {
+    if let Ok(note) = Note::decode(bytes) {
         assert_eq!(Note::decode(&note.encode()), Ok(note));
     }
-    let Ok(ordered) = Ordered::decode(octets) else { return };
+    let Ok(ordered) = Ordered::decode(bytes) else { return };
     // If there are very many lines, the encoder replaces the last ones by their number. Then the values differ.
-    if octets.len() < LINES_BYTES_MAX / 4 {
+    if bytes.len() < LINES_BYTES_MAX / 4 {
         assert_eq!(Ordered::decode(&ordered.send().head), Ok(ordered));
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Integers are big-endian. Texts are UTF-8 and extend to the end of the message.
 //!
-//! | octets | field   | note                                                       |
+//! | bytes | field   | note                                                       |
 //! |--------|---------|------------------------------------------------------------|
 //! | 0      | topic   | [`Topic::Cfg`]                                             |
 //! | 1      | kind    | 1 kill, 2 reload, 3 good, 4 bad, 8 inspect, 9 facts,       |
@@ -27,7 +27,7 @@
 //! | 2..10  | number  | the sender's counter of reload requests                    |
 //! | 10     | offer   | only with an offer: 0 a new cluster key, 1 the same, and   |
 //! |        |         | nodes may be absent, 2 a new configuration file            |
-//! | 11..35 | base    | only with a file: [`FileOffer::base`], 8 octets each       |
+//! | 11..35 | base    | only with a file: [`FileOffer::base`], 8 bytes each       |
 //! | ..     | content | [`KeyOffer::wrapped`], or the text of the file             |
 //! |        |         | *good* and *bad*: a verdict                                |
 //! | 2..10  | seq     | ring id: sequence of the ring that delivered the request   |
@@ -36,7 +36,7 @@
 //! | 18..22 | by      | the node that sent the request                             |
 //! | 22..30 | number  | the number of the request                                  |
 //! | 30..32 | count   | in *good*: number of nodes in the node list                |
-//! | 32..   | nodes   | 4 octets each                                              |
+//! | 32..   | nodes   | 4 bytes each                                              |
 //! | ..     | values  | the common settings, one line `name = value` for each      |
 //! | 30..   | lines   | in *bad*: a text of at most [`LINES_BYTES_MAX`]            |
 
@@ -53,10 +53,10 @@ use crate::{
     outbox::{OrderedMessage, Topic},
 };
 
-/// Most octets of the lines in one verdict. The last line then gives the number of lines that were left out.
+/// Most bytes of the lines in one verdict. The last line then gives the number of lines that were left out.
 pub(super) const LINES_BYTES_MAX: usize = 32 * 1024;
 
-/// Most octets of the facts of one node.
+/// Most bytes of the facts of one node.
 pub(super) const FACTS_BYTES_MAX: usize = 8 * 1024;
 
 /// A decoded message.
@@ -170,74 +170,73 @@ impl Ordered {
     }
 
     fn encode(&self) -> Bytes {
-        let mut octets = BytesMut::new();
-        octets.put_u8(Topic::Cfg as u8);
+        let mut bytes = BytesMut::new();
+        bytes.put_u8(Topic::Cfg as u8);
         match self {
             Self::Kill { target, reason } => {
-                octets.put_u8(KIND_KILL);
-                octets.put_u32(target.node.get());
-                octets.put_u64(target.boot.0);
-                octets.put_slice(cut(reason, REASON_BYTES_MAX).as_bytes());
+                bytes.put_u8(KIND_KILL);
+                bytes.put_u32(target.node.get());
+                bytes.put_u64(target.boot.0);
+                bytes.put_slice(cut(reason, REASON_BYTES_MAX).as_bytes());
             }
             Self::ExpectPause { target, seconds } => {
-                octets.put_u8(KIND_PAUSE);
-                octets.put_u32(target.node.get());
-                octets.put_u64(target.boot.0);
-                octets.put_u32(*seconds);
+                bytes.put_u8(KIND_PAUSE);
+                bytes.put_u32(target.node.get());
+                bytes.put_u64(target.boot.0);
+                bytes.put_u32(*seconds);
             }
             Self::Restart(target) => {
-                octets.put_u8(KIND_RESTART);
-                octets.put_u32(target.node.get());
-                octets.put_u64(target.boot.0);
+                bytes.put_u8(KIND_RESTART);
+                bytes.put_u32(target.node.get());
+                bytes.put_u64(target.boot.0);
             }
             Self::RestartAnswer(answer) => {
-                octets.put_u8(KIND_RESTART_ANSWER);
-                octets.put_u8(u8::try_from(*answer as i32).unwrap_or(u8::MAX));
+                bytes.put_u8(KIND_RESTART_ANSWER);
+                bytes.put_u8(u8::try_from(*answer as i32).unwrap_or(u8::MAX));
             }
-            Self::Inspect => octets.put_u8(KIND_INSPECT),
+            Self::Inspect => bytes.put_u8(KIND_INSPECT),
             Self::Facts(lines) => {
-                octets.put_u8(KIND_FACTS);
-                octets.put_slice(cut(lines, FACTS_BYTES_MAX).as_bytes());
+                bytes.put_u8(KIND_FACTS);
+                bytes.put_slice(cut(lines, FACTS_BYTES_MAX).as_bytes());
             }
             Self::Reload { number, offer } => {
-                octets.put_u8(KIND_RELOAD);
-                octets.put_u64(*number);
+                bytes.put_u8(KIND_RELOAD);
+                bytes.put_u64(*number);
                 let (kind, content) = match offer {
-                    None => return octets.freeze(),
+                    None => return bytes.freeze(),
                     Some(Offer::Unknown(kind)) => (*kind, &Bytes::new()),
                     Some(Offer::Key(KeyOffer { wrapped, allows_absent: false })) => (OFFER_KEY, wrapped),
                     Some(Offer::Key(KeyOffer { wrapped, .. })) => (OFFER_KEY_ABSENT, wrapped),
                     Some(Offer::File(FileOffer { text, base })) => {
-                        octets.put_u8(OFFER_FILE);
-                        base.iter().for_each(|hash| octets.put_u64(*hash));
-                        octets.put_slice(text);
-                        return octets.freeze();
+                        bytes.put_u8(OFFER_FILE);
+                        base.iter().for_each(|hash| bytes.put_u64(*hash));
+                        bytes.put_slice(text);
+                        return bytes.freeze();
                     }
                 };
-                octets.put_u8(kind);
-                octets.put_slice(content);
+                bytes.put_u8(kind);
+                bytes.put_slice(content);
             }
             Self::Verdict { round, verdict } => {
-                octets.put_u8(if matches!(verdict, Verdict::Good(_)) { KIND_GOOD } else { KIND_BAD });
-                octets.put_u64(round.ring.seq.0);
-                octets.put_u32(round.ring.rep.get());
-                octets.put_u32(round.ring.nonce);
-                octets.put_u32(round.by.get());
-                octets.put_u64(round.number);
+                bytes.put_u8(if matches!(verdict, Verdict::Good(_)) { KIND_GOOD } else { KIND_BAD });
+                bytes.put_u64(round.ring.seq.0);
+                bytes.put_u32(round.ring.rep.get());
+                bytes.put_u32(round.ring.nonce);
+                bytes.put_u32(round.by.get());
+                bytes.put_u64(round.number);
                 match verdict {
                     Verdict::Good(common) => {
                         let count = u16::try_from(common.nodes.len()).unwrap_or(u16::MAX);
-                        octets.put_u16(count);
-                        common.nodes.iter().take(count.into()).for_each(|node| octets.put_u32(node.get()));
+                        bytes.put_u16(count);
+                        common.nodes.iter().take(count.into()).for_each(|node| bytes.put_u32(node.get()));
                         let line = |(name, value)| format!("{name}{SEPARATOR}{value}");
-                        octets
-                            .put_slice(text(&common.values.iter().map(line).collect::<Vec<_>>()).as_bytes());
+                        bytes.put_slice(text(&common.values.iter().map(line).collect::<Vec<_>>()).as_bytes());
                     }
-                    Verdict::Bad(lines) => octets.put_slice(text(lines).as_bytes()),
+                    Verdict::Bad(lines) => bytes.put_slice(text(lines).as_bytes()),
                 }
             }
         }
-        octets.freeze()
+        bytes.freeze()
     }
 
     /// Decodes a message of [`Topic::Cfg`].
@@ -311,7 +310,7 @@ impl Ordered {
     }
 }
 
-/// The start of a text, at most `bytes_max` octets, cut between characters.
+/// The start of a text, at most `bytes_max` bytes, cut between characters.
 fn cut(text: &str, bytes_max: usize) -> &str {
     text.get(..text.floor_char_boundary(bytes_max)).unwrap_or_default()
 }
@@ -350,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn octets_are_where_the_table_says() {
+    fn bytes_are_where_the_table_says() {
         let target = Member { node: node(0x0a0b), boot: BootId(7) };
         let kill = Ordered::Kill { target, reason: "why".into() };
         assert_eq!(kill.encode()[..], *b"\x04\x01\0\0\x0a\x0b\0\0\0\0\0\0\0\x07why");
@@ -393,11 +392,11 @@ mod tests {
     #[test]
     fn what_is_too_short_or_unknown_is_named() {
         let common = CommonSettings { nodes: vec![node(1)], ..CommonSettings::default() };
-        let octets = Ordered::Verdict { round: round(), verdict: Verdict::Good(common) }.encode();
-        for len in 1..octets.len() {
-            assert_eq!(Ordered::decode(&octets.slice(..len)), Err(CfgMessageError::Truncated), "{len}");
+        let bytes = Ordered::Verdict { round: round(), verdict: Verdict::Good(common) }.encode();
+        for len in 1..bytes.len() {
+            assert_eq!(Ordered::decode(&bytes.slice(..len)), Err(CfgMessageError::Truncated), "{len}");
         }
-        let decode = |octets: &'static [u8]| Ordered::decode(&Bytes::from_static(octets));
+        let decode = |bytes: &'static [u8]| Ordered::decode(&Bytes::from_static(bytes));
         assert_eq!(decode(b"\x04\x0f"), Err(CfgMessageError::UnknownKind(15)));
         let later = b"\x04\x02\0\0\0\0\0\0\0\x09\x03what";
         assert_eq!(decode(later), Ok(Ordered::Reload { number: 9, offer: Some(Offer::Unknown(3)) }));

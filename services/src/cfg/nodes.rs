@@ -25,7 +25,7 @@ type Peer = BTreeMap<LinkId, Link>;
 #[derive(Clone, Copy, Debug)]
 struct Link {
     address: IpAddr,
-    /// The largest frame that the link carries, in octets; `None` while it is not connected.
+    /// The largest frame that the link carries, in bytes; `None` while it is not connected.
     frame_bytes: Option<u32>,
 }
 

@@ -43,7 +43,7 @@ const ERROR_MESSAGE: Key = Key::constant("config.reload_error_message");
 
 const WAITS_FOR: Key = Key::constant("config.reload_waits_for");
 
-/// Most octets of a text. Clients have buffers of [`Value::BYTES_MAX`], including the final zero.
+/// Most bytes of a text. Clients have buffers of [`Value::BYTES_MAX`], including the final zero.
 const TEXT_BYTES_MAX: usize = Value::BYTES_MAX - 1;
 
 /// Writes the reasons of a refused reload. Clients see the start and the end of the reload, as for one that is applied.
@@ -126,7 +126,7 @@ fn forget_reasons(map: &mut Map) {
     map.delete(ERROR_MESSAGE.as_str());
 }
 
-/// Cuts a text to [`TEXT_BYTES_MAX`] and replaces zero octets, which a text in the map cannot contain.
+/// Cuts a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in the map cannot contain.
 fn text(text: &str) -> String {
     let text = text.replace('\0', " ");
     text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default().to_owned()

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_octet_one_or_a_right_behind_a_plain_number_lets_a_user_in() {
+    fn only_the_byte_one_or_a_right_behind_a_plain_number_lets_a_user_in() {
         let mut map = Map::default();
         for (name, value) in [
             ("uidgid.config.uid.189", Value::U8(1)),

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, ops::Bound};
 
 use ipc::message::cmap::{Change, Key, Value};
 
-/// Keys and their values, ascending by the octets of the keys.
+/// Keys and their values, ascending by the bytes of the keys.
 ///
 /// All parts of the node write through [`set`](Self::set) and [`delete`](Self::delete). Clients are notified when the
 /// node has finished its current input.
@@ -44,17 +44,17 @@ pub(crate) struct Record {
     pub(crate) author: Author,
 }
 
-/// Keys and octets whose last author is a client.
+/// Keys and bytes whose last author is a client.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct Usage {
     keys: usize,
-    /// Octets of keys and values.
+    /// Bytes of keys and values.
     bytes: usize,
 }
 
 /// A client's value does not fit into the limits. The map is unchanged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("clients may write {keys} keys with {bytes} octets in total", keys = Map::CLIENT_KEYS_MAX, bytes = Map::CLIENT_BYTES_MAX)]
+#[error("clients may write {keys} keys with {bytes} bytes in total", keys = Map::CLIENT_KEYS_MAX, bytes = Map::CLIENT_BYTES_MAX)]
 pub(crate) struct Full;
 
 impl Map {
@@ -62,7 +62,7 @@ impl Map {
     /// that created them.
     pub(crate) const CLIENT_KEYS_MAX: usize = 16_384;
 
-    /// Most octets of these keys and their values.
+    /// Most bytes of these keys and their values.
     pub(crate) const CLIENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
     /// The value of a key.
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_find_no_room_behind_the_last_octet() {
+    fn programs_find_no_room_behind_the_last_byte() {
         let mut map = Map::default();
         let large = || Value::from("x".repeat(Value::BYTES_MAX));
         let fits = Map::CLIENT_BYTES_MAX / (Value::BYTES_MAX + 1 + "test.100".len());

@@ -9,14 +9,14 @@ use super::{
     message::{self, HeadPool},
 };
 
-/// Decodes an ordered message and encodes it again. Both must have the same octets after the topic, but a later version may
+/// Decodes an ordered message and encodes it again. Both must have the same bytes after the topic, but a later version may
 /// have appended some.
-pub(crate) fn message(octets: &Bytes) {
-    if let Ok(ordered) = message::decode(octets) {
+pub(crate) fn message(bytes: &Bytes) {
+    if let Ok(ordered) = message::decode(bytes) {
         let group = GroupName::new(ordered.group).expect("its length was checked");
         let (head, body) = HeadPool::default().encode(ordered.pid, &group, ordered.content);
         let again = [&head[1..], &body].concat();
-        assert!(octets[1..].starts_with(&again), "all but the topic comes back");
+        assert!(bytes[1..].starts_with(&again), "all but the topic comes back");
     }
 }
 

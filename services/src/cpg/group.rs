@@ -21,14 +21,14 @@ pub(super) struct Group {
     /// Listeners that joined while a member was sending a message in fragments, with that member. They get none of its fragments:
     /// libcpg copies them into the buffer that it has made for the first one.
     latecomers: Vec<(ProcessId, ClientId)>,
-    /// Memory of the latest messages in octets, between half of [`RECENT_MAX`] and all of it.
+    /// Memory of the latest messages in bytes, between half of [`RECENT_MAX`] and all of it.
     pub(super) recent: u64,
 }
 
-/// When this many octets are counted as recent, the older half is forgotten.
+/// When this many bytes are counted as recent, the older half is forgotten.
 const RECENT_MAX: u64 = 64 << 20;
 
-/// Memory of a message in the server's queue, in octets: its payload, the event's header, and the entry in the queue.
+/// Memory of a message in the server's queue, in bytes: its payload, the event's header, and the entry in the queue.
 pub(super) fn cost(payload_bytes: usize) -> u64 {
     payload_bytes as u64 + 256
 }
@@ -66,7 +66,7 @@ impl Group {
         self.members.get_mut(place)
     }
 
-    /// Memory of the member's latest messages in octets.
+    /// Memory of the member's latest messages in bytes.
     pub(super) fn recent_of(&self, id: ProcessId) -> u64 {
         self.place(id).ok().and_then(|place| self.members.get(place)).map_or(0, |member| member.recent)
     }

@@ -2,7 +2,7 @@
 //!
 //! A part of a report is a sequence of records. Integers are big-endian:
 //!
-//! | octets    | field | note                                          |
+//! | bytes    | field | note                                          |
 //! |-----------|-------|-----------------------------------------------|
 //! | 0         | len   | length of the group's name, at most 128       |
 //! | 1..1+len  | name  | the group's name                              |
@@ -20,7 +20,7 @@ use super::{
     process::ProcessId,
 };
 
-/// Largest part in octets.
+/// Largest part in bytes.
 pub(super) const PART_BYTES_MAX: usize = 16 * 1024;
 
 /// The processes of `node` in parts of at most [`PART_BYTES_MAX`]. Empty if the node has no processes in groups.
@@ -55,7 +55,7 @@ fn record_bytes(group: &Group, pids: usize) -> usize {
 fn encode_record(part: &mut BytesMut, group: &Group, pids: &[u32]) {
     let name = group.name().as_bytes();
     part.reserve(record_bytes(group, pids.len()));
-    part.put_u8(u8::try_from(name.len()).expect("a group's name has at most 128 octets"));
+    part.put_u8(u8::try_from(name.len()).expect("a group's name has at most 128 bytes"));
     part.put_slice(name);
     part.put_u16(u16::try_from(pids.len()).expect("a part has room for at most 4096 process ids"));
     for &pid in pids {
@@ -75,9 +75,9 @@ pub(super) struct Staging {
 /// Why a part of a report is malformed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum JoinlistError {
-    #[error("record needs {need} octets, {have} left")]
+    #[error("record needs {need} bytes, {have} left")]
     Truncated { need: usize, have: usize },
-    #[error("group name has {0} octets, more than {max}", max = GroupName::BYTES_MAX)]
+    #[error("group name has {0} bytes, more than {max}", max = GroupName::BYTES_MAX)]
     NameTooLong(u8),
     #[error("record lists no process")]
     Empty,
@@ -147,8 +147,8 @@ impl Staging {
     }
 }
 
-fn split(octets: &[u8], len: usize) -> Result<(&[u8], &[u8]), JoinlistError> {
-    octets.split_at_checked(len).ok_or(JoinlistError::Truncated { need: len, have: octets.len() })
+fn split(bytes: &[u8], len: usize) -> Result<(&[u8], &[u8]), JoinlistError> {
+    bytes.split_at_checked(len).ok_or(JoinlistError::Truncated { need: len, have: bytes.len() })
 }
 
 #[cfg(test)]
@@ -224,8 +224,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_octets_make_staging_panic(octets in proptest::collection::vec(any::<u8>(), 0..300)) {
-            let _ = Staging::default().add(node(1), &octets);
+        fn no_bytes_make_staging_panic(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+            let _ = Staging::default().add(node(1), &bytes);
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A message is a short head, followed by the client's payload without changes. Integers are big-endian.
 //!
-//! | octets             | field   | note                                                          |
+//! | bytes             | field   | note                                                          |
 //! |--------------------|---------|---------------------------------------------------------------|
 //! | 0                  | topic   | [`Topic::Cpg`]                                                |
 //! | 1                  | kind    | 1 join, 2 leave, 3 down, 4 message, 5 first, 6 middle, 7 last, |
@@ -10,10 +10,10 @@
 //! | 2..6               | pid     | the process id; its node is the message's sender              |
 //! | 6                  | len     | length of the group's name, at most 128                       |
 //! | 7..7+len           | name    | the group's name                                              |
-//! | then, in kinds 1–3 | client  | 8 octets: the connection's number on its own node             |
-//! | then, in kinds 5–7 | total   | 4 octets: length of the whole message, all fragments together |
+//! | then, in kinds 1–3 | client  | 8 bytes: the connection's number on its own node             |
+//! | then, in kinds 5–7 | total   | 4 bytes: length of the whole message, all fragments together |
 //! | then, in kinds 4–7 | payload | the rest of the message                                       |
-//! | then, in kind 8    | rank    | 1 octet: the [`Standing`] of the process                      |
+//! | then, in kind 8    | rank    | 1 byte: the [`Standing`] of the process                      |
 //!
 //! A later version may append fields to kinds 1 to 3 and 8.
 
@@ -41,7 +41,7 @@ pub(super) enum Content {
     Fragment {
         /// Position of the fragment: first, continued or last.
         kind: Fragment,
-        /// Length of the whole message in octets.
+        /// Length of the whole message in bytes.
         message_bytes: u32,
         /// This fragment's part of the message.
         payload: Bytes,
@@ -61,11 +61,11 @@ pub(super) struct Ordered<'a> {
 /// Why a message was dropped. The groups are unchanged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum MessageError {
-    #[error("message needs {need} octets, {have} left")]
+    #[error("message needs {need} bytes, {have} left")]
     Truncated { need: usize, have: usize },
     #[error("unknown message kind {0}")]
     UnknownKind(u8),
-    #[error("group name has {0} octets, more than {max}", max = GroupName::BYTES_MAX)]
+    #[error("group name has {0} bytes, more than {max}", max = GroupName::BYTES_MAX)]
     NameTooLong(u8),
     #[error("unknown rank {0}")]
     UnknownRank(u8),
@@ -77,7 +77,7 @@ impl From<TryGetError> for MessageError {
     }
 }
 
-/// Largest head in octets: the fixed fields, the longest name, and a client number.
+/// Largest head in bytes: the fixed fields, the longest name, and a client number.
 pub(crate) const HEAD_BYTES_MAX: usize = 7 + GroupName::BYTES_MAX + 8;
 
 /// Decodes a message. The payload is not copied: it shares the memory of `message`.
@@ -132,7 +132,7 @@ pub(super) struct HeadPool {
 }
 
 impl HeadPool {
-    /// Size of one buffer in octets.
+    /// Size of one buffer in bytes.
     const BUFFER_BYTES: usize = 16 * 1024;
 
     /// Returns the head of a message with this content, and its payload.
@@ -144,7 +144,7 @@ impl HeadPool {
         self.buffer.put_u8(Topic::Cpg as u8);
         self.buffer.put_u8(content.kind());
         self.buffer.put_u32(pid);
-        self.buffer.put_u8(u8::try_from(name.len()).expect("a group's name has at most 128 octets"));
+        self.buffer.put_u8(u8::try_from(name.len()).expect("a group's name has at most 128 bytes"));
         self.buffer.put_slice(name);
         let body = match content {
             Content::Join(client) | Content::Leave(client) | Content::Down(client) => {
@@ -251,7 +251,7 @@ mod tests {
     fn every_cut_of_a_join_is_an_error_and_fields_of_a_later_version_are_ignored() {
         let message = whole(Content::Join(ClientId(1)));
         for len in 0..message.len() {
-            assert!(decode(&message.slice(..len)).is_err(), "{len} octets");
+            assert!(decode(&message.slice(..len)).is_err(), "{len} bytes");
         }
         let longer: Bytes = [&message[..], b"!"].concat().into();
         assert_eq!(decode(&longer), decode(&message));
@@ -265,8 +265,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_octets_make_decoding_panic(octets in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = decode(&Bytes::from(octets));
+        fn no_bytes_make_decoding_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+            let _ = decode(&Bytes::from(bytes));
         }
     }
 }

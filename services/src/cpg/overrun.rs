@@ -20,10 +20,10 @@ use tracing::{info, warn};
 use super::{Cpg, message::Content, process::ProcessId};
 use crate::{effect::DisconnectCause, outbox::Outbox, rights::Standing};
 
-/// After this many octets, the server's figures are needed. Until then, no client can get far behind.
+/// After this many bytes, the server's figures are needed. Until then, no client can get far behind.
 const LOOK_BYTES: u64 = 8 << 20;
 
-/// A client with more unread octets is overrun. The server cuts it off at 64 MiB.
+/// A client with more unread bytes is overrun. The server cuts it off at 64 MiB.
 const BEHIND_BYTES: u64 = 24 << 20;
 
 /// A client that has read nothing for this long has stopped reading.

@@ -22,7 +22,7 @@ impl Payload {
         Self { first, rest: (!rest.is_empty()).then(|| rest.into()), len }
     }
 
-    /// Octets of all pieces.
+    /// Bytes of all pieces.
     pub(super) fn len(&self) -> usize {
         self.len
     }

@@ -54,7 +54,7 @@ pub(super) enum FragmentError {
 }
 
 impl Assembly {
-    /// Adds a fragment of `len` octets. After an error `assembly` is `None`: the sender must start with a first
+    /// Adds a fragment of `len` bytes. After an error `assembly` is `None`: the sender must start with a first
     /// fragment.
     pub(super) fn add(
         assembly: &mut Option<Self>,

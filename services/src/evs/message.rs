@@ -2,12 +2,12 @@
 //!
 //! Integers are big-endian.
 //!
-//! | octets | field   | note                                |
+//! | bytes | field   | note                                |
 //! |--------|---------|-------------------------------------|
 //! | 0      | topic   | [`Topic::Evs`]                      |
 //! | 1      | kind    | 1: a message                        |
 //! | 2..4   | count   | number of groups                    |
-//! | 4..    | groups  | keys of the groups, 32 octets each  |
+//! | 4..    | groups  | keys of the groups, 32 bytes each  |
 //! | then   | payload | the rest of the message             |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
@@ -16,14 +16,14 @@ use ipc::message::evs::Group;
 use super::subscriptions::Subscriptions;
 use crate::outbox::Topic;
 
-/// Octets before the groups' keys.
+/// Bytes before the groups' keys.
 pub(super) const HEAD_BYTES: usize = 4;
 const KIND_MESSAGE: u8 = 1;
 
 /// Why a message was dropped. No client receives any part of it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(super) enum MessageError {
-    #[error("message needs {need} octets, {have} left")]
+    #[error("message needs {need} bytes, {have} left")]
     Truncated { need: usize, have: usize },
     #[error("unknown message kind {0}")]
     UnknownKind(u8),
@@ -91,7 +91,7 @@ mod tests {
         let message = whole(&[Group([7; 32])], b"");
         assert!(decode(&message).is_ok());
         for len in 0..message.len() {
-            assert!(decode(&message.slice(..len)).is_err(), "{len} octets");
+            assert!(decode(&message.slice(..len)).is_err(), "{len} bytes");
         }
     }
 
@@ -105,8 +105,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_octets_make_decoding_panic(octets in proptest::collection::vec(any::<u8>(), 0..200)) {
-            let _ = decode(&Bytes::from(octets));
+        fn no_bytes_make_decoding_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
+            let _ = decode(&Bytes::from(bytes));
         }
     }
 }

@@ -140,7 +140,7 @@ fn a_message_to_joined_groups_goes_to_all_of_them_and_is_dropped_if_there_are_no
 }
 
 #[test]
-fn groups_are_compared_by_all_of_their_octets() {
+fn groups_are_compared_by_all_of_their_bytes() {
     let mut bus = Bus::ring_of(&[1]);
     let client = listener(&mut bus, 1, &["a"]);
     say(&mut bus, client, &["a\0b"], "not to a");

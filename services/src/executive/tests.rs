@@ -142,11 +142,11 @@ impl Net {
                     let batch = node.executive.transmits(Salt::default());
                     assert!(!batch.is_empty(), "an announced transmission has something to send");
                     for transmit in batch.transmits() {
-                        let octets = &batch.bytes()[transmit.start..transmit.start + transmit.len];
+                        let bytes = &batch.bytes()[transmit.start..transmit.start + transmit.len];
                         for to in batch.addresses(transmit.to) {
                             let SocketAddr::V4(to) = to.address else { panic!("all addresses are IPv4") };
                             let to = u32::from(to.ip().octets()[3]);
-                            self.flying.push_back((self.now + HOP, id, to, octets.to_vec()));
+                            self.flying.push_back((self.now + HOP, id, to, bytes.to_vec()));
                         }
                     }
                     batch.clear();
@@ -183,19 +183,19 @@ impl Net {
             }
             self.now = self.now.max(next);
             if datagram == Some(next) {
-                let (_, from, to, mut octets) = self.flying.pop_front().unwrap();
+                let (_, from, to, mut bytes) = self.flying.pop_front().unwrap();
                 if self.cut.is_some_and(|cut| cut == from || cut == to) {
                     // Lost on the way.
                 } else if self.paused == Some(to) {
-                    self.waiting.push((from, octets));
+                    self.waiting.push((from, bytes));
                 } else if self.nodes.contains_key(&to) {
                     self.with(to, |executive, now| {
-                        let received = Received { source: address(from).into(), datagram: &mut octets };
+                        let received = Received { source: address(from).into(), datagram: &mut bytes };
                         executive.handle_datagrams(now, &mut [received]);
                     });
                 } else if self.answers_for_the_dead {
                     self.with(from, |executive, now| {
-                        executive.handle_unreachable(now, address(to).into(), &octets);
+                        executive.handle_unreachable(now, address(to).into(), &bytes);
                     });
                 }
             } else if let Some((_, id)) = timer {
@@ -213,7 +213,7 @@ impl Net {
         self.with(node, |executive, now| {
             let batch = waiting.iter_mut();
             let batch =
-                batch.map(|(from, octets)| Received { source: address(*from).into(), datagram: octets });
+                batch.map(|(from, bytes)| Received { source: address(*from).into(), datagram: bytes });
             executive.handle_datagrams(now, &mut batch.collect::<Vec<_>>());
         });
     }
@@ -255,8 +255,8 @@ fn join() -> cpg::Request {
     cpg::Request::Join { group: cpg::GroupName::new(b"g"), pid: 10, flags: 0 }
 }
 
-fn multicast(octets: usize) -> cpg::Request {
-    cpg::Request::Multicast { guarantee: 2, message: vec![7; octets].into() }
+fn multicast(bytes: usize) -> cpg::Request {
+    cpg::Request::Multicast { guarantee: 2, message: vec![7; bytes].into() }
 }
 
 fn replies(effects: &[Effect]) -> Vec<&Reply> {
@@ -350,8 +350,8 @@ fn three_nodes_come_up_and_carry_messages_of_all_sizes() {
     }
     for node in 1..=3 {
         net.take(node);
-        for octets in [0, 1, 1_400, 100_000, cpg::ATOMIC_MESSAGE_BYTES_MAX] {
-            net.ask(node, 1, multicast(octets));
+        for bytes in [0, 1, 1_400, 100_000, cpg::ATOMIC_MESSAGE_BYTES_MAX] {
+            net.ask(node, 1, multicast(bytes));
         }
     }
     net.run_for(Duration::from_secs(2));
@@ -440,11 +440,11 @@ fn a_program_that_fills_the_queue_is_held_alone_and_a_small_message_of_another_p
 
     net.run_for(Duration::from_secs(5));
     assert_eq!(own(&net.take(1)), [FlowControl::Open]);
-    let octets = |event: &cpg::Event| match event {
+    let bytes = |event: &cpg::Event| match event {
         cpg::Event::Deliver { message, .. } => message.len(),
         other => panic!("{other:?}"),
     };
-    let heard: Vec<usize> = net.heard(2).iter().map(octets).collect();
+    let heard: Vec<usize> = net.heard(2).iter().map(bytes).collect();
     assert_eq!(heard, [3, 1, 1_000_000, 1_000_000, 1_000_000]);
 }
 
@@ -498,9 +498,9 @@ fn what_is_no_datagram_is_dropped_without_any_effect() {
     net.take(1);
     for len in 0..200 {
         net.with(1, |executive, now| {
-            let mut octets = vec![0xa5; len];
+            let mut bytes = vec![0xa5; len];
             executive
-                .handle_datagrams(now, &mut [Received { source: address(2).into(), datagram: &mut octets }]);
+                .handle_datagrams(now, &mut [Received { source: address(2).into(), datagram: &mut bytes }]);
         });
     }
     assert!(net.take(1).is_empty());

@@ -2,7 +2,7 @@
 
 use super::{Bytes, Frame, decode, encode};
 
-/// Decodes a message of the barrier. If that succeeds, encoding it again must give the same octets.
+/// Decodes a message of the barrier. If that succeeds, encoding it again must give the same bytes.
 pub fn sync_message(message: &Bytes) {
     let Ok((ring, frame)) = decode(message) else { return };
     match frame {

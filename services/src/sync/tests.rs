@@ -169,7 +169,7 @@ fn cut_messages_are_ignored() {
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     for message in [part(4, 0, b""), done(4, 0)] {
         for len in 0..message.len() {
-            assert_eq!(barrier.handle_message(id(1), &message.slice(..len)), Step::Nothing, "{len} octets");
+            assert_eq!(barrier.handle_message(id(1), &message.slice(..len)), Step::Nothing, "{len} bytes");
         }
     }
     let mut unknown = done(4, 0).to_vec();

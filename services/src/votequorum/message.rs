@@ -1,8 +1,8 @@
 //! Messages between nodes: each member's part of the sync, and changes of votes in the total order.
 //!
-//! Integers have their most significant octet first. A ballot:
+//! Integers have their most significant byte first. A ballot:
 //!
-//! | octets | field     | note                                                              |
+//! | bytes | field     | note                                                              |
 //! |--------|-----------|-------------------------------------------------------------------|
 //! | 0..4   | node      |                                                                   |
 //! | 4..8   | votes     | used if it joins an electorate that does not contain it yet       |
@@ -21,7 +21,7 @@
 //! - the lease holders: a count (2), and for each the node (4), the incarnation (8) and the rest of its lease in
 //!   milliseconds (4),
 //! - the view in which the sender's programs have quorum (seq 8, rep 4, nonce 4; all zero if there is none),
-//! - the name of the sender's device: a count (1) and octets.
+//! - the name of the sender's device: a count (1) and bytes.
 //!
 //! A change consists of the topic (1), the kind (1), the ring that it is for (seq 8, rep 4, nonce 4), and fields that
 //! depend on the kind.
@@ -134,8 +134,8 @@ impl SyncPart {
         self.lease_holders.iter().any(|(member, _)| member.node.get() == self.ballot.node)
     }
 
-    pub(crate) fn decode(octets: &[u8]) -> Result<Self, MessageError> {
-        let mut rest = octets;
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
+        let mut rest = bytes;
         let ballot = get_ballot(&mut rest)?;
         let lease = Duration::from_millis(rest.try_get_u32()?.into());
         let count = rest.try_get_u16()?;
@@ -227,7 +227,7 @@ impl Ordered {
     }
 }
 
-/// A count in two octets. All counts here have much lower limits.
+/// A count in two bytes. All counts here have much lower limits.
 fn count(len: usize) -> u16 {
     u16::try_from(len).unwrap_or(u16::MAX)
 }
@@ -357,9 +357,9 @@ fn get_electorate(rest: &mut &[u8]) -> Result<Electorate, MessageError> {
 }
 
 fn put_name(out: &mut BytesMut, name: Option<&DeviceName>) {
-    let octets = name.map_or(&[][..], DeviceName::as_bytes);
-    out.put_u8(u8::try_from(octets.len()).unwrap_or(0));
-    out.put_slice(octets);
+    let bytes = name.map_or(&[][..], DeviceName::as_bytes);
+    out.put_u8(u8::try_from(bytes.len()).unwrap_or(0));
+    out.put_slice(bytes);
 }
 
 fn get_name(rest: &mut &[u8]) -> Result<Option<DeviceName>, MessageError> {
@@ -453,11 +453,11 @@ mod tests {
     }
 
     #[test]
-    fn octets_are_where_the_tables_say() {
-        let octets = Ordered::Change(Change::Votes { node: 1, votes: 2 }).encode(&ring());
+    fn bytes_are_where_the_tables_say() {
+        let bytes = Ordered::Change(Change::Votes { node: 1, votes: 2 }).encode(&ring());
         let hand =
             [3, 5, 0, 0, 0, 0, 0, 0, 0, 12, 0, 0, 0, 1, 0x0a, 0x0b, 0x0c, 0x0d, 0, 0, 0, 1, 0, 0, 0, 2];
-        assert_eq!(octets[..], hand);
+        assert_eq!(bytes[..], hand);
         let part = part().encode();
         assert_eq!(part[..15], [0, 0, 0, 2, 0, 0, 0, 3, 0x02, 0x65, 0, 0, 0, 9, 2]);
     }
@@ -480,12 +480,12 @@ mod tests {
 
     #[test]
     fn numbers_that_stand_for_nothing_are_refused() {
-        let mut octets = Ordered::Change(Change::Leaving).encode(&ring()).to_vec();
-        octets[1] = 99;
+        let mut bytes = Ordered::Change(Change::Leaving).encode(&ring()).to_vec();
+        bytes[1] = 99;
         let error = MessageError::Value { field: "kind of change", value: 99 };
-        assert_eq!(Ordered::decode(&octets), Err(error));
-        let mut octets = part().encode().to_vec();
-        octets[3] = 0;
-        assert_eq!(SyncPart::decode(&octets), Err(MessageError::Value { field: "node", value: 0 }));
+        assert_eq!(Ordered::decode(&bytes), Err(error));
+        let mut bytes = part().encode().to_vec();
+        bytes[3] = 0;
+        assert_eq!(SyncPart::decode(&bytes), Err(MessageError::Value { field: "node", value: 0 }));
     }
 }

@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|octets: &[u8]| fuzz::ipc_setup::run(octets));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| fuzz::ipc_setup::run(bytes));

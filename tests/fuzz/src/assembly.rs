@@ -15,9 +15,9 @@ use protocol::{
 
 use crate::{input::Input, memory};
 
-/// The first octet selects the test.
-pub fn run(octets: &[u8]) {
-    let mut input = Input(octets);
+/// The first byte selects the test.
+pub fn run(bytes: &[u8]) {
+    let mut input = Input(bytes);
     match input.u8() % 3 {
         0 => messages_come_back(&mut input),
         1 => pieces_of_any_sender(&mut input),
@@ -34,7 +34,7 @@ const SENDERS: [(Class, u64); 5] =
 
 /// An honest sender packs messages, and a receiver reassembles them. For each of [`SENDERS`], the same messages must
 /// arrive in the same order, for all sizes. The frames pass the same checks as those from the network. A message's first
-/// octet is the index of its sender.
+/// byte is the index of its sender.
 fn messages_come_back(input: &mut Input<'_>) {
     // The room in one datagram, and in a train.
     let choice = usize::from(input.u16());
@@ -105,15 +105,15 @@ fn frame(
     assert!(entries.len() <= room);
     let (guarantee, count) = (packed.guarantee, packed.count);
     let head = RegularHead { guarantee, count, sender: node(1), ring, seq: Seq(place) };
-    let mut octets = BytesMut::new();
-    head.encode(&mut octets);
-    assert_eq!(octets.len(), REGULAR_HEAD_BYTES);
-    octets.extend_from_slice(&entries);
-    let octets = octets.freeze();
-    assert!(matches!(Frame::decode(&octets), Ok(Frame::Regular(_))), "what is sent is understood");
-    let taken = Entries::new(&head, &octets).filter_map(|entry| match entry.fragment {
-        None => Some(Bytes::copy_from_slice(entry.octets)),
-        Some(fragment) => assembler.push(node(1), fragment, &octets, entry.octets).map(Assembled::joined),
+    let mut bytes = BytesMut::new();
+    head.encode(&mut bytes);
+    assert_eq!(bytes.len(), REGULAR_HEAD_BYTES);
+    bytes.extend_from_slice(&entries);
+    let bytes = bytes.freeze();
+    assert!(matches!(Frame::decode(&bytes), Ok(Frame::Regular(_))), "what is sent is understood");
+    let taken = Entries::new(&head, &bytes).filter_map(|entry| match entry.fragment {
+        None => Some(Bytes::copy_from_slice(entry.bytes)),
+        Some(fragment) => assembler.push(node(1), fragment, &bytes, entry.bytes).map(Assembled::joined),
     });
     taken.collect()
 }
@@ -124,20 +124,20 @@ fn pieces_of_any_sender(input: &mut Input<'_>) {
     let mut assembler = Assembler::new(MESSAGE_BYTES_MAX);
     while !input.is_empty() {
         let (from, what) = (input.u8(), input.u8());
-        let octets = Bytes::from(vec![what; usize::from(input.u16()) % 30_000]);
+        let bytes = Bytes::from(vec![what; usize::from(input.u16()) % 30_000]);
         let (offset, total) = (input.number() as u32, input.number() as u32);
         // The decoder of frames makes the same check.
-        let end = u64::from(offset) + octets.len() as u64;
-        if octets.is_empty() || end > u64::from(total) {
+        let end = u64::from(offset) + bytes.len() as u64;
+        if bytes.is_empty() || end > u64::from(total) {
             continue;
         }
         let piece = Fragment { message: u32::from(what % 4), offset, total };
-        if let Some(whole) = assembler.push(node(u32::from(from % 4) + 1), piece, &octets, &octets) {
+        if let Some(whole) = assembler.push(node(u32::from(from % 4) + 1), piece, &bytes, &bytes) {
             let whole = whole.joined();
             assert!(whole.len() == total as usize && whole.len() <= MESSAGE_BYTES_MAX);
         }
         let held = memory::live().saturating_sub(before);
-        assert!(held <= 9 * (MESSAGE_BYTES_MAX + 4096), "{held} octets are held for four senders");
+        assert!(held <= 9 * (MESSAGE_BYTES_MAX + 4096), "{held} bytes are held for four senders");
     }
 }
 
@@ -165,15 +165,15 @@ fn parts_of_any_peer(input: &mut Input<'_>) {
         let (from, count) = (input.u8(), input.u8().max(1));
         let (id, index) = (u64::from(input.u8() % 4), input.u8());
         let size = whole.len().div_ceil(usize::from(count)).max(1);
-        let octets = whole.chunks(size).nth(usize::from(index)).unwrap_or(b"x");
+        let bytes = whole.chunks(size).nth(usize::from(index)).unwrap_or(b"x");
         let mut frame = BytesMut::new();
-        Part { id, index, count, octets }.encode(&mut frame);
+        Part { id, index, count, bytes }.encode(&mut frame);
         let member = Member { node: node(u32::from(from % 4) + 2), boot: BootId(u64::from(from / 4)) };
         let _ = ring.handle_frame(Instant::ZERO, member, &frame);
         ring.handle_drained(Instant::ZERO);
         while ring.poll_output().is_some() {}
         let held = memory::live().saturating_sub(before);
-        assert!(held <= 16 << 20, "{held} octets are held");
+        assert!(held <= 16 << 20, "{held} bytes are held");
     }
 }
 

@@ -6,8 +6,8 @@ use config::{Config, convert, fuzzing};
 use crate::text;
 
 /// Parses arbitrary text.
-pub fn run(octets: &[u8]) {
-    text::run(octets, NODES, survives);
+pub fn run(bytes: &[u8]) {
+    text::run(bytes, NODES, survives);
 }
 
 fn survives(text: &str) {

@@ -3,8 +3,8 @@
 use crate::text;
 
 /// Parses arbitrary text.
-pub fn run(octets: &[u8]) {
-    text::run(octets, NODES, survives);
+pub fn run(bytes: &[u8]) {
+    text::run(bytes, NODES, survives);
 }
 
 fn survives(text: &str) {

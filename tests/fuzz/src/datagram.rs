@@ -16,9 +16,9 @@ use protocol::{
 
 use crate::input::Input;
 
-/// The first octet selects the test.
-pub fn run(octets: &[u8]) {
-    let mut input = Input(octets);
+/// The first byte selects the test.
+pub fn run(bytes: &[u8]) {
+    let mut input = Input(bytes);
     let first = input.u8();
     match first % 4 {
         _ if first >= 0xe0 => trains(&mut input),
@@ -29,20 +29,20 @@ pub fn run(octets: &[u8]) {
     }
 }
 
-fn headers(octets: &[u8]) {
-    if let Some(head) = octets.first_chunk()
+fn headers(bytes: &[u8]) {
+    if let Some(head) = bytes.first_chunk()
         && let Ok(header) = Header::decode(head)
     {
         assert_eq!(header.encode(), *head, "nothing in a header is ignored");
     }
-    let mut datagram = octets.to_vec();
+    let mut datagram = bytes.to_vec();
     if let Ok(sealed) = Sealed::parse(&mut datagram) {
         let _ = sealed.open_once(&SECRETS[0], ME);
     }
 }
 
-fn link_frames(octets: &[u8]) {
-    if let Ok(frame) = LinkFrame::decode(octets) {
+fn link_frames(bytes: &[u8]) {
+    if let Ok(frame) = LinkFrame::decode(bytes) {
         assert_eq!(LinkFrame::decode(&frame.encode()), Ok(frame));
     }
 }
@@ -104,7 +104,7 @@ fn trains(input: &mut Input<'_>) {
     let (mut reassembly, mut whole) = (Reassembly::default(), Vec::new());
     while !input.is_empty() {
         let (which, fault) = (usize::from(input.u8()), input.u8());
-        let mut arrived = batch.octets()[places[which % places.len()].clone()].to_vec();
+        let mut arrived = batch.bytes()[places[which % places.len()].clone()].to_vec();
         let at = usize::from(fault >> 2) % arrived.len();
         match fault & 3 {
             1 => arrived[at] ^= input.u8(),
@@ -128,7 +128,7 @@ fn seal(sealer: &mut Sealer, class: Class, to: Option<NodeId>, frame: &[u8]) -> 
     let mut batch = SealBuffer::default();
     batch.lay_out(class, to, frame);
     sealer.seal(Salt(5), &mut batch);
-    batch.octets().to_vec()
+    batch.bytes().to_vec()
 }
 
 /// Compares the replay window with a set of all numbers.

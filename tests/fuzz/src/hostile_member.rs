@@ -1,7 +1,7 @@
 //! A whole node with hostile members that hold the cluster key.
 //!
 //! Three nodes form a ring in virtual time. Node 1 is under test. The fuzzer controls all frames from nodes 2 and 3
-//! to node 1. It can drop, duplicate, delay and replay them, change octets or fields, and create new frames. All
+//! to node 1. It can drop, duplicate, delay and replay them, change bytes or fields, and create new frames. All
 //! three nodes may also restart, become silent, or have clients.
 //!
 //! None of the three nodes may panic. The effects, datagrams and memory that result from one input must be bounded.
@@ -22,8 +22,8 @@ use crate::input::Input;
 const STEPS_MAX: usize = 400;
 
 /// Runs one sequence of steps.
-pub fn run(octets: &[u8]) {
-    let mut input = Input(octets);
+pub fn run(bytes: &[u8]) {
+    let mut input = Input(bytes);
     let mut cluster = Cluster::new();
     if input.u8() & 1 == 0 {
         cluster.form();

@@ -11,7 +11,7 @@ impl<'a> Input<'a> {
         self.0.is_empty()
     }
 
-    /// The next octets, at most `len`.
+    /// The next bytes, at most `len`.
     pub fn take(&mut self, len: usize) -> &'a [u8] {
         let (taken, rest) = self.0.split_at(len.min(self.0.len()));
         self.0 = rest;
@@ -46,7 +46,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Octets that are preceded by their length in one octet.
+    /// Bytes that are preceded by their length in one byte.
     pub fn chunk(&mut self) -> &'a [u8] {
         let len = usize::from(self.u8());
         self.take(len)

@@ -7,10 +7,10 @@ use ipc::message::{
 
 use crate::input::Input;
 
-/// The first two octets select the kind of message, the service and the request of a reply. The rest is the
+/// The first two bytes select the kind of message, the service and the request of a reply. The rest is the
 /// message.
-pub fn run(octets: &[u8]) {
-    let mut input = Input(octets);
+pub fn run(bytes: &[u8]) {
+    let mut input = Input(bytes);
     let (what, to) = (input.u8(), input.u8());
     let service = match (what & 0x80, what & 0x20, what & 0x10) {
         (0, 0, 0) => Service::Cpg,
@@ -69,14 +69,14 @@ pub fn run(octets: &[u8]) {
 
 /// The message with the correct size in its header if `right` is set, otherwise unchanged.
 #[must_use]
-pub fn sized(octets: &[u8], header_bytes: usize, right: bool) -> Bytes {
-    let mut octets = octets.to_vec();
+pub fn sized(bytes: &[u8], header_bytes: usize, right: bool) -> Bytes {
+    let mut bytes = bytes.to_vec();
     if right {
-        octets.resize(octets.len().max(header_bytes), 0);
-        let len = u32::try_from(octets.len()).expect("inputs are short");
-        octets[8..12].copy_from_slice(&len.to_ne_bytes());
+        bytes.resize(bytes.len().max(header_bytes), 0);
+        let len = u32::try_from(bytes.len()).expect("inputs are short");
+        bytes[8..12].copy_from_slice(&len.to_ne_bytes());
     }
-    octets.into()
+    bytes.into()
 }
 
 fn request(service: Service, message: Bytes) {

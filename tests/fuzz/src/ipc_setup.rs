@@ -1,15 +1,15 @@
-//! The set-up of a connection: a client's hello (24 octets) and a server's answer (12,328 octets).
+//! The set-up of a connection: a client's hello (24 bytes) and a server's answer (12,328 bytes).
 
 use crate::input::Input;
 
-/// Decodes the input as a hello and as a server's answer. Most octets of the answer are 0.
-pub fn run(octets: &[u8]) {
+/// Decodes the input as a hello and as a server's answer. Most bytes of the answer are 0.
+pub fn run(bytes: &[u8]) {
     let mut hello = [0; 24];
-    let len = octets.len().min(24);
-    hello[..len].copy_from_slice(&octets[..len]);
+    let len = bytes.len().min(24);
+    hello[..len].copy_from_slice(&bytes[..len]);
     ipc::fuzzing::hello(&hello);
 
-    let mut input = Input(octets);
+    let mut input = Input(bytes);
     let mut welcome = vec![0; ipc::fuzzing::WELCOME_BYTES];
     let head = input.take(40);
     welcome[..head.len()].copy_from_slice(head);
@@ -20,5 +20,5 @@ pub fn run(octets: &[u8]) {
         welcome[at..at + len].copy_from_slice(&chunk[..len]);
     }
     ipc::fuzzing::welcome(&welcome);
-    ipc::fuzzing::welcome(octets);
+    ipc::fuzzing::welcome(bytes);
 }

@@ -1,4 +1,4 @@
-//! Fuzz targets. Each module is one target: `run` takes the fuzzer's octets and panics if a check fails.
+//! Fuzz targets. Each module is one target: `run` takes the fuzzer's bytes and panics if a check fails.
 //!
 //! | target | what it tests |
 //! |---|---|
@@ -57,6 +57,6 @@ pub const TARGETS: [(&str, Target); 13] = [
     ("wire", wire::run),
 ];
 
-/// Counts all allocated octets, so that a target can limit them.
+/// Counts all allocated bytes, so that a target can limit them.
 #[global_allocator]
 static MEMORY: memory::Counting = memory::Counting;

@@ -1,4 +1,4 @@
-//! Counts the allocated octets.
+//! Counts the allocated bytes.
 //!
 //! This needs a `static`, because an allocator is global. Fuzzing uses one thread, so the counter needs no locked
 //! instructions, which would take longer than most allocations.
@@ -14,7 +14,7 @@ static LIVE: AtomicUsize = AtomicUsize::new(0);
 #[derive(Debug)]
 pub struct Counting;
 
-/// Octets allocated and not yet freed.
+/// Bytes allocated and not yet freed.
 #[must_use]
 pub fn live() -> usize {
     LIVE.load(Ordering::Relaxed)

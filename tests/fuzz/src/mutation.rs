@@ -7,7 +7,7 @@ pub struct Mutator {
     random: Random,
 }
 
-/// Most octets of an input. Short inputs are quick, and reach nearly everything that long ones do.
+/// Most bytes of an input. Short inputs are quick, and reach nearly everything that long ones do.
 const BYTES_MAX: usize = 1024;
 
 /// Most changes of one input.
@@ -35,14 +35,14 @@ impl Mutator {
         let at = self.random.below(input.len() + 1);
         let len = 1 << self.random.below(6);
         match (self.random.below(8), input.get_mut(at)) {
-            (0, Some(octet)) => *octet ^= 1 << self.random.below(8),
-            (1, Some(octet)) => *octet = self.random.octet(),
-            (2, Some(octet)) => *octet = EDGES[self.random.below(EDGES.len())],
-            (3, Some(octet)) => *octet = octet.wrapping_add(self.random.octet() % 33).wrapping_sub(16),
+            (0, Some(byte)) => *byte ^= 1 << self.random.below(8),
+            (1, Some(byte)) => *byte = self.random.byte(),
+            (2, Some(byte)) => *byte = EDGES[self.random.below(EDGES.len())],
+            (3, Some(byte)) => *byte = byte.wrapping_add(self.random.byte() % 33).wrapping_sub(16),
             (4, Some(_)) => drop(input.drain(at..(at + len).min(input.len()))),
             (5, _) => {
-                let octet = if len > 8 { 0 } else { self.random.octet() };
-                drop(input.splice(at..at, std::iter::repeat_n(octet, len)));
+                let byte = if len > 8 { 0 } else { self.random.byte() };
+                drop(input.splice(at..at, std::iter::repeat_n(byte, len)));
             }
             (6, _) => {
                 // It goes on as another input does.
@@ -52,7 +52,7 @@ impl Mutator {
                 input.extend_from_slice(&other[from..]);
             }
             _ => {
-                // A part of another input, over or between its octets.
+                // A part of another input, over or between its bytes.
                 let other = &self.kept[self.random.below(self.kept.len())];
                 let from = self.random.below(other.len() + 1);
                 let part = &other[from..(from + len).min(other.len())];
@@ -64,7 +64,7 @@ impl Mutator {
     }
 }
 
-/// Octets at which counts and signs change.
+/// Bytes at which counts and signs change.
 const EDGES: [u8; 6] = [0, 1, 0x7f, 0x80, 0xfe, 0xff];
 
 /// SplitMix64 (Steele, Lea and Flood 2014).
@@ -84,7 +84,7 @@ impl Random {
         ((u128::from(self.next()) * end as u128) >> 64) as usize
     }
 
-    fn octet(&mut self) -> u8 {
+    fn byte(&mut self) -> u8 {
         self.next().to_le_bytes()[7]
     }
 }

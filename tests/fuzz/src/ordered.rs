@@ -8,28 +8,28 @@ use services::fuzzing::{
 
 use crate::input::Input;
 
-/// Decodes the same octets as each kind of message.
-pub fn run(octets: &[u8]) {
-    let message = Bytes::copy_from_slice(octets);
+/// Decodes the same bytes as each kind of message.
+pub fn run(bytes: &[u8]) {
+    let message = Bytes::copy_from_slice(bytes);
     cfg_message(&message);
     cpg_message(&message);
     evs_message(&message);
     history_message(&message);
     sync_message(&message);
 
-    let mut halves = Input(octets);
+    let mut halves = Input(bytes);
     let ballot = halves.chunk();
-    votes(ballot, octets);
-    votes(octets, halves.chunk());
+    votes(ballot, bytes);
+    votes(bytes, halves.chunk());
 
-    let mut input = Input(octets);
+    let mut input = Input(bytes);
     let mut staging = Joinlists::default();
-    staging.add(node(0), octets);
+    staging.add(node(0), bytes);
     while !input.is_empty() {
         let from = input.u8() % 3;
         staging.add(node(from), input.chunk());
     }
-    assert!(staging.processes() <= octets.len(), "each takes at least four octets, twice at most");
+    assert!(staging.processes() <= bytes.len(), "each takes at least four bytes, twice at most");
 }
 
 fn node(number: u8) -> NodeId {

@@ -45,7 +45,7 @@ struct Node {
 }
 
 /// Runs a cluster of one node, which has a ring at once.
-pub fn run(octets: &[u8]) {
+pub fn run(bytes: &[u8]) {
     let settings = crate::hostile_member::settings(1, 1);
     let memory = memory::live();
     let boot = Boot { id: BootId(1), seed: 1, ring_seq: RingSeq(0) };
@@ -54,7 +54,7 @@ pub fn run(octets: &[u8]) {
     let mut node =
         Node { executive, now, clients: [None; CLIENTS as usize], owed: BTreeMap::new(), next: 1, memory };
     node.drain();
-    let mut input = Input(octets);
+    let mut input = Input(bytes);
     while !input.is_empty() {
         node.step(&mut input);
     }
@@ -91,20 +91,20 @@ impl Node {
 
     fn request(&mut self, place: usize, service: Service, client: ClientId, input: &mut Input<'_>) {
         let (id, shape) = (input.u8(), input.u8());
-        let mut octets = vec![0; 16];
+        let mut bytes = vec![0; 16];
         // cfg has requests of its own from 100 on.
-        octets[0] = if id < 0xf0 { id % 16 } else { 100 + id % 16 };
-        octets.extend_from_slice(input.chunk());
+        bytes[0] = if id < 0xf0 { id % 16 } else { 100 + id % 16 };
+        bytes.extend_from_slice(input.chunk());
         if shape & 0x80 == 0 {
             // Long enough for the fixed part of every request, and sometimes for a large payload.
-            let len = octets.len().max(288) << (shape % 12);
-            octets.resize(len, 0);
+            let len = bytes.len().max(288) << (shape % 12);
+            bytes.resize(len, 0);
         }
-        if id % 16 == 2 && shape & 0x40 == 0 && octets.len() >= 40 {
-            let len = u32::try_from(octets.len() - 40).expect("short");
-            octets[32..36].copy_from_slice(&len.to_ne_bytes());
+        if id % 16 == 2 && shape & 0x40 == 0 && bytes.len() >= 40 {
+            let len = u32::try_from(bytes.len() - 40).expect("short");
+            bytes[32..36].copy_from_slice(&len.to_ne_bytes());
         }
-        match Incoming::decode(service, sized(&octets, 16, true)) {
+        match Incoming::decode(service, sized(&bytes, 16, true)) {
             Ok(Incoming::Request(request)) => {
                 let silent = matches!(request, Request::Cpg(ipc::message::cpg::Request::Multicast { .. }));
                 // They wait for an ordered message, or for something that the daemon does.
@@ -169,22 +169,22 @@ impl Node {
             }
         }
         let held = memory::live().saturating_sub(self.memory);
-        assert!(held <= MEMORY_MAX, "{held} octets are held");
+        assert!(held <= MEMORY_MAX, "{held} bytes are held");
     }
 
     fn check_reply(&self, client: ClientId, reply: &Reply) {
         assert!(self.clients.iter().flatten().any(|&(_, connected)| connected == client), "it is gone");
-        let mut octets = Vec::new();
-        reply.encode(&mut octets);
-        assert_eq!(octets.len(), reply.encoded_bytes());
+        let mut bytes = Vec::new();
+        reply.encode(&mut bytes);
+        assert_eq!(bytes.len(), reply.encoded_bytes());
     }
 
     fn check_event(&self, client: ClientId, event: &Event) {
         let to = self.clients.iter().flatten().find(|&&(_, connected)| connected == client);
         let &(service, _) = to.expect("it is gone");
-        let mut octets = Vec::new();
-        event.encode(&mut octets);
-        assert_eq!(octets.len(), event.encoded_bytes());
+        let mut bytes = Vec::new();
+        event.encode(&mut bytes);
+        assert_eq!(bytes.len(), event.encoded_bytes());
         let mut whole = event.clone();
         if let Event::CpgLong(long) = event {
             let mut joined = long.event.clone();
@@ -195,6 +195,6 @@ impl Node {
             }
             whole = Event::Cpg(joined);
         }
-        assert_eq!(Event::decode(service, octets.into()), Ok(whole), "as the client reads it");
+        assert_eq!(Event::decode(service, bytes.into()), Ok(whole), "as the client reads it");
     }
 }

@@ -13,8 +13,8 @@ thread_local! {
 }
 
 /// Runs steps of the two ends, and of a hostile peer that writes at arbitrary offsets.
-pub fn run(octets: &[u8]) {
-    RING.with_borrow_mut(|ring| steps(ring, &mut Input(octets)));
+pub fn run(bytes: &[u8]) {
+    RING.with_borrow_mut(|ring| steps(ring, &mut Input(bytes)));
 }
 
 fn steps(ring: &mut Ring, input: &mut Input<'_>) {
@@ -25,9 +25,9 @@ fn steps(ring: &mut Ring, input: &mut Input<'_>) {
     while !input.is_empty() {
         match input.u8() % 8 {
             0..=2 => {
-                let octet = input.u8();
+                let byte = input.u8();
                 let message =
-                    vec![octet; usize::from(octet) << [0, 0, 0, 0, 1, 2, 4, 12][usize::from(input.u8() % 8)]];
+                    vec![byte; usize::from(byte) << [0, 0, 0, 0, 1, 2, 4, 12][usize::from(input.u8() % 8)]];
                 match (ring.write(&message), &mut honest) {
                     (Ok(true), Some(queue)) => queue.push_back(message),
                     (Ok(false), Some(queue)) => assert!(!queue.is_empty(), "an empty ring has room"),

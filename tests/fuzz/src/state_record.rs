@@ -1,4 +1,4 @@
-//! The files with the ring sequence and with the votes. What is read survives its encoding, and a wrong octet is detected.
+//! The files with the ring sequence and with the votes. What is read survives its encoding, and a wrong byte is detected.
 
 // The daemon is a program, not a library, so its source files are included here. The records need no other part of
 // it.
@@ -7,31 +7,31 @@ mod ballots;
 #[path = "../../../daemon/src/state_dir/record.rs"]
 mod record;
 
-/// Decodes arbitrary octets, and a valid record in which one octet was changed.
-pub fn run(octets: &[u8]) {
-    read(octets);
-    damage(octets);
-    if let [a, b, c, d, mark @ .., which, bits] = octets {
-        let number = mark.iter().fold(0_u64, |number, octet| number << 8 | u64::from(*octet));
+/// Decodes arbitrary bytes, and a valid record in which one byte was changed.
+pub fn run(bytes: &[u8]) {
+    read(bytes);
+    damage(bytes);
+    if let [a, b, c, d, mark @ .., which, bits] = bytes {
+        let number = mark.iter().fold(0_u64, |number, byte| number << 8 | u64::from(*byte));
         let Some(node) = protocol::NodeId::new(u32::from_be_bytes([*a, *b, *c, *d])) else { return };
         let record = record::Record { node, mark: protocol::RingSeq(number) };
         let mut good = record.encode().into_bytes();
         assert_eq!(record::Record::decode(&good), Ok(record));
         let at = usize::from(*which) % good.len();
         good[at] ^= bits;
-        assert_eq!(record::Record::decode(&good).is_ok(), *bits == 0, "a changed octet is detected");
+        assert_eq!(record::Record::decode(&good).is_ok(), *bits == 0, "a changed byte is detected");
     }
 }
 
-fn read(octets: &[u8]) {
-    if let Ok(record) = record::Record::decode(octets) {
+fn read(bytes: &[u8]) {
+    if let Ok(record) = record::Record::decode(bytes) {
         assert_eq!(record::Record::decode(record.encode().as_bytes()), Ok(record));
     }
 }
 
-/// Decodes the input with and without a correct checksum. If it is a valid file with votes, one octet is changed.
-fn damage(octets: &[u8]) {
-    let Some((at, text)) = octets.split_first_chunk::<2>() else { return };
+/// Decodes the input with and without a correct checksum. If it is a valid file with votes, one byte is changed.
+fn damage(bytes: &[u8]) {
+    let Some((at, text)) = bytes.split_first_chunk::<2>() else { return };
     let crc = record::crc32(text);
     let signed = [text, format!("crc={crc:08x}\n").as_bytes()].concat();
     for content in [text, &signed[..]] {
@@ -40,6 +40,6 @@ fn damage(octets: &[u8]) {
         assert_eq!(ballots::Ballots::decode(&good), Ok(ballots));
         let at = usize::from(u16::from_be_bytes(*at)) % good.len();
         good[at] ^= 1;
-        assert!(ballots::Ballots::decode(&good).is_err(), "a changed octet is detected");
+        assert!(ballots::Ballots::decode(&good).is_err(), "a changed byte is detected");
     }
 }

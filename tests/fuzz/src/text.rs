@@ -9,8 +9,8 @@ use rustix::time::{ClockId, clock_gettime};
 const TIME_MAX: Duration = Duration::from_secs(1);
 
 /// Passes on the text alone, and again after a valid list of nodes.
-pub fn run(octets: &[u8], nodes: &str, survives: impl Fn(&str)) {
-    let Ok(text) = std::str::from_utf8(octets) else { return };
+pub fn run(bytes: &[u8], nodes: &str, survives: impl Fn(&str)) {
+    let Ok(text) = std::str::from_utf8(bytes) else { return };
     let start = processor_time();
     survives(text);
     survives(&[nodes, text].concat());

@@ -1,20 +1,20 @@
-//! Frames: arbitrary octets result in a value or an error. An encoded value must decode to the same value.
+//! Frames: arbitrary bytes result in a value or an error. An encoded value must decode to the same value.
 
 use bytes::BytesMut;
 use protocol::wire::{Entries, Frame};
 
 /// Decodes a frame, encodes it and decodes it again.
-pub fn run(octets: &[u8]) {
-    let Ok(frame) = Frame::decode(octets) else { return };
+pub fn run(bytes: &[u8]) {
+    let Ok(frame) = Frame::decode(bytes) else { return };
     let again = encode(&frame);
     assert_eq!(again.as_deref().map(Frame::decode), Some(Ok(frame.clone())), "the same value");
     if let Frame::Regular(regular) = &frame {
-        let entries = Entries::new(&regular.head, octets).count();
+        let entries = Entries::new(&regular.head, bytes).count();
         assert_eq!(entries, usize::from(regular.head.count), "as many entries as the head says");
     }
 }
 
-/// The octets of a frame. For a regular frame, the octets after its head are copied unchanged.
+/// The bytes of a frame. For a regular frame, the bytes after its head are copied unchanged.
 #[must_use]
 pub fn encode(frame: &Frame<'_>) -> Option<BytesMut> {
     let mut out = BytesMut::new();
@@ -22,7 +22,7 @@ pub fn encode(frame: &Frame<'_>) -> Option<BytesMut> {
         Frame::Token(token) => token.encode(&mut out),
         Frame::Regular(regular) => {
             regular.head.encode(&mut out);
-            out.extend_from_slice(regular.octets.get(protocol::wire::REGULAR_HEAD_BYTES..)?);
+            out.extend_from_slice(regular.bytes.get(protocol::wire::REGULAR_HEAD_BYTES..)?);
         }
         Frame::Join(join) => join.encode(&mut out),
         Frame::CommitToken(token) => token.encode(&mut out),

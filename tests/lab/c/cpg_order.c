@@ -36,12 +36,12 @@
 enum {
 	SIZE_MAX_MIXED = 1048576,    /* 1 MiB: more than one cpg message carries, so libcpg splits it */
 	SIZE_MAX_ATOMIC = 1048576 - 1024,
-	PATTERN_OCTETS = 4 * 1024 * 1024,
+	PATTERN_BYTES = 4 * 1024 * 1024,
 	SENDERS_MAX = 256,
 	DISPATCH_MAX = 4096,         /* deliveries before the loop handles other events */
-	BURST_MAX = 16,              /* messages and octets sent before it reads again: if a client reads too little, */
-	BURST_OCTETS_MAX = 262144,   /* the daemon's queue for it grows, and the daemon disconnects it */
-	COUNTER_OCTETS = 8,          /* messages of at least this length start with their counter */
+	BURST_MAX = 16,              /* messages and bytes sent before it reads again: if a client reads too little, */
+	BURST_BYTES_MAX = 262144,   /* the daemon's queue for it grows, and the daemon disconnects it */
+	COUNTER_BYTES = 8,          /* messages of at least this length start with their counter */
 	EXIT_FAULT = 1,
 	EXIT_USAGE = 2,
 	EXIT_LOST = 3,
@@ -68,7 +68,7 @@ static uint8_t *pattern, *outgoing;
 static struct sender senders[SENDERS_MAX];
 static size_t sender_count;
 
-static uint64_t delivered, delivered_octets, order_hash = 14695981039346656037u;
+static uint64_t delivered, delivered_bytes, order_hash = 14695981039346656037u;
 static uint64_t sent, to_send, expected = UINT64_MAX;
 static uint64_t first_send_ns, first_delivery_ns, last_delivery_ns;
 static uint64_t try_again, try_again_longest_ns, blocked_since_ns;
@@ -145,16 +145,16 @@ static size_t size_of(uint64_t r)
 
 static const uint8_t *content_of(uint64_t r)
 {
-	return pattern + mix(r ^ 0x636f6e74656e74u) % (PATTERN_OCTETS - SIZE_MAX_MIXED);
+	return pattern + mix(r ^ 0x636f6e74656e74u) % (PATTERN_BYTES - SIZE_MAX_MIXED);
 }
 
 static void make_pattern(void)
 {
-	pattern = malloc(PATTERN_OCTETS);
+	pattern = malloc(PATTERN_BYTES);
 	outgoing = malloc(SIZE_MAX_MIXED);
 	if (!pattern || !outgoing)
 		abort();
-	for (size_t i = 0; i < PATTERN_OCTETS; i += 8) {
+	for (size_t i = 0; i < PATTERN_BYTES; i += 8) {
 		uint64_t word = mix(opt.seed * 31 + i);
 		memcpy(pattern + i, &word, 8);
 	}
@@ -167,16 +167,16 @@ static void fold(uint64_t value)
 	order_hash = mix(order_hash ^ value) * 0x100000001b3u;
 }
 
-static uint64_t checksum(const uint8_t *octets, size_t len)
+static uint64_t checksum(const uint8_t *bytes, size_t len)
 {
 	uint64_t sum = len, word;
-	for (; len >= 8; octets += 8, len -= 8) {
-		memcpy(&word, octets, 8);
+	for (; len >= 8; bytes += 8, len -= 8) {
+		memcpy(&word, bytes, 8);
 		sum = (sum ^ word) * 0x9fb21c651e98df25u;
 		sum ^= sum >> 35;
 	}
 	word = 0;
-	memcpy(&word, octets, len);
+	memcpy(&word, bytes, len);
 	return mix(sum ^ word);
 }
 
@@ -194,8 +194,8 @@ static struct sender *sender_of(uint32_t node, uint32_t pid)
 static void verify(struct sender *from, const uint8_t *message, size_t len)
 {
 	uint64_t counter = from->next;
-	if (len >= COUNTER_OCTETS) {
-		memcpy(&counter, message, COUNTER_OCTETS);
+	if (len >= COUNTER_BYTES) {
+		memcpy(&counter, message, COUNTER_BYTES);
 		if (!from->synced)
 			from->next = counter;
 		else if (counter != from->next)
@@ -209,7 +209,7 @@ static void verify(struct sender *from, const uint8_t *message, size_t len)
 	uint64_t r = draw(from->node, from->pid, counter);
 	if (len != size_of(r))
 		fault(from, "wrong length", len, size_of(r));
-	size_t skip = len >= COUNTER_OCTETS ? COUNTER_OCTETS : 0;
+	size_t skip = len >= COUNTER_BYTES ? COUNTER_BYTES : 0;
 	if (memcmp(message + skip, content_of(r) + skip, len - skip) != 0)
 		fault(from, "wrong content", checksum(message, len), checksum(content_of(r), len));
 }
@@ -240,7 +240,7 @@ static void on_deliver(cpg_handle_t h, const struct cpg_name *group, uint32_t no
 	fold(len);
 	from->next++;
 	delivered++;
-	delivered_octets += len;
+	delivered_bytes += len;
 }
 
 static void list_addresses(const char *name, const struct cpg_address *list, size_t count)
@@ -281,11 +281,11 @@ static void on_ring(cpg_handle_t h, struct cpg_ring_id ring, uint32_t member_cou
 static void report(const char *event)
 {
 	uint64_t now = now_ns(), open_gap = now - gap_since_ns;
-	say("{\"event\":\"%s\",\"t_ns\":%" PRIu64 ",\"sent\":%" PRIu64 ",\"delivered\":%" PRIu64 ",\"octets\":%" PRIu64
+	say("{\"event\":\"%s\",\"t_ns\":%" PRIu64 ",\"sent\":%" PRIu64 ",\"delivered\":%" PRIu64 ",\"bytes\":%" PRIu64
 	    ",\"hash\":\"%016" PRIx64 "\",\"first_send_ns\":%" PRIu64 ",\"first_delivery_ns\":%" PRIu64
 	    ",\"last_delivery_ns\":%" PRIu64 ",\"try_again\":%" PRIu64 ",\"try_again_longest_ns\":%" PRIu64
 	    ",\"gap_longest_ns\":%" PRIu64 "}",
-	    event, now, sent, delivered, delivered_octets, order_hash, first_send_ns, first_delivery_ns,
+	    event, now, sent, delivered, delivered_bytes, order_hash, first_send_ns, first_delivery_ns,
 	    last_delivery_ns, try_again, try_again_longest_ns,
 	    open_gap > gap_longest_ns ? open_gap : gap_longest_ns);
 }
@@ -295,13 +295,13 @@ static void report(const char *event)
 /* Sends until the burst is complete or the daemon returns CS_ERR_TRY_AGAIN. Returns true in the second case. */
 static bool send_burst(void)
 {
-	size_t octets = 0;
-	for (unsigned i = 0; i < BURST_MAX && octets < BURST_OCTETS_MAX && to_send > 0; i++) {
+	size_t bytes = 0;
+	for (unsigned i = 0; i < BURST_MAX && bytes < BURST_BYTES_MAX && to_send > 0; i++) {
 		uint64_t r = draw(own_node, (uint32_t)getpid(), sent);
 		struct iovec part = { .iov_base = outgoing, .iov_len = size_of(r) };
 		memcpy(outgoing, content_of(r), part.iov_len);
-		if (part.iov_len >= COUNTER_OCTETS)
-			memcpy(outgoing, &sent, COUNTER_OCTETS);
+		if (part.iov_len >= COUNTER_BYTES)
+			memcpy(outgoing, &sent, COUNTER_BYTES);
 		uint64_t start = now_ns();
 		if (first_send_ns == 0)
 			first_send_ns = start;
@@ -319,7 +319,7 @@ static bool send_burst(void)
 		blocked_since_ns = 0;
 		sent++;
 		to_send--;
-		octets += part.iov_len;
+		bytes += part.iov_len;
 	}
 	return false;
 }
@@ -477,7 +477,7 @@ static void parse_options(int argc, char **argv)
 		}
 	}
 	if (opt.size > SIZE_MAX_MIXED || strlen(opt.group) > CPG_MAX_NAME_LENGTH) {
-		fprintf(stderr, "cpg_order: size at most %d, group name at most %d octets\n", SIZE_MAX_MIXED,
+		fprintf(stderr, "cpg_order: size at most %d, group name at most %d bytes\n", SIZE_MAX_MIXED,
 		        CPG_MAX_NAME_LENGTH);
 		exit(EXIT_USAGE);
 	}

@@ -1,5 +1,5 @@
 /*
- * cpg_roundtrip GROUP COUNT: measures how long a 64-octet agreed message takes to be delivered to its own sender,
+ * cpg_roundtrip GROUP COUNT: measures how long a 64-byte agreed message takes to be delivered to its own sender,
  * with the system's libcpg. It prints COUNT times in nanoseconds, one per line, after the same number of warm-up
  * messages.
  */
@@ -14,7 +14,7 @@
 #include <corosync/corotypes.h>
 #include <corosync/cpg.h>
 
-enum { OCTETS = 64 };
+enum { BYTES = 64 };
 
 static uint32_t delivered;
 static unsigned int joined;
@@ -27,9 +27,9 @@ static uint64_t now(void)
 }
 
 static void on_deliver(cpg_handle_t handle, const struct cpg_name *group, uint32_t node, uint32_t pid, void *message,
-		       size_t octets)
+		       size_t bytes)
 {
-	(void)handle, (void)group, (void)node, (void)pid, (void)octets;
+	(void)handle, (void)group, (void)node, (void)pid, (void)bytes;
 	memcpy(&delivered, message, sizeof delivered);
 }
 
@@ -67,7 +67,7 @@ int main(int argc, char **argv)
 	while (joined == 0)
 		check(cpg_dispatch(handle, CS_DISPATCH_ONE), "dispatch");
 	for (uint32_t number = 1; number <= 2 * count; number++) {
-		char message[OCTETS] = { 0 };
+		char message[BYTES] = { 0 };
 		struct iovec vector = { .iov_base = message, .iov_len = sizeof message };
 		memcpy(message, &number, sizeof number);
 		uint64_t start = now();

@@ -40,7 +40,7 @@
 	})
 
 static const struct evs_group group = { "hostile" };
-static _Atomic unsigned long delivered, delivered_octets, configurations;
+static _Atomic unsigned long delivered, delivered_bytes, configurations;
 
 static void nap(void)
 {
@@ -53,7 +53,7 @@ static void on_deliver(hdb_handle_t handle, unsigned int nodeid, const void *msg
 	(void)handle;
 	CHECK(nodeid != 0 && msg != NULL && (uintptr_t)msg % 8 == 0);
 	delivered++;
-	delivered_octets += msg_len;
+	delivered_bytes += msg_len;
 }
 
 static void on_confchg(hdb_handle_t handle,
@@ -144,7 +144,7 @@ static void limits(void)
 		pieces[i] = (struct iovec){ i % 3 ? "piece" : NULL, i % 3 ? 5 : 0 };
 	CHECK(PATIENTLY(evs_mcast_groups(handle, EVS_TYPE_SAFE, groups, 50, pieces, 300)) == CS_OK);
 	wait_delivered(handle, 1);
-	CHECK(delivered_octets == 1000);
+	CHECK(delivered_bytes == 1000);
 
 	unsigned int local = 0, members[2] = { 0, 77 };
 	size_t entries = 0;
@@ -171,7 +171,7 @@ static void sizes(void)
 	CHECK(evs_mcast_joined(handle, EVS_TYPE_AGREED, &half, 1) == CS_ERR_TOO_BIG);
 	CHECK(evs_mcast_joined(handle, EVS_TYPE_AGREED, pieces, 2) == CS_ERR_TOO_BIG);
 	wait_delivered(handle, 3);
-	CHECK(delivered == 3 && delivered_octets == EVS_MESSAGE_SIZE_MAX + 1);
+	CHECK(delivered == 3 && delivered_bytes == EVS_MESSAGE_SIZE_MAX + 1);
 	CHECK(evs_finalize(handle) == CS_OK);
 }
 

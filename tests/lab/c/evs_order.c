@@ -8,7 +8,7 @@
  *
  * Commands are lines on standard input, events are lines with one JSON string each.
  *
- *   join NAME | leave NAME        send GUARANTEE COUNT OCTETS    to the joined groups
+ *   join NAME | leave NAME        send GUARANTEE COUNT BYTES    to the joined groups
  *   expect N                      print "reached" after N deliveries in all
  *   drain                         print "drained" when all own messages are delivered
  *   report                        print the counters and the hash
@@ -67,11 +67,11 @@ static void fault(const char *what, const struct head *head)
 	exit(EXIT_FAULT);
 }
 
-static void mix(const void *octets, size_t count)
+static void mix(const void *bytes, size_t count)
 {
-	const unsigned char *octet = octets;
+	const unsigned char *byte = bytes;
 	for (size_t i = 0; i < count; i++)
-		hash = (hash ^ octet[i]) * 1099511628211ull;
+		hash = (hash ^ byte[i]) * 1099511628211ull;
 }
 
 static unsigned char filler(const struct head *head)
@@ -97,10 +97,10 @@ static void on_deliver(hdb_handle_t handle, unsigned int nodeid, const void *msg
 	const struct head *head = msg;
 	if ((uintptr_t)msg % 8 != 0 || msg_len < sizeof *head || head->size != msg_len || head->node != nodeid)
 		fault("a head that is wrong", head);
-	const unsigned char *octet = msg;
+	const unsigned char *byte = msg;
 	for (size_t i = sizeof *head; i < msg_len; i++)
-		if (octet[i] != filler(head))
-			fault("wrong octets", head);
+		if (byte[i] != filler(head))
+			fault("wrong bytes", head);
 	struct sender *sender = sender_of(head);
 	if (sender->next != head->counter)
 		fault("a gap or something twice", head);

@@ -36,7 +36,7 @@
 enum {
 	CLIENTS_MAX = 2000,
 	NEWS_MAX = 64,               /* different notifications in progress at the same time */
-	NEWS_OCTETS = 80,
+	NEWS_BYTES = 80,
 	CONNECT_TIMEOUT_MS = 60000,
 	RETRY_MS = 10,
 	EXIT_USAGE = 2,
@@ -52,7 +52,7 @@ struct client {
 
 /* A notification that all clients receive, and the number of clients that have received it. */
 struct news {
-	char what[NEWS_OCTETS];
+	char what[NEWS_BYTES];
 	unsigned told;
 	uint64_t first_ns;
 };
@@ -120,7 +120,7 @@ static void print_list(const char *name, uint32_t count, const uint32_t *list)
 static void on_quorum(quorum_handle_t handle, uint32_t quorate, struct quorum_ring_id ring, uint32_t count,
                       const uint32_t *members)
 {
-	char what[NEWS_OCTETS];
+	char what[NEWS_BYTES];
 	if (is_first(handle)) {
 		last_ring = (votequorum_ring_id_t){ .nodeid = ring.nodeid, .seq = ring.seq };
 		printf("{\"event\":\"quorum\",\"t_ns\":%" PRIu64 ",\"quorate\":%s,\"rep\":%u,\"seq\":%" PRIu64,
@@ -135,7 +135,7 @@ static void on_quorum(quorum_handle_t handle, uint32_t quorate, struct quorum_ri
 static void on_nodes(quorum_handle_t handle, struct quorum_ring_id ring, uint32_t count, const uint32_t *members,
                      uint32_t joined_count, const uint32_t *joined, uint32_t left_count, const uint32_t *left)
 {
-	char what[NEWS_OCTETS];
+	char what[NEWS_BYTES];
 	if (is_first(handle)) {
 		printf("{\"event\":\"nodes\",\"t_ns\":%" PRIu64 ",\"rep\":%u,\"seq\":%" PRIu64, now_ns(), ring.nodeid,
 		       ring.seq);
@@ -151,7 +151,7 @@ static void on_nodes(quorum_handle_t handle, struct quorum_ring_id ring, uint32_
 static void on_key(cmap_handle_t handle, cmap_track_handle_t track, int32_t event, const char *key,
                    struct cmap_notify_value new_value, struct cmap_notify_value old_value, void *data)
 {
-	char what[NEWS_OCTETS];
+	char what[NEWS_BYTES];
 	(void)handle, (void)track, (void)event, (void)old_value, (void)data;
 	if (new_value.type != CMAP_VALUETYPE_STRING || !strstr(key, ".status"))
 		return;

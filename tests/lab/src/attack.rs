@@ -33,7 +33,7 @@ impl Sniffer {
             let every_protocol = Protocol::from(i32::from(0x0003_u16.to_be()));
             Socket::new(Domain::PACKET, Type::RAW, Some(every_protocol)).expect("open a packet socket")
         });
-        socket.set_recv_buffer_size(RECORD_OCTETS).expect("set a buffer size");
+        socket.set_recv_buffer_size(RECORD_BYTES).expect("set a buffer size");
         socket.set_read_timeout(Some(Duration::from_millis(1))).expect("set a timeout");
         Self(socket)
     }
@@ -90,7 +90,7 @@ impl Injector {
         })
     }
 
-    /// Sends a datagram of at most 1472 octets.
+    /// Sends a datagram of at most 1472 bytes.
     pub fn send(&self, datagram: &Datagram) {
         let udp_len = u16::try_from(UDP_HEADER + datagram.payload.len()).expect("one packet");
         let mut packet = Vec::with_capacity(IP_HEADER + usize::from(udp_len));
@@ -125,8 +125,8 @@ fn udp_of_frame(frame: &[u8]) -> Option<Datagram> {
     })
 }
 
-fn u16_at(octets: &[u8], at: usize) -> Option<u16> {
-    Some(u16::from_be_bytes(octets.get(at..at + 2)?.try_into().ok()?))
+fn u16_at(bytes: &[u8], at: usize) -> Option<u16> {
+    Some(u16::from_be_bytes(bytes.get(at..at + 2)?.try_into().ok()?))
 }
 
 /// The port of link 0 on all nodes.
@@ -138,4 +138,4 @@ const IP_HEADER: usize = 20;
 const UDP_HEADER: usize = 8;
 const MTU: usize = 1500;
 /// The size of the receive buffer. The kernel may reduce it.
-const RECORD_OCTETS: usize = 16 << 20;
+const RECORD_BYTES: usize = 16 << 20;

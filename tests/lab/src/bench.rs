@@ -49,8 +49,8 @@ pub struct Idle {
 pub struct Rate {
     /// Messages that each node delivers.
     pub messages_per_s: f64,
-    /// Octets of these messages.
-    pub octets_per_s: f64,
+    /// Bytes of these messages.
+    pub bytes_per_s: f64,
     /// Processor time of all daemons for each message, in microseconds.
     pub cpu_us: f64,
 }
@@ -76,7 +76,7 @@ pub struct Frames {
 }
 
 impl Candidate {
-    /// Starts a ring whose interfaces have this MTU in octets, and waits until all nodes are in it.
+    /// Starts a ring whose interfaces have this MTU in bytes, and waits until all nodes are in it.
     ///
     /// # Panics
     /// If Debian's corosync is wanted and not installed.
@@ -149,12 +149,12 @@ impl Candidate {
         let seconds = (end - start) as f64 / 1e9;
         Rate {
             messages_per_s: total as f64 / seconds,
-            octets_per_s: total as f64 * size as f64 / seconds,
+            bytes_per_s: total as f64 * size as f64 / seconds,
             cpu_us: cpu.as_secs_f64() * 1e6 / total as f64,
         }
     }
 
-    /// Node 1 sends this number of messages of 64 octets a second, one by one.
+    /// Node 1 sends this number of messages of 64 bytes a second, one by one.
     pub fn cost(&mut self, per_second: u32, duration: Duration) -> Cost {
         let options = ClientOptions { size: Some(64), verify: false, ..ClientOptions::default() };
         let mut clients = self.cluster.clients(&options);
@@ -201,7 +201,7 @@ impl Candidate {
     }
 
     /// The system calls of the last node's main loop for each visit of the token, by name, the most frequent first. Meanwhile
-    /// nodes 1 to `senders` send messages of `size` octets, as fast as they can. strace counts the calls, and slows that
+    /// nodes 1 to `senders` send messages of `size` bytes, as fast as they can. strace counts the calls, and slows that
     /// daemon down.
     ///
     /// # Panics
@@ -233,7 +233,7 @@ impl Candidate {
     /// The number of messages that each sender must send for a measurement of this duration.
     fn count(&mut self, size: usize, senders: NodeNumber, duration: Duration) -> u64 {
         // The first trial can be over after some milliseconds, in which all memory is new. Then it finds half of the rate.
-        let first = (PROBE_OCTETS / size as u64).clamp(20, 10_000);
+        let first = (PROBE_BYTES / size as u64).clamp(20, 10_000);
         [duration / 4, duration].into_iter().fold(first, |count, duration| {
             let each_per_s = self.rate(size, count, senders).messages_per_s / f64::from(senders);
             ((each_per_s * duration.as_secs_f64()) as u64).max(20)
@@ -308,7 +308,7 @@ pub fn in_turn<T>(
     results
 }
 
-/// Measures the throughput of each candidate `rounds` times for about `duration`, with messages of `size` octets.
+/// Measures the throughput of each candidate `rounds` times for about `duration`, with messages of `size` bytes.
 pub fn streams(
     candidates: &mut [Candidate],
     size: usize,
@@ -359,10 +359,10 @@ fn watch_ring(cluster: &Cluster) -> u64 {
 
 /// The number of tokens that a node has received.
 const TOKENS: &str = "stats.srp.orf_token_rx";
-/// The MTU of Ethernet, in octets.
+/// The MTU of Ethernet, in bytes.
 pub const ETHERNET_MTU: u32 = 1500;
 /// The amount of data in the first, short measurement of a size.
-const PROBE_OCTETS: u64 = 4_000_000;
+const PROBE_BYTES: u64 = 4_000_000;
 
 #[cfg(test)]
 mod tests {

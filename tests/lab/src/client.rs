@@ -29,7 +29,7 @@ pub struct Report {
     /// Messages delivered to this client, including its own.
     pub delivered: u64,
     /// The total length of the delivered messages.
-    pub octets: u64,
+    pub bytes: u64,
     /// A hash over all delivered messages in order.
     pub hash: String,
     /// Time of the first attempt to send; 0 if there was none.
@@ -93,7 +93,7 @@ pub struct ClientOptions {
     pub group: String,
     /// Determines sizes and contents of the messages. It must be equal for all clients of a group.
     pub seed: u64,
-    /// Octets in each message. `None`: mixed sizes, 1 octet to 1 MiB.
+    /// Bytes in each message. `None`: mixed sizes, 1 byte to 1 MiB.
     pub size: Option<usize>,
     /// Whether the client verifies the content of delivered messages.
     pub verify: bool,

@@ -26,7 +26,7 @@ use crate::{
     sandbox::{self, program, run},
 };
 
-/// A node's number: its node id, and the last octet of its address. Starts at 1.
+/// A node's number: its node id, and the last byte of its address. Starts at 1.
 pub type NodeNumber = u8;
 
 /// Nodes that share a network. Dropping the value ends all its processes and namespaces.

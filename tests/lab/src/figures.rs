@@ -39,8 +39,8 @@ pub enum Part {
     /// The time in which all nodes start and form one ring, and the times in which a ring replaces a quarter of its nodes,
     /// such as those of a rack, and takes them back.
     Rack,
-    /// The octets that leave each node while one of eight sends large messages.
-    Octets,
+    /// The bytes that leave each node while one of eight sends large messages.
+    Bytes,
     /// Changes of the membership while all links lose 10 % of their packets, and while one daemon after the other is
     /// stopped for 600 ms.
     Quiet,
@@ -100,7 +100,7 @@ pub fn measure(options: &FigureOptions) -> bool {
     for &part in &options.parts {
         let sizes: &[NodeNumber] = match part {
             Part::Links | Part::Quiet => &[3],
-            Part::Octets => &[8],
+            Part::Bytes => &[8],
             Part::Idle | Part::Kill | Part::Cut | Part::Rack => &options.sizes,
         };
         for &nodes in sizes {
@@ -147,7 +147,7 @@ impl Part {
             Self::Kill => vec![kill(options, flavour, nodes)],
             Self::Cut => vec![cut(options, flavour, nodes)],
             Self::Rack => rack(flavour, nodes),
-            Self::Octets => octets(flavour, nodes),
+            Self::Bytes => bytes(flavour, nodes),
             Self::Quiet => quiet(options, flavour, nodes),
         }
     }
@@ -286,26 +286,26 @@ fn rack(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     ]
 }
 
-fn octets(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+fn bytes(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let cluster = Cluster::start(Spec { flavour, nodes, token_ms: None, ..Spec::default() });
     cluster.network().split_batches();
-    let options = ClientOptions { size: Some(LARGE_OCTETS), verify: false, ..ClientOptions::default() };
+    let options = ClientOptions { size: Some(LARGE_BYTES), verify: false, ..ClientOptions::default() };
     let mut clients = cluster.clients(&options);
-    let look = || -> Vec<u64> { (1..=nodes).map(|node| cluster.network().sent(node).octets).collect() };
+    let look = || -> Vec<u64> { (1..=nodes).map(|node| cluster.network().sent(node).bytes).collect() };
     let (load, before) = (Load::now(), look());
     clients.iter_mut().for_each(|client| client.command(&format!("expect {LARGE_MESSAGES}")));
     clients[0].command(&format!("send {LARGE_MESSAGES}"));
     let reports: Vec<_> = clients.iter_mut().map(|client| client.wait_reached(0)).collect();
     let (measured, after) = (Measured::new(flavour, nodes, &load), look());
     clients.into_iter().map(Client::quit).for_each(drop);
-    let payload = (LARGE_MESSAGES * LARGE_OCTETS) as f64;
+    let payload = (LARGE_MESSAGES * LARGE_BYTES) as f64;
     let mut sent = after.iter().zip(&before).map(|(after, before)| (after - before) as f64 / payload);
     let sender = sent.next().into_iter().collect();
     let end = reports.iter().map(|report| report.last_delivery_ns).max().unwrap_or_default();
     let seconds = (end - reports[0].first_send_ns) as f64 / 1e9;
     vec![
-        measured.row("octets from the only sender, to the payload", "", sender, OCTETS_MAX),
-        measured.row("octets from each other node, to the payload", "", sent.collect(), f64::INFINITY),
+        measured.row("bytes from the only sender, to the payload", "", sender, BYTES_MAX),
+        measured.row("bytes from each other node, to the payload", "", sent.collect(), f64::INFINITY),
         measured.row("payload", "MB/s", vec![payload / seconds / 1e6], f64::INFINITY),
     ]
 }
@@ -418,16 +418,16 @@ const RACKS: NodeNumber = 4;
 const QUIET_LIMITS: u32 = 2;
 /// The most changes of one trial that are shown.
 const CHANGES_SHOWN: usize = 10;
-/// The number and size of the messages for [`Part::Octets`].
+/// The number and size of the messages for [`Part::Bytes`].
 const LARGE_MESSAGES: usize = 100;
-const LARGE_OCTETS: usize = 1_000_000;
+const LARGE_BYTES: usize = 1_000_000;
 /// Bounds for the 99th percentiles.
 const GAP_MAX: f64 = 250.0;
 const IDLE_PERCENT_MAX: f64 = 0.3;
 const IDLE_PACKETS_MAX: f64 = 20.0;
 const KILL_MAX: f64 = 500.0;
 const CUT_MAX: f64 = 1_500.0;
-const OCTETS_MAX: f64 = 1.5;
+const BYTES_MAX: f64 = 1.5;
 
 #[cfg(test)]
 mod tests {

@@ -54,7 +54,7 @@ impl LinkTrials {
     #[must_use]
     pub fn of(cluster: Cluster) -> Self {
         cluster.network().split_batches();
-        let options = ClientOptions { size: Some(MESSAGE_OCTETS), ..ClientOptions::default() };
+        let options = ClientOptions { size: Some(MESSAGE_BYTES), ..ClientOptions::default() };
         let clients = cluster.clients(&options);
         let trials = Self { cluster, clients, marks: Vec::new(), fault: None };
         trials.wait_connected();
@@ -161,7 +161,7 @@ fn figure(map: &str, key: &str) -> Option<u64> {
 }
 
 /// The length of each message.
-const MESSAGE_OCTETS: usize = 500;
+const MESSAGE_BYTES: usize = 500;
 /// The time between two groups of messages of each program.
 const PACE: Duration = Duration::from_millis(10);
 /// How long programs send before a fault.

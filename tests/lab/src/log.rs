@@ -23,8 +23,8 @@ pub(crate) fn wait_for(file: &Path, text: &str, limit: Duration) -> bool {
         .expect("watch files for writes");
     inotify::add_watch(&writes, file, inotify::WatchFlags::MODIFY).expect("watch a log");
     loop {
-        let octets = fs::read(file).expect("read a log");
-        if String::from_utf8_lossy(&octets).contains(text) {
+        let bytes = fs::read(file).expect("read a log");
+        if String::from_utf8_lossy(&bytes).contains(text) {
             return true;
         }
         let left = Timespec::try_from(deadline.saturating_duration_since(Instant::now()));

@@ -83,8 +83,8 @@ pub struct Network {
 pub struct SentPackets {
     /// UDP datagrams over IPv4. A batch of equal datagrams counts once, unless batches are split.
     pub datagrams: u64,
-    /// Octets of all packets on all links, with their headers.
-    pub octets: u64,
+    /// Bytes of all packets on all links, with their headers.
+    pub bytes: u64,
 }
 
 #[derive(Debug, Default)]
@@ -96,7 +96,7 @@ struct Faults {
     loss_percent: u8,
     /// A node, and the percentage of frames from and to it that are dropped.
     lossy: Option<(NodeNumber, u8)>,
-    /// A node, and the largest IP packet in octets that it can send. Larger ones are dropped.
+    /// A node, and the largest IP packet in bytes that it can send. Larger ones are dropped.
     narrow: Option<(NodeNumber, u32)>,
 }
 
@@ -182,7 +182,7 @@ impl Network {
             interfaces.lines().filter_map(|line| line.trim_start().strip_prefix("eth")?.split_once(':'));
         SentPackets {
             datagrams: count(counts, column),
-            octets: cables.map(|(_, counts)| count(counts, SENT_OCTETS_COLUMN)).sum(),
+            bytes: cables.map(|(_, counts)| count(counts, SENT_BYTES_COLUMN)).sum(),
         }
     }
 
@@ -237,21 +237,21 @@ impl Network {
         });
     }
 
-    /// Drops IP packets of this node that are larger than `octets`. See [`Self::split_batches`].
-    pub fn lose_large(&self, from: NodeNumber, octets: u32) {
-        self.change(|faults| faults.narrow = Some((from, octets)));
+    /// Drops IP packets of this node that are larger than `bytes`. See [`Self::split_batches`].
+    pub fn lose_large(&self, from: NodeNumber, bytes: u32) {
+        self.change(|faults| faults.narrow = Some((from, bytes)));
     }
 
     /// Sets the MTU of a node's interface on link 0 and of its port at the bridge.
-    pub fn set_mtu(&self, number: NodeNumber, octets: u32) {
-        self.node(number).enter(|| ip(&format!("link set eth0 mtu {octets}\n")));
-        self.set_port_mtu(number, octets);
+    pub fn set_mtu(&self, number: NodeNumber, bytes: u32) {
+        self.node(number).enter(|| ip(&format!("link set eth0 mtu {bytes}\n")));
+        self.set_port_mtu(number, bytes);
     }
 
     /// Sets the MTU of a node's port on link 0 only. Larger packets from and to the node are dropped without an ICMP
     /// message.
-    pub fn set_port_mtu(&self, number: NodeNumber, octets: u32) {
-        self.switch.enter(|| ip(&format!("link set n{number} mtu {octets}\n")));
+    pub fn set_port_mtu(&self, number: NodeNumber, bytes: u32) {
+        self.switch.enter(|| ip(&format!("link set n{number} mtu {bytes}\n")));
     }
 
     /// Ends all faults.
@@ -315,10 +315,10 @@ impl Faults {
                 }
             }
         }
-        if let Some((from, octets)) = self.narrow {
+        if let Some((from, bytes)) = self.narrow {
             for link in 0..links {
                 let port = port(link, from);
-                rules.push_str(&format!("  iifname \"{port}\" meta length > {octets} drop\n"));
+                rules.push_str(&format!("  iifname \"{port}\" meta length > {bytes} drop\n"));
             }
         }
         rules.push_str(" }\n}\n");
@@ -370,7 +370,7 @@ fn feed(command: &mut Command, input: &str) {
     assert!(output.status.success(), "{command:?}: {errors}\n{input}");
 }
 
-/// The column of `/proc/net/dev` with the sent octets, after the name of the interface.
-const SENT_OCTETS_COLUMN: usize = 8;
-/// The last octet of the address that belongs to no node.
+/// The column of `/proc/net/dev` with the sent bytes, after the name of the interface.
+const SENT_BYTES_COLUMN: usize = 8;
+/// The last byte of the address that belongs to no node.
 const STRANGER: NodeNumber = 254;

@@ -87,8 +87,8 @@ impl Process {
     /// The content of the log file so far.
     #[must_use]
     pub fn log(&self) -> String {
-        let octets = fs::read(&self.log).unwrap_or_default();
-        String::from_utf8_lossy(&octets).into_owned()
+        let bytes = fs::read(&self.log).unwrap_or_default();
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// The processor time that the process has used.
@@ -115,7 +115,7 @@ impl Process {
         Duration::from_nanos(times.sum())
     }
 
-    /// The resident memory in octets.
+    /// The resident memory in bytes.
     #[must_use]
     pub fn resident(&self) -> u64 {
         let status =

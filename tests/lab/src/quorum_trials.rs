@@ -176,7 +176,7 @@ impl Crowd {
         [left, joined]
     }
 
-    /// Resident memory of the daemon that serves these clients, in octets.
+    /// Resident memory of the daemon that serves these clients, in bytes.
     pub fn resident(&mut self) -> u64 {
         self.cluster.node_mut(1).daemon().resident()
     }

@@ -51,7 +51,7 @@ impl Drop for Relay {
 struct Frame {
     due: Instant,
     to: usize,
-    octets: Vec<u8>,
+    bytes: Vec<u8>,
 }
 
 fn carry(sockets: &[OwnedFd; 2], delay: Duration, ends: &AtomicBool) {
@@ -71,13 +71,13 @@ fn carry(sockets: &[OwnedFd; 2], delay: Duration, ends: &AtomicBool) {
                 way.push_back(Frame {
                     due: Instant::now() + delay,
                     to: 1 - from,
-                    octets: buffer[..length].to_vec(),
+                    bytes: buffer[..length].to_vec(),
                 });
             }
         }
         while let Some(frame) = way.pop_front_if(|frame| frame.due <= Instant::now()) {
             // A full queue drops frames, as a real network does.
-            let _ = rustix::io::write(&sockets[frame.to], &frame.octets);
+            let _ = rustix::io::write(&sockets[frame.to], &frame.bytes);
         }
     }
 }
@@ -136,7 +136,7 @@ fn packet_socket(interface: &str) -> io::Result<OwnedFd> {
     if result < 0 { Err(io::Error::last_os_error()) } else { Ok(socket) }
 }
 
-/// The largest frame before segmentation, with its header, in octets.
+/// The largest frame before segmentation, with its header, in bytes.
 const FRAME_MAX: usize = 1 << 17;
 /// The interval at which the thread checks whether the relay was dropped.
 const LOOK_PERIOD: Duration = Duration::from_millis(50);

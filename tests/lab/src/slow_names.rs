@@ -72,16 +72,16 @@ fn answer(query: &[u8]) -> Option<Vec<u8>> {
     answer.extend([0x81, 0x80, 0, 1, 0, u8::from(address.is_some()), 0, 0, 0, 0]);
     answer.extend(question);
     if let Some(address) = address {
-        // The name as a reference to the question, type A, class IN, no time to live, and four octets.
+        // The name as a reference to the question, type A, class IN, no time to live, and four bytes.
         answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4]);
         answer.extend(address.octets());
     }
     Some(answer)
 }
 
-/// The length of a message's header in octets.
+/// The length of a message's header in bytes.
 const HEADER: usize = 12;
-/// The longest query in octets.
+/// The longest query in bytes.
 const QUERY_MAX: usize = 512;
 /// How long the server goes on after its end was requested.
 const END_PERIOD: Duration = Duration::from_millis(100);

@@ -257,7 +257,7 @@ impl Trials {
         let marks = self.marks();
         let others = self.all_but(&[victim]);
         self.cluster.network().split_batches();
-        self.cluster.network().lose_large(victim, TINY_OCTETS);
+        self.cluster.network().lose_large(victim, TINY_BYTES);
         for &node in &others {
             self.wait_ring(&marks, node, &others);
         }
@@ -359,5 +359,5 @@ pub const PAUSE: Duration = Duration::from_millis(600);
 const MARGIN_SECONDS: u64 = 5;
 /// The time from one pause to the next.
 const ROUND: Duration = Duration::from_secs(5);
-/// Packets with more octets than this are lost. A link needs larger ones.
-const TINY_OCTETS: u32 = 500;
+/// Packets with more bytes than this are lost. A link needs larger ones.
+const TINY_BYTES: u32 = 500;

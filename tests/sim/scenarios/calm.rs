@@ -74,7 +74,7 @@ fn an_idle_node_sends_few_datagrams_where_larger_packets_do_not_pass() {
             let links = machine.links().links();
             links.map(|link| link.path_mtu.unwrap_or_default()).collect::<Vec<_>>()
         });
-        assert!(mtus.into_iter().all(|mtu| (1_484..=1_500).contains(&mtu)), "1,500 octets pass");
+        assert!(mtus.into_iter().all(|mtu| (1_484..=1_500).contains(&mtu)), "1,500 bytes pass");
         let before = world.datagrams_sent();
         world.run_for(Duration::from_secs(SECONDS));
         check_cost(&world, &before);

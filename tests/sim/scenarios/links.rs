@@ -336,7 +336,7 @@ fn traffic_leaves_a_link_on_which_only_small_datagrams_pass() {
     });
 }
 
-/// For `duration`, each client sends a hundred messages of `len` octets a second.
+/// For `duration`, each client sends a hundred messages of `len` bytes a second.
 fn send_all(world: &mut Cluster, case: &Case, len: usize, duration: Duration) {
     let end = world.now() + duration;
     while world.now() < end {
@@ -477,14 +477,14 @@ fn a_large_message_leaves_its_sender_once_and_not_once_for_each_other_node() {
     // Each member hands the frames on to the next one.
     Matrix::new(seed!()).nodes([5, 8]).losses([0]).rounds(2).play(|case| {
         let mut world = case.daemons_at_rest(Options::default(), START);
-        let before = world.octets_sent();
+        let before = world.bytes_sent();
         world.sends("a", 5, HUGE, Guarantee::Agreed);
         world.run_until_delivered();
-        let sent = world.octets_sent();
+        let sent = world.bytes_sent();
         let percent: Vec<u64> =
             sent.iter().zip(&before).map(|(now, before)| (now - before) * 100 / (5 * HUGE as u64)).collect();
-        println!("{} nodes: octets from each node, in per cent of the messages: {percent:?}", case.nodes);
-        assert!(percent.iter().all(|percent| *percent <= 150), "octets in per cent: {percent:?}");
+        println!("{} nodes: bytes from each node, in per cent of the messages: {percent:?}", case.nodes);
+        assert!(percent.iter().all(|percent| *percent <= 150), "bytes in per cent: {percent:?}");
         world.finish();
     });
 }
@@ -509,11 +509,11 @@ fn a_switch_that_fails_while_members_hand_on_large_messages_changes_no_ring() {
     });
 }
 
-/// A message that needs many datagrams, in octets.
+/// A message that needs many datagrams, in bytes.
 const LARGE: usize = 30_000;
-/// About the largest message that libcpg sends as a whole, in octets.
+/// About the largest message that libcpg sends as a whole, in bytes.
 const HUGE: usize = 1_000_000;
-/// The size of the IPv4 and UDP headers in octets.
+/// The size of the IPv4 and UDP headers in bytes.
 const HEAD_BYTES: usize = 28;
-/// Larger than tokens and pings, but smaller than the datagrams that every link must carry, in octets.
+/// Larger than tokens and pings, but smaller than the datagrams that every link must carry, in bytes.
 const SMALL: usize = 400;

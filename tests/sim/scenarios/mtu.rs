@@ -15,13 +15,13 @@ use sim::{
 /// Within this time of the start, a ring must exist, whatever the MTUs.
 const RING_MAX: Duration = Duration::from_secs(2);
 
-/// Within this time of a session's start, the links must have found the path MTU, except for [`GRAIN`] octets.
+/// Within this time of a session's start, the links must have found the path MTU, except for [`GRAIN`] bytes.
 const FOUND_MAX: Duration = Duration::from_secs(1);
 
-/// A detected path MTU may be lower than the real one by this many octets.
+/// A detected path MTU may be lower than the real one by this many bytes.
 const GRAIN: usize = 16;
 
-/// The size of the IPv4 and UDP headers in octets.
+/// The size of the IPv4 and UDP headers in bytes.
 const HEAD_BYTES: usize = 28;
 
 /// Sets the MTU of each path to the lower MTU of its two ends.
@@ -100,7 +100,7 @@ fn nodes_are_one_ring_within_two_seconds_whatever_their_paths_carry() {
 
 #[test]
 fn frames_are_as_large_as_the_paths_carry() {
-    // With 9,000 octets on all paths, the same message needs a sixth of the datagrams.
+    // With 9,000 bytes on all paths, the same message needs a sixth of the datagrams.
     let datagrams = |mtus: [usize; 3]| {
         let mut sent = 0;
         Matrix::new(seed!()).nodes([3]).losses([0]).play(|case| {

@@ -71,7 +71,7 @@ fn everything_at_once_changes_nothing() {
 
 #[test]
 fn every_size_around_the_limits_arrives_whole() {
-    // One octet, around one frame, around the largest message in one piece, and above it in fragments.
+    // One byte, around one frame, around the largest message in one piece, and above it in fragments.
     let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     for len in [1, 2, 15, 16, 17] {
@@ -100,7 +100,7 @@ fn small_messages_are_not_held_up_by_large_ones() {
     }
     let took = world.now().since(start);
     world.finish();
-    assert!(took < Duration::from_millis(200), "10 octets took {took:?} behind 5 MB");
+    assert!(took < Duration::from_millis(200), "10 bytes took {took:?} behind 5 MB");
 }
 
 #[test]

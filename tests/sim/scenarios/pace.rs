@@ -248,7 +248,7 @@ fn streams_of_small_messages_share_the_token_fairly_and_let_each_visit_serve_man
 
 #[test]
 fn frames_of_large_messages_have_one_length() {
-    for octets in [3_000, 8_204, 20_000] {
+    for bytes in [3_000, 8_204, 20_000] {
         let mut rings = Rings::formed(&Case::of(3));
         let lens = Rc::new(RefCell::new(Vec::new()));
         let seen = Rc::clone(&lens);
@@ -259,14 +259,14 @@ fn frames_of_large_messages_have_one_length() {
             Fate::Pass
         });
         for _ in 0..30 {
-            rings.send(1, octets, Guarantee::Agreed);
+            rings.send(1, bytes, Guarantee::Agreed);
         }
         rings.run_until_delivered(Duration::from_secs(1));
         let lens = lens.borrow();
         // The kernel divides a run of datagrams of equal length, and only the last one may be shorter.
         let runs = 1 + lens.windows(2).filter(|pair| pair[0] != pair[1]).count();
-        println!("{octets} octets: {} frames in {runs} runs", lens.len());
-        assert!(runs <= 3 + 2 * lens.len() / 32, "{octets} octets: {lens:?}");
+        println!("{bytes} bytes: {} frames in {runs} runs", lens.len());
+        assert!(runs <= 3 + 2 * lens.len() / 32, "{bytes} bytes: {lens:?}");
         rings.finish();
     }
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use protocol::ring::Guarantee;
 use sim::rings::Rings;
 
-/// Every node sends `count` messages of 100 octets.
+/// Every node sends `count` messages of 100 bytes.
 fn each_sends(rings: &mut Rings, count: usize, guarantee: Guarantee) {
     for _ in 0..count {
         for node in rings.running() {
@@ -44,5 +44,5 @@ fn ms(ms: u64) -> Duration {
 
 /// A message that fills a frame: two of them do not fit.
 const FRAME_BYTES: usize = 1200;
-/// More than a node can send in a millisecond, in octets.
+/// More than a node can send in a millisecond, in bytes.
 const QUEUE_BYTES: usize = 400_000;

@@ -44,9 +44,9 @@ struct Cost {
 }
 
 /// Node A sends messages of this size until they fill about [`DATAGRAMS`].
-fn stream(world: &mut Cluster, octets: usize) -> Cost {
+fn stream(world: &mut Cluster, bytes: usize) -> Cost {
     let (start, frames_before, sent) = (world.now(), frames(world), world.network_counts().sent);
-    world.sends("a", DATAGRAMS as usize * 1_400 / octets, octets, Guarantee::Agreed);
+    world.sends("a", DATAGRAMS as usize * 1_400 / bytes, bytes, Guarantee::Agreed);
     world.run_until_delivered();
     let (frames, datagrams) = (frames(world) - frames_before, world.network_counts().sent - sent);
     Cost { frames, datagrams, time: world.now().since(start) }
@@ -54,14 +54,14 @@ fn stream(world: &mut Cluster, octets: usize) -> Cost {
 
 #[test]
 fn a_stream_on_a_good_network_needs_few_frames_and_no_more_datagrams() {
-    for (nodes, octets) in [(3, 1_000), (3, 8_192), (3, 1_000_000), (4, 100_000)] {
+    for (nodes, bytes) in [(3, 1_000), (3, 8_192), (3, 1_000_000), (4, 100_000)] {
         let [single, trains] = [u32::MAX, RingSettings::TRAINS_AFTER].map(|trains_after| {
             let mut world = ring(seed!(), nodes, Options { trains_after, ..Options::default() });
-            let cost = stream(&mut world, octets);
+            let cost = stream(&mut world, bytes);
             world.finish();
             cost
         });
-        println!("{nodes} nodes, {octets} octets: {trains:?} instead of {single:?}");
+        println!("{nodes} nodes, {bytes} bytes: {trains:?} instead of {single:?}");
         assert!(trains.frames * 5 < single.frames && trains.datagrams <= single.datagrams);
     }
 }
@@ -75,7 +75,7 @@ fn where_the_wire_is_the_limit_trains_are_no_slower() {
             let quality = Quality { delay, jitter, ..Quality::default() };
             let mut world = ring(seed!(), nodes, Options { trains_after, quality, ..Options::default() });
             // 1 Gb/s
-            world.network().set_octet_time(Duration::from_nanos(8));
+            world.network().set_byte_time(Duration::from_nanos(8));
             let time: Duration = (0..3).map(|_| stream(&mut world, 100_000).time).sum();
             world.finish();
             time

@@ -74,7 +74,7 @@ struct Partial {
 /// An incoming message of which some fragments are missing.
 #[derive(Debug, Default)]
 struct Assembly {
-    octets: Vec<u8>,
+    bytes: Vec<u8>,
     straddled: bool,
 }
 
@@ -95,7 +95,7 @@ pub struct Client {
     pub workload: Option<Workload>,
     /// The client only records rings and never sends.
     pub watcher: bool,
-    /// Octets in the request ring that the node has not read.
+    /// Bytes in the request ring that the node has not read.
     pub queued_bytes: usize,
     /// The last ring that the client was notified of, with its members.
     pub ring: Option<(RingName, Vec<u32>)>,
@@ -314,12 +314,12 @@ impl Client {
             self.assemblies.insert(from, Assembly::default());
         }
         let Some(assembly) = self.assemblies.get_mut(&from) else { return };
-        assembly.octets.extend_from_slice(fragment);
+        assembly.bytes.extend_from_slice(fragment);
         if kind == Fragment::Last
             && let Some(assembly) = self.assemblies.remove(&from)
         {
-            assert_eq!(assembly.octets.len(), message_bytes as usize, "c{}: fragments add up", self.id.0);
-            history.delivered(self.id, from, &assembly.octets, assembly.straddled);
+            assert_eq!(assembly.bytes.len(), message_bytes as usize, "c{}: fragments add up", self.id.0);
+            history.delivered(self.id, from, &assembly.bytes, assembly.straddled);
         }
     }
 
@@ -357,7 +357,7 @@ impl Client {
     }
 }
 
-/// The space of a request in the ring, in octets.
+/// The space of a request in the ring, in bytes.
 fn request_bytes(request: &Request) -> usize {
     let payload = match request {
         Request::Cpg(cpg::Request::Multicast { message, .. }) => message.len(),

@@ -78,9 +78,9 @@ impl fmt::Display for RingName {
 pub enum Content {
     /// A message that its sender has sent, unchanged.
     Sent(MessageId),
-    /// Octets that this sender has never sent.
+    /// Bytes that this sender has never sent.
     Foreign {
-        /// The number of octets.
+        /// The number of bytes.
         len: usize,
         /// Their digest, for reports.
         digest: u64,
@@ -150,7 +150,7 @@ pub enum Fate {
 /// A message that a client created.
 #[derive(Clone, Debug)]
 pub struct Sent {
-    /// The length in octets.
+    /// The length in bytes.
     pub len: usize,
     /// The requested guarantee.
     pub guarantee: Guarantee,
@@ -184,7 +184,7 @@ pub struct ClientHistory {
 }
 
 impl ClientHistory {
-    /// The number of the client's message with these octets.
+    /// The number of the client's message with these bytes.
     fn message_like(&self, payload: &[u8]) -> Option<usize> {
         payload::numbers(payload, self.sent.len()).find(|&number| {
             self.sent[number].len == payload.len() && payload::is_payload(self.id, number as u64, payload)
@@ -365,7 +365,7 @@ impl History {
         }
     }
 
-    /// Creates a client's next message and returns its number and content. The message has `len` octets, or one more if
+    /// Creates a client's next message and returns its number and content. The message has `len` bytes, or one more if
     /// it would equal an earlier message of the client.
     pub fn made(&mut self, id: ClientId, guarantee: Guarantee, len: usize) -> (u64, Bytes) {
         let client = self.client(id);
@@ -421,7 +421,7 @@ impl History {
         self.clients.get_mut(&id).expect("clients connect before anything else")
     }
 
-    /// The message of `from` with these octets.
+    /// The message of `from` with these bytes.
     fn identify(&self, receiver: ClientId, from: Process, payload: &[u8]) -> Option<MessageId> {
         let sender = self.client_of(from)?;
         if sender.group != self.clients.get(&receiver)?.group {
@@ -488,7 +488,7 @@ impl fmt::Display for What {
             Self::Delivered { from, content, straddled } => {
                 match content {
                     Content::Sent(message) => write!(f, "delivered {message}")?,
-                    Content::Foreign { len, .. } => write!(f, "delivered {len} foreign octets")?,
+                    Content::Foreign { len, .. } => write!(f, "delivered {len} foreign bytes")?,
                 }
                 write!(f, " from {from}{}", if *straddled { " across a change" } else { "" })
             }
@@ -502,5 +502,5 @@ impl fmt::Display for ClientHistory {
     }
 }
 
-/// The largest frame in any simulated network, in octets.
+/// The largest frame in any simulated network, in bytes.
 const FRAME_BYTES_LARGEST: usize = 9000;

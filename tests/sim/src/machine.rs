@@ -136,8 +136,8 @@ impl Machine for Executive {
         // All packet numbers differ, so the salt may be the same. It must not make two runs differ.
         let batch = self.transmits(Salt::default());
         for transmit in batch.transmits() {
-            let octets = batch.bytes().get(transmit.start..transmit.start + transmit.len);
-            let datagram: Rc<[u8]> = octets.expect("a place within the batch").into();
+            let bytes = batch.bytes().get(transmit.start..transmit.start + transmit.len);
+            let datagram: Rc<[u8]> = bytes.expect("a place within the batch").into();
             let copies = batch.addresses(transmit.to);
             out.extend(copies.map(|to| Outgoing { to, datagram: Rc::clone(&datagram) }));
         }

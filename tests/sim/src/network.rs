@@ -30,9 +30,9 @@ pub struct Quality {
     pub flip: u32,
     /// Datagrams delivered without their end.
     pub truncate: u32,
-    /// The largest datagram in octets that passes.
+    /// The largest datagram in bytes that passes.
     pub size_max: Option<usize>,
-    /// Datagrams larger than this many octets are delayed by this much more. Smaller ones may overtake them.
+    /// Datagrams larger than this many bytes are delayed by this much more. Smaller ones may overtake them.
     pub late_above: Option<(usize, Duration)>,
 }
 
@@ -131,7 +131,7 @@ pub struct Network {
     cuts: BTreeSet<(usize, usize)>,
     last_arrival: BTreeMap<(usize, usize), Instant>,
     link_free: BTreeMap<usize, Instant>,
-    octet_time: Duration,
+    byte_time: Duration,
     captured: Vec<Captured>,
     counts: NetworkCounts,
 }
@@ -147,7 +147,7 @@ impl Network {
             cuts: BTreeSet::new(),
             last_arrival: BTreeMap::new(),
             link_free: BTreeMap::new(),
-            octet_time: OCTET_TIME,
+            byte_time: BYTE_TIME,
             captured: Vec::new(),
             counts: NetworkCounts::default(),
         }
@@ -163,9 +163,9 @@ impl Network {
         self.base
     }
 
-    /// Sets how long an interface needs for each octet: 8 ns with 1 Gb/s. Without this, 1 ns.
-    pub fn set_octet_time(&mut self, time: Duration) {
-        self.octet_time = time;
+    /// Sets how long an interface needs for each byte: 8 ns with 1 Gb/s. Without this, 1 ns.
+    pub fn set_byte_time(&mut self, time: Duration) {
+        self.byte_time = time;
     }
 
     /// Changes [`Self::base`].
@@ -279,7 +279,7 @@ impl Network {
     /// The time at which the datagram has completely left the interface of `from`.
     fn serialise(&mut self, now: Instant, from: usize, len: usize) -> Instant {
         let free = self.link_free.entry(from).or_insert(now);
-        *free = (*free).max(now) + self.octet_time * len as u32;
+        *free = (*free).max(now) + self.byte_time * len as u32;
         *free
     }
 
@@ -306,8 +306,8 @@ impl Network {
             let mut copy = datagram.to_vec();
             let index = self.rng.index(copy.len());
             let bit = self.rng.below(8);
-            if let Some(octet) = copy.get_mut(index) {
-                *octet ^= 1 << bit;
+            if let Some(byte) = copy.get_mut(index) {
+                *byte ^= 1 << bit;
             }
             copy.into()
         } else if self.rng.chance(quality.truncate) {
@@ -321,7 +321,7 @@ impl Network {
 }
 
 /// The speed of all interfaces: 10 Gb/s.
-const OCTET_TIME: Duration = Duration::from_nanos(1);
+const BYTE_TIME: Duration = Duration::from_nanos(1);
 /// The number of datagrams that [`Network::pick_captured`] chooses from.
 const CAPTURED_MAX: usize = 512;
 /// Per 1,000 datagrams: how many replace an older one in the sample.

@@ -160,7 +160,7 @@ pub struct Node<M> {
     pub disk: Disk,
     /// Datagrams in the socket's receive buffer.
     pub packets: VecDeque<Packet>,
-    /// The total length of `packets` in octets.
+    /// The total length of `packets` in bytes.
     pub packet_bytes: usize,
     /// Digests of all datagrams that this incarnation has read, if the simulation watches the nodes' health.
     pub came: Option<HashSet<u64>>,
@@ -354,7 +354,7 @@ impl<M> Node<M> {
     }
 }
 
-/// The size of the socket's receive buffer, in octets.
+/// The size of the socket's receive buffer, in bytes.
 const SOCKET_BYTES_MAX: usize = 4 << 20;
 
 #[cfg(test)]

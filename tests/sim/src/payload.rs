@@ -15,28 +15,28 @@ pub const BYTES_MAX: usize = 4 << 20;
 
 /// The payload of message `number` of `client`.
 pub fn payload(client: ClientId, number: u64, len: usize) -> Bytes {
-    assert!(len <= BYTES_MAX, "a payload of {len} octets is above the simulator's limit");
-    let mut octets = Vec::with_capacity(len.max(NAMED_BYTES_MIN));
-    octets.extend_from_slice(&number.to_le_bytes());
-    octets.extend_from_slice(&client.0.to_le_bytes());
+    assert!(len <= BYTES_MAX, "a payload of {len} bytes is above the simulator's limit");
+    let mut bytes = Vec::with_capacity(len.max(NAMED_BYTES_MIN));
+    bytes.extend_from_slice(&number.to_le_bytes());
+    bytes.extend_from_slice(&client.0.to_le_bytes());
     if let Some(rest) = len.checked_sub(NAMED_BYTES_MIN) {
         let start = pool_start(client, number);
-        octets.extend_from_slice(pool().get(start..start + rest).expect("the pool is large enough"));
+        bytes.extend_from_slice(pool().get(start..start + rest).expect("the pool is large enough"));
     }
-    octets.truncate(len);
-    Bytes::from(octets)
+    bytes.truncate(len);
+    Bytes::from(bytes)
 }
 
-/// Whether these octets are the payload of that message.
-pub fn is_payload(client: ClientId, number: u64, octets: &[u8]) -> bool {
-    let head = octets.split_at_checked(NAMED_BYTES_MIN);
+/// Whether these bytes are the payload of that message.
+pub fn is_payload(client: ClientId, number: u64, bytes: &[u8]) -> bool {
+    let head = bytes.split_at_checked(NAMED_BYTES_MIN);
     match head {
         Some((head, rest)) => {
             let start = pool_start(client, number);
             let named = head[..8] == number.to_le_bytes() && head[8..] == client.0.to_le_bytes();
             named && pool().get(start..start + rest.len()) == Some(rest)
         }
-        None => payload(client, number, octets.len()) == octets,
+        None => payload(client, number, bytes.len()) == bytes,
     }
 }
 
@@ -49,13 +49,13 @@ fn pool_start(client: ClientId, number: u64) -> usize {
 
 /// The numbers below `end` that a message with this payload can have. Short payloads contain only a part of the number.
 pub fn numbers(payload: &[u8], end: usize) -> impl Iterator<Item = usize> {
-    let octets = payload.get(..size_of::<usize>()).unwrap_or(payload);
-    let known = octets.iter().rev().fold(0, |number, octet| number << 8 | usize::from(*octet));
-    let step = octets.iter().try_fold(1_usize, |step, _| step.checked_mul(256));
+    let bytes = payload.get(..size_of::<usize>()).unwrap_or(payload);
+    let known = bytes.iter().rev().fold(0, |number, byte| number << 8 | usize::from(*byte));
+    let step = bytes.iter().try_fold(1_usize, |step, _| step.checked_mul(256));
     (known..end).step_by(step.unwrap_or(usize::MAX))
 }
 
-/// Random octets, created once.
+/// Random bytes, created once.
 fn pool() -> &'static [u8] {
     static POOL: OnceLock<Vec<u8>> = OnceLock::new();
     POOL.get_or_init(|| {
@@ -81,10 +81,10 @@ mod tests {
         assert_eq!(numbers(&[2, 1], 600), [258]);
         assert_eq!(numbers(&[], 3), [0, 1, 2]);
         for len in [1, 8, 15, 16, 17, 5000] {
-            let mut octets = payload(ClientId(3), 77, len).to_vec();
-            assert!(is_payload(ClientId(3), 77, &octets));
-            octets[len - 1] ^= 1;
-            assert!(!is_payload(ClientId(3), 77, &octets));
+            let mut bytes = payload(ClientId(3), 77, len).to_vec();
+            assert!(is_payload(ClientId(3), 77, &bytes));
+            bytes[len - 1] ^= 1;
+            assert!(!is_payload(ClientId(3), 77, &bytes));
         }
     }
 }

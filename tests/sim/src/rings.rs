@@ -57,7 +57,7 @@ pub struct Passing<'a> {
     pub to: u32,
     /// The decoded frame.
     pub frame: &'a Frame<'a>,
-    /// The frame's length in octets.
+    /// The frame's length in bytes.
     pub len: usize,
     /// The same token, or a frame with the same place in the order, was sent before by any node.
     pub again: bool,
@@ -210,7 +210,7 @@ pub struct Rings {
     network: Network,
     rng: Rng,
     fault: Fault,
-    /// For slow nodes: the time spent on each frame, and the size of the inbox in octets.
+    /// For slow nodes: the time spent on each frame, and the size of the inbox in bytes.
     paces: BTreeMap<u32, (Duration, usize)>,
     /// Nodes that crash after they have sent this many more frames.
     dying: BTreeMap<u32, usize>,
@@ -293,7 +293,7 @@ impl Rings {
         self.fault = Box::new(|_| Fate::Pass);
     }
 
-    /// From now on, a node spends `each` on every frame, and its inbox holds at most `inbox_bytes` octets.
+    /// From now on, a node spends `each` on every frame, and its inbox holds at most `inbox_bytes` bytes.
     pub fn pace(&mut self, node: u32, each: Duration, inbox_bytes: usize) {
         self.paces.insert(node, (each, inbox_bytes));
     }
@@ -354,7 +354,7 @@ impl Rings {
         Some(taken.ring)
     }
 
-    /// Sends a message of `len` octets, at least eight, and returns the message's number.
+    /// Sends a message of `len` bytes, at least eight, and returns the message's number.
     #[track_caller]
     pub fn send(&mut self, node: u32, len: usize, guarantee: Guarantee) -> u64 {
         self.send_by(0, node, len, guarantee)
@@ -385,7 +385,7 @@ impl Rings {
         taken.then_some(id)
     }
 
-    /// Octets of client messages that wait for the token at a node.
+    /// Bytes of client messages that wait for the token at a node.
     pub fn queued_bytes(&self, node: u32) -> usize {
         self.nodes.get(&node).map_or(0, |node| node.ring.queued_bytes())
     }
@@ -636,17 +636,17 @@ impl Rings {
         }
     }
 
-    fn transmit(&mut self, from: Member, to: Destination, octets: &Bytes) {
-        let frame = Frame::decode(octets).expect("what a node encodes is well formed");
-        let again = self.watch.sent(self.now, from, &frame, octets, &self.case);
-        let datagram: Rc<[u8]> = octets.as_ref().into();
+    fn transmit(&mut self, from: Member, to: Destination, bytes: &Bytes) {
+        let frame = Frame::decode(bytes).expect("what a node encodes is well formed");
+        let again = self.watch.sent(self.now, from, &frame, bytes, &self.case);
+        let datagram: Rc<[u8]> = bytes.as_ref().into();
         let me = from.node.get();
         let all: BTreeSet<u32> = match to {
             Destination::All => self.nodes.keys().copied().filter(|&node| node != me).collect(),
             Destination::Node(node) => [node.get()].into(),
         };
         for to in all {
-            let passing = Passing { now: self.now, from: me, to, frame: &frame, len: octets.len(), again };
+            let passing = Passing { now: self.now, from: me, to, frame: &frame, len: bytes.len(), again };
             let more = match (self.fault)(&passing) {
                 Fate::Lose => continue,
                 Fate::Pass => vec![Duration::ZERO],

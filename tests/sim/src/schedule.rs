@@ -32,7 +32,7 @@ pub struct Trouble {
     pub truncate: u32,
     /// Additional delay of every datagram.
     pub delay: Duration,
-    /// The largest datagram in octets that passes.
+    /// The largest datagram in bytes that passes.
     pub size_max: Option<usize>,
 }
 
@@ -208,7 +208,7 @@ pub struct Scope {
     pub busy: Duration,
     /// Datagrams are authenticated, so damaged ones may be delivered.
     pub sealed: bool,
-    /// The largest IP packet, in octets.
+    /// The largest IP packet, in bytes.
     pub netmtu: u16,
 }
 

@@ -33,7 +33,7 @@ pub enum Fault {
     Duplicates,
     /// It sometimes loses a message.
     Loses,
-    /// It sometimes changes an octet of a message.
+    /// It sometimes changes a byte of a message.
     Damages,
     /// It omits a member from a view.
     WrongView,
@@ -360,11 +360,11 @@ impl Toy {
 }
 
 fn datagram(kind: u8, from: u32, number: u64, event: &[u8]) -> Rc<[u8]> {
-    let mut octets = vec![kind];
-    octets.extend_from_slice(&from.to_le_bytes());
-    octets.extend_from_slice(&number.to_le_bytes());
-    octets.extend_from_slice(event);
-    octets.into()
+    let mut bytes = vec![kind];
+    bytes.extend_from_slice(&from.to_le_bytes());
+    bytes.extend_from_slice(&number.to_le_bytes());
+    bytes.extend_from_slice(event);
+    bytes.into()
 }
 
 fn encode(nodeid: u32, ordered: &Ordered) -> Vec<u8> {
@@ -373,13 +373,13 @@ fn encode(nodeid: u32, ordered: &Ordered) -> Vec<u8> {
         Ordered::Leave { group, pid, reason } => (*reason as u8, group, pid, Bytes::new()),
         Ordered::Message { group, pid, payload } => (9, group, pid, payload.clone()),
     };
-    let mut octets = vec![kind];
-    octets.extend_from_slice(&nodeid.to_le_bytes());
-    octets.extend_from_slice(&pid.to_le_bytes());
-    octets.push(u8::try_from(group.as_bytes().len()).expect("group names are short"));
-    octets.extend_from_slice(group.as_bytes());
-    octets.extend_from_slice(&payload);
-    octets
+    let mut bytes = vec![kind];
+    bytes.extend_from_slice(&nodeid.to_le_bytes());
+    bytes.extend_from_slice(&pid.to_le_bytes());
+    bytes.push(u8::try_from(group.as_bytes().len()).expect("group names are short"));
+    bytes.extend_from_slice(group.as_bytes());
+    bytes.extend_from_slice(&payload);
+    bytes
 }
 
 /// Decodes an event. The toys' network never damages one.

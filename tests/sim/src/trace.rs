@@ -18,15 +18,15 @@ impl Trace {
         self.digest = (self.digest ^ number).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29);
     }
 
-    /// Adds octets and their length to the digest.
+    /// Adds bytes and their length to the digest.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.number(bytes.len() as u64);
         let mut words = bytes.chunks_exact(8);
         for word in &mut words {
             self.number(u64::from_le_bytes(word.try_into().expect("chunks of eight")));
         }
-        for octet in words.remainder() {
-            self.number(u64::from(*octet));
+        for byte in words.remainder() {
+            self.number(u64::from(*byte));
         }
     }
 
@@ -36,7 +36,7 @@ impl Trace {
     }
 }
 
-/// The digest of one octet string.
+/// The digest of one byte string.
 pub fn digest(bytes: &[u8]) -> u64 {
     let mut trace = Trace::default();
     trace.bytes(bytes);

@@ -10,9 +10,9 @@ use crate::rng::Rng;
 /// The distribution of message sizes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Sizes {
-    /// 1 to 64 octets.
+    /// 1 to 64 bytes.
     Tiny,
-    /// 1 to 1,000 octets, and sometimes about the size of a frame.
+    /// 1 to 1,000 bytes, and sometimes about the size of a frame.
     Small,
     /// Mostly smaller than a frame, some at its limit, a few with many frames.
     Mixed,
@@ -21,7 +21,7 @@ pub enum Sizes {
 }
 
 impl Sizes {
-    /// Draws a size in octets.
+    /// Draws a size in bytes.
     pub fn draw(self, rng: &mut Rng, frame_bytes: usize) -> usize {
         let below = |rng: &mut Rng, end: usize| 1 + rng.index(end);
         let kind = match self {

@@ -92,7 +92,7 @@ pub struct Options {
     pub link_priorities: [u8; LinkId::COUNT],
     /// The shortest and longest time of a disk write.
     pub disk: Range<Duration>,
-    /// The largest IP packet, in octets.
+    /// The largest IP packet, in bytes.
     pub netmtu: u16,
     /// The largest message, and the capacity of a node's send queue.
     pub queue: QueueLimits,
@@ -167,7 +167,7 @@ impl Options {
     }
 }
 
-/// Limits of the send queue, in octets.
+/// Limits of the send queue, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct QueueLimits {
     /// The largest message.
@@ -550,8 +550,8 @@ impl<M: Machine> World<M> {
     }
 
     /// Delivers a datagram that the test has made.
-    pub fn inject(&mut self, source: impl Into<LinkAddress>, to: usize, octets: &[u8]) {
-        let packet = Packet { source: source.into(), datagram: octets.into() };
+    pub fn inject(&mut self, source: impl Into<LinkAddress>, to: usize, bytes: &[u8]) {
+        let packet = Packet { source: source.into(), datagram: bytes.into() };
         self.schedule(self.now, Event::Arrive { to, packet });
     }
 

@@ -9,7 +9,7 @@ use serde_json::{Map, Value as Json, json};
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Style {
     /// Print the content of binary values.
-    pub(crate) octets: bool,
+    pub(crate) bytes: bool,
     /// Print only the value.
     pub(crate) quiet: bool,
     /// Print JSON.
@@ -23,9 +23,9 @@ pub(crate) fn entry(out: &mut dyn Write, key: &str, value: &Value, style: Style)
     }
     let kind = value.kind().name();
     match value {
-        Value::Binary(octets) if style.octets => {
-            let octets = escaped(octets);
-            if style.quiet { writeln!(out, "{octets}") } else { writeln!(out, "{key} ({kind}) = {octets}") }
+        Value::Binary(bytes) if style.bytes => {
+            let bytes = escaped(bytes);
+            if style.quiet { writeln!(out, "{bytes}") } else { writeln!(out, "{key} ({kind}) = {bytes}") }
         }
         Value::Binary(_) if style.quiet => writeln!(out),
         Value::Binary(_) => writeln!(out, "{key} ({kind})"),
@@ -48,7 +48,7 @@ pub(crate) fn json_entry(key: &str, value: &Value) -> Map<String, Json> {
         Value::Float(number) => json!(number),
         Value::Double(number) => json!(number),
         Value::String(text) => json!(text.to_string()),
-        Value::Binary(octets) => json!(octets.iter().map(|octet| format!("{octet:02x}")).collect::<String>()),
+        Value::Binary(bytes) => json!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
     };
     let mut entry = Map::new();
     entry.insert("key".to_owned(), json!(key));
@@ -57,14 +57,14 @@ pub(crate) fn json_entry(key: &str, value: &Value) -> Map<String, Json> {
     entry
 }
 
-/// Escapes octets outside printable ASCII as `\x` and two digits. A backslash is doubled.
-fn escaped(octets: &[u8]) -> String {
+/// Escapes bytes outside printable ASCII as `\x` and two digits. A backslash is doubled.
+fn escaped(bytes: &[u8]) -> String {
     let mut text = String::new();
-    for octet in octets {
-        match octet {
+    for byte in bytes {
+        match byte {
             b'\\' => text.push_str("\\\\"),
-            b' '..=b'~' => text.push(char::from(*octet)),
-            octet => text.push_str(&format!("\\x{octet:02X}")),
+            b' '..=b'~' => text.push(char::from(*byte)),
+            byte => text.push_str(&format!("\\x{byte:02X}")),
         }
     }
     text
@@ -86,7 +86,7 @@ mod tests {
     fn values_look_as_corosync_prints_them() {
         let plain = Style::default();
         let quiet = Style { quiet: true, ..plain };
-        let octets = Style { octets: true, ..plain };
+        let bytes = Style { bytes: true, ..plain };
         let text = Value::String(Text::new("hello world"));
         let binary = Value::Binary(bytes::Bytes::from_static(b"a\x01\xffb\\\"c"));
         assert_eq!(printed(&Value::U32(7), plain), "a.key (u32) = 7\n");
@@ -94,7 +94,7 @@ mod tests {
         assert_eq!(printed(&text, plain), "a.key (str) = hello world\n");
         assert_eq!(printed(&text, quiet), "hello world\n");
         assert_eq!(printed(&binary, plain), "a.key (bin)\n");
-        assert_eq!(printed(&binary, octets), "a.key (bin) = a\\x01\\xFFb\\\\\"c\n");
+        assert_eq!(printed(&binary, bytes), "a.key (bin) = a\\x01\\xFFb\\\\\"c\n");
         assert_eq!(
             printed(&binary, Style { json: true, ..plain }),
             "{\"key\":\"a.key\",\"type\":\"bin\",\"value\":\"6101ff625c2263\"}\n"

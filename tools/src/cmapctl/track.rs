@@ -51,7 +51,7 @@ pub(crate) fn run(cmap: &Client, names: &[String], of: Of, style: Style) -> Resu
             let mut typed = [0; 64];
             match rustix::io::read(&stdin, &mut typed) {
                 Ok(0) | Err(_) => listening = false,
-                Ok(octets) if typed[..octets].contains(&b'q') => return Ok(0),
+                Ok(bytes) if typed[..bytes].contains(&b'q') => return Ok(0),
                 Ok(_) => {}
             }
         }

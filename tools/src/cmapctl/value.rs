@@ -47,16 +47,16 @@ fn number<T: TryFrom<i128>>(text: &str) -> Option<T> {
 
 /// Reads a binary value from a file, or from standard input for `-`.
 fn binary(file: &str) -> Result<Bytes, Failure> {
-    // One octet more than allowed, so that a value that is too long is detected and not truncated.
+    // One byte more than allowed, so that a value that is too long is detected and not truncated.
     let limit = Value::BYTES_MAX as u64 + 1;
-    let mut octets = Vec::new();
+    let mut bytes = Vec::new();
     let result = match file {
-        "-" => std::io::stdin().lock().take(limit).read_to_end(&mut octets),
-        path => std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut octets)),
+        "-" => std::io::stdin().lock().take(limit).read_to_end(&mut bytes),
+        path => std::fs::File::open(path).and_then(|file| file.take(limit).read_to_end(&mut bytes)),
     };
     match result {
-        Ok(_) if octets.len() <= Value::BYTES_MAX => Ok(octets.into()),
-        Ok(_) => Err(Failure::new(format_args!("{file} has more than {} octets", Value::BYTES_MAX))),
+        Ok(_) if bytes.len() <= Value::BYTES_MAX => Ok(bytes.into()),
+        Ok(_) => Err(Failure::new(format_args!("{file} has more than {} bytes", Value::BYTES_MAX))),
         Err(error) => Err(Failure::new(format_args!("Can't read {file}: {error}"))),
     }
 }

@@ -39,9 +39,9 @@ pub(crate) struct Bench {
     share: u32,
 }
 
-/// Size of small messages in octets.
+/// Size of small messages in bytes.
 const SMALL: usize = 64;
-/// Size of large messages in octets.
+/// Size of large messages in bytes.
 const LARGE: usize = 64 * 1024;
 
 /// The parts of the time for round trips, small and large messages, in tenths.
@@ -96,7 +96,7 @@ fn measure(
     Ok(Results { members: snapshot.members.len(), round_trips, small, large, limit })
 }
 
-/// How many octets may be on their way: a share of what all nodes together may send in one rotation of the token.
+/// How many bytes may be on their way: a share of what all nodes together may send in one rotation of the token.
 fn in_flight_max(bench: &Bench, daemon: &Daemon, snapshot: &Snapshot) -> Result<usize, Failure> {
     const WINDOW: u32 = 512;
     const FRAME_BYTES: u32 = 1_400;
@@ -104,8 +104,8 @@ fn in_flight_max(bench: &Bench, daemon: &Daemon, snapshot: &Snapshot) -> Result<
     let others = snapshot.nodes.iter().filter(|(node, _)| **node != snapshot.node);
     let links = others.flat_map(|(_, node)| &node.links).filter(|link| link.is_connected);
     let frame_bytes = links.map(|link| link.mtu).min().unwrap_or(FRAME_BYTES);
-    let octets = u64::from(window) * u64::from(frame_bytes) * u64::from(bench.share) / 100;
-    Ok(usize::try_from(octets).unwrap_or(usize::MAX))
+    let bytes = u64::from(window) * u64::from(frame_bytes) * u64::from(bench.share) / 100;
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 /// A user that may only read cannot send.
@@ -130,7 +130,7 @@ impl Results {
         format!(
             "Ring:            {} nodes; this node sends, and all receive\n\
              Round trip:      {} (median), {} (99 %), of {} messages one after the other\n\
-             Small messages:  {:.0} per second, of {SMALL} octets\n\
+             Small messages:  {:.0} per second, of {SMALL} bytes\n\
              Large messages:  {} per second, in messages of {}\n\
              Limit:           {}\n",
             self.members,
@@ -152,9 +152,9 @@ impl Results {
             "round_trip_median_us": us(self.round_trip(50)),
             "round_trip_99_percent_us": us(self.round_trip(99)),
             "small_messages_per_second": self.small.messages_per_second(),
-            "small_octets": SMALL,
+            "small_bytes": SMALL,
             "large_messages_per_second": self.large.messages_per_second(),
-            "large_octets": LARGE,
+            "large_bytes": LARGE,
             "limit": self.limit.code(),
             "limit_text": self.limit.to_string(),
         })

@@ -15,10 +15,10 @@ use crate::Failure;
 /// Converts a file. The list of differences is printed to standard error, or as JSON together with the new text.
 pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
     let name = options.file.display().to_string();
-    let octets =
+    let bytes =
         fs::read(&options.file).map_err(|error| Failure::new(format_args!("cannot read {name}: {error}")))?;
     // Comments may have any character set.
-    let conversion = match convert(&String::from_utf8_lossy(&octets), &name) {
+    let conversion = match convert(&String::from_utf8_lossy(&bytes), &name) {
         Ok(conversion) => conversion,
         Err(problems) => {
             if as_json {

@@ -71,7 +71,7 @@ pub(crate) struct Link {
     pub(crate) is_connected: bool,
     /// Whether frames of the ring take this link.
     pub(crate) is_in_use: bool,
-    /// The largest frame that the link carries, in octets.
+    /// The largest frame that the link carries, in bytes.
     pub(crate) mtu: u32,
     /// Average round-trip time in microseconds; 0 if it is not known.
     pub(crate) latency_us: u32,

@@ -26,7 +26,7 @@ pub(crate) enum Style {
 /// How group names are printed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Names {
-    /// Octets outside printable ASCII are printed as `\x` and two digits. A backslash is doubled.
+    /// Bytes outside printable ASCII are printed as `\x` and two digits. A backslash is doubled.
     Escaped,
     /// Unchanged.
     Raw,
@@ -115,21 +115,21 @@ fn name(out: &mut dyn Write, group: &GroupName, names: Names) -> io::Result<()> 
     if names == Names::Raw {
         return out.write_all(group.as_bytes());
     }
-    for octet in group.as_bytes() {
-        match octet {
+    for byte in group.as_bytes() {
+        match byte {
             b'\\' => out.write_all(b"\\\\")?,
-            b' '..=b'~' => out.write_all(&[*octet])?,
-            _ => write!(out, "\\x{octet:02X}")?,
+            b' '..=b'~' => out.write_all(&[*byte])?,
+            _ => write!(out, "\\x{byte:02X}")?,
         }
     }
     Ok(())
 }
 
-/// A group name can contain any octets, so it is given as text and in hexadecimal.
+/// A group name can contain any bytes, so it is given as text and in hexadecimal.
 fn json_group(group: &GroupName) -> Value {
-    let octets = group.as_bytes();
-    let hex: String = octets.iter().map(|octet| format!("{octet:02x}")).collect();
-    json!({"group": String::from_utf8_lossy(octets), "group_hex": hex})
+    let bytes = group.as_bytes();
+    let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    json!({"group": String::from_utf8_lossy(bytes), "group_hex": hex})
 }
 
 #[cfg(test)]

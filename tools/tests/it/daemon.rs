@@ -220,7 +220,7 @@ impl Daemon {
 
 /// Exit status, standard output and standard error.
 pub(crate) fn outcome(output: &Output) -> (i32, String, String) {
-    let text = |octets: &[u8]| String::from_utf8(octets.to_vec()).expect("text");
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
     (output.status.code().expect("no signal"), text(&output.stdout), text(&output.stderr))
 }
 

@@ -20,7 +20,7 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
-fn a_key_has_256_octets_that_only_its_owner_reads() {
+fn a_key_has_256_bytes_that_only_its_owner_reads() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (one, two) = (directory.path().join("one"), directory.path().join("two"));
     for path in [&one, &two] {

@@ -168,8 +168,8 @@ impl Hasher for Fast {
         self.0 ^ self.0 >> 29
     }
 
-    fn write(&mut self, octets: &[u8]) {
-        octets.iter().for_each(|octet| self.write_u64((*octet).into()));
+    fn write(&mut self, bytes: &[u8]) {
+        bytes.iter().for_each(|byte| self.write_u64((*byte).into()));
     }
 
     fn write_u8(&mut self, value: u8) {

@@ -60,7 +60,7 @@ class Client(Connection[Event]):
         return self._cmap.get(key)
 
     def set(self, key: str, value: Value, kind: Kind | None = None) -> Call[None]:
-        """Sets a key, and creates it if it does not exist. Values have at most 16,384 octets.
+        """Sets a key, and creates it if it does not exist. Values have at most 16,384 bytes.
 
         Without ``kind``, an ``int`` becomes a ``u32``, and a ``float`` a ``dbl``.
 

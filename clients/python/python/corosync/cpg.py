@@ -86,7 +86,7 @@ class Client(Connection[Event]):
         super().__init__(self._cpg)
 
     def join(self, group: bytes, *, with_ring: bool = False) -> Call[None]:
-        """Joins a group, whose name has at most 128 octets. The first event is the change that lists this process.
+        """Joins a group, whose name has at most 128 bytes. The first event is the change that lists this process.
 
         ``with_ring`` requests a `TotemConfigurationChange` with the current ring, too.
 
@@ -110,7 +110,7 @@ class Client(Connection[Event]):
         it: then it survives any crash.
 
         The call ends when the daemon has accepted the message. The message has its place in the order when it comes
-        back as an event. If the daemon ends before that, the result is unknown. A message above 1,047,552 octets is
+        back as an event. If the daemon ends before that, the result is unknown. A message above 1,047,552 bytes is
         sent in fragments, which the receivers assemble.
 
         `ErrorCode.NOT_EXIST`: a message in fragments from a client in no group. Smaller ones are dropped.

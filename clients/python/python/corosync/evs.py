@@ -63,7 +63,7 @@ class Client(Connection[Event]):
         super().__init__(self._evs)
 
     def join(self, *groups: bytes) -> Call[None]:
-        """Joins groups, whose keys have at most 32 octets. Messages to them are then events of this client.
+        """Joins groups, whose keys have at most 32 bytes. Messages to them are then events of this client.
 
         `ErrorCode.TOO_MANY_GROUPS`: more than 50 in one call, or 1,000 in all.
         """
@@ -77,7 +77,7 @@ class Client(Connection[Event]):
         return self._evs.leave(groups)
 
     def multicast(self, message: bytes, *groups: bytes, safe: bool = False) -> Call[None]:
-        """Sends a message of up to 1,046,528 octets to these groups, or without any to all that the client has joined.
+        """Sends a message of up to 1,046,528 bytes to these groups, or without any to all that the client has joined.
 
         With ``safe``, it is delivered when every node of the configuration holds it.
 

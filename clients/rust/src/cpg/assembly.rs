@@ -13,11 +13,11 @@ pub(crate) struct Assembly {
     messages: BTreeMap<(u32, u32), Message>,
 }
 
-/// An incomplete message: its announced length and the octets so far.
+/// An incomplete message: its announced length and the bytes so far.
 #[derive(Debug)]
 struct Message {
     bytes: usize,
-    octets: Vec<u8>,
+    data: Vec<u8>,
 }
 
 impl Assembly {
@@ -47,17 +47,17 @@ impl Assembly {
     /// fragment.
     fn add(&mut self, sender: (u32, u32), bytes: usize, kind: Fragment, fragment: &[u8]) -> Option<Bytes> {
         if kind == Fragment::First {
-            self.messages.insert(sender, Message { bytes, octets: Vec::new() });
+            self.messages.insert(sender, Message { bytes, data: Vec::new() });
         }
         // Without a first fragment, this client joined in the middle of the message.
         let message = self.messages.get_mut(&sender)?;
-        message.octets.extend_from_slice(fragment);
-        let have = message.octets.len();
+        message.data.extend_from_slice(fragment);
+        let have = message.data.len();
         if kind != Fragment::Last && have <= message.bytes {
             return None;
         }
         let message = self.messages.remove(&sender)?;
-        (have == message.bytes).then(|| Bytes::from(message.octets))
+        (have == message.bytes).then(|| Bytes::from(message.data))
     }
 }
 

@@ -36,7 +36,7 @@ fn threads_share_a_client_and_every_event_is_read_once() {
             while seen.len() < (senders * each) as usize {
                 let event = client.dispatch(Some(Duration::from_secs(20))).expect("alive").expect("in time");
                 if let Event::Deliver { message, .. } = event {
-                    seen.push(u32::from_le_bytes(message[..].try_into().expect("four octets")));
+                    seen.push(u32::from_le_bytes(message[..].try_into().expect("four bytes")));
                 }
             }
             seen

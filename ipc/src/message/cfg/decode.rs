@@ -96,7 +96,7 @@ impl Fields<'_> {
     fn invitation(self, bytes: usize) -> Invitation {
         let text = self.text(invite::TEXT, bytes.saturating_sub(invite::TEXT));
         let (name, addresses) = text.split_once('\n').unwrap_or((&text, ""));
-        let secret = self.octets(invite::SECRET, 16).first_chunk().copied().unwrap_or_default();
+        let secret = self.bytes(invite::SECRET, 16).first_chunk().copied().unwrap_or_default();
         Invitation {
             seconds: self.u32(invite::SECONDS),
             secret: InvitationSecret(secret),
@@ -125,12 +125,12 @@ impl Fields<'_> {
     }
 
     fn address(self, family: u32, offset: usize) -> Result<IpAddr, MessageError> {
-        let octets: [u8; ADDRESS_BYTES] =
-            self.octets(offset, ADDRESS_BYTES).first_chunk().copied().unwrap_or_default();
-        let [a, b, c, d, ..] = octets;
+        let bytes: [u8; ADDRESS_BYTES] =
+            self.bytes(offset, ADDRESS_BYTES).first_chunk().copied().unwrap_or_default();
+        let [a, b, c, d, ..] = bytes;
         match family {
             family::IPV4 => Ok([a, b, c, d].into()),
-            family::IPV6 => Ok(octets.into()),
+            family::IPV6 => Ok(bytes.into()),
             value => Err(MessageError::Value { id: self.id, field: "address family", value }),
         }
     }
@@ -160,7 +160,7 @@ impl Fields<'_> {
     }
 }
 
-/// Truncates a text to this many octets. Text that was not valid UTF-8 became longer when it was decoded.
+/// Truncates a text to this many bytes. Text that was not valid UTF-8 became longer when it was decoded.
 fn cut(mut text: String, bytes_max: usize) -> String {
     text.truncate(beginning(&text, bytes_max).len());
     text

@@ -68,7 +68,7 @@ impl Encode for Request {
             Self::Invite(Invitation { seconds, secret, name, addresses }) => {
                 Fixed::<{ invite::TEXT }>::request(id::INVITE, self.encoded_bytes())
                     .u32(invite::SECONDS, *seconds)
-                    .octets(invite::SECRET, &secret.0)
+                    .bytes(invite::SECRET, &secret.0)
                     .put(sink);
                 [name.as_bytes(), b"\n", addresses.as_bytes()].into_iter().for_each(|part| sink.put(part));
             }
@@ -93,8 +93,8 @@ fn put_kill_node(nodeid: u32, reason: &str, sink: &mut impl Sink) {
     let length = u16::try_from(reason.len() + 1).unwrap_or(0);
     Fixed::<BYTES>::request(id::KILL_NODE, BYTES)
         .u32(NODEID, nodeid)
-        .octets(REASON_LENGTH, &length.to_ne_bytes())
-        .octets(REASON, reason)
+        .bytes(REASON_LENGTH, &length.to_ne_bytes())
+        .bytes(REASON, reason)
         .put(sink);
 }
 
@@ -163,8 +163,8 @@ fn one_family(addresses: &[IpAddr]) -> (u32, &[IpAddr]) {
 fn put_address(address: IpAddr, sink: &mut impl Sink) {
     let fixed = Fixed::<ADDRESS_BYTES>::new();
     match address {
-        IpAddr::V4(address) => fixed.octets(0, &address.octets()),
-        IpAddr::V6(address) => fixed.octets(0, &address.octets()),
+        IpAddr::V4(address) => fixed.bytes(0, &address.octets()),
+        IpAddr::V6(address) => fixed.bytes(0, &address.octets()),
     }
     .put(sink);
 }
@@ -176,8 +176,8 @@ fn put_ring_status(interfaces: &[Interface], sink: &mut impl Sink) {
         .u32(24, length(interfaces.len()));
     for (place, interface) in interfaces.iter().enumerate() {
         fixed = fixed
-            .octets(NAMES + place * NAME_BYTES, text(&interface.name, NAME_BYTES))
-            .octets(STATUSES + place * STATUS_BYTES, text(&interface.status, STATUS_BYTES));
+            .bytes(NAMES + place * NAME_BYTES, text(&interface.name, NAME_BYTES))
+            .bytes(STATUSES + place * STATUS_BYTES, text(&interface.status, STATUS_BYTES));
     }
     fixed.put(sink);
 }
@@ -186,18 +186,18 @@ fn put_node_status(status: &NodeStatus, sink: &mut impl Sink) {
     Fixed::<40>::response(id::REPLY_NODE_STATUS_GET, NodeStatus::BYTES, CsError::Ok)
         .u32(24, NodeStatus::VERSION)
         .u32(28, status.nodeid)
-        // The next octets describe knet's routing and protocol version. They stay 0, because this daemon does not
+        // The next bytes describe knet's routing and protocol version. They stay 0, because this daemon does not
         // use knet.
-        .octets(32, &[status.reachable.into()])
+        .bytes(32, &[status.reachable.into()])
         .put(sink);
     for place in 0..NodeStatus::LINKS_MAX {
         let fixed = Fixed::<{ LinkStatus::BYTES }>::new();
         match status.links.get(place).copied().flatten() {
             Some(link) => fixed
-                .octets(0, &[1, link.connected.into()])
+                .bytes(0, &[1, link.connected.into()])
                 .u32(4, link.mtu)
-                .octets(8, text(&link.source.to_string(), 256))
-                .octets(264, text(&link.destination.to_string(), 256)),
+                .bytes(8, text(&link.source.to_string(), 256))
+                .bytes(264, text(&link.destination.to_string(), 256)),
             None => fixed,
         }
         .put(sink);

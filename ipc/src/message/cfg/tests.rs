@@ -1,4 +1,4 @@
-//! Compares the layouts with octets written by hand from the offsets of corosync's structures.
+//! Compares the layouts with bytes written by hand from the offsets of corosync's structures.
 
 use super::*;
 use crate::message::{
@@ -16,7 +16,7 @@ fn ip(text: &str) -> IpAddr {
 
 #[test]
 fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
-    let reason = Hand::request(2, 288).u32(16, 3).octets(24, &[7, 0]).octets(26, b"broken\0");
+    let reason = Hand::request(2, 288).u32(16, 3).bytes(24, &[7, 0]).bytes(26, b"broken\0");
     let cases = [
         (Hand::request(0, 16), Request::RingStatusGet),
         (Hand::request(1, 16), Request::RingReenable),
@@ -31,15 +31,15 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
         (Hand::request(7, 16), Request::ReloadConfig),
         (Hand::request(8, 16), Request::ReopenLogFiles),
         (Hand::request(9, 32).u32(16, 3).u32(24, 1), Request::NodeStatusGet { nodeid: 3, version: 1 }),
-        (Hand::request(10, 24).octets(16, &[9]), Request::TrackStart { flags: 9 }),
+        (Hand::request(10, 24).bytes(16, &[9]), Request::TrackStart { flags: 9 }),
         (Hand::request(11, 16), Request::TrackStop),
         (Hand::request(100, 24).u32(16, 1), Request::RotateKey { allows_absent: true }),
         (
-            Hand::request(101, 24).octets(16, b"[totem]\n"),
+            Hand::request(101, 24).bytes(16, b"[totem]\n"),
             Request::ReplaceConfig { text: Bytes::from_static(b"[totem]\n") },
         ),
         (
-            Hand::request(102, 58).u32(16, 60).octets(24, &[7; 16]).octets(40, b"delta\n10.0.0.4 ::4"),
+            Hand::request(102, 58).u32(16, 60).bytes(24, &[7; 16]).bytes(40, b"delta\n10.0.0.4 ::4"),
             Request::Invite(Invitation {
                 seconds: 60,
                 secret: InvitationSecret([7; 16]),
@@ -61,7 +61,7 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
 #[test]
 fn a_reason_is_as_long_as_it_says_and_ends_at_its_first_zero() {
     let kill = |length: u16, text: &[u8]| {
-        let hand = Hand::request(2, 288).u32(16, 1).octets(24, &length.to_le_bytes()).octets(26, text);
+        let hand = Hand::request(2, 288).u32(16, 1).bytes(24, &length.to_le_bytes()).bytes(26, text);
         match hand.decode(Service::Cfg) {
             Ok(Incoming::Request(message::Request::Cfg(Request::KillNode { reason, .. }))) => Ok(reason),
             Err(error) => Err(error),
@@ -72,15 +72,15 @@ fn a_reason_is_as_long_as_it_says_and_ends_at_its_first_zero() {
     assert_eq!(kill(4, b"four and more"), Ok("four".into()));
     assert_eq!(kill(9, b"two\0parts"), Ok("two".into()));
     assert_eq!(kill(256, &[b'x'; 256]), Ok("x".repeat(255)), "no room for its zero");
-    assert_eq!(kill(200, &[0xff; 200]), Ok("\u{fffd}".repeat(85)), "three octets for each of those");
+    assert_eq!(kill(200, &[0xff; 200]), Ok("\u{fffd}".repeat(85)), "three bytes for each of those");
     let expected = MessageError::Value { id: 2, field: "length of a reason", value: 257 };
     assert_eq!(kill(257, b""), Err(expected));
     assert!(matches!(kill(65_535, b""), Err(MessageError::Value { value: 65_535, .. })));
 
     // A longer reason is truncated when it is encoded, and its terminating zero is kept.
-    let octets = encoded(&Request::KillNode { nodeid: 1, reason: "y".repeat(300) });
-    assert_eq!(octets[24..28], [0, 1, b'y', b'y']);
-    assert_eq!(octets[280..284], [b'y', 0, 0, 0]);
+    let bytes = encoded(&Request::KillNode { nodeid: 1, reason: "y".repeat(300) });
+    assert_eq!(bytes[24..28], [0, 1, b'y', b'y']);
+    assert_eq!(bytes[280..284], [b'y', 0, 0, 0]);
 }
 
 #[test]
@@ -114,14 +114,14 @@ fn requests_shorter_than_their_structure_are_refused() {
 }
 
 #[test]
-fn the_reply_with_addresses_has_sixteen_octets_for_each() {
+fn the_reply_with_addresses_has_sixteen_bytes_for_each() {
     let reply = Reply::GetNodeAddrs(Ok(vec![ip("10.1.2.3"), ip("10.1.2.4")]));
     let hand = Hand::response(11, 64, 1).u32(24, 2).u32(28, 2);
-    let hand = hand.octets(32, &[10, 1, 2, 3]).octets(48, &[10, 1, 2, 4]);
+    let hand = hand.bytes(32, &[10, 1, 2, 3]).bytes(48, &[10, 1, 2, 4]);
     assert_eq!(encoded(&reply), hand.0);
 
     let reply = Reply::GetNodeAddrs(Ok(vec![ip("fd00::7")]));
-    let hand = Hand::response(11, 48, 1).u32(24, 10).u32(28, 1).octets(32, &[0xfd]).octets(47, &[7]);
+    let hand = Hand::response(11, 48, 1).u32(24, 10).u32(28, 1).bytes(32, &[0xfd]).bytes(47, &[7]);
     assert_eq!(encoded(&reply), hand.0);
 
     let mixed = Reply::GetNodeAddrs(Ok(vec![ip("10.1.2.3"), ip("fd00::7")]));
@@ -147,28 +147,28 @@ fn the_ring_status_is_texts_at_fixed_places() {
         Interface { name: "1 10.1.0.1".into(), status: "n33".into() },
     ]);
     let hand = Hand::response(0, 10_272, 1).u32(24, 2);
-    let hand = hand.octets(32, b"0 10.0.0.1").octets(160, b"1 10.1.0.1");
-    assert_eq!(encoded(&reply), hand.octets(2080, b"n31").octets(2592, b"n33").0);
+    let hand = hand.bytes(32, b"0 10.0.0.1").bytes(160, b"1 10.1.0.1");
+    assert_eq!(encoded(&reply), hand.bytes(2080, b"n31").bytes(2592, b"n33").0);
 }
 
 #[test]
 fn texts_and_lists_too_long_for_the_ring_status_are_cut() {
     let interface = Interface { name: "a".repeat(200), status: "3".repeat(600) };
-    let octets = encoded(&Reply::RingStatusGet(vec![interface; 17]));
-    assert_eq!(octets[24..28], 16_u32.to_le_bytes());
-    assert_eq!(octets[32..160], [&[b'a'; 127][..], &[0]].concat());
-    assert_eq!(octets[2080..2592], [&[b'3'; 511][..], &[0]].concat());
-    assert_eq!(octets.len(), 10_272);
+    let bytes = encoded(&Reply::RingStatusGet(vec![interface; 17]));
+    assert_eq!(bytes[24..28], 16_u32.to_le_bytes());
+    assert_eq!(bytes[32..160], [&[b'a'; 127][..], &[0]].concat());
+    assert_eq!(bytes[2080..2592], [&[b'3'; 511][..], &[0]].concat());
+    assert_eq!(bytes.len(), 10_272);
 }
 
 #[test]
 fn a_node_status_has_room_for_eight_links() {
     let link = LinkStatus { connected: true, mtu: 1428, source: ip("10.0.0.1"), destination: ip("10.0.0.2") };
     let status = NodeStatus { nodeid: 2, reachable: true, links: vec![Some(link), None, Some(link)] };
-    let mut hand = Hand::response(16, 4200, 1).u32(24, 1).u32(28, 2).octets(32, &[1]);
+    let mut hand = Hand::response(16, 4200, 1).u32(24, 1).u32(28, 2).bytes(32, &[1]);
     for start in [40, 40 + 2 * 520] {
-        hand = hand.octets(start, &[1, 1]).u32(start + 4, 1428);
-        hand = hand.octets(start + 8, b"10.0.0.1").octets(start + 264, b"10.0.0.2");
+        hand = hand.bytes(start, &[1, 1]).u32(start + 4, 1428);
+        hand = hand.bytes(start + 8, b"10.0.0.1").bytes(start + 264, b"10.0.0.2");
     }
     assert_eq!(encoded(&Reply::NodeStatusGet(Ok(status))), hand.0);
 }
@@ -208,17 +208,17 @@ fn what_is_encoded_is_decoded_to_the_same() {
         (Request::TrackStop, Reply::Command(stop, CsError::Ok)),
     ];
     for (request, reply) in cases {
-        let octets = encoded(&reply).into();
-        assert_eq!(message::Reply::decode_cfg(&request, octets), Ok(message::Reply::Cfg(reply)));
+        let bytes = encoded(&reply).into();
+        assert_eq!(message::Reply::decode_cfg(&request, bytes), Ok(message::Reply::Cfg(reply)));
     }
 }
 
 #[test]
 fn a_refusal_is_told_from_every_answer() {
     for request in [Request::RingStatusGet, Request::LocalGet, Request::ReloadConfig] {
-        let octets = Hand::response(0, 24, 6).0.into();
+        let bytes = Hand::response(0, 24, 6).0.into();
         let refused = message::Reply::Refused(CsError::TryAgain);
-        assert_eq!(message::Reply::decode_cfg(&request, octets), Ok(refused));
+        assert_eq!(message::Reply::decode_cfg(&request, bytes), Ok(refused));
     }
 }
 
@@ -234,18 +234,18 @@ fn replies_that_contradict_themselves_are_errors() {
     let short = Hand::response(12, 24, 1);
     assert!(matches!(decode(&Request::LocalGet, short), Err(MessageError::Truncated { .. })));
     let status = Request::NodeStatusGet { nodeid: 1, version: 1 };
-    let no_address = Hand::response(16, 4200, 1).u32(24, 1).octets(40, &[1]).octets(48, b"here");
+    let no_address = Hand::response(16, 4200, 1).u32(24, 1).bytes(40, &[1]).bytes(48, b"here");
     assert!(matches!(decode(&status, no_address), Err(MessageError::Value { field: "address", .. })));
 }
 
 #[test]
 fn the_one_event_is_a_question_before_a_shutdown() {
-    let octets = Hand::response(10, 32, 1).u32(24, 1).0;
+    let bytes = Hand::response(10, 32, 1).u32(24, 1).0;
     let event = message::Event::Cfg(Event::ShutdownTest { flags: 1 });
     let mut encoded = Vec::new();
     event.encode(&mut encoded);
-    assert_eq!(encoded, octets);
-    assert_eq!(message::Event::decode(Service::Cfg, octets.into()), Ok(event));
+    assert_eq!(encoded, bytes);
+    assert_eq!(message::Event::decode(Service::Cfg, bytes.into()), Ok(event));
     let other = Hand::response(11, 32, 1).0;
     let decoded = message::Event::decode(Service::Cfg, other.into());
     assert_eq!(decoded, Err(MessageError::UnknownId { id: 11 }));

@@ -86,7 +86,7 @@ impl Fields<'_> {
     /// long for a key.
     fn map_name(self, offset: usize) -> Name {
         let bytes = usize::from(self.u16(offset)).min(NAME_FIELD_BYTES - 8);
-        Name::new(self.octets(offset + 8, bytes))
+        Name::new(self.bytes(offset + 8, bytes))
     }
 
     /// A `mar_name_t` that the server wrote. It must be a valid key.
@@ -98,8 +98,8 @@ impl Fields<'_> {
     fn set(self) -> Result<Request, MessageError> {
         let fields = self.need(SET_BYTES)?;
         let bytes = usize::try_from(fields.u64(280)).unwrap_or(usize::MAX);
-        let octets = fields.slice(SET_BYTES, bytes)?;
-        Ok(Request::Set { key: fields.map_name(16), value: Value::decode(fields.u8(288), &octets) })
+        let data = fields.slice(SET_BYTES, bytes)?;
+        Ok(Request::Set { key: fields.map_name(16), value: Value::decode(fields.u8(288), &data) })
     }
 
     fn found(self, room: u64) -> Result<Found, MessageError> {
@@ -134,8 +134,8 @@ impl Fields<'_> {
     }
 
     fn value(self, kind: u8, offset: usize, bytes: u64) -> Result<Value, MessageError> {
-        let octets = self.slice(offset, usize::try_from(bytes).unwrap_or(usize::MAX))?;
-        Value::decode_put(kind, &octets).map_err(|_| self.invalid("type of values", u32::from(kind)))
+        let data = self.slice(offset, usize::try_from(bytes).unwrap_or(usize::MAX))?;
+        Value::decode_put(kind, &data).map_err(|_| self.invalid("type of values", u32::from(kind)))
     }
 
     fn kind(self, number: u8) -> Result<Kind, MessageError> {

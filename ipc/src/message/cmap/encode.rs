@@ -20,7 +20,7 @@ impl Encode for Request {
         }
     }
 
-    /// An invalid value is encoded with type 0 and no octets, which is invalid too.
+    /// An invalid value is encoded with type 0 and no bytes, which is invalid too.
     fn encode(&self, sink: &mut impl Sink) {
         let bytes = self.encoded_bytes();
         let handle = |id, handle| Fixed::<24>::request(id, bytes).u64(16, handle);
@@ -30,7 +30,7 @@ impl Encode for Request {
                 Fixed::<SET_BYTES>::request(id::SET, bytes)
                     .map_name(16, key)
                     .u64(280, (bytes - SET_BYTES) as u64)
-                    .octets(288, &[kind])
+                    .bytes(288, &[kind])
                     .put(sink);
                 if let Ok(value) = value {
                     value.put(sink);
@@ -100,10 +100,10 @@ fn put_found(bytes: usize, result: &Result<Found, CsError>, sink: &mut impl Sink
     let fixed = |error| Fixed::<GET_REPLY_BYTES>::response(id::GET, bytes, error);
     match result {
         Ok(Found::Size { kind, bytes }) => {
-            fixed(CsError::Ok).u64(24, *bytes).octets(32, &[*kind as u8]).put(sink);
+            fixed(CsError::Ok).u64(24, *bytes).bytes(32, &[*kind as u8]).put(sink);
         }
         Ok(Found::Value(value)) => {
-            fixed(CsError::Ok).u64(24, value.bytes() as u64).octets(32, &[value.kind() as u8]).put(sink);
+            fixed(CsError::Ok).u64(24, value.bytes() as u64).bytes(32, &[value.kind() as u8]).put(sink);
             value.put(sink);
         }
         Err(error) => fixed(*error).put(sink),
@@ -116,7 +116,7 @@ fn put_entry(result: &Result<Entry, CsError>, sink: &mut impl Sink) {
         Ok(Entry { key, kind, bytes }) => fixed(CsError::Ok)
             .map_name(24, &Name::from(key))
             .u64(288, *bytes)
-            .octets(296, &[*kind as u8])
+            .bytes(296, &[*kind as u8])
             .put(sink),
         Err(error) => fixed(*error).put(sink),
     }
@@ -136,8 +136,8 @@ impl Encode for Event {
             .u64(24, *instance)
             .map_name(32, &Name::from(key))
             .i32(296, change.bit())
-            .octets(304, &[kind(change.new_value())])
-            .octets(312, &[kind(change.old_value())])
+            .bytes(304, &[kind(change.new_value())])
+            .bytes(312, &[kind(change.old_value())])
             .u64(320, bytes(change.new_value()))
             .u64(328, bytes(change.old_value()))
             .put(sink);
@@ -148,10 +148,10 @@ impl Encode for Event {
 }
 
 impl<const N: usize> Fixed<N> {
-    /// A `mar_name_t`: the length at offset 0, and 256 octets of name at offset 8.
+    /// A `mar_name_t`: the length at offset 0, and 256 bytes of name at offset 8.
     fn map_name(self, offset: usize, name: &Name) -> Self {
-        let octets = name.as_bytes();
-        let length = u16::try_from(octets.len()).unwrap_or(u16::MAX);
-        self.octets(offset, &length.to_ne_bytes()).octets(offset + 8, octets)
+        let bytes = name.as_bytes();
+        let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
+        self.bytes(offset, &length.to_ne_bytes()).bytes(offset + 8, bytes)
     }
 }

@@ -5,7 +5,7 @@ use std::{
     fmt,
 };
 
-/// A key of the map: 3 to 255 octets of `a-z A-Z 0-9 . _ - / :`. Keys are ordered by octets.
+/// A key of the map: 3 to 255 bytes of `a-z A-Z 0-9 . _ - / :`. Keys are ordered by bytes.
 #[derive(Clone, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Key(Cow<'static, str>);
 
@@ -13,26 +13,26 @@ pub struct Key(Cow<'static, str>);
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum KeyError {
     /// The name is too short or too long.
-    #[error("a key has {min} to {max} octets, not {bytes}", min = Key::BYTES_MIN, max = Key::BYTES_MAX)]
+    #[error("a key has {min} to {max} bytes, not {bytes}", min = Key::BYTES_MIN, max = Key::BYTES_MAX)]
     Length {
-        /// The name's length in octets.
+        /// The name's length in bytes.
         bytes: usize,
     },
-    /// The name contains an octet that is not allowed in a key.
-    #[error("octet {octet:#04x} at position {place} is not allowed in a key")]
-    Octet {
-        /// The octet found.
-        octet: u8,
+    /// The name contains a byte that is not allowed in a key.
+    #[error("byte {byte:#04x} at position {place} is not allowed in a key")]
+    Byte {
+        /// The byte found.
+        byte: u8,
         /// Its position, counted from 0.
         place: usize,
     },
 }
 
 impl Key {
-    /// Length of the shortest key in octets.
+    /// Length of the shortest key in bytes.
     pub const BYTES_MIN: usize = 3;
 
-    /// Length of the longest key in octets.
+    /// Length of the longest key in bytes.
     pub const BYTES_MAX: usize = 255;
 
     /// The key with this name.
@@ -65,9 +65,9 @@ const fn check(name: &[u8]) -> Result<(), KeyError> {
     }
     let mut place = 0;
     while place < name.len() {
-        let octet = name[place];
-        if !matches!(octet, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':') {
-            return Err(KeyError::Octet { octet, place });
+        let byte = name[place];
+        if !matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':') {
+            return Err(KeyError::Byte { byte, place });
         }
         place += 1;
     }
@@ -92,21 +92,21 @@ impl fmt::Debug for Key {
     }
 }
 
-/// A name that a client sends as a key: up to 256 arbitrary octets. It can be a key, the prefix of keys, or
+/// A name that a client sends as a key: up to 256 arbitrary bytes. It can be a key, the prefix of keys, or
 /// invalid.
 #[derive(Clone, Default, Eq, PartialEq)]
 pub struct Name(Vec<u8>);
 
 impl Name {
-    /// Length of the longest name in octets.
+    /// Length of the longest name in bytes.
     pub const BYTES_MAX: usize = 256;
 
-    /// The name, truncated to [`Self::BYTES_MAX`] octets. A name of that length is never a valid key.
+    /// The name, truncated to [`Self::BYTES_MAX`] bytes. A name of that length is never a valid key.
     pub fn new(name: &[u8]) -> Self {
         Self(name.get(..Self::BYTES_MAX).unwrap_or(name).to_vec())
     }
 
-    /// The octets of the name.
+    /// The bytes of the name.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

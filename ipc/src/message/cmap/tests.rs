@@ -1,4 +1,4 @@
-//! Compares the layouts with octets written by hand from the offsets of corosync's structures.
+//! Compares the layouts with bytes written by hand from the offsets of corosync's structures.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::message::{
 impl Hand {
     fn name(self, offset: usize, name: &str) -> Self {
         let length = u16::try_from(name.len()).expect("short");
-        self.octets(offset, &length.to_le_bytes()).octets(offset + 8, name.as_bytes())
+        self.bytes(offset, &length.to_le_bytes()).bytes(offset + 8, name.as_bytes())
     }
 }
 
@@ -23,11 +23,11 @@ fn key(name: &'static str) -> Key {
     Key::new(name).expect("a key")
 }
 
-/// Decodes a request that sets `aaa.b` to these octets, with this number as type.
-fn set(kind: u8, octets: &[u8]) -> Result<Value, ValueError> {
-    let length = u32::try_from(octets.len()).expect("short");
+/// Decodes a request that sets `aaa.b` to these bytes, with this number as type.
+fn set(kind: u8, bytes: &[u8]) -> Result<Value, ValueError> {
+    let length = u32::try_from(bytes.len()).expect("short");
     let hand = Hand::request(0, 296 + length).name(16, "aaa.b").u64(280, length.into());
-    match hand.octets(288, &[kind]).octets(296, octets).decode(Service::Cmap) {
+    match hand.bytes(288, &[kind]).bytes(296, bytes).decode(Service::Cmap) {
         Ok(Incoming::Request(message::Request::Cmap(Request::Set { key, value }))) => {
             assert_eq!(key, Name::from("aaa.b"));
             value
@@ -81,12 +81,12 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
 }
 
 #[test]
-fn values_of_every_type_are_set_as_their_octets() {
-    for (value, octets) in every_value() {
-        assert_eq!(set(value.kind() as u8, &octets), Ok(value.clone()));
+fn values_of_every_type_are_set_as_their_bytes() {
+    for (value, bytes) in every_value() {
+        assert_eq!(set(value.kind() as u8, &bytes), Ok(value.clone()));
         let request = Request::Set { key: Name::from("aaa.b"), value: Ok(value) };
         let own = encoded(&request);
-        assert_eq!(own[296..], octets);
+        assert_eq!(own[296..], bytes);
         assert_eq!(Incoming::decode(Service::Cmap, own.into()), Ok(asked(request)));
     }
 }
@@ -117,7 +117,7 @@ fn what_is_no_value_is_named_and_does_not_cost_the_connection() {
 #[test]
 fn a_value_longer_than_its_message_ends_the_connection() {
     for length in [9, u64::from(u32::MAX), u64::MAX] {
-        let hand = Hand::request(0, 304).name(16, "aaa.b").u64(280, length).octets(288, &[12]);
+        let hand = Hand::request(0, 304).name(16, "aaa.b").u64(280, length).bytes(288, &[12]);
         assert!(matches!(hand.decode(Service::Cmap), Err(MessageError::Truncated { .. })), "{length}");
     }
 }
@@ -135,7 +135,7 @@ fn requests_shorter_than_their_structure_are_refused() {
 
 #[test]
 fn a_name_that_says_it_is_longer_than_its_field_is_no_key() {
-    let hand = Hand::request(1, 280).octets(16, &[0xff; 2]).octets(24, &[b'a'; 256]);
+    let hand = Hand::request(1, 280).bytes(16, &[0xff; 2]).bytes(24, &[b'a'; 256]);
     let Ok(Incoming::Request(message::Request::Cmap(Request::Delete { key }))) = hand.decode(Service::Cmap)
     else {
         panic!("it is a request to delete");
@@ -144,14 +144,14 @@ fn a_name_that_says_it_is_longer_than_its_field_is_no_key() {
 }
 
 #[test]
-fn keys_have_three_to_255_octets_of_few_kinds() {
+fn keys_have_three_to_255_bytes_of_few_kinds() {
     assert_eq!(Name::from("ab").key(), Err(KeyError::Length { bytes: 2 }));
     assert!(Name::from("a.b").key().is_ok());
     assert!(Name::new(&[b'z'; 255]).key().is_ok());
     assert_eq!(Name::new(&[b'z'; 256]).key(), Err(KeyError::Length { bytes: 256 }));
     assert!(Name::from("aZ09._-/:").key().is_ok());
-    for (name, octet) in [("aa ", b' '), ("aa*", b'*'), ("aa\0", 0), ("aa\u{e9}", 0xc3)] {
-        assert_eq!(Name::from(name).key(), Err(KeyError::Octet { octet, place: 2 }));
+    for (name, byte) in [("aa ", b' '), ("aa*", b'*'), ("aa\0", 0), ("aa\u{e9}", 0xc3)] {
+        assert_eq!(Name::from(name).key(), Err(KeyError::Byte { byte, place: 2 }));
     }
 }
 
@@ -164,17 +164,14 @@ fn replies_lie_at_corosyncs_offsets() {
     let cases = [
         (Reply::Set(CsError::Access), Hand::response(0, 24, 11)),
         (Reply::Delete(CsError::NotExist), Hand::response(1, 24, 12)),
-        (
-            Reply::Get(Ok(hello())),
-            Hand::response(2, 46, 1).u64(24, 6).octets(32, &[11]).octets(40, b"hello\0"),
-        ),
-        (Reply::Get(Ok(size)), Hand::response(2, 40, 1).u64(24, 6).octets(32, &[11])),
+        (Reply::Get(Ok(hello())), Hand::response(2, 46, 1).u64(24, 6).bytes(32, &[11]).bytes(40, b"hello\0")),
+        (Reply::Get(Ok(size)), Hand::response(2, 40, 1).u64(24, 6).bytes(32, &[11])),
         (Reply::Get(Err(CsError::NotExist)), Hand::response(2, 40, 12)),
         (Reply::AdjustInt(CsError::Ok), Hand::response(3, 24, 1)),
         (Reply::IterInit(Ok(handle)), Hand::response(4, 32, 1).u64(24, handle)),
         (
             Reply::IterNext(Ok(entry)),
-            Hand::response(5, 304, 1).name(24, "totem.token").u64(288, 4).octets(296, &[6]),
+            Hand::response(5, 304, 1).name(24, "totem.token").u64(288, 4).bytes(296, &[6]),
         ),
         (Reply::IterNext(Err(CsError::NoSections)), Hand::response(5, 304, 27)),
         (Reply::IterFinalize(CsError::BadHandle), Hand::response(6, 24, 9)),
@@ -221,18 +218,18 @@ fn events_have_the_new_and_then_the_old_value_without_a_gap() {
     let (old, new) = (Value::from("no"), Value::U32(7));
     let hand = |bytes, event| Hand::response(9, bytes, 1).u64(24, 5).name(32, "a.key").u32(296, event);
     let cases = [
-        (Change::Added(new.clone()), hand(340, 4).octets(304, &[6]).u64(320, 4).octets(336, &[7, 0, 0, 0])),
+        (Change::Added(new.clone()), hand(340, 4).bytes(304, &[6]).u64(320, 4).bytes(336, &[7, 0, 0, 0])),
         (
             Change::Modified { old: old.clone(), new },
             hand(343, 2)
-                .octets(304, &[6])
-                .octets(312, &[11])
+                .bytes(304, &[6])
+                .bytes(312, &[11])
                 .u64(320, 4)
                 .u64(328, 3)
-                .octets(336, &[7, 0, 0, 0])
-                .octets(340, b"no\0"),
+                .bytes(336, &[7, 0, 0, 0])
+                .bytes(340, b"no\0"),
         ),
-        (Change::Deleted(old), hand(339, 1).octets(312, &[11]).u64(328, 3).octets(336, b"no\0")),
+        (Change::Deleted(old), hand(339, 1).bytes(312, &[11]).u64(328, 3).bytes(336, b"no\0")),
     ];
     for (change, hand) in cases {
         let event = Event { instance: 5, key: key("a.key"), change };
@@ -243,17 +240,17 @@ fn events_have_the_new_and_then_the_old_value_without_a_gap() {
 
 #[test]
 fn events_and_answers_that_contradict_themselves_are_refused() {
-    let event = || Hand::response(9, 344, 1).name(32, "a.key").u32(296, 4).octets(304, &[6]);
+    let event = || Hand::response(9, 344, 1).name(32, "a.key").u32(296, 4).bytes(304, &[6]);
     let decode = |hand: Hand| message::Event::decode(Service::Cmap, hand.0.into());
     assert!(decode(event().u64(320, 4)).is_ok());
     assert!(decode(event().u64(320, u64::MAX)).is_err());
     assert!(decode(event().u64(320, 3)).is_err());
     assert!(decode(event().u64(320, 4).u32(296, 3)).is_err());
     assert!(decode(event().u64(320, 4).name(32, "**")).is_err());
-    let modified = event().u32(296, 2).octets(312, &[6]).u64(328, 4).u64(320, u64::MAX - 330);
+    let modified = event().u32(296, 2).bytes(312, &[6]).u64(328, 4).u64(320, u64::MAX - 330);
     assert!(decode(modified).is_err());
     let get = request_of(&Reply::Get(Err(CsError::Ok)));
-    let answer = Hand::response(2, 48, 1).u64(24, 9).octets(32, &[12]);
+    let answer = Hand::response(2, 48, 1).u64(24, 9).bytes(32, &[12]);
     assert!(message::Reply::decode_cmap(&get, answer.0.into()).is_err());
 }
 

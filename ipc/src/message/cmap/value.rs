@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::message::Sink;
 
-/// A value. Two values are equal if their types and octets are equal. A floating-point NaN is therefore equal to
+/// A value. Two values are equal if their types and bytes are equal. A floating-point NaN is therefore equal to
 /// itself.
 #[derive(Clone, Debug)]
 pub enum Value {
@@ -30,9 +30,9 @@ pub enum Value {
     Float(f32),
     /// A 64-bit floating-point number.
     Double(f64),
-    /// A text without zero octets.
+    /// A text without zero bytes.
     String(Text),
-    /// Arbitrary octets.
+    /// Arbitrary bytes.
     Binary(Bytes),
 }
 
@@ -66,7 +66,7 @@ pub enum Kind {
     Binary = 12,
 }
 
-/// Why octets are not a valid value.
+/// Why bytes are not a valid value.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ValueError {
     /// No type has this number.
@@ -75,62 +75,62 @@ pub enum ValueError {
         /// The unknown type number.
         number: u8,
     },
-    /// The length does not match the type. For a text, there are octets after the first zero.
-    #[error("a value of type {kind} cannot have {bytes} octets")]
+    /// The length does not match the type. For a text, there are bytes after the first zero.
+    #[error("a value of type {kind} cannot have {bytes} bytes")]
     Length {
         /// The requested type.
         kind: Kind,
-        /// The number of octets found.
+        /// The number of bytes found.
         bytes: usize,
     },
     /// The value exceeds [`Value::BYTES_MAX`].
-    #[error("a value has at most {max} octets, not {bytes}", max = Value::BYTES_MAX)]
+    #[error("a value has at most {max} bytes, not {bytes}", max = Value::BYTES_MAX)]
     TooBig {
-        /// The number of octets found.
+        /// The number of bytes found.
         bytes: usize,
     },
 }
 
 impl Value {
-    /// Size of the largest value in octets. For a text, the terminating zero does not count.
+    /// Size of the largest value in bytes. For a text, the terminating zero does not count.
     pub const BYTES_MAX: usize = 16_384;
 
-    /// Decodes these octets as a value of the type with this number. For a text, the terminating zero is optional.
+    /// Decodes these bytes as a value of the type with this number. For a text, the terminating zero is optional.
     ///
     /// # Errors
-    /// The octets are not a valid value of this type.
-    pub fn decode(kind: u8, octets: &[u8]) -> Result<Self, ValueError> {
+    /// The bytes are not a valid value of this type.
+    pub fn decode(kind: u8, data: &[u8]) -> Result<Self, ValueError> {
         let kind = Kind::from_number(kind).ok_or(ValueError::Kind { number: kind })?;
-        let bytes = octets.len();
+        let bytes = data.len();
         if bytes > Self::BYTES_MAX {
             return Err(ValueError::TooBig { bytes });
         }
-        Self::of(kind, octets).ok_or(ValueError::Length { kind, bytes })
+        Self::of(kind, data).ok_or(ValueError::Length { kind, bytes })
     }
 
-    /// Decodes octets that [`Self::put`] has written. A text has a terminating zero, which does not count against
+    /// Decodes bytes that [`Self::put`] has written. A text has a terminating zero, which does not count against
     /// the limit.
-    pub(super) fn decode_put(kind: u8, octets: &[u8]) -> Result<Self, ValueError> {
-        match octets.split_last() {
+    pub(super) fn decode_put(kind: u8, bytes: &[u8]) -> Result<Self, ValueError> {
+        match bytes.split_last() {
             Some((0, text)) if kind == Kind::String as u8 => Self::decode(kind, text),
-            _ => Self::decode(kind, octets),
+            _ => Self::decode(kind, bytes),
         }
     }
 
-    fn of(kind: Kind, octets: &[u8]) -> Option<Self> {
+    fn of(kind: Kind, bytes: &[u8]) -> Option<Self> {
         Some(match kind {
-            Kind::I8 => Self::I8(i8::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::U8 => Self::U8(u8::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::I16 => Self::I16(i16::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::U16 => Self::U16(u16::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::I32 => Self::I32(i32::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::U32 => Self::U32(u32::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::I64 => Self::I64(i64::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::U64 => Self::U64(u64::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::Float => Self::Float(f32::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::Double => Self::Double(f64::from_ne_bytes(octets.try_into().ok()?)),
-            Kind::String => Self::String(Text::of(octets)?),
-            Kind::Binary => Self::Binary(Bytes::copy_from_slice(octets)),
+            Kind::I8 => Self::I8(i8::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::U8 => Self::U8(u8::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::I16 => Self::I16(i16::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::U16 => Self::U16(u16::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::I32 => Self::I32(i32::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::U32 => Self::U32(u32::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::I64 => Self::I64(i64::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::U64 => Self::U64(u64::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::Float => Self::Float(f32::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::Double => Self::Double(f64::from_ne_bytes(bytes.try_into().ok()?)),
+            Kind::String => Self::String(Text::of(bytes)?),
+            Kind::Binary => Self::Binary(Bytes::copy_from_slice(bytes)),
         })
     }
 
@@ -152,7 +152,7 @@ impl Value {
         }
     }
 
-    /// The value's length in octets, as clients count it: a text includes its terminating zero.
+    /// The value's length in bytes, as clients count it: a text includes its terminating zero.
     pub fn bytes(&self) -> usize {
         match self {
             Self::I8(_) | Self::U8(_) => 1,
@@ -160,11 +160,11 @@ impl Value {
             Self::I32(_) | Self::U32(_) | Self::Float(_) => 4,
             Self::I64(_) | Self::U64(_) | Self::Double(_) => 8,
             Self::String(text) => text.as_bytes().len() + 1,
-            Self::Binary(octets) => octets.len(),
+            Self::Binary(bytes) => bytes.len(),
         }
     }
 
-    /// Writes the value, which takes [`Self::bytes`] octets.
+    /// Writes the value, which takes [`Self::bytes`] bytes.
     pub(super) fn put(&self, sink: &mut impl Sink) {
         match self {
             Self::I8(value) => sink.put(&value.to_ne_bytes()),
@@ -181,14 +181,14 @@ impl Value {
                 sink.put(text.as_bytes());
                 sink.put(&[0]);
             }
-            Self::Binary(octets) => sink.put(octets),
+            Self::Binary(bytes) => sink.put(bytes),
         }
     }
 
     /// The value plus `step`. Integers wrap around on overflow. `None` if the value is not an integer.
     #[must_use]
     pub fn adjusted(&self, step: i32) -> Option<Self> {
-        /// Truncates the sum to the type. In two's complement the lower octets are correct without the upper ones.
+        /// Truncates the sum to the type. In two's complement the lower bytes are correct without the upper ones.
         macro_rules! wrap {
             ($value:expr, $number:ty) => {{
                 let sum = i64::from(*$value).wrapping_add(i64::from(step)).to_le_bytes();
@@ -254,7 +254,7 @@ impl fmt::Display for Value {
             Self::Float(value) => write!(f, "{value:.6}"),
             Self::Double(value) => write!(f, "{value:.6}"),
             Self::String(text) => write!(f, "{text}"),
-            Self::Binary(octets) => write!(f, "{}", octets.escape_ascii()),
+            Self::Binary(bytes) => write!(f, "{}", bytes.escape_ascii()),
         }
     }
 }
@@ -306,27 +306,27 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A text: octets without a zero among them. The encoding is not defined.
+/// A text: bytes without a zero among them. The encoding is not defined.
 #[derive(Clone, Default, Eq, PartialEq)]
 pub struct Text(Bytes);
 
 impl Text {
-    /// The text up to its first zero, truncated to [`Value::BYTES_MAX`] octets.
+    /// The text up to its first zero, truncated to [`Value::BYTES_MAX`] bytes.
     pub fn new(text: impl Into<Bytes>) -> Self {
-        let mut octets = text.into();
-        let end = octets.iter().position(|&octet| octet == 0).unwrap_or(octets.len());
-        octets.truncate(end.min(Value::BYTES_MAX));
-        Self(octets)
+        let mut bytes = text.into();
+        let end = bytes.iter().position(|&byte| byte == 0).unwrap_or(bytes.len());
+        bytes.truncate(end.min(Value::BYTES_MAX));
+        Self(bytes)
     }
 
-    /// A text with or without its terminating zero. `None` if there are octets after the zero.
-    fn of(octets: &[u8]) -> Option<Self> {
-        let end = octets.iter().position(|&octet| octet == 0).unwrap_or(octets.len());
-        let text = octets.get(..end)?;
-        (octets.len() <= end + 1).then(|| Self(Bytes::copy_from_slice(text)))
+    /// A text with or without its terminating zero. `None` if there are bytes after the zero.
+    fn of(bytes: &[u8]) -> Option<Self> {
+        let end = bytes.iter().position(|&byte| byte == 0).unwrap_or(bytes.len());
+        let text = bytes.get(..end)?;
+        (bytes.len() <= end + 1).then(|| Self(Bytes::copy_from_slice(text)))
     }
 
-    /// The octets of the text, without a terminating zero.
+    /// The bytes of the text, without a terminating zero.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }

@@ -164,8 +164,8 @@ impl Reason {
 impl Fields<'_> {
     fn name(self, offset: usize) -> Option<GroupName> {
         let len = usize::try_from(self.u32(offset)).ok()?;
-        // Only the field of the name is used. A length beyond the field must not include the octets after it.
-        self.octets(offset + 8, GroupName::BYTES_MAX).get(..len).and_then(GroupName::new)
+        // Only the field of the name is used. A length beyond the field must not include the bytes after it.
+        self.bytes(offset + 8, GroupName::BYTES_MAX).get(..len).and_then(GroupName::new)
     }
 
     fn valid_name(self, offset: usize) -> Result<GroupName, MessageError> {
@@ -183,7 +183,7 @@ impl Fields<'_> {
         read(value).ok_or(MessageError::Value { id: self.id, field, value })
     }
 
-    /// `len` octets from `offset`, as a slice of the message.
+    /// `len` bytes from `offset`, as a slice of the message.
     fn payload(self, offset: usize, len: u32) -> Result<Bytes, MessageError> {
         self.slice(offset, usize::try_from(len).unwrap_or(usize::MAX))
     }
@@ -195,7 +195,7 @@ impl Fields<'_> {
         if bytes > max { Err(MessageError::TooBig { bytes, max }) } else { Ok(payload) }
     }
 
-    /// The offset after a list of `count` entries of `entry` octets. An error if the list exceeds the message.
+    /// The offset after a list of `count` entries of `entry` bytes. An error if the list exceeds the message.
     fn end(self, offset: usize, count: u32, entry: usize) -> Result<usize, MessageError> {
         let bytes = usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(entry);
         let end = offset.saturating_add(bytes);
@@ -245,7 +245,7 @@ impl Fields<'_> {
             id::ZERO_COPY_ALLOCATE => {
                 let fields = self.need(152)?;
                 let path = fields.slice(24, 128)?;
-                let len = path.iter().position(|&octet| octet == 0).unwrap_or(path.len());
+                let len = path.iter().position(|&byte| byte == 0).unwrap_or(path.len());
                 Ok(ZeroCopy::Allocate { map_bytes: fields.u64(16), path: path.slice(..len) })
             }
             id::ZERO_COPY_FREE => Ok(ZeroCopy::Free { token: self.need(32)?.u64(24) }),

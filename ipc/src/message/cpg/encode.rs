@@ -95,14 +95,14 @@ impl LongEvent {
     /// # Panics
     /// If it has no payload.
     pub fn joined(&self) -> Event {
-        let mut octets = Vec::with_capacity(self.encoded_bytes());
-        self.encode(&mut octets);
-        Event::decode(&octets.into()).expect("an event that has a payload is decoded as it was encoded")
+        let mut bytes = Vec::with_capacity(self.encoded_bytes());
+        self.encode(&mut bytes);
+        Event::decode(&bytes.into()).expect("an event that has a payload is decoded as it was encoded")
     }
 }
 
 impl Event {
-    /// Writes the event. So many `more` octets of its payload will follow.
+    /// Writes the event. So many `more` bytes of its payload will follow.
     fn encode_before(&self, more: usize, sink: &mut impl Sink) {
         let bytes = self.encoded_bytes() + more;
         match self {
@@ -150,7 +150,7 @@ impl Event {
                     sink.put(&member.to_ne_bytes());
                 }
                 // The list starts in the padding of corosync's structure. corosync sends the padding as well, so
-                // there are 4 more octets.
+                // there are 4 more bytes.
                 sink.put(&[0; 4]);
             }
         }
@@ -215,7 +215,7 @@ impl Encode for Request {
 }
 
 impl Request {
-    /// Size of a multicast with this payload, in octets.
+    /// Size of a multicast with this payload, in bytes.
     pub fn multicast_bytes(message: &[u8]) -> usize {
         40 + message.len()
     }
@@ -244,7 +244,7 @@ impl Encode for ZeroCopy {
         match self {
             Self::Allocate { map_bytes, path } => Fixed::<152>::request(id::ZERO_COPY_ALLOCATE, bytes)
                 .u64(16, *map_bytes)
-                .octets(24, first(path, 127))
+                .bytes(24, first(path, 127))
                 .put(sink),
             Self::Free { token } => {
                 Fixed::<32>::request(id::ZERO_COPY_FREE, bytes).u64(24, *token).put(sink);
@@ -257,10 +257,10 @@ impl Encode for ZeroCopy {
 }
 
 impl<const N: usize> Fixed<N> {
-    /// A `mar_cpg_name_t`: the length at offset 0, and 128 octets of name at offset 8.
+    /// A `mar_cpg_name_t`: the length at offset 0, and 128 bytes of name at offset 8.
     fn name(self, offset: usize, name: &GroupName) -> Self {
-        let octets = name.as_bytes();
-        self.u32(offset, length(octets.len())).octets(offset + 8, octets)
+        let bytes = name.as_bytes();
+        self.u32(offset, length(bytes.len())).bytes(offset + 8, bytes)
     }
 }
 

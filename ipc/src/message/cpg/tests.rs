@@ -1,4 +1,4 @@
-//! Compares the layouts with octets written by hand from the offsets of corosync's structures.
+//! Compares the layouts with bytes written by hand from the offsets of corosync's structures.
 
 use bytes::Bytes;
 
@@ -21,8 +21,8 @@ impl Hand {
     }
 }
 
-fn name(octets: &[u8]) -> GroupName {
-    GroupName::new(octets).expect("short enough")
+fn name(bytes: &[u8]) -> GroupName {
+    GroupName::new(bytes).expect("short enough")
 }
 
 fn address(nodeid: u32, pid: u32, reason: Reason) -> Address {
@@ -34,16 +34,16 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
     let crmd = name(b"crmd\0");
     let cases = [
         (
-            Hand::request(0, 168).u32(16, 5).octets(24, b"crmd\0").u32(152, 77).u32(160, 1),
+            Hand::request(0, 168).u32(16, 5).bytes(24, b"crmd\0").u32(152, 77).u32(160, 1),
             Request::Join { group: Some(crmd), pid: 77, flags: 1 },
         ),
         (Hand::request(1, 160).u32(16, 0).u32(152, 77), Request::Leave { group: Some(name(b"")), pid: 77 }),
         (
-            Hand::request(2, 43).u32(24, 2).u32(32, 3).octets(40, b"abc"),
+            Hand::request(2, 43).u32(24, 2).u32(32, 3).bytes(40, b"abc"),
             Request::Multicast { guarantee: 2, message: Bytes::from_static(b"abc") },
         ),
         (
-            Hand::request(3, 152).u32(16, 128).octets(24, &[7; 128]),
+            Hand::request(3, 152).u32(16, 128).bytes(24, &[7; 128]),
             Request::MembershipGet { group: Some(name(&[7; 128])) },
         ),
         (Hand::request(4, 16), Request::LocalGet),
@@ -59,7 +59,7 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
         (Hand::request(7, 24).u64(16, 9), Request::IterationFinalize { handle: 9 }),
         (Hand::request(8, 16), Request::Finalize),
         (
-            Hand::request(12, 60).u32(24, 3).u32(32, 2_000_000).u32(40, 4).u32(48, 3).octets(56, b"tail"),
+            Hand::request(12, 60).u32(24, 3).u32(32, 2_000_000).u32(40, 4).u32(48, 3).bytes(56, b"tail"),
             Request::PartialMulticast {
                 guarantee: 3,
                 message_bytes: 2_000_000,
@@ -68,8 +68,8 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
             },
         ),
     ];
-    for (octets, expected) in cases {
-        assert_eq!(octets.asked(), expected);
+    for (bytes, expected) in cases {
+        assert_eq!(bytes.asked(), expected);
     }
 }
 
@@ -81,13 +81,13 @@ fn zero_copy_requests_are_the_servers() {
     };
     let path = Bytes::from_static(b"/dev/shm/corosync_zerocopy-abc");
     assert_eq!(
-        decode(Hand::request(9, 152).u64(16, 5056).octets(24, &path).octets(24 + path.len(), &[0])),
+        decode(Hand::request(9, 152).u64(16, 5056).bytes(24, &path).bytes(24 + path.len(), &[0])),
         ZeroCopy::Allocate { map_bytes: 5056, path }
     );
     assert_eq!(decode(Hand::request(10, 32).u64(16, 5056).u64(24, 3)), ZeroCopy::Free { token: 3 });
     assert_eq!(decode(Hand::request(11, 24).u64(16, 3)), ZeroCopy::Execute { token: 3 });
     // Without a NUL, the path fills its whole field.
-    let unterminated = decode(Hand::request(9, 152).u64(16, 56).octets(24, &[b'x'; 128]));
+    let unterminated = decode(Hand::request(9, 152).u64(16, 56).bytes(24, &[b'x'; 128]));
     assert_eq!(unterminated, ZeroCopy::Allocate { map_bytes: 56, path: Bytes::from_static(&[b'x'; 128]) });
 }
 
@@ -154,12 +154,12 @@ fn every_prefix_of_every_request_is_answered_without_a_panic() {
     for id in 0..14 {
         for garbage in [0_u8, 1, 2, 0x7F, 0x80, 0xFF] {
             for bytes in 0..260_u32 {
-                let octets = Hand::filled(bytes as usize, garbage).0;
-                drop(Incoming::decode(Service::Cpg, octets.into()));
+                let data = Hand::filled(bytes as usize, garbage).0;
+                drop(Incoming::decode(Service::Cpg, data.into()));
                 if bytes >= 16 {
-                    let octets = Hand::filled(bytes as usize, garbage).u32(0, id).u32(8, bytes).0;
-                    drop(Incoming::decode(Service::Cpg, octets.clone().into()));
-                    drop(message::Event::decode(Service::Cpg, octets.into()));
+                    let data = Hand::filled(bytes as usize, garbage).u32(0, id).u32(8, bytes).0;
+                    drop(Incoming::decode(Service::Cpg, data.clone().into()));
+                    drop(message::Event::decode(Service::Cpg, data.into()));
                 }
             }
         }
@@ -181,7 +181,7 @@ fn replies_stand_at_corosyncs_offsets() {
     );
     assert_eq!(
         encoded(&Reply::IterationNext(Ok((name(b"g"), address(2, 30, Reason::Undefined))))),
-        Hand::response(10, 168, 1).u32(24, 1).octets(32, b"g").u32(160, 2).u32(164, 30).0
+        Hand::response(10, 168, 1).u32(24, 1).bytes(32, b"g").u32(160, 2).u32(164, 30).0
     );
     assert_eq!(
         encoded(&Reply::IterationNext(Err(CsError::NoSections))),
@@ -206,9 +206,9 @@ fn a_membership_reply_always_has_its_full_size() {
     assert_eq!(encoded(&Reply::MembershipGet(members)), expected.0);
 
     let many = (0..500).map(|pid| address(1, pid, Reason::Undefined)).collect();
-    let octets = encoded(&Reply::MembershipGet(many));
-    assert_eq!(octets.len(), 9248);
-    assert_eq!(octets[24..28], 384_u32.to_le_bytes());
+    let bytes = encoded(&Reply::MembershipGet(many));
+    assert_eq!(bytes.len(), 9248);
+    assert_eq!(bytes[24..28], 384_u32.to_le_bytes());
 }
 
 #[test]
@@ -260,11 +260,11 @@ fn events_stand_at_corosyncs_offsets() {
         encoded(&Event::Deliver { group, nodeid: 1, pid: 2, message: message.clone() }),
         Hand::response(5, 189, 1)
             .u32(24, 3)
-            .octets(32, b"grp")
+            .bytes(32, b"grp")
             .u32(160, 5)
             .u32(168, 1)
             .u32(176, 2)
-            .octets(184, b"hello")
+            .bytes(184, b"hello")
             .0
     );
     assert_eq!(
@@ -278,13 +278,13 @@ fn events_stand_at_corosyncs_offsets() {
         }),
         Hand::response(17, 205, 1)
             .u32(24, 3)
-            .octets(32, b"grp")
+            .bytes(32, b"grp")
             .u32(160, 3_000_000)
             .u32(168, 5)
             .u32(176, 1)
             .u32(184, 2)
             .u32(192, 2)
-            .octets(200, b"hello")
+            .bytes(200, b"hello")
             .0
     );
     assert_eq!(
@@ -311,7 +311,7 @@ fn a_configuration_change_counts_in_one_order_and_lists_in_another() {
         joined: vec![address(1, 10, Reason::Join)],
         left: vec![address(2, 20, Reason::NodeDown), address(3, 30, Reason::NodeDown)],
     };
-    let octets = Hand::response(4, 184 + 4 * 24, 1)
+    let bytes = Hand::response(4, 184 + 4 * 24, 1)
         .u32(160, 1)
         .u32(168, 1)
         .u32(176, 2)
@@ -327,8 +327,8 @@ fn a_configuration_change_counts_in_one_order_and_lists_in_another() {
         .u32(264, 10)
         .u32(272, 1)
         .0;
-    assert_eq!(encoded(&event), octets);
-    assert_eq!(message::Event::decode(Service::Cpg, octets.into()), Ok(message::Event::Cpg(event)));
+    assert_eq!(encoded(&event), bytes);
+    assert_eq!(message::Event::decode(Service::Cpg, bytes.into()), Ok(message::Event::Cpg(event)));
 }
 
 #[test]
@@ -340,9 +340,9 @@ fn no_list_of_an_event_exceeds_the_libraries_arrays() {
         joined: many.clone(),
         left: many,
     };
-    let octets = encoded(&event);
-    assert_eq!(octets.len(), 184 + 3 * 128 * 24);
-    assert_eq!(octets[160..164], 128_u32.to_le_bytes());
+    let bytes = encoded(&event);
+    assert_eq!(bytes.len(), 184 + 3 * 128 * 24);
+    assert_eq!(bytes[160..164], 128_u32.to_le_bytes());
 
     let event = Event::TotemConfigurationChange { ring: RingId::default(), members: (0..200).collect() };
     assert_eq!(encoded(&event).len(), 48 + 128 * 4);
@@ -356,7 +356,7 @@ fn an_event_that_lists_more_than_the_libraries_arrays_hold_is_refused() {
     let refused = MessageError::Value { id: 13, field: "count of nodes", value: 129 };
     assert_eq!(decode(nodes(129)), Err(refused));
 
-    let joined = |count| Hand::response(4, 184 + 24 * count, 1).u32(24, 1).octets(32, b"g").u32(168, count);
+    let joined = |count| Hand::response(4, 184 + 24 * count, 1).u32(24, 1).bytes(32, b"g").u32(168, count);
     assert!(decode(joined(128)).is_ok());
     let refused = MessageError::Value { id: 4, field: "count of joined", value: 129 };
     assert_eq!(decode(joined(129)), Err(refused));
@@ -374,10 +374,10 @@ fn the_largest_atomic_message_is_the_largest_event() {
 
 #[test]
 fn a_decoded_payload_is_a_slice_of_the_request() {
-    let octets = Bytes::from(Hand::request(2, 48).u32(24, 2).u32(32, 8).0);
-    let expected = octets.slice(40..).as_ptr();
+    let bytes = Bytes::from(Hand::request(2, 48).u32(24, 2).u32(32, 8).0);
+    let expected = bytes.slice(40..).as_ptr();
     let Ok(Incoming::Request(message::Request::Cpg(Request::Multicast { message, .. }))) =
-        Incoming::decode(Service::Cpg, octets)
+        Incoming::decode(Service::Cpg, bytes)
     else {
         panic!("a multicast");
     };

@@ -81,9 +81,9 @@ impl Event {
 impl Fields<'_> {
     /// Consecutive keys of groups.
     fn groups(self, offset: usize, entries: u64) -> Result<Vec<Group>, MessageError> {
-        let octets = self.slice(offset, count(entries).saturating_mul(Group::BYTES))?;
-        let key = |octets: &[u8]| Some(Group(octets.try_into().ok()?));
-        Ok(octets.chunks_exact(Group::BYTES).filter_map(key).collect())
+        let bytes = self.slice(offset, count(entries).saturating_mul(Group::BYTES))?;
+        let key = |bytes: &[u8]| Some(Group(bytes.try_into().ok()?));
+        Ok(bytes.chunks_exact(Group::BYTES).filter_map(key).collect())
     }
 
     /// A list of nodes in a field of 384 entries.

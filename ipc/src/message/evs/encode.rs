@@ -121,7 +121,7 @@ impl<'a> Multicast<'a> {
         Self { guarantee, groups: Some(groups), pieces }
     }
 
-    /// Length of the payload in octets.
+    /// Length of the payload in bytes.
     pub fn payload_bytes(&self) -> usize {
         self.pieces.iter().fold(0, |sum: usize, piece| sum.saturating_add(piece.len()))
     }

@@ -1,4 +1,4 @@
-//! Compares the layouts with octets written by hand from the offsets of corosync's structures.
+//! Compares the layouts with bytes written by hand from the offsets of corosync's structures.
 
 use super::*;
 use crate::message::{
@@ -29,16 +29,16 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
     let (a, b) = (group("a"), Group([0xFF; 32]));
     let cases = [
         (
-            Hand::request(0, 96).u64(24, 2).octets(32, &a.0).octets(64, &b.0),
+            Hand::request(0, 96).u64(24, 2).bytes(32, &a.0).bytes(64, &b.0),
             Request::Join { groups: vec![a, b] },
         ),
         (Hand::request(1, 32).u64(24, 0), Request::Leave { groups: Vec::new() }),
         (
-            Hand::request(2, 43).u32(24, 3).u64(32, 3).octets(40, b"abc"),
+            Hand::request(2, 43).u32(24, 3).u64(32, 3).bytes(40, b"abc"),
             Request::MulticastJoined { guarantee: 3, message: payload() },
         ),
         (
-            Hand::request(3, 83).u32(24, 2).u64(32, 3).u64(40, 1).octets(48, &b.0).octets(80, b"abc"),
+            Hand::request(3, 83).u32(24, 2).u64(32, 3).u64(40, 1).bytes(48, &b.0).bytes(80, b"abc"),
             Request::MulticastGroups { guarantee: 2, groups: vec![b], message: payload() },
         ),
         (Hand::request(4, 16), Request::MembershipGet),
@@ -52,10 +52,10 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
 #[test]
 fn requests_are_written_at_corosyncs_offsets() {
     let a = group("a");
-    let expected = Hand(vec![0; 83]).u32(0, 3).u32(8, 83).u32(24, 2).u64(32, 3).u64(40, 1).octets(48, &a.0);
+    let expected = Hand(vec![0; 83]).u32(0, 3).u32(8, 83).u32(24, 2).u64(32, 3).u64(40, 1).bytes(48, &a.0);
     let groups = Request::MulticastGroups { guarantee: 2, groups: vec![a], message: payload() };
-    assert_eq!(encoded(&groups), expected.octets(80, b"abc").0);
-    let expected = Hand(vec![0; 64]).u32(0, 1).u32(8, 64).u64(24, 1).octets(32, &a.0);
+    assert_eq!(encoded(&groups), expected.bytes(80, b"abc").0);
+    let expected = Hand(vec![0; 64]).u32(0, 1).u32(8, 64).u64(24, 1).bytes(32, &a.0);
     assert_eq!(encoded(&Request::Leave { groups: vec![a] }), expected.0);
 }
 
@@ -141,7 +141,7 @@ fn the_membership_lies_at_corosyncs_offsets() {
 #[test]
 fn a_delivery_lies_at_corosyncs_offsets() {
     let event = Event::Deliver { nodeid: 9, message: payload() };
-    let hand = Hand::response(0, 43, 1).u32(24, 9).u64(32, 3).octets(40, b"abc");
+    let hand = Hand::response(0, 43, 1).u32(24, 9).u64(32, 3).bytes(40, b"abc");
     assert_eq!(encoded(&event), hand.0);
     assert_eq!(hand.clone().event(), Ok(message::Event::Evs(event)));
     assert!(hand.clone().u64(32, 4).event().is_err());
@@ -187,8 +187,8 @@ fn the_longest_lists_leave_the_ring_where_it_is() {
     let ring = RingId { nodeid: 8, seq: 9 };
     let (members, left, joined) = (nodes.clone(), nodes.clone(), nodes);
     let kind = ConfigurationKind::Regular;
-    let octets = encoded(&Event::Configuration(Configuration { kind, ring, members, left, joined }));
-    let Ok(Event::Configuration(read)) = Event::decode(&octets.into()) else { panic!("it is one") };
+    let bytes = encoded(&Event::Configuration(Configuration { kind, ring, members, left, joined }));
+    let Ok(Event::Configuration(read)) = Event::decode(&bytes.into()) else { panic!("it is one") };
     assert_eq!((read.ring, read.kind), (ring, kind));
     assert_eq!([read.members.len(), read.left.len(), read.joined.len()], [MEMBERS_MAX; 3]);
 }

@@ -1,7 +1,7 @@
 //! Decoding and encoding of quorum messages.
 //!
 //! The lists of nodes start inside the padding at the end of corosync's structures. They start at offsets 44, 52
-//! and 60 of structures with 48, 56 and 64 octets. The size of a message is nevertheless the sum of structure and
+//! and 60 of structures with 48, 56 and 64 bytes. The size of a message is nevertheless the sum of structure and
 //! list.
 
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const LIST_V0: usize = 44;
 const LIST_V1: usize = 52;
 const LISTS_NODE_LIST: usize = 60;
 
-/// Octets after the last list, up to the size of the message.
+/// Bytes after the last list, up to the size of the message.
 const TAIL: [u8; 4] = [0; 4];
 
 /// Decodes a request. The caller has checked the header and the size.

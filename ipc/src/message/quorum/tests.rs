@@ -1,23 +1,23 @@
-//! Compares the layouts with octets written by hand from the offsets of corosync's structures.
+//! Compares the layouts with bytes written by hand from the offsets of corosync's structures.
 
 use super::*;
 use crate::message::{self, Incoming, MessageError, Service, hand::encoded};
 
-/// A message of `bytes` octets, with 32-bit fields at these offsets and `filler` in all other octets.
+/// A message of `bytes` bytes, with 32-bit fields at these offsets and `filler` in all other bytes.
 fn hand(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
-    let mut octets = vec![filler; bytes as usize];
+    let mut data = vec![filler; bytes as usize];
     for &(offset, value) in [(0, id), (8, bytes)].iter().chain(fields) {
-        octets[offset..offset + 4].copy_from_slice(&value.to_ne_bytes());
+        data[offset..offset + 4].copy_from_slice(&value.to_ne_bytes());
     }
-    octets
+    data
 }
 
 fn response(id: u32, bytes: u32, error: u32, fields: &[(usize, u32)]) -> Vec<u8> {
     hand(0, id, bytes, &[&[(16, error)], fields].concat())
 }
 
-fn decoded(octets: Vec<u8>) -> Result<Incoming, MessageError> {
-    Incoming::decode(Service::Quorum, octets.into())
+fn decoded(bytes: Vec<u8>) -> Result<Incoming, MessageError> {
+    Incoming::decode(Service::Quorum, bytes.into())
 }
 
 const REQUESTS: [Request; 5] = [
@@ -30,16 +30,16 @@ const REQUESTS: [Request; 5] = [
 
 #[test]
 fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
-    let octets = [
+    let bytes = [
         hand(0xA5, 0, 16, &[]),
         hand(0xA5, 1, 24, &[(16, 3)]),
         hand(0xA5, 2, 16, &[]),
         hand(0xA5, 3, 16, &[]),
         hand(0xA5, 4, 24, &[(16, 1)]),
     ];
-    for (request, octets) in REQUESTS.into_iter().zip(octets) {
+    for (request, bytes) in REQUESTS.into_iter().zip(bytes) {
         let asked = Ok(Incoming::Request(message::Request::Quorum(request)));
-        assert_eq!(decoded(octets), asked);
+        assert_eq!(decoded(bytes), asked);
         assert_eq!(decoded(encoded(&request)), asked);
     }
 }
@@ -63,9 +63,9 @@ fn replies_have_corosyncs_ids_and_sizes() {
         (Reply::GetType(QuorumType::Set), response(4, 32, 1, &[(24, 1)])),
         (Reply::ModelGetType(Ok(QuorumType::Free)), response(5, 32, 1, &[])),
     ];
-    for (request, (reply, octets)) in REQUESTS.into_iter().zip(cases) {
-        assert_eq!(encoded(&reply), octets);
-        let decoded = message::Reply::decode_quorum(&request, octets.into());
+    for (request, (reply, bytes)) in REQUESTS.into_iter().zip(cases) {
+        assert_eq!(encoded(&reply), bytes);
+        let decoded = message::Reply::decode_quorum(&request, bytes.into());
         assert_eq!(decoded, Ok(message::Reply::Quorum(reply)));
     }
     let refused = Reply::ModelGetType(Err(CsError::InvalidParam));
@@ -75,8 +75,8 @@ fn replies_have_corosyncs_ids_and_sizes() {
 #[test]
 fn a_refusal_is_told_from_every_answer() {
     for request in REQUESTS {
-        let octets = response(0, 24, 6, &[]);
-        let decoded = message::Reply::decode_quorum(&request, octets.into());
+        let bytes = response(0, 24, 6, &[]);
+        let decoded = message::Reply::decode_quorum(&request, bytes.into());
         assert_eq!(decoded, Ok(message::Reply::Refused(CsError::TryAgain)));
     }
 }
@@ -108,9 +108,9 @@ fn the_lists_of_events_begin_in_the_padding_of_their_structures() {
             ),
         ),
     ];
-    for (event, octets) in cases {
-        assert_eq!(encoded(&event), octets);
-        let decoded = message::Event::decode(Service::Quorum, octets.into());
+    for (event, bytes) in cases {
+        assert_eq!(encoded(&event), bytes);
+        let decoded = message::Event::decode(Service::Quorum, bytes.into());
         assert_eq!(decoded, Ok(message::Event::Quorum(event)));
     }
 }
@@ -119,8 +119,8 @@ fn the_lists_of_events_begin_in_the_padding_of_their_structures() {
 fn events_whose_lists_end_too_early_are_errors() {
     for (id, bytes, count) in [(3, 56, 40), (6, 64, 48), (7, 72, 40), (7, 72, 48), (7, 72, 56)] {
         for many in [4, u32::MAX] {
-            let octets = response(id, bytes, 1, &[(count, many)]);
-            let decoded = message::Event::decode(Service::Quorum, octets.into());
+            let data = response(id, bytes, 1, &[(count, many)]);
+            let decoded = message::Event::decode(Service::Quorum, data.into());
             assert!(matches!(decoded, Err(MessageError::Truncated { .. })), "{id} {count}: {decoded:?}");
         }
     }

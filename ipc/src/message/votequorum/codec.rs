@@ -11,10 +11,10 @@ use crate::message::{
     layout::{Fixed, length},
 };
 
-/// Size of the reply to [`Request::GetInfo`] in octets.
+/// Size of the reply to [`Request::GetInfo`] in bytes.
 const INFO_BYTES: usize = 320;
 
-/// Octets of each event before its list.
+/// Bytes of each event before its list.
 const QUORUM_BYTES: usize = 48;
 const NODE_LIST_BYTES: usize = 56;
 const EXPECTED_VOTES_BYTES: usize = 40;
@@ -56,8 +56,8 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
 impl Fields<'_> {
     /// A device's name. `None` if it is invalid or not terminated within its field.
     fn device(self, offset: usize) -> Option<DeviceName> {
-        let field = self.octets(offset, DeviceName::FIELD_BYTES);
-        let end = field.iter().position(|&octet| octet == 0)?;
+        let field = self.bytes(offset, DeviceName::FIELD_BYTES);
+        let end = field.iter().position(|&byte| byte == 0)?;
         DeviceName::new(field.get(..end)?)
     }
 }
@@ -153,31 +153,31 @@ impl Encode for Request {
             }
             Self::TrackStop => Fixed::<16>::request(id::TRACK_STOP, 16).put(sink),
             Self::QdeviceRegister { name } => {
-                Fixed::<272>::request(id::QDEVICE_REGISTER, 272).octets(NAME, octets(name)).put(sink);
+                Fixed::<272>::request(id::QDEVICE_REGISTER, 272).bytes(NAME, bytes(name)).put(sink);
             }
             Self::QdeviceUnregister { name } => {
-                Fixed::<272>::request(id::QDEVICE_UNREGISTER, 272).octets(NAME, octets(name)).put(sink);
+                Fixed::<272>::request(id::QDEVICE_UNREGISTER, 272).bytes(NAME, bytes(name)).put(sink);
             }
             Self::QdeviceUpdate { old, new } => Fixed::<528>::request(id::QDEVICE_UPDATE, 528)
-                .octets(NAME, octets(old))
-                .octets(NEW_NAME, octets(new))
+                .bytes(NAME, bytes(old))
+                .bytes(NEW_NAME, bytes(new))
                 .put(sink),
             Self::QdevicePoll { name, cast_vote, ring } => Fixed::<296>::request(id::QDEVICE_POLL, 296)
-                .octets(NAME, octets(name))
+                .bytes(NAME, bytes(name))
                 .u32(272, (*cast_vote).into())
                 .u32(280, ring.nodeid)
                 .u64(288, ring.seq)
                 .put(sink),
             Self::QdeviceMasterWins { name, allow } => Fixed::<280>::request(id::QDEVICE_MASTER_WINS, 280)
-                .octets(NAME, octets(name))
+                .bytes(NAME, bytes(name))
                 .u32(272, (*allow).into())
                 .put(sink),
         }
     }
 }
 
-/// The octets of a name. Empty if there is no name.
-fn octets(name: &Option<DeviceName>) -> &[u8] {
+/// The bytes of a name. Empty if there is no name.
+fn bytes(name: &Option<DeviceName>) -> &[u8] {
     name.as_ref().map_or(&[], DeviceName::as_bytes)
 }
 
@@ -202,7 +202,7 @@ impl Encode for Reply {
                     .u32(48, info.quorum)
                     .u32(52, info.flags.0)
                     .u32(56, info.qdevice_votes)
-                    .octets(60, octets(&info.qdevice_name))
+                    .bytes(60, bytes(&info.qdevice_name))
                     .put(sink);
             }
             // The library copies the fields even if there is an error. They must be 0.

@@ -1,15 +1,15 @@
-//! Compares the layouts with octets written by hand from the offsets of corosync's structures.
+//! Compares the layouts with bytes written by hand from the offsets of corosync's structures.
 
 use super::*;
 use crate::message::{self, Incoming, MessageError, Service, hand::encoded};
 
-/// A message of `bytes` octets, with 32-bit fields at these offsets and `filler` in all other octets.
+/// A message of `bytes` bytes, with 32-bit fields at these offsets and `filler` in all other bytes.
 fn hand(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
-    let mut octets = vec![filler; bytes as usize];
+    let mut data = vec![filler; bytes as usize];
     for &(offset, value) in [(0, id), (8, bytes)].iter().chain(fields) {
-        octets[offset..offset + 4].copy_from_slice(&value.to_ne_bytes());
+        data[offset..offset + 4].copy_from_slice(&value.to_ne_bytes());
     }
-    octets
+    data
 }
 
 fn request(id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
@@ -21,14 +21,14 @@ fn response(id: u32, bytes: u32, error: u32, fields: &[(usize, u32)]) -> Vec<u8>
 }
 
 /// Writes a text with its terminating zero at this offset.
-fn text(mut octets: Vec<u8>, offset: usize, text: &str) -> Vec<u8> {
-    octets[offset..offset + text.len()].copy_from_slice(text.as_bytes());
-    octets[offset + text.len()] = 0;
-    octets
+fn text(mut bytes: Vec<u8>, offset: usize, text: &str) -> Vec<u8> {
+    bytes[offset..offset + text.len()].copy_from_slice(text.as_bytes());
+    bytes[offset + text.len()] = 0;
+    bytes
 }
 
-fn decoded(octets: Vec<u8>) -> Result<Incoming, MessageError> {
-    Incoming::decode(Service::Votequorum, octets.into())
+fn decoded(bytes: Vec<u8>) -> Result<Incoming, MessageError> {
+    Incoming::decode(Service::Votequorum, bytes.into())
 }
 
 fn name(name: &str) -> Option<DeviceName> {
@@ -62,23 +62,23 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
             Request::QdeviceMasterWins { name: name("Q"), allow: true },
         ),
     ];
-    for (octets, request) in cases {
+    for (bytes, request) in cases {
         let asked = Ok(Incoming::Request(message::Request::Votequorum(request.clone())));
-        assert_eq!(decoded(octets), asked);
+        assert_eq!(decoded(bytes), asked);
         assert_eq!(decoded(encoded(&request)), asked);
     }
 }
 
 #[test]
 fn names_that_are_empty_or_do_not_end_are_none() {
-    for octets in [text(request(5, 272, &[]), 16, ""), request(5, 272, &[])] {
+    for bytes in [text(request(5, 272, &[]), 16, ""), request(5, 272, &[])] {
         let request = Request::QdeviceRegister { name: None };
-        assert_eq!(decoded(octets), Ok(Incoming::Request(message::Request::Votequorum(request))));
+        assert_eq!(decoded(bytes), Ok(Incoming::Request(message::Request::Votequorum(request))));
     }
     let longest = "q".repeat(254);
-    let octets = text(request(5, 272, &[]), 16, &longest);
+    let bytes = text(request(5, 272, &[]), 16, &longest);
     let request = Request::QdeviceRegister { name: name(&longest) };
-    assert_eq!(decoded(octets), Ok(Incoming::Request(message::Request::Votequorum(request))));
+    assert_eq!(decoded(bytes), Ok(Incoming::Request(message::Request::Votequorum(request))));
     assert_eq!(DeviceName::new(&[b'q'; 255]), None);
     assert_eq!(DeviceName::new(b"a\0b"), None);
 }
@@ -98,7 +98,7 @@ fn an_id_that_the_service_does_not_have_is_unknown_and_a_short_request_is_refuse
 }
 
 #[test]
-fn everything_about_a_node_has_320_octets_whatever_the_error() {
+fn everything_about_a_node_has_320_bytes_whatever_the_error() {
     let flags = InfoFlags::QUORATE.with(InfoFlags::QDEVICE_ALIVE, true).with(InfoFlags::TWO_NODE, false);
     let info = Info {
         nodeid: 2,
@@ -113,14 +113,14 @@ fn everything_about_a_node_has_320_octets_whatever_the_error() {
         qdevice_name: name("Qdevice"),
     };
     let fields = [(24, 2), (28, 3), (32, 1), (36, 3), (40, 4), (44, 5), (48, 6), (52, 2 + 128), (56, 7)];
-    let octets = text(response(1, 320, 1, &fields), 60, "Qdevice");
+    let bytes = text(response(1, 320, 1, &fields), 60, "Qdevice");
     let asked = Request::GetInfo { nodeid: 2 };
-    for (reply, octets) in [
-        (Reply::GetInfo(Ok(info)), octets),
+    for (reply, bytes) in [
+        (Reply::GetInfo(Ok(info)), bytes),
         (Reply::GetInfo(Err(CsError::NotExist)), response(1, 320, 12, &[])),
     ] {
-        assert_eq!(encoded(&reply), octets);
-        let decoded = message::Reply::decode_votequorum(&asked, octets.into());
+        assert_eq!(encoded(&reply), bytes);
+        let decoded = message::Reply::decode_votequorum(&asked, bytes.into());
         assert_eq!(decoded, Ok(message::Reply::Votequorum(reply)));
     }
 }
@@ -128,9 +128,9 @@ fn everything_about_a_node_has_320_octets_whatever_the_error() {
 #[test]
 fn every_other_answer_is_a_header_with_id_zero() {
     let reply = Reply::Status(CsError::MessageError);
-    let octets = response(0, 24, 22, &[]);
-    assert_eq!(encoded(&reply), octets);
-    let decoded = message::Reply::decode_votequorum(&Request::TrackStop, octets.into());
+    let bytes = response(0, 24, 22, &[]);
+    assert_eq!(encoded(&reply), bytes);
+    let decoded = message::Reply::decode_votequorum(&Request::TrackStop, bytes.into());
     assert_eq!(decoded, Ok(message::Reply::Votequorum(reply)));
 
     let refused =
@@ -159,9 +159,9 @@ fn events_have_corosyncs_layouts() {
             response(5, 64, 1, &[(24, 9), (32, 1), (40, 0xd), (48, 2), (56, 1), (60, 2)]),
         ),
     ];
-    for (event, octets) in cases {
-        assert_eq!(encoded(&event), octets);
-        let decoded = message::Event::decode(Service::Votequorum, octets.into());
+    for (event, bytes) in cases {
+        assert_eq!(encoded(&event), bytes);
+        let decoded = message::Event::decode(Service::Votequorum, bytes.into());
         assert_eq!(decoded, Ok(message::Event::Votequorum(event)));
     }
 }
@@ -170,8 +170,8 @@ fn events_have_corosyncs_layouts() {
 fn events_that_contradict_themselves_are_errors() {
     for (id, bytes, count) in [(3, 64, 40), (5, 64, 48)] {
         for many in [4, u32::MAX] {
-            let octets = response(id, bytes, 1, &[(count, many)]);
-            let decoded = message::Event::decode(Service::Votequorum, octets.into());
+            let data = response(id, bytes, 1, &[(count, many)]);
+            let decoded = message::Event::decode(Service::Votequorum, data.into());
             assert!(matches!(decoded, Err(MessageError::Truncated { .. })), "{id}: {decoded:?}");
         }
     }

@@ -42,7 +42,7 @@ fn a_hello_may_come_in_pieces_but_not_ask_for_more_than_there_is() {
     let (daemon, instance, good) = world("pieces", limits);
     let huge = Raw::greet(Raw::dial(&instance), &Raw::hello(u32::MAX));
     assert_eq!(huge.welcome[16..20], (-90_i32).to_le_bytes(), "EMSGSIZE");
-    assert!(huge.welcome[20..].iter().all(|octet| *octet == 0));
+    assert!(huge.welcome[20..].iter().all(|byte| *byte == 0));
     // A hello in two pieces is accepted if it is complete before the timeout.
     let mut pieces = Raw::dial(&instance);
     let hello = Raw::hello(1_048_576);

@@ -172,10 +172,10 @@ fn half_a_message_of_a_client_that_died_is_not_delivered() {
     bad.request(&Request::Join { group: Some(group()), pid: 7, flags: 0 });
     good.dispatch(SOON).expect("alive").expect("the join");
     // The chunk is reserved and filled, but neither committed nor counted.
-    let mut octets = Vec::new();
-    Request::Multicast { guarantee: 2, message: vec![9; 100].into() }.encode(&mut octets);
+    let mut bytes = Vec::new();
+    Request::Multicast { guarantee: 2, message: vec![9; 100].into() }.encode(&mut bytes);
     let data = bad.open(Ring::Request, "data");
-    data.write_all_at(&octets, 44 * 4 + 8).expect("written");
+    data.write_all_at(&bytes, 44 * 4 + 8).expect("written");
     bad.put(Ring::Request, "data", 44 * 4 + 4, 0xA110_CED0);
     bad.ring();
     let directory = bad.directory();
@@ -237,9 +237,9 @@ fn zero_copy_buffers_are_files_of_the_client_and_nothing_else() {
     bad.wait_replies(1);
     assert!(!Path::new(&path).exists(), "unlinked");
     file.set_len(20).expect("cut");
-    let mut octets = Vec::new();
-    ZeroCopy::Execute { token: 1 }.encode(&mut octets);
-    bad.second_request(40, &octets);
+    let mut bytes = Vec::new();
+    ZeroCopy::Execute { token: 1 }.encode(&mut bytes);
+    bad.second_request(40, &bytes);
     bad.wait_replies(2);
     assert_eq!(bad.number(Ring::Response, "data", 32 + 8), 2, "the answer to an execution");
     assert_ne!(bad.number(Ring::Response, "data", 32 + 8 + 16), CsError::Ok as u32);
@@ -254,8 +254,8 @@ fn a_control_file_that_is_cut_ends_a_connection_over_sockets() {
     let good = Client::connect(Some(&instance)).expect("it listens");
     let bad = Raw::greet(Raw::dial(&instance), &Raw::hello(1_048_576));
     let text = |offset: usize| {
-        let octets = bad.welcome[offset..].iter().copied().take_while(|octet| *octet != 0);
-        String::from_utf8(octets.collect()).expect("a path")
+        let bytes = bad.welcome[offset..].iter().copied().take_while(|byte| *byte != 0);
+        String::from_utf8(bytes.collect()).expect("a path")
     };
     let control = File::options().write(true).open(text(40)).expect("it is ours");
     let sockets = ["response", "event"].map(|name| {

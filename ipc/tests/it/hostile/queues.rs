@@ -80,15 +80,15 @@ fn the_client_that_leaves_the_most_unread_makes_room_for_the_others() {
 fn a_client_that_never_reads_its_replies_is_cut_off() {
     let (daemon, instance, good) = world("replies", Limits::default());
     let mut bad = Raw::connect(&instance);
-    // A membership reply has 9,248 octets, so 200 unread replies do not fit into the reply ring.
-    let mut octets = Vec::new();
-    Request::MembershipGet { group: Some(group()) }.encode(&mut octets);
-    let words = 2 + octets.len() as u32 / 4;
+    // A membership reply has 9,248 bytes, so 200 unread replies do not fit into the reply ring.
+    let mut bytes = Vec::new();
+    Request::MembershipGet { group: Some(group()) }.encode(&mut bytes);
+    let words = 2 + bytes.len() as u32 / 4;
     let data = bad.open(Ring::Request, "data");
     for number in 0..200_u32 {
         let start = u64::from(number * words * 4);
-        data.write_all_at(&octets, start + 8).expect("written");
-        data.write_all_at(&(octets.len() as u32).to_le_bytes(), start).expect("written");
+        data.write_all_at(&bytes, start + 8).expect("written");
+        data.write_all_at(&(bytes.len() as u32).to_le_bytes(), start).expect("written");
         data.write_all_at(&COMMITTED.to_le_bytes(), start + 4).expect("written");
     }
     bad.put(Ring::Request, "header", WRITE_INDEX, 200 * words);

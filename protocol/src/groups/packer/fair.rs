@@ -19,11 +19,11 @@ pub(super) struct FairQueue {
     queues: BTreeMap<u64, Queue>,
     /// The programs in the order of their turns. Those that wait in `large` are missing.
     turns: VecDeque<u64>,
-    /// Octets that the first program has sent in its turn.
+    /// Bytes that the first program has sent in its turn.
     turn_bytes: usize,
     /// Programs whose first message is larger than a datagram. The first of them sends it. The others wait for that.
     large: VecDeque<u64>,
-    /// Octets of all messages.
+    /// Bytes of all messages.
     bytes: usize,
     /// Empty queues, so that a program that sends now and then costs no allocation.
     spare: Vec<Queue>,
@@ -38,12 +38,12 @@ impl FairQueue {
         self.queues.is_empty()
     }
 
-    /// Octets of all messages.
+    /// Bytes of all messages.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Octets of one program's messages.
+    /// Bytes of one program's messages.
     pub(super) fn bytes_of(&self, program: u64) -> usize {
         self.queues.get(&program).map_or(0, |queue| queue.bytes)
     }
@@ -57,7 +57,7 @@ impl FairQueue {
         queue.push(message);
     }
 
-    /// The queue whose first message is sent next, and how many octets its entry may have. `room`: octets in an empty frame of one
+    /// The queue whose first message is sent next, and how many bytes its entry may have. `room`: bytes in an empty frame of one
     /// datagram. That is the limit while other programs have turns, also in a larger frame. There must be a message.
     pub(super) fn choose(&mut self, room: usize) -> (&mut Queue, usize) {
         let program = loop {
@@ -84,13 +84,13 @@ impl FairQueue {
         self.large.front() == Some(&program)
     }
 
-    /// The next octets of the chosen message were numbered.
-    pub(super) fn advance(&mut self, octets: usize) {
-        self.turn_bytes += WHOLE_HEAD_BYTES + octets;
+    /// The next bytes of the chosen message were numbered.
+    pub(super) fn advance(&mut self, bytes: usize) {
+        self.turn_bytes += WHOLE_HEAD_BYTES + bytes;
         let Some(&program) = self.turns.front() else { return };
         let Some(queue) = self.queues.get_mut(&program) else { return };
         let before = queue.bytes;
-        if !queue.advance(octets) {
+        if !queue.advance(bytes) {
             return;
         }
         self.bytes -= before - queue.bytes;

@@ -16,9 +16,9 @@ fn busy(time: Duration) -> World {
     world
 }
 
-fn chat(world: &mut World, octet: u8) {
+fn chat(world: &mut World, byte: u8) {
     for boot in 1..=3 {
-        world.send(boot, Destination::All, &[octet; 200]);
+        world.send(boot, Destination::All, &[byte; 200]);
     }
     world.run(ms(5));
 }
@@ -37,24 +37,24 @@ fn a_memory_that_is_set_back_twenty_times_repeats_numbers_but_no_nonce_and_shows
     let (mut repeated, mut shown) = (0, 0);
     for turn in 0..20 {
         let mut lives = [busy(ms(20 * turn)), busy(ms(20 * turn))];
-        let sent = [0x22, 0x33].map(|octet| {
-            let world = &mut lives[usize::from(octet == 0x33)];
+        let sent = [0x22, 0x33].map(|byte| {
+            let world = &mut lives[usize::from(byte == 0x33)];
             world.captured.clear();
-            (0..40).for_each(|_| chat(world, octet));
+            (0..40).for_each(|_| chat(world, byte));
             let own = world.captured.iter().filter(|packet| packet.from == home(1));
-            own.map(|packet| (header(packet).number, packet.octets.clone())).collect::<BTreeMap<_, _>>()
+            own.map(|packet| (header(packet).number, packet.bytes.clone())).collect::<BTreeMap<_, _>>()
         });
-        for (number, octets) in &sent[0] {
+        for (number, bytes) in &sent[0] {
             let Some(other) = sent[1].get(number) else { continue };
             repeated += 1;
-            let salts = [octets, other].map(|octets| octets[28..36].to_vec());
+            let salts = [bytes, other].map(|bytes| bytes[28..36].to_vec());
             assert_ne!(salts[0], salts[1], "packet {number}");
-            // With one nonce, the difference of the datagrams would be that of the frames: most octets would have the same.
+            // With one nonce, the difference of the datagrams would be that of the frames: most bytes would have the same.
             let mut differences = [0; 256];
-            for (one, other) in octets[Header::BYTES..].iter().zip(&other[Header::BYTES..]) {
+            for (one, other) in bytes[Header::BYTES..].iter().zip(&other[Header::BYTES..]) {
                 differences[usize::from(one ^ other)] += 1;
             }
-            let by_chance = 16 + octets.len() / 32;
+            let by_chance = 16 + bytes.len() / 32;
             shown += usize::from(differences.iter().any(|count| *count > by_chance));
         }
     }
@@ -63,7 +63,7 @@ fn a_memory_that_is_set_back_twenty_times_repeats_numbers_but_no_nonce_and_shows
 }
 
 fn header(packet: &Packet) -> Header {
-    Header::decode(packet.octets.first_chunk().expect("a whole datagram")).expect("a header")
+    Header::decode(packet.bytes.first_chunk().expect("a whole datagram")).expect("a header")
 }
 
 #[test]

@@ -72,7 +72,7 @@ fn a_notice_stays_good_however_much_is_sent_after_it() {
     }
     let last = outgoing(&mut world.host(2).links, home(2)).pop().expect("some were sent");
     let now = world.now;
-    world.host(1).handle(now, home(2), &last.octets);
+    world.host(1).handle(now, home(2), &last.bytes);
     let dead = world.kill(2).member;
     assert_eq!(deliver(&mut world, &notice, 1), [down(dead, DownCause::Crashed)]);
 }
@@ -84,7 +84,7 @@ fn a_notice_that_was_changed_or_made_without_the_key_is_dropped() {
     for at in 0..notice.len() {
         let mut bad = notice.clone();
         bad[at] ^= 1;
-        assert_eq!(deliver(&mut world, &bad, 1), [], "octet {at}");
+        assert_eq!(deliver(&mut world, &bad, 1), [], "byte {at}");
     }
 }
 

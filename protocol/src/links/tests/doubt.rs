@@ -8,7 +8,7 @@ fn quoted(world: &mut World) -> Vec<u8> {
     world.send(1, Destination::Node(node(2)), b"are you there?");
     let host = world.host(1);
     let packet = outgoing(&mut host.links, home(1)).pop().expect("it was sent");
-    packet.octets[..Header::BYTES].to_vec()
+    packet.bytes[..Header::BYTES].to_vec()
 }
 
 fn hint(world: &mut World, quoted: &[u8]) {

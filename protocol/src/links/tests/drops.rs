@@ -40,9 +40,9 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
     let two = node(2);
     let stranger = member(2, 99);
     let good = forge(&ours, stranger, Class::Link, &hello());
-    let with = |at: usize, octet: u8| {
+    let with = |at: usize, byte: u8| {
         let mut datagram = good.clone();
-        datagram[at] = octet;
+        datagram[at] = byte;
         datagram
     };
     let other_key = LinkSettings { protection: protection(SAME_EPOCH), ..ours.clone() };
@@ -268,15 +268,15 @@ fn any_link_frame() -> impl Strategy<Value = LinkFrame> {
 
 proptest! {
     #[test]
-    fn any_octets_are_dropped_without_an_answer(
-        octets in proptest::collection::vec(any::<u8>(), 0..120),
+    fn any_bytes_are_dropped_without_an_answer(
+        bytes in proptest::collection::vec(any::<u8>(), 0..120),
         from in 1..4u32,
     ) {
         let mut world = World::together(2);
         let now = world.now;
         let host = world.host(1);
-        let mut octets = octets;
-        prop_assert!(host.links.handle_datagram(now, home(from).into(), &mut octets, &mut Vec::new()).is_err());
+        let mut bytes = bytes;
+        prop_assert!(host.links.handle_datagram(now, home(from).into(), &mut bytes, &mut Vec::new()).is_err());
         prop_assert!(host.links.transmits().is_empty());
         prop_assert_eq!(host.links.stats().dropped.total(), 1);
     }

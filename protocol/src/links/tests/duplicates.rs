@@ -166,7 +166,7 @@ fn the_last_words_of_a_former_life_make_no_duplicate() {
         world.run(LATENCY);
     }
     let now = world.now;
-    world.host(1).handle(now, late.from, &late.octets);
+    world.host(1).handle(now, late.from, &late.bytes);
     world.run(ms(50));
     assert_eq!(
         world.host(1).take_events(),

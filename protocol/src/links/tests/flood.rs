@@ -60,8 +60,8 @@ fn recordings_of_earlier_sessions_keep_no_peer_out() {
 fn a_repetition_of_the_nodes_own_first_datagrams_does_not_keep_it_out() {
     let took = time_to_connect(|world, _| {
         let own =
-            world.captured.iter().filter(|packet| packet.from == home(2) && packet.octets[12..20] == BOOT);
-        own.map(|packet| packet.octets.clone()).cycle().take(50).collect()
+            world.captured.iter().filter(|packet| packet.from == home(2) && packet.bytes[12..20] == BOOT);
+        own.map(|packet| packet.bytes.clone()).cycle().take(50).collect()
     });
     assert!(took <= limit(), "{took:?}");
 }

@@ -289,6 +289,6 @@ fn a_report_that_quotes_a_datagram_from_before_the_change_still_counts() {
     world.change(8);
     let now = world.now;
     let links = &mut world.host(1).links;
-    links.handle_unreachable(now, home(2).into(), &sent[0].octets);
+    links.handle_unreachable(now, home(2).into(), &sent[0].bytes);
     assert_eq!((links.stats().hints, links.stats().hints_ignored), (1, 0));
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::seal::Header;
 
-/// Octets of the IPv4 and UDP headers.
+/// Bytes of the IPv4 and UDP headers.
 const HEAD_BYTES: usize = 28;
 
 /// A network whose paths carry IP packets of this size.
@@ -19,7 +19,7 @@ fn started(weather: Weather, seed: u64) -> World {
     world
 }
 
-/// Runs until node 1 has found a path MTU that is at most eight octets below the real one.
+/// Runs until node 1 has found a path MTU that is at most eight bytes below the real one.
 fn run_until_found(world: &mut World, mtu: usize, bound: Duration) -> Duration {
     let start = world.now;
     while !world.host(1).mtu_to(2).is_some_and(|found| (mtu - 8..=mtu).contains(&found)) {
@@ -130,7 +130,7 @@ fn a_router_is_believed_if_it_quotes_a_datagram_of_this_node() {
     world.send(1, Destination::Node(node(2)), &[0; 5_000]);
     let host = world.host(1);
     let packet = outgoing(&mut host.links, home(1)).pop().expect("it was sent");
-    let quoted = &packet.octets[..Header::BYTES];
+    let quoted = &packet.bytes[..Header::BYTES];
     let now = world.now;
     let links = &mut world.host(1).links;
     links.handle_packet_too_big(now, home(2).into(), 1_450, &quoted[1..]);
@@ -147,7 +147,7 @@ fn few_datagrams_are_large_once_a_path_is_known() {
     world.captured.clear();
     world.run(ms(10_000));
     let from_one: Vec<_> = world.captured.iter().filter(|packet| packet.from == home(1)).collect();
-    let large = from_one.iter().filter(|packet| packet.octets.len() > 1_000).count();
+    let large = from_one.iter().filter(|packet| packet.bytes.len() > 1_000).count();
     assert!((18..=24).contains(&large), "{large}");
     assert!(from_one.len() < 230, "{}", from_one.len());
 }
@@ -166,7 +166,7 @@ fn peers_of_both_address_families_have_their_own_sizes() {
     };
     world.start_with(three, 3, v6);
     world.run(ms(1_000));
-    // An IPv4 packet of 1,500 octets carries a datagram of 1,472; with IPv6 the same datagram makes a packet of 1,520.
+    // An IPv4 packet of 1,500 bytes carries a datagram of 1,472; with IPv6 the same datagram makes a packet of 1,520.
     assert!(world.host(1).mtu_to(2).is_some_and(|mtu| (1_492..=1_500).contains(&mtu)));
     assert!(world.host(1).mtu_to(3).is_some_and(|mtu| (1_512..=1_520).contains(&mtu)));
 }

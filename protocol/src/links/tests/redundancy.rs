@@ -156,7 +156,7 @@ fn in_round_robin_mode_batches_take_the_links_in_turn() {
         world
             .captured
             .iter()
-            .filter(|packet| packet.to == to && (800..900).contains(&packet.octets.len()))
+            .filter(|packet| packet.to == to && (800..900).contains(&packet.bytes.len()))
             .count()
     };
     assert_eq!((frames(0), frames(1)), (5, 5));

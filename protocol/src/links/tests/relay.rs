@@ -18,7 +18,7 @@ fn send_relayed(world: &mut World, boot: u64) {
 /// The nodes that have sent a datagram that is to be handed on, once for each datagram, ascending.
 fn senders(world: &World) -> Vec<SocketAddr> {
     let is_relayed = |packet: &Packet| {
-        let head = packet.octets.first_chunk().expect("a whole datagram");
+        let head = packet.bytes.first_chunk().expect("a whole datagram");
         Header::decode(head).expect("a header").relayed
     };
     let relayed = world.captured.iter().filter(|packet| is_relayed(packet));
@@ -51,14 +51,14 @@ fn only_an_authentic_datagram_is_handed_on_and_only_once() {
     send_relayed(&mut world, 1);
     let packets = outgoing(&mut world.host(1).links, home(1));
     let [packet] = &packets[..] else { panic!("one packet and not {}", packets.len()) };
-    let mut forged = packet.octets.clone();
+    let mut forged = packet.bytes.clone();
     *forged.last_mut().expect("a tag") ^= 1;
     let now = world.now;
-    for (octets, copies) in [(&forged, 0), (&packet.octets, 1), (&packet.octets, 0)] {
+    for (bytes, copies) in [(&forged, 0), (&packet.bytes, 1), (&packet.bytes, 0)] {
         let host = world.host(2);
-        host.handle(now, packet.from, octets);
+        host.handle(now, packet.from, bytes);
         let sent = outgoing(&mut host.links, home(2));
-        assert!(sent.iter().all(|copy| copy.octets == packet.octets && copy.to == home(3)), "as it came");
+        assert!(sent.iter().all(|copy| copy.bytes == packet.bytes && copy.to == home(3)), "as it came");
         assert_eq!(sent.len(), copies);
     }
     assert_eq!(world.host(2).frames, [(member(1, 1), b"frame".to_vec())]);

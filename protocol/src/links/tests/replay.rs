@@ -25,11 +25,11 @@ fn replay(world: &mut World, boot: u64) -> Vec<Packet> {
     let own = host.address;
     let mut answers = Vec::new();
     for packet in captured.iter().filter(|packet| packet.from != own) {
-        host.handle(now, packet.from, &packet.octets);
+        host.handle(now, packet.from, &packet.bytes);
         let said = outgoing(&mut host.links, own);
         assert!(said.len() <= 1);
         for answer in &said {
-            assert!(answer.octets.len() <= packet.octets.len(), "no amplification");
+            assert!(answer.bytes.len() <= packet.bytes.len(), "no amplification");
             assert_eq!(answer.to, packet.from);
         }
         answers.extend(said);
@@ -147,9 +147,9 @@ fn a_frame_for_one_node_cannot_be_handed_to_another() {
     world.send(1, Destination::Node(node(3)), b"the token");
     let [packet] = &outgoing(&mut world.host(1).links, home(1))[..] else { panic!("one packet") };
     let now = world.now;
-    world.host(2).handle(now, packet.from, &packet.octets);
+    world.host(2).handle(now, packet.from, &packet.bytes);
     assert_eq!(world.host(2).frames, []);
-    world.host(3).handle(now, packet.from, &packet.octets);
+    world.host(3).handle(now, packet.from, &packet.bytes);
     assert_eq!(world.host(3).frames, [(member(1, 1), b"the token".to_vec())]);
 }
 
@@ -160,7 +160,7 @@ fn a_nodes_own_datagrams_do_not_come_back_to_it() {
     let packets = outgoing(&mut world.host(1).links, home(1));
     let now = world.now;
     for source in [home(1), home(2)] {
-        world.host(1).handle(now, source, &packets[0].octets);
+        world.host(1).handle(now, source, &packets[0].bytes);
     }
     assert_eq!(world.host(1).errors, [DatagramError::Reflected; 2]);
 }
@@ -179,7 +179,7 @@ fn an_old_echo_proves_nothing() {
     world.flying.clear();
     world.run(heartbeat::CHALLENGE_AGE_MAX + ms(1));
     let now = world.now;
-    world.host(1).handle(now, pong.from, &pong.octets);
+    world.host(1).handle(now, pong.from, &pong.bytes);
     assert_eq!(world.host(1).errors, [DatagramError::Stale { node: node(2) }]);
     assert_eq!(world.host(1).events, []);
 }

@@ -74,9 +74,9 @@ fn an_answer_is_never_larger_than_the_datagram_that_caused_it() {
     let packets: Vec<Packet> = world.captured.iter().filter(|packet| packet.to == home(3)).cloned().collect();
     let now = world.now;
     for packet in packets {
-        world.host(33).handle(now, packet.from, &packet.octets);
+        world.host(33).handle(now, packet.from, &packet.bytes);
         let answers = outgoing(&mut world.host(33).links, home(3));
-        assert!(answers.iter().map(|answer| answer.octets.len()).sum::<usize>() <= packet.octets.len());
+        assert!(answers.iter().map(|answer| answer.bytes.len()).sum::<usize>() <= packet.bytes.len());
     }
 }
 

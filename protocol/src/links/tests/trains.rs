@@ -15,7 +15,7 @@ fn segments(world: &mut World) -> Vec<Vec<u8>> {
     let links = &mut world.host(1).links;
     links.send_train(&frame(), PATH_BYTES);
     let packets = outgoing(links, home(1)).into_iter().filter(|packet| packet.to == home(2));
-    packets.map(|packet| packet.octets).collect()
+    packets.map(|packet| packet.bytes).collect()
 }
 
 /// Node 2 gets these datagrams from this node's address. Returns its frames and errors.
@@ -44,7 +44,7 @@ fn both_ends_count_the_datagrams_of_a_train() {
     let datagrams = segments(&mut world);
     receive(&mut world, 1, &datagrams);
     let mut traffic = |id| world.host(id).links.links().next().expect("a link").traffic;
-    let expected = Traffic { datagrams: 4, octets: datagrams.concat().len() as u64 };
+    let expected = Traffic { datagrams: 4, bytes: datagrams.concat().len() as u64 };
     assert_eq!((traffic(1).sent_frames, traffic(2).received_frames), (expected, expected));
 }
 
@@ -65,10 +65,7 @@ fn no_bit_of_a_train_can_be_changed_and_the_next_train_arrives() {
         for bit in 0..8 {
             let mut datagrams = segments(&mut world);
             datagrams[index][at] ^= 1 << bit;
-            assert!(
-                receive(&mut world, 1, &datagrams).0.is_empty(),
-                "segment {index}, octet {at}, bit {bit}"
-            );
+            assert!(receive(&mut world, 1, &datagrams).0.is_empty(), "segment {index}, byte {at}, bit {bit}");
         }
         let datagrams = segments(&mut world);
         assert_eq!(receive(&mut world, 1, &datagrams), (vec![frame()], vec![]));

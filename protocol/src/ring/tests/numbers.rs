@@ -25,9 +25,9 @@ impl Net {
         for (_, _, frame) in self.flying.values_mut() {
             if let Ok(Frame::Token(mut token)) = Frame::decode(frame) {
                 (token.seq, token.aru) = (base, base);
-                let mut octets = bytes::BytesMut::new();
-                token.encode(&mut octets);
-                *frame = octets.freeze();
+                let mut bytes = bytes::BytesMut::new();
+                token.encode(&mut bytes);
+                *frame = bytes.freeze();
                 tokens += 1;
             }
         }

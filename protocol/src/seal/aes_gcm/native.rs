@@ -33,7 +33,7 @@ impl Aead for Aes256Gcm {
         let nonce = Nonce::assume_unique_for_key(nonce);
         let tag = self.0.seal_in_place_separate_tag(nonce, Aad::from(associated), text);
         let tag = tag.expect("a datagram is far below GCM's 64 GiB");
-        *tag.as_ref().first_chunk().expect("a tag of GCM has 16 octets")
+        *tag.as_ref().first_chunk().expect("a tag of GCM has 16 bytes")
     }
 
     fn open(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool {
@@ -43,5 +43,5 @@ impl Aead for Aes256Gcm {
 }
 
 fn expand(key: &[u8; 32]) -> LessSafeKey {
-    LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("32 octets are a key of AES-256"))
+    LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key).expect("32 bytes are a key of AES-256"))
 }

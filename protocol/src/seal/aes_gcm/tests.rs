@@ -38,11 +38,11 @@ fn check_vectors<A: Aead>() {
     for [key, nonce, associated, text, sealed, tag] in VECTORS.map(|vector| vector.map(hex)) {
         let cipher = A::new(key.first_chunk().unwrap());
         let nonce = *nonce.first_chunk().unwrap();
-        let mut octets = text.clone();
-        let made = cipher.seal(nonce, &associated, &mut octets);
-        assert_eq!((octets.as_slice(), made.as_slice()), (sealed.as_slice(), tag.as_slice()));
-        assert!(cipher.open(nonce, &associated, &mut octets, &made));
-        assert_eq!(octets, text);
+        let mut bytes = text.clone();
+        let made = cipher.seal(nonce, &associated, &mut bytes);
+        assert_eq!((bytes.as_slice(), made.as_slice()), (sealed.as_slice(), tag.as_slice()));
+        assert!(cipher.open(nonce, &associated, &mut bytes, &made));
+        assert_eq!(bytes, text);
     }
 }
 
@@ -85,11 +85,11 @@ mod native {
         bit: usize,
     ) -> (Vec<u8>, [u8; TAG_BYTES]) {
         let (sealer, opener) = (S::new(key), O::new(key));
-        let mut octets = text.to_vec();
-        let tag = sealer.seal(nonce, associated, &mut octets);
-        let sealed = octets.clone();
-        assert!(opener.open(nonce, associated, &mut octets, &tag));
-        assert_eq!(octets, text);
+        let mut bytes = text.to_vec();
+        let tag = sealer.seal(nonce, associated, &mut bytes);
+        let sealed = bytes.clone();
+        assert!(opener.open(nonce, associated, &mut bytes, &tag));
+        assert_eq!(bytes, text);
 
         let mut changed = [associated, &sealed, &tag].concat();
         let bit = bit % (changed.len() * 8);
@@ -102,7 +102,7 @@ mod native {
 
     proptest! {
         #[test]
-        fn both_ciphers_write_the_same_octets_and_open_them(
+        fn both_ciphers_write_the_same_bytes_and_open_them(
             key: [u8; 32],
             nonce: [u8; 12],
             associated in proptest::collection::vec(any::<u8>(), 0..80),
@@ -114,7 +114,7 @@ mod native {
             let text: Vec<u8> = (0..length).map(|at| (at % 251) as u8 ^ first).collect();
             let native = cross::<Aes256Gcm, portable::Aes256Gcm>(&key, nonce, &associated, &text, bit);
             let portable = cross::<portable::Aes256Gcm, Aes256Gcm>(&key, nonce, &associated, &text, bit);
-            prop_assert!(native == portable, "{length} octets");
+            prop_assert!(native == portable, "{length} bytes");
         }
     }
 }

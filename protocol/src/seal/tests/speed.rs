@@ -35,14 +35,14 @@ const ROUNDS: usize = 2_000;
 #[ignore = "a benchmark"]
 fn sealing_speed() {
     let key = ClusterKey(Zeroizing::new(vec![1; 32]));
-    for octets in [64, 1_400] {
-        println!("frames of {octets} octets:");
+    for bytes in [64, 1_400] {
+        println!("frames of {bytes} bytes:");
         #[cfg(feature = "native-cipher")]
-        measure("native cipher", &mut Bare::<native::Aes256Gcm>::new(octets));
-        measure("portable cipher", &mut Bare::<portable::Aes256Gcm>::new(octets));
-        measure("datagrams, AES-256-GCM", &mut Whole::new(&Protection::Aes256Gcm(key.clone()), octets));
-        measure("datagrams, HMAC-SHA256", &mut Whole::new(&Protection::HmacSha256(key.clone()), octets));
-        measure("datagrams, cleartext", &mut Whole::new(&Protection::Cleartext, octets));
+        measure("native cipher", &mut Bare::<native::Aes256Gcm>::new(bytes));
+        measure("portable cipher", &mut Bare::<portable::Aes256Gcm>::new(bytes));
+        measure("datagrams, AES-256-GCM", &mut Whole::new(&Protection::Aes256Gcm(key.clone()), bytes));
+        measure("datagrams, HMAC-SHA256", &mut Whole::new(&Protection::HmacSha256(key.clone()), bytes));
+        measure("datagrams, cleartext", &mut Whole::new(&Protection::Cleartext, bytes));
     }
 }
 
@@ -77,8 +77,8 @@ impl<A: Aead> Bare<A> {
     /// As long as the associated data of a datagram.
     const ASSOCIATED: [u8; 40] = [3; 40];
 
-    fn new(octets: usize) -> Self {
-        Self { cipher: A::new(&[1; 32]), frames: vec![(vec![2; octets], [0; TAG_BYTES]); FRAMES] }
+    fn new(bytes: usize) -> Self {
+        Self { cipher: A::new(&[1; 32]), frames: vec![(vec![2; bytes], [0; TAG_BYTES]); FRAMES] }
     }
 }
 
@@ -105,13 +105,13 @@ struct Whole {
 }
 
 impl Whole {
-    fn new(protection: &Protection, octets: usize) -> Self {
+    fn new(protection: &Protection, bytes: usize) -> Self {
         let cluster = ClusterSecret::new(protection, "alpha");
         let sender = Member { node: NodeId::new(1).unwrap(), boot: BootId(1) };
         let mut sealer = Sealer::new(&cluster, sender);
         sealer.skip_to(1);
         let opener = Opener::after(&cluster, sender, 0);
-        Self { sealer, opener, frame: vec![2; octets], batch: SealBuffer::default() }
+        Self { sealer, opener, frame: vec![2; bytes], batch: SealBuffer::default() }
     }
 }
 
@@ -126,7 +126,7 @@ impl Work for Whole {
 
     fn open(&mut self) {
         let me = NodeId::new(2).unwrap();
-        for datagram in self.batch.octets.chunks_exact_mut(self.frame.len() + OVERHEAD_BYTES) {
+        for datagram in self.batch.bytes.chunks_exact_mut(self.frame.len() + OVERHEAD_BYTES) {
             black_box(self.opener.open(Sealed::parse(datagram).unwrap(), me).unwrap());
         }
     }

@@ -9,13 +9,13 @@ fn head(name: u8) -> Vec<u8> {
     head
 }
 
-/// A sealed datagram with so many octets behind its header, and its segments with pieces of this size.
+/// A sealed datagram with so many bytes behind its header, and its segments with pieces of this size.
 fn train(name: u8, bytes: usize, piece_bytes: usize) -> (Vec<u8>, Vec<Vec<u8>>) {
     let whole = [head(name), (0..bytes).map(|at| (at % 251) as u8).collect()].concat();
-    let mut octets = whole.clone();
-    octets.resize(bytes + bytes.div_ceil(piece_bytes) * Header::BYTES, 0xee);
-    cut(&mut octets, Header::BYTES + piece_bytes);
-    (whole, octets.chunks(Header::BYTES + piece_bytes).map(<[u8]>::to_vec).collect())
+    let mut data = whole.clone();
+    data.resize(bytes + bytes.div_ceil(piece_bytes) * Header::BYTES, 0xee);
+    cut(&mut data, Header::BYTES + piece_bytes);
+    (whole, data.chunks(Header::BYTES + piece_bytes).map(<[u8]>::to_vec).collect())
 }
 
 /// The datagrams that result if these segments arrive.
@@ -24,14 +24,14 @@ fn reassembled<'a>(segments: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<Vec<u
     let take = |datagram: &Vec<u8>| {
         let segment = Segment::parse(datagram).unwrap().expect("a segment");
         let arrival = reassembly.take(&segment, &mut whole);
-        assert!(reassembly.octets.len() <= FRAME_BYTES_MAX + OVERHEAD_BYTES);
+        assert!(reassembly.bytes.len() <= FRAME_BYTES_MAX + OVERHEAD_BYTES);
         matches!(arrival, Arrival::Complete { .. }).then(|| whole.clone())
     };
     segments.into_iter().filter_map(take).collect()
 }
 
 #[test]
-fn segments_are_these_octets() {
+fn segments_are_these_bytes() {
     let segment =
         |index: u8, piece: &[u8]| [&[0x20, 9, 9, 9, 9, 0x04, index, 3][..], &[9; 28], piece].concat();
     assert_eq!(train(9, 7, 3).1, [segment(0, &[0, 1, 2]), segment(1, &[3, 4, 5]), segment(2, &[6])]);
@@ -41,7 +41,7 @@ fn segments_are_these_octets() {
 fn a_train_of_any_length_is_put_together_as_it_was_sealed() {
     for bytes in 21..=20 * SEGMENTS_MAX {
         let (whole, segments) = train(1, bytes, 20);
-        assert_eq!(reassembled(&segments), [whole], "{bytes} octets");
+        assert_eq!(reassembled(&segments), [whole], "{bytes} bytes");
     }
 }
 

@@ -24,7 +24,7 @@ pub(crate) struct NodeFigures<'a> {
     pub(crate) sockets: &'a SocketFigures,
     /// Knows whose packets are refused.
     pub(crate) reporter: &'a Reporter,
-    /// Octets that wait for a place in the ring's queue.
+    /// Bytes that wait for a place in the ring's queue.
     pub(crate) waiting_bytes: usize,
     pub(crate) stats: ExecutiveStats,
 }
@@ -193,7 +193,7 @@ impl Figures {
             ("rx_total", traffic.received()),
         ] {
             self.count(prefix, &format!("{name}_packets"), count.datagrams);
-            self.count(prefix, &format!("{name}_bytes"), count.octets);
+            self.count(prefix, &format!("{name}_bytes"), count.bytes);
         }
         // The kinds of refused datagrams are not told apart: all count as data. None is handed to the system twice; the
         // ring repeats what is needed.

@@ -115,11 +115,11 @@ proptest! {
     ) {
         let mut bus = Bus::ring_of(&[1, 2]);
         let a = bus.member(1, "g", 10);
-        for (channel, octets, sync) in messages {
+        for (channel, bytes, sync) in messages {
             // Half of the messages start with a valid head, so that decoding gets further.
             let beginning: &[u8] = if sync { &[] } else { b"\0\0\0\x0a\x01g" };
-            let kind = octets.first().map_or(0, |octet| octet % 9);
-            let message = [&[channel, kind], beginning, &octets[..]].concat();
+            let kind = bytes.first().map_or(0, |byte| byte % 9);
+            let message = [&[channel, kind], beginning, &bytes[..]].concat();
             bus.deliver(2, message.into());
         }
         bus.settle();

@@ -150,7 +150,7 @@ fn the_join_flag_brings_the_ring_right_after_the_join() {
 }
 
 #[test]
-fn names_are_octets_and_may_be_empty() {
+fn names_are_bytes_and_may_be_empty() {
     let mut bus = Bus::ring_of(&[1]);
     let (plain, with_nul, empty) =
         (bus.member(1, "crmd", 1), bus.member(1, "crmd\0", 2), bus.member(1, "", 3));

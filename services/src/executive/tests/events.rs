@@ -124,13 +124,13 @@ fn the_histories_of_all_members_come_to_the_node_that_wants_them() {
         net.with(node, |executive, now| executive.handle_done(now, Done::HistoryRead(request, rows)));
     }
     net.run_for(Duration::from_secs(2));
-    let (mut octets, mut is_complete) = (0, false);
+    let (mut bytes, mut is_complete) = (0, false);
     for effect in net.take(1) {
         match effect {
-            Effect::History(HistoryStep::Part { rows, .. }) => octets += rows.len(),
+            Effect::History(HistoryStep::Part { rows, .. }) => bytes += rows.len(),
             Effect::History(HistoryStep::Complete { missing }) => is_complete = missing.is_empty(),
             _ => {}
         }
     }
-    assert_eq!((octets, is_complete), (500_000, true));
+    assert_eq!((bytes, is_complete), (500_000, true));
 }

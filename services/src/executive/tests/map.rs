@@ -180,8 +180,8 @@ fn figures_are_true() {
     }
     let sent = net.count("stats.knet.node2.link0.tx_total_bytes");
     let links = net.nodes[&1].executive.links();
-    let sum = links.links().next().unwrap().traffic.sent().octets;
-    assert!(sent <= sum && sum <= links.stats().sent.octets, "{sent} {sum}");
+    let sum = links.links().next().unwrap().traffic.sent().bytes;
+    assert!(sent <= sum && sum <= links.stats().sent.bytes, "{sent} {sum}");
     let frames = net.count("stats.srp.mcast_rx");
     net.with(2, |node, now| {
         node.handle_client(now, ClientId(5), ClientChange::Joined(Service::Cpg, Program::ROOT));

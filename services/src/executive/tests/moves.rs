@@ -4,7 +4,7 @@ use protocol::links::{Addresses, LinkId};
 
 use super::*;
 
-/// The links with the last octets of their addresses.
+/// The links with the last bytes of their addresses.
 fn links(net: &Net) -> Vec<(u8, u8)> {
     let links = net.nodes[&1].executive.links().links();
     let last = |address: SocketAddr| match address {
@@ -14,7 +14,7 @@ fn links(net: &Net) -> Vec<(u8, u8)> {
     links.map(|link| (link.link.get(), last(link.address))).collect()
 }
 
-/// Addresses with these last octets, from link 0 on.
+/// Addresses with these last bytes, from link 0 on.
 fn addresses(last: &[u32]) -> Addresses {
     LinkId::all().zip(last.iter().map(|last| address(*last))).collect()
 }

@@ -44,10 +44,10 @@ impl Net {
 
 /// The request with this id; zeros are valid in all its fields. `None`: the service has no such request.
 fn request(service: Service, id: i32) -> Option<Request> {
-    let mut octets = vec![0; 1024];
-    octets[..4].copy_from_slice(&id.to_ne_bytes());
-    octets[8..12].copy_from_slice(&1024_i32.to_ne_bytes());
-    match Incoming::decode(service, octets.into()) {
+    let mut bytes = vec![0; 1024];
+    bytes[..4].copy_from_slice(&id.to_ne_bytes());
+    bytes[8..12].copy_from_slice(&1024_i32.to_ne_bytes());
+    match Incoming::decode(service, bytes.into()) {
         Ok(Incoming::Request(Request::Unknown)) => None,
         Ok(Incoming::Request(request)) => Some(request),
         // The server reads the message from the program's buffer.

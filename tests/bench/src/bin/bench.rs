@@ -53,7 +53,7 @@ struct Arguments {
     /// Measure no throughput, but what the daemons need for these numbers of messages a second from one node.
     #[arg(long, value_delimiter = ',')]
     rates: Vec<u32>,
-    /// Message sizes in octets.
+    /// Message sizes in bytes.
     #[arg(long, value_delimiter = ',', default_values_t = [64, 1024, 8192, 65_536, 1_047_552])]
     sizes: Vec<usize>,
     /// Measurements of each size; the median counts.
@@ -65,7 +65,7 @@ struct Arguments {
     /// Duration of the measurement on the idle ring, in seconds.
     #[arg(long, default_value_t = 10)]
     idle_seconds: u64,
-    /// MTU of all interfaces, in octets.
+    /// MTU of all interfaces, in bytes.
     #[arg(long, default_value_t = ETHERNET_MTU)]
     mtu: u32,
     /// Send packets unencrypted.
@@ -161,7 +161,7 @@ fn measure(arguments: &Arguments) {
     } else {
         ("", "")
     };
-    println!("\n| octets |{}{ratio}", headings.collect::<String>());
+    println!("\n| bytes |{}{ratio}", headings.collect::<String>());
     println!("|---|{}{rule}", "---|---|---|".repeat(candidates.len()));
     for &size in &arguments.sizes {
         let before: Vec<_> =
@@ -183,7 +183,7 @@ fn print_row(arguments: &Arguments, candidates: &mut [Candidate], size: usize) {
     print!("| {size} |");
     for rates in &results {
         let rate = median_by(rates.clone(), |rate| rate.messages_per_s);
-        print!(" {:.0} | {:.1} | {:.1} us |", rate.messages_per_s, rate.octets_per_s / 1e6, rate.cpu_us);
+        print!(" {:.0} | {:.1} | {:.1} us |", rate.messages_per_s, rate.bytes_per_s / 1e6, rate.cpu_us);
     }
     if let [ours, theirs] = &results[..] {
         for figure in [|rate: &Rate| rate.messages_per_s, |rate: &Rate| rate.cpu_us] {
@@ -207,7 +207,7 @@ fn print_costs(arguments: &Arguments, candidates: &mut [Candidate]) {
 }
 
 fn print_calls(arguments: &Arguments, candidates: &mut [Candidate]) {
-    println!("\n| octets | daemon | system calls a visit | by name |");
+    println!("\n| bytes | daemon | system calls a visit | by name |");
     println!("|---|---|---|---|");
     for &size in &arguments.sizes {
         for candidate in &mut *candidates {

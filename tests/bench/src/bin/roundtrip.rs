@@ -1,4 +1,4 @@
-//! `ring-roundtrip`: measures how long a 64-octet agreed message takes to be delivered to its own sender, with the Rust
+//! `ring-roundtrip`: measures how long a 64-byte agreed message takes to be delivered to its own sender, with the Rust
 //! client and with Debian's libcpg on the same daemons. The ring is first idle, then at half of its throughput: with short
 //! messages of other nodes, and with large ones of another program on the same node.
 //!
@@ -46,7 +46,7 @@ struct Arguments {
 enum Load {
     /// Nothing.
     Idle,
-    /// Messages of 1,024 octets from the two other nodes, half as many as the ring can carry.
+    /// Messages of 1,024 bytes from the two other nodes, half as many as the ring can carry.
     Half,
     /// Messages of 1 MiB from another program on the same node, half as many as the ring can carry.
     Large,

@@ -90,12 +90,12 @@ enum Trial {
         #[arg(long, default_value_t = 60)]
         seconds: u64,
     },
-    /// Print a table: faults of one of two links, the cost of idle nodes, failures, the octets that large messages cost, and
+    /// Print a table: faults of one of two links, the cost of idle nodes, failures, the bytes that large messages cost, and
     /// changes of the membership because of loss and pauses, each with the load of the machine.
     Figures {
         /// Measure only these parts.
         #[arg(long, value_delimiter = ',', value_enum,
-            default_values_t = [Part::Links, Part::Idle, Part::Kill, Part::Cut, Part::Rack, Part::Octets,
+            default_values_t = [Part::Links, Part::Idle, Part::Kill, Part::Cut, Part::Rack, Part::Bytes,
                 Part::Quiet])]
         only: Vec<Part>,
         /// Numbers of nodes for idle rings and failures.

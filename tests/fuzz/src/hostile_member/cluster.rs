@@ -28,7 +28,7 @@ const FLYING_MAX: usize = 4096;
 /// Memory limit for all three nodes together, including the queues of clients' messages.
 const MEMORY_MAX: usize = 192 << 20;
 
-/// Limits on the effects and octets that may result from one input to a node.
+/// Limits on the effects and bytes that may result from one input to a node.
 const EFFECTS_MAX: usize = 1 << 16;
 const SENT_BYTES_MAX: usize = 32 << 20;
 
@@ -227,8 +227,8 @@ impl Cluster {
                 self.said.push_front(datagram.frame.clone());
             }
         }
-        let mut octets = [&datagram.header.encode()[..], &datagram.frame, &[0; TAG_BYTES]].concat();
-        let received = Received { source: address(from).into(), datagram: &mut octets };
+        let mut bytes = [&datagram.header.encode()[..], &datagram.frame, &[0; TAG_BYTES]].concat();
+        let received = Received { source: address(from).into(), datagram: &mut bytes };
         self.nodes[to].executive.handle_datagrams(self.now, &mut [received]);
         self.drain(to);
     }
@@ -282,18 +282,18 @@ impl Cluster {
                 }
             }
         }
-        assert!(sent <= SENT_BYTES_MAX, "one input leads to {sent} octets on the network");
+        assert!(sent <= SENT_BYTES_MAX, "one input leads to {sent} bytes on the network");
         let held = memory::live().saturating_sub(self.memory);
-        assert!(held <= MEMORY_MAX, "{held} octets are held");
+        assert!(held <= MEMORY_MAX, "{held} bytes are held");
     }
 
     fn transmit(&mut self, from: usize) -> usize {
         let batch = self.nodes[from].executive.transmits(Salt::default());
         for transmit in batch.transmits() {
-            let octets = &batch.bytes()[transmit.start..transmit.start + transmit.len];
-            let header = octets.first_chunk().map(Header::decode).expect("it has a header");
+            let data = &batch.bytes()[transmit.start..transmit.start + transmit.len];
+            let header = data.first_chunk().map(Header::decode).expect("it has a header");
             let header = header.expect("what a node sends has a header that is right");
-            let frame = octets[Header::BYTES..octets.len() - TAG_BYTES].to_vec();
+            let frame = data[Header::BYTES..bytes.len() - TAG_BYTES].to_vec();
             let addresses = batch.addresses(transmit.to);
             for to in addresses.filter_map(|to| index_of(&to.address)) {
                 if self.flying.len() == FLYING_MAX {

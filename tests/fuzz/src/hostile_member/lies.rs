@@ -100,7 +100,7 @@ fn near(value: u64, input: &mut Input<'_>) -> u64 {
     value.wrapping_add_signed(i64::from(input.u8().cast_signed()) / 8)
 }
 
-/// Changes, truncates or extends the octets of a frame.
+/// Changes, truncates or extends the bytes of a frame.
 pub(super) fn damage(frame: &[u8], input: &mut Input<'_>) -> Vec<u8> {
     let mut damaged = frame.to_vec();
     let what = input.u8();
@@ -111,8 +111,8 @@ pub(super) fn damage(frame: &[u8], input: &mut Input<'_>) -> Vec<u8> {
             for _ in 0..=what >> 6 {
                 let (from_end, at) = (what & 0x20 != 0, usize::from(input.u8()));
                 let at = if from_end { damaged.len().wrapping_sub(at + 1) } else { at };
-                if let Some(octet) = damaged.get_mut(at) {
-                    *octet = octet.wrapping_add(input.u8());
+                if let Some(byte) = damaged.get_mut(at) {
+                    *byte = byte.wrapping_add(input.u8());
                 }
             }
         }
@@ -127,7 +127,7 @@ pub(super) fn twist(frame: &[u8], known: &Known, input: &mut Input<'_>) -> Optio
     for _ in 0..=times {
         twist_once(&mut frame, known, input);
     }
-    encode(&frame).map(|octets| octets.to_vec())
+    encode(&frame).map(|bytes| bytes.to_vec())
 }
 
 fn twist_once(frame: &mut Frame<'_>, known: &Known, input: &mut Input<'_>) {
@@ -351,7 +351,7 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
         }
         _ => {
             let part =
-                Part { id: what.into(), index: input.u8() % 4, count: input.u8(), octets: input.chunk() };
+                Part { id: what.into(), index: input.u8() % 4, count: input.u8(), bytes: input.chunk() };
             Frame::Part(part)
         }
     };
@@ -367,11 +367,11 @@ fn made_up_regular(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8
     let what = input.u8();
     let guarantee = if what & 1 == 0 { Guarantee::Agreed } else { Guarantee::Safe };
     let message = if what & 2 == 0 { input.chunk().to_vec() } else { service_message(known, ring, input) };
-    let mut octets = BytesMut::zeroed(REGULAR_HEAD_BYTES + 2);
-    octets.extend_from_slice(&u16::try_from(message.len()).expect("chunks are short").to_be_bytes());
-    octets.extend_from_slice(&message);
+    let mut bytes = BytesMut::zeroed(REGULAR_HEAD_BYTES + 2);
+    bytes.extend_from_slice(&u16::try_from(message.len()).expect("chunks are short").to_be_bytes());
+    bytes.extend_from_slice(&message);
     let head = RegularHead { guarantee, count: 1, sender, ring, seq };
-    let regular = Frame::Regular(Regular { head, octets: &octets });
+    let regular = Frame::Regular(Regular { head, bytes: &bytes });
     encode(&regular).unwrap_or_default().to_vec()
 }
 

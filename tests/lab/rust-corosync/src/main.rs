@@ -105,7 +105,7 @@ fn use_cmap() {
 fn use_cpg() {
     fn on_message(_: &cpg::Handle, group: String, node: NodeId, pid: u32, message: &[u8], len: usize) {
         let own = pid == std::process::id();
-        println!("cpg message in {group} from {node}, own process {own}: {len} octets of {:?}", message[0]);
+        println!("cpg message in {group} from {node}, own process {own}: {len} bytes of {:?}", message[0]);
     }
     fn on_change(
         _: &cpg::Handle,

@@ -199,7 +199,7 @@ mod tests {
         };
         let chart = Chart {
             title: "What it shows",
-            across: "octets",
+            across: "bytes",
             up: "messages a second",
             places: vec!["64".to_owned(), "1,024".to_owned()],
             // A daemon that uses no time at all is at the lower edge.

@@ -16,7 +16,7 @@ pub struct HalfLoad {
 }
 
 impl HalfLoad {
-    /// Short messages, of 1,024 octets, from nodes 2 and 3.
+    /// Short messages, of 1,024 bytes, from nodes 2 and 3.
     #[must_use]
     pub fn of_others(cluster: &Cluster) -> Self {
         Self::new(cluster, &[2, 3], 1024, 40_000)
@@ -29,10 +29,10 @@ impl HalfLoad {
     }
 
     /// Starts the programs and measures the throughput with `probe` messages of each.
-    fn new(cluster: &Cluster, nodes: &[NodeNumber], octets: usize, probe: u32) -> Self {
+    fn new(cluster: &Cluster, nodes: &[NodeNumber], bytes: usize, probe: u32) -> Self {
         let options = ClientOptions {
-            group: format!("load-{octets}"),
-            size: Some(octets),
+            group: format!("load-{bytes}"),
+            size: Some(bytes),
             verify: false,
             ..ClientOptions::default()
         };

@@ -87,7 +87,7 @@ impl PageFigures {
         let mut throughputs = Vec::new();
         for senders in SENDERS {
             for size in SIZES {
-                eprintln!("messages of {size} octets, senders: {senders}");
+                eprintln!("messages of {size} bytes, senders: {senders}");
                 let rates = streams(&mut rings, size, senders, rounds, duration).into_iter();
                 let rates = rates.map(|rates| median_by(rates, |rate| rate.messages_per_s)).collect();
                 throughputs.push(Throughput { senders, size, rates });
@@ -117,7 +117,7 @@ impl PageFigures {
 
         text += "\n### Messages a second\n\n";
         text += &throughput;
-        text += "| senders | octets | this daemon | corosync | ratio | processor time a message | corosync's |\n\
+        text += "| senders | bytes | this daemon | corosync | ratio | processor time a message | corosync's |\n\
                  |---:|---:|---:|---:|---:|---:|---:|\n";
         for result in &self.streams {
             let Throughput { senders, size, rates } = result;
@@ -163,7 +163,7 @@ impl PageFigures {
         };
         let full = self.streams.iter().rfind(|result| result.size == FULL_FRAMES).expect("it is measured");
         let frame = |index: usize| {
-            let share = FRAME_OCTETS / full.size as f64;
+            let share = FRAME_BYTES / full.size as f64;
             format!("{} us", readable(full.rates[index].cpu_us * share))
         };
         let few = self.costs.iter().find(|(per_second, _)| *per_second == FEW).expect("it is measured");
@@ -172,9 +172,9 @@ impl PageFigures {
         let loaded = |index: usize| format!("{} us", readable(percentile(&self.latency.loaded[index], 99)));
         let (small, large) = (lowest_ratio(|size| size <= 1024), lowest_ratio(|size| size >= 8192));
         [
-            ("messages a second, 64 octets to 1 kB: lowest ratio", small, "1".to_owned(), "4"),
+            ("messages a second, 64 bytes to 1 kB: lowest ratio", small, "1".to_owned(), "4"),
             ("messages a second, 8 kB and more: lowest ratio", large, "1".to_owned(), "10"),
-            ("processor time of all daemons for a full frame, 1,400 octets", frame(0), frame(1), "5.6 us"),
+            ("processor time of all daemons for a full frame, 1,400 bytes", frame(0), frame(1), "5.6 us"),
             ("processor time of all daemons at 100 messages a second, of a core", few(0), few(1), "5 %"),
             ("round trip of a message alone, median", alone(0), alone(1), "150 us"),
             ("round trip of a small message at half load, 99 %", loaded(0), loaded(1), "500 us"),
@@ -185,7 +185,7 @@ impl PageFigures {
     fn charts(&self) -> [(&'static str, Chart); 3] {
         let throughput = Chart {
             title: "Messages a second through three nodes",
-            across: "octets in a message",
+            across: "bytes in a message",
             up: "messages a second",
             places: SIZES.map(|size| grouped(&size.to_string())).into(),
             curves: curves(&[", one sender", ", three senders"], |index, situation| {
@@ -203,7 +203,7 @@ impl PageFigures {
             }),
         };
         let latency = Chart {
-            title: "Round trip of a message of 64 octets",
+            title: "Round trip of a message of 64 bytes",
             across: "share of the messages that took no longer",
             up: "microseconds",
             places: PERCENTS.map(|percent| format!("{percent} %")).into(),
@@ -277,11 +277,11 @@ const FLAVOURS: [Flavour; 2] = [Flavour::Ours, Flavour::Debian];
 const DAEMONS: [&str; 2] = ["this daemon", "corosync"];
 const NODES: NodeNumber = 3;
 const SENDERS: [NodeNumber; 2] = [1, NODES];
-/// Octets in a message. libcpg sends no larger one as a whole.
+/// Bytes in a message. libcpg sends no larger one as a whole.
 const SIZES: [usize; 5] = [64, 1024, 8192, FULL_FRAMES, 1_047_552];
-/// The size at which the processor time of a full frame is measured, and the octets of a message in such a frame.
+/// The size at which the processor time of a full frame is measured, and the bytes of a message in such a frame.
 const FULL_FRAMES: usize = 65_536;
-const FRAME_OCTETS: f64 = 1400.0;
+const FRAME_BYTES: f64 = 1400.0;
 /// Messages a second for the cost of a few messages.
 const PACES: [u32; 3] = [10, FEW, 1000];
 const FEW: u32 = 100;
@@ -291,7 +291,7 @@ mod tests {
     use super::*;
 
     fn measured() -> PageFigures {
-        let rate = |messages_per_s, cpu_us| Rate { messages_per_s, octets_per_s: 0.0, cpu_us };
+        let rate = |messages_per_s, cpu_us| Rate { messages_per_s, bytes_per_s: 0.0, cpu_us };
         let throughput = |senders, size: usize| {
             let cpu_us = size as f64 / 200.0;
             Throughput { senders, size, rates: vec![rate(48_000.0, cpu_us), rate(12_000.0, 4.0 * cpu_us)] }
@@ -326,8 +326,8 @@ mod tests {
             assert!(chart.curves.iter().all(|curve| curve.values.len() == chart.places.len()), "{chart:?}");
         }
         for line in [
-            "| messages a second, 64 octets to 1 kB: lowest ratio | 4.0 | 1 | 4 |",
-            "| processor time of all daemons for a full frame, 1,400 octets | 7.00 us | 28.0 us | 5.6 us |",
+            "| messages a second, 64 bytes to 1 kB: lowest ratio | 4.0 | 1 | 4 |",
+            "| processor time of all daemons for a full frame, 1,400 bytes | 7.00 us | 28.0 us | 5.6 us |",
             "| processor time of all daemons at 100 messages a second, of a core | 4.00 % | 70.0 % | 5 % |",
             "| round trip of a small message at half load, 99 % | 450 us | 4,000 us | 500 us |",
             "| half, but on another ring of this machine | this daemon | 350 us | 350 us | 350 us |",

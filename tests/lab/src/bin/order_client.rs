@@ -88,8 +88,8 @@ fn run(log: &Log, seed: u64) -> Result<(), Error> {
             return Ok(());
         }
         match client.dispatch(Some(PAUSE))? {
-            Some(Event::Deliver { nodeid, pid, message: octets, .. }) => {
-                let (counter, safe) = verify((nodeid, pid), &octets);
+            Some(Event::Deliver { nodeid, pid, message: bytes, .. }) => {
+                let (counter, safe) = verify((nodeid, pid), &bytes);
                 returned += u64::from((nodeid, pid) == me);
                 log.line(format_args!("D {nodeid} {pid} {counter} {}", if safe { "s" } else { "a" }));
             }
@@ -142,16 +142,16 @@ fn list(addresses: &[Address]) -> String {
 /// Creates a message. Its size and content follow from sender, counter and guarantee, so a receiver can verify them.
 fn message(sender: Member, counter: u64, safe: bool) -> Vec<u8> {
     let mut random = Random((u64::from(sender.0) << 48 ^ u64::from(sender.1) << 24 ^ counter) | 1);
-    let octets = match random.below(1000) {
+    let bytes = match random.below(1000) {
         0..700 => random.below(200),
         700..970 => random.below(4096),
         970..998 => random.below(65_536),
         _ => random.below(1_300_000),
     };
-    let mut message = Vec::with_capacity(HEAD + octets as usize);
+    let mut message = Vec::with_capacity(HEAD + bytes as usize);
     message.extend_from_slice(&counter.to_le_bytes());
     message.push(u8::from(safe));
-    message.resize_with(HEAD + octets as usize, || random.next() as u8);
+    message.resize_with(HEAD + bytes as usize, || random.next() as u8);
     message
 }
 
@@ -159,11 +159,11 @@ fn message(sender: Member, counter: u64, safe: bool) -> Vec<u8> {
 ///
 /// # Panics
 /// If the content differs from what the sender created.
-fn verify(sender: Member, octets: &[u8]) -> (u64, bool) {
-    let counter = octets.first_chunk().copied().map(u64::from_le_bytes).expect("a head");
-    let safe = octets[HEAD - 1] == 1;
+fn verify(sender: Member, bytes: &[u8]) -> (u64, bool) {
+    let counter = bytes.first_chunk().copied().map(u64::from_le_bytes).expect("a head");
+    let safe = bytes[HEAD - 1] == 1;
     assert!(
-        octets == message(sender, counter, safe),
+        bytes == message(sender, counter, safe),
         "message {counter} of {sender:?} was changed on its way"
     );
     (counter, safe)
@@ -188,7 +188,7 @@ impl Random {
 const SEND: u8 = 0;
 const STOP: u8 = 1;
 const QUIT: u8 = 2;
-/// Octets of the counter and the guarantee.
+/// Bytes of the counter and the guarantee.
 const HEAD: usize = 9;
 /// The most messages of a client that may be undelivered.
 const WINDOW: u64 = 16;

@@ -32,10 +32,10 @@ struct Packets {
 
 impl Packets {
     fn add(&mut self, datagram: Datagram) {
-        let header = datagram.payload.first_chunk().and_then(|octets| Header::decode(octets).ok());
+        let header = datagram.payload.first_chunk().and_then(|bytes| Header::decode(bytes).ok());
         let Some(Header { session, number, salt, .. }) = header else { return };
         let known = self.by_number.entry((session, number)).or_default();
-        if known.iter().any(|(_, octets)| *octets == datagram.payload) {
+        if known.iter().any(|(_, bytes)| *bytes == datagram.payload) {
             return;
         }
         self.numbers += usize::from(!known.is_empty());

@@ -196,10 +196,10 @@ fn find(pid: u32, keys: &[Vec<u8>]) -> BTreeSet<usize> {
     let memory = File::open(format!("/proc/{pid}/mem")).expect("open a child's memory");
     let mut found = BTreeSet::new();
     for (start, end) in mappings.lines().filter_map(writable) {
-        let mut octets = vec![0; (end - start) as usize];
+        let mut bytes = vec![0; (end - start) as usize];
         // A mapping may have gone in the meantime.
-        if memory.read_exact_at(&mut octets, start).is_ok() {
-            found.extend(octets.chunks_exact(WORD).filter_map(|word| words.get(word)));
+        if memory.read_exact_at(&mut bytes, start).is_ok() {
+            found.extend(bytes.chunks_exact(WORD).filter_map(|word| words.get(word)));
         }
     }
     found
@@ -215,7 +215,7 @@ fn writable(mapping: &str) -> Option<(u64, u64)> {
 
 const ALL: [NodeNumber; 3] = [1, 2, 3];
 const COMMAND: [&str; 2] = ["key", "rotate"];
-/// Octets of a word.
+/// Bytes of a word.
 const WORD: usize = 8;
 /// A former key is accepted for a minute.
 const FORGET_MAX: Duration = Duration::from_secs(90);

@@ -48,15 +48,15 @@ def stop(pid):
 
 
 def registers(thread, kind):
-    octets = ctypes.create_string_buffer(16384)
-    piece = Piece(ctypes.addressof(octets), len(octets))
+    bytes = ctypes.create_string_buffer(16384)
+    piece = Piece(ctypes.addressof(bytes), len(bytes))
     ptrace(GETREGSET, thread, kind, ctypes.addressof(piece))
-    return octets.raw[: piece.len]
+    return bytes.raw[: piece.len]
 
 
 def set_registers(thread, kind, value):
-    octets = ctypes.create_string_buffer(value, len(value))
-    piece = Piece(ctypes.addressof(octets), len(octets))
+    bytes = ctypes.create_string_buffer(value, len(value))
+    piece = Piece(ctypes.addressof(bytes), len(bytes))
     ptrace(SETREGSET, thread, kind, ctypes.addressof(piece))
 
 
@@ -70,10 +70,10 @@ def mappings(pid):
 
 
 def read(memory, start, end):
-    octets = bytearray()
-    while len(octets) < end - start:
-        octets += os.pread(memory, end - start - len(octets), start + len(octets))
-    return bytes(octets)
+    data = bytearray()
+    while len(data) < end - start:
+        data += os.pread(memory, end - start - len(data), start + len(data))
+    return bytes(data)
 
 
 def keep(pid, memory):

@@ -190,9 +190,9 @@ fn leave_unread(number: usize, is_over: &AtomicBool) -> Result<(), Error> {
     Ok(())
 }
 
-fn flood(is_over: &AtomicBool, octets: usize) -> Result<(), Error> {
+fn flood(is_over: &AtomicBool, bytes: usize) -> Result<(), Error> {
     let client = evs::Client::connect(None)?.with_busy_timeout(BUSY_MAX);
-    let message = Bytes::from(vec![1; octets]);
+    let message = Bytes::from(vec![1; bytes]);
     while !is_over.load(Ordering::Relaxed) {
         client.multicast_to(&[GROUP], Guarantee::Agreed, message.clone())?;
         while client.dispatch(Some(Duration::ZERO))?.is_some() {}
@@ -212,8 +212,8 @@ fn change_for_many(number: usize, is_over: &AtomicBool) -> Result<(), Error> {
         }
         return Ok(());
     }
-    for octet in (0..=u8::MAX).cycle().take_while(|_| !is_over.load(Ordering::Relaxed)) {
-        map.set(KEY, Bytes::from(vec![octet; cmap::Value::BYTES_MAX]).into())?;
+    for byte in (0..=u8::MAX).cycle().take_while(|_| !is_over.load(Ordering::Relaxed)) {
+        map.set(KEY, Bytes::from(vec![byte; cmap::Value::BYTES_MAX]).into())?;
     }
     Ok(())
 }

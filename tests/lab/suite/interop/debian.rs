@@ -17,7 +17,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     ]
 }
 
-/// Mixed sizes from 1 octet to 1 MiB, all nodes sending, every packet encrypted.
+/// Mixed sizes from 1 byte to 1 MiB, all nodes sending, every packet encrypted.
 fn libcpg_clients_on_three_nodes_see_one_total_order() {
     let cluster = Cluster::start(Spec { crypto: Crypto::On, ..patient() });
     let total = message_count();
@@ -89,7 +89,7 @@ fn cfgtool(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String, Strin
 
 /// A program's exit status, standard output and standard error.
 fn said(output: &Output) -> (Option<i32>, String, String) {
-    let text = |octets| String::from_utf8_lossy(octets).into_owned();
+    let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }
 
@@ -142,11 +142,11 @@ fn print_throughput(name: &str, reports: &[Report]) {
     let start = reports.iter().map(|report| report.first_send_ns).min().expect("a client");
     let end = reports.iter().map(|report| report.last_delivery_ns).max().expect("a client");
     let seconds = (end - start) as f64 / 1e9;
-    let (messages, octets) = (reports[0].delivered as f64, reports[0].octets as f64);
+    let (messages, bytes) = (reports[0].delivered as f64, reports[0].bytes as f64);
     println!(
         "{name}: {:.0} messages/s, {:.1} MB/s of mixed sizes",
         messages / seconds,
-        octets / seconds / 1e6
+        bytes / seconds / 1e6
     );
 }
 

@@ -417,6 +417,6 @@ fn run(
     arguments: &[&str],
 ) -> (Option<i32>, String, String) {
     let Output { status, stdout, stderr } = cluster.run_on(number, program, arguments);
-    let text = |octets: Vec<u8>| String::from_utf8_lossy(&octets).into_owned();
+    let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     (status.code(), text(stdout), text(stderr))
 }

@@ -22,7 +22,7 @@ use rustix::process::{Pid, WaitOptions, waitpid};
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] names_and_lists_beyond_the_limits_are_refused,
-        [] messages_of_no_octets_of_the_most_and_of_one_more,
+        [] messages_of_no_bytes_of_the_most_and_of_one_more,
         [] what_one_clone_has_finalised_is_disconnected_for_all,
         [] a_client_may_end_its_own_connection_when_it_gets_an_event,
         [] a_child_is_told_that_the_connection_is_its_parents_and_may_have_its_own,
@@ -124,19 +124,19 @@ fn names_and_lists_beyond_the_limits_are_refused() {
 }
 
 fn numbered(number: u32) -> evs::Group {
-    let mut octets = [0; evs::Group::BYTES];
-    octets[..4].copy_from_slice(&number.to_le_bytes());
-    evs::Group(octets)
+    let mut bytes = [0; evs::Group::BYTES];
+    bytes[..4].copy_from_slice(&number.to_le_bytes());
+    evs::Group(bytes)
 }
 
-fn messages_of_no_octets_of_the_most_and_of_one_more() {
+fn messages_of_no_bytes_of_the_most_and_of_one_more() {
     let most = ATOMIC_MESSAGE_BYTES_MAX;
-    let pattern = |octets: usize| -> Vec<u8> { (0..octets).map(|place| (place % 251) as u8).collect() };
+    let pattern = |bytes: usize| -> Vec<u8> { (0..bytes).map(|place| (place % 251) as u8).collect() };
     alone(|| {
         let client = joined();
-        for octets in [0, 1, most - 1, most, most + 1] {
-            client.multicast(Guarantee::Safe, &pattern(octets)).expect("sent");
-            assert!(message(event(&client)) == pattern(octets), "{octets} octets");
+        for bytes in [0, 1, most - 1, most, most + 1] {
+            client.multicast(Guarantee::Safe, &pattern(bytes)).expect("sent");
+            assert!(message(event(&client)) == pattern(bytes), "{bytes} bytes");
         }
         let in_one_piece = client.try_multicast(Guarantee::Safe, &pattern(most + 1));
         assert!(matches!(in_one_piece, Err(Error::TooBig { max, .. }) if max == most), "{in_one_piece:?}");
@@ -145,24 +145,24 @@ fn messages_of_no_octets_of_the_most_and_of_one_more() {
 
         let nodes = evs::Client::connect(None).expect("connected");
         nodes.join(&[numbered(1)]).expect("joined");
-        for octets in [0, evs::PAYLOAD_BYTES_MAX] {
-            nodes.multicast(Guarantee::Safe, pattern(octets)).expect("sent");
+        for bytes in [0, evs::PAYLOAD_BYTES_MAX] {
+            nodes.multicast(Guarantee::Safe, pattern(bytes)).expect("sent");
             let delivered = loop {
                 match nodes.dispatch(Some(HANG)).expect("alive").expect("in time") {
                     evs::Event::Deliver { message, .. } => break message,
                     evs::Event::Configuration(_) => {}
                 }
             };
-            assert!(delivered == pattern(octets), "{octets} octets");
+            assert!(delivered == pattern(bytes), "{bytes} bytes");
         }
         let refused = nodes.multicast(Guarantee::Safe, pattern(evs::PAYLOAD_BYTES_MAX + 1));
         assert!(matches!(refused, Err(Error::TooBig { .. })), "{refused:?}");
 
         run(async {
             let (client, mut events) = task_joined().await;
-            for octets in [0, most, most + 1] {
-                client.multicast(Guarantee::Agreed, pattern(octets)).await.expect("sent");
-                assert!(message(task_event(&mut events).await) == pattern(octets), "{octets} octets");
+            for bytes in [0, most, most + 1] {
+                client.multicast(Guarantee::Agreed, pattern(bytes)).await.expect("sent");
+                assert!(message(task_event(&mut events).await) == pattern(bytes), "{bytes} bytes");
             }
         });
     });
@@ -320,9 +320,9 @@ fn signals_do_not_disturb_threads() {
             for round in 0..20_u32 {
                 let client = joined();
                 for number in 0..50_u32 {
-                    let octets = (round * 50 + number).to_le_bytes();
-                    client.multicast(Guarantee::Safe, &octets).expect("sent");
-                    assert_eq!(message(event(&client)), octets);
+                    let bytes = (round * 50 + number).to_le_bytes();
+                    client.multicast(Guarantee::Safe, &bytes).expect("sent");
+                    assert_eq!(message(event(&client)), bytes);
                     assert_eq!(client.local_get().expect("an answer"), 1);
                 }
                 assert_eq!(client.dispatch(Some(Duration::from_millis(5))).expect("alive"), None);
@@ -339,9 +339,9 @@ fn signals_do_not_disturb_tasks() {
                 for round in 0..20_u32 {
                     let (client, mut events) = task_joined().await;
                     for number in 0..50_u32 {
-                        let octets = (round * 50 + number).to_le_bytes();
-                        client.multicast(Guarantee::Safe, octets.to_vec()).await.expect("sent");
-                        assert_eq!(message(task_event(&mut events).await), octets);
+                        let bytes = (round * 50 + number).to_le_bytes();
+                        client.multicast(Guarantee::Safe, bytes.to_vec()).await.expect("sent");
+                        assert_eq!(message(task_event(&mut events).await), bytes);
                     }
                     assert_eq!(client.local_get().await.expect("an answer"), 1);
                     client.finalize().await.expect("ended");

@@ -19,7 +19,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [CCompiler] c_programs_on_three_nodes_see_one_order_whatever_they_ask_for,
         [CCompiler] survivors_of_a_killed_node_see_the_same_messages_and_configurations_and_its_return,
         [CCompiler] limits_are_as_documented,
-        [CCompiler] messages_of_no_octets_of_the_most_and_of_one_more,
+        [CCompiler] messages_of_no_bytes_of_the_most_and_of_one_more,
         [CCompiler] a_handle_that_was_finalised_is_a_bad_handle,
         [CCompiler] each_way_to_dispatch_does_what_it_says,
         [CCompiler] callbacks_may_finalise_their_own_handle_and_call_everything,
@@ -136,7 +136,7 @@ fn limits_are_as_documented() {
     hostile("limits");
 }
 
-fn messages_of_no_octets_of_the_most_and_of_one_more() {
+fn messages_of_no_bytes_of_the_most_and_of_one_more() {
     hostile("sizes");
 }
 

@@ -134,7 +134,7 @@ fn join_among_forgeries() -> Result<(), String> {
 
 fn a_node_with_the_wrong_key_stays_alone() {
     let mut cluster = Cluster::new(Spec::default());
-    cluster.node(3).set_key(&(0..=255).map(|octet: u8| octet.wrapping_mul(91) ^ 7).collect::<Vec<_>>());
+    cluster.node(3).set_key(&(0..=255).map(|byte: u8| byte.wrapping_mul(91) ^ 7).collect::<Vec<_>>());
     for number in 1..=3 {
         cluster.start_node(number);
     }

@@ -75,7 +75,7 @@ fn start(mtus: [u32; 3], change: impl FnOnce(&Cluster) -> [u32; 3]) -> (Cluster,
     (cluster, clients)
 }
 
-/// Waits until a node has logged this path MTU to `peer`, or up to 16 octets less.
+/// Waits until a node has logged this path MTU to `peer`, or up to 16 bytes less.
 fn wait_mtu(cluster: &Cluster, number: NodeNumber, peer: NodeNumber, mtu: u32) {
     let node = cluster.node(number);
     let is_mtu = |found: &u32| (mtu - 16..=mtu).contains(found);

@@ -324,7 +324,7 @@ fn join(cluster: &Cluster, invitation: &str) -> Result<String, String> {
 fn ctl(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) -> (Option<i32>, String) {
     let mut command = cluster.command(number, sandbox::program("corosyncctl"));
     let output = command.args(arguments).stdout(Stdio::piped()).output().expect("run a tool");
-    let text = |octets: &[u8]| String::from_utf8_lossy(octets).into_owned();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout) + &text(&output.stderr))
 }
 

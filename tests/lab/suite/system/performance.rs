@@ -24,7 +24,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 #[derive(Clone, Copy, Debug)]
 enum Sending {
     /// One program sends messages of this size as fast as it can.
-    Stream { octets: usize },
+    Stream { bytes: usize },
     /// One program sends this number of small messages a second, one by one.
     Paced { per_second: u32 },
 }
@@ -63,8 +63,8 @@ impl Compared {
     /// Adds some rounds.
     fn measure(&mut self, rings: &mut [Candidate]) {
         let rounds: Vec<Vec<f64>> = match self.sending {
-            Sending::Stream { octets } => {
-                let rates = streams(rings, octets, 1, ROUNDS, ROUND).into_iter();
+            Sending::Stream { bytes } => {
+                let rates = streams(rings, bytes, 1, ROUNDS, ROUND).into_iter();
                 rates.map(|rates| rates.iter().map(|rate| rate.cpu_us).collect()).collect()
             }
             Sending::Paced { per_second } => {
@@ -81,8 +81,8 @@ impl Compared {
 
     fn line(&self) -> String {
         let what = match self.sending {
-            Sending::Stream { octets } => format!("{octets} octets, as fast as one program can send"),
-            Sending::Paced { per_second } => format!("64 octets, {per_second} times a second"),
+            Sending::Stream { bytes } => format!("{bytes} bytes, as fast as one program can send"),
+            Sending::Paced { per_second } => format!("64 bytes, {per_second} times a second"),
         };
         let [ours, reference] = [&self.ours, &self.reference].map(|all| median_by(all.clone(), |us| *us));
         let (ratio, rounds) = (self.ratio(), self.ours.len());
@@ -92,9 +92,9 @@ impl Compared {
     }
 }
 
-/// Small and large messages, and single ones: the cost of a visit, of an octet, and of waking up.
+/// Small and large messages, and single ones: the cost of a visit, of a byte, and of waking up.
 const SENDINGS: [Sending; 3] =
-    [Sending::Stream { octets: 64 }, Sending::Stream { octets: 65_536 }, Sending::Paced { per_second: 1000 }];
+    [Sending::Stream { bytes: 64 }, Sending::Stream { bytes: 65_536 }, Sending::Paced { per_second: 1000 }];
 /// A regression is more than 15 % above the reference.
 const RATIO_MAX: f64 = 1.15;
 /// The number and duration of the measurements of one kind.

@@ -99,14 +99,14 @@ fn every_request_beyond_a_users_right_is_refused() {
 /// Sends a request whose fields are all zero. Returns the code in the reply.
 fn answer(service: Service, id: u8) -> u32 {
     const BYTES: usize = 1024;
-    let mut octets = vec![0; BYTES];
-    octets[0] = id;
-    octets[8..12].copy_from_slice(&(BYTES as u32).to_ne_bytes());
+    let mut bytes = vec![0; BYTES];
+    bytes[0] = id;
+    bytes[8..12].copy_from_slice(&(BYTES as u32).to_ne_bytes());
     let mut connection = Connection::open(None, service).expect("the user may connect");
-    let sent = connection.requests.try_send(&octets[..], Urgency::Other).expect("connected");
+    let sent = connection.requests.try_send(&bytes[..], Urgency::Other).expect("connected");
     assert!(matches!(sent, Sent::Yes));
     let reply = connection.replies.wait(HANG).expect("connected").expect("a reply");
-    u32::from_ne_bytes(reply[16..20].try_into().expect("four octets"))
+    u32::from_ne_bytes(reply[16..20].try_into().expect("four bytes"))
 }
 
 fn no_client_talks_to_another_users_program_in_place_of_the_daemon() {

@@ -133,7 +133,7 @@ fn a_daemon_that_finds_no_good_record_says_so_and_repeats_no_ring() {
         ("this is the first start of this node", |cluster, _| {
             fs::remove_dir_all(cluster.node(3).directory().join("state")).expect("remove a directory");
         }),
-        ("octets long instead of", |cluster, _| fs::write(record(cluster), "").expect("write a file")),
+        ("bytes long instead of", |cluster, _| fs::write(record(cluster), "").expect("write a file")),
         ("its content is damaged", |cluster, yesterday| {
             fs::write(record(cluster), vec![b'x'; yesterday.len()]).expect("write a file");
         }),

@@ -41,7 +41,7 @@ fn a_cluster_is_steered_while_every_program_floods() {
         known(&mut watches, changed, "one vote of node 2", |info| info.total == 4);
         let asked = now_ns();
         let output = cluster.run_on(3, "/usr/sbin/corosync-cfgtool", ["-R"]);
-        println!("{size} octets: a reload took {} ms", (now_ns() - asked) / 1_000_000);
+        println!("{size} bytes: a reload took {} ms", (now_ns() - asked) / 1_000_000);
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         let during = clients[0].report().delivered - before;
         assert!(during > 100, "no flood: {during} messages");

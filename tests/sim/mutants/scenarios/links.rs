@@ -33,11 +33,11 @@ pub(crate) fn a_forged_number_moves_no_window() {
     let before = world.rings();
     for _ in 0..200 {
         let Some(captured) = world.network().pick_captured() else { continue };
-        let mut octets = captured.datagram.to_vec();
+        let mut bytes = captured.datagram.to_vec();
         // The packet number is the last field of the header.
-        let Some(number) = octets.get_mut(20..28) else { continue };
+        let Some(number) = bytes.get_mut(20..28) else { continue };
         number.copy_from_slice(&500_000_u64.to_be_bytes());
-        world.inject(address(captured.from), captured.to, &octets);
+        world.inject(address(captured.from), captured.to, &bytes);
         world.run_for(ms(1));
     }
     world.run_for(ms(5000));

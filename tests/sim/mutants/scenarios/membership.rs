@@ -39,13 +39,13 @@ pub(crate) fn what_members_said_before_the_installation_is_old() {
     let recorded: Rc<RefCell<Vec<(u32, u32, Bytes)>>> = Rc::default();
     let notes = Rc::clone(&recorded);
     let record = move |passing: &sim::rings::Passing<'_>| {
-        let mut octets = BytesMut::new();
+        let mut bytes = BytesMut::new();
         match passing.frame {
-            Frame::Join(join) => join.encode(&mut octets),
-            Frame::MergeDetect(notice) => notice.encode(&mut octets),
+            Frame::Join(join) => join.encode(&mut bytes),
+            Frame::MergeDetect(notice) => notice.encode(&mut bytes),
             _ => return Fate::Pass,
         }
-        notes.borrow_mut().push((passing.from, passing.to, octets.freeze()));
+        notes.borrow_mut().push((passing.from, passing.to, bytes.freeze()));
         Fate::Pass
     };
     // Two rings that merge send merge-detects to each other.
@@ -95,9 +95,9 @@ pub(crate) fn a_commit_token_of_an_earlier_ring_forms_none() {
         if let Frame::CommitToken(token) = passing.frame
             && (passing.from, passing.to) == (3, 1)
         {
-            let mut octets = BytesMut::new();
-            token.encode(&mut octets);
-            note.borrow_mut().get_or_insert(octets.freeze());
+            let mut bytes = BytesMut::new();
+            token.encode(&mut bytes);
+            note.borrow_mut().get_or_insert(bytes.freeze());
         }
         Fate::Pass
     });

@@ -108,9 +108,9 @@ pub(crate) fn a_commit_token_skips_no_member() {
         if passing.from == 3 {
             passed_on.set(passed_on.get() + 1);
         }
-        let mut octets = BytesMut::new();
-        token.encode(&mut octets);
-        note.borrow_mut().get_or_insert(octets.freeze());
+        let mut bytes = BytesMut::new();
+        token.encode(&mut bytes);
+        note.borrow_mut().get_or_insert(bytes.freeze());
         Fate::Lose
     });
     let proposed = Rc::clone(&proposal);
@@ -130,9 +130,9 @@ pub(crate) fn a_token_skips_no_member() {
     let note = Rc::clone(&token);
     rings.fault(move |passing| {
         if let (Frame::Token(token), 1) = (passing.frame, passing.from) {
-            let mut octets = BytesMut::new();
-            token.encode(&mut octets);
-            note.replace(Some(octets.freeze()));
+            let mut bytes = BytesMut::new();
+            token.encode(&mut bytes);
+            note.replace(Some(bytes.freeze()));
         }
         if passing.to == 2 { Fate::Lose } else { Fate::Pass }
     });

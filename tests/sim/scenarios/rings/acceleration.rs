@@ -53,11 +53,11 @@ fn acceleration_comes_back_when_the_member_without_it_is_gone() {
     rings.finish();
 }
 
-/// The number of frames that all nodes send in 50 ms, if they send as much as they can. `octet_time` is the time that
-/// an interface needs for an octet.
-fn places(nodes: u32, accelerated: bool, octet_time: Duration) -> u64 {
+/// The number of frames that all nodes send in 50 ms, if they send as much as they can. `byte_time` is the time that
+/// an interface needs for a byte.
+fn places(nodes: u32, accelerated: bool, byte_time: Duration) -> u64 {
     let mut rings = Rings::formed(&Case { accelerated, ..Case::of(nodes) });
-    rings.network().set_octet_time(octet_time);
+    rings.network().set_byte_time(byte_time);
     let senders: Vec<u32> = (1..=nodes).collect();
     saturate(&mut rings, &senders, ms(50));
     let places = rings.watch.counts.data;
@@ -69,10 +69,10 @@ fn places(nodes: u32, accelerated: bool, octet_time: Duration) -> u64 {
 fn where_the_wire_is_the_limit_an_accelerated_ring_carries_half_as_much_again() {
     // 1 and 8 Gb/s, and 50 us from node to node. Each frame leaves once for each peer, so the interfaces of all nodes
     // work at the same time only if the token overtakes frames.
-    for octet_time in [8, 1].map(Duration::from_nanos) {
+    for byte_time in [8, 1].map(Duration::from_nanos) {
         for nodes in [2, 3, 5, 8] {
-            let (plain, accelerated) = (places(nodes, false, octet_time), places(nodes, true, octet_time));
-            println!("{octet_time:?} an octet, {nodes} nodes: {plain} frames, accelerated {accelerated}");
+            let (plain, accelerated) = (places(nodes, false, byte_time), places(nodes, true, byte_time));
+            println!("{byte_time:?} a byte, {nodes} nodes: {plain} frames, accelerated {accelerated}");
             assert!(accelerated * 2 >= plain * 3, "{nodes} nodes: {accelerated} frames instead of {plain}");
         }
     }

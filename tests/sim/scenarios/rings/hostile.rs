@@ -52,20 +52,20 @@ fn recorded() -> Vec<(Member, Bytes)> {
     let seen = Rc::clone(&frames);
     rings.fault(move |passing| {
         // Frames that cannot be encoded from outside the crate are copied.
-        let mut octets = BytesMut::new();
+        let mut bytes = BytesMut::new();
         match passing.frame {
-            Frame::Token(token) => token.encode(&mut octets),
-            Frame::Regular(regular) => octets.extend_from_slice(regular.octets),
-            Frame::Join(join) => join.encode(&mut octets),
-            Frame::CommitToken(token) => token.encode(&mut octets),
-            Frame::MergeDetect(notice) => notice.encode(&mut octets),
-            Frame::HoldCancel(notice) => notice.encode(&mut octets),
-            Frame::TokenAck(ack) => ack.encode(&mut octets),
-            Frame::Leave(leave) => leave.encode(&mut octets),
-            Frame::Part(part) => part.encode(&mut octets),
-            Frame::RollCall(call) => call.encode(&mut octets),
+            Frame::Token(token) => token.encode(&mut bytes),
+            Frame::Regular(regular) => bytes.extend_from_slice(regular.bytes),
+            Frame::Join(join) => join.encode(&mut bytes),
+            Frame::CommitToken(token) => token.encode(&mut bytes),
+            Frame::MergeDetect(notice) => notice.encode(&mut bytes),
+            Frame::HoldCancel(notice) => notice.encode(&mut bytes),
+            Frame::TokenAck(ack) => ack.encode(&mut bytes),
+            Frame::Leave(leave) => leave.encode(&mut bytes),
+            Frame::Part(part) => part.encode(&mut bytes),
+            Frame::RollCall(call) => call.encode(&mut bytes),
         }
-        seen.borrow_mut().push(octets.freeze());
+        seen.borrow_mut().push(bytes.freeze());
         Fate::Pass
     });
     each_sends(&mut rings, 20, Guarantee::Safe);
@@ -85,23 +85,23 @@ fn recorded() -> Vec<(Member, Bytes)> {
     frames.into_iter().map(|frame| (from, frame)).collect()
 }
 
-/// A copy of the frame with some octets changed. It may be shorter.
+/// A copy of the frame with some bytes changed. It may be shorter.
 fn mutated(frame: &Bytes, rng: &mut Rng) -> Vec<u8> {
-    let mut octets = frame.to_vec();
+    let mut bytes = frame.to_vec();
     for _ in 0..rng.below(4) {
-        let at = rng.index(octets.len());
+        let at = rng.index(bytes.len());
         match rng.below(4) {
-            0 => octets[at] ^= 1 << rng.below(8),
-            1 => octets[at] = [0, 1, 2, 127, 128, 255][rng.index(6)],
-            2 => octets.truncate(at.max(1)),
+            0 => bytes[at] ^= 1 << rng.below(8),
+            1 => bytes[at] = [0, 1, 2, 127, 128, 255][rng.index(6)],
+            2 => bytes.truncate(at.max(1)),
             _ => {
-                let end = (at + 8).min(octets.len());
+                let end = (at + 8).min(bytes.len());
                 let fill = *rng.pick(&[0, 255]);
-                octets[at..end].fill(fill);
+                bytes[at..end].fill(fill);
             }
         }
     }
-    octets
+    bytes
 }
 
 /// Carries out all outputs of a ring, and returns the number of frames that it sent.
@@ -130,15 +130,15 @@ fn a_member_that_follows_no_rule_stops_no_other() {
         let ring_now = rings.watch.visits.last().expect("the ring is up").ring;
         for _ in 0..20_000 {
             let (_, frame) = rng.pick(&recorded);
-            let mut octets = mutated(frame, &mut rng);
+            let mut bytes = mutated(frame, &mut rng);
             // Half of the frames get the id of the current ring.
-            let at = if octets.first() == Some(&1) { 10 } else { 2 };
-            if rng.chance(500) && octets.len() >= at + 16 {
-                octets[at..at + 8].copy_from_slice(&ring_now.seq.0.to_be_bytes());
-                octets[at + 8..at + 12].copy_from_slice(&ring_now.rep.get().to_be_bytes());
-                octets[at + 12..at + 16].copy_from_slice(&ring_now.nonce.to_be_bytes());
+            let at = if bytes.first() == Some(&1) { 10 } else { 2 };
+            if rng.chance(500) && bytes.len() >= at + 16 {
+                bytes[at..at + 8].copy_from_slice(&ring_now.seq.0.to_be_bytes());
+                bytes[at + 8..at + 12].copy_from_slice(&ring_now.rep.get().to_be_bytes());
+                bytes[at + 12..at + 16].copy_from_slice(&ring_now.nonce.to_be_bytes());
             }
-            let _dropped = ring.handle_frame(now, hostile, &octets);
+            let _dropped = ring.handle_frame(now, hostile, &bytes);
             ring.handle_drained(now);
             let sent = drained(&mut ring, now);
             assert!(sent <= 100, "seed {seed}: {sent} frames for one");

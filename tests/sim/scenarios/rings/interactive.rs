@@ -19,17 +19,17 @@ fn wide(case: &Case) -> Rings {
     Rings::formed(&case)
 }
 
-/// A program on node 1 sends `count` messages of so many octets, each when it has got the one before. `stream` gets the number of each step
+/// A program on node 1 sends `count` messages of so many bytes, each when it has got the one before. `stream` gets the number of each step
 /// meanwhile. Returns the longest round trip, without the first four: they show the node how the program sends.
 fn converse(
     rings: &mut Rings,
     count: u32,
-    octets: usize,
+    bytes: usize,
     mut stream: impl FnMut(&mut Rings, u32),
 ) -> Duration {
     let (mut step, mut trips) = (0, Vec::new());
     for _ in 0..count {
-        let (start, id) = (rings.now(), rings.send_by(7, 1, octets, Guarantee::Agreed));
+        let (start, id) = (rings.now(), rings.send_by(7, 1, bytes, Guarantee::Agreed));
         while rings.watch.delivered_at(1, id).is_none() {
             assert!(rings.now().since(start) < ms(1_000), "the message is not delivered");
             stream(rings, step);
@@ -110,13 +110,13 @@ fn two_interactive_programs_do_not_keep_the_token_from_each_other() {
 
 #[test]
 fn on_a_full_network_an_interactive_program_waits_for_small_batches_and_the_network_stays_full() {
-    let run = |senders: &[u32], octets: Option<usize>| {
+    let run = |senders: &[u32], bytes: Option<usize>| {
         let mut rings = wide(&Case::of(3));
         // 1 Gb/s
-        rings.network().set_octet_time(Duration::from_nanos(8));
+        rings.network().set_byte_time(Duration::from_nanos(8));
         let floods = |rings: &mut Rings, _| senders.iter().for_each(|&node| flood(rings, node));
         let start = rings.now();
-        let longest = octets.map(|octets| converse(&mut rings, 200, octets, floods));
+        let longest = bytes.map(|bytes| converse(&mut rings, 200, bytes, floods));
         while rings.now().since(start) < ms(300) {
             floods(&mut rings, 0);
             rings.run_for(STEP);
@@ -125,8 +125,8 @@ fn on_a_full_network_an_interactive_program_waits_for_small_batches_and_the_netw
         rings.finish();
         (rate, longest)
     };
-    for (senders, octets) in [(&[2][..], 100), (&[2, 3], 100), (&[2, 3], 4_000)] {
-        let ((alone, _), (beside, longest)) = (run(senders, None), run(senders, Some(octets)));
+    for (senders, bytes) in [(&[2][..], 100), (&[2, 3], 100), (&[2, 3], 4_000)] {
+        let ((alone, _), (beside, longest)) = (run(senders, None), run(senders, Some(bytes)));
         println!("{alone:.0} frames a second alone, {beside:.0} beside round trips of at most {longest:?}");
         // A whole visit takes 5 ms.
         assert!(longest <= Some(ms(3)), "{longest:?}");

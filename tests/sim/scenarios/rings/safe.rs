@@ -183,7 +183,7 @@ fn measure(case: &Case, load: Load, guarantee: Guarantee) -> Measured {
     Measured { wait: waits.iter().sum::<f64>() / waits.len() as f64, rotation }
 }
 
-/// More than a node can send in a millisecond, in octets.
+/// More than a node can send in a millisecond, in bytes.
 const FULL_BYTES: usize = 100_000;
 
 #[test]

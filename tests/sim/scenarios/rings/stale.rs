@@ -109,7 +109,7 @@ fn joins_lost_at_a_third_delay_a_common_start_but_do_not_prevent_it() {
         let mut rng = rings.rng().fork();
         rings.fault(move |passing| {
             // A join must fit into one datagram, whichever members it names.
-            assert!(passing.len <= 1472, "{} octets", passing.len);
+            assert!(passing.len <= 1472, "{} bytes", passing.len);
             let join = matches!(passing.frame, Frame::Join(_));
             if join && rng.chance(300) { Fate::Lose } else { Fate::Pass }
         });

@@ -115,9 +115,9 @@ fn a_token_that_comes_again_and_again_does_not_hide_that_the_ring_is_lost() {
             if passing.from == dead
                 && let Frame::Token(token) = passing.frame
             {
-                let mut octets = BytesMut::new();
-                token.encode(&mut octets);
-                *seen.borrow_mut() = Some(octets);
+                let mut bytes = BytesMut::new();
+                token.encode(&mut bytes);
+                *seen.borrow_mut() = Some(bytes);
             }
             Fate::Pass
         });
@@ -125,9 +125,9 @@ fn a_token_that_comes_again_and_again_does_not_hide_that_the_ring_is_lost() {
         rings.run_for(ms(3));
         let member = rings.member(dead);
         rings.crash(dead);
-        let octets = last.borrow().clone().expect("it had the token");
+        let bytes = last.borrow().clone().expect("it had the token");
         for _ in 0..50 {
-            rings.inject(member, successor, &octets);
+            rings.inject(member, successor, &bytes);
             rings.run_for(ms(50));
         }
         let survivors: Vec<u32> = (1..=nodes).filter(|&node| node != dead).collect();
@@ -160,9 +160,9 @@ fn tokens_of_an_older_ring_are_dropped() {
         let seen = Rc::clone(&old);
         rings.fault(move |passing| {
             if let Frame::Token(token) = passing.frame {
-                let mut octets = BytesMut::new();
-                token.encode(&mut octets);
-                seen.borrow_mut().push((passing.from, passing.to, octets));
+                let mut bytes = BytesMut::new();
+                token.encode(&mut bytes);
+                seen.borrow_mut().push((passing.from, passing.to, bytes));
             }
             Fate::Pass
         });
@@ -177,8 +177,8 @@ fn tokens_of_an_older_ring_are_dropped() {
         // The ring is idle and holds its token, so every frame from here on is caused by the old tokens.
         rings.run_for(ms(1000));
         let before = rings.watch.counts;
-        for (from, to, octets) in old.borrow().iter().filter(|(_, to, _)| *to != nodes) {
-            rings.inject(members[*from as usize - 1], *to, octets);
+        for (from, to, bytes) in old.borrow().iter().filter(|(_, to, _)| *to != nodes) {
+            rings.inject(members[*from as usize - 1], *to, bytes);
         }
         rings.run_for(Duration::from_micros(500));
         assert_eq!(rings.watch.counts, before, "{case:?}: a node answers a token of another ring");

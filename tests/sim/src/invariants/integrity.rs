@@ -1,4 +1,4 @@
-//! Integrity: a delivered message was sent before by its sender, with the same octets (Moser et al. 1994, "Extended
+//! Integrity: a delivered message was sent before by its sender, with the same bytes (Moser et al. 1994, "Extended
 //! Virtual Synchrony", section 3, basic delivery: every delivery has its send; Chockler, Keidar and Vitenberg 2001,
 //! property "Delivery Integrity").
 
@@ -20,7 +20,7 @@ pub fn check(history: &History) -> Result<(), String> {
             let What::Delivered { from, content, .. } = &seen.what else { continue };
             match content {
                 Content::Foreign { len, digest } => {
-                    let story = format!("{from} never sent these {len} octets (digest {digest:016x})");
+                    let story = format!("{from} never sent these {len} bytes (digest {digest:016x})");
                     return Err(story + &excerpt(client, index));
                 }
                 Content::Sent(message) if submitted.get(message).is_none_or(|step| *step > seen.step) => {
@@ -50,12 +50,12 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_octet_is_noticed() {
+    fn a_changed_byte_is_noticed() {
         let mut story = Story::new(2);
         story.submits(0, 100);
-        let mut octets = story.payload(0, 0);
-        octets[50] ^= 1;
-        story.delivers_octets(1, 0, &octets);
+        let mut bytes = story.payload(0, 0);
+        bytes[50] ^= 1;
+        story.delivers_bytes(1, 0, &bytes);
         assert!(check(&story.history).unwrap_err().contains("never sent"));
     }
 

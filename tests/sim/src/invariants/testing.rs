@@ -65,13 +65,13 @@ impl Story {
     }
 
     pub(super) fn delivers(&mut self, client: usize, sender: usize, number: u64) {
-        let octets = self.payload(sender, number);
-        self.delivers_octets(client, sender, &octets);
+        let bytes = self.payload(sender, number);
+        self.delivers_bytes(client, sender, &bytes);
     }
 
-    pub(super) fn delivers_octets(&mut self, client: usize, sender: usize, octets: &[u8]) {
+    pub(super) fn delivers_bytes(&mut self, client: usize, sender: usize, bytes: &[u8]) {
         self.step();
-        self.history.delivered(self.clients[client].0, self.clients[sender].1, octets, false);
+        self.history.delivered(self.clients[client].0, self.clients[sender].1, bytes, false);
     }
 
     pub(super) fn delivers_all(&mut self, client: usize, messages: &[(usize, u64)]) {

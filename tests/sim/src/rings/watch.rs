@@ -23,9 +23,9 @@ pub struct Sent {
     pub at: Instant,
     /// The requested guarantee.
     pub guarantee: Guarantee,
-    /// The message's length in octets.
+    /// The message's length in bytes.
     pub len: usize,
-    /// The place of the frame with the message's last octet; `None` until that frame is numbered.
+    /// The place of the frame with the message's last byte; `None` until that frame is numbered.
     pub place: Option<(RingId, Seq)>,
 }
 
@@ -181,8 +181,8 @@ impl Watch {
     }
 
     /// Records that a node received a frame.
-    pub(super) fn received(&mut self, member: Member, octets: &[u8]) {
-        if let Ok(Frame::Regular(regular)) = Frame::decode(octets) {
+    pub(super) fn received(&mut self, member: Member, bytes: &[u8]) {
+        if let Ok(Frame::Regular(regular)) = Frame::decode(bytes) {
             self.hold(member, regular.head.ring, regular.head.seq);
         }
     }
@@ -199,11 +199,11 @@ impl Watch {
         now: Instant,
         from: Member,
         frame: &Frame<'_>,
-        octets: &Bytes,
+        bytes: &Bytes,
         case: &Case,
     ) -> bool {
         match frame {
-            Frame::Token(token) => self.token(now, from, token, octets, case),
+            Frame::Token(token) => self.token(now, from, token, bytes, case),
             Frame::Regular(regular) => {
                 let (ring, seq) = (regular.head.ring, regular.head.seq);
                 let again = self.places.insert((ring, seq.0), regular.head.guarantee).is_some();
@@ -218,8 +218,8 @@ impl Watch {
                 let named = self.highest.get(&ring).is_some_and(|&(_, highest)| seq.0 <= highest);
                 self.counts.data_after_token += u64::from(named);
                 self.hold(from, ring, seq);
-                for entry in Entries::new(&regular.head, regular.octets) {
-                    self.placed(from, ring, seq, entry.fragment, entry.octets);
+                for entry in Entries::new(&regular.head, regular.bytes) {
+                    self.placed(from, ring, seq, entry.fragment, entry.bytes);
                 }
                 false
             }
@@ -240,15 +240,15 @@ impl Watch {
         ring: RingId,
         seq: Seq,
         fragment: Option<protocol::wire::Fragment>,
-        octets: &[u8],
+        bytes: &[u8],
     ) {
-        let last = fragment.is_none_or(|f| f.offset as usize + octets.len() == f.total as usize);
+        let last = fragment.is_none_or(|f| f.offset as usize + bytes.len() == f.total as usize);
         let id = match fragment {
             Some(fragment) if fragment.offset > 0 => self.pieces.get(&(from, fragment.message)).copied(),
-            Some(fragment) => id_of(octets).inspect(|&id| {
+            Some(fragment) => id_of(bytes).inspect(|&id| {
                 self.pieces.insert((from, fragment.message), id);
             }),
-            None => id_of(octets),
+            None => id_of(bytes),
         };
         if last
             && let Some(id) = id
@@ -260,14 +260,14 @@ impl Watch {
 
     /// Checks a token. Each counter belongs to one token of one node, places never decrease, and the aru does not
     /// exceed what the sending node holds.
-    fn token(&mut self, now: Instant, from: Member, token: &Token, octets: &Bytes, case: &Case) -> bool {
+    fn token(&mut self, now: Instant, from: Member, token: &Token, bytes: &Bytes, case: &Case) -> bool {
         let key = (token.ring, token.token_seq);
         if let Some((earlier, same)) = self.tokens.get(&key) {
-            assert_eq!((earlier, same), (&from, octets), "{case:?}: two tokens with one counter: {token:?}");
+            assert_eq!((earlier, same), (&from, bytes), "{case:?}: two tokens with one counter: {token:?}");
             self.counts.tokens_again += 1;
             return true;
         }
-        self.tokens.insert(key, (from, octets.clone()));
+        self.tokens.insert(key, (from, bytes.clone()));
         self.counts.tokens += 1;
         let (counter, seq) = self.highest.get(&token.ring).copied().unwrap_or_default();
         assert!(token.token_seq > counter && token.seq.0 >= seq, "{case:?}: the token goes back: {token:?}");
@@ -298,7 +298,7 @@ impl Watch {
         let sent = self.messages.get(&id).copied();
         let sent = sent.unwrap_or_else(|| panic!("{case:?}: {member:?} delivers {id}, which no node sent"));
         let fill = id.to_le_bytes()[0];
-        let whole = delivery.message.iter().skip(8).all(|&octet| octet == fill);
+        let whole = delivery.message.iter().skip(8).all(|&byte| byte == fill);
         assert!(whole && delivery.message.len() == sent.len, "{case:?}: message {id} was changed");
         self.news += 1;
         let life = self.lives.get_mut(&member).expect("it was started");
@@ -481,6 +481,6 @@ fn highest_request(token: &Token) -> u64 {
     own.map(|range| range.first.0 + u64::from(range.count) - 1).max().unwrap_or_default()
 }
 
-fn id_of(octets: &[u8]) -> Option<u64> {
-    octets.first_chunk().map(|octets| u64::from_be_bytes(*octets))
+fn id_of(bytes: &[u8]) -> Option<u64> {
+    bytes.first_chunk().map(|bytes| u64::from_be_bytes(*bytes))
 }

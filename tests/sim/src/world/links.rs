@@ -131,9 +131,9 @@ impl Cluster {
         running.map(|machine| machine.links().stats().sent.datagrams).collect()
     }
 
-    /// The octets of these datagrams, without IP and UDP headers.
-    pub fn octets_sent(&self) -> Vec<u64> {
+    /// The bytes of these datagrams, without IP and UDP headers.
+    pub fn bytes_sent(&self) -> Vec<u64> {
         let running = self.nodes.iter().filter_map(|node| node.machine.as_ref());
-        running.map(|machine| machine.links().stats().sent.octets).collect()
+        running.map(|machine| machine.links().stats().sent.bytes).collect()
     }
 }

@@ -204,7 +204,7 @@ impl<M: Machine> World<M> {
         self.sends_if(|_| true, count, guarantee, || Sizes::Mixed.draw(&mut rng, frame_bytes));
     }
 
-    /// Each client on a node sends `count` messages of `len` octets.
+    /// Each client on a node sends `count` messages of `len` bytes.
     #[track_caller]
     pub fn sends(&mut self, name: &str, count: usize, len: usize, guarantee: Guarantee) {
         let index = self.index(name);

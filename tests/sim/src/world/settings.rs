@@ -144,9 +144,9 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
 
 fn protection(protection: &Protection, key: u8) -> Protection {
     let other = |shared: &ClusterKey| {
-        let mut octets = shared.0.clone();
-        octets.iter_mut().for_each(|octet| *octet ^= key);
-        ClusterKey(octets)
+        let mut bytes = shared.0.clone();
+        bytes.iter_mut().for_each(|byte| *byte ^= key);
+        ClusterKey(bytes)
     };
     match protection {
         Protection::Aes256Gcm(shared) => Protection::Aes256Gcm(other(shared)),

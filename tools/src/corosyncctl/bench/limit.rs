@@ -67,10 +67,10 @@ impl Meter {
     pub(super) fn stop(self, daemon: &Daemon, streamed: &Streamed, share: u32) -> Result<Limit, Failure> {
         let (time, sent, daemons) = (self.at.elapsed(), sent(), used(daemon)?);
         let sample = Sample::take(daemon)?;
-        let interfaces = sent.into_iter().filter_map(|(name, octets)| {
+        let interfaces = sent.into_iter().filter_map(|(name, bytes)| {
             let mbit = speed(&name)?;
-            let octets = octets.checked_sub(*self.sent.get(&name)?)?;
-            Some((name, mbit, octets as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64()))
+            let bytes = bytes.checked_sub(*self.sent.get(&name)?)?;
+            Some((name, mbit, bytes as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64()))
         });
         let processors = daemons.into_iter().filter_map(|(node, now)| {
             let before = self.daemons.get(&node)?;
@@ -155,11 +155,11 @@ fn used(daemon: &Daemon) -> Result<BTreeMap<u32, Used>, Failure> {
     Ok(reports.into_iter().filter_map(used).collect())
 }
 
-/// Octets that each interface of this node has sent.
+/// Bytes that each interface of this node has sent.
 fn sent() -> BTreeMap<String, u64> {
     let Ok(entries) = fs::read_dir(INTERFACES) else { return BTreeMap::new() };
     let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-    names.filter_map(|name| number(&name, "statistics/tx_bytes").map(|octets| (name, octets))).collect()
+    names.filter_map(|name| number(&name, "statistics/tx_bytes").map(|bytes| (name, bytes))).collect()
 }
 
 /// The speed of an interface in Mb/s, if it has one.

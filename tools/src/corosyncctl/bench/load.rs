@@ -13,7 +13,7 @@ use crate::{Failure, daemon::Daemon};
 /// The only member of the benchmark's group.
 pub(super) struct Load {
     client: cpg::Client,
-    /// Most octets that may be on their way.
+    /// Most bytes that may be on their way.
     in_flight_max: usize,
     /// Messages that were sent and that came back, since the start.
     sent: u64,
@@ -49,18 +49,18 @@ impl Load {
     /// [`CsError::Access`](corosync_client::CsError::Access): this user may not send.
     pub(super) fn start(daemon: &Daemon, in_flight_max: usize) -> Result<Self, Error> {
         let client = daemon.cpg()?;
-        client.join(GroupName::new(b"corosyncctl-bench").expect("at most 128 octets"))?;
+        client.join(GroupName::new(b"corosyncctl-bench").expect("at most 128 bytes"))?;
         Ok(Self { client, in_flight_max, sent: 0, received: 0 })
     }
 
     /// Sends messages one after the other. Returns the times until they came back, ascending.
     pub(super) fn round_trips(
         &mut self,
-        octets: usize,
+        bytes: usize,
         until: Instant,
         guard: &Guard,
     ) -> Result<Vec<Duration>, Failure> {
-        let message = vec![0; octets];
+        let message = vec![0; bytes];
         let mut times = Vec::new();
         while Instant::now() < until {
             guard.check()?;
@@ -78,12 +78,12 @@ impl Load {
     /// Sends messages as fast as the ring takes them, with a limit on what is on its way.
     pub(super) fn stream(
         &mut self,
-        octets: usize,
+        bytes: usize,
         until: Instant,
         guard: &Guard,
     ) -> Result<Streamed, Failure> {
-        let message = vec![0; octets];
-        let in_flight_max = u64::try_from(self.in_flight_max / octets).unwrap_or(u64::MAX).max(1);
+        let message = vec![0; bytes];
+        let in_flight_max = u64::try_from(self.in_flight_max / bytes).unwrap_or(u64::MAX).max(1);
         let (began, before) = (Instant::now(), self.received);
         let mut streamed = Streamed::default();
         while Instant::now() < until {

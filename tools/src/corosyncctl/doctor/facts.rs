@@ -16,7 +16,7 @@ pub(crate) struct Facts {
     pub(super) pause: Option<Pause>,
     /// Links for which the node has no socket.
     pub(super) no_socket: Vec<u32>,
-    /// The largest path MTU in octets, by link.
+    /// The largest path MTU in bytes, by link.
     pub(super) mtu: BTreeMap<u32, u64>,
     /// Links that are not in perfect order.
     pub(super) links: Vec<Link>,
@@ -37,7 +37,7 @@ pub(crate) struct Facts {
     pub(super) key: Option<String>,
     pub(super) key_age_s: Option<u64>,
     pub(super) state_dir: Option<String>,
-    /// Free space there in octets.
+    /// Free space there in bytes.
     pub(super) state_free: Option<u64>,
     /// How long it took to store a small file.
     pub(super) state_write_us: Option<u64>,
@@ -76,7 +76,7 @@ pub(super) struct Link {
     pub(super) is_up: bool,
     /// Lost packets, in percent: from the other node or to it, whichever is more.
     pub(super) lost_percent: u64,
-    /// Path MTU in octets; 0 if it is not known.
+    /// Path MTU in bytes; 0 if it is not known.
     pub(super) mtu: u64,
     pub(super) quality: String,
 }

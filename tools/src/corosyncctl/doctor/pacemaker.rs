@@ -38,7 +38,7 @@ pub(super) struct PacemakerNode {
 /// Where Debian and Red Hat install it.
 const CRM_MON: &str = "/usr/sbin/crm_mon";
 
-/// Most octets of its report.
+/// Most bytes of its report.
 const REPORT_BYTES_MAX: u64 = 16 << 20;
 
 /// Starts to ask pacemaker, in the background. [`finish`] returns the answer.

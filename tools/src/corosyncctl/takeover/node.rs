@@ -62,9 +62,9 @@ pub(super) enum End {
 impl Node {
     /// Starts the script on another machine, or on this one without a host. It does not wait for the connection.
     pub(super) fn connect(id: &str, name: &str, host: Option<&str>) -> io::Result<Self> {
-        let octets = AGENT.len();
+        let bytes = AGENT.len();
         let start = format!(
-            "agent=$(mktemp /run/corosync-takeover.XXXXXX) && head -c {octets} >$agent && exec sh $agent attend"
+            "agent=$(mktemp /run/corosync-takeover.XXXXXX) && head -c {bytes} >$agent && exec sh $agent attend"
         );
         let mut command = match host {
             None => Command::new("sh"),
@@ -136,9 +136,9 @@ impl Drop for Node {
     }
 }
 
-fn write(input: &Mutex<ChildStdin>, octets: &[u8]) -> io::Result<()> {
+fn write(input: &Mutex<ChildStdin>, bytes: &[u8]) -> io::Result<()> {
     let mut input = input.lock().unwrap_or_else(PoisonError::into_inner);
-    input.write_all(octets)?;
+    input.write_all(bytes)?;
     input.flush()
 }
 

@@ -21,15 +21,15 @@ pub(crate) type LinkKey = (u32, usize);
 pub(crate) struct Sample {
     pub(crate) at: Instant,
     pub(crate) snapshot: Snapshot,
-    /// Octets of ring frames from and to the node, by link.
-    pub(crate) links: BTreeMap<LinkKey, Octets>,
+    /// Bytes of ring frames from and to the node, by link.
+    pub(crate) links: BTreeMap<LinkKey, Bytes>,
     pub(crate) ring: RingCounters,
     /// Connections of programs, by the beginning of their keys.
     pub(crate) programs: BTreeMap<String, Program>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Octets {
+pub(crate) struct Bytes {
     pub(crate) received: u64,
     pub(crate) sent: u64,
 }
@@ -76,11 +76,11 @@ impl Sample {
             others.flat_map(|(node, listed)| listed.links.iter().map(move |link| (*node, link)))
         {
             let prefix = format!("stats.knet.node{node}.link{}", link.number);
-            let octets = Octets {
+            let bytes = Bytes {
                 received: count(&format!("{prefix}.rx_data_bytes"))?,
                 sent: count(&format!("{prefix}.tx_data_bytes"))?,
             };
-            links.insert((node, link.number), octets);
+            links.insert((node, link.number), bytes);
         }
         let programs = programs(&figures.entries("stats.ipcs.service")?, &services);
         Ok(Self { at: Instant::now(), snapshot, links, ring, programs })

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     super::survey::{self, Snapshot},
-    sample::{Octets, Program, Sample},
+    sample::{Bytes, Program, Sample},
 };
 
 /// The state of the cluster, with rates per second.
@@ -29,7 +29,7 @@ struct LinkRow {
     state: &'static str,
     latency_us: u32,
     lost_percent: u32,
-    /// Octets of messages and tokens that the node sends in a second.
+    /// Bytes of messages and tokens that the node sends in a second.
     sends: f64,
 }
 
@@ -148,7 +148,7 @@ impl View {
                 "state": row.state,
                 "latency_us": row.latency_us,
                 "lost_percent": row.lost_percent,
-                "sent_octets_per_second": row.sends,
+                "sent_bytes_per_second": row.sends,
             })
         };
         let program = |row: &ProgramRow| {
@@ -187,10 +187,10 @@ fn members(snapshot: &Snapshot) -> String {
 fn links(before: &Sample, now: &Sample) -> Vec<LinkRow> {
     let time = now.at.saturating_duration_since(before.at);
     let rates = |node: u32, link: usize| {
-        let octets = now.links.get(&(node, link)).copied().unwrap_or_default();
-        let earlier: Octets = before.links.get(&(node, link)).copied().unwrap_or(octets);
+        let bytes = now.links.get(&(node, link)).copied().unwrap_or_default();
+        let earlier: Bytes = before.links.get(&(node, link)).copied().unwrap_or(bytes);
         let rate = |before, now| Sample::rate(before, now, time);
-        (rate(earlier.received, octets.received), rate(earlier.sent, octets.sent))
+        (rate(earlier.received, bytes.received), rate(earlier.sent, bytes.sent))
     };
     let mut rows = Vec::new();
     for (&number, node) in &now.snapshot.nodes {
@@ -224,11 +224,11 @@ fn links(before: &Sample, now: &Sample) -> Vec<LinkRow> {
     rows
 }
 
-/// An amount of octets in its unit.
-pub(crate) fn amount(octets: f64) -> String {
+/// An amount of bytes in its unit.
+pub(crate) fn amount(bytes: f64) -> String {
     let units = [(1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
-    let fits = units.into_iter().find(|(size, _)| octets >= *size);
-    fits.map_or_else(|| format!("{octets:.0} B"), |(size, unit)| format!("{:.1} {unit}", octets / size))
+    let fits = units.into_iter().find(|(size, _)| bytes >= *size);
+    fits.map_or_else(|| format!("{bytes:.0} B"), |(size, unit)| format!("{:.1} {unit}", bytes / size))
 }
 
 impl Table {

@@ -18,7 +18,7 @@ enum Fault {
     Down,
     /// With the share of lost packets in percent.
     Loses,
-    /// With the path MTU in octets.
+    /// With the path MTU in bytes.
     Narrow,
 }
 
@@ -114,7 +114,7 @@ impl Fault {
             }
             Self::Narrow => {
                 let text =
-                    format!("{place} carries packets of {extent} octets at most, and larger ones elsewhere");
+                    format!("{place} carries packets of {extent} bytes at most, and larger ones elsewhere");
                 (
                     "path_mtu",
                     text,
