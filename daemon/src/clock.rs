@@ -2,10 +2,10 @@
 //!
 //! The system clock can miss a pause of the machine: after a virtual machine is stopped and continued, its clock
 //! often shows the old time. Its node would then act on expired state, although the other nodes have already formed a
-//! ring without it. The processor's time-stamp counter usually counts such a pause, so [`Witness`] compares the two.
+//! ring without it. The CPU's time-stamp counter usually counts such a pause, so [`Witness`] compares the two.
 //!
 //! Pauses that the counter does not count either stay undetected: live migration, a restore from a snapshot, and all
-//! pauses on processors other than x86-64.
+//! pauses on CPUs other than x86-64.
 
 use std::time::{Duration, SystemTime};
 
@@ -47,7 +47,7 @@ impl Clock {
 }
 
 /// The kernel lists the time-stamp counter (`tsc`) here while it has a constant rate, never stops, and is
-/// synchronised between all processors.
+/// synchronised between all CPUs.
 const CLOCK_SOURCES: &str = "/sys/devices/system/clocksource/clocksource0/available_clocksource";
 
 fn boot_time() -> Instant {
@@ -62,7 +62,7 @@ pub(crate) fn unix_time() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Detects pauses: compares the clock with the processor's counter, from one reading to the next.
+/// Detects pauses: compares the clock with the CPU's counter, from one reading to the next.
 ///
 /// The counter's rate is measured continuously. A rate is used once two successive measurements agree, and is
 /// discarded after any inconsistency. This prevents false pauses when the clock is slewed, or when the counter is set

@@ -15,7 +15,7 @@
 //! | `link`       | node, link, `up` or `down`, percentage of lost packets from and to the node, path MTU, quality. Only links that are not in perfect order |
 //! | `real_time`  | `yes`, `no`, or `off` if the configuration does not want it                                      |
 //! | `locked`     | whether the memory is locked: `yes` or `no`                                                      |
-//! | `cpu`        | processor time of the daemon since its start, in milliseconds                                    |
+//! | `cpu`        | CPU time of the daemon since its start, in milliseconds                                    |
 //! | `config`     | hashes of the common settings in use: node list, totem, quorum                                   |
 //! | `file`       | the same for the configuration file. Missing if the file is not valid                            |
 //! | `next_file`  | the file that the next start reads, if it is not the one in use. The facts of the file are about it |
@@ -181,7 +181,7 @@ fn yes(is_so: bool) -> &'static str {
     if is_so { "yes" } else { "no" }
 }
 
-/// The scheduling policy of a process's first thread, and the processor time of all its threads: see proc_pid_stat(5).
+/// The scheduling policy of a process's first thread, and the CPU time of all its threads: see proc_pid_stat(5).
 fn scheduling(stat: &str, ticks_per_second: u64) -> Option<(u32, Duration)> {
     // The name of the program is in parentheses, and can contain anything.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();

@@ -1,6 +1,6 @@
 //! Real-time scheduling and locked memory.
 //!
-//! If the daemon waits too long for a processor or for a page from swap, the other nodes declare it lost. Locked memory
+//! If the daemon waits too long for a CPU or for a page from swap, the other nodes declare it lost. Locked memory
 //! also keeps the cluster key out of the swap space. Both settings are optional: if the kernel refuses one, that is logged
 //! and the daemon continues.
 

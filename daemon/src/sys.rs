@@ -1,4 +1,4 @@
-//! All unsafe code of the daemon: a hook between fork and exec, the processor's time-stamp counter, and system calls
+//! All unsafe code of the daemon: a hook between fork and exec, the CPU's time-stamp counter, and system calls
 //! for messages, scheduling, memory, signals and descriptor tables.
 
 mod messages;
@@ -9,11 +9,11 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 
 pub(crate) use self::messages::{Message, PerMessage, send};
 
-/// The processor's time-stamp counter. `None` on processors other than x86-64.
+/// The CPU's time-stamp counter. `None` on CPUs other than x86-64.
 pub(crate) fn ticks() -> Option<u64> {
     #[cfg(target_arch = "x86_64")]
     {
-        // SAFETY: each x86-64 processor has this instruction. It reads a register and accesses no memory.
+        // SAFETY: each x86-64 CPU has this instruction. It reads a register and accesses no memory.
         Some(unsafe { std::arch::x86_64::_rdtsc() })
     }
     #[cfg(not(target_arch = "x86_64"))]

@@ -101,7 +101,7 @@ groups:
         expr: rate(corosync_late_seconds_total[5m]) > 0.1
         labels: {severity: warning}
         annotations:
-          summary: "corosync on {{ $labels.instance }} gets its processor time too late"
+          summary: "corosync on {{ $labels.instance }} gets its CPU time too late"
           action: "Look for load on the machine and on its hypervisor."
 
       - alert: CorosyncNoSocket

@@ -198,13 +198,13 @@ mod switch {
 
     /// Runs `run` with one rule broken, or with none. The rule is restored afterwards, also after a panic.
     pub fn with<T>(mutant: Option<Mutant>, run: impl FnOnce() -> T) -> T {
-        struct Mend(Option<Mutant>);
-        impl Drop for Mend {
+        struct Fix(Option<Mutant>);
+        impl Drop for Fix {
             fn drop(&mut self) {
                 ON.set(self.0);
             }
         }
-        let _mend = Mend(ON.replace(mutant));
+        let _fix = Fix(ON.replace(mutant));
         run()
     }
 }

@@ -438,7 +438,7 @@ impl NodeEvent {
             Self::Slow { percent } => {
                 let text = format!(
                     "corosync was late for {percent} % of the last seconds: the machine is too busy, or gets too little \
-                     processor time"
+                     CPU time"
                 );
                 EventKind::SLOW.says(text).because("slow_machine").warns()
             }

@@ -56,7 +56,7 @@ struct Options {
 enum Command {
     /// Show the ring, its nodes and links, and quorum.
     Status,
-    /// Judge the whole cluster, and name the command that mends each fault.
+    /// Judge the whole cluster, and name the command that fixes each fault.
     Doctor,
     /// Show members, links, rates and programs, refreshed until q is pressed.
     Top(Top),

@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waiting_does_not_mend_is_given_back_at_once() {
+    fn what_waiting_does_not_fix_is_given_back_at_once() {
         let mut tries = 0;
         let result: Result<(), _> = Backoff::default().run(|| {
             tries += 1;

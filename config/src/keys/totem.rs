@@ -96,7 +96,7 @@ pub(super) static TOTEM: Section = Section {
         ),
         integer("seqno_unchanged_const", 1, 100_000, Unit::None).or("1").theirs("30").any_number().doc(
             "After this many rotations of the token without a new message, the token rests at the node that has sent \
-             the last one. More rotations cost processor time and gain nothing.",
+             the last one. More rotations cost CPU time and gain nothing.",
         ),
         integer("netmtu", LinkSettings::NETMTU_MIN as u64, 65_535, Unit::Bytes)
             .or("9216")

@@ -346,7 +346,7 @@ impl<K: PartialEq> Guests<K> {
     }
 }
 
-/// The processor time of a thread that others can keep busy: they can connect without end.
+/// The CPU time of a thread that others can keep busy: they can connect without end.
 struct Costs {
     share: Share<Instant>,
     /// What is counted already.
@@ -355,17 +355,17 @@ struct Costs {
 
 impl Costs {
     fn new() -> Self {
-        Self { share: Share::new(Instant::now()), counted: processor_time() }
+        Self { share: Share::new(Instant::now()), counted: cpu_time() }
     }
 
     /// What the thread has used until now does not count.
     fn skip(&mut self) {
-        self.counted = processor_time();
+        self.counted = cpu_time();
     }
 
     /// Waits if the thread has used more than its share.
     async fn limit(&mut self) {
-        let total = processor_time();
+        let total = cpu_time();
         let rest = self.share.spend(Instant::now(), total.saturating_sub(self.counted));
         self.counted = total;
         if !rest.is_zero() {
@@ -481,8 +481,8 @@ fn bind<S, T>(
     }
 }
 
-/// The processor time that this thread has used.
-fn processor_time() -> Duration {
+/// The CPU time that this thread has used.
+fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 

@@ -4,7 +4,7 @@
 //! files. So the loop, which must never wait, gets only clients that are admitted and whose files stand. It returns
 //! their connections when they have ended.
 //!
-//! The system has no means to refuse a user before its connection is accepted. So accepting has a share of a processor.
+//! The system has no means to refuse a user before its connection is accepted. So accepting has a share of a CPU.
 //! When it is used up, connections wait in the queues of the sockets, and clients are refused by the system when a queue
 //! is full. They can try again.
 //!
@@ -129,7 +129,7 @@ pub(super) struct Acceptor {
     listeners: Vec<Listener>,
     /// Places in the list of listeners where connections wait.
     waiting: VecDeque<usize>,
-    /// The processor time for accepting connections.
+    /// The CPU time for accepting connections.
     share: Share<Instant>,
     /// Services whose socket names other users have taken.
     taken: Vec<Service>,
@@ -318,18 +318,18 @@ impl Acceptor {
         }
     }
 
-    /// Accepts the connections that wait, until none is left or the share of the processor is used up. The sockets take
+    /// Accepts the connections that wait, until none is left or the share of the CPU is used up. The sockets take
     /// turns, so that a flood at one of them does not delay clients of the other services.
     fn accept_waiting(&mut self, now: Instant) {
         if self.waiting.is_empty() {
             return;
         }
-        let (start, mut used) = (processor_time(), Duration::ZERO);
+        let (start, mut used) = (cpu_time(), Duration::ZERO);
         while let Some(place) = self.waiting.pop_front() {
             if self.accept_some(place, now) {
                 self.waiting.push_back(place);
             }
-            used = processor_time().saturating_sub(start);
+            used = cpu_time().saturating_sub(start);
             if used >= SLICE {
                 // The next wait reports the other sockets again.
                 self.waiting.clear();
@@ -446,9 +446,9 @@ impl Acceptor {
             visitor.owner = owner;
         }
         let place = self.shared.find(Duration::ZERO)?;
-        let start = processor_time();
+        let start = cpu_time();
         let created = visitor.create_channel(now, self.transport, &place);
-        self.quota.charge(owner, processor_time().saturating_sub(start), &self.limits);
+        self.quota.charge(owner, cpu_time().saturating_sub(start), &self.limits);
         if created == Err(Errno::NOENT) {
             // The place was deleted. There will be another one when the client tries again.
             self.shared.forget();
@@ -615,8 +615,8 @@ fn tell_taken(name: &str, holder: Result<Holder, Errno>) {
     }
 }
 
-/// The processor time that this thread has used.
-fn processor_time() -> Duration {
+/// The CPU time that this thread has used.
+fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
@@ -634,7 +634,7 @@ const ORDERS_KEY: u64 = u64::MAX;
 const VISITOR_FIRST: u64 = 1 << 16;
 /// Most connections that are accepted from one socket before the next one has its turn.
 const ACCEPTS_MAX: usize = 64;
-/// Processor time after which connections of clients that were accepted go on.
+/// CPU time after which connections of clients that were accepted go on.
 const SLICE: Duration = Duration::from_millis(5);
 /// How long no connections are accepted after the system had no descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -92,8 +92,8 @@ impl ConnectionQuota {
         }
     }
 
-    /// Creating the files for a connection has taken this processor time. The owner's next connections begin later if it was
-    /// long, so that they use 1/[`PART`] of a processor at most.
+    /// Creating the files for a connection has taken this CPU time. The owner's next connections begin later if it was
+    /// long, so that they use 1/[`PART`] of a CPU at most.
     pub(super) fn charge(&mut self, owner: Owner, used: Duration, limits: &Limits) {
         if let Some(usage) = self.owners.get_mut(&owner) {
             usage.busy_until += (used * PART).saturating_sub(limits.connect_interval);
@@ -118,7 +118,7 @@ fn is_reserved(descriptor: i32, limits: &Limits) -> bool {
     u64::try_from(descriptor).unwrap_or(0).saturating_add(limits.descriptors_reserved) >= reserve_from
 }
 
-/// The divisor of the share of a processor that one user's connections may use.
+/// The divisor of the share of a CPU that one user's connections may use.
 const PART: u32 = 32;
 /// How many connections of one user are served without a pause.
 const BURST: u32 = 64;

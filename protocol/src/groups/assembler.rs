@@ -1,7 +1,7 @@
 //! Reassembles fragmented messages.
 //!
 //! Fragments are copied together. But a long message in large frames is delivered in pieces, which stay where they have arrived. It
-//! is too long for a processor's cache, so a copy would cost about as much as to open its frames.
+//! is too long for a CPU's cache, so a copy would cost about as much as to open its frames.
 
 use std::collections::BTreeMap;
 

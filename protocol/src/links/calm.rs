@@ -71,7 +71,7 @@ pub(super) struct Rotation {
 /// for 180 ms.
 const OVERDUE_MIN: Duration = Duration::from_millis(250);
 const OVERDUE_MAX: Duration = Duration::from_millis(400);
-/// This much later in any case: the nodes' processors are busy with other work, too.
+/// This much later in any case: the nodes' CPUs are busy with other work, too.
 const OVERDUE_SLACK: Duration = Duration::from_millis(20);
 
 /// Time between two pings to calm peers, whatever their number.

@@ -166,7 +166,7 @@ const LULL: Duration = Duration::from_micros(125);
 const BULK_FRAMES: u32 = 32;
 
 /// A stream has ended if no message has had to wait for another one for this long. In a shorter gap, its program may only
-/// wait for a processor.
+/// wait for a CPU.
 const STREAM_REMEMBERED: Duration = Duration::from_millis(3);
 
 /// A program counts as interactive for this long after its message. The rotation that follows the message begins earlier.

@@ -330,7 +330,7 @@ pub(super) const LOSSES_REMEMBERED: Duration = Duration::from_secs(10);
 const HOP_SLOW: Duration = Duration::from_millis(1);
 /// The first wait on a new ring.
 const RESEND_WAIT_FIRST: Duration = Duration::from_millis(10);
-/// Within less time the successor may only be waiting for a processor.
+/// Within less time the successor may only be waiting for a CPU.
 const RESEND_WAIT_MIN: Duration = Duration::from_millis(1);
 /// A lost token must be repaired quickly, also if a rotation takes longer.
 const RESEND_WAIT_MAX: Duration = Duration::from_millis(20);

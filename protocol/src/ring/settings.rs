@@ -69,7 +69,7 @@ impl RingSettings {
     /// A network that loses one datagram in a hundred hardly ever carries so many without a loss.
     pub const TRAINS_AFTER: u32 = 512;
 
-    /// These settings with the pace of a cluster of this size. Otherwise a ring of 64 nodes would need more processor time
+    /// These settings with the pace of a cluster of this size. Otherwise a ring of 64 nodes would need more CPU time
     /// for joins than one machine has.
     pub(super) fn paced(mut self) -> Self {
         let nodes = u32::try_from((self.peers + 1).max(CROWD)).unwrap_or(u32::MAX);

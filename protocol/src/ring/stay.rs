@@ -11,7 +11,7 @@
 //!   while another member requests it.
 //! - A member with an interactive program requests the token in advance: it passes it on with haste.
 //! - If only streams send besides it, the token lingers at that member. They collect messages meanwhile, as they would anyway. Without
-//!   this, the token would go round as fast as it can, and the daemons would take the processors from the programs.
+//!   this, the token would go round as fast as it can, and the daemons would take the CPUs from the programs.
 //! - If other programs may wait, a stream leaves in batches while the token stays. In between the node serves its programs, and
 //!   other members that request the token. So small messages do not wait for the whole visit.
 

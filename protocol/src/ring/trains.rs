@@ -1,6 +1,6 @@
 //! Whether a node sends its frames as trains: sealed once, in several datagrams (`seal/train.rs`).
 //!
-//! A train costs all members less processor time than its datagrams would as single frames. But if one datagram is lost or overtaken,
+//! A train costs all members less CPU time than its datagrams would as single frames. But if one datagram is lost or overtaken,
 //! all are retransmitted. So a node sends trains only after it has sent for a while without any loss in the ring, and stops with the
 //! first one. If trains fail at once, it waits twice as long before the next attempt.
 

@@ -159,7 +159,7 @@ pub(super) fn cut(bytes: &mut [u8], datagram_bytes: usize) {
 /// Most datagrams of a train. With more, little work is left to share, and one loss costs more.
 pub const SEGMENTS_MAX: usize = 16;
 
-/// Most bytes of a frame in a train. It stays in a processor's first cache while it is reassembled and opened.
+/// Most bytes of a frame in a train. It stays in a CPU's first cache while it is reassembled and opened.
 pub const FRAME_BYTES_MAX: usize = 27 * 1024;
 
 /// Places in the header. Index and count are where link frames have their stamp.

@@ -1,7 +1,7 @@
 //! Detects a slow machine: the daemon runs, but again and again later than it had to.
 //!
 //! A single long delay is a pause, which is another event. Here are the many short ones that no timeout shows: a machine
-//! without enough processor time, or a hypervisor that gives it too little.
+//! without enough CPU time, or a hypervisor that gives it too little.
 
 use std::time::Duration;
 

@@ -38,7 +38,7 @@ pub struct Candidate {
 /// The resources that a daemon uses without traffic.
 #[derive(Clone, Copy, Debug)]
 pub struct Idle {
-    /// Processor time, of a core.
+    /// CPU time, of a core.
     pub cpu_percent: f64,
     /// Resident memory.
     pub resident_mib: f64,
@@ -51,16 +51,16 @@ pub struct Rate {
     pub messages_per_s: f64,
     /// Bytes of these messages.
     pub bytes_per_s: f64,
-    /// Processor time of all daemons for each message, in microseconds.
+    /// CPU time of all daemons for each message, in microseconds.
     pub cpu_us: f64,
 }
 
 /// What the daemons of a ring need while one node sends now and then.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
-    /// Processor time of all daemons, of a core.
+    /// CPU time of all daemons, of a core.
     pub cpu_percent: f64,
-    /// Processor time of all daemons for each message, in microseconds.
+    /// CPU time of all daemons for each message, in microseconds.
     pub cpu_us: f64,
     /// Datagrams of all nodes for each message.
     pub datagrams: f64,
@@ -240,7 +240,7 @@ impl Candidate {
         })
     }
 
-    /// The processor time of all daemons so far, user and system.
+    /// The CPU time of all daemons so far, user and system.
     fn run_time(&mut self) -> Duration {
         let numbers = 1..=self.cluster.spec().nodes;
         numbers.map(|number| self.cluster.node_mut(number).daemon().run_time()).sum()
@@ -263,7 +263,7 @@ impl Frames {
         let (visit, again) = (share(sent, tokens), share(resent * 1000, sent));
         let cpu = (self.cpu - cpu).as_secs_f64() * 1e6 / sent.max(1) as f64;
         format!(
-            "{sent} frames, {visit:.1} a visit, {again:.2} of 1000 retransmitted, {cpu:.2} us of processor a frame"
+            "{sent} frames, {visit:.1} a visit, {again:.2} of 1000 retransmitted, {cpu:.2} us of CPU a frame"
         )
     }
 }
@@ -370,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_disturbed_round_changes_no_ratio() {
-        // In the second and the last round, other programs have used the processors.
+        // In the second and the last round, other programs have used the CPUs.
         let (ones, others) = ([11.0, 33.0, 11.0, 11.0, 40.0], [10.0, 30.0, 10.0, 10.0, 10.0]);
         assert!((median_ratio(&ones, &others) - 1.1).abs() < 1e-9);
         assert_eq!(

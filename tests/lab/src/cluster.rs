@@ -379,7 +379,7 @@ impl Node {
     }
 
     /// Ends a fault of the state directory.
-    pub fn mend_state(&mut self, fault: StateFault) {
+    pub fn fix_state(&mut self, fault: StateFault) {
         match fault {
             StateFault::ReadOnly => self.remount_state("remount,rw"),
             StateFault::Full => fs::remove_file(self.state().join("ballast")).expect("remove a file"),

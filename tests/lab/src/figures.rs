@@ -1,7 +1,7 @@
 //! The figures of redundant links, idle rings, failures and large messages, as one table: `ring-trials figures`.
 //!
 //! Each part starts clusters of its own, with default settings, and prints a row as soon as it is measured. Where
-//! Debian's corosync can do the same, it is measured in the same run. "Processors busy" is the load of the whole machine
+//! Debian's corosync can do the same, it is measured in the same run. "CPUs busy" is the load of the whole machine
 //! during the measurement: near 100 %, the machine is the limit and not the daemon. The table can go to
 //! `docs/performance.md`, too.
 
@@ -30,7 +30,7 @@ pub enum Part {
     /// The longest time without a message, and changes of the membership, while an interface of one of two links is down,
     /// or the link drops all packets or 30 % of them.
     Links,
-    /// Processor time and packets of an idle node.
+    /// CPU time and packets of an idle node.
     Idle,
     /// The time from `kill -9` of a daemon until all survivors have the new configuration.
     Kill,
@@ -189,7 +189,7 @@ fn count(flavour: Flavour, changes: &[Event]) -> f64 {
 
 fn quiet(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let (load, duration) = (Load::now(), options.limit * QUIET_LIMITS);
-    // Two clusters at the same time, because neither needs much of the processors.
+    // Two clusters at the same time, because neither needs much of the CPUs.
     let endured = thread::scope(|scope| {
         let start = |nuisance| {
             let spec = Spec { flavour, nodes, ..Spec::default() };
@@ -251,7 +251,7 @@ fn cut(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Row {
     repeat(options, |trial| {
         let victim = 1 + (trial % usize::from(nodes)) as NodeNumber;
         if victim == 1 {
-            // The former daemons must have ended before others use the processors.
+            // The former daemons must have ended before others use the CPUs.
             trials = None;
         }
         let trials = trials.get_or_insert_with(|| Trials::of(Spec { flavour, nodes, ..Spec::default() }));
@@ -378,7 +378,7 @@ impl fmt::Display for Flavour {
     }
 }
 
-/// The processor time of the whole machine, in ticks.
+/// The CPU time of the whole machine, in ticks.
 pub(crate) struct Load {
     busy: f64,
     all: f64,
@@ -387,7 +387,7 @@ pub(crate) struct Load {
 impl Load {
     pub(crate) fn now() -> Self {
         let stat = fs::read_to_string("/proc/stat").expect("read the machine's times");
-        let line = stat.lines().next().expect("a line for all processors");
+        let line = stat.lines().next().expect("a line for all CPUs");
         let ticks: Vec<f64> =
             line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect();
         // The fields are user, nice, system, idle, iowait, irq, softirq, steal; those after it are counted in user.
@@ -395,14 +395,14 @@ impl Load {
         Self { busy: all - ticks.iter().skip(3).take(2).sum::<f64>(), all }
     }
 
-    /// The share of processor time that was used since then, in per cent.
+    /// The share of CPU time that was used since then, in per cent.
     pub(crate) fn busy_percent(&self) -> f64 {
         let now = Self::now();
         100.0 * (now.busy - self.busy) / (now.all - self.all).max(1.0)
     }
 }
 
-const HEADING: &str = "| figure | daemon | nodes | trials | median | 99 % | most | bound | processors busy |\n\
+const HEADING: &str = "| figure | daemon | nodes | trials | median | 99 % | most | bound | CPUs busy |\n\
                        |---|---|---:|---:|---:|---:|---:|---:|---:|";
 /// In larger clusters, one trial of Debian's corosync takes up to a minute.
 pub const DEBIAN_NODES_MAX: NodeNumber = 8;

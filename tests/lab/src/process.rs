@@ -91,7 +91,7 @@ impl Process {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
-    /// The processor time that the process has used.
+    /// The CPU time that the process has used.
     #[must_use]
     pub fn cpu_time(&self) -> Duration {
         // The fields are counted from the end of the program's name, because the name may contain spaces.

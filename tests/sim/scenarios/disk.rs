@@ -72,7 +72,7 @@ fn a_disk_that_works_again_catches_up_by_itself() {
     let held = |world: &Cluster| [0, 2].map(|index| world.nodes()[index].disk.ring_seq());
     let [a, c] = held(&world);
     assert!(c < a, "{c} on the disk that hangs, {a} on the other one");
-    world.mend_disks();
+    world.fix_disks();
     world.run_for(Duration::from_millis(50));
     let [a, c] = held(&world);
     assert_eq!(a, c);

@@ -83,7 +83,7 @@ fn a_node_that_no_other_hears_is_left_out_and_comes_back() {
 }
 
 #[test]
-fn one_direction_of_one_pair_is_cut_and_mended() {
+fn one_direction_of_one_pair_is_cut_and_fixed() {
     let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.cut_one_way("a", "c");

@@ -194,7 +194,7 @@ impl Network {
     }
 
     /// Ends the cut from `from` to `to`.
-    pub fn mend(&mut self, from: usize, to: usize) {
+    pub fn fix(&mut self, from: usize, to: usize) {
         self.cuts.remove(&(from, to));
     }
 

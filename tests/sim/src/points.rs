@@ -56,7 +56,7 @@ pub const POINTS: [&str; 89] = [
     "rejoin",
     "switch fails",
     "fault of one link",
-    "mend",
+    "fix",
     "heal",
     "trouble everywhere",
     "trouble on a path",

@@ -62,7 +62,7 @@ pub enum Action {
     /// Cuts all paths.
     SwitchFails,
     /// Ends all cuts.
-    Mend,
+    Fix,
     /// Ends all cuts and all other faults of paths and disks, and starts all nodes that are off.
     Heal,
     /// Every path has this trouble.
@@ -127,7 +127,7 @@ impl Action {
             Self::Isolate { .. } => "isolate",
             Self::Rejoin { .. } => "rejoin",
             Self::SwitchFails => "switch fails",
-            Self::Mend => "mend",
+            Self::Fix => "fix",
             Self::Heal => "heal",
             Self::Everywhere { .. } => "trouble everywhere",
             Self::Path { .. } => "trouble on a path",
@@ -168,7 +168,7 @@ impl Action {
             | Self::Isolate { .. }
             | Self::Rejoin { .. }
             | Self::SwitchFails
-            | Self::Mend
+            | Self::Fix
             | Self::Everywhere { .. }
             | Self::Path { .. }
             | Self::From { .. }

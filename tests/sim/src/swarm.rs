@@ -388,7 +388,7 @@ fn restore<M: Machine>(world: &mut World<M>) {
     world.options.disk = Duration::from_micros(100)..Duration::from_millis(10);
     // The base quality still includes some loss, which a ring must tolerate.
     world.heal();
-    world.mend_disks();
+    world.fix_disks();
     world.end_faults();
     world.start_all();
 }

@@ -1,4 +1,4 @@
-//! `corosyncctl doctor`: judges the whole cluster, and names the command that mends each fault.
+//! `corosyncctl doctor`: judges the whole cluster, and names the command that fixes each fault.
 //!
 //! All members report facts about themselves ([`facts`]), and pure functions decide what follows from them ([`judge`]). If no
 //! daemon runs on this node, only the reasons for that are searched ([`local`]).
@@ -146,14 +146,14 @@ mod tests {
 
     #[test]
     fn each_finding_says_where_and_what_to_run() {
-        let own = Finding::new(Level::Critical, "a", "it is broken", "mend it").at(1);
+        let own = Finding::new(Level::Critical, "a", "it is broken", "fix it").at(1);
         let other = Finding::new(Level::Warning, "b", "it is slow", "speed it up").at(2);
         let all = Finding::new(Level::Note, "c", "all is old", "renew all");
         let cluster = Cluster { own: 1, ..Cluster::default() };
         let diagnosis = Diagnosis { cluster: Some(cluster), findings: vec![own, other, all] };
         let expected = "\
 critical  node 1: it is broken
-          -> mend it
+          -> fix it
 warning   node 2: it is slow
           -> on node 2: speed it up
 note      all is old

@@ -140,8 +140,8 @@ fn without_descriptors_clients_wait_and_are_served_afterwards() {
 }
 
 #[test]
-fn a_flood_of_connects_costs_a_tenth_of_a_processor_and_keeps_nobody_out() {
-    const TEST: &str = "a_flood_of_connects_costs_a_tenth_of_a_processor_and_keeps_nobody_out";
+fn a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out() {
+    const TEST: &str = "a_flood_of_connects_costs_a_tenth_of_a_CPU_and_keeps_nobody_out";
     if !rustix::process::geteuid().is_root() {
         return println!("skipped: needs root");
     }
@@ -186,7 +186,7 @@ fn a_flood_of_connects_costs_a_tenth_of_a_processor_and_keeps_nobody_out() {
                 let raw = Raw::greet(stream, &Raw::hello(1_048_576));
                 assert_eq!(raw.welcome[16..20], [0; 4], "accepted");
             }
-            // Only the processor time of the thread that accepts counts, so other load does not matter.
+            // Only the CPU time of the thread that accepts counts, so other load does not matter.
             let (start, before) = (Instant::now(), acceptor_time());
             std::thread::sleep(Duration::from_secs(1));
             let (used, elapsed) = (acceptor_time() - before, start.elapsed());
@@ -198,7 +198,7 @@ fn a_flood_of_connects_costs_a_tenth_of_a_processor_and_keeps_nobody_out() {
     });
 }
 
-/// The processor time of the only thread of this process that accepts connections.
+/// The CPU time of the only thread of this process that accepts connections.
 fn acceptor_time() -> Duration {
     let tasks = fs::read_dir("/proc/self/task").expect("there").flatten().map(|task| task.path());
     let is_acceptor =

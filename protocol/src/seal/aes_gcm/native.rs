@@ -1,4 +1,4 @@
-//! AES-256-GCM in assembler, written for the instructions of each processor.
+//! AES-256-GCM in assembler, written for the instructions of each CPU.
 
 use std::hint::black_box;
 

@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// Frames in a round. They do not fit into the first cache of a processor, as in a busy node.
+/// Frames in a round. They do not fit into the first cache of a CPU, as in a busy node.
 const FRAMES: usize = 50;
 const ROUNDS: usize = 2_000;
 

@@ -71,8 +71,8 @@ struct Arguments {
     /// Send packets unencrypted.
     #[arg(long)]
     clear: bool,
-    /// Print for each size: frames sent in a visit of the token, retransmissions per 1,000 frames, and processor time
-    /// of all daemons for each frame. The processor time is more reliable than rates if other programs run.
+    /// Print for each size: frames sent in a visit of the token, retransmissions per 1,000 frames, and CPU time
+    /// of all daemons for each frame. The CPU time is more reliable than rates if other programs run.
     #[arg(long, conflicts_with_all = ["with_corosync", "only_corosync"])]
     frames: bool,
     /// Measure no throughput, but the system calls of the last node's main loop for each visit of the token. With fewer
@@ -155,12 +155,9 @@ fn measure(arguments: &Arguments) {
     if arguments.calls {
         return print_calls(arguments, &mut candidates);
     }
-    let headings = candidates.iter().map(|ring| format!(" {} messages/s | MB/s | processor |", ring.name()));
-    let (ratio, rule) = if candidates.len() == 2 {
-        (" ratio | ratio of the processor times |", "---|---|")
-    } else {
-        ("", "")
-    };
+    let headings = candidates.iter().map(|ring| format!(" {} messages/s | MB/s | CPU |", ring.name()));
+    let (ratio, rule) =
+        if candidates.len() == 2 { (" ratio | ratio of the CPU times |", "---|---|") } else { ("", "") };
     println!("\n| bytes |{}{ratio}", headings.collect::<String>());
     println!("|---|{}{rule}", "---|---|---|".repeat(candidates.len()));
     for &size in &arguments.sizes {
@@ -175,7 +172,7 @@ fn measure(arguments: &Arguments) {
     }
 }
 
-/// The processor time is that of all daemons for one message. A ratio is the median of the ratios of all rounds, because the
+/// The CPU time is that of all daemons for one message. A ratio is the median of the ratios of all rounds, because the
 /// machine's speed changes less within a round.
 fn print_row(arguments: &Arguments, candidates: &mut [Candidate], size: usize) {
     let Effort { rounds, duration, .. } = arguments.effort();

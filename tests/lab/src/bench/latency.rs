@@ -12,7 +12,7 @@ pub struct Latency {
     pub(super) loaded: Vec<Vec<f64>>,
     /// The same load, but the program has real-time priority. So it does not wait for the programs that make the load.
     pub(super) real_time: Vec<Vec<f64>>,
-    /// On an idle ring like the first one, while that one has its load. Only the processors are shared, so this is the part
+    /// On an idle ring like the first one, while that one has its load. Only the CPUs are shared, so this is the part
     /// of `loaded` that does not come from the token.
     pub(super) beside: Vec<f64>,
     /// Half of the messages a second that each ring carries.

@@ -117,7 +117,7 @@ impl PageFigures {
 
         text += "\n### Messages a second\n\n";
         text += &throughput;
-        text += "| senders | bytes | this daemon | corosync | ratio | processor time a message | corosync's |\n\
+        text += "| senders | bytes | this daemon | corosync | ratio | CPU time a message | corosync's |\n\
                  |---:|---:|---:|---:|---:|---:|---:|\n";
         for result in &self.streams {
             let Throughput { senders, size, rates } = result;
@@ -174,8 +174,8 @@ impl PageFigures {
         [
             ("messages a second, 64 bytes to 1 kB: lowest ratio", small, "1".to_owned(), "4"),
             ("messages a second, 8 kB and more: lowest ratio", large, "1".to_owned(), "10"),
-            ("processor time of all daemons for a full frame, 1,400 bytes", frame(0), frame(1), "5.6 us"),
-            ("processor time of all daemons at 100 messages a second, of a core", few(0), few(1), "5 %"),
+            ("CPU time of all daemons for a full frame, 1,400 bytes", frame(0), frame(1), "5.6 us"),
+            ("CPU time of all daemons at 100 messages a second, of a core", few(0), few(1), "5 %"),
             ("round trip of a message alone, median", alone(0), alone(1), "150 us"),
             ("round trip of a small message at half load, 99 %", loaded(0), loaded(1), "500 us"),
         ]
@@ -194,7 +194,7 @@ impl PageFigures {
             }),
         };
         let cost = Chart {
-            title: "Processor time of three daemons for a few messages",
+            title: "CPU time of three daemons for a few messages",
             across: "messages a second",
             up: "per cent of a core",
             places: PACES.map(|per_second| grouped(&per_second.to_string())).into(),
@@ -236,7 +236,7 @@ fn curves(situations: &[&str], values: impl Fn(usize, usize) -> Vec<f64>) -> Vec
 fn setting(effort: Effort, busy_percent: f64) -> String {
     format!(
         "{} It was {busy_percent:.0} % busy while the rings were idle.\n\
-         Rates and processor times are medians of {} measurements of {} s.\n",
+         Rates and CPU times are medians of {} measurements of {} s.\n",
         machine(),
         effort.rounds,
         effort.duration.as_secs_f64(),
@@ -253,7 +253,7 @@ pub(crate) fn machine() -> String {
     let corosync = run(Command::new("/usr/sbin/corosync").arg("-v"));
     format!(
         "Version {}, beside corosync {}, measured on {}.\n\
-         The machine: {} processors ({}), {:.0} GiB,\n\
+         The machine: {} CPUs ({}), {:.0} GiB,\n\
          {}, Linux {}.",
         env!("CARGO_PKG_VERSION"),
         corosync.split('\'').nth(1).unwrap_or("of an unknown version"),
@@ -279,7 +279,7 @@ const NODES: NodeNumber = 3;
 const SENDERS: [NodeNumber; 2] = [1, NODES];
 /// Bytes in a message. libcpg sends no larger one as a whole.
 const SIZES: [usize; 5] = [64, 1024, 8192, FULL_FRAMES, 1_047_552];
-/// The size at which the processor time of a full frame is measured, and the bytes of a message in such a frame.
+/// The size at which the CPU time of a full frame is measured, and the bytes of a message in such a frame.
 const FULL_FRAMES: usize = 65_536;
 const FRAME_BYTES: f64 = 1400.0;
 /// Messages a second for the cost of a few messages.
@@ -327,8 +327,8 @@ mod tests {
         }
         for line in [
             "| messages a second, 64 bytes to 1 kB: lowest ratio | 4.0 | 1 | 4 |",
-            "| processor time of all daemons for a full frame, 1,400 bytes | 7.00 us | 28.0 us | 5.6 us |",
-            "| processor time of all daemons at 100 messages a second, of a core | 4.00 % | 70.0 % | 5 % |",
+            "| CPU time of all daemons for a full frame, 1,400 bytes | 7.00 us | 28.0 us | 5.6 us |",
+            "| CPU time of all daemons at 100 messages a second, of a core | 4.00 % | 70.0 % | 5 % |",
             "| round trip of a small message at half load, 99 % | 450 us | 4,000 us | 500 us |",
             "| half, but on another ring of this machine | this daemon | 350 us | 350 us | 350 us |",
             "| 1 | 64 | 48,000 | 12,000 | 4.0 | 0.32 us | 1.28 us |",

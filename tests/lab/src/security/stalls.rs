@@ -122,7 +122,7 @@ fn ask(map: &cmap::Client, time: Duration) -> Result<Duration, Error> {
 }
 
 /// Lets this thread run before those of ordinary priority, as the daemon's loop does. Without root, the attackers' need for the
-/// processor counts, too.
+/// CPU counts, too.
 fn go_first() {
     let parameters = libc::sched_param { sched_priority: 1 };
     // SAFETY: the call reads only `parameters`, which lives until it returns.

@@ -212,7 +212,7 @@ fn survives_failing_state(fault: StateFault) {
     println!("with {fault:?} state on node 1, node 2 is in a ring of {others:?}");
     assert!(cluster.node_mut(1).daemon().is_running());
 
-    cluster.node_mut(1).mend_state(fault);
+    cluster.node_mut(1).fix_state(fault);
     cluster.start_node(3);
     for client in &mut clients {
         client.wait_for_last_ring(&[1, 2, 3]);

@@ -52,7 +52,7 @@ fn each_fault_is_found_with_its_node() {
     cluster.node_mut(3).break_state(StateFault::Full);
     let found = wait_finding(&cluster, "state_dir", 3);
     assert_eq!(found["level"], "critical", "{found:#}");
-    cluster.node_mut(3).mend_state(StateFault::Full);
+    cluster.node_mut(3).fix_state(StateFault::Full);
 
     // Where the system refuses this priority, the finding is there from the start.
     let daemon = cluster.node_mut(1).daemon().pid().to_string();

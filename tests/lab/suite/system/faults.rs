@@ -251,7 +251,7 @@ fn machines(trial: &mut Trial) {
         // This is an event that the history has to write.
         assert!(ctl(cluster, &["reload"]).status.success());
     });
-    trial.cluster.node_mut(3).mend_state(StateFault::ReadOnly);
+    trial.cluster.node_mut(3).fix_state(StateFault::ReadOnly);
 
     let full = Fault {
         name: "a disk is full",
@@ -267,7 +267,7 @@ fn machines(trial: &mut Trial) {
         };
         eventually(HANG, is_noticed);
     });
-    trial.cluster.node_mut(2).mend_state(StateFault::Full);
+    trial.cluster.node_mut(2).fix_state(StateFault::Full);
 }
 
 /// The machine of node 4 stops, comes back with various faults, and at last belongs to the cluster no more.

@@ -1,4 +1,4 @@
-//! The processor time that the daemons need for a message, beside an older build of them.
+//! The CPU time that the daemons need for a message, beside an older build of them.
 //!
 //! `REFERENCE_DAEMON` names that build; `tests/run performance` makes it. Both rings exist at the same time and are
 //! measured in turn, so other programs disturb them alike. Each round gives one ratio, and the median of all rounds
@@ -17,7 +17,7 @@ use lab::{
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    system_tests![[Need::Libcpg] a_message_costs_no_more_processor_time_than_before]
+    system_tests![[Need::Libcpg] a_message_costs_no_more_cpu_time_than_before]
 }
 
 /// What the programs of a ring send.
@@ -29,14 +29,14 @@ enum Sending {
     Paced { per_second: u32 },
 }
 
-/// The processor time of all daemons for one message, in microseconds. The two lists have one entry for each round.
+/// The CPU time of all daemons for one message, in microseconds. The two lists have one entry for each round.
 struct Compared {
     sending: Sending,
     ours: Vec<f64>,
     reference: Vec<f64>,
 }
 
-fn a_message_costs_no_more_processor_time_than_before() -> sandbox::Outcome {
+fn a_message_costs_no_more_cpu_time_than_before() -> sandbox::Outcome {
     let Some(reference) = env::var_os("REFERENCE_DAEMON") else {
         return sandbox::Outcome::Skipped("no older build is named: see tests/run performance".to_owned());
     };
@@ -55,7 +55,7 @@ fn a_message_costs_no_more_processor_time_than_before() -> sandbox::Outcome {
     let lines: Vec<_> = all.iter().map(Compared::line).collect();
     println!("{}", lines.join("\n"));
     let above: Vec<_> = all.iter().filter(|costs| costs.ratio() > RATIO_MAX).map(Compared::line).collect();
-    assert!(above.is_empty(), "more than {RATIO_MAX} times the processor time:\n{}", above.join("\n"));
+    assert!(above.is_empty(), "more than {RATIO_MAX} times the CPU time:\n{}", above.join("\n"));
     sandbox::Outcome::Holds
 }
 

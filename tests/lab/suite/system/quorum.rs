@@ -82,7 +82,7 @@ fn votes_go_alone_only_when_the_node_with_the_full_disk_has_stored_them() {
     let info = watch.info();
     assert_eq!((info.expected, info.quorate), (3, true), "node 3 would lose it in a crash");
     assert!(cluster.node_mut(3).daemon().is_running());
-    cluster.node_mut(3).mend_state(StateFault::Full);
+    cluster.node_mut(3).fix_state(StateFault::Full);
     assert!(info_when(&mut watch, |info| info.expected == 5).quorate);
     cluster.node(3).wait_log("the state directory can be written again");
 }

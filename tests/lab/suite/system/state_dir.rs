@@ -74,7 +74,7 @@ fn time_changes(fault: StateFault, reason: &str) -> Vec<Duration> {
     assert_eq!(lines.len(), 1, "{lines:#?}");
     assert!(lines[0].contains("/state") && lines[0].contains("a restart is not needed"), "{}", lines[0]);
 
-    cluster.node_mut(3).mend_state(fault);
+    cluster.node_mut(3).fix_state(fault);
     cluster.node(3).wait_log("the state directory can be written again");
     clients.iter().for_each(assert_no_ring_twice);
     took
@@ -92,7 +92,7 @@ fn a_daemon_starts_into_its_cluster_whatever_is_wrong_with_its_state_directory()
         client.wait_for_last_ring(&[1, 2, 3]);
         cluster.node_mut(3).wait_ready();
         cluster.node(3).wait_log("a restart is not needed");
-        cluster.node_mut(3).mend_state(fault);
+        cluster.node_mut(3).fix_state(fault);
         cluster.node(3).wait_log("the state directory can be written again");
         assert_no_ring_twice(&client);
     }

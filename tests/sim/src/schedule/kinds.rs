@@ -223,7 +223,7 @@ fn nested(rng: &mut Rng, scope: &Scope) -> Script {
     let mut script = vec![(Duration::ZERO, divide(rng))];
     let mut at = scope.token + rng.duration(Duration::ZERO..Duration::from_millis(30));
     for _ in 0..rng.range(1..5) {
-        script.push((at, Action::Mend));
+        script.push((at, Action::Fix));
         if rng.chance(700) {
             script.push((at, divide(rng)));
         } else {

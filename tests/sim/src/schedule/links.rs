@@ -13,7 +13,7 @@ pub fn spread(rng: &mut Rng, schedule: &mut Vec<Timed>, links: usize, busy: Dura
     let only = rng.chance(500).then(|| rng.index(links));
     for timed in &mut *schedule {
         // What ends a fault must reach the link that has it.
-        let ends = matches!(timed.action, Action::Rejoin { .. } | Action::Mend);
+        let ends = matches!(timed.action, Action::Rejoin { .. } | Action::Fix);
         let link = only.or_else(|| (!ends && rng.chance(ONE_LINK)).then(|| rng.index(links)));
         if let Some(link) = link {
             timed.action = timed.action.clone().on_link(link);
@@ -23,7 +23,7 @@ pub fn spread(rng: &mut Rng, schedule: &mut Vec<Timed>, links: usize, busy: Dura
     while at < busy {
         let (link, lasts) = (only.unwrap_or_else(|| rng.index(links)), rng.duration(OUTAGE));
         schedule.push(Timed { at, action: Action::SwitchFails.on_link(link) });
-        schedule.push(Timed { at: at + lasts, action: Action::Mend.on_link(link) });
+        schedule.push(Timed { at: at + lasts, action: Action::Fix.on_link(link) });
         at += lasts + rng.duration(CALM);
     }
     schedule.sort_by_key(|timed| timed.at);

@@ -108,7 +108,7 @@ impl<M: Machine> World<M> {
     }
 
     /// Disks that hang complete their pending writes.
-    pub fn mend_disks(&mut self) {
+    pub fn fix_disks(&mut self) {
         for index in 0..self.nodes.len() {
             let node = &mut self.nodes[index];
             if node.disk_free == Instant::NEVER {

@@ -39,7 +39,7 @@ impl<M: Machine> World<M> {
             | Action::Isolate { .. }
             | Action::Rejoin { .. }
             | Action::SwitchFails
-            | Action::Mend
+            | Action::Fix
             | Action::Everywhere { .. }
             | Action::Path { .. }
             | Action::From { .. }
@@ -50,7 +50,7 @@ impl<M: Machine> World<M> {
             Action::OnLink { link, action } => self.strike_link(link, &action),
             Action::Heal => {
                 self.heal();
-                self.mend_disks();
+                self.fix_disks();
                 self.start_all();
             }
             Action::Crash { node } => self.stop(node, End::Crashed),
@@ -122,10 +122,10 @@ impl<M: Machine> World<M> {
                 pairs().filter(|(a, b)| *a == node || *b == node).for_each(|(a, b)| network.cut(a, b));
             }
             Action::Rejoin { node } => {
-                pairs().filter(|(a, b)| *a == node || *b == node).for_each(|(a, b)| network.mend(a, b));
+                pairs().filter(|(a, b)| *a == node || *b == node).for_each(|(a, b)| network.fix(a, b));
             }
             Action::SwitchFails => pairs().for_each(|(a, b)| network.cut(a, b)),
-            Action::Mend => pairs().for_each(|(a, b)| network.mend(a, b)),
+            Action::Fix => pairs().for_each(|(a, b)| network.fix(a, b)),
             Action::Everywhere { trouble } => network.set_base(base.troubled(trouble)),
             Action::Path { from, to, trouble } => network.set_path(from, to, base.troubled(trouble)),
             Action::From { node, trouble } => {
@@ -176,7 +176,7 @@ impl<M: Machine> World<M> {
             Action::OnLink { ref action, .. } => self.concerns_existing_nodes(action),
             Action::Divide { .. }
             | Action::SwitchFails
-            | Action::Mend
+            | Action::Fix
             | Action::Heal
             | Action::Everywhere { .. }
             | Action::Replay { .. }

@@ -1,4 +1,4 @@
-//! Finds out what limits the throughput: packets that are lost, an interface, a processor, or the latency.
+//! Finds out what limits the throughput: packets that are lost, an interface, a CPU, or the latency.
 
 use std::{collections::BTreeMap, fmt, fs, path::Path, time::Instant};
 
@@ -15,8 +15,8 @@ pub(super) enum Limit {
     Losses(f64),
     /// An interface of this node sends nearly as fast as it can. With its speed in Mb/s.
     Interface { name: String, mbit: u64 },
-    /// The daemon of a node has no more processor time. With the share that it uses of one processor, in percent.
-    Processor { node: String, percent: u64 },
+    /// The daemon of a node has no more CPU time. With the share that it uses of one CPU, in percent.
+    Cpu { node: String, percent: u64 },
     /// The measurement had to wait because of its share of the window, in percent. More may help, or not.
     Share(u32),
     /// None of these: messages wait for the token.
@@ -30,8 +30,8 @@ struct Observed {
     resent: u64,
     /// Name, speed in Mb/s, and the share of it in use.
     interfaces: Vec<(String, u64, f64)>,
-    /// The share of one processor that each daemon has used.
-    processors: Vec<(String, f64)>,
+    /// The share of one CPU that each daemon has used.
+    cpus: Vec<(String, f64)>,
     streamed: Streamed,
     share: u32,
 }
@@ -44,14 +44,14 @@ pub(super) struct Meter {
     daemons: BTreeMap<u32, Used>,
 }
 
-/// Processor time of a daemon, and the time of its clock.
+/// CPU time of a daemon, and the time of its clock.
 #[derive(Clone, Copy, Debug)]
 struct Used {
     cpu_ms: u64,
     clock_ms: u64,
 }
 
-/// Above this share, an interface or a processor is the limit.
+/// Above this share, an interface or a CPU is the limit.
 const BUSY: f64 = 0.85;
 
 /// Above this share, losses are the limit: each of them costs a rotation of the token.
@@ -72,7 +72,7 @@ impl Meter {
             let bytes = bytes.checked_sub(*self.sent.get(&name)?)?;
             Some((name, mbit, bytes as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64()))
         });
-        let processors = daemons.into_iter().filter_map(|(node, now)| {
+        let cpus = daemons.into_iter().filter_map(|(node, now)| {
             let before = self.daemons.get(&node)?;
             let time = now.clock_ms.checked_sub(before.clock_ms).filter(|time| *time > 0)?;
             let share = now.cpu_ms.checked_sub(before.cpu_ms)? as f64 / time as f64;
@@ -82,7 +82,7 @@ impl Meter {
             frames: sample.ring.frames.saturating_sub(self.sample.ring.frames),
             resent: sample.ring.resent.saturating_sub(self.sample.ring.resent),
             interfaces: interfaces.collect(),
-            processors: processors.collect(),
+            cpus: cpus.collect(),
             streamed: *streamed,
             share,
         };
@@ -99,9 +99,9 @@ impl Observed {
         if let Some((name, mbit, _)) = self.interfaces.iter().find(|(_, _, share)| *share > BUSY) {
             return Limit::Interface { name: name.clone(), mbit: *mbit };
         }
-        let busiest = self.processors.iter().max_by(|one, other| one.1.total_cmp(&other.1));
+        let busiest = self.cpus.iter().max_by(|one, other| one.1.total_cmp(&other.1));
         if let Some((node, share)) = busiest.filter(|(_, share)| *share > BUSY) {
-            return Limit::Processor { node: node.clone(), percent: (share * 100.0).round() as u64 };
+            return Limit::Cpu { node: node.clone(), percent: (share * 100.0).round() as u64 };
         }
         if self.share < 100 && self.streamed.held_by_share > self.streamed.held_by_daemon {
             return Limit::Share(self.share);
@@ -116,7 +116,7 @@ impl Limit {
         match self {
             Self::Losses(_) => "losses",
             Self::Interface { .. } => "interface",
-            Self::Processor { .. } => "processor",
+            Self::Cpu { .. } => "cpu",
             Self::Share(_) => "share",
             Self::Latency => "latency",
         }
@@ -132,8 +132,8 @@ impl fmt::Display for Limit {
             Self::Interface { name, mbit } => {
                 write!(f, "the interface {name} of this node, with {mbit} Mb/s")
             }
-            Self::Processor { node, percent } => {
-                write!(f, "the daemon of {node}, which used {percent} % of a processor")
+            Self::Cpu { node, percent } => {
+                write!(f, "the daemon of {node}, which used {percent} % of a CPU")
             }
             Self::Share(share) => {
                 write!(
@@ -146,7 +146,7 @@ impl fmt::Display for Limit {
     }
 }
 
-/// Processor time of all daemons. Nodes that do not report it are left out.
+/// CPU time of all daemons. Nodes that do not report it are left out.
 fn used(daemon: &Daemon) -> Result<BTreeMap<u32, Used>, Failure> {
     let reports = doctor::reports(&daemon.cfg()?, &daemon.cmap()?)?;
     let used = |(node, facts): (u32, doctor::Facts)| {
@@ -185,9 +185,9 @@ mod tests {
         let observed = Observed { streamed: held, ..observed };
         assert_eq!(observed.limit(), Limit::Share(50));
         assert_eq!(Observed { share: 100, ..observed.clone() }.limit(), Limit::Latency);
-        let processors = vec![("node 1".to_owned(), 0.5), ("node 2".to_owned(), 0.97)];
-        let observed = Observed { processors, ..observed };
-        assert_eq!(observed.limit(), Limit::Processor { node: "node 2".to_owned(), percent: 97 });
+        let cpus = vec![("node 1".to_owned(), 0.5), ("node 2".to_owned(), 0.97)];
+        let observed = Observed { cpus, ..observed };
+        assert_eq!(observed.limit(), Limit::Cpu { node: "node 2".to_owned(), percent: 97 });
         let interfaces = vec![("eth0".to_owned(), 1_000, 0.93)];
         let observed = Observed { interfaces, ..observed };
         assert_eq!(observed.limit(), Limit::Interface { name: "eth0".to_owned(), mbit: 1_000 });

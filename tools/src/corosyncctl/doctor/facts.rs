@@ -8,7 +8,7 @@ pub(crate) struct Facts {
     pub(crate) version: Option<String>,
     /// Milliseconds since 1970. All nodes have read their clocks at nearly the same moment.
     pub(crate) clock_ms: Option<u64>,
-    /// Processor time of the daemon since its start.
+    /// CPU time of the daemon since its start.
     pub(crate) cpu_ms: Option<u64>,
     pub(super) token_ms: Option<u64>,
     /// The longest round trip to another node.

@@ -1,4 +1,4 @@
-//! A fault or a danger, with the command that mends it.
+//! A fault or a danger, with the command that fixes it.
 
 use std::collections::BTreeSet;
 
