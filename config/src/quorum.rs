@@ -85,9 +85,9 @@ impl Checker<'_> {
         let votes: BTreeMap<NodeId, u32> =
             self.cluster.nodes.iter().map(|node| (node.node, node.votes)).collect();
         Some(QuorumSettings {
-            expected_votes: settings.electorate.expected,
+            expected_votes: settings.voter_set.expected,
             votes,
-            two_node: settings.electorate.two_node,
+            two_node: settings.voter_set.two_node,
             wait_for_all: settings.wait_for_all,
             last_man_standing: settings.last_man_standing.is_some(),
             last_man_standing_window: milliseconds(&self.section.integer("last_man_standing_window")),
@@ -288,8 +288,8 @@ impl Checker<'_> {
 
     /// Reports numbers of votes with which the cluster could never be quorate.
     fn reachable(&mut self, settings: &votes::Settings, options: &Options) {
-        let expected = settings.electorate.expected;
-        let total = settings.electorate.total() + settings.device.map_or(0, |device| device.votes);
+        let expected = settings.voter_set.expected;
+        let total = settings.voter_set.total() + settings.device.map_or(0, |device| device.votes);
         let majority = expected / 2 + 1;
         let remedy = format!("remove expected_votes, or set it to {total}");
         let Some(place) = self.place("expected_votes").filter(|_| expected > total) else { return };

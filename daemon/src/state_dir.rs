@@ -11,13 +11,13 @@
 //! read-only, damaged or does not respond, the node still joins its cluster: `protocol/src/ring/commit.rs` describes
 //! what then keeps ring ids unique, and `votes` how vote changes wait until they are stored.
 
-mod ballots;
 #[cfg(test)]
 mod crash;
 mod disk;
 mod health;
 mod record;
 mod store;
+mod vote_reports;
 
 use std::{
     io,
@@ -30,9 +30,9 @@ use votes::StoredVotes;
 
 pub(crate) use self::store::Store;
 use self::{
-    ballots::Ballots,
     disk::{Directory, Disk},
     record::{Record, RecordError},
+    vote_reports::VoteReports,
 };
 
 /// Distance between the mark on disk and the ring sequence for which it was written.
@@ -160,22 +160,22 @@ impl<D: Disk> StateDir<D> {
 
     /// Reads the votes. Blocks until the disk responds.
     pub(crate) fn load_votes(&self) -> LoadedVotes {
-        let bytes = match self.disk.read(&self.votes_name(), ballots::BYTES_MAX as u64 + 1) {
+        let bytes = match self.disk.read(&self.votes_name(), vote_reports::BYTES_MAX as u64 + 1) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return LoadedVotes::Missing,
             Err(error) => return LoadedVotes::Unusable(Unusable::Unreadable(error.kind())),
         };
-        match Ballots::decode(&bytes) {
-            Ok(ballots) if ballots.node == self.node => LoadedVotes::Stored(ballots.votes),
-            Ok(ballots) => LoadedVotes::Unusable(Unusable::Foreign(ballots.node)),
+        match VoteReports::decode(&bytes) {
+            Ok(vote_reports) if vote_reports.node == self.node => LoadedVotes::Stored(vote_reports.votes),
+            Ok(vote_reports) => LoadedVotes::Unusable(Unusable::Foreign(vote_reports.node)),
             Err(error) => LoadedVotes::Unusable(error.into()),
         }
     }
 
     /// Writes the votes to stable storage, with the same guarantees as [`store`](Self::store).
     pub(crate) fn store_votes(&self, votes: &StoredVotes) -> io::Result<()> {
-        let ballots = Ballots { node: self.node, votes: votes.clone() };
-        self.replace(&self.votes_name(), ballots.encode().as_bytes())
+        let vote_reports = VoteReports { node: self.node, votes: votes.clone() };
+        self.replace(&self.votes_name(), vote_reports.encode().as_bytes())
     }
 
     /// Writes a small file to stable storage, and removes it. Blocks until the disk responds.

@@ -7,9 +7,9 @@ pub use crate::{
     sync::fuzzing::sync_message,
 };
 
-/// Decodes `ballot` and `change`, and applies the change to the ballot.
-pub fn votes(ballot: &[u8], change: &[u8]) {
-    crate::votequorum::fuzzing::change(crate::votequorum::fuzzing::part(ballot), change);
+/// Decodes `vote_report` and `change`, and applies the change to the vote report.
+pub fn votes(vote_report: &[u8], change: &[u8]) {
+    crate::votequorum::fuzzing::change(crate::votequorum::fuzzing::part(vote_report), change);
 }
 
 /// Decodes an ordered message of the cpg service. If that succeeds, encoding it again must give the same bytes.

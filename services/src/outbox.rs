@@ -5,7 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use bytes::Bytes;
 use ipc::message::{ClientId, Reply};
 use protocol::ring::{Class, Guarantee};
-use votes::Electorate;
+use votes::VoterSet;
 
 use crate::{
     cfg::ExpectedPause,
@@ -95,8 +95,8 @@ pub(crate) struct Outbox {
     pub(crate) leave: bool,
     /// Settings that are in force from now on.
     pub(crate) reconfigure: Option<Box<ExecutiveSettings>>,
-    /// The electorate of a configuration file that is applied when some nodes have stopped.
-    pub(crate) postponed: Option<Arc<Electorate>>,
+    /// The voter set of a configuration file that is applied when some nodes have stopped.
+    pub(crate) postponed: Option<Arc<VoterSet>>,
     /// The members wait for one of them from now on, or no longer.
     pub(crate) pause: Option<ExpectedPause>,
     /// Clients that were disconnected. The server reports nothing more of them, so the node must forget them itself.

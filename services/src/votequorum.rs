@@ -1,6 +1,6 @@
 //! The votequorum service: whether the configuration has quorum, and how clients learn of it.
 //!
-//! The crate [`votes`] counts. This service exchanges ballots in the sync and changes of votes in the total order, and
+//! The crate [`votes`] counts. This service exchanges vote reports in the sync and changes of votes in the total order, and
 //! answers and notifies programs. [`lease`] says how long a verdict is valid, [`holders`] when a new one may be
 //! announced.
 
@@ -34,7 +34,9 @@ use protocol::{
     wire::Stake,
 };
 use tracing::{debug, info, warn};
-use votes::{Ballot, Change, DeviceSettings, Effectiveness, Electorate, Node, Reason, Settings, VoteHistory};
+use votes::{
+    Change, DeviceSettings, Effectiveness, Node, Reason, Settings, VoteHistory, VoteReport, VoterSet,
+};
 
 use self::{
     device::LocalDevice,
@@ -66,14 +68,14 @@ pub(crate) struct Votequorum {
     staged: BTreeMap<NodeId, (SyncPart, Instant)>,
     holders: LeaseHolders,
     /// Every node ever seen.
-    seen: BTreeMap<u32, (NodeState, Ballot)>,
+    seen: BTreeMap<u32, (NodeState, VoteReport)>,
     /// The devices that nodes have registered.
     names: BTreeMap<NodeId, DeviceName>,
     /// Connected programs; with a context, if they track changes.
     clients: BTreeMap<ClientId, Option<u64>>,
     /// When `last_man_standing` lowers the expected votes, unless the configuration changes before.
     window: Option<Instant>,
-    /// The number of the last electorate that this node has proposed in this configuration.
+    /// The number of the last voter set that this node has proposed in this configuration.
     proposed: Option<u64>,
     /// The last verdict, be it announced or not.
     quorate: Option<bool>,
@@ -197,8 +199,8 @@ impl Votequorum {
     ) -> Bytes {
         if self.configuration.installed.replace(*ring).is_none() {
             // They differ if a changed file is applied later.
-            let electorates = [&self.node.settings().electorate, &self.node.own().electorate];
-            let voters = electorates.into_iter().flat_map(|electorate| electorate.voters());
+            let voter_sets = [&self.node.settings().voter_set, &self.node.own().voter_set];
+            let voters = voter_sets.into_iter().flat_map(|voter_set| voter_set.voters());
             let others = voters.filter(|voter| voter.node != self.this.get());
             let until = now + lease::with_margin(self.longest_lease());
             self.holders.assume(others.filter_map(|voter| NodeId::new(voter.node)), until);
@@ -210,23 +212,23 @@ impl Votequorum {
         self.lease.set_device_wait(lease::device_wait(self.node.settings()));
         self.store_longer_lease(out);
         self.device.ask_again();
-        let ballot = Ballot { device: self.device.state(), ..self.node.ballot() };
+        let vote_report = VoteReport { device: self.device.state(), ..self.node.vote_report() };
         let device = self.device.name().cloned();
         let view = self.quorate_in(now);
-        SyncPart { ballot, lease: self.lease.length(), lease_holders, view, device }.encode()
+        SyncPart { vote_report, lease: self.lease.length(), lease_holders, view, device }.encode()
     }
 
     /// A member's part of the sync has come.
     pub(crate) fn stage(&mut self, now: Instant, sender: NodeId, data: &[u8]) {
         match SyncPart::decode(data) {
-            Ok(part) if part.ballot.node == sender.get() => {
+            Ok(part) if part.vote_report.node == sender.get() => {
                 self.holders.set_length(sender, part.lease);
                 self.staged.insert(sender, (part, now));
             }
             Ok(part) => {
-                warn!(node = %sender, claimed = part.ballot.node, "ballot of another node dropped");
+                warn!(node = %sender, claimed = part.vote_report.node, "vote report of another node dropped");
             }
-            Err(error) => warn!(node = %sender, %error, "ballot dropped"),
+            Err(error) => warn!(node = %sender, %error, "vote report dropped"),
         }
     }
 
@@ -243,7 +245,7 @@ impl Votequorum {
             .iter()
             .filter_map(|(node, (part, _))| part.device.clone().map(|name| (*node, name)))
             .collect();
-        self.node.assemble(staged.into_values().map(|(part, _)| part.ballot).collect());
+        self.node.assemble(staged.into_values().map(|(part, _)| part.vote_report).collect());
         self.proposed = None;
         self.quorate = None;
         self.record.begin();
@@ -282,9 +284,9 @@ impl Votequorum {
             *state = NodeState::Dead;
         }
         let members = self.node.assembly().map_or(&[][..], |assembly| assembly.members());
-        for ballot in members {
-            let state = if ballot.leaving { NodeState::Leaving } else { NodeState::Member };
-            self.seen.insert(ballot.node, (state, ballot.clone()));
+        for vote_report in members {
+            let state = if vote_report.leaving { NodeState::Leaving } else { NodeState::Member };
+            self.seen.insert(vote_report.node, (state, vote_report.clone()));
         }
     }
 
@@ -364,8 +366,8 @@ impl Votequorum {
         self.holders.expect_length(lease::length_for(token_timeout));
     }
 
-    /// The configuration file on this node has another electorate now, and is applied when some nodes have stopped.
-    pub(crate) fn postpone(&mut self, listed: &Electorate, out: &mut Outbox) {
+    /// The configuration file on this node has another voter set now, and is applied when some nodes have stopped.
+    pub(crate) fn postpone(&mut self, listed: &VoterSet, out: &mut Outbox) {
         self.node.postpone(listed);
         self.store_votes(out);
         if let Some(change) = self.node.removal() {
@@ -441,7 +443,7 @@ impl Votequorum {
 
 /// What follows from a change of votes.
 impl Votequorum {
-    /// The votes may have changed: judges again, notifies programs, and proposes a new electorate if one is due.
+    /// The votes may have changed: judges again, notifies programs, and proposes a new voter set if one is due.
     fn settle(&mut self, now: Instant, out: &mut Outbox) {
         let Some(assembly) = self.node.assembly() else { return };
         let (verdict, pending) = (assembly.verdict(), assembly.is_pending());
@@ -572,18 +574,18 @@ impl Votequorum {
     pub(crate) fn stake(&self) -> Stake {
         let own = self.node.own();
         let verdict = self.node.assembly().map(votes::Assembly::verdict);
-        let expected = verdict.map_or(0, |verdict| verdict.expected).max(own.electorate.expected);
+        let expected = verdict.map_or(0, |verdict| verdict.expected).max(own.voter_set.expected);
         let expected = u64::from(expected);
         // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring seems to have quorum
         // that has none.
         let scale = (2 * expected).div_ceil(u16::MAX.into()).max(1);
         let fit = |halves: u64| u16::try_from(halves).unwrap_or(u16::MAX);
         let halves = |votes: u32| fit(2 * u64::from(votes) / scale);
-        let decides = own.electorate.tie_breaker_node() == Some(own.node);
+        let decides = own.voter_set.tie_breaker_node() == Some(own.node);
         let device = if own.device.registered && own.device.alive { own.device.votes } else { 0 };
         let needed = if own.is_waiting { 2 * expected } else { expected + 1 };
         Stake {
-            votes: halves(own.electorate.votes(own.node).unwrap_or(0)).saturating_add(decides.into()),
+            votes: halves(own.voter_set.votes(own.node).unwrap_or(0)).saturating_add(decides.into()),
             device: halves(device),
             needed: fit(needed.div_ceil(scale)),
         }
@@ -618,8 +620,10 @@ impl Votequorum {
 
     /// All nodes ever seen, and the device if one is registered here.
     fn entries(&self) -> Arc<[NodeEntry]> {
-        let node =
-            |(nodeid, (state, _)): (&u32, &(NodeState, Ballot))| NodeEntry { nodeid: *nodeid, state: *state };
+        let node = |(nodeid, (state, _)): (&u32, &(NodeState, VoteReport))| NodeEntry {
+            nodeid: *nodeid,
+            state: *state,
+        };
         let alive = self.device.state().alive;
         let state = if alive { NodeState::Member } else { NodeState::Dead };
         let device = self.device.name().map(|_| NodeEntry { nodeid: 0, state });

@@ -1,8 +1,8 @@
-//! Computation of the verdict from the ballots.
+//! Computation of the verdict from the vote reports.
 
 use std::{fmt, sync::Arc};
 
-use crate::{Ballot, Electorate};
+use crate::{VoteReport, VoterSet};
 
 /// Whether the members that are present have quorum, and why.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -96,36 +96,42 @@ impl fmt::Display for Reason {
 
 /// Computes the verdict for the members that are present.
 ///
-/// Every member with the same ballots reaches the same verdict; the order of the ballots does not matter. If all
-/// ballots share one electorate, this takes a few nanoseconds for each ballot.
-pub fn judge(ballots: &[Ballot]) -> Verdict {
-    let electorates = in_force(ballots);
+/// Every member with the same vote reports reaches the same verdict; the order of the vote reports does not matter. If all
+/// vote reports share one voter set, this takes a few nanoseconds for each vote report.
+pub fn judge(vote_reports: &[VoteReport]) -> Verdict {
+    let voter_sets = in_force(vote_reports);
     let counts: Vec<Count<'_>> =
-        electorates.iter().map(|electorate| Count::of(electorate, ballots)).collect();
-    let casts = device_votes(ballots);
-    let verdict = decide(ballots, &counts, casts);
+        voter_sets.iter().map(|voter_set| Count::of(voter_set, vote_reports)).collect();
+    let casts = device_votes(vote_reports);
+    let verdict = decide(vote_reports, &counts, casts);
     if verdict.is_quorate() || casts.is_some() {
         return verdict;
     }
-    let with_device =
-        ballots.iter().filter(|ballot| ballot.device.registered).map(|ballot| ballot.device.votes);
+    let with_device = vote_reports
+        .iter()
+        .filter(|vote_report| vote_report.device.registered)
+        .map(|vote_report| vote_report.device.votes);
     let Some(votes) = with_device.min() else { return verdict };
-    let master = ballots.iter().any(|ballot| ballot.device.registered && ballot.device.master_wins);
+    let master = vote_reports
+        .iter()
+        .any(|vote_report| vote_report.device.registered && vote_report.device.master_wins);
     let assumed = Cast { votes, master };
-    Verdict { device_decides: decide(ballots, &counts, Some(assumed)).is_quorate(), ..verdict }
+    Verdict { device_decides: decide(vote_reports, &counts, Some(assumed)).is_quorate(), ..verdict }
 }
 
-/// The electorates in which quorum requires a majority, ascending. These are the electorates in force with the highest
+/// The voter sets in which quorum requires a majority, ascending. These are the voter sets in force with the highest
 /// number, and all pending ones that may have replaced them.
-pub(crate) fn in_force(ballots: &[Ballot]) -> Vec<Arc<Electorate>> {
-    let mut found: Vec<Arc<Electorate>> = Vec::new();
-    let Some(latest) = ballots.iter().map(|ballot| ballot.electorate.number).max() else { return found };
-    for ballot in ballots {
-        let own = std::iter::once(&ballot.electorate);
-        for electorate in own.chain(&ballot.pending).filter(|electorate| electorate.number >= latest) {
-            let same = |other: &Arc<Electorate>| Arc::ptr_eq(other, electorate) || other == electorate;
+pub(crate) fn in_force(vote_reports: &[VoteReport]) -> Vec<Arc<VoterSet>> {
+    let mut found: Vec<Arc<VoterSet>> = Vec::new();
+    let Some(latest) = vote_reports.iter().map(|vote_report| vote_report.voter_set.number).max() else {
+        return found;
+    };
+    for vote_report in vote_reports {
+        let own = std::iter::once(&vote_report.voter_set);
+        for voter_set in own.chain(&vote_report.pending).filter(|voter_set| voter_set.number >= latest) {
+            let same = |other: &Arc<VoterSet>| Arc::ptr_eq(other, voter_set) || other == voter_set;
             if !found.iter().any(same) {
-                found.push(Arc::clone(electorate));
+                found.push(Arc::clone(voter_set));
             }
         }
     }
@@ -143,15 +149,20 @@ struct Cast {
 
 /// The device's votes. They count once, however many members the device has informed. If members are configured with
 /// different numbers, the smallest one counts.
-fn device_votes(ballots: &[Ballot]) -> Option<Cast> {
-    let casting = || ballots.iter().map(|ballot| ballot.device).filter(|device| device.alive && device.casts);
+fn device_votes(vote_reports: &[VoteReport]) -> Option<Cast> {
+    let casting = || {
+        vote_reports
+            .iter()
+            .map(|vote_report| vote_report.device)
+            .filter(|device| device.alive && device.casts)
+    };
     let votes = casting().map(|device| device.votes).min()?;
     Some(Cast { votes, master: casting().any(|device| device.master_wins) })
 }
 
-/// The votes that are present, counted by one electorate.
+/// The votes that are present, counted by one voter set.
 struct Count<'a> {
-    electorate: &'a Electorate,
+    voter_set: &'a VoterSet,
     /// Votes of all members that are present.
     present: u32,
     /// Votes of the members whose votes count even if nodes are missing.
@@ -161,20 +172,20 @@ struct Count<'a> {
 }
 
 impl<'a> Count<'a> {
-    fn of(electorate: &'a Electorate, ballots: &[Ballot]) -> Self {
+    fn of(voter_set: &'a VoterSet, vote_reports: &[VoteReport]) -> Self {
         let (mut present, mut counted, mut device) = (0u32, 0u32, 0);
-        for ballot in ballots {
-            let votes = electorate.votes(ballot.node).unwrap_or(0);
+        for vote_report in vote_reports {
+            let votes = voter_set.votes(vote_report.node).unwrap_or(0);
             present = present.saturating_add(votes);
-            if !ballot.history_lost {
+            if !vote_report.history_lost {
                 counted = counted.saturating_add(votes);
             }
-            if ballot.device.registered {
-                device = device.max(ballot.device.votes);
+            if vote_report.device.registered {
+                device = device.max(vote_report.device.votes);
             }
         }
-        let expected = electorate.expected.max(present.saturating_add(device));
-        Self { electorate, present, counted, expected }
+        let expected = voter_set.expected.max(present.saturating_add(device));
+        Self { voter_set, present, counted, expected }
     }
 
     /// The votes that quorum requires: more than half.
@@ -183,31 +194,33 @@ impl<'a> Count<'a> {
     }
 }
 
-fn decide(ballots: &[Ballot], counts: &[Count<'_>], cast: Option<Cast>) -> Verdict {
+fn decide(vote_reports: &[VoteReport], counts: &[Count<'_>], cast: Option<Cast>) -> Verdict {
     let device = cast.map_or(0, |cast| cast.votes);
     let missing = |count: &Count<'_>| count.expected.saturating_sub(count.present.saturating_add(device));
     // If all nodes are present, there is no other partition. So even members with lost history count.
     let all = counts.iter().all(|count| missing(count) == 0);
-    let waiting = ballots.iter().any(|ballot| ballot.is_waiting);
-    // Nodes that the latest electorate lacks are not awaited, if no other nodes can have a majority.
-    let latest = counts.iter().max_by_key(|count| count.electorate.number);
+    let waiting = vote_reports.iter().any(|vote_report| vote_report.is_waiting);
+    // Nodes that the latest voter set lacks are not awaited, if no other nodes can have a majority.
+    let latest = counts.iter().max_by_key(|count| count.voter_set.number);
     let all_stay = latest.is_some_and(|count| missing(count) == 0)
         && counts.iter().all(|count| count.counted.saturating_add(device) >= count.quorum());
-    let released = all || all_stay || ballots.iter().any(|ballot| ballot.quorate && !ballot.is_waiting);
-    let are_two = ballots.len() <= 2;
+    let released = all
+        || all_stay
+        || vote_reports.iter().any(|vote_report| vote_report.quorate && !vote_report.is_waiting);
+    let are_two = vote_reports.len() <= 2;
 
     let mut verdict: Option<Verdict> = None;
     for count in counts {
         let votes = if all { count.present } else { count.counted };
         let total = votes.saturating_add(device);
         let half = u64::from(total) * 2 == u64::from(count.expected);
-        // Without a rule and without a device, an electorate gives no quorum to the other half. So a rule that an operator has
+        // Without a rule and without a device, a voter set gives no quorum to the other half. So a rule that an operator has
         // just added counts at once, even if the other half is dead and cannot agree.
         let rules = match latest {
-            Some(latest) if half && count.electorate.is_undecided_by_halves() => latest.electorate,
-            _ => count.electorate,
+            Some(latest) if half && count.voter_set.is_undecided_by_halves() => latest.voter_set,
+            _ => count.voter_set,
         };
-        let two_node = are_two && rules.two_node && count.electorate.voters().len() == 2;
+        let two_node = are_two && rules.two_node && count.voter_set.voters().len() == 2;
         let quorum = if two_node { 1 } else { count.quorum() };
         let reason = if waiting && !released {
             Reason::WaitingForAll { missing: missing(count) }
@@ -217,7 +230,7 @@ fn decide(ballots: &[Ballot], counts: &[Count<'_>], cast: Option<Cast>) -> Verdi
             Reason::Master
         } else {
             let rule = rules.tie_breaker.as_ref().filter(|_| half);
-            let tie = rule.map(|rule| tie(rule.holder(count.electorate), ballots, all));
+            let tie = rule.map(|rule| tie(rule.holder(count.voter_set), vote_reports, all));
             tie.unwrap_or(Reason::TooFew { missing: quorum - total })
         };
         let next = Verdict { reason, expected: count.expected, total, quorum, device_decides: false };
@@ -239,9 +252,13 @@ fn rank(reason: Reason) -> u8 {
 }
 
 /// The result if exactly half of the votes are present. Both halves select the same `holder`, because it follows from the
-/// electorate.
-fn tie(holder: Option<u32>, ballots: &[Ballot], all: bool) -> Reason {
-    let here = |holder| ballots.iter().any(|ballot| ballot.node == holder && (all || !ballot.history_lost));
+/// voter set.
+fn tie(holder: Option<u32>, vote_reports: &[VoteReport], all: bool) -> Reason {
+    let here = |holder| {
+        vote_reports
+            .iter()
+            .any(|vote_report| vote_report.node == holder && (all || !vote_report.history_lost))
+    };
     match holder {
         Some(holder) if here(holder) => Reason::TieWon { holder },
         holder => Reason::TieLost { holder },

@@ -3,20 +3,20 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
-    Assembly, Ballot, Change, Device, Effectiveness, Electorate, Refusal, Settings, Verdict,
+    Assembly, Change, Device, Effectiveness, Refusal, Settings, Verdict, VoteReport, VoterSet,
     assembly::reconfigure,
 };
 
 /// One node's state of votes.
 ///
-/// The node sends its [`ballot`](Self::ballot) to all members of a new configuration. When all members have all
-/// ballots, [`assemble`](Self::assemble) computes the verdict. Then [`apply`](Self::apply) handles changes in the total
-/// order. So all members of one configuration have the same ballots and reach the same verdict. If the exchange of
-/// ballots is aborted, `assemble` is not called.
+/// The node sends its [`vote_report`](Self::vote_report) to all members of a new configuration. When all members have all
+/// vote reports, [`assemble`](Self::assemble) computes the verdict. Then [`apply`](Self::apply) handles changes in the total
+/// order. So all members of one configuration have the same vote reports and reach the same verdict. If the exchange of
+/// vote reports is aborted, `assemble` is not called.
 #[derive(Clone, Debug)]
 pub struct Node {
     settings: Settings,
-    own: Ballot,
+    own: VoteReport,
     /// The last configuration for which [`assemble`](Self::assemble) was called.
     assembly: Option<Assembly>,
     /// Nodes that announced their leave and have not been present since.
@@ -25,8 +25,8 @@ pub struct Node {
     unannounced: Option<Change>,
     /// The highest number of expected votes so far.
     expected_max: u32,
-    /// The electorate of the configuration file that was applied last.
-    listed: Arc<Electorate>,
+    /// The voter set of the configuration file that was applied last.
+    listed: Arc<VoterSet>,
     /// A changed file that is applied when some nodes have stopped.
     postponed: Option<Box<Postponed>>,
     /// The node has started with such a file. Perhaps no other node remembers that a reload is due.
@@ -35,16 +35,16 @@ pub struct Node {
     has_requested: bool,
 }
 
-/// The votes that a node finds on its disk when it starts. A new electorate takes effect once every member has stored
-/// it. Then any majority of the old electorate contains a node that has the new one.
+/// The votes that a node finds on its disk when it starts. A new voter set takes effect once every member has stored
+/// it. Then any majority of the old voter set contains a node that has the new one.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct StoredVotes {
-    /// The electorate that was in force.
-    pub electorate: Electorate,
-    /// Electorates that may have replaced it.
-    pub pending: Vec<Electorate>,
-    /// The electorate of the configuration file that was applied last.
-    pub listed: Electorate,
+    /// The voter set that was in force.
+    pub voter_set: VoterSet,
+    /// Voter sets that may have replaced it.
+    pub pending: Vec<VoterSet>,
+    /// The voter set of the configuration file that was applied last.
+    pub listed: VoterSet,
     /// A changed file that is applied when some nodes have stopped.
     pub postponed: Option<Box<Postponed>>,
     /// The highest number of expected votes ever.
@@ -58,8 +58,8 @@ pub struct StoredVotes {
 /// have stopped. Until then the votes of before stay in force, also on nodes that start again with this file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Postponed {
-    /// The electorate of the file.
-    pub listed: Electorate,
+    /// The voter set of the file.
+    pub listed: VoterSet,
     /// Until then: whether the node waits for all nodes after a start.
     pub wait_for_all: bool,
     /// Until then: the votes of the quorum device; 0 if there is none.
@@ -84,7 +84,7 @@ pub enum VoteHistory {
 impl Node {
     /// A node that starts. It has no quorum before it is assembled, not even in a cluster of one node.
     pub fn new(mut settings: Settings, history: VoteHistory) -> Self {
-        let listed = &Arc::clone(&settings.electorate);
+        let listed = &Arc::clone(&settings.voter_set);
         let lost = history == VoteHistory::Unreadable;
         let votes = match history {
             VoteHistory::Stored(votes) => Some(votes),
@@ -93,8 +93,8 @@ impl Node {
         let expected_max = votes.as_ref().map_or(0, |votes| votes.expected_max);
         let mut wait_for_all = settings.wait_for_all;
         let (mut applied, mut postponed) = (Arc::clone(listed), None);
-        let (mut electorate, pending) = match votes {
-            Some(StoredVotes { electorate, pending, listed: before, postponed: Some(changed), .. })
+        let (mut voter_set, pending) = match votes {
+            Some(StoredVotes { voter_set, pending, listed: before, postponed: Some(changed), .. })
                 if changed.listed.has_votes_of(listed) =>
             {
                 wait_for_all = changed.wait_for_all;
@@ -103,35 +103,34 @@ impl Node {
                     (device.votes, device.master_wins) != (changed.device_votes, changed.master_wins)
                 });
                 (applied, postponed) = (Arc::new(before), Some(changed));
-                (electorate, pending)
+                (voter_set, pending)
             }
-            Some(votes) if votes.listed.is_like(listed) => (votes.electorate, votes.pending),
+            Some(votes) if votes.listed.is_like(listed) => (votes.voter_set, votes.pending),
             Some(votes) if votes.listed.has_votes_of(listed) => {
-                (votes.electorate.ruled_by(listed), votes.pending)
+                (votes.voter_set.ruled_by(listed), votes.pending)
             }
             // The file was changed while the node was down. The operator must make the same change on all nodes.
-            Some(votes) => (listed.numbered(votes.electorate.number), votes.pending),
-            None => (Electorate::clone(listed), Vec::new()),
+            Some(votes) => (listed.numbered(votes.voter_set.number), votes.pending),
+            None => (VoterSet::clone(listed), Vec::new()),
         };
-        // With these features the electorate may lack nodes that have left or were lost. The votes of this node count
-        // only when all nodes of the electorate are present. The highest value ever includes votes that are not in the
-        // electorate, so all would never be present.
+        // With these features the voter set may lack nodes that have left or were lost. The votes of this node count
+        // only when all nodes of the voter set are present. The highest value ever includes votes that are not in the
+        // voter set, so all would never be present.
         let shrinks = settings.last_man_standing.is_some() || settings.downscale_floor.is_some();
         if settings.expected_votes_tracking && !shrinks {
-            electorate = electorate.raised(expected_max);
+            voter_set = voter_set.raised(expected_max);
         }
         // A lower value set by an operator was meant for the nodes that were left then. It must not apply to a node
         // that starts.
         let device_votes = settings.device.map_or(0, |device| device.votes);
-        let whole =
-            |electorate: Electorate| electorate.raised(electorate.total().saturating_add(device_votes));
-        let electorate = whole(electorate);
+        let whole = |voter_set: VoterSet| voter_set.raised(voter_set.total().saturating_add(device_votes));
+        let voter_set = whole(voter_set);
         let pending = pending.into_iter().map(whole);
-        let own = Ballot {
+        let own = VoteReport {
             node: settings.node,
             votes: listed.votes(settings.node).unwrap_or(0),
-            electorate: Arc::new(electorate),
-            pending: pending.take(Ballot::PENDING_MAX).map(Arc::new).collect(),
+            voter_set: Arc::new(voter_set),
+            pending: pending.take(VoteReport::PENDING_MAX).map(Arc::new).collect(),
             quorate: false,
             is_waiting: wait_for_all,
             // The nodes that a postponed file lacks may never be present again.
@@ -164,8 +163,8 @@ impl Node {
         self.assembly.as_ref()
     }
 
-    /// The node's own ballot, as the other members have it.
-    pub fn own(&self) -> &Ballot {
+    /// The node's own vote report, as the other members have it.
+    pub fn own(&self) -> &VoteReport {
         &self.own
     }
 
@@ -176,31 +175,31 @@ impl Node {
 
     /// The votes to write to stable storage, with this `lease`.
     pub fn stored_votes(&self, lease: Duration) -> StoredVotes {
-        let ballot = self.ballot();
+        let vote_report = self.vote_report();
         StoredVotes {
-            electorate: Electorate::clone(&ballot.electorate),
-            pending: ballot.pending.iter().map(|electorate| Electorate::clone(electorate)).collect(),
-            listed: Electorate::clone(&self.listed),
+            voter_set: VoterSet::clone(&vote_report.voter_set),
+            pending: vote_report.pending.iter().map(|voter_set| VoterSet::clone(voter_set)).collect(),
+            listed: VoterSet::clone(&self.listed),
             postponed: self.postponed.clone(),
             expected_max: self.expected_max,
             lease,
         }
     }
 
-    /// The ballot for a new configuration. The device has not voted in that configuration yet.
-    pub fn ballot(&self) -> Ballot {
-        let mut ballot = self.own.clone();
+    /// The vote report for a new configuration. The device has not voted in that configuration yet.
+    pub fn vote_report(&self) -> VoteReport {
+        let mut vote_report = self.own.clone();
         if let Some(change) = &self.unannounced {
-            let electorates = self.assembly.as_ref().map(Assembly::electorates);
-            reconfigure(&mut ballot, change, &electorates.unwrap_or_default());
+            let voter_sets = self.assembly.as_ref().map(Assembly::voter_sets);
+            reconfigure(&mut vote_report, change, &voter_sets.unwrap_or_default());
         }
-        ballot.device = Device { polled: false, casts: false, ..ballot.device };
-        ballot
+        vote_report.device = Device { polled: false, casts: false, ..vote_report.device };
+        vote_report
     }
 
-    /// Computes the verdict from the ballots of all members. A member whose votes are unknown has no ballot.
-    pub fn assemble(&mut self, ballots: Vec<Ballot>) -> Verdict {
-        let assembly = Assembly::new(ballots);
+    /// Computes the verdict from the vote reports of all members. A member whose votes are unknown has no vote report.
+    pub fn assemble(&mut self, vote_reports: Vec<VoteReport>) -> Verdict {
+        let assembly = Assembly::new(vote_reports);
         self.unannounced = None;
         self.has_requested = false;
         self.gone.retain(|node| assembly.member(*node).is_none());
@@ -216,7 +215,7 @@ impl Node {
     /// The reason why it would be refused.
     pub fn check(&self, change: &Change) -> Result<(), Refusal> {
         let tracked = if self.settings.expected_votes_tracking { self.expected_max } else { 0 };
-        self.assembly.as_ref().ok_or(Refusal::NoBallots)?.check(change, tracked)
+        self.assembly.as_ref().ok_or(Refusal::NoVoteReports)?.check(change, tracked)
     }
 
     /// Applies a change of `sender` at its place in the total order, and computes the verdict again.
@@ -230,7 +229,7 @@ impl Node {
         effectiveness: Effectiveness,
     ) -> Result<Verdict, Refusal> {
         let verdict =
-            self.assembly.as_mut().ok_or(Refusal::NoBallots)?.apply(sender, change, effectiveness)?;
+            self.assembly.as_mut().ok_or(Refusal::NoVoteReports)?.apply(sender, change, effectiveness)?;
         match change {
             Change::Leaving => {
                 self.gone.insert(sender);
@@ -242,8 +241,8 @@ impl Node {
         Ok(verdict)
     }
 
-    /// All nodes have accepted a changed configuration file with this electorate; see [`Postponed`].
-    pub fn postpone(&mut self, listed: &Electorate) {
+    /// All nodes have accepted a changed configuration file with this voter set; see [`Postponed`].
+    pub fn postpone(&mut self, listed: &VoterSet) {
         let device = self.settings.device;
         self.postponed = Some(Box::new(Postponed {
             listed: listed.clone(),
@@ -265,9 +264,10 @@ impl Node {
     ///
     /// The nodes that the file lacks are absent, and cannot have quorum elsewhere.
     pub fn take_due_reload(&mut self) -> bool {
-        let (listed, may_request) = (&self.settings.electorate, self.awaits_reload && !self.has_requested);
-        let all_listed =
-            |assembly: &Assembly| assembly.members().iter().all(|ballot| listed.votes(ballot.node).is_some());
+        let (listed, may_request) = (&self.settings.voter_set, self.awaits_reload && !self.has_requested);
+        let all_listed = |assembly: &Assembly| {
+            assembly.members().iter().all(|vote_report| listed.votes(vote_report.node).is_some())
+        };
         let is_due =
             may_request && self.assembly.as_ref().is_some_and(all_listed) && !self.others_may_have_quorum();
         self.has_requested |= is_due;
@@ -275,13 +275,13 @@ impl Node {
     }
 
     /// Applies a changed configuration file. The caller sends the returned change to all members. Until it is
-    /// delivered, it only affects this node's ballot for the next configuration.
+    /// delivered, it only affects this node's vote report for the next configuration.
     ///
-    /// If the file lists the same votes as before, it does not bring back nodes that the electorate has lost since.
+    /// If the file lists the same votes as before, it does not bring back nodes that the voter set has lost since.
     #[must_use]
     pub fn reconfigure(&mut self, settings: Settings) -> Change {
-        let (listed, ballot) = (&settings.electorate, self.ballot());
-        let latest = ballot.pending.iter().fold(&ballot.electorate, |latest, other| {
+        let (listed, vote_report) = (&settings.voter_set, self.vote_report());
+        let latest = vote_report.pending.iter().fold(&vote_report.voter_set, |latest, other| {
             if other.number > latest.number { other } else { latest }
         });
         let has_shrunk = listed.has_votes_of(&self.listed)
@@ -289,7 +289,7 @@ impl Node {
             && !lacks_voters(listed, latest)
             && latest.votes(settings.node).is_some();
         let change = Change::Reconfigured {
-            listed: if has_shrunk { latest.ruled_by(listed) } else { Electorate::clone(listed) },
+            listed: if has_shrunk { latest.ruled_by(listed) } else { VoterSet::clone(listed) },
             wait_for_all: settings.wait_for_all,
             device_votes: settings.device.map_or(0, |device| device.votes),
         };
@@ -300,13 +300,13 @@ impl Node {
         change
     }
 
-    /// The next electorate, if one is needed and this node must propose it.
+    /// The next voter set, if one is needed and this node must propose it.
     pub fn propose(&self) -> Option<Change> {
         let floor = self.settings.downscale_floor;
         self.presiding()?.successor(&self.gone, floor, &self.listed).map(Change::Elect)
     }
 
-    /// The electorate without those nodes that a postponed file lacks and that are absent. Otherwise half of a cluster could not be
+    /// The voter set without those nodes that a postponed file lacks and that are absent. Otherwise half of a cluster could not be
     /// removed one by one. Each member that knows the file proposes the same.
     pub fn removal(&self) -> Option<Change> {
         let (assembly, postponed) = (self.assembly.as_ref()?, self.postponed.as_ref()?);
@@ -316,20 +316,20 @@ impl Node {
         next.map(Change::Elect)
     }
 
-    /// Whether last man standing will remove nodes from the electorate when its window ends.
+    /// Whether last man standing will remove nodes from the voter set when its window ends.
     pub fn can_shrink(&self) -> bool {
         self.settings.last_man_standing.is_some()
             && self.assembly.as_ref().is_some_and(|assembly| assembly.shrunk().is_some())
     }
 
-    /// The electorate of the nodes that are left, if this node must propose it. Call this when the window of last man
+    /// The voter set of the nodes that are left, if this node must propose it. Call this when the window of last man
     /// standing has ended.
     pub fn shrink(&self) -> Option<Change> {
         let assembly = self.presiding()?;
         self.settings.last_man_standing.and_then(|_| assembly.shrunk()).map(Change::Elect)
     }
 
-    /// The assembly, if this node is the one that proposes electorates.
+    /// The assembly, if this node is the one that proposes voter sets.
     fn presiding(&self) -> Option<&Assembly> {
         self.assembly.as_ref().filter(|assembly| assembly.proposer() == Some(self.settings.node))
     }
@@ -339,13 +339,13 @@ impl Node {
         if let Some(own) = assembly.member(self.settings.node) {
             self.own.clone_from(own);
         }
-        let expected = self.own.pending.iter().map(|electorate| electorate.expected);
-        let expected = expected.fold(self.own.electorate.expected, u32::max);
+        let expected = self.own.pending.iter().map(|voter_set| voter_set.expected);
+        let expected = expected.fold(self.own.voter_set.expected, u32::max);
         self.expected_max = self.expected_max.max(expected).max(assembly.verdict().expected);
     }
 }
 
-/// Whether `other` has voters that `electorate` lacks.
-fn lacks_voters(electorate: &Electorate, other: &Electorate) -> bool {
-    other.voters().iter().any(|voter| electorate.votes(voter.node).is_none())
+/// Whether `other` has voters that `voter_set` lacks.
+fn lacks_voters(voter_set: &VoterSet, other: &VoterSet) -> bool {
+    other.voters().iter().any(|voter| voter_set.votes(voter.node).is_none())
 }

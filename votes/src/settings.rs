@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{Electorate, TieBreaker, Voter, VotesError};
+use crate::{TieBreaker, Voter, VoterSet, VotesError};
 
 /// The options of the section `quorum` and of the node list.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -53,11 +53,11 @@ pub struct DeviceOptions {
 pub struct Settings {
     /// The number of this node.
     pub node: u32,
-    /// The electorate of the configuration file. Its number is 0.
-    pub electorate: Arc<Electorate>,
+    /// The voter set of the configuration file. Its number is 0.
+    pub voter_set: Arc<VoterSet>,
     /// After a start, there is no quorum until all nodes were present at the same time.
     pub wait_for_all: bool,
-    /// With last man standing: the time after a loss at which the electorate shrinks to the nodes that are left.
+    /// With last man standing: the time after a loss at which the voter set shrinks to the nodes that are left.
     pub last_man_standing: Option<Duration>,
     /// With downscaling: the minimum of the expected votes when nodes leave. It is `expected_votes`, or else a majority
     /// of all votes.
@@ -248,11 +248,11 @@ impl Options {
         if voters.iter().any(|voter| voter.node == self.node && voter.votes == 0) {
             cautions.push(Caution::NoVotes);
         }
-        let electorate = match Electorate::new(0, voters, expected) {
-            Ok(mut electorate) => {
-                electorate.two_node = two_node;
-                electorate.tie_breaker.clone_from(&self.tie_breaker);
-                Arc::new(electorate)
+        let voter_set = match VoterSet::new(0, voters, expected) {
+            Ok(mut voter_set) => {
+                voter_set.two_node = two_node;
+                voter_set.tie_breaker.clone_from(&self.tie_breaker);
+                Arc::new(voter_set)
             }
             Err(error) => {
                 wrong.push(error.into());
@@ -260,7 +260,7 @@ impl Options {
             }
         };
         if self.tie_breaker.is_some() {
-            if electorate.tie_breaker_node().is_none() {
+            if voter_set.tie_breaker_node().is_none() {
                 wrong.push(Contradiction::TieBreakerWithoutVotes);
             }
             if expected % 2 == 1 {
@@ -273,7 +273,7 @@ impl Options {
         let window = self.last_man_standing_window.unwrap_or(LAST_MAN_STANDING_WINDOW);
         let settings = Settings {
             node: self.node,
-            electorate,
+            voter_set,
             wait_for_all,
             last_man_standing: self.last_man_standing.then_some(window),
             downscale_floor,

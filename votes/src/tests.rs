@@ -37,13 +37,13 @@ fn node(options: &Options, node: u32) -> Node {
 
 /// Makes the nodes members of one configuration. All must reach the same verdict.
 fn assemble(nodes: &mut [&mut Node]) -> Verdict {
-    let ballots: Vec<Ballot> = nodes.iter().map(|node| node.ballot()).collect();
-    let verdicts: Vec<Verdict> = nodes.iter_mut().map(|node| node.assemble(ballots.clone())).collect();
+    let vote_reports: Vec<VoteReport> = nodes.iter().map(|node| node.vote_report()).collect();
+    let verdicts: Vec<Verdict> = nodes.iter_mut().map(|node| node.assemble(vote_reports.clone())).collect();
     assert!(verdicts.windows(2).all(|pair| pair[0] == pair[1]), "{verdicts:?}");
     verdicts[0]
 }
 
-/// Delivers a change to all members; all accept it, or all refuse it. Then the members store new electorates.
+/// Delivers a change to all members; all accept it, or all refuse it. Then the members store new voter sets.
 fn apply(nodes: &mut [&mut Node], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
     let mut verdict = deliver(nodes, sender, change)?;
     for stores in nodes.iter().map(|node| node.own().node).collect::<Vec<_>>() {
@@ -236,7 +236,7 @@ fn the_last_man_stands_when_the_losses_are_a_window_apart() {
 #[test]
 fn nodes_that_were_left_out_do_not_take_quorum_from_the_last_men() {
     // Eight nodes become five, and the expected votes become five. Two of these five then join the three that were lost
-    // before. The three lost nodes still have the old electorate, in which five of eight are a majority. But there must
+    // before. The three lost nodes still have the old voter set, in which five of eight are a majority. But there must
     // be no quorum.
     let options = Options { last_man_standing: true, ..options(8) };
     nodes!(options => a b c d e f g h);
@@ -269,7 +269,7 @@ fn a_shrink_that_may_not_have_reached_all_takes_a_majority_of_both() {
     let verdict = assemble(&mut [&mut a, &mut b, &mut d]);
     assert!(verdict.is_quorate(), "two of three, and three of five");
     agree(&mut [&mut a, &mut b, &mut d]);
-    assert_eq!(a.assembly().expect("assembled").electorates().len(), 1, "now it is certain");
+    assert_eq!(a.assembly().expect("assembled").voter_sets().len(), 1, "now it is certain");
     assert_eq!(a.assembly().expect("assembled").verdict().expected, 4, "and the fourth has its vote back");
 }
 
@@ -538,7 +538,7 @@ fn contradictions_are_refused_each_with_its_reason() {
         assert_eq!(wrong(&options), [contradiction], "{options:?}");
     }
     let one_node = settings(&Options { device: device_with(1), ..options(1) });
-    assert_eq!(one_node.electorate.expected, 2, "the first node of a cluster may have a device");
+    assert_eq!(one_node.voter_set.expected, 2, "the first node of a cluster may have a device");
 }
 
 #[test]
@@ -550,7 +550,7 @@ fn what_is_allowed_but_dangerous_or_useless_is_said() {
     assert_eq!(cautions(&not), [Caution::TwoNodeWithoutWaiting]);
     let three = Options { two_node: true, ..options(3) };
     assert_eq!(cautions(&three), [Caution::TwoNodeIgnored(3)]);
-    assert!(!settings(&three).electorate.two_node && !settings(&three).wait_for_all);
+    assert!(!settings(&three).voter_set.two_node && !settings(&three).wait_for_all);
     let odd = Options { tie_breaker: Some(TieBreaker::Lowest), ..options(3) };
     assert_eq!(cautions(&odd), [Caution::TieBreakerOdd(3)]);
     assert_eq!(cautions(&Options { allow_downscale: true, ..options(2) }), [Caution::DownscaleIgnored]);
@@ -566,20 +566,21 @@ fn defaults_are_corosyncs() {
     let device = settings(&Options { device: Some(DeviceOptions::default()), ..options(4) });
     let DeviceSettings { votes, timeout, sync_timeout, .. } = device.device.expect("there is one");
     assert_eq!((votes, timeout, sync_timeout), (3, Duration::from_secs(10), Duration::from_secs(30)));
-    assert_eq!(device.electorate.expected, 7, "the device's votes are expected, too");
+    assert_eq!(device.voter_set.expected, 7, "the device's votes are expected, too");
     let window = settings(&Options { last_man_standing: true, ..options(4) }).last_man_standing;
     assert_eq!(window, Some(Duration::from_secs(10)));
 }
 
 #[test]
-fn the_order_of_ballots_does_not_matter() {
+fn the_order_of_vote_reports_does_not_matter() {
     let options = Options { tie_breaker: Some(TieBreaker::Highest), ..options(6) };
-    let mut ballots: Vec<Ballot> = [2, 4, 6].map(|number| node(&options, number).ballot()).into();
-    ballots[0].electorate = Arc::new(ballots[0].electorate.numbered(3));
-    let verdict = judge(&ballots);
+    let mut vote_reports: Vec<VoteReport> =
+        [2, 4, 6].map(|number| node(&options, number).vote_report()).into();
+    vote_reports[0].voter_set = Arc::new(vote_reports[0].voter_set.numbered(3));
+    let verdict = judge(&vote_reports);
     for _ in 0..3 {
-        ballots.rotate_left(1);
-        assert_eq!(judge(&ballots), verdict);
+        vote_reports.rotate_left(1);
+        assert_eq!(judge(&vote_reports), verdict);
     }
 }
 

@@ -159,7 +159,7 @@ fn history(state: &StateDir, votes: LoadedVotes) -> VoteHistory {
     let file = file.display();
     match votes {
         LoadedVotes::Stored(memory) => {
-            let (number, expected) = (memory.electorate.number, memory.electorate.expected);
+            let (number, expected) = (memory.voter_set.number, memory.voter_set.expected);
             info!(
                 changes = number,
                 expected,

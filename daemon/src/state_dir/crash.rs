@@ -509,13 +509,13 @@ fn a_disk_that_does_not_wait_for_contents_leaves_files_that_are_not_believed() {
 /// Stored votes with this number of expected votes.
 fn stored_votes(expected: u32) -> StoredVotes {
     let voters = [votes::Voter { node: 1, votes: 1 }];
-    let electorate = |number: u32| {
-        votes::Electorate::new(number.into(), voters.to_vec(), number).expect("votes that can be counted")
+    let voter_set = |number: u32| {
+        votes::VoterSet::new(number.into(), voters.to_vec(), number).expect("votes that can be counted")
     };
     StoredVotes {
-        electorate: electorate(expected),
-        pending: vec![electorate(expected + 1)],
-        listed: electorate(1),
+        voter_set: voter_set(expected),
+        pending: vec![voter_set(expected + 1)],
+        listed: voter_set(1),
         postponed: None,
         expected_max: expected,
         lease: Duration::from_secs(2),

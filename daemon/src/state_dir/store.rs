@@ -306,7 +306,7 @@ impl Helper {
 mod tests {
     use std::{future::poll_fn, sync::mpsc::channel};
 
-    use votes::{Electorate, Voter};
+    use votes::{Voter, VoterSet};
 
     use super::*;
     use crate::state_dir::{Loaded, LoadedVotes, Origin};
@@ -362,11 +362,11 @@ mod tests {
     }
 
     fn stored_votes(expected: u32) -> Box<StoredVotes> {
-        let electorate = Electorate::new(1, vec![Voter { node: 1, votes: 1 }], expected).expect("votes");
-        let listed = electorate.clone();
+        let voter_set = VoterSet::new(1, vec![Voter { node: 1, votes: 1 }], expected).expect("votes");
+        let listed = voter_set.clone();
         let lease = Duration::from_secs(2);
         Box::new(StoredVotes {
-            electorate,
+            voter_set,
             pending: Vec::new(),
             listed,
             postponed: None,

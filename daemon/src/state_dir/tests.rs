@@ -129,12 +129,12 @@ fn votes_that_cannot_be_believed_are_named_as_such() {
     let (_parent, state) = fresh();
     assert_eq!(state.load_votes(), LoadedVotes::Missing);
     let voters = vec![votes::Voter { node: 1, votes: 1 }, votes::Voter { node: 2, votes: 3 }];
-    let electorate = votes::Electorate::new(7, voters, 9).expect("votes that can be counted");
+    let voter_set = votes::VoterSet::new(7, voters, 9).expect("votes that can be counted");
     let votes = StoredVotes {
-        listed: electorate.clone(),
+        listed: voter_set.clone(),
         postponed: None,
         pending: Vec::new(),
-        electorate,
+        voter_set,
         expected_max: 9,
         lease: Duration::from_secs(2),
     };

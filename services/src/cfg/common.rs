@@ -74,15 +74,15 @@ impl CommonSettings {
     fn quorum(&mut self, settings: &ExecutiveSettings) {
         let Some(quorum) = &settings.quorum else { return };
         let mut add = |key: &str, value: String| self.add(format!("quorum.{key}"), value);
-        add("expected_votes", quorum.electorate.expected.to_string());
-        for voter in quorum.electorate.voters() {
+        add("expected_votes", quorum.voter_set.expected.to_string());
+        for voter in quorum.voter_set.voters() {
             add(&format!("votes of node {}", voter.node), voter.votes.to_string());
         }
-        add("two_node", quorum.electorate.two_node.to_string());
+        add("two_node", quorum.voter_set.two_node.to_string());
         add("wait_for_all", quorum.wait_for_all.to_string());
         add("expected_votes_tracking", quorum.expected_votes_tracking.to_string());
         add("lease", quorum.lease.to_string());
-        let tie_breaker = match &quorum.electorate.tie_breaker {
+        let tie_breaker = match &quorum.voter_set.tie_breaker {
             None => "none".to_owned(),
             Some(TieBreaker::Lowest) => "lowest".to_owned(),
             Some(TieBreaker::Highest) => "highest".to_owned(),

@@ -355,7 +355,7 @@ impl Reload {
         let round = self.round.take()?;
         let (check, served, has_offer) = (round.check, round.served.clone(), round.offer.is_some());
         let quorum = round.settings.as_ref().and_then(|settings| settings.quorum.as_ref());
-        let listed = quorum.map(|quorum| Arc::clone(&quorum.electorate));
+        let listed = quorum.map(|quorum| Arc::clone(&quorum.voter_set));
         let members: Vec<NodeId> = round.verdicts.keys().copied().collect();
         let outcome = round.outcome();
         out.effects.push_back(match &outcome {

@@ -8,7 +8,7 @@ use votes::{Device, DeviceSettings};
 
 use crate::event::{DeviceLoss, NodeEvent};
 
-/// This node's record of its device. The ballots contain what the other nodes know of it.
+/// This node's record of its device. The vote reports contain what the other nodes know of it.
 #[derive(Debug, Default)]
 pub(super) struct LocalDevice {
     name: Option<DeviceName>,

@@ -1,4 +1,4 @@
-//! Entry points for the fuzz targets: ballots and changes of votes.
+//! Entry points for the fuzz targets: vote reports and changes of votes.
 
 use votes::{Assembly, Effectiveness};
 
@@ -8,7 +8,7 @@ use super::message::{Ordered, SyncPart};
 pub fn part(bytes: &[u8]) -> Option<Assembly> {
     let part = SyncPart::decode(bytes).ok()?;
     assert_eq!(SyncPart::decode(&part.encode()).as_ref(), Ok(&part));
-    Some(Assembly::new(vec![part.ballot]))
+    Some(Assembly::new(vec![part.vote_report]))
 }
 
 /// Decodes a change. If that succeeds, it survives encoding and decoding, and can be applied.

@@ -138,11 +138,13 @@ impl LeaseHolders {
 /// Whether the members whose last configuration had quorum have more than half of all votes. Then they know all lease holders
 /// together: each other configuration with quorum contained one of them. That is not so if a quorum device decides alone.
 fn is_known_by_majority(parts: &BTreeMap<NodeId, (SyncPart, Instant)>) -> bool {
-    let ballots = || parts.values().map(|(part, _)| &part.ballot);
-    let device = ballots().map(|ballot| ballot.device.votes).max().unwrap_or(0);
-    let quorate = || ballots().filter(|ballot| ballot.quorate).map(|ballot| ballot.node);
-    ballots().all(|ballot| {
-        let mut electorates = std::iter::once(&ballot.electorate).chain(&ballot.pending);
-        !ballot.device.master_wins && electorates.all(|electorate| electorate.is_majority(quorate(), device))
+    let vote_reports = || parts.values().map(|(part, _)| &part.vote_report);
+    let device = vote_reports().map(|vote_report| vote_report.device.votes).max().unwrap_or(0);
+    let quorate =
+        || vote_reports().filter(|vote_report| vote_report.quorate).map(|vote_report| vote_report.node);
+    vote_reports().all(|vote_report| {
+        let mut voter_sets = std::iter::once(&vote_report.voter_set).chain(&vote_report.pending);
+        !vote_report.device.master_wins
+            && voter_sets.all(|voter_set| voter_set.is_majority(quorate(), device))
     })
 }

@@ -35,11 +35,11 @@ impl Votequorum {
 
         let settings = self.node.settings();
         map.set(THIS_NODE, self.this.get());
-        map.set(TWO_NODE, u8::from(self.node.own().electorate.two_node));
+        map.set(TWO_NODE, u8::from(self.node.own().voter_set.two_node));
         if settings.expected_votes_tracking {
             map.set(TRACKED, self.node.expected_max());
         }
-        map.set(FLOOR, settings.downscale_floor.unwrap_or(settings.electorate.expected));
+        map.set(FLOOR, settings.downscale_floor.unwrap_or(settings.voter_set.expected));
         if let (Some(lowest), Some(highest)) =
             (self.configuration.members.first(), self.configuration.members.last())
         {

@@ -1,22 +1,22 @@
 //! Messages between nodes: each member's part of the sync, and changes of votes in the total order.
 //!
-//! Integers have their most significant byte first. A ballot:
+//! Integers have their most significant byte first. A vote report:
 //!
 //! | bytes | field     | note                                                              |
 //! |--------|-----------|-------------------------------------------------------------------|
 //! | 0..4   | node      |                                                                   |
-//! | 4..8   | votes     | used if it joins an electorate that does not contain it yet       |
+//! | 4..8   | votes     | used if it joins a voter set that does not contain it yet       |
 //! | 8..10  | flags     | see [`bit`]                                                       |
 //! | 10..14 | device    | the device's votes                                                |
-//! | 14..   | electorates | a count (1), then the electorates                               |
+//! | 14..   | voter sets | a count (1), then the voter sets                               |
 //!
-//! An electorate has a number (8), the expected votes (4), a count of voters (2), for each voter the node (4) and its votes
+//! A voter set has a number (8), the expected votes (4), a count of voters (2), for each voter the node (4) and its votes
 //! (4), and the rule for an even split (1): 0 none, 1 lowest, 2 highest, 3 list, 4 `two_node`. A list has a count (2) and nodes
-//! (4 each). The first electorate of a ballot is in force, the others are pending.
+//! (4 each). The first voter set of a vote report is in force, the others are pending.
 //!
 //! A part of the sync consists of:
 //!
-//! - the ballot,
+//! - the vote report,
 //! - the length of the sender's lease in milliseconds (4),
 //! - the lease holders: a count (2), and for each the node (4), the incarnation (8) and the rest of its lease in
 //!   milliseconds (4),
@@ -34,14 +34,14 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::votequorum::DeviceName;
 use protocol::{BootId, Member, NodeId, RingId, RingSeq};
-use votes::{Ballot, Change, Device, Electorate, TieBreaker, Voter, VotesError};
+use votes::{Change, Device, TieBreaker, VoteReport, Voter, VoterSet, VotesError};
 
 use crate::outbox::Topic;
 
 /// What a member sends in the sync of a new configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct SyncPart {
-    pub(crate) ballot: Ballot,
+    pub(crate) vote_report: VoteReport,
     /// The length of its quorum lease in the new configuration.
     pub(crate) lease: Duration,
     /// Lost members that may still hold a lease, and the rest of each lease. If the sender's own lease is valid, the
@@ -82,7 +82,7 @@ impl From<TryGetError> for MessageError {
     }
 }
 
-/// The flags of a ballot, and those of a device.
+/// The flags of a vote report, and those of a device.
 mod bit {
     pub(super) const QUORATE: u16 = 1;
     pub(super) const WAITING: u16 = 1 << 1;
@@ -112,7 +112,7 @@ mod kind {
 impl SyncPart {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        put_ballot(&mut out, &self.ballot);
+        put_vote_report(&mut out, &self.vote_report);
         out.put_u32(milliseconds(self.lease));
         let lease_holders = self.lease_holders.get(..LEASE_HOLDERS_MAX).unwrap_or(&self.lease_holders);
         out.put_u16(count(lease_holders.len()));
@@ -131,19 +131,19 @@ impl SyncPart {
     /// Whether the sender lists itself as a lease holder: its own lease is valid. Then it knows all lease holders, and
     /// a node that it does not list cannot hold a lease.
     pub(crate) fn is_informed(&self) -> bool {
-        self.lease_holders.iter().any(|(member, _)| member.node.get() == self.ballot.node)
+        self.lease_holders.iter().any(|(member, _)| member.node.get() == self.vote_report.node)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, MessageError> {
         let mut rest = bytes;
-        let ballot = get_ballot(&mut rest)?;
+        let vote_report = get_vote_report(&mut rest)?;
         let lease = Duration::from_millis(rest.try_get_u32()?.into());
         let count = rest.try_get_u16()?;
         let lease_holders = (0..count).map(|_| get_lease_holder(&mut rest)).collect::<Result<_, _>>()?;
         let (seq, rep, nonce) = (RingSeq(rest.try_get_u64()?), rest.try_get_u32()?, rest.try_get_u32()?);
         let view = NodeId::new(rep).map(|rep| RingId { seq, rep, nonce });
         let device = get_name(&mut rest)?;
-        Ok(Self { ballot, lease, lease_holders, view, device })
+        Ok(Self { vote_report, lease, lease_holders, view, device })
     }
 }
 
@@ -168,9 +168,9 @@ impl Ordered {
             Self::Change(Change::Reconfigured { listed, wait_for_all, device_votes }) => {
                 out.put_u16(flags(&[(*wait_for_all, bit::WAIT_FOR_ALL)]));
                 out.put_u32(*device_votes);
-                put_electorate(&mut out, listed);
+                put_voter_set(&mut out, listed);
             }
-            Self::Change(Change::Elect(electorate)) => put_electorate(&mut out, electorate),
+            Self::Change(Change::Elect(voter_set)) => put_voter_set(&mut out, voter_set),
             Self::Change(Change::Expected(expected)) => out.put_u32(*expected),
             Self::Change(Change::Votes { node, votes }) => {
                 out.put_u32(*node);
@@ -208,9 +208,9 @@ impl Ordered {
             kind::RECONFIGURED => {
                 let wait_for_all = rest.try_get_u16()? & bit::WAIT_FOR_ALL != 0;
                 let device_votes = rest.try_get_u32()?;
-                Change::Reconfigured { listed: get_electorate(&mut rest)?, wait_for_all, device_votes }
+                Change::Reconfigured { listed: get_voter_set(&mut rest)?, wait_for_all, device_votes }
             }
-            kind::ELECT => Change::Elect(get_electorate(&mut rest)?),
+            kind::ELECT => Change::Elect(get_voter_set(&mut rest)?),
             kind::EXPECTED => Change::Expected(rest.try_get_u32()?),
             kind::VOTES => Change::Votes { node: rest.try_get_u32()?, votes: rest.try_get_u32()? },
             kind::CANCEL_WAIT_FOR_ALL => Change::CancelWaitForAll,
@@ -232,40 +232,40 @@ fn count(len: usize) -> u16 {
     u16::try_from(len).unwrap_or(u16::MAX)
 }
 
-fn put_ballot(out: &mut BytesMut, ballot: &Ballot) {
-    out.put_u32(ballot.node);
-    out.put_u32(ballot.votes);
+fn put_vote_report(out: &mut BytesMut, vote_report: &VoteReport) {
+    out.put_u32(vote_report.node);
+    out.put_u32(vote_report.votes);
     let own = [
-        (ballot.quorate, bit::QUORATE),
-        (ballot.is_waiting, bit::WAITING),
-        (ballot.history_lost, bit::HISTORY_LOST),
-        (ballot.leaving, bit::LEAVING),
-        (ballot.wait_for_all, bit::WAIT_FOR_ALL),
+        (vote_report.quorate, bit::QUORATE),
+        (vote_report.is_waiting, bit::WAITING),
+        (vote_report.history_lost, bit::HISTORY_LOST),
+        (vote_report.leaving, bit::LEAVING),
+        (vote_report.wait_for_all, bit::WAIT_FOR_ALL),
     ];
-    out.put_u16(flags(&own) | device_flags(&ballot.device));
-    out.put_u32(ballot.device.votes);
-    let pending = ballot.pending.get(..Ballot::PENDING_MAX).unwrap_or(&ballot.pending);
+    out.put_u16(flags(&own) | device_flags(&vote_report.device));
+    out.put_u32(vote_report.device.votes);
+    let pending = vote_report.pending.get(..VoteReport::PENDING_MAX).unwrap_or(&vote_report.pending);
     out.put_u8(u8::try_from(1 + pending.len()).unwrap_or(u8::MAX));
-    put_electorate(out, &ballot.electorate);
-    pending.iter().for_each(|electorate| put_electorate(out, electorate));
+    put_voter_set(out, &vote_report.voter_set);
+    pending.iter().for_each(|voter_set| put_voter_set(out, voter_set));
 }
 
-fn get_ballot(rest: &mut &[u8]) -> Result<Ballot, MessageError> {
+fn get_vote_report(rest: &mut &[u8]) -> Result<VoteReport, MessageError> {
     let (node, votes) = (get_node(rest)?.get(), rest.try_get_u32()?);
     let flags = rest.try_get_u16()?;
     let device = get_device(flags, rest.try_get_u32()?);
-    let electorates = rest.try_get_u8()?;
-    if electorates == 0 || usize::from(electorates) > 1 + Ballot::PENDING_MAX {
-        return Err(MessageError::Value { field: "number of electorates", value: electorates.into() });
+    let voter_sets = rest.try_get_u8()?;
+    if voter_sets == 0 || usize::from(voter_sets) > 1 + VoteReport::PENDING_MAX {
+        return Err(MessageError::Value { field: "number of voter sets", value: voter_sets.into() });
     }
-    let electorate = Arc::new(get_electorate(rest)?);
+    let voter_set = Arc::new(get_voter_set(rest)?);
     let pending =
-        (1..electorates).map(|_| get_electorate(rest).map(Arc::new)).collect::<Result<Vec<_>, _>>()?;
+        (1..voter_sets).map(|_| get_voter_set(rest).map(Arc::new)).collect::<Result<Vec<_>, _>>()?;
     let is = |bit| flags & bit != 0;
-    Ok(Ballot {
+    Ok(VoteReport {
         node,
         votes,
-        electorate,
+        voter_set,
         pending,
         quorate: is(bit::QUORATE),
         is_waiting: is(bit::WAITING),
@@ -302,13 +302,13 @@ fn get_device(flags: u16, votes: u32) -> Device {
     }
 }
 
-fn put_split_rule(out: &mut BytesMut, electorate: &Electorate) {
-    match &electorate.tie_breaker {
-        None => out.put_u8(if electorate.two_node { 4 } else { 0 }),
+fn put_split_rule(out: &mut BytesMut, voter_set: &VoterSet) {
+    match &voter_set.tie_breaker {
+        None => out.put_u8(if voter_set.two_node { 4 } else { 0 }),
         Some(TieBreaker::Lowest) => out.put_u8(1),
         Some(TieBreaker::Highest) => out.put_u8(2),
         Some(TieBreaker::List(nodes)) => {
-            let nodes = nodes.get(..Electorate::VOTERS_MAX).unwrap_or(nodes);
+            let nodes = nodes.get(..VoterSet::VOTERS_MAX).unwrap_or(nodes);
             out.put_u8(3);
             out.put_u16(count(nodes.len()));
             nodes.iter().for_each(|node| out.put_u32(*node));
@@ -323,7 +323,7 @@ fn get_tie_breaker(rule: u8, rest: &mut &[u8]) -> Result<Option<TieBreaker>, Mes
         2 => Some(TieBreaker::Highest),
         3 => {
             let count = rest.try_get_u16()?;
-            if count == 0 || usize::from(count) > Electorate::VOTERS_MAX {
+            if count == 0 || usize::from(count) > VoterSet::VOTERS_MAX {
                 return Err(MessageError::Value { field: "number of tie-breakers", value: count.into() });
             }
             let nodes = (0..count).map(|_| rest.try_get_u32()).collect::<Result<Arc<[u32]>, _>>()?;
@@ -333,27 +333,27 @@ fn get_tie_breaker(rule: u8, rest: &mut &[u8]) -> Result<Option<TieBreaker>, Mes
     })
 }
 
-fn put_electorate(out: &mut BytesMut, electorate: &Electorate) {
-    out.put_u64(electorate.number);
-    out.put_u32(electorate.expected);
-    out.put_u16(count(electorate.voters().len()));
-    for voter in electorate.voters() {
+fn put_voter_set(out: &mut BytesMut, voter_set: &VoterSet) {
+    out.put_u64(voter_set.number);
+    out.put_u32(voter_set.expected);
+    out.put_u16(count(voter_set.voters().len()));
+    for voter in voter_set.voters() {
         out.put_u32(voter.node);
         out.put_u32(voter.votes);
     }
-    put_split_rule(out, electorate);
+    put_split_rule(out, voter_set);
 }
 
-fn get_electorate(rest: &mut &[u8]) -> Result<Electorate, MessageError> {
+fn get_voter_set(rest: &mut &[u8]) -> Result<VoterSet, MessageError> {
     let (number, expected) = (rest.try_get_u64()?, rest.try_get_u32()?);
     let voters = rest.try_get_u16()?;
     let mut voter = || Ok(Voter { node: rest.try_get_u32()?, votes: rest.try_get_u32()? });
     let voters = (0..voters).map(|_| voter()).collect::<Result<Vec<_>, MessageError>>()?;
-    let mut electorate = Electorate::new(number, voters, expected)?;
+    let mut voter_set = VoterSet::new(number, voters, expected)?;
     let rule = rest.try_get_u8()?;
-    electorate.two_node = rule == 4;
-    electorate.tie_breaker = get_tie_breaker(rule, rest)?;
-    Ok(electorate)
+    voter_set.two_node = rule == 4;
+    voter_set.tie_breaker = get_tie_breaker(rule, rest)?;
+    Ok(voter_set)
 }
 
 fn put_name(out: &mut BytesMut, name: Option<&DeviceName>) {
@@ -387,25 +387,25 @@ fn get_lease_holder(rest: &mut &[u8]) -> Result<(Member, Duration), MessageError
 mod tests {
     use super::*;
 
-    fn electorate(number: u64) -> Electorate {
+    fn voter_set(number: u64) -> VoterSet {
         let voters = (1..=3).map(|node| Voter { node, votes: node }).collect();
-        let mut electorate = Electorate::new(number, voters, 7).expect("an electorate");
+        let mut voter_set = VoterSet::new(number, voters, 7).expect("a voter set");
         match number {
-            5 => electorate.tie_breaker = Some(TieBreaker::List([3, 1].into())),
-            6 => electorate.tie_breaker = Some(TieBreaker::Lowest),
-            8 => electorate.tie_breaker = Some(TieBreaker::Highest),
-            _ => electorate.two_node = true,
+            5 => voter_set.tie_breaker = Some(TieBreaker::List([3, 1].into())),
+            6 => voter_set.tie_breaker = Some(TieBreaker::Lowest),
+            8 => voter_set.tie_breaker = Some(TieBreaker::Highest),
+            _ => voter_set.two_node = true,
         }
-        electorate
+        voter_set
     }
 
     fn part() -> SyncPart {
         SyncPart {
-            ballot: Ballot {
+            vote_report: VoteReport {
                 node: 2,
                 votes: 3,
-                electorate: Arc::new(electorate(5)),
-                pending: vec![Arc::new(electorate(6))],
+                voter_set: Arc::new(voter_set(5)),
+                pending: vec![Arc::new(voter_set(6))],
                 quorate: true,
                 is_waiting: false,
                 history_lost: true,
@@ -428,12 +428,11 @@ mod tests {
     }
 
     fn all() -> Vec<Ordered> {
-        let reconfigured =
-            Change::Reconfigured { listed: electorate(0), wait_for_all: true, device_votes: 4 };
+        let reconfigured = Change::Reconfigured { listed: voter_set(0), wait_for_all: true, device_votes: 4 };
         let changes = [
             Change::Device(get_device(bit::ALIVE | bit::POLLED, 1)),
             reconfigured,
-            Change::Elect(electorate(8)),
+            Change::Elect(voter_set(8)),
             Change::Expected(3),
             Change::Votes { node: 1, votes: 2 },
             Change::CancelWaitForAll,

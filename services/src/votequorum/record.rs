@@ -1,8 +1,8 @@
 //! Votes on stable storage, and the announcement that they are stored.
 //!
-//! A new electorate is pending until all members have announced that they have stored it ([`Change::Stored`]). So
+//! A new voter set is pending until all members have announced that they have stored it ([`Change::Stored`]). So
 //! quorum never rests on votes that nodes would forget if they crashed together. A node that cannot write to its disk
-//! announces nothing. Then quorum still needs a majority of both the old and the new electorate.
+//! announces nothing. Then quorum still needs a majority of both the old and the new voter set.
 //!
 //! The record also holds how long other nodes may rely on quorum after this one has ended. Its next incarnation waits for
 //! that time. Leases are longer than usual in a ring that needs a poor link.
@@ -25,7 +25,7 @@ pub(super) struct Record {
     latest: Option<StoredVotes>,
     number: u64,
     stored: u64,
-    /// The last electorate that this node has announced as stored in this configuration.
+    /// The last voter set that this node has announced as stored in this configuration.
     announced: Option<u64>,
     /// The stored votes could not be read. They are not overwritten until this node has learnt the present votes from
     /// the others. Otherwise its next incarnation would use the votes in the configuration file, as if no others had

@@ -173,8 +173,8 @@ impl Votequorum {
     /// cannot be combined with a device.
     fn device_allowed(&self) -> Result<(), CsError> {
         let settings = self.node.settings();
-        let excluded = settings.electorate.two_node
-            || settings.electorate.tie_breaker.is_some()
+        let excluded = settings.voter_set.two_node
+            || settings.voter_set.tie_breaker.is_some()
             || settings.last_man_standing.is_some()
             || settings.downscale_floor.is_some();
         if excluded { Err(CsError::Access) } else { Ok(()) }
@@ -182,35 +182,37 @@ impl Votequorum {
 
     fn info(&self, now: Instant, nodeid: u32) -> Option<Info> {
         let nodeid = if nodeid == 0 { self.this.get() } else { nodeid };
-        let (state, ballot) = match self.seen.get(&nodeid) {
-            Some((state, ballot)) => (*state, ballot),
+        let (state, vote_report) = match self.seen.get(&nodeid) {
+            Some((state, vote_report)) => (*state, vote_report),
             // Before its first ring, a node knows its own votes only, and counts none as present.
             None if nodeid == self.this.get() => (NodeState::Dead, self.node.own()),
             None => return None,
         };
         let verdict = match self.node.assembly() {
             Some(assembly) => assembly.verdict(),
-            None => Verdict { total: 0, ..votes::judge(std::slice::from_ref(ballot)) },
+            None => Verdict { total: 0, ..votes::judge(std::slice::from_ref(vote_report)) },
         };
         let device = match state {
             NodeState::Dead => Device::default(),
             // A program on this node sees the effect of its calls at once, not only when the ring has delivered them.
-            _ if nodeid == self.this.get() => Device { votes: ballot.device.votes, ..self.device.state() },
-            _ => ballot.device,
+            _ if nodeid == self.this.get() => {
+                Device { votes: vote_report.device.votes, ..self.device.state() }
+            }
+            _ => vote_report.device,
         };
-        let (settings, electorate) = (self.node.settings(), &self.node.own().electorate);
+        let (settings, voter_set) = (self.node.settings(), &self.node.own().voter_set);
         let flags = InfoFlags::default()
-            .with(InfoFlags::TWO_NODE, electorate.two_node)
+            .with(InfoFlags::TWO_NODE, voter_set.two_node)
             .with(InfoFlags::QUORATE, self.lease.is_valid(now))
             .with(InfoFlags::WAIT_FOR_ALL, settings.wait_for_all)
             .with(InfoFlags::LAST_MAN_STANDING, settings.last_man_standing.is_some())
-            .with(InfoFlags::AUTO_TIE_BREAKER, electorate.tie_breaker.is_some())
+            .with(InfoFlags::AUTO_TIE_BREAKER, voter_set.tie_breaker.is_some())
             .with(InfoFlags::ALLOW_DOWNSCALE, settings.downscale_floor.is_some())
             .with(InfoFlags::QDEVICE_REGISTERED, device.registered)
             .with(InfoFlags::QDEVICE_ALIVE, device.alive)
             .with(InfoFlags::QDEVICE_CAST_VOTE, device.casts)
             .with(InfoFlags::QDEVICE_MASTER_WINS, device.master_wins);
-        let votes = ballot.electorate.votes(nodeid).unwrap_or(ballot.votes);
+        let votes = vote_report.voter_set.votes(nodeid).unwrap_or(vote_report.votes);
         let name = if nodeid == self.this.get() {
             self.device.name()
         } else {
@@ -220,7 +222,7 @@ impl Votequorum {
             nodeid,
             state,
             votes,
-            expected_votes: ballot.electorate.expected,
+            expected_votes: vote_report.voter_set.expected,
             highest_expected: verdict.expected,
             total_votes: verdict.total,
             quorum: verdict.quorum,

@@ -18,8 +18,8 @@ pub fn run(bytes: &[u8]) {
     sync_message(&message);
 
     let mut halves = Input(bytes);
-    let ballot = halves.chunk();
-    votes(ballot, bytes);
+    let vote_report = halves.chunk();
+    votes(vote_report, bytes);
     votes(bytes, halves.chunk());
 
     let mut input = Input(bytes);

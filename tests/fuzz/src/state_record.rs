@@ -2,10 +2,10 @@
 
 // The daemon is a program, not a library, so its source files are included here. The records need no other part of
 // it.
-#[path = "../../../daemon/src/state_dir/ballots.rs"]
-mod ballots;
 #[path = "../../../daemon/src/state_dir/record.rs"]
 mod record;
+#[path = "../../../daemon/src/state_dir/vote_reports.rs"]
+mod vote_reports;
 
 /// Decodes arbitrary bytes, and a valid record in which one byte was changed.
 pub fn run(bytes: &[u8]) {
@@ -35,11 +35,11 @@ fn damage(bytes: &[u8]) {
     let crc = record::crc32(text);
     let signed = [text, format!("crc={crc:08x}\n").as_bytes()].concat();
     for content in [text, &signed[..]] {
-        let Ok(ballots) = ballots::Ballots::decode(content) else { continue };
-        let mut good = ballots.encode().into_bytes();
-        assert_eq!(ballots::Ballots::decode(&good), Ok(ballots));
+        let Ok(vote_reports) = vote_reports::VoteReports::decode(content) else { continue };
+        let mut good = vote_reports.encode().into_bytes();
+        assert_eq!(vote_reports::VoteReports::decode(&good), Ok(vote_reports));
         let at = usize::from(u16::from_be_bytes(*at)) % good.len();
         good[at] ^= 1;
-        assert!(ballots::Ballots::decode(&good).is_err(), "a changed byte is detected");
+        assert!(vote_reports::VoteReports::decode(&good).is_err(), "a changed byte is detected");
     }
 }

@@ -1,12 +1,12 @@
 //! Calculates quorum for the present or an assumed set of nodes, with the same code as the daemon ([`votes::judge`]).
 //!
-//! Each node's ballot is built from the data of this node. Unknown data is assumed, and each [`Assumption`] is
+//! Each node's vote report is built from the data of this node. Unknown data is assumed, and each [`Assumption`] is
 //! printed.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use corosync_client::votequorum::InfoFlags;
-use votes::{Ballot, Device, Electorate, Verdict, Voter, judge};
+use votes::{Device, Verdict, VoteReport, Voter, VoterSet, judge};
 
 use super::{
     WhatIf,
@@ -139,12 +139,12 @@ pub(crate) fn explain(snapshot: &Snapshot) -> Result<Explanation, Failure> {
         return Ok(Explanation { verdict: None, missing, sufficient: Vec::new(), device_suffices: false });
     };
     let polling = Polling::new(snapshot, votes)?;
-    let verdict = judge(&polling.ballots(&snapshot.members, None));
+    let verdict = judge(&polling.vote_reports(&snapshot.members, None));
     let mut sufficient = Vec::new();
     if !verdict.is_quorate() {
         let would_do = |node: &u32| {
             let members: Vec<u32> = snapshot.members.iter().copied().chain([*node]).collect();
-            judge(&polling.ballots(&members, None)).is_quorate()
+            judge(&polling.vote_reports(&members, None)).is_quorate()
         };
         sufficient.extend(missing.iter().copied().filter(would_do));
     }
@@ -152,7 +152,7 @@ pub(crate) fn explain(snapshot: &Snapshot) -> Result<Explanation, Failure> {
     let device_suffices = !verdict.is_quorate()
         && votes.device_model.is_some()
         && !casts
-        && judge(&polling.ballots(&snapshot.members, Some(true))).is_quorate();
+        && judge(&polling.vote_reports(&snapshot.members, Some(true))).is_quorate();
     Ok(Explanation { verdict: Some(verdict), missing, sufficient, device_suffices })
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn what_if(snapshot: &Snapshot, change: &Change) -> Result<Outcome, F
     }
     let lost: Vec<u32> = change.lost.iter().copied().collect();
     let part = |members: Vec<u32>, device| {
-        let verdict = judge(&polling.ballots(&members, device));
+        let verdict = judge(&polling.vote_reports(&members, device));
         Part { members, verdict }
     };
     // The device votes for only one partition: if it votes for the remaining nodes, it does not vote for the lost
@@ -199,29 +199,29 @@ pub(crate) fn what_if(snapshot: &Snapshot, change: &Change) -> Result<Outcome, F
     Ok(Outcome { rest, lost, later, assumptions })
 }
 
-/// The data from which ballots are built.
+/// The data from which vote reports are built.
 struct Polling<'a> {
     snapshot: &'a Snapshot,
     votes: &'a Votes,
-    electorate: Arc<Electorate>,
+    voter_set: Arc<VoterSet>,
 }
 
 impl<'a> Polling<'a> {
     fn new(snapshot: &'a Snapshot, votes: &'a Votes) -> Result<Self, Failure> {
         let voters = snapshot.nodes.iter().map(|(number, node)| Voter { node: *number, votes: node.votes });
-        let mut electorate = Electorate::new(0, voters.collect(), votes.info.expected_votes)
+        let mut voter_set = VoterSet::new(0, voters.collect(), votes.info.expected_votes)
             .map_err(|error| Failure::new(format_args!("invalid votes: {error}")))?;
-        electorate.two_node = votes.has(InfoFlags::TWO_NODE);
-        electorate.tie_breaker.clone_from(&votes.tie_breaker);
-        Ok(Self { snapshot, votes, electorate: Arc::new(electorate) })
+        voter_set.two_node = votes.has(InfoFlags::TWO_NODE);
+        voter_set.tie_breaker.clone_from(&votes.tie_breaker);
+        Ok(Self { snapshot, votes, voter_set: Arc::new(voter_set) })
     }
 
-    /// The ballots of these nodes. `device` is whether the device votes for them; `None` for its present state.
-    fn ballots(&self, members: &[u32], device: Option<bool>) -> Vec<Ballot> {
-        members.iter().map(|node| self.ballot(*node, device)).collect()
+    /// The vote reports of these nodes. `device` is whether the device votes for them; `None` for its present state.
+    fn vote_reports(&self, members: &[u32], device: Option<bool>) -> Vec<VoteReport> {
+        members.iter().map(|node| self.vote_report(*node, device)).collect()
     }
 
-    fn ballot(&self, node: u32, device: Option<bool>) -> Ballot {
+    fn vote_report(&self, node: u32, device: Option<bool>) -> VoteReport {
         let quorate = self.snapshot.quorate && self.snapshot.is_here(node);
         let shrinks =
             self.votes.has(InfoFlags::LAST_MAN_STANDING) || self.votes.has(InfoFlags::ALLOW_DOWNSCALE);
@@ -229,10 +229,10 @@ impl<'a> Polling<'a> {
         let casts = device.unwrap_or(self.votes.has(InfoFlags::QDEVICE_CAST_VOTE));
         let is_configured = self.votes.device_model.is_some();
         let wait_for_all = self.votes.has(InfoFlags::WAIT_FOR_ALL);
-        Ballot {
+        VoteReport {
             node,
             votes: self.snapshot.nodes.get(&node).map_or(0, |node| node.votes),
-            electorate: Arc::clone(&self.electorate),
+            voter_set: Arc::clone(&self.voter_set),
             pending: Vec::new(),
             quorate,
             // A node that is not quorate must wait for all nodes again; see votequorum(5).

@@ -46,12 +46,12 @@ fn a_node_finds_again_what_it_remembers_unless_its_file_has_changed() {
     apply(&mut [&mut a, &mut b, &mut c], 1, &Change::Expected(5)).expect("it is taken");
     let votes = a.stored_votes(Duration::ZERO);
     let again = Node::new(settings(&options), VoteHistory::Stored(votes.clone()));
-    assert_eq!((again.own().electorate.expected, again.own().electorate.number), (5, 1));
+    assert_eq!((again.own().voter_set.expected, again.own().voter_set.number), (5, 1));
     let other = Node::new(settings(&self::options(4)), VoteHistory::Stored(votes.clone()));
-    assert_eq!((other.own().electorate.expected, other.own().electorate.number), (4, 1));
+    assert_eq!((other.own().voter_set.expected, other.own().voter_set.number), (4, 1));
     let tracking = Options { expected_votes_tracking: true, ..self::options(4) };
     let tracking = Node::new(settings(&tracking), VoteHistory::Stored(votes));
-    assert_eq!(tracking.own().electorate.expected, 5, "the start uses at least the highest value so far");
+    assert_eq!(tracking.own().voter_set.expected, 5, "the start uses at least the highest value so far");
 }
 
 #[test]
@@ -66,7 +66,7 @@ fn one_of_two_nodes_keeps_quorum_when_the_other_is_taken_from_the_list() {
     let verdict = a.assembly().expect("assembled").verdict();
     assert_eq!((verdict.reason, verdict.expected), (Reason::Majority, 1));
 
-    // The rule ended with that electorate.
+    // The rule ended with that voter set.
     let change = a.reconfigure(settings(&options(2)));
     apply(&mut [&mut a], 1, &change).expect("it is taken");
     agree(&mut [&mut a]);
@@ -77,7 +77,7 @@ fn one_of_two_nodes_keeps_quorum_when_the_other_is_taken_from_the_list() {
 fn start_again(nodes: &mut [&mut Node], new: &Options) {
     for node in nodes {
         let settings = file(new, node.own().node);
-        node.postpone(&settings.electorate);
+        node.postpone(&settings.voter_set);
         **node = Node::new(settings, VoteHistory::Stored(node.stored_votes(Duration::ZERO)));
     }
 }
@@ -173,7 +173,7 @@ fn half_of_the_nodes_can_be_removed_one_by_one() {
     let old = options(4);
     nodes!(old => a b c d);
     assemble(&mut [&mut a, &mut b, &mut c, &mut d]);
-    let listed = Arc::clone(&file(&without_first(2, &old), 3).electorate);
+    let listed = Arc::clone(&file(&without_first(2, &old), 3).voter_set);
     c.postpone(&listed);
     d.postpone(&listed);
     assert_eq!(c.removal(), None, "all are here");
@@ -246,7 +246,7 @@ fn a_postponed_file_may_get_other_rules_before_it_is_applied() {
     nodes!(old => a b);
     assemble(&mut [&mut a, &mut b]);
     let changed = without_first(1, &old);
-    b.postpone(&file(&changed, 2).electorate);
+    b.postpone(&file(&changed, 2).voter_set);
     let again = Options { tie_breaker: None, ..changed };
     b = Node::new(file(&again, 2), VoteHistory::Stored(b.stored_votes(Duration::ZERO)));
     assert_eq!(assemble(&mut [&mut a]).reason, Reason::TieWon { holder: 1 });
@@ -312,10 +312,10 @@ fn a_file_that_was_put_back_counts() {
     let old = options(5);
     nodes!(old => a b c d e);
     assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    a.postpone(&file(&without_first(2, &old), 3).electorate);
+    a.postpone(&file(&without_first(2, &old), 3).voter_set);
     let votes = a.stored_votes(Duration::ZERO);
     let mut again = Node::new(file(&old, 1), VoteHistory::Stored(votes));
     assemble(&mut [&mut again]);
     assert!(!again.take_due_reload());
-    assert_eq!(again.own().electorate.total(), 5);
+    assert_eq!(again.own().voter_set.total(), 5);
 }

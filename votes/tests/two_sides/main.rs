@@ -6,13 +6,13 @@
 //! A partition is a set of nodes that have assembled. A node outside of all partitions is down, paused or between two
 //! configurations. The quorum lease of its clients has expired.
 //!
-//! A message that creates an electorate reaches all members, or the partition ends while it is in flight. Then there
+//! A message that creates a voter set reaches all members, or the partition ends while it is in flight. Then there
 //! are two cases, as extended virtual synchrony guarantees for safe messages:
 //!
 //! - Some members have it as certain, and all others as pending.
 //! - Any of the members have it as pending, and none as certain.
 //!
-//! No member has an electorate as certain before all have stored it. A restarted node may have lost everything that it
+//! No member has a voter set as certain before all have stored it. A restarted node may have lost everything that it
 //! received since it last had to store something.
 //!
 //! If an operator overrides votes, or `two_node` is set, two partitions with quorum are allowed. The search finds them
@@ -52,11 +52,11 @@ struct Cluster {
 enum Careless {
     /// No fault.
     No,
-    /// Electorates that are delivered as pending are lost.
+    /// Voter sets that are delivered as pending are lost.
     InDoubt,
     /// Votes are never stored.
     Stores,
-    /// An electorate takes effect before all members have stored it.
+    /// A voter set takes effect before all members have stored it.
     Waits,
     /// A node that restarts uses a postponed file at once.
     Postpones,
@@ -123,7 +123,7 @@ impl Search<'_> {
         if quorate.len() > 1 {
             let parts: Vec<Vec<u32>> = quorate
                 .iter()
-                .map(|part| part.members().iter().map(|ballot| ballot.node).collect())
+                .map(|part| part.members().iter().map(|vote_report| vote_report.node).collect())
                 .collect();
             let steps: Vec<String> = self.trace.iter().map(|step| format!("  {step:?}")).collect();
             self.violation = Some(format!(
@@ -132,16 +132,16 @@ impl Search<'_> {
                 steps.join("\n")
             ));
         }
-        // Quorum requires a majority in each electorate in force, unless a feature gives quorum.
+        // Quorum requires a majority in each voter set in force, unless a feature gives quorum.
         for part in quorate {
             if part.verdict().reason == votes::Reason::Majority {
                 assert!(part.verdict().total >= part.verdict().quorum, "{:?}", part.verdict());
                 assert!(part.verdict().total > part.verdict().expected / 2, "{:?}", part.verdict());
             }
             let members = part.members();
-            assert!(
-                members.iter().all(|ballot| ballot.quorate && !ballot.is_waiting && !ballot.history_lost)
-            );
+            assert!(members.iter().all(|vote_report| vote_report.quorate
+                && !vote_report.is_waiting
+                && !vote_report.history_lost));
         }
     }
 }
@@ -325,7 +325,7 @@ fn two_nodes_that_need_no_majority_are_detected() {
 }
 
 #[test]
-fn a_forgotten_pending_electorate_is_detected() {
+fn a_forgotten_pending_voter_set_is_detected() {
     let options = Options { last_man_standing: true, ..plain(5) };
     let careless = Cluster { careless: Careless::InDoubt, ..cluster("careless", 4, vec![options]) };
     let (_, violation) = search(&careless);

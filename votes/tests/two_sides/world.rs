@@ -9,8 +9,8 @@ use std::{
 };
 
 use votes::{
-    Assembly, Ballot, Change, Device, Effectiveness, Electorate, Node, Options, Postponed, Settings,
-    StoredVotes, VoteHistory, Voter,
+    Assembly, Change, Device, Effectiveness, Node, Options, Postponed, Settings, StoredVotes, VoteHistory,
+    VoteReport, Voter, VoterSet,
 };
 
 use crate::{Careless, Cluster, Fast};
@@ -20,8 +20,8 @@ use crate::{Careless, Cluster, Fast};
 pub(crate) enum Place {
     /// The node is a member of a partition.
     In(Rc<Assembly>),
-    /// The node is in no partition, and has this ballot.
-    Out(Rc<Ballot>),
+    /// The node is in no partition, and has this vote report.
+    Out(Rc<VoteReport>),
 }
 
 /// The state of all nodes at one moment.
@@ -32,18 +32,18 @@ pub(crate) struct World {
     files: Vec<usize>,
     /// For each node, the index of a file that is applied when removed nodes have stopped.
     postponed: Vec<Option<usize>>,
-    /// For each node, the votes that it last had to store, with raised expected votes: its electorate and the pending
+    /// For each node, the votes that it last had to store, with raised expected votes: its voter set and the pending
     /// ones.
     stored: Vec<Knowledge>,
     /// Nodes that have announced their leave.
     gone: BTreeSet<u32>,
 }
 
-/// The electorates of a node: the one in force, and the pending ones.
-type Knowledge = (Arc<Electorate>, Vec<Arc<Electorate>>);
+/// The voter sets of a node: the one in force, and the pending ones.
+type Knowledge = (Arc<VoterSet>, Vec<Arc<VoterSet>>);
 
-fn knowledge(ballot: &Ballot) -> Knowledge {
-    (Arc::clone(&ballot.electorate), ballot.pending.clone())
+fn knowledge(vote_report: &VoteReport) -> Knowledge {
+    (Arc::clone(&vote_report.voter_set), vote_report.pending.clone())
 }
 
 /// An event.
@@ -70,10 +70,10 @@ pub(crate) enum Step {
 
 impl World {
     pub(crate) fn new(cluster: &Cluster) -> Self {
-        let ballots = (1..=cluster.nodes).map(|node| fresh(cluster, node, 0, VoteHistory::FirstStart));
-        let ballots: Vec<Ballot> = ballots.collect();
-        let stored = ballots.iter().map(knowledge).collect();
-        let places = ballots.into_iter().map(|ballot| Place::Out(Rc::new(ballot))).collect();
+        let vote_reports = (1..=cluster.nodes).map(|node| fresh(cluster, node, 0, VoteHistory::FirstStart));
+        let vote_reports: Vec<VoteReport> = vote_reports.collect();
+        let stored = vote_reports.iter().map(knowledge).collect();
+        let places = vote_reports.into_iter().map(|vote_report| Place::Out(Rc::new(vote_report))).collect();
         let (files, postponed) = (vec![0; cluster.nodes as usize], vec![None; cluster.nodes as usize]);
         Self { places, files, postponed, stored, gone: BTreeSet::new() }
     }
@@ -82,14 +82,14 @@ impl World {
         &self.places[node as usize - 1]
     }
 
-    /// A node's ballot for a new partition.
-    fn ballot(&self, node: u32) -> Ballot {
-        let mut ballot = match self.place(node) {
+    /// A node's vote report for a new partition.
+    fn vote_report(&self, node: u32) -> VoteReport {
+        let mut vote_report = match self.place(node) {
             Place::In(part) => part.member(node).expect("a member").clone(),
-            Place::Out(ballot) => Ballot::clone(ballot),
+            Place::Out(vote_report) => VoteReport::clone(vote_report),
         };
-        ballot.device = Device { polled: false, casts: false, ..ballot.device };
-        ballot
+        vote_report.device = Device { polled: false, casts: false, ..vote_report.device };
+        vote_report
     }
 
     fn put(&mut self, node: u32, place: Place) {
@@ -97,8 +97,8 @@ impl World {
     }
 
     fn put_out(&mut self, node: u32) {
-        let ballot = self.ballot(node);
-        self.put(node, Place::Out(Rc::new(ballot)));
+        let vote_report = self.vote_report(node);
+        self.put(node, Place::Out(Rc::new(vote_report)));
     }
 
     /// All partitions, each once.
@@ -119,7 +119,7 @@ impl World {
             match place {
                 Place::In(part) if part.members()[0].node == node => part.members().hash(&mut hasher),
                 Place::In(part) => part.members()[0].node.hash(&mut hasher),
-                Place::Out(ballot) => (0, ballot).hash(&mut hasher),
+                Place::Out(vote_report) => (0, vote_report).hash(&mut hasher),
             }
         }
         hasher.finish()
@@ -130,7 +130,7 @@ impl World {
         let downscales = cluster.files[0].allow_downscale;
         for node in 1..=cluster.nodes {
             steps.push(Step::Restart { node, late: false });
-            let knows_more = self.stored[node as usize - 1] != knowledge(&self.ballot(node));
+            let knows_more = self.stored[node as usize - 1] != knowledge(&self.vote_report(node));
             if knows_more && cluster.careless != Careless::InDoubt {
                 steps.push(Step::Restart { node, late: true });
             }
@@ -140,7 +140,7 @@ impl World {
         }
         for part in self.parts() {
             let first = part.members()[0].node;
-            let all: u32 = part.members().iter().map(|ballot| 1 << ballot.node).sum();
+            let all: u32 = part.members().iter().map(|vote_report| 1 << vote_report.node).sum();
             for shrink in [false, true] {
                 if self.proposal(cluster, part, shrink).is_some() {
                     steps.push(Step::Elect { first, shrink, broken: None });
@@ -158,7 +158,7 @@ impl World {
             }
             let quorate = part.verdict().is_quorate();
             if cluster.weighs && quorate {
-                steps.extend(part.members().iter().map(|ballot| Step::Votes(ballot.node)));
+                steps.extend(part.members().iter().map(|vote_report| Step::Votes(vote_report.node)));
             }
             if quorate
                 && part.members().iter().any(|b| self.files[b.node as usize - 1] + 1 < cluster.files.len())
@@ -181,18 +181,18 @@ impl World {
         let next = if shrink {
             settings.last_man_standing.and_then(|_| part.shrunk())
         } else {
-            part.successor(&self.gone, settings.downscale_floor, &settings.electorate)
+            part.successor(&self.gone, settings.downscale_floor, &settings.voter_set)
                 .or_else(|| self.removal(cluster, part))
         };
         next.map(Change::Elect)
     }
 
-    /// The electorate without absent nodes that a postponed file lacks.
-    fn removal(&self, cluster: &Cluster, part: &Assembly) -> Option<Electorate> {
-        let mut members = part.members().iter().map(|ballot| ballot.node);
+    /// The voter set without absent nodes that a postponed file lacks.
+    fn removal(&self, cluster: &Cluster, part: &Assembly) -> Option<VoterSet> {
+        let mut members = part.members().iter().map(|vote_report| vote_report.node);
         let (file, node) = members.find_map(|node| Some((self.postponed[node as usize - 1]?, node)))?;
-        let removed = part.removed(&settings(cluster, file, node).electorate);
-        let listed = &settings(cluster, self.files[node as usize - 1], node).electorate;
+        let removed = part.removed(&settings(cluster, file, node).voter_set);
+        let listed = &settings(cluster, self.files[node as usize - 1], node).voter_set;
         if removed.is_empty() { None } else { part.successor(&removed, Some(1), listed) }
     }
 
@@ -202,7 +202,7 @@ impl World {
             Step::Restart { node, late } => self.restart(cluster, *node, *late),
             Step::Votes(node) => {
                 let Place::In(part) = self.place(*node).clone() else { return };
-                let before = part.electorates().last().and_then(|electorate| electorate.votes(*node));
+                let before = part.voter_sets().last().and_then(|voter_set| voter_set.votes(*node));
                 let votes = before.unwrap_or(0) + 2;
                 self.change(cluster, *node, *node, &Change::Votes { node: *node, votes });
             }
@@ -223,15 +223,15 @@ impl World {
 
     fn restart(&mut self, cluster: &Cluster, node: u32, late: bool) {
         let index = node as usize - 1;
-        let known = knowledge(&self.ballot(node));
-        let (electorate, pending) = if late { &self.stored[index] } else { &known };
+        let known = knowledge(&self.vote_report(node));
+        let (voter_set, pending) = if late { &self.stored[index] } else { &known };
         let postponed = self.postponed[index];
-        let listed = |file| Electorate::clone(&settings(cluster, file, node).electorate);
+        let listed = |file| VoterSet::clone(&settings(cluster, file, node).voter_set);
         let history = match cluster.careless {
             Careless::Stores => VoteHistory::FirstStart,
             _ => VoteHistory::Stored(StoredVotes {
-                electorate: Electorate::clone(electorate),
-                pending: pending.iter().map(|electorate| Electorate::clone(electorate)).collect(),
+                voter_set: VoterSet::clone(voter_set),
+                pending: pending.iter().map(|voter_set| VoterSet::clone(voter_set)).collect(),
                 listed: listed(self.files[index]),
                 postponed: postponed.filter(|_| cluster.careless != Careless::Postpones).map(|file| {
                     Box::new(Postponed {
@@ -247,23 +247,27 @@ impl World {
         };
         self.leave_part(node);
         self.gone.remove(&node);
-        let ballot = fresh(cluster, node, postponed.unwrap_or(self.files[index]), history);
-        self.stored[index] = knowledge(&ballot);
-        self.put(node, Place::Out(Rc::new(ballot)));
+        let vote_report = fresh(cluster, node, postponed.unwrap_or(self.files[index]), history);
+        self.stored[index] = knowledge(&vote_report);
+        self.put(node, Place::Out(Rc::new(vote_report)));
     }
 
-    fn store(&mut self, ballot: &Ballot) {
-        self.stored[ballot.node as usize - 1] = knowledge(ballot);
+    fn store(&mut self, vote_report: &VoteReport) {
+        self.stored[vote_report.node as usize - 1] = knowledge(vote_report);
     }
 
     fn regroup(&mut self, parts: &[Vec<u32>]) {
         let mut next: Vec<Option<Place>> = vec![None; self.places.len()];
         for part in parts {
             let place = match self.place(part[0]) {
-                Place::In(old) if old.members().iter().map(|ballot| ballot.node).eq(part.iter().copied()) => {
+                Place::In(old)
+                    if old.members().iter().map(|vote_report| vote_report.node).eq(part.iter().copied()) =>
+                {
                     Place::In(Rc::clone(old))
                 }
-                _ => Place::In(Rc::new(Assembly::new(part.iter().map(|node| self.ballot(*node)).collect()))),
+                _ => Place::In(Rc::new(Assembly::new(
+                    part.iter().map(|node| self.vote_report(*node)).collect(),
+                ))),
             };
             part.iter().for_each(|node| next[*node as usize - 1] = Some(place.clone()));
         }
@@ -282,7 +286,7 @@ impl World {
     /// Ends the partition of a node; all its members are then in none.
     fn leave_part(&mut self, node: u32) {
         if let Place::In(part) = self.place(node).clone() {
-            part.members().iter().for_each(|ballot| self.put_out(ballot.node));
+            part.members().iter().for_each(|vote_report| self.put_out(vote_report.node));
         }
     }
 
@@ -292,10 +296,10 @@ impl World {
         let mut next = Assembly::clone(&part);
         let _ = next.apply(sender, change, Effectiveness::Certain);
         if cluster.careless != Careless::Waits && next.elected().is_some() {
-            next.members().iter().for_each(|ballot| self.store(ballot));
+            next.members().iter().for_each(|vote_report| self.store(vote_report));
         }
         let next = Rc::new(settled(next));
-        next.members().iter().for_each(|ballot| self.put(ballot.node, Place::In(Rc::clone(&next))));
+        next.members().iter().for_each(|vote_report| self.put(vote_report.node, Place::In(Rc::clone(&next))));
     }
 
     fn elect(&mut self, cluster: &Cluster, first: u32, shrink: bool, broken: Option<(u32, u32)>) {
@@ -308,8 +312,8 @@ impl World {
             next
         };
         let (sure, unsure) = (settled(after(Effectiveness::Certain)), after(Effectiveness::Uncertain));
-        for ballot in part.members() {
-            let node = ballot.node;
+        for vote_report in part.members() {
+            let node = vote_report.node;
             // A member has received the confirmation that all have stored it. So all have.
             if certain != 0 && cluster.careless != Careless::Waits {
                 self.store(unsure.member(node).expect("a member"));
@@ -328,7 +332,7 @@ impl World {
 
     /// The next file, and the members that it lists. These are none if it lists all members, or less than half of them.
     fn staying(&self, cluster: &Cluster, part: &Assembly) -> (usize, Vec<u32>) {
-        let members: Vec<u32> = part.members().iter().map(|ballot| ballot.node).collect();
+        let members: Vec<u32> = part.members().iter().map(|vote_report| vote_report.node).collect();
         let file = 1 + members.iter().map(|node| self.files[*node as usize - 1]).max().unwrap_or(0);
         let is_listed = |node: &u32| {
             cluster.files.get(file).is_some_and(|file| file.nodes.iter().any(|voter| voter.node == *node))
@@ -340,14 +344,14 @@ impl World {
 
     fn reload(&mut self, cluster: &Cluster, first: u32, nodes: u32, broken: bool) {
         let Place::In(part) = self.place(first).clone() else { return };
-        let members: Vec<u32> = part.members().iter().map(|ballot| ballot.node).collect();
+        let members: Vec<u32> = part.members().iter().map(|vote_report| vote_report.node).collect();
         let newest = members.iter().map(|node| self.files[*node as usize - 1]).max().unwrap_or(0);
         let file = (newest + 1).min(cluster.files.len() - 1);
         let hit = || members.iter().copied().filter(|node| nodes & 1 << node != 0);
         let change = |node| {
             let settings = settings(cluster, file, node);
             Change::Reconfigured {
-                listed: votes::Electorate::clone(&settings.electorate),
+                listed: votes::VoterSet::clone(&settings.voter_set),
                 wait_for_all: settings.wait_for_all,
                 device_votes: settings.device.map_or(0, |device| device.votes),
             }
@@ -359,17 +363,17 @@ impl World {
         if !broken {
             hit().for_each(|node| self.change(cluster, first, node, &change(node)));
             // The changed file itself is on the disk, so the change counts as stored.
-            members.iter().for_each(|node| self.store(&self.ballot(*node)));
+            members.iter().for_each(|node| self.store(&self.vote_report(*node)));
             return;
         }
         // Each node has only applied its own change.
         for node in hit() {
             let mut next = Assembly::clone(&part);
             let _ = next.apply(node, &change(node), Effectiveness::Certain);
-            let mut ballot = next.member(node).expect("a member").clone();
-            ballot.quorate = part.member(node).expect("a member").quorate;
-            self.store(&ballot);
-            self.put(node, Place::Out(Rc::new(ballot)));
+            let mut vote_report = next.member(node).expect("a member").clone();
+            vote_report.quorate = part.member(node).expect("a member").quorate;
+            self.store(&vote_report);
+            self.put(node, Place::Out(Rc::new(vote_report)));
         }
         members.iter().filter(|node| nodes & 1 << **node == 0).for_each(|node| self.put_out(*node));
     }
@@ -382,19 +386,19 @@ impl World {
         for (part, casts) in
             others.iter().map(|part| (part, false)).chain(mine.iter().map(|part| (part, true)))
         {
-            for ballot in part.members() {
-                let votes = settings(cluster, 0, ballot.node).device.map_or(0, |device| device.votes);
+            for vote_report in part.members() {
+                let votes = settings(cluster, 0, vote_report.node).device.map_or(0, |device| device.votes);
                 let device =
                     Device { registered: true, alive: true, polled: true, casts, master_wins: false, votes };
-                self.change(cluster, ballot.node, ballot.node, &Change::Device(device));
+                self.change(cluster, vote_report.node, vote_report.node, &Change::Device(device));
             }
         }
     }
 }
 
-/// Delivers the reports of all members that they have stored the agreed electorate.
+/// Delivers the reports of all members that they have stored the agreed voter set.
 fn settled(mut part: Assembly) -> Assembly {
-    let members: Vec<u32> = part.members().iter().map(|ballot| ballot.node).collect();
+    let members: Vec<u32> = part.members().iter().map(|vote_report| vote_report.node).collect();
     for node in members {
         if let Some(number) = part.elected() {
             let _ = part.apply(node, &Change::Stored(number), Effectiveness::Certain);
@@ -429,6 +433,6 @@ fn settings(cluster: &Cluster, file: usize, node: u32) -> Settings {
     })
 }
 
-fn fresh(cluster: &Cluster, node: u32, file: usize, history: VoteHistory) -> Ballot {
-    Node::new(settings(cluster, file, node), history).ballot()
+fn fresh(cluster: &Cluster, node: u32, file: usize, history: VoteHistory) -> VoteReport {
+    Node::new(settings(cluster, file, node), history).vote_report()
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_ballot_that_makes_no_sense_counts_for_nothing() {
+fn a_vote_report_that_makes_no_sense_counts_for_nothing() {
     let mut cluster = Cluster::apart(options(3));
     cluster.form(&[1, 2]);
     // The part of node 2 is malformed, so its votes are not known to any member.

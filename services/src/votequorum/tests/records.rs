@@ -56,5 +56,5 @@ fn a_memory_that_cannot_be_read_is_missed_however_often_the_node_starts() {
     cluster.restart(3);
     cluster.form(&[1, 2, 3]);
     cluster.settle();
-    assert_eq!(cluster.host(3).disk.stored.as_ref().map(|votes| votes.electorate.total()), Some(5));
+    assert_eq!(cluster.host(3).disk.stored.as_ref().map(|votes| votes.voter_set.total()), Some(5));
 }

@@ -259,7 +259,7 @@ impl<M: Machine> World<M> {
         let quorate = (0..self.nodes.len()).any(|index| self.quorate_in(index).is_some());
         let since = if enough && !quorate { health.inquorate.or(Some(self.now)) } else { None };
         health.inquorate = since;
-        if let Some(since) = since.filter(|_| self.is_electorate_fixed()) {
+        if let Some(since) = since.filter(|_| self.is_voter_set_fixed()) {
             let lasts = self.now.since(since.max(health.struck));
             if lasts > self.settle_max() {
                 health.inquorate = None;
@@ -316,13 +316,13 @@ impl<M: Machine> World<M> {
     }
 
     /// The time after which healthy nodes must have quorum even if they had none before. `None` if a changing
-    /// electorate or `wait_for_all` may deny it.
+    /// voter set or `wait_for_all` may deny it.
     fn given_after(&self) -> Option<Duration> {
-        self.is_electorate_fixed().then(|| self.settle_max() + self.held_off_max() + self.probation_max())
+        self.is_voter_set_fixed().then(|| self.settle_max() + self.held_off_max() + self.probation_max())
     }
 
     /// Whether a majority of all configured nodes is always enough for quorum.
-    fn is_electorate_fixed(&self) -> bool {
+    fn is_voter_set_fixed(&self) -> bool {
         self.options.quorum.as_ref().is_some_and(|quorum| {
             quorum.wait_for_all != Some(true) && !quorum.last_man_standing && !quorum.allow_downscale
         })

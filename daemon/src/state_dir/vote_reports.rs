@@ -9,10 +9,10 @@
 //! ```
 //!
 //! `lease` is the longest quorum lease that other nodes may hold when this node ends, in milliseconds. Earlier releases did not
-//! write it. `listed` is the electorate of the configuration file. `goes` is the one in force. Each `doubt` line is a pending
-//! one that may have replaced it. An electorate ends with its rule for an even split, if it has one: `two_node=1`, or
+//! write it. `listed` is the voter set of the configuration file. `goes` is the one in force. Each `doubt` line is a pending
+//! one that may have replaced it. A voter set ends with its rule for an even split, if it has one: `two_node=1`, or
 //! `tie_breaker=` and `lowest`, `highest` or a list of nodes. If a changed file waits until some nodes have stopped, a
-//! `postponed` line has its electorate, and what is in force until then:
+//! `postponed` line has its voter set, and what is in force until then:
 //!
 //! ```text
 //! postponed number=0 expected=2 2:1 3:1 tie_breaker=lowest wait_for_all=1 device_votes=0 master_wins=0
@@ -23,33 +23,33 @@
 use std::{fmt::Write, time::Duration};
 
 use protocol::NodeId;
-use votes::{Ballot, Electorate, Postponed, StoredVotes, TieBreaker, Voter};
+use votes::{Postponed, StoredVotes, TieBreaker, VoteReport, Voter, VoterSet};
 
 use super::record::{RecordError, checked, crc32};
 
 /// The content of the votes file of `node`.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Ballots {
+pub(super) struct VoteReports {
     pub(super) node: NodeId,
     pub(super) votes: StoredVotes,
 }
 
-/// Maximum length of the file: all electorates at their largest, with 22 bytes for each voter, and 11 bytes for each node in
+/// Maximum length of the file: all voter sets at their largest, with 22 bytes for each voter, and 11 bytes for each node in
 /// the list of tie-breakers.
 pub(super) const BYTES_MAX: usize =
-    192 + (3 + Ballot::PENDING_MAX) * (96 + (22 + 11) * Electorate::VOTERS_MAX);
+    192 + (3 + VoteReport::PENDING_MAX) * (96 + (22 + 11) * VoterSet::VOTERS_MAX);
 
 const MAGIC: &str = "corosync-votes ";
 const VERSION: u32 = 1;
 
-impl Ballots {
+impl VoteReports {
     pub(super) fn encode(&self) -> String {
-        let StoredVotes { electorate, pending, listed, postponed, expected_max, lease } = &self.votes;
+        let StoredVotes { voter_set, pending, listed, postponed, expected_max, lease } = &self.votes;
         let (node, lease) = (self.node.get(), lease.as_nanos().div_ceil(1_000_000));
         let mut text = format!("{MAGIC}{VERSION} node={node:08x} highest={expected_max} lease={lease}\n");
         put(&mut text, "listed", listed);
-        put(&mut text, "goes", electorate);
-        pending.iter().for_each(|electorate| put(&mut text, "doubt", electorate));
+        put(&mut text, "goes", voter_set);
+        pending.iter().for_each(|voter_set| put(&mut text, "doubt", voter_set));
         if let Some(postponed) = postponed.as_deref() {
             put(&mut text, "postponed", &postponed.listed);
             text.pop();
@@ -65,24 +65,24 @@ impl Ballots {
 
     /// Reads a file of this release, or of a later one with the same version.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        ballots_of(checked(bytes, MAGIC, VERSION)?).ok_or(RecordError::Damaged)
+        vote_reports_of(checked(bytes, MAGIC, VERSION)?).ok_or(RecordError::Damaged)
     }
 }
 
-fn put(text: &mut String, name: &str, electorate: &Electorate) {
-    let _ = write!(text, "{name} number={} expected={}", electorate.number, electorate.expected);
-    for Voter { node, votes } in electorate.voters() {
+fn put(text: &mut String, name: &str, voter_set: &VoterSet) {
+    let _ = write!(text, "{name} number={} expected={}", voter_set.number, voter_set.expected);
+    for Voter { node, votes } in voter_set.voters() {
         let _ = write!(text, " {node}:{votes}");
     }
-    if electorate.two_node {
+    if voter_set.two_node {
         text.push_str(" two_node=1");
     }
-    match &electorate.tie_breaker {
+    match &voter_set.tie_breaker {
         None => {}
         Some(TieBreaker::Lowest) => text.push_str(" tie_breaker=lowest"),
         Some(TieBreaker::Highest) => text.push_str(" tie_breaker=highest"),
         Some(TieBreaker::List(nodes)) => {
-            let nodes = nodes.iter().take(Electorate::VOTERS_MAX).map(u32::to_string);
+            let nodes = nodes.iter().take(VoterSet::VOTERS_MAX).map(u32::to_string);
             let _ = write!(text, " tie_breaker={}", nodes.collect::<Vec<_>>().join(","));
         }
     }
@@ -92,27 +92,27 @@ fn put(text: &mut String, name: &str, electorate: &Electorate) {
 fn postponed_of(line: &str) -> Option<Postponed> {
     let is_set = |name| field(line, name).map(|value| value == "1");
     Some(Postponed {
-        listed: electorate_of(line)?,
+        listed: voter_set_of(line)?,
         wait_for_all: is_set("wait_for_all")?,
         device_votes: field(line, "device_votes")?.parse().ok()?,
         master_wins: is_set("master_wins")?,
     })
 }
 
-fn ballots_of(text: &str) -> Option<Ballots> {
+fn vote_reports_of(text: &str) -> Option<VoteReports> {
     let head = text.lines().next()?;
     let node = u32::from_str_radix(field(head, "node")?, 16).ok()?;
     let expected_max = field(head, "highest")?.parse().ok()?;
     let lease = Duration::from_millis(field(head, "lease").map_or(Some(0), |ms| ms.parse().ok())?);
-    let listed = electorates(text, "listed").next()??;
-    let electorate = electorates(text, "goes").next()??;
-    let pending = electorates(text, "doubt").take(Ballot::PENDING_MAX).collect::<Option<_>>()?;
+    let listed = voter_sets(text, "listed").next()??;
+    let voter_set = voter_sets(text, "goes").next()??;
+    let pending = voter_sets(text, "doubt").take(VoteReport::PENDING_MAX).collect::<Option<_>>()?;
     let postponed = match text.lines().find(|line| line.starts_with("postponed ")) {
         Some(line) => Some(Box::new(postponed_of(line)?)),
         None => None,
     };
-    let votes = StoredVotes { electorate, pending, listed, postponed, expected_max, lease };
-    Some(Ballots { node: NodeId::new(node)?, votes })
+    let votes = StoredVotes { voter_set, pending, listed, postponed, expected_max, lease };
+    Some(VoteReports { node: NodeId::new(node)?, votes })
 }
 
 /// The value of a word `name=value`.
@@ -123,46 +123,46 @@ fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
         .map(|(_, value)| value)
 }
 
-/// The electorates in the lines that begin with `name`. `None`: such a line is not valid.
-fn electorates<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = Option<Electorate>> + 'a {
-    text.lines().filter(move |line| line.split(' ').next() == Some(name)).map(electorate_of)
+/// The voter sets in the lines that begin with `name`. `None`: such a line is not valid.
+fn voter_sets<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = Option<VoterSet>> + 'a {
+    text.lines().filter(move |line| line.split(' ').next() == Some(name)).map(voter_set_of)
 }
 
-fn electorate_of(line: &str) -> Option<Electorate> {
+fn voter_set_of(line: &str) -> Option<VoterSet> {
     let (number, expected) = (field(line, "number")?.parse().ok()?, field(line, "expected")?.parse().ok()?);
     let voter =
         |(node, votes): (&str, &str)| Some(Voter { node: node.parse().ok()?, votes: votes.parse().ok()? });
-    let voters = line.split(' ').filter_map(|word| word.split_once(':')).take(Electorate::VOTERS_MAX);
-    let mut electorate = Electorate::new(number, voters.map(voter).collect::<Option<_>>()?, expected).ok()?;
-    electorate.two_node = field(line, "two_node") == Some("1");
-    electorate.tie_breaker = match field(line, "tie_breaker") {
+    let voters = line.split(' ').filter_map(|word| word.split_once(':')).take(VoterSet::VOTERS_MAX);
+    let mut voter_set = VoterSet::new(number, voters.map(voter).collect::<Option<_>>()?, expected).ok()?;
+    voter_set.two_node = field(line, "two_node") == Some("1");
+    voter_set.tie_breaker = match field(line, "tie_breaker") {
         None | Some("none") => None,
         Some("lowest") => Some(TieBreaker::Lowest),
         Some("highest") => Some(TieBreaker::Highest),
         Some(list) => {
-            let nodes = list.split(',').take(Electorate::VOTERS_MAX).map(|node| node.parse().ok());
+            let nodes = list.split(',').take(VoterSet::VOTERS_MAX).map(|node| node.parse().ok());
             Some(TieBreaker::List(nodes.collect::<Option<_>>()?))
         }
     };
-    Some(electorate)
+    Some(voter_set)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn electorate(number: u64, votes: &[u32], expected: u32) -> Electorate {
+    fn voter_set(number: u64, votes: &[u32], expected: u32) -> VoterSet {
         let voters = (1..).zip(votes).map(|(node, &votes)| Voter { node, votes }).collect();
-        Electorate::new(number, voters, expected).expect("votes that can be counted")
+        VoterSet::new(number, voters, expected).expect("votes that can be counted")
     }
 
-    fn ballots() -> Ballots {
-        let (mut listed, mut pair) = (electorate(0, &[1, 1, 1], 3), electorate(0, &[1, 1], 2));
+    fn vote_reports() -> VoteReports {
+        let (mut listed, mut pair) = (voter_set(0, &[1, 1, 1], 3), voter_set(0, &[1, 1], 2));
         listed.tie_breaker = Some(TieBreaker::List([3, 1].into()));
         pair.two_node = true;
         let votes = StoredVotes {
-            electorate: electorate(1, &[3, 1, 1], 5),
-            pending: vec![electorate(2, &[2, 1, 1], 4)],
+            voter_set: voter_set(1, &[3, 1, 1], 5),
+            pending: vec![voter_set(2, &[2, 1, 1], 4)],
             listed,
             postponed: Some(Box::new(Postponed {
                 listed: pair,
@@ -173,12 +173,12 @@ mod tests {
             expected_max: 5,
             lease: Duration::from_secs(2),
         };
-        Ballots { node: NodeId::new(2).expect("not 0"), votes }
+        VoteReports { node: NodeId::new(2).expect("not 0"), votes }
     }
 
     #[test]
     fn a_record_reads_like_this() {
-        let text = ballots().encode();
+        let text = vote_reports().encode();
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
             lines[..5],
@@ -191,68 +191,68 @@ mod tests {
             ]
         );
         assert!(lines[5].starts_with("crc=") && lines.len() == 6);
-        assert_eq!(Ballots::decode(text.as_bytes()), Ok(ballots()));
+        assert_eq!(VoteReports::decode(text.as_bytes()), Ok(vote_reports()));
     }
 
     #[test]
     fn each_tie_breaker_is_read_again() {
         for tie_breaker in [None, Some(TieBreaker::Lowest), Some(TieBreaker::Highest)] {
-            let mut votes = ballots();
-            votes.votes.electorate.tie_breaker = tie_breaker;
-            assert_eq!(Ballots::decode(votes.encode().as_bytes()), Ok(votes));
+            let mut votes = vote_reports();
+            votes.votes.voter_set.tie_breaker = tie_breaker;
+            assert_eq!(VoteReports::decode(votes.encode().as_bytes()), Ok(votes));
         }
     }
 
     #[test]
     fn no_part_of_a_record_and_no_wrong_bit_is_taken_for_one() {
-        let good = ballots().encode().into_bytes();
+        let good = vote_reports().encode().into_bytes();
         for len in 0..good.len() {
-            assert!(Ballots::decode(&good[..len]).is_err(), "{len} bytes");
+            assert!(VoteReports::decode(&good[..len]).is_err(), "{len} bytes");
         }
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(Ballots::decode(&bad).is_err(), "bit {bit}");
+            assert!(VoteReports::decode(&bad).is_err(), "bit {bit}");
         }
-        assert!(Ballots::decode(&[&good[..], b"\n"].concat()).is_err());
+        assert!(VoteReports::decode(&[&good[..], b"\n"].concat()).is_err());
     }
 
     #[test]
     fn a_later_version_is_named_as_such() {
-        let later = ballots().encode().replacen(" 1 ", " 2 ", 1);
-        assert_eq!(Ballots::decode(later.as_bytes()), Err(RecordError::Version));
+        let later = vote_reports().encode().replacen(" 1 ", " 2 ", 1);
+        assert_eq!(VoteReports::decode(later.as_bytes()), Err(RecordError::Version));
     }
 
     #[test]
     fn lines_and_fields_of_a_later_release_are_ignored() {
-        let text = ballots().encode();
+        let text = vote_reports().encode();
         let body =
             text[..text.len() - 13].replace(" expected=5 ", " expected=5 since=99 ") + "device votes=3\n";
         let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
-        assert_eq!(Ballots::decode(later.as_bytes()), Ok(ballots()));
+        assert_eq!(VoteReports::decode(later.as_bytes()), Ok(vote_reports()));
     }
 
     #[test]
     fn a_file_of_an_earlier_release_has_no_lease() {
-        let text = ballots().encode();
+        let text = vote_reports().encode();
         let body = text[..text.len() - 13].replace(" lease=2000", "");
         let earlier = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
-        let found = Ballots::decode(earlier.as_bytes()).expect("it is whole");
-        assert_eq!(found.votes, StoredVotes { lease: Duration::ZERO, ..ballots().votes });
+        let found = VoteReports::decode(earlier.as_bytes()).expect("it is whole");
+        assert_eq!(found.votes, StoredVotes { lease: Duration::ZERO, ..vote_reports().votes });
     }
 
     #[test]
     fn the_largest_memory_fits() {
         let voters = || (0..1_024).map(|place| Voter { node: u32::MAX - place, votes: 1_000_000 }).collect();
-        let tie_breaker = Some(TieBreaker::List(vec![u32::MAX; Electorate::VOTERS_MAX].into()));
+        let tie_breaker = Some(TieBreaker::List(vec![u32::MAX; VoterSet::VOTERS_MAX].into()));
         let large = |number| {
-            let mut large = Electorate::new(number, voters(), i32::MAX as u32).expect("countable");
+            let mut large = VoterSet::new(number, voters(), i32::MAX as u32).expect("countable");
             large.tie_breaker.clone_from(&tie_breaker);
             large
         };
-        let pending = vec![large(u64::MAX); Ballot::PENDING_MAX];
+        let pending = vec![large(u64::MAX); VoteReport::PENDING_MAX];
         let votes = StoredVotes {
-            electorate: large(u64::MAX),
+            voter_set: large(u64::MAX),
             pending,
             listed: large(u64::MAX),
             postponed: Some(Box::new(Postponed {
@@ -264,9 +264,9 @@ mod tests {
             expected_max: u32::MAX,
             lease: Duration::from_millis(u64::MAX),
         };
-        let ballots = Ballots { node: NodeId::new(u32::MAX).expect("not 0"), votes };
-        let text = ballots.encode();
+        let vote_reports = VoteReports { node: NodeId::new(u32::MAX).expect("not 0"), votes };
+        let text = vote_reports.encode();
         assert!(text.len() <= BYTES_MAX, "{} bytes", text.len());
-        assert_eq!(Ballots::decode(text.as_bytes()), Ok(ballots));
+        assert_eq!(VoteReports::decode(text.as_bytes()), Ok(vote_reports));
     }
 }

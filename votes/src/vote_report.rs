@@ -1,28 +1,28 @@
-//! The ballot: each member's contribution to the verdict.
+//! The vote report: each member's contribution to the verdict.
 
 use std::sync::Arc;
 
-use crate::Electorate;
+use crate::VoterSet;
 
-/// One member's contribution to the verdict. The verdict depends on the members' ballots and on nothing else.
+/// One member's contribution to the verdict. The verdict depends on the members' vote reports and on nothing else.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
-pub struct Ballot {
+pub struct VoteReport {
     /// The node's number.
     pub node: u32,
-    /// The node's votes. They are used when it joins an electorate that does not contain it yet.
+    /// The node's votes. They are used when it joins a voter set that does not contain it yet.
     pub votes: u32,
-    /// The electorate that is in force for this node.
-    pub electorate: Arc<Electorate>,
-    /// Electorates that may have replaced `electorate`, at most [`Self::PENDING_MAX`]. The node cannot determine
+    /// The voter set that is in force for this node.
+    pub voter_set: Arc<VoterSet>,
+    /// Voter sets that may have replaced `voter_set`, at most [`Self::PENDING_MAX`]. The node cannot determine
     /// whether another node already uses them.
-    pub pending: Vec<Arc<Electorate>>,
+    pub pending: Vec<Arc<VoterSet>>,
     /// Whether the node had quorum in its last configuration.
     pub quorate: bool,
     /// Whether the node waits for all nodes (`wait_for_all`): it has not had quorum since it started, or since it lost
     /// quorum.
     pub is_waiting: bool,
-    /// Set if the node may have lost a change of the electorate. Either it started with a feature that changes
-    /// electorates automatically, or its stored votes were unreadable. Its votes count when all nodes are present, or
+    /// Set if the node may have lost a change of the voter set. Either it started with a feature that changes
+    /// voter sets automatically, or its stored votes were unreadable. Its votes count when all nodes are present, or
     /// after it has joined a quorate partition.
     pub history_lost: bool,
     /// Whether the node has announced that it leaves.
@@ -33,8 +33,8 @@ pub struct Ballot {
     pub wait_for_all: bool,
 }
 
-impl Ballot {
-    /// Maximum number of pending electorates; one more than a node can collect without an operator.
+impl VoteReport {
+    /// Maximum number of pending voter sets; one more than a node can collect without an operator.
     pub const PENDING_MAX: usize = 8;
 }
 

@@ -1,4 +1,4 @@
-//! The electorate: the nodes with votes, the number of expected votes, and the rules for an even split.
+//! The voter set: the nodes with votes, the number of expected votes, and the rules for an even split.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ pub struct Voter {
 
 /// The rule that selects the half that keeps quorum after an even split: the half with a certain node.
 ///
-/// The node follows from the electorate, not from the nodes that were present recently. So both halves select the same
+/// The node follows from the voter set, not from the nodes that were present recently. So both halves select the same
 /// one.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum TieBreaker {
@@ -27,13 +27,13 @@ pub enum TieBreaker {
 
 impl TieBreaker {
     /// The tie-breaker node; `None` if no candidate has votes.
-    pub(crate) fn holder(&self, electorate: &Electorate) -> Option<u32> {
-        let mut voters = electorate.voters().iter().filter(|voter| voter.votes > 0).map(|voter| voter.node);
+    pub(crate) fn holder(&self, voter_set: &VoterSet) -> Option<u32> {
+        let mut voters = voter_set.voters().iter().filter(|voter| voter.votes > 0).map(|voter| voter.node);
         match self {
             Self::Lowest => voters.next(),
             Self::Highest => voters.next_back(),
             Self::List(nodes) => {
-                nodes.iter().copied().find(|&node| electorate.votes(node).is_some_and(|votes| votes > 0))
+                nodes.iter().copied().find(|&node| voter_set.votes(node).is_some_and(|votes| votes > 0))
             }
         }
     }
@@ -41,18 +41,18 @@ impl TieBreaker {
 
 /// The nodes with votes, the expected votes, and the rules for an even split.
 ///
-/// Every node starts with the electorate of its configuration file. While all nodes have the same electorate, any two
+/// Every node starts with the voter set of its configuration file. While all nodes have the same voter set, any two
 /// majorities of it share a node. So two partitions that cannot reach each other never both have quorum.
 ///
-/// Several features change the electorate: last man standing, downscaling, an operator's command, and a reload. A
-/// change creates a new electorate with a higher number. It requires quorum under the old electorate, and all members
+/// Several features change the voter set: last man standing, downscaling, an operator's command, and a reload. A
+/// change creates a new voter set with a higher number. It requires quorum under the old voter set, and all members
 /// of the configuration must store it; see [`Change::Elect`](crate::Change::Elect). So any later partition with quorum
-/// contains a node that has the new electorate, and uses it. While it is uncertain which electorate is in force, quorum
-/// requires a majority in each of them. The rules for an even split belong to the electorate, because two halves with
+/// contains a node that has the new voter set, and uses it. While it is uncertain which voter set is in force, quorum
+/// requires a majority in each of them. The rules for an even split belong to the voter set, because two halves with
 /// different rules could both have quorum.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Electorate {
-    /// Number of changes so far; 0 for the electorate of a configuration file. The highest number is in force.
+pub struct VoterSet {
+    /// Number of changes so far; 0 for the voter set of a configuration file. The highest number is in force.
     pub number: u64,
     /// The expected votes: the sum when all nodes are present, including the device's votes.
     pub expected: u32,
@@ -63,11 +63,11 @@ pub struct Electorate {
     pub tie_breaker: Option<TieBreaker>,
 }
 
-/// Why an electorate is invalid.
+/// Why a voter set is invalid.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum VotesError {
-    /// The sum of all votes exceeds [`Electorate::VOTES_MAX`].
-    #[error("all votes together are more than {}", Electorate::VOTES_MAX)]
+    /// The sum of all votes exceeds [`VoterSet::VOTES_MAX`].
+    #[error("all votes together are more than {}", VoterSet::VOTES_MAX)]
     TooMany,
     /// No node has a vote, so no partition could ever have quorum.
     #[error("all votes together are 0")]
@@ -75,19 +75,19 @@ pub enum VotesError {
     /// A node is listed twice.
     #[error("node {0} is listed twice")]
     Twice(u32),
-    /// There are more than [`Electorate::VOTERS_MAX`] nodes.
-    #[error("more than {} nodes", Electorate::VOTERS_MAX)]
+    /// There are more than [`VoterSet::VOTERS_MAX`] nodes.
+    #[error("more than {} nodes", VoterSet::VOTERS_MAX)]
     TooLarge,
 }
 
-impl Electorate {
+impl VoterSet {
     /// Maximum sum of the votes of all nodes and the device. Twice this value still fits a `u32`.
     pub const VOTES_MAX: u32 = i32::MAX as u32;
 
     /// Maximum number of nodes.
     pub const VOTERS_MAX: usize = 1_024;
 
-    /// An electorate of these voters, without rules for an even split. `expected` should be at least the sum of their votes.
+    /// A voter set of these voters, without rules for an even split. `expected` should be at least the sum of their votes.
     ///
     /// # Errors
     /// If the votes or the voters exceed their limits, or a node is listed twice.
@@ -109,7 +109,7 @@ impl Electorate {
         Ok(Self { number, expected, voters, two_node: false, tie_breaker: None })
     }
 
-    /// The next electorate: other votes and the same rules.
+    /// The next voter set: other votes and the same rules.
     pub(crate) fn next(&self, number: u64, voters: Vec<Voter>, expected: u32) -> Result<Self, VotesError> {
         let two_node = self.two_node && voters.len() == 2;
         Ok(Self { two_node, tie_breaker: self.tie_breaker.clone(), ..Self::new(number, voters, expected)? })
@@ -126,13 +126,13 @@ impl Electorate {
         Self { two_node: other.two_node, tie_breaker: other.tie_breaker.clone(), ..self.clone() }
     }
 
-    /// The same electorate with another number.
+    /// The same voter set with another number.
     #[must_use]
     pub fn numbered(&self, number: u64) -> Self {
         Self { number, ..self.clone() }
     }
 
-    /// The same electorate with at least `expected` expected votes.
+    /// The same voter set with at least `expected` expected votes.
     #[must_use]
     pub(crate) fn raised(&self, expected: u32) -> Self {
         Self { expected: self.expected.max(expected.min(Self::VOTES_MAX)), ..self.clone() }
