@@ -215,7 +215,7 @@ pub(crate) fn log_denial(denial: Denial) {
 }
 
 /// Passes a client's connect, request or disconnect to the node.
-pub(crate) fn hand_in(node: &mut Executive, now: protocol::Instant, input: Input) {
+pub(crate) fn submit(node: &mut Executive, now: protocol::Instant, input: Input) {
     match input {
         Input::Joined { client, service, credentials } => {
             let Credentials { pid, uid, gid } = credentials;

@@ -49,7 +49,7 @@ use crate::{
     cli::Exit,
     clients::Clients,
     clock::Clock,
-    companion::Companion,
+    crash_notifier::CrashNotifier,
     facts::Inspector,
     join::Invitations,
     key,
@@ -75,7 +75,7 @@ pub(crate) struct DriverIo<'a> {
     pub(crate) signals: Signals,
     pub(crate) manager: Manager,
     pub(crate) observer: Observer,
-    pub(crate) companion: Companion,
+    pub(crate) crash_notifier: CrashNotifier,
     pub(crate) log: &'a Log,
 }
 
@@ -99,7 +99,7 @@ pub(crate) struct Driver<'a> {
     signals: Signals,
     manager: Manager,
     observer: Observer,
-    companion: Companion,
+    crash_notifier: CrashNotifier,
     /// The node's current status line, and the line last sent to the service manager.
     status: String,
     status_told: String,
@@ -137,7 +137,7 @@ impl<'a> Driver<'a> {
             signals,
             manager,
             observer,
-            companion,
+            crash_notifier,
             log,
         } = world;
         let now = clock.now();
@@ -158,7 +158,7 @@ impl<'a> Driver<'a> {
             alive_at: manager.alive_interval().map(|_| now),
             manager,
             observer,
-            companion,
+            crash_notifier,
             status: String::new(),
             status_told: String::new(),
             log,
@@ -188,8 +188,8 @@ impl<'a> Driver<'a> {
                 self.reload.finish();
                 return exit;
             }
-            if self.node.wants_crash_notice() || self.companion.wants_notice() {
-                self.companion.keep(&self.node.crash_notice(key::salt()));
+            if self.node.wants_crash_notice() || self.crash_notifier.wants_notice() {
+                self.crash_notifier.keep(&self.node.crash_notice(key::salt()));
             }
         }
     }

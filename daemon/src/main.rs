@@ -9,7 +9,7 @@ mod check;
 mod cli;
 mod clients;
 mod clock;
-mod companion;
+mod crash_notifier;
 mod demo;
 mod distribution;
 mod driver;
@@ -44,8 +44,8 @@ use self::{
 };
 
 fn main() -> ExitCode {
-    if companion::is_wanted() {
-        return companion::run().into();
+    if crash_notifier::is_wanted() {
+        return crash_notifier::run().into();
     }
     let cli = Cli::parse();
     if cli.version {

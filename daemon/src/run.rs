@@ -22,7 +22,7 @@ use crate::{
     cli::{Exit, tell},
     clients::Clients,
     clock::Clock,
-    companion::Companion,
+    crash_notifier::CrashNotifier,
     driver::{Bell, Driver, DriverIo, Entry, Signals},
     entries,
     facts::Inspector,
@@ -178,8 +178,8 @@ fn start(
     let clients = Clients::bind(&config.ipc, config.quorum.is_some())?;
     observer.serve(&config);
     // Must come after the threads that write to disks. If one of them hangs, it does not even end with SIGKILL. Then it must
-    // not keep a companion's socket open.
-    let companion = Companion::start();
+    // not keep a crash notifier's socket open.
+    let crash_notifier = CrashNotifier::start();
     let inspector = Inspector::new(state.clone());
     let entry = Entry::new(&config, state);
     // The stored ring sequence replaces this one.
@@ -211,7 +211,7 @@ fn start(
         signals,
         manager,
         observer,
-        companion,
+        crash_notifier,
         log,
     };
     let driver = Driver::new(node, handles);

@@ -343,9 +343,9 @@ impl Ring {
         self.common.packer.queued_bytes()
     }
 
-    /// Bytes of messages of [`Class::Steering`] that wait for the token.
-    pub fn steering_bytes(&self) -> usize {
-        self.common.packer.steering_bytes()
+    /// Bytes of messages of [`Class::Control`] that wait for the token.
+    pub fn control_bytes(&self) -> usize {
+        self.common.packer.control_bytes()
     }
 
     /// Bytes of messages of [`Class::Client`] that one program has sent and that wait for the token.

@@ -5,7 +5,7 @@
 //! here, in order: a multicast has no reply, so it cannot be refused. Messages of the sync do not pass here, because
 //! the ring always takes them.
 //!
-//! Steering messages do not wait here either. The exception is a join or leave of a process that has messages waiting:
+//! Control messages do not wait here either. The exception is a join or leave of a process that has messages waiting:
 //! it must not overtake them, so it takes its place among clients' messages.
 //!
 //! A program that sends without end is held alone, before the queue is full. So there is always room for others. Its limit
@@ -104,7 +104,7 @@ impl Backpressure {
         self.waiting.is_empty()
     }
 
-    /// Takes a message of [`Class::Client`] or [`Class::Steering`]. A client's message goes to the ring at once or in a
+    /// Takes a message of [`Class::Client`] or [`Class::Control`]. A client's message goes to the ring at once or in a
     /// later [`Self::flush`], and never overtakes another one on the way there.
     ///
     /// Messages of the node itself about joins and leaves are never dropped. Their number is bounded by the number of
@@ -114,7 +114,7 @@ impl Backpressure {
         mut message: OrderedMessage,
         queue: &mut impl Queue,
     ) -> Result<(), Overflow> {
-        if message.class == Class::Steering
+        if message.class == Class::Control
             && (!self.follows(&message, queue) || mutant!(LeaveOvertakesMessages))
         {
             queue.push(message);
@@ -351,20 +351,20 @@ mod tests {
         for len in [1_000, 1_000, 900, 500] {
             submit(&mut queue, of_process(7, Class::Client, len));
         }
-        submit(&mut queue, of_process(8, Class::Steering, 11));
-        submit(&mut queue, of_process(7, Class::Steering, 12));
+        submit(&mut queue, of_process(8, Class::Control, 11));
+        submit(&mut queue, of_process(7, Class::Control, 12));
         let classes = |queue: &Waiting| queue.0.iter().map(|one| (one.class, one.len())).collect::<Vec<_>>();
-        assert_eq!(classes(&queue)[3..], [(Class::Steering, 11)], "the leave of process 7 waits");
+        assert_eq!(classes(&queue)[3..], [(Class::Control, 11)], "the leave of process 7 waits");
 
         queue.0.clear();
         assert!(admission.flush(&mut queue));
         assert_eq!(classes(&queue), [(Class::Client, 500), (Class::Client, 12)], "in their order");
         // A process with the same pid joins while that leave is still waiting.
-        admission.submit(of_process(7, Class::Steering, 13), &mut queue).unwrap();
+        admission.submit(of_process(7, Class::Control, 13), &mut queue).unwrap();
         assert_eq!(classes(&queue)[2..], [(Class::Client, 13)]);
         queue.0.clear();
-        admission.submit(of_process(7, Class::Steering, 14), &mut queue).unwrap();
-        assert_eq!(classes(&queue), [(Class::Steering, 14)]);
+        admission.submit(of_process(7, Class::Control, 14), &mut queue).unwrap();
+        assert_eq!(classes(&queue), [(Class::Control, 14)]);
     }
 
     #[test]

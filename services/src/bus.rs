@@ -281,7 +281,7 @@ impl Bus {
     }
 
     /// Hands in the server's figures of a node's clients at this time.
-    pub(crate) fn hand_in_figures(&mut self, node: u32, milliseconds: u64, clients: Vec<ClientFigures>) {
+    pub(crate) fn submit_figures(&mut self, node: u32, milliseconds: u64, clients: Vec<ClientFigures>) {
         let node = self.nodes.get_mut(&node).expect("it runs");
         let now = Instant::ZERO + Duration::from_millis(milliseconds);
         let server = ServerFigures { clients, closed: 0 };
@@ -342,7 +342,7 @@ impl Node {
         for message in self.out.messages.drain(..) {
             match message.class {
                 Class::Sync => self.sync.push_back(message),
-                Class::Steering | Class::Client => self.client.push_back(message),
+                Class::Control | Class::Client => self.client.push_back(message),
             }
         }
         for effect in self.out.effects.drain(..) {

@@ -6,7 +6,7 @@
 //! the other ([`restart`]). They wait for a member whose pause was announced ([`pause`]).
 
 mod common;
-pub(crate) mod courier;
+pub(crate) mod config_sync;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod inspection;
@@ -47,11 +47,11 @@ use self::{
 };
 use crate::{
     cmap::Map,
+    control::RingNeed,
     effect::{CheckId, Checked, DisconnectCause, Effect, FileOffer, KeyOffer, Offer},
     event::NodeEvent,
     outbox::Outbox,
     settings::ExecutiveSettings,
-    steering::RingNeed,
     sync::Completion,
 };
 

@@ -41,10 +41,10 @@ use self::{
     action::Action, connection::Connection, map::Record, members::Members, stats::Stats, traffic::Traffic,
 };
 use crate::{
+    control::RingNeed,
     effect::{ClientChange, DisconnectCause},
     outbox::{OrderedMessage, Outbox},
     rights::Access,
-    steering::RingNeed,
     sync::Completion,
 };
 
@@ -144,7 +144,7 @@ impl Cmap {
     /// The message that informs the other nodes of this node's configuration version after a reload.
     pub(crate) fn version_message(&self) -> OrderedMessage {
         OrderedMessage {
-            class: Class::Steering,
+            class: Class::Control,
             guarantee: Guarantee::Agreed,
             origin: None,
             process: None,

@@ -52,10 +52,10 @@ use self::{
     process::{Assembly, FragmentError, ProcessId},
 };
 use crate::{
+    control::RingNeed,
     effect::DisconnectCause,
     outbox::{OrderedMessage, Outbox},
     rights::{Caller, Standing},
-    steering::RingNeed,
     sync::Completion,
 };
 
@@ -103,7 +103,7 @@ const GUEST_GROUP_MAX: usize = EVENT_LIST_MAX / 2;
 /// are limited.
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
-        Request::Join { .. } => RingNeed::Steering,
+        Request::Join { .. } => RingNeed::Control,
         Request::Multicast { .. } | Request::ZeroCopyExecute { .. } | Request::PartialMulticast { .. } => {
             RingNeed::Multicast
         }
@@ -480,7 +480,7 @@ impl Cpg {
         out: &mut Outbox,
     ) {
         let class = match content {
-            Content::Join(_) | Content::Leave(_) | Content::Down(_) | Content::Overrun(_) => Class::Steering,
+            Content::Join(_) | Content::Leave(_) | Content::Down(_) | Content::Overrun(_) => Class::Control,
             Content::Message(_) | Content::Fragment { .. } => Class::Client,
         };
         let (head, body) = self.heads.encode(membership.pid, &membership.group, content);

@@ -38,9 +38,9 @@ use tracing::trace;
 
 use self::subscriptions::Subscriptions;
 use crate::{
+    control::RingNeed,
     effect::DisconnectCause,
     outbox::{OrderedMessage, Outbox},
-    steering::RingNeed,
 };
 
 /// Largest ordered message in bytes: the largest payload with the largest number of groups. The ring's

@@ -35,13 +35,13 @@ use crate::{
     backpressure::Backpressure,
     cfg::{
         Cfg, Digest, ExpectedPause,
-        courier::{self, Courier},
+        config_sync::{self, ConfigSync},
     },
     cmap::{Cmap, NodeFigures},
+    control::ControlLimit,
     event::{NodeEvent, Reporter},
     outbox::Outbox,
     service::{Services, has_reply},
-    steering::SteeringLimit,
     votequorum::{RingWatch, Votequorum},
 };
 pub use crate::{
@@ -84,11 +84,11 @@ pub struct Executive {
     addresses: BTreeMap<NodeId, Addresses>,
     next_move: Option<Move>,
     /// Brings the configuration file to nodes that have an older one.
-    courier: Courier,
+    config_sync: ConfigSync,
     ring: Ring,
     services: Services,
     backpressure: Backpressure,
-    steering: SteeringLimit,
+    control: ControlLimit,
     /// Messages and effects of the services. The executive queues its own effects here, too.
     out: Outbox,
     /// An [`Effect::Transmit`] is among the queued effects.
@@ -143,9 +143,9 @@ impl Executive {
             train: Vec::new(),
             addresses,
             next_move: None,
-            courier: Courier::default(),
+            config_sync: ConfigSync::default(),
             backpressure: Backpressure::new(&settings.ring),
-            steering: SteeringLimit::default(),
+            control: ControlLimit::default(),
             token_timeout: settings.ring.token_timeout,
             latest: now,
             away: false,
@@ -186,7 +186,7 @@ impl Executive {
                 self.on_link_event(now, event);
             }
             match opened {
-                Ok(Some(opened)) if opened.frame.first() == Some(&courier::KIND) => {
+                Ok(Some(opened)) if opened.frame.first() == Some(&config_sync::KIND) => {
                     self.on_note(now, opened.from.node, opened.frame);
                 }
                 Ok(Some(opened)) => {
@@ -260,7 +260,7 @@ impl Executive {
             return;
         }
         if change == ClientChange::Gone {
-            self.steering.forget(client);
+            self.control.forget(client);
         }
         self.services.handle_client(now, client, change, &mut self.out);
         self.settle(now);
@@ -311,7 +311,7 @@ impl Executive {
     pub fn handle_timeout(&mut self, now: Instant) {
         self.notice_pause(now);
         self.move_links(now);
-        self.courier.handle_timeout(now);
+        self.config_sync.handle_timeout(now);
         self.links.handle_timeout(now);
         self.ring.handle_timeout(now);
         if self.services.handle_timeout(now, &mut self.out) {
@@ -359,7 +359,7 @@ impl Executive {
         let never = Instant::NEVER;
         let ring = self.ring.poll_timeout();
         let next_move = self.next_move.as_ref().map_or(never, |next| next.at);
-        let next_note = self.courier.poll_timeout().unwrap_or(never);
+        let next_note = self.config_sync.poll_timeout().unwrap_or(never);
         let links = self.links.poll_timeout().unwrap_or(never).min(next_move).min(next_note);
         let services = self.services.poll_timeout().unwrap_or(never);
         let leave = match self.leaving {
@@ -387,12 +387,12 @@ impl Executive {
         self.links.transmits()
     }
 
-    /// Whether the daemon's companion process needs a new [crash notice](Self::crash_notice).
+    /// Whether the daemon's crash notifier process needs a new [crash notice](Self::crash_notice).
     pub fn wants_crash_notice(&self) -> bool {
         self.links.wants_crash_notice()
     }
 
-    /// The datagram that tells the other nodes that this daemon has crashed, for the companion process. Draw the salt as for
+    /// The datagram that tells the other nodes that this daemon has crashed, for the crash notifier process. Draw the salt as for
     /// [`transmits`](Self::transmits).
     pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
         self.links.crash_notice(salt)
@@ -528,8 +528,8 @@ impl Executive {
                 self.on_output(now, output);
             } else if let Some(event) = self.links.poll_event() {
                 self.on_link_event(now, event);
-            } else if let Some(output) = self.courier.poll_output() {
-                self.on_courier(now, output);
+            } else if let Some(output) = self.config_sync.poll_output() {
+                self.on_config_sync(now, output);
             } else {
                 return;
             }
@@ -610,7 +610,7 @@ impl Executive {
         }
         match event {
             LinkEvent::Path { member, frame_bytes } => {
-                self.courier.handle_path(member.node, frame_bytes);
+                self.config_sync.handle_path(member.node, frame_bytes);
                 self.ring.handle_path(member, frame_bytes);
             }
             LinkEvent::Link { node, link, frame_bytes } => self.services.handle_link(node, link, frame_bytes),
@@ -632,8 +632,8 @@ impl Executive {
 
     fn on_peer(&mut self, now: Instant, member: Member, change: PeerChange) {
         match change {
-            PeerChange::Up => self.courier.handle_up(now, member.node),
-            PeerChange::Down | PeerChange::Replaced => self.courier.handle_down(member.node),
+            PeerChange::Up => self.config_sync.handle_up(now, member.node),
+            PeerChange::Down | PeerChange::Replaced => self.config_sync.handle_down(member.node),
         }
         self.ring.handle_peer(now, member, change);
     }

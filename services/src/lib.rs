@@ -11,6 +11,7 @@ mod backpressure;
 mod bus;
 mod cfg;
 mod cmap;
+mod control;
 mod counters;
 mod cpg;
 mod effect;
@@ -25,7 +26,6 @@ mod quorum;
 mod rights;
 mod service;
 mod settings;
-mod steering;
 mod sync;
 mod votequorum;
 

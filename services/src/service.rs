@@ -23,6 +23,7 @@ use votes::Effectiveness;
 use crate::{
     cfg::{self, Cfg},
     cmap::{self, Cmap, ConfigureReason, NodeFigures, action::Action, keys},
+    control::RingNeed,
     counters::DroppedMessages,
     cpg::{self, Cpg},
     effect::{Accounts, CheckId, Checked, ClientChange, Effect, KeyOffer, RecordId},
@@ -32,7 +33,6 @@ use crate::{
     quorum::Quorum,
     rights::{Admission, Verdict},
     settings::ExecutiveSettings,
-    steering::RingNeed,
     sync::{Barrier, Step},
     votequorum::{self, RingWatch, Votequorum},
 };

@@ -643,7 +643,7 @@ impl Votequorum {
         let is_awaited = self.awaits_device()
             && matches!(ordered, Ordered::Register(_) | Ordered::Change(Change::Device(_) | Change::Leaving));
         out.messages.push_back(OrderedMessage {
-            class: if is_awaited { Class::Sync } else { Class::Steering },
+            class: if is_awaited { Class::Sync } else { Class::Control },
             guarantee,
             origin: None,
             process: None,

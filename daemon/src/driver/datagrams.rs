@@ -9,7 +9,7 @@ use crate::net::{Pending, Reason};
 impl Driver<'_> {
     /// Hands the node a batch of datagrams from each socket. Returns whether there may be more.
     pub(super) fn take_datagrams(&mut self, now: Instant) -> Pending {
-        self.hand_in_host_stats(now);
+        self.submit_host_stats(now);
         let node = &mut self.node;
         let received = self.endpoint.receive(|batch| node.handle_datagrams(now, batch));
         let left = received.unwrap_or_else(|error| {

@@ -122,12 +122,12 @@ impl Driver<'_> {
                      the service manager starts it"
                 );
                 // The original may live.
-                self.companion.withdraw();
+                self.crash_notifier.withdraw();
                 self.ending = Some(Exit::Copied);
             }
             Effect::Left => {
                 info!("the node has left the ring");
-                self.companion.withdraw();
+                self.crash_notifier.withdraw();
                 self.ending.get_or_insert(self.after_leave);
             }
             Effect::Refused => {

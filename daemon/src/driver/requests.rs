@@ -36,13 +36,13 @@ impl Driver<'_> {
         self.clients.begin_turn();
         let mut waiting = inputs.drain(..);
         for input in waiting.by_ref() {
-            self.hand_in_host_stats(now);
+            self.submit_host_stats(now);
             if let Input::Gone { credentials, cause, .. } = &input
                 && cause.is_fault()
             {
                 self.observer.note_cut_off(credentials.pid, cause);
             }
-            clients::hand_in(&mut self.node, now, input);
+            clients::submit(&mut self.node, now, input);
             self.carry_out(now);
             if self.clients.is_turn_full() {
                 break;
@@ -71,7 +71,7 @@ impl Driver<'_> {
     }
 
     /// Passes the wall-clock time and the IPC statistics to the node, if a client has requested them.
-    pub(super) fn hand_in_host_stats(&mut self, now: Instant) {
+    pub(super) fn submit_host_stats(&mut self, now: Instant) {
         if self.node.wants_host_stats(now) {
             self.node.handle_socket_stats(self.socket_figures());
             self.node.handle_host_stats(now, clock::unix_time(), self.clients.figures());

@@ -28,7 +28,7 @@ impl Driver<'_> {
             self.take_report(now, cx),
             self.take_renewal(now, cx),
             self.take_invitation(cx),
-            self.companion.poll_started(cx),
+            self.crash_notifier.poll_started(cx),
         ];
         if found.contains(&true) {
             // A channel rings only if it was empty when it was polled. There may be more messages.

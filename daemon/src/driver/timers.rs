@@ -38,7 +38,7 @@ impl Driver<'_> {
                 self.put_off += 1;
             } else {
                 self.put_off = 0;
-                self.hand_in_host_stats(now);
+                self.submit_host_stats(now);
                 self.node.handle_timeout(now);
                 self.carry_out(now);
             }

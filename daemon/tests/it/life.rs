@@ -144,21 +144,21 @@ fn three_nodes_form_a_ring_and_go_on_without_one_that_is_killed() {
 }
 
 #[test]
-fn a_companion_that_is_killed_is_started_again() {
+fn a_crash_notifier_that_is_killed_is_started_again() {
     let cluster = Cluster::of(&["127.0.0.1"]);
     cluster.prepare(1, "one");
     let daemon = cluster.start("one");
     daemon.told("READY=1");
     let (start, mut killed) = (Instant::now(), None);
     for _ in 0..3 {
-        let companion = loop {
+        let crash_notifier = loop {
             assert!(start.elapsed() < Duration::from_secs(20), "{}", daemon.log());
-            if let Some(found) = daemon.companion().filter(|found| Some(*found) != killed) {
+            if let Some(found) = daemon.crash_notifier().filter(|found| Some(*found) != killed) {
                 break found;
             }
         };
-        kill_process(companion, Signal::KILL).expect("it runs");
-        killed = Some(companion);
+        kill_process(crash_notifier, Signal::KILL).expect("it runs");
+        killed = Some(crash_notifier);
     }
     daemon.client().join(group()).expect("the daemon goes on");
 }

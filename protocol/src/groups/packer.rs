@@ -5,7 +5,7 @@
 //! when its last fragment was numbered. If the configuration ends before that, the whole message is sent again in the
 //! next one. So a message always belongs to exactly one configuration.
 //!
-//! Messages of the sync and steering messages go before clients' messages, even before the rest of one that is half
+//! Messages of the sync and control messages go before clients' messages, even before the rest of one that is half
 //! sent. So fragments of two messages can alternate. Their numbers contain the [`Lane`] to which they belong.
 //!
 //! Clients' messages wait in one queue for each program ([`FairQueue`]). So a small message waits for a datagram of each
@@ -31,7 +31,7 @@ pub(super) const PIECE_BYTES_MIN: usize = 256;
 #[derive(Debug)]
 pub struct Packer {
     sync: Queue,
-    steering: Queue,
+    control: Queue,
     clients: FairQueue,
     /// Whether all messages except those of the sync wait for the sync barrier.
     held: bool,
@@ -115,7 +115,7 @@ impl Packer {
     pub fn new(queue_bytes_max: usize, message_bytes_max: usize) -> Self {
         Self {
             sync: Queue::default(),
-            steering: Queue::default(),
+            control: Queue::default(),
             clients: FairQueue::default(),
             held: false,
             splits: 0,
@@ -128,8 +128,8 @@ impl Packer {
     /// order, but clients' messages only those of one `program`, which is any number that names it.
     ///
     /// # Errors
-    /// [`QueueFull`] if the message does not fit; then it is not queued. Sync and steering messages are always
-    /// accepted: the sync barrier and the senders of steering messages limit them.
+    /// [`QueueFull`] if the message does not fit; then it is not queued. Sync and control messages are always
+    /// accepted: the sync barrier and the senders of control messages limit them.
     pub fn push(
         &mut self,
         class: Class,
@@ -146,7 +146,7 @@ impl Packer {
         }
         match class {
             Class::Sync => self.sync.push(message),
-            Class::Steering => self.steering.push(message),
+            Class::Control => self.control.push(message),
             Class::Client => self.clients.push(program, message),
         }
         Ok(())
@@ -154,7 +154,7 @@ impl Packer {
 
     /// Bytes of all waiting messages.
     pub fn queued_bytes(&self) -> usize {
-        self.sync.bytes + self.steering.bytes + self.clients.bytes()
+        self.sync.bytes + self.control.bytes + self.clients.bytes()
     }
 
     /// Bytes of the waiting clients' messages of one program. A message counts until its last byte is numbered.
@@ -162,9 +162,9 @@ impl Packer {
         self.clients.bytes_of(program)
     }
 
-    /// Bytes of the waiting steering messages.
-    pub fn steering_bytes(&self) -> usize {
-        self.steering.bytes
+    /// Bytes of the waiting control messages.
+    pub fn control_bytes(&self) -> usize {
+        self.control.bytes
     }
 
     /// Whether [`Self::fill`] would add anything to a frame.
@@ -182,7 +182,7 @@ impl Packer {
     pub fn hold(&mut self) {
         self.held = !mutant!(ClientsNotHeld);
         if !mutant!(SplitMessageCrosses) {
-            (self.sync.offset, self.steering.offset) = (0, 0);
+            (self.sync.offset, self.control.offset) = (0, 0);
             self.clients.restart();
         }
     }
@@ -202,7 +202,7 @@ impl Packer {
         while let Some(class) = self.next_class() {
             let (queue, turn_max) = match class {
                 Class::Sync => (&mut self.sync, usize::MAX),
-                Class::Steering => (&mut self.steering, usize::MAX),
+                Class::Control => (&mut self.control, usize::MAX),
                 Class::Client => self.clients.choose(whole_max),
             };
             let entry_max = room.min(turn_max);
@@ -251,24 +251,24 @@ impl Packer {
             Class::Sync => {
                 self.sync.advance(bytes);
             }
-            Class::Steering => {
-                self.steering.advance(bytes);
+            Class::Control => {
+                self.control.advance(bytes);
             }
             Class::Client => self.clients.advance(bytes),
         }
     }
 
-    /// The class of the next message: sync, then steering, then client. A steering message that is half sent goes
+    /// The class of the next message: sync, then control, then client. A control message that is half sent goes
     /// first, because it shares a lane with the sync's messages.
     fn next_class(&self) -> Option<Class> {
-        if self.steering.offset > 0 {
-            Some(Class::Steering)
+        if self.control.offset > 0 {
+            Some(Class::Control)
         } else if !self.sync.messages.is_empty() {
             Some(Class::Sync)
         } else if self.held {
             None
-        } else if !self.steering.messages.is_empty() {
-            Some(Class::Steering)
+        } else if !self.control.messages.is_empty() {
+            Some(Class::Control)
         } else if !self.clients.is_empty() {
             Some(Class::Client)
         } else {
@@ -394,9 +394,9 @@ mod tests {
         push(&mut packer, Class::Client, b'a', 2000);
         push(&mut packer, Class::Client, b'b', 10);
         assert_eq!(received(&mut packer, &mut assembler), [], "a piece");
-        // One steering message that is too large for a frame, and a short one.
-        push(&mut packer, Class::Steering, b'x', 1000);
-        push(&mut packer, Class::Steering, b'y', 10);
+        // One control message that is too large for a frame, and a short one.
+        push(&mut packer, Class::Control, b'x', 1000);
+        push(&mut packer, Class::Control, b'y', 10);
         assert!(packer.has_urgent());
         assert_eq!(received(&mut packer, &mut assembler), []);
         assert_eq!(received(&mut packer, &mut assembler), [(b'x', 1000), (b'y', 10)]);
@@ -481,7 +481,7 @@ mod tests {
     #[test]
     fn what_steers_waits_for_the_barrier_and_the_sync_does_not() {
         let (mut packer, mut assembler) = (packer(), Assembler::new(1 << 20));
-        for (class, name) in [(Class::Client, b'c'), (Class::Steering, b's'), (Class::Sync, b'y')] {
+        for (class, name) in [(Class::Client, b'c'), (Class::Control, b's'), (Class::Sync, b'y')] {
             packer.push(class, 0, Guarantee::Agreed, vec![name].into(), Bytes::new()).unwrap();
         }
         packer.hold();
@@ -498,7 +498,7 @@ mod tests {
         let refused = packer.push(Class::Client, 0, Guarantee::Agreed, message(500), Bytes::new());
         assert_eq!(refused, Err(QueueFull { bytes: 500, queued: 600, max: 1000 }));
         packer.push(Class::Sync, 0, Guarantee::Agreed, message(500), Bytes::new()).unwrap();
-        packer.push(Class::Steering, 0, Guarantee::Agreed, message(500), Bytes::new()).unwrap();
+        packer.push(Class::Control, 0, Guarantee::Agreed, message(500), Bytes::new()).unwrap();
         assert_eq!(packer.queued_bytes(), 1600);
     }
 }

@@ -1,10 +1,10 @@
 //! The crash notice: a datagram that tells the peers that a daemon has crashed.
 //!
-//! A dead daemon cannot send it. So it is sealed in advance, and a companion process keeps it. That process has no key. It
+//! A dead daemon cannot send it. So it is sealed in advance, and a crash notifier process keeps it. That process has no key. It
 //! sends the notice when the daemon ends without having withdrawn it.
 //!
 //! ```text
-//!   daemon                      companion                  peers
+//!   daemon                      crash notifier                  peers
 //!     | notice, sealed ----------> |                         |
 //!     | killed: its socket closes  |                         |
 //!                                  | notice, three times --> |   the session ends: DownCause::Crashed

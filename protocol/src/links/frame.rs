@@ -55,7 +55,7 @@ pub enum Kind {
     /// The machine of this member has reported to the sender that its port is closed. The recipient should ask the
     /// member, too. Needs no answer.
     Doubt(Member),
-    /// The sender's daemon has crashed. Its companion process sends this; see [`CrashNotice`](super::CrashNotice). Needs no
+    /// The sender's daemon has crashed. Its crash notifier process sends this; see [`CrashNotice`](super::CrashNotice). Needs no
     /// answer.
     Crashed,
 }

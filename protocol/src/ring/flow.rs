@@ -31,7 +31,7 @@ impl FlowLimits {
     }
 }
 
-/// A visit may send up to this many frames if they begin with a steering message or a message of the sync, even if the
+/// A visit may send up to this many frames if they begin with a control message or a message of the sync, even if the
 /// allowance is smaller. The allowance keeps half of the sort queues free, and 128 members need 32 rotations to fill
 /// that half.
 pub(super) const URGENT_MAX: u32 = 2;

@@ -18,8 +18,8 @@ pub enum Class {
     /// Changes of votes, joins and leaves of groups, commands to daemons. Held back from a configuration's installation
     /// until [`Ring::release_clients`](super::Ring::release_clients), then numbered before clients' messages. Each
     /// visit of the token has room for them.
-    Steering,
-    /// Messages of clients. Held back like steering messages. Each program's messages keep their order, and programs take
+    Control,
+    /// Messages of clients. Held back like control messages. Each program's messages keep their order, and programs take
     /// turns.
     Client,
 }

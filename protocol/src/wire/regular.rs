@@ -124,7 +124,7 @@ pub struct Entry<'a> {
 pub enum Lane {
     /// Messages of clients.
     Client = 0,
-    /// Messages of the sync, and steering messages. They go before the rest of a client's message.
+    /// Messages of the sync, and control messages. They go before the rest of a client's message.
     Urgent = 1,
 }
 

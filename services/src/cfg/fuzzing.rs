@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{
-    courier::Note,
+    config_sync::Note,
     message::{LINES_BYTES_MAX, Ordered},
 };
 

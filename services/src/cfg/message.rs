@@ -160,7 +160,7 @@ impl Ordered {
             _ => Guarantee::Agreed,
         };
         OrderedMessage {
-            class: Class::Steering,
+            class: Class::Control,
             guarantee,
             origin: None,
             process: None,

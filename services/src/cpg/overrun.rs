@@ -172,13 +172,13 @@ mod tests {
         let mut bus = Bus::ring_of(&[1, 2]);
         let (reader, quiet) = (member(&mut bus, 1, 0, 10), member(&mut bus, 2, 1001, 11));
         let flood = [12, 13].map(|pid| member(&mut bus, 2, 1000, pid));
-        bus.hand_in_figures(1, 0, vec![figures(reader, 4, 0)]);
+        bus.submit_figures(1, 0, vec![figures(reader, 4, 0)]);
         for client in flood {
             send(&mut bus, client, 15);
         }
         assert!(!bus.is_disconnected(flood[0]), "no figures show yet how much the reader has left");
         // 480 events came, and 460 of them are unread.
-        bus.hand_in_figures(1, 100, vec![figures(reader, 484, 460)]);
+        bus.submit_figures(1, 100, vec![figures(reader, 484, 460)]);
         bus.settle();
         assert!(flood.into_iter().all(|client| bus.is_disconnected(client)));
         assert!(!bus.is_disconnected(reader) && !bus.is_disconnected(quiet));
@@ -191,9 +191,9 @@ mod tests {
             let mut bus = Bus::ring_of(&[1, 2]);
             let reader = member(&mut bus, 1, reader_uid, 10);
             let sender = member(&mut bus, 2, sender_uid, 12);
-            bus.hand_in_figures(1, 0, vec![figures(reader, 2, 0)]);
+            bus.submit_figures(1, 0, vec![figures(reader, 2, 0)]);
             send(&mut bus, sender, 30);
-            bus.hand_in_figures(1, 2_000, vec![figures(reader, 482, queued)]);
+            bus.submit_figures(1, 2_000, vec![figures(reader, 482, queued)]);
             bus.settle();
             assert!(!bus.is_disconnected(sender), "{reader_uid} {sender_uid}");
         }

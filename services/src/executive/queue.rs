@@ -10,10 +10,10 @@ use tracing::warn;
 use super::{Executive, leave::Leaving};
 use crate::{
     backpressure::{Overflow, Queue},
+    control::RingNeed,
     effect::{ClientChange, FlowControl},
     outbox::OrderedMessage,
     service::ring_need,
-    steering::RingNeed,
 };
 
 impl Executive {
@@ -25,11 +25,11 @@ impl Executive {
             RingNeed::Multicast => {
                 return self.leaving == Leaving::No && self.backpressure.flow_of(client) == FlowControl::Open;
             }
-            RingNeed::Steering => true,
+            RingNeed::Control => true,
             RingNeed::Configuration => self.services.synchronised() && !self.away,
         };
-        let (visits, waiting_bytes) = (self.ring.visits(), self.ring.steering_bytes());
-        ready && self.leaving == Leaving::No && self.steering.admit(client, visits, waiting_bytes)
+        let (visits, waiting_bytes) = (self.ring.visits(), self.ring.control_bytes());
+        ready && self.leaving == Leaving::No && self.control.admit(client, visits, waiting_bytes)
     }
 
     /// Hands the ring the messages of the services and of waiting clients. Returns whether there were any.
@@ -44,7 +44,7 @@ impl Executive {
                     queue.push(message);
                     Ok(())
                 }
-                Class::Steering | Class::Client => self.backpressure.submit(message, &mut queue),
+                Class::Control | Class::Client => self.backpressure.submit(message, &mut queue),
             };
             if let Err(Overflow { client, cause }) = result {
                 warn!(client = client.0, %cause, "client cut off");
@@ -83,7 +83,7 @@ impl Queue for RingQueue<'_> {
         let OrderedMessage { class, guarantee, head, body, .. } = message;
         let result = self.ring.multicast(self.now, class, program, guarantee, head, body);
         result.expect(
-            "the ring always takes sync and steering messages, and clients' messages were checked to fit",
+            "the ring always takes sync and control messages, and clients' messages were checked to fit",
         );
     }
 }

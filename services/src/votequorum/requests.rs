@@ -9,7 +9,7 @@ use tracing::{debug, info};
 use votes::{Change, Device, DeviceSettings, Refusal, Verdict};
 
 use super::{Announcement, Votequorum, client_ring, message::Ordered, status};
-use crate::{outbox::Outbox, steering::RingNeed};
+use crate::{control::RingNeed, outbox::Outbox};
 
 impl Votequorum {
     /// A client has connected.
@@ -238,7 +238,7 @@ impl Votequorum {
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
         Request::SetExpected { .. } | Request::SetVotes { .. } => RingNeed::Configuration,
-        Request::QdeviceUpdate { .. } => RingNeed::Steering,
+        Request::QdeviceUpdate { .. } => RingNeed::Control,
         Request::GetInfo { .. }
         | Request::TrackStart { .. }
         | Request::TrackStop

@@ -326,7 +326,7 @@ impl Host {
         for message in self.out.messages.drain(..) {
             match message.class {
                 Class::Sync => self.sync.push_back(message),
-                Class::Steering | Class::Client => self.client.push_back(message),
+                Class::Control | Class::Client => self.client.push_back(message),
             }
         }
         for effect in self.out.effects.drain(..) {

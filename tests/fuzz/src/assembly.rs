@@ -30,7 +30,7 @@ const QUEUE_BYTES_MAX: usize = 1 << 18;
 
 /// Where the order of messages holds: the sync, the node itself, and three programs.
 const SENDERS: [(Class, u64); 5] =
-    [(Class::Sync, 0), (Class::Steering, 0), (Class::Client, 0), (Class::Client, 1), (Class::Client, 2)];
+    [(Class::Sync, 0), (Class::Control, 0), (Class::Client, 0), (Class::Client, 1), (Class::Client, 2)];
 
 /// An honest sender packs messages, and a receiver reassembles them. For each of [`SENDERS`], the same messages must
 /// arrive in the same order, for all sizes. The frames pass the same checks as those from the network. A message's first

@@ -43,7 +43,7 @@ pub struct Cut {
     pub healed: Duration,
 }
 
-/// A disturbance that must not change the membership.
+/// An incident that must not change the membership.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Nuisance {
     /// 10 % of all packets are lost.
@@ -212,7 +212,7 @@ impl Trials {
         }
     }
 
-    /// Applies a disturbance while clients send some messages. Returns every change that a client was notified of
+    /// Applies an incident while clients send some messages. Returns every change that a client was notified of
     /// meanwhile.
     pub fn endure(&mut self, nuisance: Nuisance, duration: Duration) -> Vec<Event> {
         let marks = self.marks();

@@ -6,6 +6,7 @@ mod cfg;
 mod clients;
 mod cluster;
 mod cmap;
+mod control;
 mod doctor;
 mod evs;
 mod failover;
@@ -22,7 +23,6 @@ mod report;
 mod rights;
 mod start;
 mod state_dir;
-mod steering;
 mod upgrade;
 
 pub(crate) fn tests() -> Vec<Test> {
@@ -47,7 +47,7 @@ pub(crate) fn tests() -> Vec<Test> {
         rights::tests(),
         start::tests(),
         state_dir::tests(),
-        steering::tests(),
+        control::tests(),
         upgrade::tests(),
     ]
     .concat()

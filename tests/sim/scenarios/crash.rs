@@ -33,10 +33,10 @@ fn a_member_that_dies_costs_one_change_whether_the_ring_is_idle_or_busy() {
 }
 
 #[test]
-fn a_crash_that_a_companion_reports_is_over_within_a_tenth_of_a_second() {
+fn a_crash_that_a_crash_notifier_reports_is_over_within_a_tenth_of_a_second() {
     Matrix::new(seed!()).nodes([2, 3, 5, 8]).losses([0, 10]).play(|case| {
         let mut world =
-            case.starting(Options { companions: true, closed_ports: false, ..Options::default() });
+            case.starting(Options { crash_notifiers: true, closed_ports: false, ..Options::default() });
         world.run_until_operational();
         world.run_for(START);
         let before = world.rings_told();

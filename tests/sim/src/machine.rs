@@ -61,7 +61,7 @@ pub trait Machine: Sized {
     fn poll_timeout(&self) -> Option<(Instant, Wake)>;
     /// Moves the datagrams of an `Effect::Transmit` into `out`.
     fn drain_transmits(&mut self, out: &mut Vec<Outgoing>);
-    /// What the node's companion process sends if the node crashes. `None`: the same as before.
+    /// What the node's crash notifier process sends if the node crashes. `None`: the same as before.
     fn renew_crash_notice(&mut self) -> Option<Vec<Outgoing>> {
         None
     }

@@ -210,7 +210,7 @@ pub struct Node<M> {
     pub disk_takes: Option<Range<Duration>>,
     /// The time at which its last write will be durable.
     pub disk_free: Instant,
-    /// What its companion process sends if the node crashes.
+    /// What its crash notifier process sends if the node crashes.
     pub crash_notice: Vec<Outgoing>,
     /// The end of its last incarnation.
     pub stopped_at: Option<Instant>,

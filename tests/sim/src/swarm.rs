@@ -125,7 +125,7 @@ impl Plan {
         options.quorum = quorum(seed);
         // Few runs send enough without a loss for the daemon's number. The generator is separate, see `quorum`.
         options.trains_after = *Rng::new(seed ^ 0x7472_6169_6e00).pick(&[0, 8, options.trains_after]);
-        options.companions = seed.is_multiple_of(3);
+        options.crash_notifiers = seed.is_multiple_of(3);
         let (mut sick, mut ails) = (None, Duration::ZERO);
         if case.sick && seed % 4 == 1 {
             ails = case.busy() * 3 / 2;
@@ -306,7 +306,7 @@ fn options(rng: &mut Rng) -> Options {
         workload: Some(workload),
         releases: BTreeMap::new(),
         closed_ports: delay != 1000,
-        companions: false,
+        crash_notifiers: false,
         trace_datagrams: false,
         accelerated: rng.chance(800),
         // `Plan::new` lets some clusters begin sooner.

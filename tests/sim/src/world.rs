@@ -123,8 +123,8 @@ pub struct Options {
     pub releases: BTreeMap<NodeId, Release>,
     /// A machine without a running node answers datagrams with "port unreachable", unless the path back is cut.
     pub closed_ports: bool,
-    /// Each node has a companion process, which tells the others when the node crashes.
-    pub companions: bool,
+    /// Each node has a crash notifier process, which tells the others when the node crashes.
+    pub crash_notifiers: bool,
     /// Includes the content of every datagram in the run's fingerprint.
     pub trace_datagrams: bool,
 }
@@ -154,7 +154,7 @@ impl Default for Options {
             workload: None,
             releases: BTreeMap::new(),
             closed_ports: true,
-            companions: false,
+            crash_notifiers: false,
             trace_datagrams: false,
         }
     }

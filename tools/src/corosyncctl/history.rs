@@ -153,9 +153,9 @@ impl Chronicle {
         let since = shown(self.since.as_millisecond(), "%Y-%m-%d %H:%M");
         // Writing to a string cannot fail.
         let _ = match self.incidents.len() {
-            0 => writeln!(out, "No disturbance since {since}."),
-            1 => writeln!(out, "One disturbance since {since}:"),
-            count => writeln!(out, "{count} disturbances since {since}, the latest first:"),
+            0 => writeln!(out, "No incident since {since}."),
+            1 => writeln!(out, "One incident since {since}:"),
+            count => writeln!(out, "{count} incidents since {since}, the latest first:"),
         };
         for incident in self.incidents.iter().take(INCIDENTS_SHOWN) {
             let _ = writeln!(out, "\n{}  {}", shown(incident.time, "%Y-%m-%d %H:%M:%S"), incident.text);

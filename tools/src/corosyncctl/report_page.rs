@@ -50,7 +50,7 @@ pub(super) fn run(report: &Report, daemon: &Daemon, as_json: bool) -> Result<Exi
     let file = report.file.display();
     fs::write(&report.file, page(&chronicle))
         .map_err(|error| Failure::new(format_args!("cannot write {file}: {error}")))?;
-    let text = format!("{file} has {} disturbances\n", chronicle.incidents.len());
+    let text = format!("{file} has {} incidents\n", chronicle.incidents.len());
     print(as_json, &json!({ "file": report.file, "incidents": chronicle.incidents }), &text)?;
     Ok(Exit::Done)
 }
@@ -63,7 +63,7 @@ fn page(chronicle: &Chronicle) -> String {
         include_str!("report_page/page.css")
     );
     picture(chronicle, &mut page);
-    page += "</section><section>\n<h2>Disturbances, the latest first</h2>\n";
+    page += "</section><section>\n<h2>Incidents, the latest first</h2>\n";
     // Writing to a string cannot fail.
     for incident in &chronicle.incidents {
         let time = shown(incident.time, "%Y-%m-%d %H:%M:%S");

@@ -141,7 +141,7 @@ fn without_descriptors_clients_wait_and_are_served_afterwards() {
 
 #[test]
 fn a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out() {
-    const TEST: &str = "a_flood_of_connects_costs_a_tenth_of_a_CPU_and_keeps_nobody_out";
+    const TEST: &str = "a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out";
     if !rustix::process::geteuid().is_root() {
         return println!("skipped: needs root");
     }

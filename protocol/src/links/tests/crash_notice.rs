@@ -5,7 +5,7 @@ use super::*;
 /// A port that no node is configured with.
 const ELSEWHERE: ([u8; 4], u16) = ([10, 0, 0, 2], 40_000);
 
-/// The notice that the companion of a node keeps.
+/// The notice that the crash notifier of a node keeps.
 fn notice_of(world: &mut World, boot: u64) -> Vec<u8> {
     let salt = Salt(u64::MAX - boot);
     let notice = world.host(boot).links.crash_notice(salt);

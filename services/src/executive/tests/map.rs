@@ -339,14 +339,14 @@ fn a_client_that_selects_the_figures_again_and_again_does_not_refresh_them_more_
 #[test]
 fn a_client_that_tracks_connections_hears_of_short_ones_and_of_none_that_was_there_before() {
     let mut net = world(1);
-    let hand_in = |net: &mut Net, clients: Vec<ClientFigures>| {
+    let submit = |net: &mut Net, clients: Vec<ClientFigures>| {
         net.with(1, |node, now| {
             assert!(node.wants_host_stats(now));
             let server = ServerFigures { clients, closed: 0 };
             node.handle_host_stats(now, Duration::from_secs(1_000), server);
         });
     };
-    hand_in(&mut net, vec![program(16)]);
+    submit(&mut net, vec![program(16)]);
     net.track(B, "stats.ipcs.", track::ALL).unwrap();
     assert!(net.told(B).is_empty());
 
@@ -355,13 +355,13 @@ fn a_client_that_tracks_connections_hears_of_short_ones_and_of_none_that_was_the
     net.with(1, |node, now| {
         node.handle_client(now, ClientId(17), ClientChange::Joined(Service::Cpg, Program::ROOT));
     });
-    hand_in(&mut net, vec![busy(), program(17)]);
+    submit(&mut net, vec![busy(), program(17)]);
     let told = net.told(B);
     let name = |change| ("stats.ipcs.service2.77.0x11.procname".to_owned(), change);
     assert!(told.contains(&name(cmap::Change::Added("prog".into()))), "{told:?}");
     assert!(told.iter().all(|(key, _)| key.contains(".0x11.")), "{told:?}");
     net.with(1, |node, now| node.handle_client(now, ClientId(17), ClientChange::Gone));
-    hand_in(&mut net, vec![busy()]);
+    submit(&mut net, vec![busy()]);
     assert!(net.told(B).contains(&name(cmap::Change::Deleted("prog".into()))));
 
     net.run_for(Duration::from_secs(2));

@@ -75,14 +75,14 @@ fn what_is_in_order_besides_a_circle_is_no_circle() {
 }
 
 #[test]
-fn a_message_that_one_of_two_companions_lacks_is_noticed() {
+fn a_message_that_one_of_two_crash_notifiers_lacks_is_noticed() {
     let next = "R 1 8 1,2\nV 1:1,2:2,3:3 3:3 \n";
     let found = found(&format!("D 2 2 1 a\n{next}"), next);
     assert!(matches!(found[..], [Violation::Synchrony { .. }]), "{found:?}");
 }
 
 #[test]
-fn views_that_differ_among_companions_are_noticed() {
+fn views_that_differ_among_crash_notifiers_are_noticed() {
     let one = "R 1 8 1,2\nV 1:1,2:2,3:3 3:3 \n";
     let two = "R 1 8 1,2\nV 1:1,2:2,4:4 4:4 \n";
     let found = found(one, two);

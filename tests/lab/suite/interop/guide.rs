@@ -230,7 +230,7 @@ fn plain(word: &str) -> String {
     if core.contains(|letter: char| letter.is_ascii_digit()) && core.chars().all(is_number) {
         return format!("0{}", &word[core.len()..]);
     }
-    word.replace("seconds", "second").replace("disturbances", "disturbance")
+    word.replace("seconds", "second").replace("incidents", "incident")
 }
 
 fn an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out() {

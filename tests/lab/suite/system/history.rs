@@ -21,7 +21,7 @@ const BUSY: [&str; 5] = [
     "is so bad that the ring avoids it",
 ];
 
-/// The history without the disturbances that a busy machine has added.
+/// The history without the incidents that a busy machine has added.
 pub(crate) fn without_busy(history: &str) -> String {
     let is_busy = |first: &str| BUSY.iter().any(|word| first.contains(word));
     let parts = history.split("\n\n").filter(|part| !part.lines().next().is_some_and(is_busy));
@@ -72,16 +72,15 @@ pub(crate) fn wait_told(cluster: &Cluster, words: &[&str]) {
     }
 }
 
-/// Waits until the latest disturbance in the history on node 1 has all these words in its first line. Returns that line, or if it
+/// Waits until the latest incident in the history on node 1 has all these words in its first line. Returns that line, or if it
 /// never comes the whole history.
 pub(crate) fn is_told(cluster: &Cluster, words: &[&str]) -> Result<String, String> {
     let mut text = String::new();
     let found = eventually(HANG, || {
         text = history(cluster, 1);
-        // Disturbances follow the first line. What has followed from one is indented.
-        let disturbances =
-            text.lines().skip(1).take_while(|line| !line.starts_with("These are the accounts"));
-        let mut firsts = disturbances.filter(|line| !line.is_empty() && !line.starts_with(' '));
+        // Incidents follow the first line. What has followed from one is indented.
+        let incidents = text.lines().skip(1).take_while(|line| !line.starts_with("These are the accounts"));
+        let mut firsts = incidents.filter(|line| !line.is_empty() && !line.starts_with(' '));
         let is_meant = |line: &str| words.iter().all(|word| line.contains(word));
         let is_other = |line: &str| !BUSY.iter().any(|word| line.contains(word));
         let latest = firsts.find(|line| is_meant(line) || is_other(line));

@@ -56,7 +56,7 @@ fn the_page_works_in_a_browser_without_a_network_and_its_picture_can_be_zoomed()
     assert_eq!(times("all"), times("whole"), "another one shows all again");
     assert!(is_near(width("wheel"), 1.3 * width("whole")), "the wheel zooms");
     assert!(is_near(width("drag"), width("wheel")) && times("drag") != times("wheel"), "dragging moves");
-    assert!(width("show") > 2.0 * width("drag"), "the button of a disturbance shows its minute");
+    assert!(width("show") > 2.0 * width("drag"), "the button of an incident shows its minute");
 }
 
 /// Does what a reader does, and writes what follows into the page. `picture` and `ticks` are those of the page's own script.

@@ -19,14 +19,14 @@ pub fn check(history: &History) -> Result<(), String> {
         places.entry(stay.ring).or_default().push(stay);
     }
     for stay in &stays {
-        let companions = places.get(&stay.ring).map(Vec::as_slice).unwrap_or_default();
+        let crash_notifiers = places.get(&stay.ring).map(Vec::as_slice).unwrap_or_default();
         if stay.regular.iter().any(|frame| frame.safe) {
-            let installed = |id: u32| companions.iter().any(|other| other.life.id == id);
+            let installed = |id: u32| crash_notifiers.iter().any(|other| other.life.id == id);
             if let Some(absent) = stay.members.iter().find(|member| !installed(member.node.get())) {
                 return Err(format!("{} delivers safe frames, {absent:?} never installed it", stay.name()));
             }
         }
-        for other in companions.iter().filter(|other| other.who != stay.who && other.owes(history)) {
+        for other in crash_notifiers.iter().filter(|other| other.who != stay.who && other.owes(history)) {
             owed(stay, other)?;
         }
     }

@@ -43,16 +43,16 @@ pub fn check(history: &History) -> Result<(), String> {
                 apart.get(&(*passage, one)).is_some_and(|nodes| nodes.contains(&other))
             };
             let (one, together) = (client.process.node, cohort.iter().skip(index + 1));
-            let companion = together
+            let crash_notifier = together
                 .clone()
                 .find(|(other, _)| !parted(one, other.process.node) && !parted(other.process.node, one));
-            // If no client joined within the ring, equality is transitive, and a comparison with the next companion is
+            // If no client joined within the ring, equality is transitive, and a comparison with the next crash notifier is
             // enough. A client that joined within the ring is compared with all others.
             let joined_here =
                 items(client, segment, &straddled).iter().any(|item| item.joins(client.process));
-            let companions: Vec<_> =
-                if joined_here { together.collect() } else { companion.into_iter().collect() };
-            for (other, theirs) in companions {
+            let crash_notifiers: Vec<_> =
+                if joined_here { together.collect() } else { crash_notifier.into_iter().collect() };
+            for (other, theirs) in crash_notifiers {
                 if !parted(one, other.process.node) && !parted(other.process.node, one) {
                     compare((client, segment), (other, theirs), &straddled)?;
                 }
@@ -67,7 +67,7 @@ fn was_member(client: &ClientHistory, end: usize) -> bool {
     client.seen[..end].iter().any(|seen| matches!(seen.what, What::View { .. }))
 }
 
-/// The events that must be equal for companions.
+/// The events that must be equal for crash notifiers.
 #[derive(Clone, Debug, Eq, PartialEq)]
 enum Item {
     Message(MessageId),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn companions_must_have_the_same_messages() {
+    fn crash_notifiers_must_have_the_same_messages() {
         let mut story = story(&[0, 1], &[0]);
         for client in 1..3 {
             story.view(client, &[1, 2], &[], &[(0, Reason::NodeDown)]);

@@ -52,7 +52,7 @@ impl<M: Machine> World<M> {
         self.take_records(index, &mut machine);
         let timeout = machine.poll_timeout().map(|(at, _)| at);
         let node = &mut self.nodes[index];
-        if self.options.companions
+        if self.options.crash_notifiers
             && let Some(notice) = machine.renew_crash_notice()
         {
             node.crash_notice = notice;
@@ -353,13 +353,13 @@ impl<M: Machine> World<M> {
         self.outgoing = outgoing;
     }
 
-    /// The companion of a crashed node sends its notice, from a port of its own.
+    /// The crash notifier of a crashed node sends its notice, from a port of its own.
     pub(super) fn send_crash_notice(&mut self, index: usize, notice: &[Outgoing]) {
         for Outgoing { to: LinkAddress { link, address }, datagram } in notice {
             let Some(&to) = self.by_address.get(&(*link, *address)) else { continue };
             let Some(mut own) = self.nodes[index].addresses.on(*link) else { continue };
-            own.set_port(COMPANION_PORT);
-            for _ in 0..COMPANION_COPIES {
+            own.set_port(CRASH_NOTIFIER_PORT);
+            for _ in 0..CRASH_NOTIFIER_COPIES {
                 self.carry(index, LinkAddress { link: *link, address: own }, to, datagram);
             }
         }
@@ -468,9 +468,9 @@ impl<M: Machine> World<M> {
     }
 }
 
-/// The port of a companion process, and how often it sends a notice to each address.
-const COMPANION_PORT: u16 = 40_000;
-const COMPANION_COPIES: u32 = 3;
+/// The port of a crash notifier process, and how often it sends a notice to each address.
+const CRASH_NOTIFIER_PORT: u16 = 40_000;
+const CRASH_NOTIFIER_COPIES: u32 = 3;
 /// Datagrams per turn.
 const BATCH_MAX: usize = 64;
 /// Clients' inputs per turn.

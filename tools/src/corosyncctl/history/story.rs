@@ -1,4 +1,4 @@
-//! Finds the disturbances in the account of a cluster: the cause, the node, and what followed.
+//! Finds the incidents in the account of a cluster: the cause, the node, and what followed.
 
 use std::{
     cmp::Reverse,
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{Names, Row, duration, explain::Loss, faults, printable};
 
-/// A disturbance of the cluster.
+/// An incident of the cluster.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub(in super::super) struct Incident {
     /// When it began, in milliseconds since 1970.
@@ -30,7 +30,7 @@ const TOGETHER_MS: i64 = 5_000;
 /// A loss of quorum follows its cause within this time.
 const QUORUM_MS: i64 = 30_000;
 
-/// All disturbances, the latest first.
+/// All incidents, the latest first.
 pub(super) fn incidents(rows: &[Row], names: &Names) -> Vec<Incident> {
     let losses = losses(rows);
     let mut incidents: Vec<Incident> = Vec::new();
@@ -182,7 +182,7 @@ fn alone(loss: &Loss, all: &[Loss], rows: &[Row]) -> Option<(u32, Vec<u32>)> {
 
 /// Adds which nodes had no quorum, and for how long, to what has caused it. `incidents`: the latest first.
 fn add_quorum(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut Vec<Incident>) {
-    // Other disturbances often follow, because the machines have more to do then. They have not ended quorum.
+    // Other incidents often follow, because the machines have more to do then. They have not ended quorum.
     let has_cost_votes = |known: &Incident| {
         let is_device = |row: &Row| row.kind == "device_lost" && row.time == known.time;
         losses.iter().any(|loss| loss.start == known.time) || rows.iter().any(is_device)

@@ -184,7 +184,7 @@ fn a_node_that_is_cut_off_does_not_accuse_the_others() {
 }
 
 #[test]
-fn a_network_that_falls_into_many_parts_is_one_disturbance() {
+fn a_network_that_falls_into_many_parts_is_one_incident() {
     let part = |on: u32, others: &[u32]| ring(on, 10_000 + i64::from(on), &[on], others, "token_lost");
     let rows = vec![part(1, &[2, 3]), part(2, &[1, 3]), part(3, &[1, 2])];
     assert_eq!(told(rows.clone()), [(vec![1, 2, 3], "split".to_owned())]);
@@ -268,7 +268,7 @@ fn a_fault_inside_a_node_is_named_with_the_node() {
 }
 
 #[test]
-fn a_second_machine_with_the_number_of_a_node_is_one_disturbance() {
+fn a_second_machine_with_the_number_of_a_node_is_one_incident() {
     let rows = vec![
         row(1, 1_000, "rejected", &[3], "other_address"),
         row(2, 1_300, "duplicate_node", &[3], "duplicate_node"),
@@ -278,7 +278,7 @@ fn a_second_machine_with_the_number_of_a_node_is_one_disturbance() {
 }
 
 #[test]
-fn the_latest_disturbance_comes_first() {
+fn the_latest_incident_comes_first() {
     let mut rows = lost_by_two("silent");
     rows.extend(back(20_000));
     rows.push(row(2, 900_000, "disk_failed", &[], "disk"));

@@ -1,4 +1,4 @@
-//! Steering messages during a flood. All clients send as fast as back-pressure permits. Changes of votes, polls of a
+//! Control messages during a flood. All clients send as fast as back-pressure permits. Changes of votes, polls of a
 //! quorum device, joins and leaves of groups, and reloads must still be accepted, and must reach all nodes within a few
 //! rotations.
 
@@ -216,7 +216,7 @@ fn what_programs_sent_before_they_leave_or_end_is_delivered_before_that() {
 
 #[test]
 fn a_ring_that_forms_during_a_flood_is_steered_at_once() {
-    // The messages that waited in the old ring are still queued. Steering messages are numbered before them.
+    // The messages that waited in the old ring are still queued. Control messages are numbered before them.
     let mut world = flooded(seed!(), 4, 1_300);
     world.crash("n4");
     let three = [1, 2, 3];

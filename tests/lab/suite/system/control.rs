@@ -1,5 +1,5 @@
 //! Real daemons whose clients send as fast as back-pressure permits. Meanwhile a quorum device votes, votes change, and
-//! all nodes reload their configuration. None of these requests may be refused. `steering.rs` checks the duration in
+//! all nodes reload their configuration. None of these requests may be refused. `control.rs` checks the duration in
 //! rotations of the token; the times printed here depend on the load of the machine.
 
 use lab::{

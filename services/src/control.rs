@@ -1,7 +1,7 @@
-//! What requests need of the ring, and how many steering messages programs may send.
+//! What requests need of the ring, and how many control messages programs may send.
 //!
-//! Steering messages are numbered before the messages of clients
-//! ([`Class::Steering`](protocol::ring::Class::Steering)). Without a bound, a program could flood the ring with them
+//! Control messages are numbered before the messages of clients
+//! ([`Class::Control`](protocol::ring::Class::Control)). Without a bound, a program could flood the ring with them
 //! and block all other messages.
 
 use std::collections::BTreeMap;
@@ -14,24 +14,24 @@ use protocol::ring::Visits;
 pub(crate) enum RingNeed {
     /// Nothing. It sends no message, or its messages are bounded by other means.
     Nothing,
-    /// A steering message. It can wait for the next configuration.
-    Steering,
-    /// A steering message in the present configuration.
+    /// A control message. It can wait for the next configuration.
+    Control,
+    /// A control message in the present configuration.
     Configuration,
     /// A client's message.
     Multicast,
 }
 
-/// Bounds the steering messages that programs send.
+/// Bounds the control messages that programs send.
 #[derive(Debug, Default)]
-pub(crate) struct SteeringLimit {
+pub(crate) struct ControlLimit {
     /// How many requests of each client were admitted since the last of `visits`.
     sent: BTreeMap<ClientId, u32>,
     visits: Option<Visits>,
 }
 
-impl SteeringLimit {
-    /// Whether a client may send one more, which then counts. `waiting_bytes`: steering messages that wait for the
+impl ControlLimit {
+    /// Whether a client may send one more, which then counts. `waiting_bytes`: control messages that wait for the
     /// token.
     pub(crate) fn admit(&mut self, client: ClientId, visits: Option<Visits>, waiting_bytes: usize) -> bool {
         if waiting_bytes == 0 || visits != self.visits {
@@ -53,7 +53,7 @@ impl SteeringLimit {
 /// Requests of one client between two visits of the token. With changes of votes they fill about one frame.
 const CLIENT_MAX: u32 = 16;
 
-/// Bytes of steering messages that may wait when another one is admitted. It is enough for the joins of all processes
+/// Bytes of control messages that may wait when another one is admitted. It is enough for the joins of all processes
 /// that a node can have in groups.
 const WAITING_BYTES_MAX: usize = 1024 * 1024;
 
@@ -72,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_client_that_asks_without_end_is_refused_until_the_token_comes_and_others_are_not() {
-        let mut limit = SteeringLimit::default();
+        let mut limit = ControlLimit::default();
         let admitted = (0..100).filter(|_| limit.admit(ONE, visit(1), 500)).count();
         assert_eq!(admitted, 16);
         assert!(limit.admit(OTHER, visit(1), 500));
@@ -81,14 +81,14 @@ mod tests {
 
     #[test]
     fn all_clients_together_are_bounded() {
-        let mut limit = SteeringLimit::default();
+        let mut limit = ControlLimit::default();
         assert!(limit.admit(ONE, visit(1), WAITING_BYTES_MAX - 1));
         assert!(!limit.admit(OTHER, visit(1), WAITING_BYTES_MAX));
     }
 
     #[test]
     fn a_node_without_others_refuses_nothing_that_it_can_order_at_once() {
-        let mut limit = SteeringLimit::default();
+        let mut limit = ControlLimit::default();
         assert!((0..100).all(|_| limit.admit(ONE, None, 0)));
     }
 }

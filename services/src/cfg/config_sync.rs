@@ -69,7 +69,7 @@ const AGAIN: Duration = Duration::from_secs(50);
 
 /// What this node offers to others, and what it fetches.
 #[derive(Debug, Default)]
-pub(crate) struct Courier {
+pub(crate) struct ConfigSync {
     version: u64,
     text: Bytes,
     /// Nodes with a session.
@@ -136,7 +136,7 @@ impl From<TryGetError> for NoteError {
     }
 }
 
-impl Courier {
+impl ConfigSync {
     /// This node uses a file of this version from now on.
     pub(crate) fn keep(&mut self, now: Instant, version: u64, text: Bytes) {
         let is_newer = version > self.version;
@@ -367,22 +367,22 @@ mod tests {
     }
 
     /// Nodes 1 and 2 with a session. Node 1 has a text of version 9, and node 2 one of version 7.
-    fn pair(text: &Bytes) -> [Courier; 2] {
-        let mut pair = [Courier::default(), Courier::default()];
+    fn pair(text: &Bytes) -> [ConfigSync; 2] {
+        let mut pair = [ConfigSync::default(), ConfigSync::default()];
         pair[0].keep(at(0), 9, text.clone());
         pair[1].keep(at(0), 7, Bytes::from_static(b"old"));
-        for (courier, peer) in pair.iter_mut().zip([2, 1]) {
-            courier.handle_path(node(peer), 1_000);
-            courier.handle_up(at(0), node(peer));
+        for (config_sync, peer) in pair.iter_mut().zip([2, 1]) {
+            config_sync.handle_path(node(peer), 1_000);
+            config_sync.handle_up(at(0), node(peer));
         }
         pair
     }
 
     /// Carries frames between the two until none is left. Each frame whose number `loses` names is lost. Returns the
     /// texts that node 2 has got.
-    fn talk(pair: &mut [Courier; 2], now: Instant, loses: &[usize]) -> Vec<Bytes> {
+    fn talk(pair: &mut [ConfigSync; 2], now: Instant, loses: &[usize]) -> Vec<Bytes> {
         let (mut taken, mut frames) = (Vec::new(), 0);
-        pair.iter_mut().for_each(|courier| courier.handle_timeout(now));
+        pair.iter_mut().for_each(|config_sync| config_sync.handle_timeout(now));
         while let Some((from, output)) =
             (0..2).find_map(|from| pair[from].poll_output().map(|output| (from, output)))
         {
@@ -430,11 +430,11 @@ mod tests {
 
     #[test]
     fn a_node_without_a_version_announces_nothing_and_is_told() {
-        let mut pair = [Courier::default(), Courier::default()];
-        for (courier, peer) in pair.iter_mut().zip([2, 1]) {
-            courier.handle_path(node(peer), 1_000);
-            courier.handle_up(at(0), node(peer));
-            assert_eq!(courier.poll_timeout(), None);
+        let mut pair = [ConfigSync::default(), ConfigSync::default()];
+        for (config_sync, peer) in pair.iter_mut().zip([2, 1]) {
+            config_sync.handle_path(node(peer), 1_000);
+            config_sync.handle_up(at(0), node(peer));
+            assert_eq!(config_sync.poll_timeout(), None);
         }
         pair[0].keep(at(0), 1, Bytes::from_static(b"first"));
         assert_eq!(talk(&mut pair, at(2), &[]), [Bytes::from_static(b"first")]);
@@ -442,16 +442,16 @@ mod tests {
 
     #[test]
     fn a_sender_that_breaks_the_rules_costs_no_memory() {
-        let mut courier = Courier::default();
-        courier.handle_path(node(1), 1_000);
+        let mut config_sync = ConfigSync::default();
+        config_sync.handle_path(node(1), 1_000);
         let piece =
             |offset, total| Note::Piece { version: 3, offset, total, bytes: Bytes::from_static(b"four") };
         for note in [piece(0, 4), Note::News(3), piece(4, 8), piece(0, 3), piece(0, u32::MAX)] {
-            courier.handle_frame(at(0), node(1), &note.encode()).expect("a frame");
+            config_sync.handle_frame(at(0), node(1), &note.encode()).expect("a frame");
         }
-        let outputs: Vec<Output> = std::iter::from_fn(|| courier.poll_output()).collect();
+        let outputs: Vec<Output> = std::iter::from_fn(|| config_sync.poll_output()).collect();
         assert_eq!(outputs, [Output::Send(node(1), Note::Ask(3, 0).encode())]);
-        assert_eq!(courier.coming.map(|(_, text)| text.len()), Some(0));
+        assert_eq!(config_sync.coming.map(|(_, text)| text.len()), Some(0));
     }
 
     #[test]

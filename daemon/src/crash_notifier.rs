@@ -1,13 +1,13 @@
-//! The companion: a small process that tells the other nodes when the daemon has crashed.
+//! The crash notifier: a small process that tells the other nodes when the daemon has crashed.
 //!
 //! The daemon gives it a sealed [`CrashNotice`], through a socket. When the daemon ends, the kernel closes that socket, and
-//! the companion sends the last notice that it got. A daemon that leaves the ring withdraws the notice before it ends. So
-//! the others know of a crash within milliseconds. Without the companion, they must ask the dead node's machine first.
+//! the crash notifier sends the last notice that it got. A daemon that leaves the ring withdraws the notice before it ends. So
+//! the others know of a crash within milliseconds. Without the crash notifier, they must ask the dead node's machine first.
 //!
-//! A thread of the daemon starts the companion, waits for its end, and starts it again. The main loop gets the socket of each
+//! A thread of the daemon starts the crash notifier, waits for its end, and starts it again. The main loop gets the socket of each
 //! new one, and waits for nothing.
 //!
-//! The companion has no key and decides nothing. It is the same program under another name, with the same restrictions by
+//! The crash notifier has no key and decides nothing. It is the same program under another name, with the same restrictions by
 //! the service manager.
 
 use std::{
@@ -42,19 +42,19 @@ const NAME: &str = "corosync-notice";
 /// When the copies of a notice are sent: how long after the one before. A notice that is lost costs the others 0.2 s.
 const COPIES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(2), Duration::from_millis(8)];
 
-/// The longest message to the companion, in bytes: 127 peers with eight IPv6 addresses each.
+/// The longest message to the crash notifier, in bytes: 127 peers with eight IPv6 addresses each.
 const MESSAGE_BYTES_MAX: usize = 1 << 16;
 
 /// Separates the addresses of a message from the datagram.
 const END: u8 = 0;
 
-/// The pause before a companion that has ended is started again. It doubles each time, up to the longest one.
+/// The pause before a crash notifier that has ended is started again. It doubles each time, up to the longest one.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// The daemon's side.
 #[derive(Debug)]
-pub(crate) struct Companion {
+pub(crate) struct CrashNotifier {
     /// Leads to the process. `None` if there is none.
     socket: Option<OwnedFd>,
     /// The process has just been started.
@@ -63,13 +63,13 @@ pub(crate) struct Companion {
     started: mpsc::Receiver<OwnedFd>,
 }
 
-impl Companion {
+impl CrashNotifier {
     /// Starts the thread that starts the process. If anything fails, the log says so, and the daemon works without it.
     pub(crate) fn start() -> Self {
         let (sockets, started) = mpsc::channel(1);
         let attend = move || attend(start, &sockets);
-        if let Err(error) = thread::Builder::new().name("companion".to_owned()).spawn(attend) {
-            warn!(%error, "cannot start the companion process: the other nodes will detect a crash of this daemon later");
+        if let Err(error) = thread::Builder::new().name("crash-notifier".to_owned()).spawn(attend) {
+            warn!(%error, "cannot start the crash notifier process: the other nodes will detect a crash of this daemon later");
         }
         Self { socket: None, wants_notice: false, started }
     }
@@ -86,26 +86,26 @@ impl Companion {
         self.wants_notice
     }
 
-    /// The companion sends this notice if the daemon ends now. It forgets the one before.
+    /// The crash notifier sends this notice if the daemon ends now. It forgets the one before.
     pub(crate) fn keep(&mut self, notice: &CrashNotice) {
         self.wants_notice = false;
         self.tell(&message(notice));
     }
 
-    /// The companion sends nothing when the daemon ends.
+    /// The crash notifier sends nothing when the daemon ends.
     pub(crate) fn withdraw(&mut self) {
         self.tell(&[END]);
     }
 
     fn tell(&mut self, message: &[u8]) {
         let Some(socket) = &self.socket else { return };
-        // If the companion is stopped and has more messages than it can keep, the next notice comes soon enough. If it has
+        // If the crash notifier is stopped and has more messages than it can keep, the next notice comes soon enough. If it has
         // ended, the next one gets a notice.
         let _ = send(socket, message, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
 }
 
-/// Starts the companion again whenever it has ended, until the main loop has. The loop gets its sockets.
+/// Starts the crash notifier again whenever it has ended, until the main loop has. The loop gets its sockets.
 fn attend(start: impl Fn() -> io::Result<(Child, OwnedFd)>, sockets: &mpsc::Sender<OwnedFd>) {
     let mut pause = Duration::ZERO;
     loop {
@@ -122,12 +122,12 @@ fn attend(start: impl Fn() -> io::Result<(Child, OwnedFd)>, sockets: &mpsc::Send
         match started {
             Ok(()) => warn!(
                 pause_ms,
-                "the companion process has ended, and is started again after a pause: until then, the other nodes would \
+                "the crash notifier process has ended, and is started again after a pause: until then, the other nodes would \
                  detect a crash of this daemon later"
             ),
             Err(error) => warn!(
                 %error, pause_ms,
-                "cannot start the companion process, trying again after a pause: until then, the other nodes would detect \
+                "cannot start the crash notifier process, trying again after a pause: until then, the other nodes would detect \
                  a crash of this daemon later"
             ),
         }
@@ -161,12 +161,12 @@ fn message(notice: &CrashNotice) -> Vec<u8> {
     message
 }
 
-/// Whether this process was started as a companion.
+/// Whether this process was started as a crash notifier.
 pub(crate) fn is_wanted() -> bool {
     env::args_os().next().is_some_and(|name| name == NAME)
 }
 
-/// Runs a companion until its daemon has ended.
+/// Runs a crash notifier until its daemon has ended.
 pub(crate) fn run() -> Exit {
     // The service manager sends its signals to all processes of the daemon.
     sys::ignore_signals();
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn a_companion_that_ends_is_started_again_and_wants_a_notice() {
+    fn a_crash_notifier_that_ends_is_started_again_and_wants_a_notice() {
         fn start() -> io::Result<(Child, OwnedFd)> {
             let (ours, _) =
                 socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
@@ -254,21 +254,21 @@ mod tests {
         }
         let (sockets, started) = mpsc::channel(1);
         let thread = thread::spawn(move || attend(start, &sockets));
-        let mut companion = Companion { socket: None, wants_notice: false, started };
+        let mut crash_notifier = CrashNotifier { socket: None, wants_notice: false, started };
         let notice = CrashNotice { datagram: vec![7], to: Vec::new() };
         for _ in 0..3 {
-            let socket = companion.started.blocking_recv().expect("it is started again");
-            (companion.socket, companion.wants_notice) = (Some(socket), true);
+            let socket = crash_notifier.started.blocking_recv().expect("it is started again");
+            (crash_notifier.socket, crash_notifier.wants_notice) = (Some(socket), true);
             // The process at the other end is gone. That is no fault of the loop.
-            companion.keep(&notice);
-            assert!(!companion.wants_notice());
+            crash_notifier.keep(&notice);
+            assert!(!crash_notifier.wants_notice());
         }
-        drop(companion);
+        drop(crash_notifier);
         thread.join().expect("the thread ends with the loop");
     }
 
     #[test]
-    fn the_pause_grows_while_the_companion_ends_again_and_again() {
+    fn the_pause_grows_while_the_crash_notifier_ends_again_and_again() {
         let (mut pause, mut pauses) = (Duration::ZERO, Vec::new());
         for _ in 0..14 {
             pause = next_pause(pause, Duration::from_secs(1));
