@@ -2,7 +2,7 @@
 //!
 //! The protocol is that of Amir, Moser, Melliar-Smith, Agarwal and Ciarfella, "The Totem Single-Ring
 //! Ordering and Membership Protocol" (1995), with the delivery rules of "Extended Virtual Synchrony"
-//! (Moser et al. 1994). Departures are listed in `docs/deviations.md`.
+//! (Moser et al. 1994). Departures are listed in `docs/internals/deviations.md`.
 //!
 //! Only this file changes states. `dispatch` hands each event to the present state, and each state has its own file:
 //! `gather` finds the members, `commit` collects their reports, `recovery` brings them to the same messages,

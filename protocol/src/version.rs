@@ -4,7 +4,7 @@
 //! release speaks its own version and the one before, so that a cluster can be upgraded node by node. Two nodes that have
 //! no version in common do not form a ring.
 //!
-//! `docs/protocol.md`, section 11, says when the number rises, and how to add something without that.
+//! `docs/internals/protocol.md`, section 11, says when the number rises, and how to add something without that.
 
 use std::fmt;
 

@@ -27,7 +27,7 @@
 //! depend on the kind.
 //!
 //! A later version may append fields to all of them. What this version does not know is ignored. A kind that it does not know
-//! is dropped, so a new kind of change needs a feature that all members offer: `docs/protocol.md`, section 11.
+//! is dropped, so a new kind of change needs a feature that all members offer: `docs/internals/protocol.md`, section 11.
 
 use std::{sync::Arc, time::Duration};
 

@@ -3,7 +3,7 @@
 //! Each part starts clusters of its own, with default settings, and prints a row as soon as it is measured. Where
 //! Debian's corosync can do the same, it is measured in the same run. "CPUs busy" is the load of the whole machine
 //! during the measurement: near 100 %, the machine is the limit and not the daemon. The table can go to
-//! `docs/performance.md`, too.
+//! `docs/reference/performance.md`, too.
 
 use std::{
     fmt, fs,

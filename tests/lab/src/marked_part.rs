@@ -59,7 +59,7 @@ mod tests {
 
     #[test]
     fn each_part_of_the_page_is_replaced_and_all_else_stays() {
-        let page = include_str!("../../../docs/performance.md");
+        let page = include_str!("../../../docs/reference/performance.md");
         let text = "New figures.\n";
         let renewed = [BENCH, TRIALS].map(|begin| replaced(page, begin, text).expect("a marked part"));
         for (begin, renewed) in [BENCH, TRIALS].into_iter().zip(&renewed) {

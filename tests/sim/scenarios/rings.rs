@@ -1,5 +1,5 @@
 //! Rings without services, on a network whose faults are defined for each frame: the scenarios of ordering, safe
-//! delivery and the accelerated ring. `docs/testing.md` lists the test of each scenario.
+//! delivery and the accelerated ring. `docs/internals/testing.md` lists the test of each scenario.
 
 mod acceleration;
 mod flow;

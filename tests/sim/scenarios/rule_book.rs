@@ -1,4 +1,4 @@
-//! Compares the rules in `protocol/src/ring/rules.rs` with their table in section 9 of `docs/protocol.md`.
+//! Compares the rules in `protocol/src/ring/rules.rs` with their table in section 9 of `docs/internals/protocol.md`.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -16,14 +16,14 @@ struct Rule {
 fn each_rule_names_its_switches_and_has_a_row_in_the_protocols_table() {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |path| fs::read_to_string(top.join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
-    let (source, document) = (read("protocol/src/ring/rules.rs"), read("docs/protocol.md"));
+    let (source, document) = (read("protocol/src/ring/rules.rs"), read("docs/internals/protocol.md"));
     let rules = rules(&source);
     assert!(rules.len() > 30, "{rules:?}");
     for rule in &rules {
         assert_eq!(rule.documented, rule.switches, "{}: its documentation and its body", rule.name);
         let start = format!("| `{}` |", rule.name);
         let row = document.lines().find(|line| line.starts_with(&start));
-        let row = row.unwrap_or_else(|| panic!("docs/protocol.md has no row for {}", rule.name));
+        let row = row.unwrap_or_else(|| panic!("docs/internals/protocol.md has no row for {}", rule.name));
         for switch in &rule.switches {
             assert!(row.contains(&format!("`{switch}`")), "{}: the row lacks {switch}", rule.name);
         }

@@ -1,4 +1,4 @@
-//! Checks the tables of scenarios and attacks in `docs/testing.md`: each test that they name must exist.
+//! Checks the tables of scenarios and attacks in `docs/internals/testing.md`: each test that they name must exist.
 
 use std::{
     fs,
@@ -50,7 +50,7 @@ fn every_attack_has_a_test_that_exists() {
 /// The top of the workspace, and the document.
 fn document() -> (PathBuf, String) {
     let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-    (top.clone(), fs::read_to_string(top.join("docs/testing.md")).expect("the tables are there"))
+    (top.clone(), fs::read_to_string(top.join("docs/internals/testing.md")).expect("the tables are there"))
 }
 
 /// The names in this text, which are between backticks.

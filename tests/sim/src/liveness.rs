@@ -72,7 +72,7 @@ impl<M: Machine> World<M> {
     }
 
     /// Within this time, connected nodes are in one ring. The limit is longer if the commit token's two rotations
-    /// barely fit the token timeout, against the rule in `docs/protocol.md`. Attempts to form a ring may then fail, and
+    /// barely fit the token timeout, against the rule in `docs/internals/protocol.md`. Attempts to form a ring may then fail, and
     /// each failure costs a consensus timeout.
     pub(crate) fn settle_max(&self) -> Duration {
         self.options.timing.settle_max() * if self.two_rotations_fit() { 1 } else { 3 }

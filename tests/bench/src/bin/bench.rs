@@ -6,7 +6,7 @@
 //! if other programs disturb the figures themselves.
 //!
 //! ```text
-//! cargo run --release -p bench --bin ring-bench -- --page docs/performance.md
+//! cargo run --release -p bench --bin ring-bench -- --page docs/reference/performance.md
 //! ```
 //!
 //! This measures all figures of that page beside corosync, and writes its tables and pictures.

@@ -2,7 +2,7 @@
 //! client and with Debian's libcpg on the same daemons. The ring is first idle, then at half of its throughput: with short
 //! messages of other nodes, and with large ones of another program on the same node.
 //!
-//! The program prints Markdown for `docs/performance.md`. The clients are measured alternately, so that their ratio is
+//! The program prints Markdown for `docs/reference/performance.md`. The clients are measured alternately, so that their ratio is
 //! meaningful even if other programs disturb the figures themselves.
 
 use std::{

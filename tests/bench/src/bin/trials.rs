@@ -8,7 +8,7 @@
 //! cargo run --release -p bench --bin ring-trials -- quiet --minutes 10
 //! cargo run --release -p bench --bin ring-trials -- announced --seconds 25
 //! cargo run --release -p bench --bin ring-trials -- sick --seconds 60
-//! cargo run --release -p bench --bin ring-trials -- figures --page docs/performance.md
+//! cargo run --release -p bench --bin ring-trials -- figures --page docs/reference/performance.md
 //! cargo run --release -p bench --bin ring-trials -- figures --only links,idle --nodes 3,8 --trials 20 --minutes 2
 //! cargo run --release -p bench --bin ring-trials -- security --only keys
 //! ```

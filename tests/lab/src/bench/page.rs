@@ -1,4 +1,4 @@
-//! The figures of `docs/performance.md`: this daemon beside Debian's corosync, with pictures.
+//! The figures of `docs/reference/performance.md`: this daemon beside Debian's corosync, with pictures.
 //!
 //! Everything between the marks of `ring-bench` is replaced. The pictures are in a directory beside the page, with its
 //! name.

@@ -1,5 +1,5 @@
 //! Faults that an administrator meets, one after the other in a running cluster. After each, the first lines of
-//! `corosyncctl history` name the cause and the node, and a metric has moved. docs/testing.md lists all such faults; those that
+//! `corosyncctl history` name the cause and the node, and a metric has moved. docs/internals/testing.md lists all such faults; those that
 //! need no kernel are played elsewhere.
 
 use std::{
