@@ -1,7 +1,7 @@
 //! Real daemons in network namespaces, with Debian's programs and libraries.
 //!
 //! ```text
-//! cargo test --workspace --profile quick --test lab [-- NAME ...]
+//! cargo test --workspace --test lab [-- NAME ...]
 //! ```
 
 use std::process::ExitCode;

@@ -5,7 +5,7 @@
 //! end, a table shows which property detected which breach.
 //!
 //! ```text
-//! cargo test --workspace --profile quick --features sim/mutants --test mutants [-- NAME ...]
+//! cargo test --workspace --features sim/mutants --test mutants [-- NAME ...]
 //! ```
 
 mod probe;

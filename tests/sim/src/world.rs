@@ -60,7 +60,7 @@ impl Seed {
         let value = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(own);
         let (target, test) = path.split_once("::").unwrap_or((path, ""));
         let test = test.trim_end_matches("::{{closure}}");
-        let repeat = format!("SEED={value} cargo test --workspace --profile quick --test {target} {test}");
+        let repeat = format!("SEED={value} cargo test --workspace --test {target} {test}");
         Self { value, repeat }
     }
 }
