@@ -7,7 +7,7 @@ use corosync_client::{
     cmap::{Client, Value},
 };
 
-use crate::nodes::text;
+use crate::node_list::text;
 
 /// The reasons of each node that has refused it, by nodeid.
 ///

@@ -5,15 +5,11 @@
 
 #![forbid(unsafe_code)]
 
-pub mod cfgtool;
-pub mod cmapctl;
-pub mod corosyncctl;
-pub mod cpgtool;
-mod daemon;
-pub mod keygen;
+pub mod compat;
+pub mod ctl;
 mod last_reload;
-mod nodes;
-pub mod quorumtool;
+mod local_daemon;
+mod node_list;
 
 use std::{
     env,
@@ -31,12 +27,12 @@ use corosync_client::Error;
 pub fn main() -> ExitCode {
     let called = env::args_os().next().unwrap_or_default();
     match Path::new(&called).file_name().and_then(OsStr::to_str) {
-        Some("corosync-cfgtool") => cfgtool::main(),
-        Some("corosync-cmapctl") => cmapctl::main(),
-        Some("corosync-cpgtool") => cpgtool::main(),
-        Some("corosync-keygen") => keygen::main(),
-        Some("corosync-quorumtool") => quorumtool::main(),
-        _ => corosyncctl::main(),
+        Some("corosync-cfgtool") => compat::cfgtool::main(),
+        Some("corosync-cmapctl") => compat::cmapctl::main(),
+        Some("corosync-cpgtool") => compat::cpgtool::main(),
+        Some("corosync-keygen") => compat::keygen::main(),
+        Some("corosync-quorumtool") => compat::quorumtool::main(),
+        _ => ctl::main(),
     }
 }
 

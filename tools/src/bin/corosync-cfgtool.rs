@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    tools::cfgtool::main()
+    tools::compat::cfgtool::main()
 }

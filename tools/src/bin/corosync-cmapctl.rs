@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    tools::cmapctl::main()
+    tools::compat::cmapctl::main()
 }

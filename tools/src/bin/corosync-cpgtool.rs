@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    tools::cpgtool::main()
+    tools::compat::cpgtool::main()
 }

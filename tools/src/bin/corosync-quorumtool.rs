@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    tools::quorumtool::main()
+    tools::compat::quorumtool::main()
 }

@@ -1,0 +1,252 @@
+//! `corosync-cfgtool`: shows links and nodes, and sends commands to daemons.
+//!
+//! Options, output and exit codes are those of corosync's tool.
+
+mod link_status;
+
+use std::{
+    io::{self, Write as _},
+    net::IpAddr,
+    process::ExitCode,
+};
+
+use clap::{CommandFactory as _, Parser};
+use corosync_client::{
+    CsError, Error,
+    cfg::{Client, Shutdown},
+};
+use serde_json::json;
+
+use self::link_status::{LinkFilter, Node};
+use crate::{Failure, last_reload, local_daemon::Daemon, node_list};
+
+/// Shows links and nodes as the daemon on this node sees them, and sends commands to daemons.
+#[derive(Debug, Parser)]
+#[command(name = "corosync-cfgtool", disable_version_flag = true)]
+struct Options {
+    /// With -s: show only the link with this address or number.
+    #[arg(short, long = "if", value_name = "INTERFACE")]
+    interface: Option<String>,
+
+    /// Show the links of this node, and the state of each other node on them.
+    #[arg(short, long, overrides_with_all = ACTIONS)]
+    status: bool,
+
+    /// Show the nodes that are reachable, and their links.
+    #[arg(short, long, overrides_with_all = ACTIONS)]
+    nodes: bool,
+
+    /// With -s: show one character for each node.
+    #[arg(short, long)]
+    brief: bool,
+
+    /// Reload the configuration on all nodes of the cluster.
+    #[arg(short = 'R', long, overrides_with_all = ACTIONS)]
+    reload: bool,
+
+    /// Reopen the log files of the daemon on this node.
+    #[arg(short = 'L', long, overrides_with_all = ACTIONS)]
+    reopen: bool,
+
+    /// Kill the daemon of a node.
+    #[arg(short, long, value_name = "NODEID", overrides_with_all = ACTIONS)]
+    kill: Option<String>,
+
+    /// Show the addresses of a node.
+    #[arg(short, long, value_name = "NODEID", overrides_with_all = ACTIONS)]
+    address: Option<String>,
+
+    /// Shut down the daemon on this node, unless a client objects.
+    #[arg(short = 'H', long, overrides_with_all = ACTIONS)]
+    shutdown: bool,
+
+    /// With -H: shut down even if clients object.
+    #[arg(long)]
+    force: bool,
+
+    /// With -s, -n and -a: print JSON.
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
+/// The actions. If several are given, the last one is used.
+const ACTIONS: [&str; 7] = ["status", "nodes", "reload", "reopen", "kill", "address", "shutdown"];
+
+/// Runs the tool with the arguments of this process.
+pub fn main() -> ExitCode {
+    crate::run(act)
+}
+
+fn act(options: Options) -> Result<u8, Failure> {
+    let daemon = &options.daemon;
+    match &options {
+        Options { status: true, brief: true, .. } => brief(daemon, &options),
+        Options { status: true, .. } => status(daemon, &options),
+        Options { nodes: true, .. } => show_nodes(daemon, options.json),
+        Options { reload: true, .. } => reload(daemon),
+        Options { reopen: true, .. } => reopen(daemon),
+        Options { kill: Some(nodeid), .. } => kill(daemon, nodeid),
+        Options { address: Some(nodeid), .. } => addresses(daemon, nodeid, options.json),
+        Options { shutdown: true, force, .. } => shutdown(daemon, *force),
+        _ => {
+            Options::command().print_help()?;
+            Ok(0)
+        }
+    }
+}
+
+fn connect(daemon: &Daemon) -> Result<Client, Failure> {
+    daemon.cfg().map_err(|error| {
+        let number = error.code() as i32;
+        Failure::new(format_args!("Could not initialize corosync configuration API error {number}: {error}"))
+    })
+}
+
+/// Returns the nodeid of this node, the name of the transport, and the state of all nodes including this one.
+fn survey(daemon: &Daemon) -> Result<(u32, String, Vec<Node>), Failure> {
+    let cfg = connect(daemon)?;
+    let cmap = daemon.cmap().map_err(|error| {
+        Failure::new(format_args!("Could not initialize corosync cmap API error {}", error.code() as i32))
+    })?;
+    let local = cfg.local_get().map_err(|error| {
+        let number = error.code() as i32;
+        Failure::new(format_args!("Could not get the local node id, the error is: {number}"))
+    })?;
+    let list = |error: Error| {
+        Failure::new(format_args!("Could not get nodelist from cmap. error {}", error.code() as i32))
+    };
+    let transport =
+        node_list::text(&cmap, "totem.transport").map_err(list)?.unwrap_or_else(|| "knet".to_owned());
+    let mut found = Vec::new();
+    for nodeid in node_list::nodes(&cmap).map_err(list)?.into_keys() {
+        let status = cfg.node_status(nodeid).map_err(|error| {
+            let number = error.code() as i32;
+            Failure::new(format_args!(
+                "Could not get the node status for nodeid {nodeid}, the error is: {number}"
+            ))
+        })?;
+        found.push(Node { status, is_local: nodeid == local });
+    }
+    if found.is_empty() {
+        return Err(Failure::new("No nodes found in nodelist"));
+    }
+    Ok((local, transport, found))
+}
+
+fn status(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
+    let (local, transport, nodes) = survey(daemon)?;
+    let filter = LinkFilter::new(options.interface.as_deref());
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    if options.json {
+        let links = link_status::json_links(&nodes, &filter);
+        writeln!(out, "{}", json!({"nodeid": local, "transport": transport, "links": links}))?;
+    } else {
+        writeln!(out, "Local node ID {local}, transport {transport}")?;
+        link_status::links(&mut out, &nodes, &filter)?;
+    }
+    out.flush()?;
+    Ok(0)
+}
+
+fn brief(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
+    let (local, transport, nodes) = survey(daemon)?;
+    let filter = LinkFilter::new(options.interface.as_deref());
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    if options.json {
+        let links = link_status::json_brief(&nodes, &filter);
+        writeln!(out, "{}", json!({"nodeid": local, "transport": transport, "links": links}))?;
+    } else {
+        writeln!(out, "Local node ID {local}, transport {transport}")?;
+        link_status::brief(&mut out, &nodes, &filter)?;
+    }
+    out.flush()?;
+    Ok(0)
+}
+
+fn show_nodes(daemon: &Daemon, json: bool) -> Result<u8, Failure> {
+    let (local, transport, nodes) = survey(daemon)?;
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    if json {
+        let nodes = link_status::json_nodes(&nodes);
+        writeln!(out, "{}", json!({"nodeid": local, "transport": transport, "nodes": nodes}))?;
+    } else {
+        writeln!(out, "Local node ID {local}, transport {transport}")?;
+        link_status::nodes(&mut out, &nodes)?;
+    }
+    out.flush()?;
+    Ok(0)
+}
+
+fn addresses(daemon: &Daemon, nodeid: &str, json: bool) -> Result<u8, Failure> {
+    let nodeid = number(nodeid)?;
+    // As in corosync's tool, an unknown node gives the same error as one without addresses.
+    let addresses = connect(daemon)?
+        .node_addresses(nodeid)
+        .map_err(|_| Failure::new(format_args!("Could not get node address for nodeid {nodeid}")))?;
+    let addresses: Vec<String> = addresses.iter().map(IpAddr::to_string).collect();
+    if json {
+        writeln!(io::stdout(), "{}", json!({"nodeid": nodeid, "addresses": addresses}))?;
+    } else {
+        writeln!(io::stdout(), "{}", addresses.join(" "))?;
+    }
+    Ok(0)
+}
+
+fn reload(daemon: &Daemon) -> Result<u8, Failure> {
+    let cfg = connect(daemon)?;
+    writeln!(io::stdout(), "Reloading corosync.conf...")?;
+    cfg.reload().map_err(|error| {
+        let refused = failure(daemon, "Could not reload configuration", &error);
+        if !matches!(error, Error::Service(CsError::InvalidParam)) {
+            return refused;
+        }
+        // Without the reasons, this is the message of corosync's tool.
+        let refusals = daemon.cmap().and_then(|map| last_reload::refusals(&map)).unwrap_or_default();
+        let message = format!("{}\n{}", refused.message, last_reload::listed(&refusals));
+        Failure { message: message.trim_end().to_owned(), ..refused }
+    })?;
+    writeln!(io::stdout(), "Done")?;
+    Ok(0)
+}
+
+fn reopen(daemon: &Daemon) -> Result<u8, Failure> {
+    connect(daemon)?
+        .reopen_log_files()
+        .map_err(|error| failure(daemon, "Could not reopen corosync logging files", &error))?;
+    Ok(0)
+}
+
+fn kill(daemon: &Daemon, nodeid: &str) -> Result<u8, Failure> {
+    let nodeid = number(nodeid)?;
+    let cfg = connect(daemon)?;
+    writeln!(io::stdout(), "Killing node {nodeid}")?;
+    cfg.kill_node(nodeid, "Killed by corosync-cfgtool").map_err(|error| {
+        daemon.failure(format_args!("Could not kill node (error = {})", error.code()), &error)
+    })?;
+    Ok(0)
+}
+
+fn shutdown(daemon: &Daemon, force: bool) -> Result<u8, Failure> {
+    let cfg = connect(daemon)?;
+    writeln!(io::stdout(), "Shutting down corosync")?;
+    let how = if force { Shutdown::Regardless } else { Shutdown::Request };
+    match cfg.shutdown(how) {
+        // The daemon may end before its reply arrives.
+        Ok(()) | Err(Error::Disconnected) => Ok(0),
+        Err(error) => Err(Failure::new(format_args!("Could not shutdown (error = {})", error.code() as i32))),
+    }
+}
+
+fn number(text: &str) -> Result<u32, Failure> {
+    crate::positive(text).ok_or_else(|| Failure::new("The nodeid was not valid, try a positive number"))
+}
+
+/// The failure of a command whose exit status is the `cs_error_t`, as in corosync's tool.
+fn failure(daemon: &Daemon, what: &str, error: &Error) -> Failure {
+    let code = error.code();
+    let failure = daemon.failure(format_args!("{what}. Error {code}"), error);
+    Failure { code: u8::try_from(code as i32).unwrap_or(1), ..failure }
+}

@@ -1,0 +1,256 @@
+//! `corosync-cmapctl`: reads, changes and tracks cmap keys.
+//!
+//! Options, output and exit codes are those of corosync's tool.
+
+mod batch;
+mod show;
+mod track;
+mod typed_value;
+
+use std::{
+    io::{self, BufRead, Write as _},
+    path::PathBuf,
+    process::ExitCode,
+};
+
+use clap::Parser;
+use corosync_client::{
+    CsError, Error,
+    cmap::{Client, MapId, Value},
+};
+
+use self::show::Style;
+use crate::{Failure, local_daemon::Daemon};
+
+/// Reads, changes and tracks the keys of cmap: configuration, state and statistics of the daemon on this node.
+///
+/// Without an action, shows all keys, or all keys that start with one of the given prefixes.
+#[derive(Debug, Parser)]
+#[command(name = "corosync-cmapctl", disable_version_flag = true, allow_negative_numbers = true)]
+struct Options {
+    /// Show the content of binary values.
+    #[arg(short)]
+    binary: bool,
+
+    /// Show only values, without keys and types.
+    #[arg(short)]
+    quiet: bool,
+
+    /// The map to use: icmap (configuration and state) or stats (statistics).
+    #[arg(short, value_name = "MAP", default_value = "icmap")]
+    map: String,
+
+    /// Show these keys.
+    #[arg(short, overrides_with_all = ACTIONS)]
+    get: bool,
+
+    /// Set a key: KEY TYPE VALUE. Types: i8 u8 i16 u16 i32 u32 i64 u64 flt dbl str bin. For bin, VALUE is a file
+    /// name, or - for standard input.
+    #[arg(short, overrides_with_all = ACTIONS)]
+    set: bool,
+
+    /// Delete these keys.
+    #[arg(short, overrides_with_all = ACTIONS)]
+    delete: bool,
+
+    /// Delete all keys that start with one of these prefixes.
+    #[arg(short = 'D', overrides_with_all = ACTIONS)]
+    delete_prefix: bool,
+
+    /// Show changes of these keys as they occur.
+    #[arg(short, overrides_with_all = ACTIONS)]
+    track: bool,
+
+    /// Show changes of all keys that start with one of these prefixes.
+    #[arg(short = 'T', overrides_with_all = ACTIONS)]
+    track_prefix: bool,
+
+    /// Clear statistics: knet, ipc, totem, schedmiss or all.
+    #[arg(short = 'C', value_name = "WHICH", overrides_with_all = ACTIONS)]
+    clear: Option<String>,
+
+    /// Set and delete keys as listed in a file. Lines: KEY TYPE VALUE sets a key, ^KEY deletes it, ^^PREFIX deletes
+    /// all keys with this prefix.
+    #[arg(short = 'p', value_name = "FILE", overrides_with_all = ACTIONS)]
+    load: Option<PathBuf>,
+
+    /// Print JSON, one line for each key.
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    daemon: Daemon,
+
+    /// Keys or prefixes. With -s: a key, a type and a value.
+    names: Vec<String>,
+}
+
+/// The actions. If several are given, the last one is used.
+const ACTIONS: [&str; 8] =
+    ["get", "set", "delete", "delete_prefix", "track", "track_prefix", "clear", "load"];
+
+/// Runs the tool with the arguments of this process.
+pub fn main() -> ExitCode {
+    crate::run(act)
+}
+
+fn act(options: Options) -> Result<u8, Failure> {
+    let map = match options.map.as_str() {
+        _ if options.clear.is_some() => MapId::Stats,
+        "icmap" | "default" => MapId::Icmap,
+        "stats" => MapId::Stats,
+        _ => return Err(Failure::new("invalid map name, must be 'default', 'icmap' or 'stats'")),
+    };
+    let needs_names = options.get
+        || options.set
+        || options.delete
+        || options.delete_prefix
+        || options.track
+        || options.track_prefix;
+    if needs_names && options.names.is_empty() {
+        return Err(Failure::new("Expected key after options"));
+    }
+    let daemon = &options.daemon;
+    let cmap = connect(daemon, map)?;
+    let style = Style { bytes: options.binary, quiet: options.quiet, json: options.json };
+    match &options {
+        Options { set: true, names, .. } => set(daemon, &cmap, names),
+        Options { get: true, names, .. } => get(&cmap, names, style),
+        Options { delete: true, names, .. } => each(names, |name| delete(&cmap, name)),
+        Options { delete_prefix: true, names, .. } => each(names, |name| delete_prefix(&cmap, name)),
+        Options { track: true, names, .. } => track::run(&cmap, names, track::Of::Keys, style),
+        Options { track_prefix: true, names, .. } => track::run(&cmap, names, track::Of::Prefixes, style),
+        Options { clear: Some(which), .. } => clear(daemon, &cmap, which),
+        Options { load: Some(path), .. } => {
+            let file = std::fs::File::open(path).map_err(|error| {
+                Failure::new(format_args!("Couldn't open file {}: {error}", path.display()))
+            })?;
+            load(daemon, &cmap, io::BufReader::new(file))
+        }
+        Options { names, .. } => list(&cmap, names, style),
+    }
+}
+
+fn connect(daemon: &Daemon, map: MapId) -> Result<Client, Failure> {
+    let failed = |error: Error| {
+        Failure::new(format_args!("Failed to initialize the cmap API. Error {}: {error}", error.code()))
+    };
+    let cmap = daemon.cmap().map_err(failed)?;
+    if map != MapId::Icmap {
+        cmap.use_map(map).map_err(failed)?;
+    }
+    Ok(cmap)
+}
+
+/// Prints all keys that start with one of the prefixes. If there are none, fails without a message, as corosync's
+/// tool does.
+fn list(cmap: &Client, prefixes: &[String], style: Style) -> Result<u8, Failure> {
+    let all = [String::new()];
+    let mut out = io::BufWriter::new(io::stdout().lock());
+    let mut found = false;
+    for prefix in if prefixes.is_empty() { &all } else { prefixes } {
+        let entries = cmap.entries(prefix).map_err(|error| {
+            Failure::new(format_args!("Failed to iterate over the keys. Error {}: {error}", error.code()))
+        })?;
+        found |= !entries.is_empty();
+        for (key, value) in entries {
+            show::entry(&mut out, key.as_str(), &value, style)?;
+        }
+    }
+    out.flush()?;
+    Ok(u8::from(!found))
+}
+
+/// Prints all keys that exist, and an error for each missing one.
+fn get(cmap: &Client, keys: &[String], style: Style) -> Result<u8, Failure> {
+    each(keys, |key| match cmap.get(key) {
+        Ok(value) => Ok(show::entry(&mut io::stdout().lock(), key, &value, style)?),
+        Err(error) => Err(failed("Can't get key", key, &error)),
+    })
+}
+
+fn set(daemon: &Daemon, cmap: &Client, parameters: &[String]) -> Result<u8, Failure> {
+    let [key, kind, text, ..] = parameters else {
+        return Err(Failure::new("At least 3 parameters are expected for set"));
+    };
+    let value = typed_value::parse(kind, text)?;
+    put(daemon, cmap, key, value).map(|()| 0)
+}
+
+fn put(daemon: &Daemon, cmap: &Client, key: &str, value: Value) -> Result<(), Failure> {
+    cmap.set(key, value).map_err(|error| {
+        let message = format!("Failed to set key {key}. Error {}", error.code());
+        match error {
+            Error::Service(CsError::Access) if is_configured(key) => Failure::new(format_args!(
+                "{message}\nChange the configuration file on all nodes instead, and run `corosyncctl reload`"
+            )),
+            error => daemon.failure(message, &error),
+        }
+    })
+}
+
+/// Whether a key comes from the configuration file, so that a reload can change it.
+fn is_configured(key: &str) -> bool {
+    ["logging.", "nodelist.", "quorum.", "totem."].iter().any(|section| key.starts_with(section))
+}
+
+fn delete(cmap: &Client, key: &str) -> Result<(), Failure> {
+    cmap.delete(key).map_err(|error| failed("Can't delete key", key, &error))
+}
+
+fn delete_prefix(cmap: &Client, prefix: &str) -> Result<(), Failure> {
+    let entries = cmap.keys(prefix).map_err(|error| failed("Can't iterate over prefix", prefix, &error))?;
+    for entry in entries {
+        match cmap.delete(entry.key.as_str()) {
+            // Another client may have deleted the key in the meantime.
+            Ok(()) | Err(Error::Service(CsError::NotExist)) => {}
+            Err(error) => return Err(failed("Can't delete key", entry.key.as_str(), &error)),
+        }
+    }
+    Ok(())
+}
+
+fn clear(daemon: &Daemon, cmap: &Client, which: &str) -> Result<u8, Failure> {
+    if !["knet", "totem", "ipc", "schedmiss", "all"].contains(&which) {
+        return Err(Failure::new("argument to -C should be 'knet', 'totem', 'ipc', 'schedmiss' or 'all'"));
+    }
+    put(daemon, cmap, &format!("stats.clear.{which}"), Value::U32(1)).map(|()| 0)
+}
+
+/// Processes a file line by line. After a failed request it continues with the next line. An invalid line ends it.
+fn load(daemon: &Daemon, cmap: &Client, file: impl BufRead) -> Result<u8, Failure> {
+    let mut code = 0;
+    for line in file.lines() {
+        let line = line.map_err(|error| Failure::new(format_args!("Couldn't read the file: {error}")))?;
+        let result = match batch::parse(&line)? {
+            batch::Line::Nothing => Ok(()),
+            batch::Line::Set { key, value } => put(daemon, cmap, key, value),
+            batch::Line::Delete { key } => delete(cmap, key),
+            batch::Line::DeletePrefix { prefix } => delete_prefix(cmap, prefix),
+        };
+        if let Err(failure) = result {
+            failure.tell();
+            code = failure.code;
+        }
+    }
+    Ok(code)
+}
+
+/// Calls `act` for each name, even after one has failed.
+fn each(names: &[String], mut act: impl FnMut(&str) -> Result<(), Failure>) -> Result<u8, Failure> {
+    let mut code = 0;
+    for name in names {
+        if let Err(failure) = act(name) {
+            if failure.message.is_empty() {
+                return Err(failure);
+            }
+            failure.tell();
+            code = failure.code;
+        }
+    }
+    Ok(code)
+}
+
+fn failed(what: &str, key: &str, error: &Error) -> Failure {
+    Failure::new(format_args!("{what} {key}. Error {}", error.code()))
+}

@@ -1,0 +1,258 @@
+//! `corosync-quorumtool`: shows quorum, votes and members, and changes votes.
+//!
+//! Options, output and exit codes are those of corosync's tool.
+
+mod collect;
+mod display;
+mod host_names;
+
+use std::{
+    io::{self, Write as _},
+    process::ExitCode,
+};
+
+use clap::Parser;
+use corosync_client::{quorum, votequorum};
+
+use self::{
+    collect::Services,
+    display::{Report, Style},
+    host_names::HostNames,
+};
+use crate::{Failure, local_daemon::Daemon, node_list::Node};
+
+/// Shows quorum, votes and members as the daemon on this node sees them, and changes votes.
+#[derive(Debug, Parser)]
+#[command(name = "corosync-quorumtool", disable_version_flag = true)]
+struct Options {
+    /// Show quorum, votes and members. This is the default.
+    #[arg(short, overrides_with_all = ACTIONS)]
+    status: bool,
+
+    /// Show quorum, votes and members, and again after each change.
+    #[arg(short, overrides_with_all = ACTIONS)]
+    monitor: bool,
+
+    /// Show the members.
+    #[arg(short, overrides_with_all = ACTIONS)]
+    list: bool,
+
+    /// Change the number of votes of a node.
+    #[arg(short, value_name = "VOTES", allow_hyphen_values = true, overrides_with_all = ACTIONS)]
+    votes: Option<String>,
+
+    /// With -v: the node to change. Default: this node.
+    #[arg(short, value_name = "NODEID", allow_hyphen_values = true)]
+    nodeid: Option<String>,
+
+    /// Change the expected votes of the cluster.
+    #[arg(short, value_name = "VOTES", allow_hyphen_values = true, overrides_with_all = ACTIONS)]
+    expected: Option<String>,
+
+    /// Unregister the quorum device on this node. Dangerous while the device still votes for other nodes.
+    #[arg(short, overrides_with_all = ACTIONS)]
+    forget_device: bool,
+
+    /// Show the version.
+    #[arg(short = 'V', overrides_with_all = ACTIONS)]
+    version: bool,
+
+    /// Show the state of the quorum device for each member.
+    #[arg(short = 'p')]
+    parsable: bool,
+
+    /// Show nodeids in hexadecimal.
+    #[arg(short = 'H')]
+    hexadecimal: bool,
+
+    /// Show addresses instead of names.
+    #[arg(short = 'i')]
+    addresses: bool,
+
+    /// With -i: show the addresses of all links.
+    #[arg(short = 'a')]
+    all: bool,
+
+    /// Sort members by a (order of the daemon), n (name) or i (nodeid).
+    #[arg(short = 'o', value_name = "a|n|i", default_value = "a")]
+    order: String,
+
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
+/// The actions. If several are given, the last one is used.
+const ACTIONS: [&str; 7] = ["status", "monitor", "list", "votes", "expected", "forget_device", "version"];
+
+/// Exit status of `-s` if there is no quorum.
+const NOT_QUORATE: u8 = 2;
+
+/// Runs the tool with the arguments of this process.
+pub fn main() -> ExitCode {
+    crate::run(act)
+}
+
+fn act(options: Options) -> Result<u8, Failure> {
+    if options.version {
+        writeln!(io::stdout(), "corosync-quorumtool version: {}", config::COROSYNC_VERSION)?;
+        return Ok(0);
+    }
+    let style = Style {
+        device: options.parsable,
+        hexadecimal: options.hexadecimal,
+        addresses: options.addresses,
+        all: options.all,
+        order: options.order.parse()?,
+    };
+    let expected = options.expected.as_deref().map(expected).transpose()?;
+    let votes = options.votes.as_deref().map(votes).transpose()?;
+    let nodeid = options.nodeid.as_deref().map(nodeid).transpose()?;
+    let daemon = &options.daemon;
+    let services = Services::connect(daemon)?;
+    let mut out =
+        Printer { services: &services, style, json: options.json, host_names: HostNames::default() };
+    match &options {
+        Options { expected: Some(_), .. } => {
+            let votequorum = services.votequorum().ok_or_else(|| no_votequorum("expected votes"))?;
+            votequorum.set_expected(expected.unwrap_or_default()).map_err(|error| {
+                daemon.failure(format_args!("Unable to set expected votes: {}", error.code()), &error)
+            })?;
+            Ok(0)
+        }
+        Options { votes: Some(_), .. } => {
+            set_votes(daemon, &services, nodeid.unwrap_or(services.local), votes.unwrap_or_default())
+        }
+        Options { forget_device: true, .. } => forget_device(daemon, &services),
+        Options { monitor: true, .. } => monitor(&services, &mut out),
+        Options { list: true, .. } => {
+            out.members(services.report()?)?;
+            Ok(0)
+        }
+        _ => {
+            let report = services.report()?;
+            let quorate = report.quorate;
+            out.report(report)?;
+            Ok(if quorate { 0 } else { NOT_QUORATE })
+        }
+    }
+}
+
+/// Prints reports in the selected format.
+struct Printer<'a> {
+    services: &'a Services,
+    style: Style,
+    json: bool,
+    host_names: HostNames,
+}
+
+impl Printer<'_> {
+    fn report(&mut self, mut report: Report) -> io::Result<()> {
+        self.name(&mut report);
+        let mut out = io::BufWriter::new(io::stdout().lock());
+        if self.json {
+            writeln!(out, "{}", report.json(&self.style))?;
+        } else {
+            report.print(&mut out, &self.style)?;
+        }
+        out.flush()
+    }
+
+    fn members(&mut self, mut report: Report) -> io::Result<()> {
+        self.name(&mut report);
+        let mut out = io::BufWriter::new(io::stdout().lock());
+        if self.json {
+            writeln!(out, "{}", report.json_members(&self.style))?;
+        } else {
+            report.print_members(&mut out, &self.style)?;
+        }
+        out.flush()
+    }
+
+    /// Gives nodes without a name in the configuration the host names of their addresses, as corosync's tool does. JSON
+    /// has the configuration's names only.
+    fn name(&mut self, report: &mut Report) {
+        if self.style.addresses {
+            report.members.iter_mut().for_each(|member| self.services.resolve(member));
+        }
+        if self.json || self.style.addresses {
+            return;
+        }
+        let mut nameless: Vec<&mut Node> = report
+            .members
+            .iter_mut()
+            .map(|member| &mut member.node)
+            .filter(|node| node.name.is_none())
+            .collect();
+        let addresses = nameless.iter().filter_map(|node| node.first_address()).map(str::to_owned);
+        self.host_names.look_up(addresses.collect());
+        for node in &mut nameless {
+            let name = node.first_address().and_then(|address| self.host_names.get(address));
+            node.name = name.map(str::to_owned);
+        }
+    }
+}
+
+fn set_votes(daemon: &Daemon, services: &Services, nodeid: u32, votes: u32) -> Result<u8, Failure> {
+    let votequorum = services.votequorum().ok_or_else(|| no_votequorum("node votes"))?;
+    votequorum.set_votes(nodeid, votes).map_err(|error| {
+        let message = format!("Unable to set votes {votes} for nodeid: {nodeid}: {}", error.code());
+        daemon.failure(message, &error)
+    })?;
+    Ok(0)
+}
+
+/// Unregisters the quorum device. Does nothing if none is registered.
+fn forget_device(daemon: &Daemon, services: &Services) -> Result<u8, Failure> {
+    let votequorum = services.votequorum().ok_or_else(|| no_votequorum("the quorum device"))?;
+    let info = votequorum
+        .info(0)
+        .map_err(|error| Failure::new(format_args!("Unable to get quorum device info: {}", error.code())))?;
+    if let Some(name) = info.qdevice_name
+        && info.flags.contains(votequorum::InfoFlags::QDEVICE_REGISTERED)
+    {
+        votequorum.qdevice_unregister(name).map_err(|error| {
+            daemon.failure(format_args!("Unable to unregister quorum device: {}", error.code()), &error)
+        })?;
+    }
+    Ok(0)
+}
+
+/// Prints a report at the start and after each change, until the daemon ends.
+fn monitor(services: &Services, out: &mut Printer<'_>) -> Result<u8, Failure> {
+    let quorum = services.quorum();
+    quorum.track_start(quorum::TrackFlags::CHANGES).map_err(|error| {
+        Failure::new(format_args!("Unable to start quorum status tracking: {}", error.code()))
+    })?;
+    loop {
+        let event = quorum.dispatch(None).map_err(|error| {
+            Failure::new(format_args!("Unable to dispatch quorum status: {}", error.code()))
+        })?;
+        // After a change of members, the quorum notification comes last. Printing at this event avoids an incomplete
+        // report.
+        if let Some(quorum::Event::Quorum { quorate, ring, members }) = event {
+            out.report(services.report_of(quorate, ring, &members)?)?;
+        }
+    }
+}
+
+fn no_votequorum(what: &str) -> Failure {
+    Failure::new(format_args!("You cannot change {what}, corosync is not using votequorum"))
+}
+
+fn expected(text: &str) -> Result<u32, Failure> {
+    crate::positive(text)
+        .ok_or_else(|| Failure::new("New expected votes value was not valid, try a positive number"))
+}
+
+fn nodeid(text: &str) -> Result<u32, Failure> {
+    crate::positive(text).ok_or_else(|| Failure::new("The nodeid was not valid, try a positive number"))
+}
+
+fn votes(text: &str) -> Result<u32, Failure> {
+    let invalid = |_| Failure::new("New votes value was not valid, try a positive number or zero");
+    text.trim().parse().map_err(invalid)
+}

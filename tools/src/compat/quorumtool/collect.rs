@@ -1,0 +1,145 @@
+//! Queries the daemon.
+
+use std::net::IpAddr;
+
+use corosync_client::{
+    Error, cfg, cmap, quorum,
+    votequorum::{self, InfoFlags},
+};
+
+use super::display::{Device, Member, Report, Votes};
+use crate::{
+    Failure,
+    local_daemon::Daemon,
+    node_list::{self, Node},
+};
+
+/// Connections to all services that are needed.
+pub(crate) struct Services {
+    /// Nodeid of this node.
+    pub(crate) local: u32,
+    cmap: cmap::Client,
+    quorum: quorum::Client,
+    cfg: cfg::Client,
+    provider: Option<String>,
+    votequorum: Option<votequorum::Client>,
+}
+
+impl Services {
+    /// Connects to the services.
+    pub(crate) fn connect(daemon: &Daemon) -> Result<Self, Failure> {
+        let failed = |what: &str| {
+            let what = what.to_owned();
+            move |error: Error| Failure::new(format_args!("Cannot initialize {what} service: {error}"))
+        };
+        let cmap = daemon.cmap().map_err(failed("CMAP"))?;
+        let quorum = daemon.quorum().map_err(failed("QUORUM"))?;
+        let cfg = daemon.cfg().map_err(failed("CFG"))?;
+        let provider = node_list::text(&cmap, "quorum.provider").map_err(failed("CMAP"))?;
+        let votequorum = match provider.as_deref() {
+            Some("corosync_votequorum") => Some(daemon.votequorum().map_err(failed("VOTEQUORUM"))?),
+            _ => None,
+        };
+        let local = match cmap.get("runtime.votequorum.this_node_id") {
+            Ok(cmap::Value::U32(nodeid)) => nodeid,
+            _ => cfg.local_get().map_err(failed("CFG"))?,
+        };
+        Ok(Self { local, cmap, quorum, cfg, provider, votequorum })
+    }
+
+    pub(crate) fn quorum(&self) -> &quorum::Client {
+        &self.quorum
+    }
+
+    /// The votequorum service, if it is the quorum provider.
+    pub(crate) fn votequorum(&self) -> Option<&votequorum::Client> {
+        self.votequorum.as_ref()
+    }
+
+    /// The current state.
+    pub(crate) fn report(&self) -> Result<Report, Failure> {
+        let failed = |what: &str| {
+            let what = what.to_owned();
+            move |error: Error| Failure::new(format_args!("Unable to {what}: {}", error.code()))
+        };
+        let quorum = &self.quorum;
+        quorum.track_start(quorum::TrackFlags::CURRENT).map_err(failed("start quorum status tracking"))?;
+        loop {
+            let event = quorum.dispatch(None).map_err(failed("dispatch quorum status"))?;
+            if let Some(quorum::Event::Quorum { quorate, ring, members }) = event {
+                return self.report_of(quorate, ring, &members);
+            }
+        }
+    }
+
+    /// The current state, with these values from a quorum notification.
+    pub(crate) fn report_of(
+        &self,
+        quorate: bool,
+        ring: quorum::RingId,
+        members: &[u32],
+    ) -> Result<Report, Failure> {
+        let failed = |error: Error| Failure::new(format_args!("Unable to get node info: {}", error.code()));
+        let configured = node_list::nodes(&self.cmap).map_err(failed)?;
+        let votes =
+            self.votequorum.as_ref().map(|votequorum| votequorum.info(0)).transpose().map_err(failed)?;
+        let casts = votes.as_ref().is_some_and(|own| own.flags.contains(InfoFlags::QDEVICE_CAST_VOTE));
+        let mut device = votes.as_ref().and_then(|own| device_in(own, casts));
+        let mut list = Vec::new();
+        for &nodeid in members {
+            let info = match &self.votequorum {
+                // A node that has left in the meantime has no votes.
+                Some(votequorum) => votequorum.info(nodeid).ok(),
+                None => None,
+            };
+            device = device.or_else(|| device_in(info.as_ref()?, casts));
+            list.push(Member {
+                nodeid,
+                votes: info.as_ref().map_or(0, |info| info.votes),
+                flags: info.map_or(InfoFlags::default(), |info| info.flags),
+                node: configured.get(&nodeid).cloned().unwrap_or_else(|| self.addresses(nodeid)),
+                is_local: nodeid == self.local,
+            });
+        }
+        Ok(Report {
+            provider: self.provider.clone(),
+            local: self.local,
+            ring,
+            quorate,
+            device,
+            votes: votes.map(|info| Votes {
+                expected: info.expected_votes,
+                highest_expected: info.highest_expected,
+                total: info.total_votes,
+                quorum: info.quorum,
+                flags: info.flags,
+            }),
+            members: list,
+        })
+    }
+
+    /// Replaces host names in the node list by the addresses that the daemon uses.
+    pub(crate) fn resolve(&self, member: &mut Member) {
+        let is_name = |address: &String| address.parse::<IpAddr>().is_err();
+        if member.node.addresses.values().any(is_name) {
+            let Node { addresses, .. } = self.addresses(member.nodeid);
+            if !addresses.is_empty() {
+                member.node.addresses = addresses;
+            }
+        }
+    }
+
+    /// The addresses of a node that is not in the configuration (any more).
+    fn addresses(&self, nodeid: u32) -> Node {
+        let addresses = self.cfg.node_addresses(nodeid).unwrap_or_default();
+        let addresses = (0..).zip(addresses.iter().map(ToString::to_string)).collect();
+        Node { name: None, votes: None, addresses }
+    }
+}
+
+/// The quorum device that a node has registered. `casts`: whether it votes for this node.
+fn device_in(info: &votequorum::Info, casts: bool) -> Option<Device> {
+    let name = info.qdevice_name.as_ref()?.to_string();
+    let is_registered = info.flags.contains(InfoFlags::QDEVICE_REGISTERED);
+    is_registered.then_some(Device { name, votes: info.qdevice_votes, casts })
+}

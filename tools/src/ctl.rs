@@ -1,0 +1,301 @@
+//! `corosyncctl`: shows and judges the state of the cluster, explains quorum, and changes nodes and configuration, as text or
+//! JSON.
+//!
+//! It complements the tools of corosync, which are included as well.
+
+mod bench;
+mod blame;
+mod config;
+mod convert;
+mod doctor;
+mod history;
+mod html_report;
+mod key;
+mod node;
+mod pause_expected;
+mod restart;
+mod snapshot;
+mod status;
+mod takeover;
+mod top;
+mod what_if;
+
+use std::{
+    io::{self, Write},
+    path::PathBuf,
+    process::ExitCode,
+};
+
+use clap::{Args, Parser, Subcommand};
+use corosync_client::{CsError, Error};
+use serde_json::{Value, json};
+
+use self::{
+    bench::Bench, config::Config, history::History, html_report::Report, key::Key, node::Node,
+    pause_expected::PauseExpected, restart::Restart, snapshot::Snapshot, top::Top, what_if::Change,
+};
+use crate::{Failure, last_reload, local_daemon::Daemon, say};
+
+/// Shows and judges the state of the cluster, explains quorum, changes nodes and configuration, and changes from corosync and
+/// back.
+#[derive(Debug, Parser)]
+#[command(name = "corosyncctl", version, after_help = EXIT_STATUS)]
+struct Options {
+    #[command(subcommand)]
+    command: Command,
+
+    /// Print JSON.
+    #[arg(long, global = true)]
+    json: bool,
+
+    #[command(flatten)]
+    daemon: Daemon,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Show the ring, its nodes and links, and quorum.
+    Status,
+    /// Judge the whole cluster, and name the command that fixes each fault.
+    Doctor,
+    /// Show members, links, rates and programs, refreshed until q is pressed.
+    Top(Top),
+    /// Measure latency and throughput between the nodes. Ends at once if other programs send.
+    Bench(Bench),
+    /// Explain quorum, or calculate it for another set of nodes.
+    #[command(subcommand)]
+    Quorum(Quorum),
+    /// Show what has happened to the cluster, from the accounts of all nodes: causes first, then all events in order.
+    History(History),
+    /// Write the history as one HTML page with a picture, for a ticket.
+    Report(Report),
+    /// Print the completions of corosyncctl for a shell.
+    Completions {
+        /// The shell.
+        shell: clap_complete::Shell,
+    },
+    /// Reload the configuration on all nodes. All nodes apply it, or none does.
+    Reload,
+    /// Restart the daemons of nodes, one after the other, for example after an upgrade. Ends at the first problem.
+    Restart(Restart),
+    /// Announce that a node will stand still, for example for a live migration: the others wait for it.
+    PauseExpected(PauseExpected),
+    /// Let new machines join, and remove, move or rename nodes, while the cluster runs.
+    #[command(subcommand)]
+    Node(Node),
+    /// Change the configuration of all nodes at once. All nodes apply it, or none does.
+    #[command(subcommand)]
+    Config(Config),
+    /// Replace the cluster key on all nodes, or show which key they use.
+    #[command(subcommand)]
+    Key(Key),
+    /// Convert corosync.conf to corosync.toml, and list all differences.
+    Convert(Convert),
+    /// Change all nodes from corosync to this daemon, or back, while resources go on. Needs root's ssh to all nodes.
+    Takeover(Takeover),
+}
+
+#[derive(Debug, Subcommand)]
+enum Quorum {
+    /// Explain why there is quorum or not: which votes are present and missing, and the return of which node would
+    /// give quorum.
+    Explain,
+    /// Show whether there would be quorum if nodes or the quorum device were lost or came back. The result covers the
+    /// remaining nodes, and the lost nodes if they still run and are only disconnected.
+    WhatIf(WhatIf),
+}
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = true)]
+struct WhatIf {
+    /// Nodes that are lost, by nodeid or name.
+    #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
+    lost: Vec<String>,
+
+    /// Nodes that come back, by nodeid or name.
+    #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
+    back: Vec<String>,
+
+    /// The quorum device no longer votes.
+    #[arg(long)]
+    device_lost: bool,
+
+    /// The quorum device votes again.
+    #[arg(long, conflicts_with = "device_lost")]
+    device_back: bool,
+}
+
+#[derive(Args, Debug)]
+struct Convert {
+    /// The file to convert.
+    #[arg(default_value = "/etc/corosync/corosync.conf")]
+    file: PathBuf,
+
+    /// The new file. It must not exist. Default: standard output.
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+
+    /// Replace the old file by comments that name the new one. Its text is kept in a file whose name ends in `.old`.
+    #[arg(long, requires = "output")]
+    pointer: bool,
+}
+
+#[derive(Args, Debug)]
+struct Takeover {
+    /// The package to install, if no node has it installed yet.
+    package: Option<PathBuf>,
+
+    /// Only check whether all nodes can change.
+    #[arg(long)]
+    check: bool,
+
+    /// Change back to corosync.
+    #[arg(long)]
+    back: bool,
+}
+
+const EXIT_STATUS: &str = "\
+Exit status:
+  0   success; for `status` and `quorum`: there is quorum, or there would be
+  1   failure; for `takeover`: all nodes run the same daemon as before
+  2   invalid command line
+  3   for `status` and `quorum`: there is no quorum, or there would be none; for `node`, `config`, `restart` and
+      `pause-expected`: nothing has changed, because there is no quorum, or would be none
+  4   for `takeover`: nodes are missing, and will follow by themselves
+  6   the daemon is busy, for example because its node is in no ring
+  8   for `convert`: invalid file; for `reload`: the file of a node is invalid, and no node has changed; for `node` and
+      `config`: the change is not valid, and no node has changed; for `key rotate`:
+      a node is absent or its file is invalid, and no node has changed; for `key status`: nodes or files have different
+      keys; for `takeover`: a check has failed, and no node has changed
+  10  for `doctor`: the worst finding is a warning
+  11  for `doctor`: there is a critical finding";
+
+/// Exit status of a command that has printed its result.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Exit {
+    Done = 0,
+    Failed = 1,
+    NotQuorate = 3,
+    Unfinished = 4,
+    Config = 8,
+    Warned = 10,
+    Critical = 11,
+}
+
+/// Runs the tool with the arguments of this process.
+pub fn main() -> ExitCode {
+    let options = Options::parse();
+    match run(&options) {
+        Ok(exit) => ExitCode::from(exit as u8),
+        Err(Failure { message, code }) => {
+            if !message.is_empty() {
+                complain(options.json, &message);
+            }
+            ExitCode::from(code)
+        }
+    }
+}
+
+fn complain(as_json: bool, message: &str) {
+    if as_json {
+        // There is no other place to report an error of this output.
+        let _ = writeln!(io::stdout(), "{}", json!({ "error": message }));
+    }
+    say(&format!("corosyncctl: {message}"));
+}
+
+fn run(options: &Options) -> Result<Exit, Failure> {
+    let daemon = &options.daemon;
+    match &options.command {
+        Command::Convert(convert) => convert::run(convert, options.json),
+        Command::Takeover(takeover) => takeover::run(takeover, options.json),
+        Command::Completions { shell } => {
+            let mut command = <Options as clap::CommandFactory>::command();
+            // It panics if it cannot write.
+            let mut text = Vec::new();
+            clap_complete::generate(*shell, &mut command, "corosyncctl", &mut text);
+            io::stdout().write_all(&text)?;
+            Ok(Exit::Done)
+        }
+        Command::History(history) => history::run(history, daemon, options.json),
+        Command::Report(report) => html_report::run(report, daemon, options.json),
+        Command::Doctor => doctor::run(daemon, options.json),
+        Command::Top(top) => top::run(top, daemon, options.json),
+        Command::Bench(bench) => bench::run(bench, daemon, options.json),
+        Command::Reload => reload(daemon, options.json),
+        Command::Restart(restart) => restart::run(restart, daemon, options.json),
+        Command::PauseExpected(pause) => pause_expected::run(pause, daemon, options.json),
+        Command::Node(node) => node::run(node, daemon, options.json),
+        Command::Config(config) => config::run(config, daemon, options.json),
+        Command::Key(key) => key::run(key, daemon, options.json),
+        Command::Status => {
+            let mut snapshot = Snapshot::take(daemon)?;
+            snapshot::add_links(daemon, &mut snapshot)?;
+            print(options.json, &status::status_json(&snapshot), &status::status(&snapshot))?;
+            Ok(exit(snapshot.quorate))
+        }
+        Command::Quorum(Quorum::Explain) => {
+            let snapshot = Snapshot::take(daemon)?;
+            let explanation = what_if::explain(&snapshot)?;
+            print(
+                options.json,
+                &status::explain_json(&snapshot, &explanation),
+                &status::explain(&snapshot, &explanation),
+            )?;
+            Ok(exit(snapshot.quorate))
+        }
+        Command::Quorum(Quorum::WhatIf(what_if)) => {
+            let snapshot = Snapshot::take(daemon)?;
+            let change = Change::new(&snapshot, what_if)?;
+            let outcome = what_if::what_if(&snapshot, &change)?;
+            print(options.json, &status::what_if_json(&outcome), &status::what_if(&snapshot, &outcome))?;
+            Ok(exit(outcome.rest.verdict.is_quorate()))
+        }
+    }
+}
+
+fn exit(quorate: bool) -> Exit {
+    if quorate { Exit::Done } else { Exit::NotQuorate }
+}
+
+fn print(as_json: bool, json: &Value, text: &str) -> io::Result<()> {
+    if as_json { writeln!(io::stdout(), "{json:#}") } else { write!(io::stdout(), "{text}") }
+}
+
+/// Reloads the configuration on all nodes and waits for the result. If nodes have rejected it, prints their reasons.
+fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    match daemon.cfg()?.reload() {
+        Ok(()) => {
+            let map = daemon.cmap()?;
+            let (keys, nodes) = (snapshot::restart_needed(&map)?, last_reload::waits_for(&map)?);
+            let mut text = if nodes.is_empty() {
+                "all nodes have applied their configuration".to_owned()
+            } else {
+                format!("all nodes have accepted their configuration; {}", status::waits_for(&nodes))
+            };
+            if !keys.is_empty() {
+                text = format!("{text}; this node needs a restart for {}", keys.join(", "));
+            }
+            let json =
+                json!({ "reloaded": true, "message": text, "restart_needed": keys, "waits_for": nodes });
+            print(as_json, &json, &format!("{text}\n"))?;
+            Ok(Exit::Done)
+        }
+        Err(Error::Service(CsError::InvalidParam)) => {
+            let text = "a node has rejected its configuration: nothing has changed on any node";
+            tell_refusals(daemon, as_json, "reloaded", text)
+        }
+        Err(error) => Err(daemon.failure(&error, &error)),
+    }
+}
+
+/// Prints why the nodes have refused a reload. `done` is the name in JSON for what has not been done.
+fn tell_refusals(daemon: &Daemon, as_json: bool, done: &str, text: &str) -> Result<Exit, Failure> {
+    let refusals = last_reload::refusals(&daemon.cmap()?)?;
+    print(
+        as_json,
+        &json!({ done: false, "message": text, "refused_by": refusals }),
+        &format!("{}{text}\n", last_reload::listed(&refusals)),
+    )?;
+    Ok(Exit::Config)
+}

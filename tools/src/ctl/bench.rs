@@ -1,0 +1,182 @@
+//! `corosyncctl bench`: measures latency and throughput of the ring between the nodes of a live cluster.
+//!
+//! It takes a few seconds and a share of the ring's window, and gives way: if other programs send, or members or quorum
+//! change, it ends at once ([`guard`]). [`limit`] says what limits the throughput.
+
+mod guard;
+mod limit;
+mod load;
+
+use std::{
+    io::{self, IsTerminal as _, Write as _},
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use corosync_client::{CsError, Error};
+use serde_json::{Value, json};
+
+use self::{
+    guard::Guard,
+    limit::{Limit, Meter},
+    load::{Load, Streamed},
+};
+use super::{
+    Exit, print,
+    snapshot::{self, Snapshot},
+    top::amount,
+};
+use crate::{Failure, local_daemon::Daemon};
+
+#[derive(Args, Debug)]
+pub(crate) struct Bench {
+    /// How long to measure.
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(5..=60))]
+    seconds: u32,
+
+    /// How much of the ring's window to use. Programs that begin to send have the rest at once.
+    #[arg(long, value_name = "PERCENT", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
+    share: u32,
+}
+
+/// Size of small messages in bytes.
+const SMALL: usize = 64;
+/// Size of large messages in bytes.
+const LARGE: usize = 64 * 1024;
+
+/// The parts of the time for round trips, small and large messages, in tenths.
+const PARTS: [u32; 3] = [2, 3, 5];
+
+/// What was measured.
+struct Results {
+    members: usize,
+    /// Round trips of small messages, one after the other, ascending.
+    round_trips: Vec<Duration>,
+    small: Streamed,
+    large: Streamed,
+    limit: Limit,
+}
+
+pub(super) fn run(bench: &Bench, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let mut snapshot = Snapshot::take(daemon)?;
+    if !snapshot.quorate {
+        return Err(Failure::new(
+            "this node has no quorum: nothing is measured; see `corosyncctl quorum explain`",
+        ));
+    }
+    snapshot::add_links(daemon, &mut snapshot)?;
+    let progress = Progress { is_shown: !as_json && io::stderr().is_terminal() };
+    let results = measure(bench, daemon, &snapshot, &progress);
+    progress.clear();
+    let results = results?;
+    print(as_json, &results.json(), &results.text())?;
+    Ok(Exit::Done)
+}
+
+fn measure(
+    bench: &Bench,
+    daemon: &Daemon,
+    snapshot: &Snapshot,
+    progress: &Progress,
+) -> Result<Results, Failure> {
+    let time = |tenths| Duration::from_secs(bench.seconds.into()) * tenths / 10;
+    let [round_trips, small, large] = PARTS.map(time);
+    progress.tell("looking whether other programs send");
+    let guard = Guard::start(daemon)?;
+    let mut load = Load::start(daemon, in_flight_max(bench, daemon, snapshot)?).map_err(explain)?;
+
+    progress.tell("measuring round trips");
+    let round_trips = load.round_trips(SMALL, Instant::now() + round_trips, &guard)?;
+    progress.tell("measuring small messages");
+    let small = load.stream(SMALL, Instant::now() + small, &guard)?;
+    progress.tell("measuring large messages");
+    let meter = Meter::start(daemon)?;
+    let large = load.stream(LARGE, Instant::now() + large, &guard)?;
+    let limit = meter.stop(daemon, &large, bench.share)?;
+    Ok(Results { members: snapshot.members.len(), round_trips, small, large, limit })
+}
+
+/// How many bytes may be on their way: a share of what all nodes together may send in one rotation of the token.
+fn in_flight_max(bench: &Bench, daemon: &Daemon, snapshot: &Snapshot) -> Result<usize, Failure> {
+    const WINDOW: u32 = 512;
+    const FRAME_BYTES: u32 = 1_400;
+    let window = snapshot::number(&daemon.cmap()?, "runtime.config.totem.window_size")?.unwrap_or(WINDOW);
+    let others = snapshot.nodes.iter().filter(|(node, _)| **node != snapshot.node);
+    let links = others.flat_map(|(_, node)| &node.links).filter(|link| link.is_connected);
+    let frame_bytes = links.map(|link| link.mtu).min().unwrap_or(FRAME_BYTES);
+    let bytes = u64::from(window) * u64::from(frame_bytes) * u64::from(bench.share) / 100;
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+/// A user that may only read cannot send.
+fn explain(error: Error) -> Failure {
+    match error {
+        Error::Service(CsError::Access) => Failure::new(
+            "this user may not send messages: set may = \"use\" in its uidgid section, or run the command as root",
+        ),
+        error => error.into(),
+    }
+}
+
+impl Results {
+    /// The round trip that this share of all did not exceed.
+    fn round_trip(&self, percent: usize) -> Duration {
+        let last = self.round_trips.len().saturating_sub(1);
+        self.round_trips.get(last * percent / 100).copied().unwrap_or_default()
+    }
+
+    fn text(&self) -> String {
+        let ms = |time: Duration| format!("{:.2} ms", time.as_secs_f64() * 1_000.0);
+        format!(
+            "Ring:            {} nodes; this node sends, and all receive\n\
+             Round trip:      {} (median), {} (99 %), of {} messages one after the other\n\
+             Small messages:  {:.0} per second, of {SMALL} bytes\n\
+             Large messages:  {} per second, in messages of {}\n\
+             Limit:           {}\n",
+            self.members,
+            ms(self.round_trip(50)),
+            ms(self.round_trip(99)),
+            self.round_trips.len(),
+            self.small.messages_per_second(),
+            amount(self.large.messages_per_second() * LARGE as f64),
+            amount(LARGE as f64),
+            self.limit,
+        )
+    }
+
+    fn json(&self) -> Value {
+        let us = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+        json!({
+            "members": self.members,
+            "round_trips": self.round_trips.len(),
+            "round_trip_median_us": us(self.round_trip(50)),
+            "round_trip_99_percent_us": us(self.round_trip(99)),
+            "small_messages_per_second": self.small.messages_per_second(),
+            "small_bytes": SMALL,
+            "large_messages_per_second": self.large.messages_per_second(),
+            "large_bytes": LARGE,
+            "limit": self.limit.code(),
+            "limit_text": self.limit.to_string(),
+        })
+    }
+}
+
+/// The line that says what is measured now.
+struct Progress {
+    is_shown: bool,
+}
+
+impl Progress {
+    fn tell(&self, what: &str) {
+        if self.is_shown {
+            // There is no other place to report an error of this output.
+            let _ = write!(io::stderr(), "\r\x1b[K{what} ...");
+        }
+    }
+
+    fn clear(&self) {
+        if self.is_shown {
+            let _ = write!(io::stderr(), "\r\x1b[K");
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Finds out what limits the throughput: packets that are lost, an interface, a CPU, or the latency.
+
+use std::{collections::BTreeMap, fmt, fs, path::Path, time::Instant};
+
+use super::{
+    super::{doctor, top::Sample},
+    load::Streamed,
+};
+use crate::{Failure, local_daemon::Daemon};
+
+/// What limits the throughput.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Limit {
+    /// Packets are lost, and sent again: the share of all frames, in percent.
+    Losses(f64),
+    /// An interface of this node sends nearly as fast as it can. With its speed in Mb/s.
+    Interface { name: String, mbit: u64 },
+    /// The daemon of a node has no more CPU time. With the share that it uses of one CPU, in percent.
+    Cpu { node: String, percent: u64 },
+    /// The measurement had to wait because of its share of the window, in percent. More may help, or not.
+    Share(u32),
+    /// None of these: messages wait for the token.
+    Latency,
+}
+
+/// What was observed during a measurement.
+#[derive(Clone, Debug, Default)]
+struct Observed {
+    frames: u64,
+    resent: u64,
+    /// Name, speed in Mb/s, and the share of it in use.
+    interfaces: Vec<(String, u64, f64)>,
+    /// The share of one CPU that each daemon has used.
+    cpus: Vec<(String, f64)>,
+    streamed: Streamed,
+    share: u32,
+}
+
+/// Counters before a measurement.
+pub(super) struct Meter {
+    at: Instant,
+    sample: Sample,
+    sent: BTreeMap<String, u64>,
+    daemons: BTreeMap<u32, Used>,
+}
+
+/// CPU time of a daemon, and the time of its clock.
+#[derive(Clone, Copy, Debug)]
+struct Used {
+    cpu_ms: u64,
+    clock_ms: u64,
+}
+
+/// Above this share, an interface or a CPU is the limit.
+const BUSY: f64 = 0.85;
+
+/// Above this share, losses are the limit: each of them costs a rotation of the token.
+const RESENT: f64 = 0.01;
+
+impl Meter {
+    pub(super) fn start(daemon: &Daemon) -> Result<Self, Failure> {
+        let daemons = used(daemon)?;
+        Ok(Self { sample: Sample::take(daemon)?, daemons, sent: sent(), at: Instant::now() })
+    }
+
+    /// Evaluates the measurement that has ended now.
+    pub(super) fn stop(self, daemon: &Daemon, streamed: &Streamed, share: u32) -> Result<Limit, Failure> {
+        let (time, sent, daemons) = (self.at.elapsed(), sent(), used(daemon)?);
+        let sample = Sample::take(daemon)?;
+        let interfaces = sent.into_iter().filter_map(|(name, bytes)| {
+            let mbit = speed(&name)?;
+            let bytes = bytes.checked_sub(*self.sent.get(&name)?)?;
+            Some((name, mbit, bytes as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64()))
+        });
+        let cpus = daemons.into_iter().filter_map(|(node, now)| {
+            let before = self.daemons.get(&node)?;
+            let time = now.clock_ms.checked_sub(before.clock_ms).filter(|time| *time > 0)?;
+            let share = now.cpu_ms.checked_sub(before.cpu_ms)? as f64 / time as f64;
+            Some((sample.snapshot.label(node), share))
+        });
+        let observed = Observed {
+            frames: sample.ring.frames.saturating_sub(self.sample.ring.frames),
+            resent: sample.ring.resent.saturating_sub(self.sample.ring.resent),
+            interfaces: interfaces.collect(),
+            cpus: cpus.collect(),
+            streamed: *streamed,
+            share,
+        };
+        Ok(observed.limit())
+    }
+}
+
+impl Observed {
+    fn limit(&self) -> Limit {
+        let resent = self.resent as f64 / self.frames.max(1) as f64;
+        if resent > RESENT {
+            return Limit::Losses(resent * 100.0);
+        }
+        if let Some((name, mbit, _)) = self.interfaces.iter().find(|(_, _, share)| *share > BUSY) {
+            return Limit::Interface { name: name.clone(), mbit: *mbit };
+        }
+        let busiest = self.cpus.iter().max_by(|one, other| one.1.total_cmp(&other.1));
+        if let Some((node, share)) = busiest.filter(|(_, share)| *share > BUSY) {
+            return Limit::Cpu { node: node.clone(), percent: (share * 100.0).round() as u64 };
+        }
+        if self.share < 100 && self.streamed.held_by_share > self.streamed.held_by_daemon {
+            return Limit::Share(self.share);
+        }
+        Limit::Latency
+    }
+}
+
+impl Limit {
+    /// The name in the JSON output.
+    pub(super) fn code(&self) -> &'static str {
+        match self {
+            Self::Losses(_) => "losses",
+            Self::Interface { .. } => "interface",
+            Self::Cpu { .. } => "cpu",
+            Self::Share(_) => "share",
+            Self::Latency => "latency",
+        }
+    }
+}
+
+impl fmt::Display for Limit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Losses(percent) => {
+                write!(f, "the network loses packets: {percent:.1} % of all frames were sent again")
+            }
+            Self::Interface { name, mbit } => {
+                write!(f, "the interface {name} of this node, with {mbit} Mb/s")
+            }
+            Self::Cpu { node, percent } => {
+                write!(f, "the daemon of {node}, which used {percent} % of a CPU")
+            }
+            Self::Share(share) => {
+                write!(
+                    f,
+                    "perhaps this measurement, which keeps to {share} % of the ring's window: compare --share 100"
+                )
+            }
+            Self::Latency => f.write_str("the latency of the network: messages wait for the token"),
+        }
+    }
+}
+
+/// CPU time of all daemons. Nodes that do not report it are left out.
+fn used(daemon: &Daemon) -> Result<BTreeMap<u32, Used>, Failure> {
+    let reports = doctor::reports(&daemon.cfg()?, &daemon.cmap()?)?;
+    let used = |(node, facts): (u32, doctor::Facts)| {
+        Some((node, Used { cpu_ms: facts.cpu_ms?, clock_ms: facts.clock_ms? }))
+    };
+    Ok(reports.into_iter().filter_map(used).collect())
+}
+
+/// Bytes that each interface of this node has sent.
+fn sent() -> BTreeMap<String, u64> {
+    let Ok(entries) = fs::read_dir(INTERFACES) else { return BTreeMap::new() };
+    let names = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter_map(|name| number(&name, "statistics/tx_bytes").map(|bytes| (name, bytes))).collect()
+}
+
+/// The speed of an interface in Mb/s, if it has one.
+fn speed(name: &str) -> Option<u64> {
+    number(name, "speed").filter(|speed| *speed > 0)
+}
+
+fn number(interface: &str, file: &str) -> Option<u64> {
+    fs::read_to_string(Path::new(INTERFACES).join(interface).join(file)).ok()?.trim().parse().ok()
+}
+
+const INTERFACES: &str = "/sys/class/net";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_is_what_is_exhausted() {
+        let observed = Observed { frames: 10_000, resent: 10, share: 50, ..Observed::default() };
+        assert_eq!(observed.limit(), Limit::Latency);
+        let held = Streamed { held_by_share: 9, held_by_daemon: 1, ..Streamed::default() };
+        let observed = Observed { streamed: held, ..observed };
+        assert_eq!(observed.limit(), Limit::Share(50));
+        assert_eq!(Observed { share: 100, ..observed.clone() }.limit(), Limit::Latency);
+        let cpus = vec![("node 1".to_owned(), 0.5), ("node 2".to_owned(), 0.97)];
+        let observed = Observed { cpus, ..observed };
+        assert_eq!(observed.limit(), Limit::Cpu { node: "node 2".to_owned(), percent: 97 });
+        let interfaces = vec![("eth0".to_owned(), 1_000, 0.93)];
+        let observed = Observed { interfaces, ..observed };
+        assert_eq!(observed.limit(), Limit::Interface { name: "eth0".to_owned(), mbit: 1_000 });
+        assert_eq!(Observed { resent: 300, ..observed }.limit(), Limit::Losses(3.0));
+    }
+}

@@ -1,0 +1,403 @@
+//! `corosyncctl config`: changes the configuration files of all nodes at once.
+
+use std::{
+    collections::BTreeSet,
+    env,
+    ffi::OsStr,
+    fs::{self, OpenOptions},
+    io::{self, IsTerminal as _, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+    process::Command,
+    thread,
+    time::{Duration, Instant},
+};
+
+use clap::{Args, Subcommand};
+use config::edit::{ConfigText, EditError, ListedNode};
+use corosync_client::{CsError, Error, cmap};
+use serde_json::json;
+
+use super::{Exit, print, snapshot, snapshot::Snapshot, tell_refusals};
+use crate::{
+    Failure,
+    local_daemon::Daemon,
+    node_list::{Node, Nodes, nodes, text},
+    say,
+};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Config {
+    /// Set a key on all nodes, and apply it. Example: `corosyncctl config set totem.token 2000`.
+    Set {
+        /// The key with its section, as in corosync.toml(5).
+        key: String,
+        /// The value, without quotation marks of the file.
+        value: String,
+        #[command(flatten)]
+        part: Part,
+    },
+    /// Remove a key from the configuration files of all nodes, so that it has its default.
+    Unset {
+        /// The key with its section.
+        key: String,
+        #[command(flatten)]
+        part: Part,
+    },
+    /// Edit the configuration file with $EDITOR, bring it to all nodes, and apply it.
+    Edit {
+        #[command(flatten)]
+        part: Part,
+    },
+}
+
+/// What to do in a part of the cluster that has no quorum.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct Part {
+    /// Change the configuration although there is no quorum. Only safe if the missing nodes are certainly off.
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+impl Part {
+    /// Whether this part of the cluster may change the configuration.
+    fn check(self, daemon: &Daemon) -> Result<(), Failure> {
+        if self.force || daemon.quorum()?.quorate()? {
+            return Ok(());
+        }
+        Err(Failure::with_code(
+            "there is no quorum here, and the missing nodes may be changed differently meanwhile: nothing has changed. If \
+             they are certainly off, repeat the command with --force",
+            Exit::NotQuorate as u8,
+        ))
+    }
+}
+
+/// How long the daemon may take to put a new file into its place.
+const PLACE_MAX: Duration = Duration::from_secs(3);
+
+/// How long a removed node may take to leave.
+const LEAVE_MAX: Duration = Duration::from_secs(3);
+
+pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let (mut file, part) = match config {
+        Config::Edit { part } => return edit(daemon, *part, as_json),
+        Config::Set { part, .. } | Config::Unset { part, .. } => (File::read(daemon)?, *part),
+    };
+    let changed = match config {
+        Config::Set { key, value, .. } => file.text.set(key, value),
+        Config::Unset { key, .. } => file.text.unset(key),
+        Config::Edit { .. } => Ok(()),
+    };
+    changed.map_err(refused)?;
+    match file.distribute(daemon, part, as_json)? {
+        Some(exit) => Ok(exit),
+        None => report(daemon, as_json, "all nodes use the new configuration"),
+    }
+}
+
+/// A change that the text does not allow.
+pub(super) fn refused(error: EditError) -> Failure {
+    Failure::with_code(error, Exit::Config as u8)
+}
+
+/// The configuration file of this node's daemon, with changes that the nodes do not have yet.
+#[derive(Debug)]
+pub(super) struct File {
+    pub(super) path: PathBuf,
+    pub(super) text: ConfigText,
+    /// The text without the changes.
+    before: ConfigText,
+    /// The version that the daemon uses.
+    version: u64,
+    /// The number of this node.
+    node: u32,
+    /// The nodes that the daemon uses.
+    running: Nodes,
+}
+
+impl File {
+    /// Reads the file.
+    pub(super) fn read(daemon: &Daemon) -> Result<Self, Failure> {
+        let map = daemon.cmap()?;
+        let path = text(&map, "runtime.config.file")?.map(PathBuf::from).ok_or_else(|| {
+            Failure::new("the daemon does not say which file it reads: restart it, so that it has the version of this tool")
+        })?;
+        let version = match map.get("totem.config_version") {
+            Ok(cmap::Value::U64(version)) => version,
+            Ok(_) | Err(Error::Service(CsError::NotExist)) => 0,
+            Err(error) => return Err(error.into()),
+        };
+        // After a change, the daemon uses the new text a moment before it is in the file.
+        let (node, until) = (daemon.cfg()?.local_get()?, Instant::now() + PLACE_MAX);
+        let running = nodes(&map)?;
+        loop {
+            let text = config::text_of(&path)
+                .map_err(|error| Failure::new(format_args!("cannot read {}: {error}", path.display())))?;
+            let text = ConfigText::new(&text, &path).map_err(refused)?;
+            if text.version() >= version {
+                return Ok(Self { path, before: text.clone(), text, version, node, running });
+            }
+            if Instant::now() >= until {
+                // A change of this text would take back later ones on all nodes, and remove nodes that it lacks.
+                return Err(Failure::with_code(
+                    format_args!(
+                        "{} has config_version {}, but the cluster uses version {version}: an older file has replaced it, and nothing \
+                         has changed. Copy the file of another node to this one. If all nodes have the older file and shall use it, \
+                         run `corosyncctl reload`",
+                        path.display(),
+                        text.version()
+                    ),
+                    Exit::Config as u8,
+                ));
+            }
+            thread::sleep(Duration::from_millis(10));
+        }
+    }
+
+    /// The place of a node in the list, by its name or number, and its number.
+    pub(super) fn find(&self, name: &str) -> Result<(usize, Option<u32>), Failure> {
+        let nodes = self.text.nodes();
+        let number = |node: &ListedNode| self.number(node);
+        let by_name = nodes.iter().position(|node| node.name.as_deref() == Some(name));
+        let by_number =
+            || nodes.iter().position(|node| number(node).is_some_and(|nodeid| nodeid.to_string() == name));
+        let place = by_name
+            .or_else(by_number)
+            .ok_or_else(|| Failure::new(format_args!("there is no node {name:?} in the configuration")))?;
+        Ok((place, nodes.get(place).and_then(number)))
+    }
+
+    /// The place of a node that gets another name or address. If the file leaves out its number, the number goes into it:
+    /// otherwise the node would not recognise itself in the new list.
+    pub(super) fn numbered(&mut self, name: &str) -> Result<usize, Failure> {
+        let (place, nodeid) = self.find(name)?;
+        if let (Some(nodeid), None) = (nodeid, self.text.nodes()[place].nodeid) {
+            self.text.change_node(place, "nodeid", Some(&nodeid.to_string())).map_err(refused)?;
+        }
+        Ok(place)
+    }
+
+    /// The number of a node. If the file leaves it out, the daemon has computed it from the address.
+    fn number(&self, listed: &ListedNode) -> Option<u32> {
+        let is_same = |node: &Node| {
+            let mut addresses = node.addresses.values();
+            listed.name.is_some() && listed.name == node.name
+                || addresses.any(|address| listed.addresses.values().any(|other| other == address))
+        };
+        let computed = || self.running.iter().find(|(_, node)| is_same(node)).map(|(nodeid, _)| *nodeid);
+        listed.nodeid.or_else(computed)
+    }
+
+    /// Checks that the file lists all members, at least with this change. Otherwise the change would also remove those that it
+    /// lacks. A node that was removed just now may still be leaving.
+    fn check_members(&self, daemon: &Daemon) -> Result<(), Failure> {
+        let both = [self.before.nodes(), self.text.nodes()].concat();
+        let listed: Vec<Option<u32>> = both.iter().map(|node| self.number(node)).collect();
+        let lacking: Vec<u32> =
+            self.running.keys().copied().filter(|nodeid| !listed.contains(&Some(*nodeid))).collect();
+        let until = Instant::now() + LEAVE_MAX;
+        while !lacking.is_empty() {
+            let snapshot = Snapshot::take(daemon)?;
+            let Some(nodeid) = lacking.iter().find(|nodeid| snapshot.is_here(**nodeid)) else { break };
+            if Instant::now() >= until {
+                return Err(Failure::with_code(
+                    format_args!(
+                        "{} lacks {}, which still runs, so this change would remove it, too: nothing has changed. Stop corosync \
+                         there first, or put the node back into the file",
+                        self.path.display(),
+                        snapshot.label(*nodeid)
+                    ),
+                    Exit::Config as u8,
+                ));
+            }
+            thread::sleep(Duration::from_millis(50));
+        }
+        Ok(())
+    }
+
+    /// Checks that an edited text still lists all nodes that run. Another command takes a node out, after more checks.
+    fn check_kept(&self, daemon: &Daemon) -> Result<(), Failure> {
+        let numbers =
+            |text: &ConfigText| text.nodes().iter().map(|node| self.number(node)).collect::<Vec<_>>();
+        let (before, after) = (numbers(&self.before), numbers(&self.text));
+        let snapshot = Snapshot::take(daemon)?;
+        let is_removed = |nodeid: &u32| {
+            before.contains(&Some(*nodeid)) && !after.contains(&Some(*nodeid)) && snapshot.is_here(*nodeid)
+        };
+        let Some(nodeid) = self.running.keys().copied().find(is_removed) else { return Ok(()) };
+        Err(Failure::with_code(
+            format_args!(
+                "the new text lacks {}, which runs: nothing has changed. `corosyncctl node remove {nodeid}` takes it out of the \
+                 cluster; a nodeid cannot change while the node runs",
+                snapshot.label(nodeid)
+            ),
+            Exit::Config as u8,
+        ))
+    }
+
+    /// Checks the changed text here and brings it to all nodes. `None`: they use it. Otherwise nothing has changed, and
+    /// the reasons are printed.
+    pub(super) fn distribute(
+        &mut self,
+        daemon: &Daemon,
+        part: Part,
+        as_json: bool,
+    ) -> Result<Option<Exit>, Failure> {
+        if self.text == self.before {
+            let text = "the configuration says that already: nothing has changed. If it is not in use yet: `corosyncctl reload`";
+            print(as_json, &json!({ "applied": false, "message": text }), &format!("{text}\n"))?;
+            return Ok(Some(Exit::Done));
+        }
+        part.check(daemon)?;
+        self.check_members(daemon)?;
+        self.text.raise_version(self.version).map_err(refused)?;
+        if let Some(exit) = self.check(&self.text, as_json)? {
+            return Ok(Some(exit));
+        }
+        match daemon.cfg()?.replace_config(self.text.as_str()) {
+            Ok(()) => Ok(None),
+            Err(Error::Service(CsError::InvalidParam)) => {
+                let text = "the nodes refuse the new configuration: nothing has changed on any node";
+                tell_refusals(daemon, as_json, "applied", text).map(Some)
+            }
+            Err(Error::Service(CsError::Busy)) => {
+                Err(Failure::new("another change is in progress: try again"))
+            }
+            Err(Error::Service(CsError::Access)) => {
+                Err(Failure::new("only root may change the configuration"))
+            }
+            Err(error) => Err(daemon.failure(&error, &error)),
+        }
+    }
+
+    /// The configuration in use, as this node reads it.
+    pub(super) fn config(&self) -> Result<config::Config, Failure> {
+        let problem = |problems: config::Diagnostics| Failure::with_code(problems, Exit::Config as u8);
+        self.before.clone().check_as(self.node, self.directory()).map_err(problem)
+    }
+
+    fn directory(&self) -> &Path {
+        self.path.parent().unwrap_or(Path::new("."))
+    }
+
+    /// Checks a text as the daemon on this node would. Prints what is wrong, and warnings that the text in use does not
+    /// cause.
+    pub(super) fn check(&self, text: &ConfigText, as_json: bool) -> Result<Option<Exit>, Failure> {
+        let check = |text: &ConfigText| text.clone().check_as(self.node, self.directory());
+        match check(text) {
+            Err(problems) => {
+                if as_json {
+                    let list: Vec<String> = problems.iter().map(ToString::to_string).collect();
+                    writeln!(io::stdout(), "{:#}", json!({ "applied": false, "errors": list }))?;
+                }
+                say(&format!("{problems}\nthe new configuration is not valid: nothing has changed"));
+                Ok(Some(Exit::Config))
+            }
+            Ok(config) => {
+                let known: BTreeSet<String> = check(&self.before)
+                    .map(|config| config.warnings.into_iter().map(|warning| warning.message).collect())
+                    .unwrap_or_default();
+                for warning in config.warnings.iter().filter(|warning| !known.contains(&warning.message)) {
+                    say(&warning.to_string());
+                }
+                Ok(None)
+            }
+        }
+    }
+}
+
+/// Prints that a change was made, and which keys wait for a restart.
+pub(super) fn report(daemon: &Daemon, as_json: bool, text: &str) -> Result<Exit, Failure> {
+    let keys = snapshot::restart_needed(&daemon.cmap()?)?;
+    let mut text = text.to_owned();
+    if !keys.is_empty() {
+        text = format!("{text}; each node needs a restart for {}", keys.join(", "));
+    }
+    let json = json!({ "applied": true, "message": text, "restart_needed": keys });
+    print(as_json, &json, &format!("{text}\n"))?;
+    Ok(Exit::Done)
+}
+
+/// Lets the administrator edit a copy of the file, and brings it to all nodes. The copy stays if the nodes do not take
+/// it.
+fn edit(daemon: &Daemon, part: Part, as_json: bool) -> Result<Exit, Failure> {
+    let mut file = File::read(daemon)?;
+    // Otherwise the administrator would type for nothing.
+    part.check(daemon)?;
+    let name = file.path.file_name().and_then(OsStr::to_str).unwrap_or("corosync.toml");
+    let draft = file.path.with_file_name(format!("edit.{name}"));
+    let shown = draft.display();
+    let failed = |error: io::Error| Failure::new(format_args!("{shown}: {error}"));
+    let mut copy =
+        OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft).map_err(|error| {
+            if error.kind() == io::ErrorKind::AlreadyExists {
+                return Failure::new(format_args!(
+                    "{shown} has the text of an earlier edit, or of one that goes on: move it away, repeat the command, and copy \
+                     from it what you need"
+                ));
+            }
+            failed(error)
+        })?;
+    copy.write_all(file.before.as_str().as_bytes()).map_err(failed)?;
+    drop(copy);
+    let exit = loop {
+        run_editor(&draft)?;
+        let edited = config::text_of(&draft).map_err(failed)?;
+        let exit = match ConfigText::new(&edited, &file.path) {
+            Ok(text) => {
+                file.text = text;
+                let kept = |_: &Failure| say(&format!("your text is in {shown}"));
+                match file.check_kept(daemon) {
+                    Ok(()) => file.distribute(daemon, part, as_json).inspect_err(kept)?,
+                    Err(failure) => {
+                        failure.tell();
+                        Some(Exit::Config)
+                    }
+                }
+            }
+            Err(error) => {
+                say(&error.to_string());
+                Some(Exit::Config)
+            }
+        };
+        if exit != Some(Exit::Config) || !wants_again()? {
+            break exit;
+        }
+    };
+    match exit {
+        None | Some(Exit::Done) => fs::remove_file(&draft).map_err(failed)?,
+        Some(_) => say(&format!("your text is in {shown}")),
+    }
+    match exit {
+        None => report(daemon, as_json, "all nodes use the new configuration"),
+        Some(exit) => Ok(exit),
+    }
+}
+
+fn run_editor(draft: &Path) -> Result<(), Failure> {
+    let set = ["VISUAL", "EDITOR"].into_iter().filter_map(env::var_os).find(|editor| !editor.is_empty());
+    let mut command = set.unwrap_or_else(|| "vi".into());
+    command.push(" \"$1\"");
+    // The variable may contain options.
+    let status = Command::new("sh").arg("-c").arg(&command).arg("sh").arg(draft).status();
+    match status {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => {
+            let _ = fs::remove_file(draft);
+            Err(Failure::new(format_args!("the editor has failed ({status}): nothing has changed")))
+        }
+        Err(error) => Err(Failure::new(format_args!("cannot run an editor: {error}; set $EDITOR"))),
+    }
+}
+
+/// Asks whether to correct the text. Without a terminal, the answer is no.
+fn wants_again() -> Result<bool, Failure> {
+    if !io::stdin().is_terminal() {
+        return Ok(false);
+    }
+    write!(io::stderr(), "Edit it again? [Y/n] ")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(!answer.trim().to_ascii_lowercase().starts_with('n') && !answer.is_empty())
+}

@@ -1,0 +1,53 @@
+//! Judgements: facts about the cluster go in, findings come out. Nothing here asks or waits.
+
+mod config_drift;
+mod hosts;
+mod membership;
+mod network;
+#[cfg(test)]
+mod tests;
+
+use super::{cluster_facts::Cluster, finding::Finding};
+
+/// All findings, the worst first.
+pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
+    let judgements: [fn(&Cluster) -> Vec<Finding>; 10] = [
+        membership::judge,
+        membership::judge_quorum,
+        membership::judge_pacemaker,
+        config_drift::judge,
+        config_drift::judge_keys,
+        config_drift::judge_versions,
+        network::judge,
+        hosts::judge,
+        hosts::judge_clocks,
+        hosts::judge_timeouts,
+    ];
+    let mut findings = Vec::<Finding>::new();
+    for finding in judgements.iter().flat_map(|judge| judge(cluster)) {
+        // Faults that many nodes have in common are listed once.
+        let left = findings.iter_mut().try_fold(finding, |finding, known| known.merge(finding));
+        findings.extend(left);
+    }
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.level));
+    findings
+}
+
+/// A list such as `a, b and c`.
+fn list(items: impl IntoIterator<Item = String>) -> String {
+    let mut items: Vec<String> = items.into_iter().collect();
+    match items.pop() {
+        Some(last) if !items.is_empty() => format!("{} and {last}", items.join(", ")),
+        last => last.unwrap_or_default(),
+    }
+}
+
+/// The nodes whose value differs from that of most nodes. If several values are equally frequent, the one of the lowest node
+/// counts.
+fn odd_ones<'a, T: Eq + 'a>(values: impl IntoIterator<Item = (u32, &'a T)>) -> Vec<u32> {
+    let values: Vec<(u32, &T)> = values.into_iter().collect();
+    let count = |value: &T| values.iter().filter(|(_, other)| *other == value).count();
+    // Of several maxima, the last one is returned.
+    let usual = values.iter().rev().max_by_key(|(_, value)| count(value)).map(|(_, value)| *value);
+    values.iter().filter(|(_, value)| Some(*value) != usual).map(|(node, _)| *node).collect()
+}

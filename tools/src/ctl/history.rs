@@ -1,0 +1,317 @@
+//! `corosyncctl history`: what has happened to the cluster, from the accounts of all nodes.
+//!
+//! The daemon on this node collects them. If it does not run, this node's own account is read from its state directory.
+
+mod explain;
+mod faults;
+mod fetch;
+mod incidents;
+mod merge;
+
+use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
+
+use clap::Args;
+use jiff::{Timestamp, ToSpan, ZonedDateTime, civil, tz::TimeZone};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+pub(super) use self::incidents::Incident;
+use super::{Exit, print};
+use crate::{Failure, local_daemon::Daemon, node_list};
+
+#[derive(Args, Debug)]
+pub(super) struct History {
+    #[command(flatten)]
+    pub(super) period: Period,
+}
+
+/// Which part of the history is shown, and from where.
+#[derive(Args, Debug)]
+pub(super) struct Period {
+    /// Show what has happened since then: `today`, `yesterday`, `30m`, `12h`, `7d`, or a local time such as
+    /// `2026-11-20 02:00`.
+    #[arg(long, value_name = "TIME", default_value = "yesterday", value_parser = since)]
+    since: Timestamp,
+
+    /// The state directory of this node, for a daemon that does not run.
+    #[arg(long, value_name = "DIRECTORY", default_value = "/var/lib/corosync")]
+    state_dir: PathBuf,
+}
+
+/// One event, as a daemon has written it. Daemons of other versions may add fields.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub(super) struct Row {
+    /// Milliseconds since 1970.
+    pub(super) time: i64,
+    /// The node to which it has happened.
+    pub(super) on: u32,
+    /// The ring that was installed last, for example `1.4c`.
+    pub(super) ring: Option<String>,
+    /// The number of messages that were delivered in this ring before.
+    pub(super) message: u64,
+    /// The kind of event.
+    pub(super) kind: String,
+    /// Whether an administrator should act.
+    pub(super) warning: bool,
+    /// The nodes that it is about. Of a ring: the members of the last ring that it lacks.
+    pub(super) nodes: Vec<u32>,
+    pub(super) link: Option<u8>,
+    /// The cause in one word.
+    pub(super) cause: Option<String>,
+    /// Of a ring: its members.
+    pub(super) members: Vec<u32>,
+    /// Of a pause: its length.
+    pub(super) lasted_ms: Option<i64>,
+    /// Of a change of the time of day: by how many milliseconds it is later than before.
+    pub(super) clock_moved_ms: Option<i64>,
+    /// The event as a sentence without its subject.
+    pub(super) text: String,
+}
+
+impl Row {
+    pub(super) fn cause(&self) -> &str {
+        self.cause.as_deref().unwrap_or_default()
+    }
+}
+
+/// The names of nodes, as far as they are known.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Names(BTreeMap<u32, String>);
+
+impl Names {
+    /// `node 3 (gamma)`.
+    pub(super) fn label(&self, node: u32) -> String {
+        format!("node {}", self.short(node))
+    }
+
+    /// `node 3 (gamma)`, `nodes 1 (alpha) and 2 (beta)`.
+    pub(super) fn list<'a>(&self, nodes: impl IntoIterator<Item = &'a u32>) -> String {
+        let nodes: Vec<String> = nodes.into_iter().map(|&node| self.short(node)).collect();
+        match nodes.as_slice() {
+            [] => "no node".to_owned(),
+            [node] => format!("node {node}"),
+            [others @ .., last] => format!("nodes {} and {last}", others.join(", ")),
+        }
+    }
+
+    /// A sentence of another node, with the names of the nodes that it mentions by number.
+    pub(super) fn complete(&self, text: &str) -> String {
+        let text = printable(text);
+        let (mut out, mut rest) = (String::new(), text.as_str());
+        while let Some(place) = rest.find(NODE) {
+            let (before, after) = rest.split_at(place + NODE.len());
+            let digits = after.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(after.len());
+            let (number, later) = after.split_at(digits);
+            out += before;
+            out += &number.parse().map_or_else(|_| number.to_owned(), |node| self.short(node));
+            rest = later;
+        }
+        out + rest
+    }
+
+    fn short(&self, node: u32) -> String {
+        self.0.get(&node).map_or_else(|| node.to_string(), |name| format!("{node} ({name})"))
+    }
+}
+
+/// What precedes the number of a node in a sentence.
+const NODE: &str = "node ";
+
+/// What has happened to the cluster.
+#[derive(Debug)]
+pub(super) struct Chronicle {
+    pub(super) since: Timestamp,
+    pub(super) names: Names,
+    /// The latest first.
+    pub(super) incidents: Vec<Incident>,
+    /// In order.
+    pub(super) rows: Vec<Row>,
+    /// Why accounts are missing, in sentences.
+    pub(super) notes: Vec<String>,
+}
+
+impl Chronicle {
+    /// Gets the accounts of all nodes and makes one of them.
+    pub(super) fn take(period: &Period, daemon: &Daemon) -> Result<Self, Failure> {
+        let accounts = fetch::accounts(period.since.as_millisecond(), &period.state_dir, daemon.instance())?;
+        // Without a daemon, nodes have only numbers.
+        let nodes = daemon.cmap().ok().and_then(|map| node_list::nodes(&map).ok()).unwrap_or_default();
+        let named = nodes.into_iter().filter_map(|(node, settings)| Some((node, settings.name?)));
+        let names = Names(named.collect());
+        let mut notes = accounts.notes(&names);
+        let (rows, clocks) = merge::merge(accounts.rows);
+        notes.extend(clocks.into_iter().map(|(node, ahead)| {
+            let (by, way) = (duration(ahead.abs()), if ahead > 0 { "ahead" } else { "behind" });
+            format!("The clock of {} was {by} {way}. Its times are corrected here.", names.label(node))
+        }));
+        Ok(Self { since: period.since, incidents: incidents::incidents(&rows, &names), names, rows, notes })
+    }
+
+    fn text(&self) -> String {
+        let mut out = String::new();
+        let since = shown(self.since.as_millisecond(), "%Y-%m-%d %H:%M");
+        // Writing to a string cannot fail.
+        let _ = match self.incidents.len() {
+            0 => writeln!(out, "No incident since {since}."),
+            1 => writeln!(out, "One incident since {since}:"),
+            count => writeln!(out, "{count} incidents since {since}, the latest first:"),
+        };
+        for incident in self.incidents.iter().take(INCIDENTS_SHOWN) {
+            let _ = writeln!(out, "\n{}  {}", shown(incident.time, "%Y-%m-%d %H:%M:%S"), incident.text);
+            for effect in &incident.effects {
+                let _ = writeln!(out, "                     {effect}");
+            }
+        }
+        if let Some(more) = self.incidents.len().checked_sub(INCIDENTS_SHOWN).filter(|more| *more > 0) {
+            let _ = writeln!(out, "\n... and {more} earlier ones; --json shows them, too.");
+        }
+        let notes: String = self.notes.iter().map(|note| format!("\n{note}")).collect();
+        if !notes.is_empty() {
+            let _ = writeln!(out, "{notes}");
+        }
+        out + &self.listing()
+    }
+
+    /// All events in order. What several nodes have seen at once is one line.
+    fn listing(&self) -> String {
+        let (mut out, mut day) = (String::new(), String::new());
+        let mut rows = self.rows.iter().peekable();
+        while let Some(row) = rows.next() {
+            let mut nodes = vec![row.on];
+            while let Some(next) = rows.next_if(|next| is_same(row, next) && !nodes.contains(&next.on)) {
+                nodes.push(next.on);
+            }
+            let today = shown(row.time, "%A, %Y-%m-%d");
+            if today != day {
+                let _ = writeln!(out, "\n{today}");
+                day = today;
+            }
+            let _ = writeln!(
+                out,
+                "{}  {}: {}",
+                shown(row.time, "%H:%M:%S%.3f"),
+                self.names.list(&nodes),
+                printable(&row.text)
+            );
+        }
+        out
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "since": self.since.to_string(),
+            "incidents": self.incidents,
+            "notes": self.notes,
+            "events": self.rows,
+        })
+    }
+}
+
+/// Incidents that are shown as text.
+const INCIDENTS_SHOWN: usize = 20;
+
+/// Rows of several nodes within this time are one line, if they say the same.
+const SAME_MS: i64 = 2_000;
+
+pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let chronicle = Chronicle::take(&history.period, daemon)?;
+    print(as_json, &chronicle.json(), &chronicle.text())?;
+    Ok(Exit::Done)
+}
+
+fn is_same(row: &Row, next: &Row) -> bool {
+    next.text == row.text && next.time - row.time <= SAME_MS
+}
+
+/// A local time. An impossible one is shown as its number.
+pub(super) fn shown(milliseconds: i64, format: &str) -> String {
+    match Timestamp::from_millisecond(milliseconds) {
+        Ok(time) => time.to_zoned_datetime(TimeZone::system()).strftime(format).to_string(),
+        Err(_) => milliseconds.to_string(),
+    }
+}
+
+/// A time span in the two largest units that matter.
+pub(super) fn duration(milliseconds: i64) -> String {
+    let seconds = milliseconds / 1_000;
+    match seconds {
+        0..10 => format!("{}.{} s", seconds, milliseconds % 1_000 / 100),
+        10..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min {} s", seconds / 60, seconds % 60),
+        7_200..172_800 => format!("{} h {} min", seconds / 3_600, seconds / 60 % 60),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+/// Texts come from other machines, and must not send commands to the terminal.
+pub(super) fn printable(text: &str) -> String {
+    text.replace(char::is_control, " ")
+}
+
+/// Parses the option `--since`.
+fn since(text: &str) -> Result<Timestamp, String> {
+    since_at(text, &ZonedDateTime::now()).ok_or_else(|| {
+        "write today, yesterday, a time span such as 30m, 12h or 7d, or a time such as 2026-11-20 02:00"
+            .to_owned()
+    })
+}
+
+fn since_at(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
+    let start = match text {
+        "today" => now.start_of_day().ok()?,
+        "yesterday" => now.yesterday().ok()?.start_of_day().ok()?,
+        _ => {
+            let unit = text.chars().next_back()?;
+            match text.strip_suffix(unit).and_then(|count| count.parse::<i32>().ok()) {
+                Some(count) => {
+                    let count = i64::from(count);
+                    let span = match unit {
+                        's' => count.seconds(),
+                        'm' => count.minutes(),
+                        'h' => count.hours(),
+                        'd' => (24 * count).hours(),
+                        _ => return None,
+                    };
+                    now.checked_sub(span).ok()?
+                }
+                None => {
+                    let time = text.parse::<civil::DateTime>().ok()?;
+                    time.to_zoned_datetime(now.time_zone().clone()).ok()?
+                }
+            }
+        }
+    };
+    Some(start.timestamp())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_start_is_a_day_a_span_or_a_time() {
+        let now: civil::DateTime = "2026-11-20T08:30".parse().expect("a time");
+        let now = now.to_zoned_datetime(TimeZone::UTC).expect("it exists");
+        let since = |text| since_at(text, &now).map(|time| time.to_string());
+        assert_eq!(since("yesterday").as_deref(), Some("2026-11-19T00:00:00Z"));
+        assert_eq!(since("today").as_deref(), Some("2026-11-20T00:00:00Z"));
+        assert_eq!(since("90m").as_deref(), Some("2026-11-20T07:00:00Z"));
+        assert_eq!(since("2d").as_deref(), Some("2026-11-18T08:30:00Z"));
+        assert_eq!(since("2026-11-19 23:15").as_deref(), Some("2026-11-19T23:15:00Z"));
+        assert_eq!([since("last week"), since("5x"), since("")], [None, None, None]);
+    }
+
+    #[test]
+    fn nodes_in_a_sentence_get_their_names() {
+        let names = Names([(3, "gamma".to_owned())].into());
+        assert_eq!(names.complete("node 3 and node 4, this node"), "node 3 (gamma) and node 4, this node");
+        assert_eq!(names.complete("the node 3"), "the node 3 (gamma)");
+    }
+
+    #[test]
+    fn durations_have_units_that_fit() {
+        let shown = [700, 12_345, 303_000, 7_800_000, 400_000_000].map(duration);
+        assert_eq!(shown, ["0.7 s", "12 s", "5 min 3 s", "2 h 10 min", "4 days"]);
+    }
+}

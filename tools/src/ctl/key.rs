@@ -1,0 +1,207 @@
+//! `corosyncctl key`: replaces the cluster key on all nodes, and shows which key each node uses.
+
+use std::{
+    collections::BTreeMap,
+    fmt::Write,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
+
+use clap::Subcommand;
+use config::keyfile;
+use corosync_client::{CsError, Error, cmap};
+use serde_json::{Value, json};
+
+use super::{Exit, print, snapshot::Snapshot, tell_refusals};
+use crate::{Failure, local_daemon::Daemon, node_list::text};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Key {
+    /// Replace the cluster key on all nodes while they run. All nodes change to the new key, or none does.
+    ///
+    /// This node's kernel supplies the new key. The other nodes get it through the cluster, encrypted with the present key,
+    /// and write it to their key files. The nodes also read their configuration files, as in `reload`.
+    ///
+    /// An attacker who has the present key and can read the packets of the network learns the new key, too. If this is
+    /// possible, copy a new key file to all nodes by ssh instead, and run `corosyncctl reload`.
+    Rotate {
+        /// Go on although configured nodes are absent. They keep the old key, and stay outside until you copy the key file to
+        /// them.
+        #[arg(long)]
+        force: bool,
+    },
+    /// Show the fingerprint of the key that each node uses, and the age of this node's key file.
+    Status,
+}
+
+/// The key file of a cluster if `totem.keyfile` is not set, and the directory of relative names.
+const DEFAULT_FILE: &str = "authkey";
+const DIRECTORY: &str = "/etc/corosync";
+
+pub(super) fn run(key: &Key, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    match key {
+        Key::Rotate { force } => rotate(daemon, *force, as_json),
+        Key::Status => {
+            let status = Status::take(daemon)?;
+            print(as_json, &status.json(), &status.text())?;
+            Ok(if status.problems().is_empty() { Exit::Done } else { Exit::Config })
+        }
+    }
+}
+
+fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> {
+    let why = match daemon.cfg()?.rotate_key(force) {
+        Ok(()) => {
+            let text = "all nodes of the ring use the new cluster key";
+            print(as_json, &json!({ "rotated": true, "message": text }), &format!("{text}\n"))?;
+            return Ok(Exit::Done);
+        }
+        Err(Error::Service(CsError::InvalidParam)) => {
+            let text = "the cluster key is not replaced: all nodes keep the present one";
+            return tell_refusals(daemon, as_json, "rotated", text);
+        }
+        Err(Error::Service(CsError::NotSupported)) => {
+            "the cluster has no key: create one with corosync-keygen, and copy it to all nodes"
+        }
+        Err(Error::Service(CsError::Busy)) => "a reload is in progress: try again",
+        Err(error) => return Err(daemon.failure(&error, &error)),
+    };
+    Err(Failure::new(why))
+}
+
+/// The keys of the nodes, as this node knows them.
+#[derive(Debug)]
+struct Status {
+    snapshot: Snapshot,
+    /// Fingerprints of the keys in use.
+    keys: BTreeMap<u32, String>,
+    file: File,
+}
+
+/// This node's key file.
+#[derive(Debug)]
+struct File {
+    path: PathBuf,
+    /// The fingerprint of its key, or why it cannot be read.
+    key: Result<String, String>,
+    /// Time since it was changed.
+    age: Option<Duration>,
+}
+
+impl Status {
+    fn take(daemon: &Daemon) -> Result<Self, Failure> {
+        const PREFIX: &str = "runtime.totem.key.";
+        let snapshot = Snapshot::take(daemon)?;
+        let map = daemon.cmap()?;
+        let entries = map.entries(PREFIX)?;
+        let key = |(name, value): &(cmap::Key, cmap::Value)| {
+            let node: u32 = name.as_str().strip_prefix(PREFIX)?.parse().ok()?;
+            Some((node, value.as_str()?.to_owned())).filter(|(node, _)| snapshot.is_here(*node))
+        };
+        let keys = entries.iter().filter_map(key).collect();
+        let path = text(&map, "totem.keyfile")?.unwrap_or_else(|| DEFAULT_FILE.to_owned());
+        let name = snapshot.cluster_name.clone().unwrap_or_default();
+        let file = File::read(Path::new(DIRECTORY).join(path), &name);
+        Ok(Self { snapshot, keys, file })
+    }
+
+    fn own(&self) -> Option<&String> {
+        self.keys.get(&self.snapshot.node)
+    }
+
+    /// What is wrong, each with the remedy.
+    fn problems(&self) -> Vec<String> {
+        let Some(own) = self.own() else { return Vec::new() };
+        let mut problems = Vec::new();
+        if self.keys.values().any(|key| key != own) {
+            problems.push(
+                "The nodes use different keys, and will lose each other at the next start: run `corosyncctl key rotate`."
+                    .to_owned(),
+            );
+        }
+        if self.file.key.as_ref().is_ok_and(|key| key != own) {
+            problems.push(format!(
+                "{} has another key than the one in use: copy it to all nodes and run `corosyncctl reload`, or copy the \
+                 file of another node to this one.",
+                self.file.path.display()
+            ));
+        }
+        problems
+    }
+
+    fn text(&self) -> String {
+        let Some(own) = self.own() else {
+            return "The cluster has no key, or this node is in no ring yet.\n".to_owned();
+        };
+        let mut out = format!("Key in use: {own}\n");
+        let age = self.file.age.map(|age| format!(", changed {} ago", words(age))).unwrap_or_default();
+        let error = self.file.key.as_ref().err().map(|error| format!(" ({error})")).unwrap_or_default();
+        // Writing to a string cannot fail.
+        let _ = writeln!(out, "Key file:   {}{age}{error}\n", self.file.path.display());
+        for node in self.snapshot.nodes.keys() {
+            let key = self.keys.get(node).map_or("not in the ring", String::as_str);
+            let _ = writeln!(out, "  {:<28} {key}", self.snapshot.label(*node));
+        }
+        for problem in self.problems() {
+            let _ = writeln!(out, "\n{problem}");
+        }
+        out
+    }
+
+    fn json(&self) -> Value {
+        json!({
+            "fingerprint": self.own(),
+            "nodes": self.snapshot.nodes.keys().map(|node| json!({
+                "nodeid": node,
+                "member": self.snapshot.is_here(*node),
+                "fingerprint": self.keys.get(node),
+            })).collect::<Vec<_>>(),
+            "file": {
+                "path": self.file.path,
+                "fingerprint": self.file.key.as_ref().ok(),
+                "error": self.file.key.as_ref().err(),
+                "age_seconds": self.file.age.map(|age| age.as_secs()),
+            },
+            "problems": self.problems(),
+        })
+    }
+}
+
+impl File {
+    fn read(path: PathBuf, cluster_name: &str) -> Self {
+        let key = keyfile::fingerprint(&path, cluster_name);
+        let changed = path.metadata().and_then(|metadata| metadata.modified()).ok();
+        Self {
+            key: key.map(|key| key.to_string()).map_err(|error| error.to_string()),
+            age: changed.and_then(|changed| SystemTime::now().duration_since(changed).ok()),
+            path,
+        }
+    }
+}
+
+/// A duration in its largest unit, for example `3 days`.
+pub(crate) fn words(duration: Duration) -> String {
+    let seconds = duration.as_secs();
+    let units = [(86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
+    let (count, unit) = units
+        .into_iter()
+        .map(|(length, unit)| (seconds / length, unit))
+        .find(|(count, _)| *count > 0)
+        .unwrap_or((0, "second"));
+    format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_age_has_one_unit() {
+        let words = |seconds| words(Duration::from_secs(seconds));
+        assert_eq!(
+            [0, 1, 59, 60, 7_199, 7_200].map(words),
+            ["0 seconds", "1 second", "59 seconds", "1 minute", "1 hour", "2 hours"]
+        );
+        assert_eq!(words(400 * 86_400), "400 days");
+    }
+}

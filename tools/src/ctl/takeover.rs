@@ -1,0 +1,445 @@
+//! `corosyncctl takeover`: changes all nodes from corosync to this project's daemon, or back, while resources go on.
+//!
+//! A shell script does the work on each node, because nodes with corosync have no program of this project. This program
+//! gives it the commands in order, and judges the answers. If this program ends too early, the nodes arrive at one daemon
+//! by themselves; the script describes how.
+
+mod progress;
+mod remote;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt, fs, io, thread,
+    time::{Duration, Instant},
+};
+
+use self::{
+    progress::Report,
+    remote::{Answer, End, Node},
+};
+use super::{Exit, Takeover};
+use crate::Failure;
+
+/// How long all nodes may take to confirm that the cluster is whole, before the first daemon stops.
+const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
+/// How long pacemaker may take to start on all nodes, once they are in one ring. After that it goes on without the attributes
+/// that are not restored yet.
+const PACEMAKER_MAX: Duration = Duration::from_secs(20);
+/// The same on the way back. After that, the nodes have to find together by themselves.
+const RETURN_MAX: Duration = Duration::from_secs(60);
+/// How often the nodes are asked for their state.
+const LOOK_PERIOD: Duration = Duration::from_millis(100);
+
+/// One of the two daemons. They have the same unit, and their packages have the same name.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Daemon {
+    /// The corosync project's.
+    Old,
+    /// This project's.
+    New,
+}
+
+impl Daemon {
+    fn other(self) -> Self {
+        match self {
+            Self::Old => Self::New,
+            Self::New => Self::Old,
+        }
+    }
+
+    /// How long the nodes may take to form a ring with this daemon, before all go back. The resources are without
+    /// supervision meanwhile.
+    fn formation_max(self) -> Duration {
+        match self {
+            // Its links count as up after some round trips, which take longer the longer the token timeout is.
+            Self::Old => Duration::from_secs(20),
+            Self::New => Duration::from_secs(10),
+        }
+    }
+
+    /// The word that the script has for it.
+    fn word(self) -> &'static str {
+        match self {
+            Self::Old => "old",
+            Self::New => "new",
+        }
+    }
+}
+
+impl fmt::Display for Daemon {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Old => "corosync",
+            Self::New => "the new daemon",
+        })
+    }
+}
+
+/// Changes all nodes, or only checks whether they can change.
+pub(crate) fn run(options: &Takeover, as_json: bool) -> Result<Exit, Failure> {
+    if !rustix::process::geteuid().is_root() {
+        return Err(Failure::new("only root can change the daemon"));
+    }
+    let target = if options.back { Daemon::Old } else { Daemon::New };
+    let mut cluster = Cluster::connect(Report::new(as_json))?;
+    let Outcome { exit, word, text } = cluster.lead(target, options)?;
+    let Cluster { nodes, report } = cluster;
+    // This waits until the script has ended on all nodes. After a check, it leaves nothing behind.
+    drop(nodes);
+    report.finish(word, &text);
+    Ok(exit)
+}
+
+/// How it has ended.
+struct Outcome {
+    exit: Exit,
+    /// For programs.
+    word: &'static str,
+    /// For people.
+    text: String,
+}
+
+impl Outcome {
+    fn new(exit: Exit, word: &'static str, text: impl Into<String>) -> Self {
+        Self { exit, word, text: text.into() }
+    }
+}
+
+/// All nodes of the cluster, this one first.
+struct Cluster {
+    nodes: Vec<Node>,
+    report: Report,
+}
+
+impl Cluster {
+    /// Connects to all nodes that the daemon on this node has in its list.
+    fn connect(report: Report) -> Result<Self, Failure> {
+        let cannot_run = |error: io::Error| Failure::new(format_args!("cannot run sh or ssh: {error}"));
+        let mut here = Node::connect("", "this node", None).map_err(cannot_run)?;
+        let answer = here.ask("nodes");
+        if answer.end != End::Done || answer.lines.is_empty() {
+            let advice = "corosync does not run on this node; start it, or use a node that is in the cluster";
+            return Err(Failure::new(answer.lines.last().map_or(advice, String::as_str)));
+        }
+        let (mut here, mut nodes) = (Some(here), Vec::new());
+        for line in &answer.lines {
+            let words: Vec<&str> = line.split(' ').collect();
+            let [id, name, host] = words[..] else {
+                return Err(Failure::new(format_args!("cannot read the list of nodes: {line}")));
+            };
+            nodes.push(match here.take() {
+                Some(node) => node.renamed(id, name),
+                None => Node::connect(id, name, Some(host)).map_err(cannot_run)?,
+            });
+        }
+        Ok(Self { nodes, report })
+    }
+
+    /// All steps in order.
+    fn lead(&mut self, target: Daemon, options: &Takeover) -> Result<Outcome, Failure> {
+        let states = self.ask("state");
+        if let Some(names) = self.lost() {
+            let text =
+                format!("no connection to {names}; \"ssh root@NODE\" must work from here without a question");
+            return Err(Failure::new(text));
+        }
+        let members: BTreeSet<&str> = self.nodes.iter().map(|node| node.id.as_str()).collect();
+        if states.iter().flat_map(|state| &state.lines).all(|state| has_joined(state, target, &members)) {
+            return Ok(Outcome::new(Exit::Done, "unchanged", format!("all nodes run {target} already")));
+        }
+        self.distribute_packages(options)?;
+        if !self.check(target) {
+            return Ok(Outcome::new(Exit::Config, "refused", "nothing has been changed; correct this first"));
+        }
+        if options.check {
+            return Ok(Outcome::new(Exit::Done, "possible", format!("all nodes can change to {target}")));
+        }
+        let is_prepared = self.prepare(target);
+        let has_changed = is_prepared && self.change(target);
+        let daemon = if has_changed { target } else { target.other() };
+        // Before the first daemon stops, there is no way back to go, and the supervision need not wait for one.
+        let is_settled = has_changed || !is_prepared || self.go_back(daemon);
+        if !is_settled || !self.end(daemon) {
+            let text = "the nodes end this by themselves: all will run the same daemon within some minutes";
+            return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
+        }
+        let missing =
+            self.lost().map_or_else(String::new, |names| format!("; {names} will follow when back"));
+        Ok(if !has_changed {
+            let text = format!("the change has failed: all nodes run {daemon}, as before{missing}");
+            Outcome::new(Exit::Failed, "back", text)
+        } else if missing.is_empty() {
+            Outcome::new(Exit::Done, "changed", format!("all nodes run {daemon}"))
+        } else {
+            Outcome::new(Exit::Unfinished, "changed", format!("the other nodes run {daemon}{missing}"))
+        })
+    }
+
+    /// Gives each node both packages, because each node may have to go back by itself.
+    fn distribute_packages(&mut self, options: &Takeover) -> Result<(), Failure> {
+        if let Some(package) = &options.package {
+            let name = package.display();
+            let path = fs::canonicalize(package)
+                .map_err(|error| Failure::new(format_args!("cannot read {name}: {error}")))?;
+            let answer = self.nodes[0].ask(&format!("take {}", path.display()));
+            if answer.end != End::Done {
+                return Err(Failure::new(format_args!("cannot use {name}: {}", answer.lines.join("; "))));
+            }
+        }
+        let stocks = self.ask("packages");
+        for daemon in [Daemon::Old, Daemon::New] {
+            let word = daemon.word();
+            let has_it = |stock: &Answer| stock.lines.iter().any(|line| line == word);
+            let Some(source) = stocks.iter().position(has_it) else {
+                let advice = match daemon {
+                    // All nodes have the new package installed already.
+                    Daemon::Old => "get it with \"apt download 'corosync=3.*'\" and name its file",
+                    Daemon::New => "name its file",
+                };
+                return Err(Failure::new(format_args!(
+                    "no node has the package of {daemon}; {advice}: corosyncctl takeover FILE"
+                )));
+            };
+            let needy: Vec<usize> = (0..stocks.len()).filter(|&place| !has_it(&stocks[place])).collect();
+            if needy.is_empty() {
+                continue;
+            }
+            let package = self.nodes[source].ask(&format!("send {word}")).lines.concat();
+            for place in needy {
+                let node = &mut self.nodes[place];
+                let answer = node.send(&format!("receive {word} {}", package.len()), &package);
+                if answer.end != End::Done {
+                    let (name, reason) = (&node.name, answer.lines.join("; "));
+                    return Err(Failure::new(format_args!("cannot copy the package to {name}: {reason}")));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether all nodes can change. Reports all findings at once.
+    fn check(&mut self, target: Daemon) -> bool {
+        let answers = self.ask(&format!("check {} {}", target.word(), self.nodes.len()));
+        let checks: Vec<_> = self.nodes.iter().map(|node| node.name.as_str()).zip(&answers).collect();
+        let mut is_possible = answers.iter().all(|answer| answer.end == End::Done);
+        for finding in findings(&checks) {
+            is_possible &= !finding.is_fault;
+            self.report.step(&finding.nodes, &finding.text);
+        }
+        is_possible
+    }
+
+    /// Does all that is possible while the present daemon runs. Whether all nodes live and are ready for the change.
+    fn prepare(&mut self, target: Daemon) -> bool {
+        let (before, word) = (target.other(), target.word());
+        self.order(&format!("begin {}", self.nodes.len()), "prepared")
+            && self.order(&format!("install {word}"), &format!("{target} is installed, {before} still runs"))
+            && self.order_one("maintain")
+            && self.gather(before, CONFIRMATION_MAX)
+            && self.lost().is_none()
+            && self.order_one("confirm")
+    }
+
+    /// Whether all nodes that live have changed.
+    fn change(&mut self, target: Daemon) -> bool {
+        let before = target.other();
+        // A node on which this fails is missing in the ring.
+        self.order(
+            &format!("swap {}", target.word()),
+            &format!("{before} has been stopped and {target} started"),
+        );
+        self.gather(target, target.formation_max())
+    }
+
+    /// Whether all nodes that live have gone back.
+    fn go_back(&mut self, daemon: Daemon) -> bool {
+        self.order(&format!("swap {}", daemon.word()), &format!("back to {daemon}"));
+        self.gather(daemon, RETURN_MAX)
+    }
+
+    /// Ends the maintenance, and tells the nodes that they stay with this daemon.
+    fn end(&mut self, daemon: Daemon) -> bool {
+        self.order_one("supervise") && {
+            // A node that is lost now ends it by itself.
+            self.order(&format!("finish {}", daemon.word()), "finished");
+            true
+        }
+    }
+
+    /// Waits until all nodes that live are members of one ring with quorum, and then for pacemaker.
+    fn gather(&mut self, daemon: Daemon, limit: Duration) -> bool {
+        let begin = Instant::now();
+        loop {
+            let answers = self.ask("state");
+            let alive: Vec<_> = self.nodes.iter().zip(&answers).filter(|(node, _)| !node.is_lost).collect();
+            let members: BTreeSet<&str> = alive.iter().map(|(node, _)| node.id.as_str()).collect();
+            let missing = names(&alive, |state| !has_joined(state, daemon, &members));
+            let failed = names(&alive, |state| state.starts_with("failed "));
+            let is_whole = missing.is_empty();
+            let is_ready = names(&alive, |state| !is_ready(state)).is_empty();
+            let (nodes, text) = if is_whole && (is_ready || begin.elapsed() >= limit + PACEMAKER_MAX) {
+                (names(&alive, |_| true), "in one ring, with quorum")
+            } else if !failed.is_empty() {
+                (failed, "the daemon has failed; \"journalctl -u corosync\" there shows why")
+            } else if !is_whole && begin.elapsed() >= limit {
+                (missing, "not in a ring with all other nodes, or without quorum")
+            } else {
+                thread::sleep(LOOK_PERIOD);
+                continue;
+            };
+            self.report.step(&nodes, text);
+            return is_whole;
+        }
+    }
+
+    /// Gives all nodes a command, and waits for all answers.
+    fn ask(&mut self, command: &str) -> Vec<Answer> {
+        let were_lost: Vec<bool> = self.nodes.iter().map(|node| node.is_lost).collect();
+        let answers: Vec<Answer> = thread::scope(|scope| {
+            let threads: Vec<_> =
+                self.nodes.iter_mut().map(|node| scope.spawn(move || node.ask(command))).collect();
+            threads.into_iter().map(|thread| thread.join().expect("no question panics")).collect()
+        });
+        for ((node, was_lost), answer) in self.nodes.iter().zip(were_lost).zip(&answers) {
+            if node.is_lost && !was_lost {
+                let reason = answer.lines.last().map_or("the connection has ended", String::as_str);
+                self.report.step(&[node.name.as_str()], reason);
+            }
+        }
+        answers
+    }
+
+    /// Gives all nodes a command. Returns whether all have carried it out.
+    fn order(&mut self, command: &str, text: &str) -> bool {
+        let answers = self.ask(command);
+        let mut done = Vec::new();
+        for (node, answer) in self.nodes.iter().zip(&answers) {
+            match answer.end {
+                End::Done => done.push(node.name.as_str()),
+                End::Failed => self.report.step(&[node.name.as_str()], &answer.lines.join("; ")),
+                End::Lost => {}
+            }
+        }
+        if !done.is_empty() {
+            self.report.step(&done, text);
+        }
+        done.len() == self.nodes.len()
+    }
+
+    /// Gives one node a command for the whole cluster. Returns whether it has been carried out.
+    fn order_one(&mut self, command: &str) -> bool {
+        while let Some(node) = self.nodes.iter_mut().find(|node| !node.is_lost) {
+            let answer = node.ask(command);
+            for line in &answer.lines {
+                self.report.step(&[node.name.as_str()], line);
+            }
+            match answer.end {
+                End::Done => return true,
+                End::Failed => return false,
+                End::Lost => {}
+            }
+        }
+        false
+    }
+
+    /// The names of the nodes whose connections have ended; `None` if there are none.
+    fn lost(&self) -> Option<String> {
+        let names: Vec<&str> =
+            self.nodes.iter().filter(|node| node.is_lost).map(|node| node.name.as_str()).collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+}
+
+/// The names of the nodes with such a state.
+fn names<'a>(nodes: &[(&'a Node, &Answer)], accept: impl Fn(&str) -> bool) -> Vec<&'a str> {
+    let accepted = nodes.iter().filter(|(_, answer)| accept(&answer.lines.concat()));
+    accepted.map(|&(node, _)| node.name.as_str()).collect()
+}
+
+/// Whether a node is in one ring with all these nodes. The script prints its state in one line: that of the unit, the
+/// daemon, whether there is quorum, whether pacemaker has its attributes back, and the members.
+fn has_joined(state: &str, daemon: Daemon, nodes: &BTreeSet<&str>) -> bool {
+    let words: Vec<&str> = state.split(' ').collect();
+    words.starts_with(&["active", daemon.word(), "yes"]) && nodes.iter().all(|node| words[3..].contains(node))
+}
+
+/// Whether pacemaker has the node's attributes back.
+fn is_ready(state: &str) -> bool {
+    state.split(' ').nth(3) == Some("yes")
+}
+
+/// What the checks have found on these nodes.
+#[derive(Debug, Eq, PartialEq)]
+struct Finding<'a> {
+    nodes: Vec<&'a str>,
+    is_fault: bool,
+    text: String,
+}
+
+/// Judges what the script has printed on each node: "fault TEXT", "note TEXT", or "same FILE DIGEST".
+fn findings<'a>(checks: &[(&'a str, &'a Answer)]) -> Vec<Finding<'a>> {
+    let mut said: BTreeMap<&str, Vec<&'a str>> = BTreeMap::new();
+    for &(node, answer) in checks {
+        for line in &answer.lines {
+            said.entry(line).or_default().push(node);
+        }
+    }
+    let finding = |(line, nodes): (&str, Vec<&'a str>)| {
+        let (is_fault, text) = match line.split_once(' ') {
+            Some(("same", _)) if nodes.len() == checks.len() => return None,
+            Some(("same", file)) => {
+                let file = file.split(' ').next().unwrap_or(file);
+                (true, format!("{file} is not the same on all nodes"))
+            }
+            Some(("note", text)) => (false, text.to_owned()),
+            Some(("fault", text)) => (true, text.to_owned()),
+            _ => (true, line.to_owned()),
+        };
+        Some(Finding { nodes, is_fault, text })
+    };
+    said.into_iter().filter_map(finding).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn answer(lines: &[&str]) -> Answer {
+        Answer { end: End::Done, lines: lines.iter().map(ToString::to_string).collect() }
+    }
+
+    #[test]
+    fn a_node_has_joined_when_it_is_ready_and_sees_all_others() {
+        let nodes = BTreeSet::from(["1", "2"]);
+        assert!(has_joined("active new yes yes 1 2 3", Daemon::New, &nodes));
+        for state in [
+            "active old yes yes 1 2 3",
+            "active new yes yes 1 3",
+            "active new no yes 1 2 3",
+            "activating none no yes ",
+            "",
+        ] {
+            assert!(!has_joined(state, Daemon::New, &nodes), "{state}");
+        }
+        assert!(is_ready("active new yes yes 1 2 3") && !is_ready("active new yes no 1 2 3"));
+    }
+
+    #[test]
+    fn findings_are_shown_once_and_files_must_be_the_same_everywhere() {
+        let (one, two) = (
+            answer(&["same /conf 11", "same /key 22", "note a note", "fault a fault"]),
+            answer(&["same /conf 11", "same /key 23", "note a note", "sh: not a word of ours"]),
+        );
+        let found = findings(&[("one", &one), ("two", &two)]);
+        let found: Vec<_> =
+            found.iter().map(|it| (it.nodes.join(" "), it.is_fault, it.text.as_str())).collect();
+        let expected = [
+            ("one", true, "a fault"),
+            ("one two", false, "a note"),
+            ("one", true, "/key is not the same on all nodes"),
+            ("two", true, "/key is not the same on all nodes"),
+            ("two", true, "sh: not a word of ours"),
+        ];
+        assert_eq!(found, expected.map(|(nodes, is_fault, text)| (nodes.to_owned(), is_fault, text)));
+    }
+}

@@ -1,0 +1,105 @@
+//! The daemon on this node, as the tools reach it.
+
+use std::{fmt::Display, io, sync::mpsc, thread, time::Duration};
+
+use clap::Args;
+use corosync_client::{CsError, Error, cfg, cmap, cpg, quorum, votequorum};
+
+use crate::{Failure, node_list::text};
+
+/// The options of all tools that connect to the daemon.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Daemon {
+    /// Connect to the daemon with this system.ipc_instance.
+    #[arg(long, global = true, value_name = "NAME")]
+    instance: Option<String>,
+
+    /// How long to wait for a daemon that is busy, for example because its node is in no ring.
+    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10)]
+    timeout: u32,
+}
+
+/// Exit status if the daemon stays busy: corosync's number for `CS_ERR_TRY_AGAIN`.
+pub(crate) const BUSY: u8 = 6;
+
+/// The shortest time in which a connection has to be answered.
+const ANSWER_MIN: Duration = Duration::from_secs(1);
+
+impl Daemon {
+    /// The same daemon, but a wait for it ends after so many seconds at the latest.
+    pub(crate) fn within(&self, seconds: u32) -> Self {
+        Self { instance: self.instance.clone(), timeout: self.timeout.min(seconds) }
+    }
+
+    /// Whether this is the daemon that the system's service starts.
+    pub(crate) fn is_the_systems(&self) -> bool {
+        self.instance.is_none()
+    }
+}
+
+/// Connections to the services. Their calls fail with `CS_ERR_TRY_AGAIN` if the daemon is busy for too long.
+impl Daemon {
+    pub(crate) fn cfg(&self) -> Result<cfg::Client, Error> {
+        Ok(self.open(cfg::Client::connect)?.with_busy_timeout(self.timeout()))
+    }
+
+    pub(crate) fn cmap(&self) -> Result<cmap::Client, Error> {
+        Ok(self.open(cmap::Client::connect)?.with_busy_timeout(self.timeout()))
+    }
+
+    pub(crate) fn cpg(&self) -> Result<cpg::Client, Error> {
+        Ok(self.open(cpg::Client::connect)?.with_busy_timeout(self.timeout()))
+    }
+
+    pub(crate) fn quorum(&self) -> Result<quorum::Client, Error> {
+        Ok(self.open(quorum::Client::connect)?.with_busy_timeout(self.timeout()))
+    }
+
+    pub(crate) fn votequorum(&self) -> Result<votequorum::Client, Error> {
+        Ok(self.open(votequorum::Client::connect)?.with_busy_timeout(self.timeout()))
+    }
+
+    /// A daemon whose process is stopped lets programs connect and never answers. So a thread waits for the answer.
+    fn open<C: Send + 'static>(&self, connect: fn(Option<&str>) -> Result<C, Error>) -> Result<C, Error> {
+        let (sender, receiver) = mpsc::channel();
+        let instance = self.instance.clone();
+        thread::spawn(move || sender.send(connect(instance.as_deref())));
+        receiver.recv_timeout(self.timeout().max(ANSWER_MIN)).unwrap_or_else(|_| {
+            let advice = "the daemon does not answer; check its log and `systemctl status corosync`";
+            Err(Error::System(io::Error::new(io::ErrorKind::TimedOut, advice)))
+        })
+    }
+}
+
+impl Daemon {
+    /// The failure of a call. If the daemon was busy all the time, a second line says what the node waits for, and the
+    /// exit status is [`BUSY`].
+    pub(crate) fn failure(&self, message: impl Display, error: &Error) -> Failure {
+        if !matches!(error, Error::Service(CsError::TryAgain)) {
+            return Failure::new(message);
+        }
+        let (seconds, reason) = (self.timeout, self.waits_for());
+        Failure::with_code(
+            format_args!("{message}\nthe daemon is still busy after {seconds} s: {reason}"),
+            BUSY,
+        )
+    }
+
+    /// What the node waits for. The daemon answers this at any time.
+    fn waits_for(&self) -> String {
+        let pending = self.cmap().and_then(|map| text(&map, "runtime.quorum.pending"));
+        let pending = pending.ok().flatten().filter(|pending| pending.starts_with("waiting for "));
+        pending.unwrap_or_else(|| {
+            "the nodes are forming a ring; `journalctl -u corosync` shows why that takes long".to_owned()
+        })
+    }
+
+    /// `system.ipc_instance` of the daemon.
+    pub(crate) fn instance(&self) -> Option<&str> {
+        self.instance.as_deref()
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout.into())
+    }
+}
