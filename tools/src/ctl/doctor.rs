@@ -1,6 +1,6 @@
 //! `corosyncctl doctor`: judges the whole cluster, and names the command that fixes each fault.
 //!
-//! All members report facts about themselves ([`facts`]), and pure functions decide what follows from them ([`judge`]). If no
+//! All members report facts about themselves ([`facts`]), and pure functions decide what follows from them ([`checks`]). If no
 //! daemon runs on this node, only the reasons for that are searched ([`local`]).
 
 mod checks;

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use super::{
     Exit,
-    config::{File, Part, refused, status},
+    config::{File, Part, refused, report},
     print,
     snapshot::Snapshot,
     what_if::{self, Change},
