@@ -1,4 +1,4 @@
-//! The commands of docs/guide/running-a-cluster.md, in their order, on machines with the package and a real systemd.
+//! The commands of the guide in docs/guide, in their order, on machines with the package and a real systemd.
 //!
 //! A block that begins with `console` has commands as they are typed, after the name of the machine, and their answers:
 //! `alpha# corosyncctl status`. After `each#`, a command runs on all machines. In an answer, numbers are examples, `...` at the end
@@ -61,7 +61,12 @@ fn the_commands_of_the_guide_do_what_it_says() -> Outcome {
     Outcome::Holds
 }
 
-const GUIDE: &str = include_str!("../../../../docs/guide/running-a-cluster.md");
+/// Each page continues with the cluster that the previous one leaves behind.
+const GUIDE: &str = concat!(
+    include_str!("../../../../docs/guide/getting-started.md"),
+    include_str!("../../../../docs/guide/operations.md"),
+    include_str!("../../../../docs/guide/troubleshooting.md"),
+);
 
 /// The machines of the guide, and the networks that connect them.
 const MACHINES: [&str; 4] = ["alpha", "beta", "gamma", "delta"];
