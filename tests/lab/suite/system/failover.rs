@@ -1,10 +1,10 @@
-//! Real daemons with their default settings. One of them crashes, is cut off, or is only slow. The times are printed,
-//! and only the membership is asserted. `ring-trials` checks the times in many more trials.
+//! Real daemons with their default settings. One of them crashes, is cut off, or is only slow. The times have
+//! generous bounds, which a daemon that waits for the wrong timeout misses in every trial.
 
 use std::time::Duration;
 
 use lab::{
-    Event, assert_calm, sandbox, system_tests,
+    Event, Flavour, assert_calm, sandbox, system_tests,
     trials::{Nuisance, PAUSE, Summary, Trials},
 };
 
@@ -24,6 +24,8 @@ fn a_killed_daemon_is_replaced_and_comes_back() {
     // Each node once, including the representative, and two of them again.
     let kills = [1, 2, 3, 1, 2].map(|victim| trials.kill(victim));
     println!("from kill -9 to the new configuration, {}", Summary::new(&kills.map(|kill| kill.replaced)));
+    // Half of the failure timeout: the crash notice has made the others act.
+    assert_fastest(&kills.map(|kill| kill.replaced), Duration::from_millis(500));
     // Debian's corosync does not say when it knows.
     if let Some(known) = kills.iter().map(|kill| kill.known).collect::<Option<Vec<_>>>() {
         println!("from kill -9 until all others know, {}", Summary::new(&known));
@@ -35,6 +37,14 @@ fn a_node_that_is_cut_off_is_replaced_and_merges_back() {
     let cuts = [3, 1, 2].map(|victim| trials.cut(victim));
     println!("from the cut to the new configuration, {}", Summary::new(&cuts.map(|cut| cut.replaced)));
     println!("from the end of the cut to the whole group, {}", Summary::new(&cuts.map(|cut| cut.healed)));
+    // corosync's default token timeout, after which it only starts to form a new ring.
+    assert_fastest(&cuts.map(|cut| cut.replaced), Duration::from_secs(3));
+}
+
+/// Checks the fastest trial, because a busy machine can delay any single one.
+fn assert_fastest(times: &[Duration], bound: Duration) {
+    let holds = Flavour::under_test() == Flavour::Debian || times.iter().any(|time| *time < bound);
+    assert!(holds, "no trial was faster than {bound:?}: {times:?}");
 }
 
 fn losing_a_tenth_of_all_packets_changes_no_membership() {
