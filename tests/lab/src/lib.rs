@@ -1,6 +1,6 @@
 //! Real daemons in network namespaces: the harness of the system and interop tests, of `ring-bench` and `ring-trials`.
 //!
-//! The whole test program runs in namespaces of its own ([`sandbox`]). So all processes that it starts, its mounts and
+//! Each test runs in namespaces of its own ([`sandbox`]). So all processes that it starts, its mounts and
 //! its files in `/dev/shm` end with it, however it ends. Inside, a [`Cluster`] is a bridge with one network namespace
 //! for each node. Each node has a directory with its files and one real daemon: ours, or Debian's corosync for
 //! comparison. Clients are started inside their node's namespace, because abstract sockets belong to a network
@@ -33,6 +33,7 @@ mod program;
 pub mod qdevice;
 pub mod quorum_trials;
 mod relay;
+pub mod runner;
 pub mod sandbox;
 pub mod security;
 pub mod sick_node;

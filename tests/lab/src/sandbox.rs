@@ -1,20 +1,22 @@
-//! Namespaces for a whole test program.
+//! Namespaces for one test or benchmark.
 //!
-//! [`enter`] starts the program again as process 1 of new pid, mount and network namespaces. Without root, it is in a
-//! new user namespace, too. The outer program waits for it and returns its exit code. When process 1 ends, for whatever
-//! reason, the kernel ends all its descendants and removes all its mounts. Only one directory under the system's
-//! temporary directory remains. Its name contains the pid of its owner, which removes it; if the owner was killed, the
-//! next run does.
+//! The binary starts itself again as process 1 of new pid, mount and network namespaces. Without root, it is in a new
+//! user namespace, too. When process 1 exits, for whatever reason, the kernel kills all its descendants and removes all
+//! its mounts. Only one directory under the system's temporary directory remains. Its name contains the pid of its
+//! owner, which removes it; if the owner was killed, the next run does.
 
 use std::{
     env, fs,
     os::unix::process::ExitStatusExt,
     path::{Path, PathBuf},
     process::{Command, ExitCode, Stdio},
-    sync::{Mutex, OnceLock},
+    sync::{
+        OnceLock,
+        atomic::{AtomicU32, Ordering},
+    },
 };
 
-use libtest_mimic::{Arguments, Completion, Trial};
+pub(crate) use crate::runner::running_test;
 
 /// Set for the program inside the namespaces. Its value is the directory for the program's files.
 const ROOT_VARIABLE: &str = "CLUSTER_TEST_ROOT";
@@ -31,25 +33,50 @@ pub enum Place {
     Refused(String),
 }
 
-/// The main function of a test program: runs all tests in the order of the list, inside the sandbox.
-///
-/// If namespaces are refused, every test is reported as ignored with the reason. None counts as passed.
-#[must_use]
-pub fn run_tests(tests: Vec<Test>) -> ExitCode {
-    let mut arguments = Arguments::from_args();
-    // Two clusters at the same time would disturb each other's timing on a small machine.
-    arguments.test_threads.get_or_insert(1);
-    let refusal = if arguments.list {
-        None
-    } else {
-        match enter() {
-            Place::Inside => None,
-            Place::Done(code) => return code,
-            Place::Refused(reason) => Some(reason),
-        }
-    };
-    let trials = tests.into_iter().map(|test| test.into_trial(refusal.clone())).collect();
-    libtest_mimic::run(&arguments, trials).exit_code()
+/// A way to create the namespaces that works on this machine.
+#[derive(Clone, Debug)]
+pub(crate) struct Sandbox {
+    /// Options of `unshare`.
+    flags: &'static [&'static str],
+    /// This binary. It is looked up before [`build_workspace`], which may replace the file.
+    binary: PathBuf,
+}
+
+impl Sandbox {
+    /// Fails with the reason if the kernel or the container refuses the namespaces.
+    pub(crate) fn probe() -> Result<Self, String> {
+        sweep();
+        Ok(Self { flags: usable_flags()?, binary: env::current_exe().expect("own path") })
+    }
+
+    /// A command that runs this binary in new namespaces, and the directory for its files.
+    pub(crate) fn command(self) -> (Root, Command) {
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let name = format!("{ROOT_PREFIX}{}.{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
+        let root = Root(env::temp_dir().join(name));
+        // Left by an earlier run with the same process id that was killed.
+        drop(fs::remove_dir_all(root.path()));
+        fs::create_dir_all(root.path()).expect("create the directory for the test's files");
+        let mut command = isolated(self.flags);
+        command.arg(self.binary).env(ROOT_VARIABLE, root.path());
+        (root, command)
+    }
+}
+
+/// The directory of one sandbox. Dropping the value removes it.
+#[derive(Debug)]
+pub(crate) struct Root(PathBuf);
+
+impl Root {
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for Root {
+    fn drop(&mut self) {
+        drop(fs::remove_dir_all(&self.0));
+    }
 }
 
 /// One test of a list.
@@ -101,9 +128,16 @@ pub enum Need {
     Browser,
     /// The Python package of `clients/python`, for the interpreter [`python`].
     PythonPackage,
+    /// The client [`rust_corosync`], which is built from a downloaded crate.
+    RustCorosync,
 }
 
 impl Need {
+    /// Does what cannot be done inside the sandbox, which has no network. An error is the reason to skip the test.
+    pub(crate) fn prepare(self) -> Result<(), String> {
+        if self == Self::RustCorosync { build_rust_corosync() } else { Ok(()) }
+    }
+
     fn missing(self) -> Option<&'static str> {
         let (there, package) = match self {
             Self::Libcpg => {
@@ -135,6 +169,7 @@ impl Need {
                 (are_there, "corosync-qdevice corosync-qnetd")
             }
             Self::CCompiler => (which("gcc") && which("pkg-config"), "gcc pkg-config"),
+            Self::RustCorosync => return Self::Libcfg.missing(),
             Self::Valgrind => (which("valgrind"), "valgrind"),
             Self::Browser => (which("chromium-headless-shell"), "chromium-headless-shell"),
             Self::PythonPackage => (python().is_some(), "(clients/python: `tests/run python` installs it)"),
@@ -144,31 +179,12 @@ impl Need {
 }
 
 impl Test {
-    fn into_trial(self, refusal: Option<String>) -> Trial {
+    /// Why this machine cannot run the test, if it cannot.
+    pub(crate) fn missing(&self) -> Option<String> {
         let missing: Vec<_> = self.needs.iter().filter_map(|need| need.missing()).collect();
-        let reason = refusal
-            .or_else(|| (!missing.is_empty()).then(|| format!("not installed: {}", missing.join(" "))));
-        match reason {
-            Some(reason) => Trial::ignorable_test(self.name, move || Ok(Completion::ignored_with(reason))),
-            None => Trial::ignorable_test(self.name, move || match self.run_named() {
-                Outcome::Holds => Ok(Completion::Completed),
-                Outcome::Skipped(reason) => Ok(Completion::ignored_with(reason)),
-            }),
-        }
-    }
-
-    fn run_named(&self) -> Outcome {
-        *RUNNING.lock().expect("no thread panics with this lock") = self.name;
-        (self.run)()
+        (!missing.is_empty()).then(|| format!("not installed: {}", missing.join(" ")))
     }
 }
-
-/// The name of the running test. If several run, that of the last one started.
-pub(crate) fn running_test() -> &'static str {
-    *RUNNING.lock().expect("no thread panics with this lock")
-}
-
-static RUNNING: Mutex<&str> = Mutex::new("program");
 
 /// Lists the functions as tests under their own names: `tests![[Need::Libcpg] three_nodes_form_a_ring, ..]`.
 #[macro_export]
@@ -181,31 +197,23 @@ macro_rules! system_tests {
 /// Enters the sandbox; see [`Place`]. Call it first in `main`, with the program's own arguments unchanged.
 #[must_use]
 pub fn enter() -> Place {
-    if env::var_os(ROOT_VARIABLE).is_some() && rustix::process::getpid().is_init() {
+    if is_inside() {
         furnish();
         return Place::Inside;
     }
-    let flags = match usable_flags() {
-        Ok(flags) => flags,
+    let sandbox = match Sandbox::probe() {
+        Ok(sandbox) => sandbox,
         Err(reason) => return Place::Refused(reason),
     };
-    sweep();
-    let root = env::temp_dir().join(format!("{ROOT_PREFIX}{}", std::process::id()));
-    // Of an earlier run with the same process id that was killed.
-    drop(fs::remove_dir_all(&root));
-    fs::create_dir_all(&root).expect("make the directory for the tests' files");
-    // The build can replace this program. Then the new one has this path.
-    let own_path = env::current_exe().expect("own path");
-    build_daemon();
-    let status = isolated(flags)
-        .arg(own_path)
-        .args(env::args_os().skip(1))
-        .env(ROOT_VARIABLE, &root)
-        .status()
-        .expect("run setpriv, a part of util-linux");
-    drop(fs::remove_dir_all(&root));
+    build_workspace();
+    let (_root, mut command) = sandbox.command();
+    let status = command.args(env::args_os().skip(1)).status().expect("run setpriv, a part of util-linux");
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
     Place::Done(ExitCode::from(u8::try_from(code).unwrap_or(1)))
+}
+
+pub(crate) fn is_inside() -> bool {
+    env::var_os(ROOT_VARIABLE).is_some() && rustix::process::getpid().is_init()
 }
 
 /// The directory for files of this run. It is on a real file system, because `fsync` does nothing on a tmpfs.
@@ -232,7 +240,7 @@ pub fn program(name: &str) -> PathBuf {
 
 /// The daemon, compiled like that of the packages. `COROSYNC_BIN` names another one.
 ///
-/// It is built if this is called before [`enter`] or [`run_tests`].
+/// It is built if this is called before [`enter`].
 ///
 /// # Panics
 /// If it cannot be built.
@@ -252,7 +260,7 @@ pub fn packaged() -> PathBuf {
     target.join("dist/corosync")
 }
 
-/// The path of an example of this workspace, after [`build_examples`].
+/// The path of an example of this workspace.
 #[must_use]
 pub fn example(name: &str) -> PathBuf {
     program("examples").join(name)
@@ -264,12 +272,31 @@ pub fn python() -> Option<PathBuf> {
     env::var_os("COROSYNC_PYTHON").map(PathBuf::from)
 }
 
-/// Builds the examples. Call it before [`run_tests`]. Inside the sandbox it does nothing, because they are built
-/// already.
-pub fn build_examples() {
-    if env::var_os(ROOT_VARIABLE).is_none() {
-        build(&["--examples"]);
+/// The client in `tests/lab/rust-corosync`, for a test with [`Need::RustCorosync`].
+#[must_use]
+pub fn rust_corosync() -> PathBuf {
+    target_dir().join("rust-corosync/debug/rust-corosync-client")
+}
+
+/// Fails with the reason if the crate cannot be downloaded.
+fn build_rust_corosync() -> Result<(), String> {
+    let succeeds = |subcommand: &str| {
+        let mut cargo = cargo();
+        cargo.args([
+            subcommand,
+            "--quiet",
+            "--locked",
+            "--manifest-path",
+            "tests/lab/rust-corosync/Cargo.toml",
+        ]);
+        cargo.env("CARGO_TARGET_DIR", target_dir().join("rust-corosync"));
+        cargo.status().is_ok_and(|status| status.success())
+    };
+    if !succeeds("fetch") {
+        return Err("cargo cannot fetch rust-corosync".to_owned());
     }
+    assert!(succeeds("build"), "the client of rust-corosync does not build");
+    Ok(())
 }
 
 /// The directory of the build profile: `target/debug` or `target/release`.
@@ -283,23 +310,19 @@ pub fn target_dir() -> PathBuf {
 
 /// Cargo does not build the binaries of other packages for a test. Without this call, the tests would run an old
 /// daemon.
-fn build_daemon() {
-    build(&[]);
-}
-
-fn build(targets: &[&str]) {
+pub(crate) fn build_workspace() {
     if env::var_os("COROSYNC_BIN").is_some() {
         return;
     }
     let target_dir = target_dir();
     let mut cargo = cargo();
     // All packages, as `tests/run` builds them. Another selection could enable other features and cause a second build.
-    cargo.args(["build", "--quiet", "--workspace"]).args(targets);
+    cargo.args(["build", "--quiet", "--workspace", "--exclude", "bench", "--lib", "--bins", "--examples"]);
     cargo.arg("--target-dir").arg(target_dir.parent().expect("a profile is below a target directory"));
     let profile = target_dir.file_name().and_then(|name| name.to_str()).expect("cargo names it");
     cargo.args(["--profile", if profile == "debug" { "dev" } else { profile }]);
     let status = cargo.status().expect("run cargo");
-    assert!(status.success(), "cargo build --workspace {targets:?} fails");
+    assert!(status.success(), "cargo build --workspace fails");
 }
 
 /// cargo, in this workspace.
@@ -359,7 +382,7 @@ fn usable_flags() -> Result<&'static [&'static str], String> {
 }
 
 /// Mounts private, empty directories where programs with fixed paths create files.
-fn furnish() {
+pub(crate) fn furnish() {
     for place in ["/dev/shm", "/run"] {
         run(Command::new("mount").args(["-t", "tmpfs", "tmpfs", place]));
     }
@@ -374,7 +397,7 @@ fn sweep() {
     let Ok(entries) = fs::read_dir(env::temp_dir()) else { return };
     for entry in entries.flatten() {
         let name = entry.file_name();
-        let owner = name.to_str().and_then(|name| name.strip_prefix(ROOT_PREFIX));
+        let owner = name.to_str().and_then(|name| name.strip_prefix(ROOT_PREFIX)?.split('.').next());
         if owner.is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
             drop(fs::remove_dir_all(entry.path()));
         }

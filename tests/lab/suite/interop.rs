@@ -10,6 +10,7 @@ mod package;
 mod pcs;
 mod proxmox;
 mod qdevice;
+mod rust_corosync;
 mod takeover;
 mod tools;
 
@@ -23,6 +24,7 @@ pub(crate) fn tests() -> Vec<Test> {
         pcs::tests(),
         proxmox::tests(),
         qdevice::tests(),
+        rust_corosync::tests(),
         takeover::tests(),
         tools::tests(),
     ]

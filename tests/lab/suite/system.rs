@@ -9,6 +9,7 @@ mod cmap;
 mod control;
 mod doctor;
 mod evs;
+mod examples;
 mod failover;
 mod faults;
 pub(crate) mod history;
@@ -33,6 +34,7 @@ pub(crate) fn tests() -> Vec<Test> {
         cmap::tests(),
         doctor::tests(),
         evs::tests(),
+        examples::tests(),
         failover::tests(),
         faults::tests(),
         history::tests(),

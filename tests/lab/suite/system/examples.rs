@@ -2,7 +2,7 @@
 //!
 //! Three of them exist in Python, too, and use the same messages. So they run with members in both languages.
 
-use std::{collections::BTreeSet, process::ExitCode};
+use std::collections::BTreeSet;
 
 use lab::{
     Cluster, HANG, NodeNumber, Program, Spec, eventually,
@@ -10,9 +10,8 @@ use lab::{
     system_tests,
 };
 
-fn main() -> ExitCode {
-    sandbox::build_examples();
-    sandbox::run_tests(system_tests![
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    system_tests![
         [] the_example_of_each_service_runs,
         [] a_map_converges_after_partition_merge_and_restart,
         [] a_lock_is_held_by_one_and_only_with_quorum,
@@ -21,7 +20,7 @@ fn main() -> ExitCode {
         [Need::PythonPackage] a_map_with_members_in_python_converges,
         [Need::PythonPackage] a_lock_with_members_in_python_is_held_by_one,
         [Need::PythonPackage] a_receipt_of_a_bank_with_tellers_in_python_is_never_lost,
-    ])
+    ]
 }
 
 /// The nodes whose programs are in Python. The others run them in Rust.

@@ -1,0 +1,129 @@
+//! Runs the lab's tests, each in a [`sandbox`] of its own, several at a time.
+//!
+//! Most tests wait for timeouts, so they can share the CPUs. The [`Plan`] names those that cannot.
+
+use std::{
+    env, fs,
+    process::{ExitCode, Stdio},
+    sync::{PoisonError, RwLock},
+    thread,
+    time::Instant,
+};
+
+use libtest_mimic::{Arguments, Completion, Failed, Trial};
+
+use crate::sandbox::{self, Outcome, Sandbox, Test};
+
+/// Which tests belong to the short run, and which need the machine to themselves. Each entry is the start of a test's
+/// name.
+#[derive(Clone, Copy, Debug)]
+pub struct Plan {
+    /// Selected by `SUITE=smoke`. `SUITE=rest` selects all others.
+    pub smoke: &'static [&'static str],
+    /// These saturate the CPUs or assert a time, so no other test runs beside them.
+    pub exclusive: &'static [&'static str],
+}
+
+/// The main function of the test binary. It takes the arguments of cargo's own test runner.
+///
+/// A test whose requirements are missing is reported as ignored, with the reason.
+///
+/// # Panics
+/// If an entry of the plan matches no test, or the workspace does not build.
+#[must_use]
+pub fn run(mut tests: Vec<Test>, plan: Plan) -> ExitCode {
+    if sandbox::is_inside() {
+        return run_inside(&tests);
+    }
+    for start in plan.smoke.iter().chain(plan.exclusive) {
+        assert!(tests.iter().any(|test| matches(&[start], test)), "the plan names no test: {start}");
+    }
+    match env::var("SUITE").as_deref() {
+        Ok("smoke") => tests.retain(|test| matches(plan.smoke, test)),
+        Ok("rest") => tests.retain(|test| !matches(plan.smoke, test)),
+        Ok(other) => panic!("SUITE is {other:?}, but must be smoke or rest"),
+        Err(_) => {}
+    }
+    // Tests start in this order. An exclusive test between the others would leave threads idle.
+    tests.sort_by_key(|test| matches(plan.exclusive, test));
+
+    let mut arguments = Arguments::from_args();
+    arguments.test_threads.get_or_insert(thread::available_parallelism().map_or(1, |cpus| 2 * cpus.get()));
+    let sandbox = Sandbox::probe();
+    if sandbox.is_ok() && !arguments.list {
+        sandbox::build_workspace();
+    }
+    let is_verbose = arguments.nocapture || arguments.show_output;
+    let trial = |test: Test| {
+        let job = Job { test, is_exclusive: matches(plan.exclusive, &test), is_verbose };
+        let sandbox = sandbox.clone().and_then(|sandbox| test.missing().map_or(Ok(sandbox), Err));
+        Trial::ignorable_test(name(&test), move || match sandbox {
+            Ok(sandbox) => job.run(sandbox),
+            Err(reason) => Ok(Completion::ignored_with(reason)),
+        })
+    };
+    libtest_mimic::run(&arguments, tests.into_iter().map(trial).collect()).exit_code()
+}
+
+/// One test, as seen from outside its sandbox.
+struct Job {
+    test: Test,
+    is_exclusive: bool,
+    /// Whether to print the output of a test that has passed.
+    is_verbose: bool,
+}
+
+impl Job {
+    fn run(self, sandbox: Sandbox) -> Result<Completion, Failed> {
+        static MACHINE: RwLock<()> = RwLock::new(());
+        let _exclusive = self.is_exclusive.then(|| MACHINE.write().unwrap_or_else(PoisonError::into_inner));
+        let _shared = (!self.is_exclusive).then(|| MACHINE.read().unwrap_or_else(PoisonError::into_inner));
+        if let Some(reason) = self.test.needs.iter().find_map(|need| need.prepare().err()) {
+            return Ok(Completion::ignored_with(reason));
+        }
+
+        let (root, mut command) = sandbox.command();
+        let log = root.path().join("output");
+        let file = fs::File::create(&log)?;
+        command.env(TEST_VARIABLE, name(&self.test));
+        let start = Instant::now();
+        let status = command.stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file).status()?;
+        let output = String::from_utf8_lossy(&fs::read(&log)?).into_owned();
+        if !status.success() {
+            return Err(format!("{output}{status}").into());
+        }
+        if self.is_verbose {
+            println!("---- {}: {:.1?} ----\n{output}", name(&self.test), start.elapsed());
+        }
+        let skipped = fs::read_to_string(root.path().join(SKIPPED_FILE));
+        Ok(skipped.map_or(Completion::Completed, Completion::ignored_with))
+    }
+}
+
+/// Runs one test in this process. A failed test panics.
+fn run_inside(tests: &[Test]) -> ExitCode {
+    sandbox::furnish();
+    let test = tests.iter().find(|test| name(test) == running_test()).expect("the runner names a test");
+    if let Outcome::Skipped(reason) = (test.run)() {
+        fs::write(sandbox::root().join(SKIPPED_FILE), reason).expect("write to the test's directory");
+    }
+    ExitCode::SUCCESS
+}
+
+/// The name of the test that this process runs.
+pub(crate) fn running_test() -> String {
+    env::var(TEST_VARIABLE).unwrap_or_else(|_| "bench".to_owned())
+}
+
+/// A test's path without the name of the test binary.
+fn name(test: &Test) -> &'static str {
+    test.name.split_once("::").map_or(test.name, |(_, name)| name)
+}
+
+fn matches(starts: &[&str], test: &Test) -> bool {
+    starts.iter().any(|start| name(test).starts_with(start))
+}
+
+const TEST_VARIABLE: &str = "CLUSTER_TEST_NAME";
+/// Holds the reason, if the test has skipped itself.
+const SKIPPED_FILE: &str = "skipped";
