@@ -1,7 +1,7 @@
 //! Programs that are linked against corosync's own library. Each test runs in its own network namespace.
 
 use std::{
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, BufReader},
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
@@ -49,7 +49,7 @@ fn corosyncs_library_notices_the_end_of_the_daemon() {
 fn a_stranger_is_refused_with_access() {
     in_namespace("a_stranger_is_refused_with_access", |client| {
         if !is_installed("setpriv") {
-            return skip("a_stranger_is_refused_with_access", "no setpriv");
+            return println!("skipped: no setpriv");
         }
         let _daemon = Daemon::start(with_libqbs_names(Transport::SharedMemory));
         let stranger = ["--reuid", "1234", "--regid", "1234", "--clear-groups"];
@@ -57,7 +57,7 @@ fn a_stranger_is_refused_with_access() {
             Command::new("setpriv").args(stranger).arg(client).arg("check").output().expect("it runs");
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
         if error.starts_with("setpriv:") {
-            return skip("a_stranger_is_refused_with_access", "cannot become another user here");
+            return println!("skipped: cannot become another user here");
         }
         assert!(error.trim_end().ends_with("= 11"), "CS_ERR_ACCESS expected: {error}");
     });
@@ -88,7 +88,7 @@ fn in_namespace(test: &str, body: impl FnOnce(&Path)) {
     let directory = tempfile::tempdir().expect("a directory");
     let client = match compile(directory.path()) {
         Ok(client) => client,
-        Err(reason) => return skip(test, &reason),
+        Err(reason) => return println!("skipped: {reason}"),
     };
     let mut unshare = Command::new("unshare");
     unshare.arg("--net");
@@ -96,7 +96,7 @@ fn in_namespace(test: &str, body: impl FnOnce(&Path)) {
         unshare.arg("--map-root-user");
     }
     if !unshare.arg("true").output().is_ok_and(|output| output.status.success()) {
-        return skip(test, "no network namespaces here");
+        return println!("skipped: no network namespaces here");
     }
     let mut inside = Command::new("unshare");
     inside.arg("--net");
@@ -114,6 +114,9 @@ fn in_namespace(test: &str, body: impl FnOnce(&Path)) {
         .expect("it runs");
     let said = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     assert!(output.status.success(), "the test inside failed:\n{}", said.concat());
+    if let Some(start) = said[0].find("skipped: ") {
+        println!("{}", said[0][start..].lines().next().unwrap_or_default());
+    }
 }
 
 fn compile(directory: &Path) -> Result<PathBuf, String> {
@@ -137,10 +140,4 @@ fn compile(directory: &Path) -> Result<PathBuf, String> {
 
 fn is_installed(program: &str) -> bool {
     Command::new(program).arg("--version").output().is_ok()
-}
-
-/// Reports a skipped test on standard error directly, because the test runner captures the output of `println!`.
-fn skip(test: &str, reason: &str) {
-    let line = format!("skipped: libcpg::{test}: {reason}\n");
-    let _ = std::io::stderr().write_all(line.as_bytes());
 }
