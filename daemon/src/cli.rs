@@ -9,6 +9,7 @@ use std::{
 
 use clap::{Parser, Subcommand};
 use config::FileChoice;
+use services::event::{NodeEvent, StopCause};
 
 /// The cluster daemon: membership, quorum and totally ordered messages for a group of nodes.
 ///
@@ -143,6 +144,22 @@ pub(crate) enum Exit {
     Copied = 32,
     /// The node left the ring, and the service manager must start it again.
     Restart = 33,
+}
+
+impl Exit {
+    /// The event that reports this exit.
+    pub(crate) fn event(self) -> NodeEvent {
+        let cause = match self {
+            Self::Done => StopCause::Asked,
+            Self::Killed => StopCause::Killed,
+            Self::DuplicateNode => StopCause::DuplicateNode,
+            Self::Copied => StopCause::Copied,
+            Self::Restart => StopCause::Restarts,
+            Self::Running => StopCause::PortTaken,
+            Self::Failed | Self::Config | Self::Ipc | Self::System => StopCause::Failed,
+        };
+        NodeEvent::Stopped { cause, status: self as u8 }
+    }
 }
 
 impl From<Exit> for ExitCode {

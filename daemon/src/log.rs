@@ -3,6 +3,7 @@
 //! Lines are formatted where the event occurs, and written by a separate thread. A bounded queue connects the two. If
 //! the terminal, the pipe or the journal blocks, lines are dropped and counted, and the daemon continues.
 
+mod event;
 mod format;
 mod journal;
 mod places;
@@ -16,7 +17,15 @@ use tracing_subscriber::{
     EnvFilter, Registry, filter::LevelFilter, layer::SubscriberExt, reload, util::SubscriberInitExt,
 };
 
+pub(crate) use self::event::log_event;
 use self::places::{Failure, Places};
+
+/// Runs `events` and returns the journal entries that it logs on this thread.
+#[cfg(test)]
+pub(crate) fn journal_entries(events: impl FnOnce()) -> Vec<String> {
+    let text = format::tests::logged(format::Stamp::Journal { facility: 3 }, events);
+    text.split("PRIORITY=").skip(1).map(|entry| format!("PRIORITY={entry}")).collect()
+}
 
 /// Overrides the configured level; directives as in `RUST_LOG`, for example `debug` or
 /// `info,protocol::ring=trace`.

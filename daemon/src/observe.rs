@@ -12,28 +12,29 @@ mod server;
 mod time_of_day;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     fmt::Display,
     fs, io,
+    path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
 use config::Config;
-use protocol::{Instant, NodeId, links::LinkId};
+use protocol::{Instant, NodeId};
 use services::{
     Executive,
-    event::{EventFacts, EventKind, EventPlace, NodeEvent, SocketObstacle, StopCause},
+    event::{EventFacts, EventKind, EventPosition, NodeEvent, StoredFiles},
     executive::{Access, HistoryRequest, HistoryStep},
 };
 use throttle::Throttle;
 use tokio::sync::mpsc;
-use tracing::{field::display, info, warn};
 
 pub(crate) use self::metrics::{HostFigures, Snapshot};
 use self::{history::History, keeper::Keeper, metrics::Seen, server::Responder};
-use crate::{cli::Exit, clock::unix_time};
+use crate::{cli::Exit, clock::unix_time, log::log_event};
 
 /// The loop's side of the history and the metrics.
 pub(crate) struct Observer {
@@ -44,13 +45,15 @@ pub(crate) struct Observer {
     access: Arc<Mutex<Access>>,
     /// Takes the histories that are being collected.
     collector: Option<mpsc::Sender<HistoryStep>>,
-    /// The place of the last event. Events of the daemon itself have the same one.
-    place: EventPlace,
-    /// What cannot be written to the state directory.
-    unwritten: BTreeSet<&'static str>,
-    /// The links without a socket that were reported.
-    no_socket: BTreeSet<LinkId>,
+    /// The position of the last event. Events of the daemon itself have the same one.
+    position: EventPosition,
+    state_dir: PathBuf,
+    /// The parts of the state directory that cannot be written, with the error and when it was logged.
+    unwritten: BTreeMap<StoredFiles, (String, std::time::Instant)>,
     cut_offs: Throttle<std::time::Instant>,
+    /// Disconnections since the last one that was logged.
+    cut_offs_suppressed: u64,
+    pauses: Throttle<std::time::Instant>,
 }
 
 /// What a thread wants from the loop.
@@ -72,6 +75,9 @@ pub(crate) enum Call {
     /// The thread of the history has found this event, and keeps it already.
     Kept(NodeEvent),
 }
+
+/// Interval between log lines about the same disk error.
+const DISK_REMINDER: Duration = Duration::from_secs(600);
 
 /// Calls that wait for the loop. The threads wait when there are more.
 const CALLS_MAX: usize = 8;
@@ -114,9 +120,11 @@ impl Observer {
             caller,
             access: Arc::default(),
             collector: None,
-            place: EventPlace::default(),
-            unwritten: BTreeSet::new(),
-            no_socket: BTreeSet::new(),
+            position: EventPosition::default(),
+            state_dir: config.system.state_dir.clone(),
+            unwritten: BTreeMap::new(),
+            cut_offs_suppressed: 0,
+            pauses: Throttle::default(),
             cut_offs: Throttle::default(),
         })
     }
@@ -140,82 +148,73 @@ impl Observer {
         self.access.lock().unwrap_or_else(PoisonError::into_inner).clone_from(access);
     }
 
-    /// Something has happened to the node: logs it if that is not done yet, counts it, and keeps it.
-    pub(crate) fn note(&mut self, place: EventPlace, event: &NodeEvent) {
-        self.place = place;
+    /// Logs and counts an event, and adds it to the history.
+    pub(crate) fn note(&mut self, position: EventPosition, event: &NodeEvent) {
+        self.position = position;
         if let NodeEvent::Ring { members, .. } = event {
             self.seen.members.clone_from(members);
         }
-        let facts = self.tell(event);
-        self.keeper.keep(row::row(self.seen.node, unix_time(), place, &facts));
+        let facts = self.log_and_count(event);
+        self.keeper.keep(row::row(self.seen.node, unix_time(), position, &facts));
     }
 
-    /// Logs and counts an event, and does not keep it.
-    pub(crate) fn tell(&mut self, event: &NodeEvent) -> EventFacts {
-        let (facts, place) = (event.facts(), self.place);
+    /// Like [`Self::note`], for an event of the daemon itself.
+    pub(crate) fn note_own(&mut self, event: &NodeEvent) {
+        self.note(self.position, event);
+    }
+
+    /// Logs and counts an event without adding it to the history.
+    pub(crate) fn log_and_count(&mut self, event: &NodeEvent) -> EventFacts {
+        let facts = event.facts();
         self.seen.count(&facts, unix_time());
-        if facts.kind.line.is_empty() {
-            let nodes: Vec<String> = facts.nodes.iter().map(NodeId::to_string).collect();
-            let node = (!nodes.is_empty()).then(|| display(nodes.join(",")));
-            let (event, ring) = (display(facts.kind.name), place.ring.map(display));
-            let cause = facts.cause.map(display);
-            if facts.is_warning {
-                warn!(event, node, ring, cause, "{}", facts.text);
-            } else {
-                info!(event, node, ring, cause, "{}", facts.text);
-            }
+        let suppressed = match event {
+            // With a short token timeout, an overloaded machine has many pauses a second.
+            NodeEvent::Paused { .. } => self.pauses.admit(std::time::Instant::now(), ()),
+            NodeEvent::ClientCutOff { .. } => Some(std::mem::take(&mut self.cut_offs_suppressed)),
+            _ => Some(0),
+        };
+        if let Some(suppressed) = suppressed {
+            log_event(&facts, self.position.ring, suppressed);
         }
         facts
     }
 
-    /// These are all links without a socket, with the obstacles that are worth an event.
-    pub(crate) fn note_sockets(&mut self, missing: &BTreeMap<LinkId, Option<SocketObstacle>>) {
-        self.no_socket.retain(|link| missing.contains_key(link));
-        for (&link, obstacle) in missing {
-            if let Some(cause) = *obstacle
-                && self.no_socket.insert(link)
-            {
-                self.note(self.place, &NodeEvent::NoSocket { link, cause });
-            }
-        }
-    }
-
-    /// The program with this process id was disconnected because of its own fault. It can repeat that without end, so not
-    /// every time is worth an event.
-    pub(crate) fn note_cut_off(&mut self, pid: u32, cause: &impl Display) {
+    /// A client was disconnected because it broke a rule. It can repeat that forever, so the events are rate-limited.
+    pub(crate) fn note_cut_off(&mut self, pid: u32, uid: Option<u32>, cause: &impl Display) {
         self.seen.cut_offs += 1;
-        if self.cut_offs.admit(std::time::Instant::now(), ()).is_some() {
+        if let Some(suppressed) = self.cut_offs.admit(std::time::Instant::now(), ()) {
+            self.cut_offs_suppressed = suppressed;
             let program = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
             let (program, cause) = (program.trim_end().to_owned(), cause.to_string());
-            self.note(self.place, &NodeEvent::ClientCutOff { program, pid, cause });
+            self.note_own(&NodeEvent::ClientCutOff { program, pid, uid, cause });
         }
     }
 
-    /// This part of the state directory has this trouble, or none.
-    pub(crate) fn note_disk(&mut self, part: &'static str, trouble: Option<&str>) {
-        let was_written = self.unwritten.is_empty();
-        let is_new =
-            if trouble.is_some() { self.unwritten.insert(part) } else { self.unwritten.remove(part) };
-        let event = match trouble {
-            Some(trouble) if is_new && was_written => NodeEvent::DiskFailed(trouble.to_owned()),
-            None if is_new && self.unwritten.is_empty() => NodeEvent::DiskWorks,
-            _ => return,
+    /// Updates the state of one part of the state directory: its current error, or `None` if it works.
+    ///
+    /// A failure is one event. Its log line is repeated when the error changes, and every [`DISK_REMINDER`].
+    pub(crate) fn note_disk(&mut self, files: StoredFiles, error: Option<&str>) {
+        let Some(error) = error else {
+            if self.unwritten.remove(&files).is_some() {
+                self.note_own(&NodeEvent::DiskWorks(files));
+            }
+            return;
         };
-        self.note(self.place, &event);
+        let known = self.unwritten.get(&files);
+        if known.is_some_and(|(known, logged)| known == error && logged.elapsed() < DISK_REMINDER) {
+            return;
+        }
+        let event =
+            NodeEvent::DiskFailed { files, directory: self.state_dir.clone(), error: error.to_owned() };
+        match self.unwritten.insert(files, (error.to_owned(), std::time::Instant::now())) {
+            None => self.note_own(&event),
+            Some(_) => log_event(&event.facts(), self.position.ring, 0),
+        }
     }
 
-    /// The daemon ends. Waits until the history is on the disk, but not for long.
+    /// Adds the daemon's exit to the history, and waits briefly until that is on disk. The caller logs it.
     pub(crate) fn end(&mut self, exit: Exit) {
-        let cause = match exit {
-            Exit::Done => StopCause::Asked,
-            Exit::Killed => StopCause::Killed,
-            Exit::DuplicateNode => StopCause::DuplicateNode,
-            Exit::Copied => StopCause::Copied,
-            Exit::Restart => StopCause::Restarts,
-            Exit::Running => StopCause::PortTaken,
-            Exit::Failed | Exit::Config | Exit::Ipc | Exit::System => StopCause::Failed,
-        };
-        self.note(self.place, &NodeEvent::Stopped(cause));
+        self.keeper.keep(row::row(self.seen.node, unix_time(), self.position, &exit.event().facts()));
         self.keeper.end();
     }
 

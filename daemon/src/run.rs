@@ -13,7 +13,11 @@ use config::{Config, Diagnostics, FileChoice, LoggingSettings, Severity};
 use ipc::server::BindError;
 use protocol::{BootId, RingSeq, ring::Boot};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
-use services::{Executive, executive::ConfigureReason};
+use services::{
+    Executive,
+    event::{NodeEvent, PreviousRun},
+    executive::ConfigureReason,
+};
 use tracing::{error, info, warn};
 
 use crate::{
@@ -73,12 +77,14 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
             return Exit::System;
         }
     };
+    // The history thread finds out later how the previous run ended, and must not delay this line.
+    let started = NodeEvent::Started { version: env!("CARGO_PKG_VERSION"), previous: PreviousRun::None };
+    log::log_event(&started.facts(), None, 0);
     info!(
-        version = env!("CARGO_PKG_VERSION"),
         node = %config.cluster.local.node,
         cluster = config.cluster.name,
         nodes = config.cluster.nodes.len(),
-        "corosync starts"
+        "configuration loaded"
     );
     if let Err(error) = dumpable {
         warn!(%error, "cannot disable core files: a core file of this process may contain the cluster key");
@@ -96,7 +102,7 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
         warn!("{NO_PROVIDER}");
     }
     let exit = start(file, config, launch, &log, signals).unwrap_or_else(|failed| failed.exit(launch));
-    info!(status = exit as u8, "corosync ends");
+    log::log_event(&exit.event().facts(), None, 0);
     exit
 }
 

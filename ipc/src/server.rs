@@ -531,6 +531,9 @@ impl Server {
         let said = connection.state != State::Closing;
         if matches!(cause, GoneCause::Closed | GoneCause::Message(crate::message::MessageError::Goodbye)) {
             debug!(client = client.0, %service, pid, uid, "client disconnected");
+        } else if said && cause.is_fault() {
+            // The owner of the server reports this fault when it gets `Input::Gone`.
+            debug!(client = client.0, %service, pid, uid, "closing the connection of a faulty client");
         } else if let Some(suppressed) = self.cut_log.admit(Instant::now(), ()) {
             warn!(client = client.0, %service, pid, uid, %cause, suppressed, "client cut off");
         }

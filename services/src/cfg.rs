@@ -564,11 +564,13 @@ impl Cfg {
         };
         match outcome {
             Outcome::Applied(settings) => {
-                info!(node = %by, "reload: applied; all nodes accepted their configuration");
                 self.digest = Digest::of(&settings);
                 out.events.push(NodeEvent::ReloadApplied { by });
                 let key = settings.links.cluster_key();
-                out.events.extend((key != self.key).then_some(NodeEvent::KeyChanged));
+                out.events.extend(
+                    (key != self.key)
+                        .then_some(NodeEvent::KeyChanged { fingerprint: key, is_adopted: false }),
+                );
                 self.key = key;
                 self.members().into_iter().for_each(|node| report::key(map, node, self.key));
                 report::forget(map);
@@ -597,11 +599,9 @@ impl Cfg {
                 for (node, lines) in &reasons {
                     lines.iter().for_each(|line| warn!(%node, "reload: {line}"));
                 }
-                let refused_by: Vec<u32> = reasons.keys().map(|node| node.get()).collect();
                 let reason = reasons.values().flatten().next().cloned().unwrap_or_default();
                 let nodes = reasons.keys().copied().collect();
-                out.events.push(NodeEvent::ReloadRefused { nodes, reason });
-                warn!(asked_by = %by, ?refused_by, "reload refused: nothing has changed on any node");
+                out.events.push(NodeEvent::ReloadRefused { by, nodes, reason });
                 report::refused(map, error, &reasons);
             }
             Outcome::Interrupted => {

@@ -10,7 +10,7 @@ pub use crate::{
     rights::{Access, Accounts, Denial, Program, Right},
 };
 use crate::{
-    event::{EventPlace, NodeEvent},
+    event::{EventPosition, NodeEvent},
     settings::ExecutiveSettings,
 };
 
@@ -204,7 +204,7 @@ pub enum Effect {
     /// One line for `systemctl status`.
     Status(String),
     /// Something has happened to the node: log it, keep it and count it.
-    Event(EventPlace, Box<NodeEvent>),
+    Event(EventPosition, Box<NodeEvent>),
     /// A step of a collection of histories.
     History(HistoryStep),
     /// Read the configuration again off the loop, change nothing, and hand in [`Done::Checked`]. This replaces any

@@ -1,7 +1,7 @@
-//! What happens to a node, as one kind of value.
+//! Node events: ring changes, quorum, link state, pauses, reloads and so on, as one enum.
 //!
-//! The executive makes an event of what the links, the ring and the services report, and the daemon adds its own. The
-//! daemon turns each event into a log line, a row of the node's history and a count. Tools read rows by the names here.
+//! The executive creates events from what the links, the ring and the services report, and the daemon adds its own. Code
+//! that reports an event does not log it: the daemon derives the log line, the history row and the metrics from the value.
 //!
 //! To add an event, add a variant to [`NodeEvent`], a row to [`EventKind`], and an arm to [`NodeEvent::facts`].
 
@@ -10,231 +10,295 @@ mod lateness;
 mod reporter;
 mod words;
 
-use std::{net::SocketAddr, time::Duration};
+use std::{fmt::Display, net::SocketAddr, path::PathBuf, time::Duration};
 
 use protocol::{
     NodeId, RingId,
     links::{DatagramError, DownCause, LinkId},
     ring::GatherCause,
+    seal::Fingerprint,
 };
+use tracing::Level;
 use votes::Reason;
 
 pub use self::kind::EventKind;
 use self::words::{down, gather, list, refusal, verdict};
 pub(crate) use self::{lateness::DELAY_MIN, reporter::Reporter};
 
-/// Something that has happened to a node.
+/// Something that happened to a node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum NodeEvent {
-    /// The daemon has started.
+    /// The daemon started.
     Started {
         /// Its version.
         version: &'static str,
-        /// How its last run has ended.
+        /// How the previous run ended.
         previous: PreviousRun,
     },
-    /// The daemon ends.
-    Stopped(StopCause),
+    /// The daemon is exiting.
+    Stopped {
+        /// The reason.
+        cause: StopCause,
+        /// The exit status.
+        status: u8,
+    },
     /// A ring was installed.
     Ring {
         /// All members, ascending.
         members: Vec<NodeId>,
         /// Members that are new or have restarted. Empty in the first ring.
         joined: Vec<NodeId>,
-        /// Members of the last ring that are missing.
+        /// Members of the previous ring that are missing.
         lost: Vec<NodeId>,
-        /// Why the last ring was given up.
+        /// Why the previous ring ended.
         cause: Option<GatherCause>,
     },
-    /// Programs had quorum and have it no longer.
+    /// Clients were told that quorum is lost.
     QuorumLost {
-        /// The verdict on the new ring. `None`: no new ring has formed in time.
+        /// The verdict on the new ring. `None`: no new ring formed in time.
         reason: Option<Reason>,
     },
-    /// There is no quorum, for a reason that was not known before.
+    /// There is still no quorum, for a new reason.
     QuorumMissing(Reason),
-    /// Programs have quorum.
+    /// Clients were told that there is quorum.
     QuorumGained(Reason),
-    /// Packets pass between this node and a peer.
-    PeerUp(NodeId),
-    /// A peer is not reached any more.
+    /// A peer is reachable.
+    PeerUp {
+        /// The peer.
+        node: NodeId,
+        /// Its address on the connected link, unless that link is already down again.
+        address: Option<SocketAddr>,
+    },
+    /// A peer is no longer reachable.
     PeerDown {
         /// The peer.
         node: NodeId,
         /// The evidence.
         cause: DownCause,
     },
-    /// A further link to a peer works.
-    LinkUp(NodeId, LinkId),
-    /// One of several links to a peer has failed.
-    LinkDown(NodeId, LinkId),
-    /// Another size of packets passes on the path to a peer than before. Sizes are bytes of IP packets.
+    /// An additional link to a peer is up.
+    LinkUp(PeerLink),
+    /// One of several links to a peer is down.
+    LinkDown(PeerLink),
+    /// The path MTU to a peer changed. Sizes are bytes of IP packets.
     PathMtu {
         /// The peer.
         node: NodeId,
         /// The link to it.
         link: LinkId,
-        /// The largest size that passes now.
+        /// The new path MTU.
         mtu: usize,
-        /// The largest size that has passed before.
+        /// The previous path MTU.
         before: usize,
     },
-    /// This node has no socket on one of its links.
+    /// This node cannot bind the socket for one of its links.
     NoSocket {
         /// The link.
         link: LinkId,
-        /// What prevents it.
+        /// This node's address on it.
+        address: SocketAddr,
+        /// The reason.
         cause: SocketObstacle,
+        /// Whether another link has a socket.
+        has_other_links: bool,
     },
-    /// For some seconds, packets have been lost on a link.
+    /// A link has been losing packets for several seconds.
     Losses {
         /// The peer.
         node: NodeId,
         /// The link to it.
         link: LinkId,
-        /// The share of packets from the peer and to it that are lost, in per cent.
+        /// The loss from the peer and to it, in per cent.
         percent: [u32; 2],
     },
-    /// They are no longer lost.
+    /// The packet loss on a link has stopped.
     LossesOver(NodeId, LinkId),
-    /// The links to a peer are so poor that a ring goes on without it if it can.
-    PeerPoor(NodeId),
+    /// All links to a peer are so poor that the ring excludes it if it can.
+    PeerPoor {
+        /// The peer.
+        node: NodeId,
+        /// The loss from the peer and to it on its best link, in per cent.
+        percent: [u32; 2],
+        /// The round-trip time on that link.
+        rtt: Duration,
+    },
     /// A link to that peer is good again.
     PeerGood(NodeId),
-    /// The daemon did not run although it had to.
+    /// The daemon was not scheduled for at least half of the token timeout.
     Paused {
         /// For how long.
         late: Duration,
     },
-    /// A member will stand still, and the others wait for it.
+    /// A member's pause was announced, and the other members will wait for it.
     PauseExpected {
         /// The member.
         node: NodeId,
         /// How long they wait at most.
         lasts: Duration,
     },
-    /// They no longer wait.
+    /// The ring has stopped waiting for that member.
     PauseOver {
         /// The member.
         node: NodeId,
         /// The reason.
         cause: WaitEnd,
     },
-    /// The daemon runs, but again and again later than it had to.
+    /// The daemon is repeatedly scheduled late.
     Slow {
-        /// The share of the last seconds for which it was late, in per cent.
+        /// The delays as a share of the last few seconds, in per cent.
         percent: u32,
     },
-    /// The token comes round so slowly that the ring may break.
+    /// The token rotates so slowly that the ring may break.
     SlowToken {
-        /// The time of a rotation.
+        /// The rotation time.
         rotation: Duration,
         /// The token timeout.
         limit: Duration,
-        /// The member that answers last, if that explains it.
+        /// The member with the highest latency, if that explains it.
         slowest: Option<NodeId>,
     },
-    /// The quorum device has voted for this node, and does not any more.
+    /// The quorum device has stopped voting for this node.
     DeviceLost(DeviceLoss),
     /// The quorum device votes for this node.
     DeviceVotes,
-    /// A local program was disconnected because of its own fault.
+    /// A client was disconnected because it broke a rule.
     ClientCutOff {
-        /// The name of the program. It chooses that itself.
+        /// The name of its process. The client controls it.
         program: String,
-        /// Its process.
+        /// Its process id.
         pid: u32,
-        /// The fault.
+        /// Its user id, if known.
+        uid: Option<u32>,
+        /// The rule that it broke.
         cause: String,
     },
-    /// The time of day of this machine was changed. The ring does not depend on it.
+    /// The system clock was stepped. The ring does not depend on it.
     ClockSet {
-        /// By how many milliseconds it is later than before; negative if it is earlier.
+        /// The step in milliseconds; negative if the clock was set back.
         by_ms: i64,
     },
-    /// All nodes have applied their configuration files.
+    /// All nodes applied their configuration files.
     ReloadApplied {
-        /// The node that has requested it.
+        /// The node that requested the reload.
         by: NodeId,
     },
-    /// No node has applied its configuration file.
+    /// A reload was refused, and no node applied its configuration file.
     ReloadRefused {
+        /// The node that requested the reload.
+        by: NodeId,
         /// The nodes whose files are the reason.
         nodes: Vec<NodeId>,
         /// The first of the reasons.
         reason: String,
     },
-    /// This node uses another cluster key from now on.
-    KeyChanged,
-    /// The packets of a node of this cluster are refused. Reported at most every ten minutes for each node and cause.
+    /// This node switched to a new cluster key.
+    KeyChanged {
+        /// The fingerprint of the new key.
+        fingerprint: Fingerprint,
+        /// Whether the other nodes had switched without this one.
+        is_adopted: bool,
+    },
+    /// Packets from a node of this cluster are rejected. Reported at most every ten minutes for each node and cause.
     Rejected {
-        /// The node, as far as its address or its packets tell.
+        /// The node, judging by its address or its packets.
         node: NodeId,
+        /// The source address of the packets.
+        source: SocketAddr,
         /// The reason.
         cause: DatagramError,
     },
-    /// Another machine uses the number of a node, and is refused.
+    /// Another machine uses the id of a running node, and is refused.
     DuplicateNode {
-        /// The node that keeps its number.
+        /// The node that keeps its id.
         node: NodeId,
         /// The address of the other machine.
         source: SocketAddr,
     },
-    /// A peer sends packets, but those to its address reach a machine on which no daemon runs.
+    /// A peer sends packets, but packets to its address reach a machine without a daemon.
     AddressTaken(NodeId),
-    /// The memory of this machine was set back to a snapshot, or copied.
+    /// This machine was restored from a memory snapshot, or cloned.
     Copied,
-    /// The state directory cannot be written.
-    DiskFailed(String),
-    /// The state directory can be written again.
-    DiskWorks,
-    /// So many events are missing in the history, because the disk was too slow for them.
+    /// Part of the state directory cannot be written.
+    DiskFailed {
+        /// The part.
+        files: StoredFiles,
+        /// The state directory.
+        directory: PathBuf,
+        /// A sentence that describes the failure.
+        error: String,
+    },
+    /// That part can be written again.
+    DiskWorks(StoredFiles),
+    /// This many events are missing from the history, because the disk was too slow.
     EventsMissing(u64),
 }
 
-/// How the last run of a daemon has ended, as far as its history tells.
+/// One link to one peer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct PeerLink {
+    /// The peer.
+    pub node: NodeId,
+    /// The link to it.
+    pub link: LinkId,
+    /// The peer's address on the link, unless a reload has removed it.
+    pub address: Option<SocketAddr>,
+}
+
+/// How the previous run of the daemon ended, according to its history.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum PreviousRun {
-    /// There is no history of one.
+    /// Unknown: there is no history, or it has not been read yet.
     None,
-    /// In order.
+    /// A clean shutdown.
     Stopped,
-    /// It ended without notice: a crash or SIGKILL.
+    /// A crash or SIGKILL.
     Crashed,
-    /// The machine was restarted while the daemon ran.
+    /// The machine rebooted while the daemon was running.
     MachineRestarted,
 }
 
 /// Why a node has no socket on a link.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, PartialEq)]
 pub enum SocketObstacle {
-    /// Another program has taken the UDP port.
-    PortTaken,
+    /// Another process uses the UDP port.
+    PortTaken {
+        /// Its user id, if that is neither root nor the daemon's user.
+        uid: Option<u32>,
+    },
     /// No interface has the address.
     NoAddress,
-    /// The system refuses the socket. The log has the reason.
-    Refused,
+    /// Another error, in the operating system's words.
+    Refused(String),
+}
+
+/// The parts of the state directory. Each has its own writer thread.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum StoredFiles {
+    /// The ring sequence and the votes.
+    State,
+    /// The event history.
+    History,
 }
 
 /// Why a quorum device does not vote for this node.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum DeviceLoss {
-    /// Its program on this node has ended in order.
+    /// Its client on this node has shut down.
     Stopped,
-    /// Its program on this node does not poll.
+    /// Its client on this node has stopped polling.
     Silent,
-    /// Its program polls, and casts no vote.
+    /// Its client polls, but casts no vote.
     NoVote,
 }
 
-/// Why the members of a ring no longer wait for one whose pause was announced.
+/// Why a ring has stopped waiting for a member whose pause was announced.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum WaitEnd {
     /// It is back.
     Returned,
     /// The announcement was revoked.
     Revoked,
-    /// The announced time is over.
+    /// The announced time has expired.
     TimeOver,
     /// Votes have changed: without it, the others have no majority.
     Needed,
@@ -242,65 +306,70 @@ pub enum WaitEnd {
     RingEnded,
 }
 
-/// Why a daemon ends.
+/// Why the daemon exits.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum StopCause {
-    /// An administrator, the service manager or a program has requested it.
+    /// An administrator, the service manager or a client requested it.
     Asked,
-    /// A program has killed the node through the cfg service.
+    /// A client killed the node through the cfg service.
     Killed,
-    /// A program has requested that it starts again.
+    /// A client requested a restart.
     Restarts,
-    /// Another live node uses this node's number.
+    /// Another live node uses this node's id.
     DuplicateNode,
-    /// Its memory was set back to a snapshot, or copied.
+    /// The machine was restored from a memory snapshot, or cloned.
     Copied,
-    /// Another program has its address and port.
+    /// Another process uses its address and port, or its IPC sockets.
     PortTaken,
-    /// An error. The log names it.
+    /// An error, which the log describes.
     Failed,
 }
 
-/// The place of an event in the total order.
+/// The position of an event in the total order.
 ///
-/// All members of a ring deliver the same messages in the same order. So this orders the events of different nodes in one
-/// ring, whatever their clocks show.
+/// All members of a ring deliver the same messages in the same order, so this orders the events of different nodes in one
+/// ring regardless of their clocks.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct EventPlace {
+pub struct EventPosition {
     /// The last ring that was installed; `None` before the first one.
     pub ring: Option<RingId>,
     /// The number of messages that were delivered in this ring before the event.
     pub message: u64,
 }
 
-/// An event in parts, for all that show it.
+/// The description of an event for the log, the history and the metrics.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct EventFacts {
-    /// What kind of event it is.
+    /// The kind of event.
     pub kind: EventKind,
-    /// Whether an administrator should act.
+    /// Whether the history marks it as needing attention.
     pub is_warning: bool,
-    /// The nodes that it is about, other than the one to which it has happened.
+    /// The level of its log line.
+    pub level: Level,
+    /// The nodes that it concerns, other than the node that reports it.
     pub nodes: Vec<NodeId>,
-    /// The link that it is about.
+    /// The link that it concerns.
     pub link: Option<LinkId>,
     /// The cause in one word, for filters.
     pub cause: Option<&'static str>,
-    /// Of a ring: its members.
+    /// For a ring: its members.
     pub members: Vec<NodeId>,
-    /// Of a pause: its length. Of an announced one: the longest length.
+    /// For a pause: its duration. For an announced pause: the maximum duration.
     pub lasted: Option<Duration>,
-    /// Of a change of the time of day: by how many milliseconds it is later than before.
+    /// For a clock step: its size in milliseconds.
     pub clock_moved_ms: Option<i64>,
-    /// The event as a sentence without its subject, which is the node to which it has happened.
+    /// The event as a sentence, from the point of view of the node that reports it.
     pub text: String,
+    /// Details and remedies. The log line has them after `text`; the history omits them.
+    pub notes: Vec<String>,
 }
 
-impl EventKind {
-    fn says(self, text: impl Into<String>) -> EventFacts {
-        EventFacts {
-            kind: self,
+impl EventFacts {
+    fn new(kind: EventKind, text: impl Into<String>) -> Self {
+        Self {
+            kind,
             is_warning: false,
+            level: Level::INFO,
             nodes: Vec::new(),
             link: None,
             cause: None,
@@ -308,11 +377,10 @@ impl EventKind {
             lasted: None,
             clock_moved_ms: None,
             text: text.into(),
+            notes: Vec::new(),
         }
     }
-}
 
-impl EventFacts {
     fn about(self, nodes: &[NodeId]) -> Self {
         Self { nodes: nodes.to_vec(), ..self }
     }
@@ -326,184 +394,237 @@ impl EventFacts {
     }
 
     fn warns(self) -> Self {
-        Self { is_warning: true, ..self }
+        Self { is_warning: true, level: Level::WARN, ..self }
+    }
+
+    fn warns_if(self, is_warning: bool) -> Self {
+        if is_warning { self.warns() } else { self }
+    }
+
+    fn logged_at(self, level: Level) -> Self {
+        Self { level, ..self }
+    }
+
+    fn note(mut self, note: impl Into<String>) -> Self {
+        self.notes.push(note.into());
+        self
+    }
+
+    fn detail(mut self, name: &str, value: Option<impl Display>) -> Self {
+        self.notes.extend(value.map(|value| format!("{name} {value}")));
+        self
     }
 }
 
 impl NodeEvent {
-    /// The event in parts.
+    /// Describes the event.
     pub fn facts(&self) -> EventFacts {
+        use EventKind as Kind;
         match self {
-            Self::Started { version, previous } => {
-                let text = format!("corosync {version} has started");
-                match previous {
-                    PreviousRun::None | PreviousRun::Stopped => EventKind::STARTED.says(text),
-                    PreviousRun::Crashed => {
-                        let text = format!("{text}; its last run had ended without notice");
-                        EventKind::STARTED.says(text).because("crash").warns()
-                    }
-                    PreviousRun::MachineRestarted => {
-                        let text = format!("{text}; the machine was restarted while corosync ran");
-                        EventKind::STARTED.says(text).because("machine_restart").warns()
-                    }
-                }
-            }
-            Self::Stopped(cause) => {
-                let (word, clause) = words::stop(*cause);
-                let facts = EventKind::STOPPED.says(format!("corosync ends: {clause}")).because(word);
-                EventFacts { is_warning: *cause != StopCause::Asked, ..facts }
-            }
+            Self::Started { version, previous } => started(version, *previous),
+            Self::Stopped { cause, status } => stopped(*cause, *status),
             Self::Ring { members, joined, lost, cause } => ring(members, joined, lost, *cause),
             Self::QuorumLost { reason: Some(reason) } => {
-                let text = format!("quorum is lost: {reason}");
-                EventKind::QUORUM_LOST.says(text).because(verdict(*reason)).warns()
+                EventFacts::new(Kind::QUORUM_LOST, format!("quorum lost: {reason}")).because(verdict(*reason)).warns()
             }
             Self::QuorumLost { reason: None } => {
-                let text = "quorum is lost: the ring has ended, and no new one has formed in time";
-                EventKind::QUORUM_LOST.says(text).because("no_ring").warns()
+                let text = "quorum lost: the ring broke, and no new one formed in time";
+                EventFacts::new(Kind::QUORUM_LOST, text).because("no_ring").warns()
             }
             Self::QuorumMissing(reason) => {
-                let text = format!("there is no quorum: {reason}");
-                EventKind::QUORUM_MISSING.says(text).because(verdict(*reason))
+                EventFacts::new(Kind::QUORUM_MISSING, format!("no quorum: {reason}")).because(verdict(*reason))
             }
             Self::QuorumGained(reason) => {
-                let text = format!("there is quorum: {reason}");
-                EventKind::QUORUM_GAINED.says(text).because(verdict(*reason))
+                EventFacts::new(Kind::QUORUM_GAINED, format!("quorum gained: {reason}")).because(verdict(*reason))
             }
-            Self::PeerUp(node) => EventKind::PEER_UP.says(format!("node {node} is reached")).about(&[*node]),
+            Self::PeerUp { node, address } => {
+                let text = format!("node {node} is reachable");
+                EventFacts::new(Kind::PEER_UP, text).about(&[*node]).detail("address", *address)
+            }
             Self::PeerDown { node, cause } => {
                 let (word, clause) = down(*cause);
-                let text = format!("node {node} is not reached any more: {clause}");
-                EventKind::PEER_DOWN.says(text).about(&[*node]).because(word)
+                let level = if *cause == DownCause::BaseSizeLost { Level::WARN } else { Level::INFO };
+                let text = format!("node {node} is unreachable: {clause}");
+                EventFacts::new(Kind::PEER_DOWN, text).about(&[*node]).because(word).logged_at(level)
             }
-            Self::LinkUp(node, link) => {
-                EventKind::LINK_UP.says(format!("link {link} to node {node} works")).about(&[*node]).on(*link)
+            Self::LinkUp(PeerLink { node, link, address }) => {
+                let text = format!("link {link} to node {node} is up");
+                EventFacts::new(Kind::LINK_UP, text).about(&[*node]).on(*link).detail("address", *address)
             }
-            Self::LinkDown(node, link) => {
-                let text = format!("link {link} to node {node} has failed; another link reaches the node");
-                EventKind::LINK_DOWN.says(text).about(&[*node]).on(*link).warns()
+            Self::LinkDown(PeerLink { node, link, address }) => {
+                let text = format!("link {link} to node {node} is down, but another link still reaches the node");
+                let facts = EventFacts::new(Kind::LINK_DOWN, text).about(&[*node]).on(*link).warns();
+                facts.detail("address", *address).note("check interfaces, cables and switch ports")
             }
             Self::PathMtu { node, link, mtu, before } => {
-                let text = format!(
-                    "packets of up to {mtu} bytes pass to node {node} on link {link}, and {before} bytes before"
-                );
-                let facts = EventKind::PATH_MTU.says(text).about(&[*node]).on(*link).because("path_mtu");
-                EventFacts { is_warning: mtu < before, ..facts }
+                let text = format!("path MTU to node {node} on link {link} changed from {before} to {mtu} bytes");
+                let facts = EventFacts::new(Kind::PATH_MTU, text).about(&[*node]).on(*link).because("path_mtu");
+                facts.warns_if(mtu < before).logged_at(Level::INFO)
             }
-            Self::NoSocket { link, cause } => {
-                let (word, clause) = words::obstacle(*cause);
+            Self::NoSocket { link, address, cause, has_other_links } => {
+                let (word, clause) = words::obstacle(cause);
                 let text = format!("corosync has no socket on link {link}: {clause}");
-                EventKind::NO_SOCKET.says(text).on(*link).because(word).warns()
+                let facts = EventFacts::new(Kind::NO_SOCKET, text).on(*link).because(word).warns();
+                facts.detail("address", Some(address)).note(if *has_other_links {
+                    "continuing with the other links"
+                } else {
+                    "waiting outside the ring"
+                })
             }
             Self::Losses { node, link, percent: [from, to] } => {
-                let text = format!(
-                    "{from} % of the packets from node {node} and {to} % of the packets to it are lost on link {link}"
-                );
-                EventKind::LOSSES.says(text).about(&[*node]).on(*link).because("losses").warns()
+                let text = format!("packet loss on link {link}: {from} % from node {node} and {to} % to it");
+                let facts = EventFacts::new(Kind::LOSSES, text).about(&[*node]).on(*link).because("losses").warns();
+                facts.note("check interfaces, cables, switch ports and socket buffers on the path")
             }
             Self::LossesOver(node, link) => {
-                let text = format!("packets from node {node} and to it are no longer lost on link {link}");
-                EventKind::LOSSES_OVER.says(text).about(&[*node]).on(*link)
+                let text = format!("packet loss on link {link} to node {node} has stopped");
+                EventFacts::new(Kind::LOSSES_OVER, text).about(&[*node]).on(*link)
             }
-            Self::PeerPoor(node) => {
-                let text = format!("node {node} loses most packets or answers late: the ring avoids it");
-                EventKind::PEER_POOR.says(text).about(&[*node]).because("poor_link").warns()
+            Self::PeerPoor { node, percent: [from, to], rtt } => {
+                let text = format!("node {node} loses most packets or responds late, so the ring avoids it");
+                let rtt = rtt.as_millis();
+                EventFacts::new(Kind::PEER_POOR, text)
+                    .about(&[*node])
+                    .because("poor_link")
+                    .warns()
+                    .note(format!("{from} % loss from it, {to} % to it, round-trip time {rtt} ms"))
+                    .note("it stays outside the ring while the others have quorum without it")
+                    .note("check its load, interfaces, cables and switch ports")
             }
             Self::PeerGood(node) => {
-                let text = format!("packets reach node {node} in time again");
-                EventKind::PEER_GOOD.says(text).about(&[*node])
+                EventFacts::new(Kind::PEER_GOOD, format!("the connection to node {node} is good again")).about(&[*node])
             }
             Self::Paused { late } => {
+                // corosync's phrase, which administrators search for.
                 let text = format!(
-                    "corosync did not run for {} ms: the machine was paused, or too busy",
+                    "corosync main process was not scheduled for {} ms: the machine was paused or overloaded",
                     late.as_millis()
                 );
-                let facts = EventKind::PAUSED.says(text).because("paused").warns();
-                EventFacts { lasted: Some(*late), ..facts }
+                EventFacts { lasted: Some(*late), ..EventFacts::new(Kind::PAUSED, text).because("paused").warns() }
             }
             Self::PauseExpected { node, lasts } => {
-                let text = format!(
-                    "a pause of node {node} was announced: the others wait for it for {} s at most",
-                    lasts.as_secs()
-                );
-                let facts = EventKind::PAUSE_EXPECTED.says(text).about(&[*node]).because("announced");
+                let text = format!("pause of node {node} announced: the ring waits for it for up to {} s", lasts.as_secs());
+                let facts = EventFacts::new(Kind::PAUSE_EXPECTED, text).about(&[*node]).because("announced");
                 EventFacts { lasted: Some(*lasts), ..facts }
             }
             Self::PauseOver { node, cause } => {
                 let (word, clause) = words::wait_end(*cause);
-                let text = format!("the others no longer wait for node {node}: {clause}");
-                let facts = EventKind::PAUSE_OVER.says(text).about(&[*node]).because(word);
-                EventFacts { is_warning: *cause == WaitEnd::RingEnded, ..facts }
+                let text = format!("the ring stopped waiting for node {node}: {clause}");
+                let facts = EventFacts::new(Kind::PAUSE_OVER, text).about(&[*node]).because(word);
+                facts.warns_if(*cause == WaitEnd::RingEnded)
             }
             Self::Slow { percent } => {
                 let text = format!(
-                    "corosync was late for {percent} % of the last seconds: the machine is too busy, or gets too little \
-                     CPU time"
+                    "corosync was delayed for {percent} % of the last few seconds: the machine is overloaded or gets too \
+                     little CPU time"
                 );
-                EventKind::SLOW.says(text).because("slow_machine").warns()
+                EventFacts::new(Kind::SLOW, text).because("slow_machine").warns()
             }
-            Self::SlowToken { rotation, limit, slowest } => {
-                let (rotation, limit) = (rotation.as_millis(), limit.as_millis());
-                let mut text =
-                    format!("the token takes {rotation} ms to come round, and its timeout is {limit} ms");
-                if let Some(node) = slowest {
-                    text += &format!("; node {node} answers last");
-                }
-                EventKind::SLOW_TOKEN.says(text).about(slowest.as_slice()).because("slow_token").warns()
-            }
+            Self::SlowToken { rotation, limit, slowest } => slow_token(*rotation, *limit, *slowest),
             Self::DeviceLost(cause) => {
                 let (word, clause) = words::device(*cause);
-                let text = format!("the quorum device does not vote for this node any more: {clause}");
-                EventKind::DEVICE_LOST.says(text).because(word).warns()
+                let text = format!("the quorum device no longer votes for this node: {clause}");
+                EventFacts::new(Kind::DEVICE_LOST, text).because(word).warns()
             }
-            Self::DeviceVotes => EventKind::DEVICE_VOTES.says("the quorum device votes for this node"),
-            Self::ClientCutOff { program, pid, cause } => {
-                let program = program.escape_debug();
-                let text = format!("the program \"{program}\" (process {pid}) was disconnected: {cause}");
-                EventKind::CLIENT_CUT_OFF.says(text).because("program").warns()
+            Self::DeviceVotes => EventFacts::new(Kind::DEVICE_VOTES, "the quorum device votes for this node"),
+            Self::ClientCutOff { program, pid, uid, cause } => {
+                let text = format!("client \"{}\" (process {pid}) was disconnected: {cause}", program.escape_debug());
+                EventFacts::new(Kind::CLIENT_CUT_OFF, text).because("program").warns().detail("uid", *uid)
             }
             Self::ClockSet { by_ms } => {
                 let (by, way) = (by_ms.unsigned_abs(), if *by_ms < 0 { "back" } else { "forward" });
                 let text = format!("the clock was set {way} by {}.{} s", by / 1_000, by % 1_000 / 100);
-                let facts = EventKind::CLOCK_SET.says(text).because("clock").warns();
+                let facts = EventFacts::new(Kind::CLOCK_SET, text).because("clock").warns();
                 EventFacts { clock_moved_ms: Some(*by_ms), ..facts }
             }
-            Self::ReloadApplied { by } => EventKind::RELOADED
-                .says(format!("the configuration was reloaded, as node {by} has requested")),
-            Self::ReloadRefused { nodes, reason } => {
-                let text = format!("a reload was refused because of {}: {reason}", list(nodes));
-                EventKind::RELOAD_REFUSED.says(text).about(nodes).because("configuration").warns()
+            Self::ReloadApplied { by } => {
+                EventFacts::new(Kind::RELOADED, format!("configuration reloaded on all nodes, requested by node {by}"))
             }
-            Self::KeyChanged => EventKind::KEY_CHANGED.says("the cluster key has changed"),
-            Self::Rejected { node, cause } => {
+            Self::ReloadRefused { by, nodes, reason } => {
+                let text = format!("a reload was refused because of {}: {reason}", list(nodes));
+                let facts = EventFacts::new(Kind::RELOAD_REFUSED, text).about(nodes).because("configuration").warns();
+                facts.detail("requested by node", Some(by)).note("nothing has changed on any node")
+            }
+            Self::KeyChanged { fingerprint, is_adopted } => {
+                let facts = EventFacts::new(Kind::KEY_CHANGED, "the cluster key changed");
+                let facts = facts.detail("fingerprint", Some(fingerprint));
+                if *is_adopted { facts.note("the other nodes had already switched to it") } else { facts }
+            }
+            Self::Rejected { node, source, cause } => {
                 let (word, clause) = refusal(cause);
-                let text = format!("the packets of node {node} are refused: {clause}");
-                EventKind::REJECTED.says(text).about(&[*node]).because(word).warns()
+                let text = format!("packets from node {node} are rejected: {clause}");
+                let facts = EventFacts::new(Kind::REJECTED, text).about(&[*node]).because(word).warns();
+                facts.detail("source", Some(source)).note(match cause {
+                    // Their own text would repeat the remedy.
+                    DatagramError::OtherKey { .. } | DatagramError::FormerKey { .. } => {
+                        "reload the configuration after copying the key".to_owned()
+                    }
+                    _ => cause.to_string(),
+                })
             }
             Self::DuplicateNode { node, source } => {
-                let source = source.ip();
-                let text =
-                    format!("another machine, {source}, uses the number of node {node}, and is refused");
-                EventKind::DUPLICATE_NODE.says(text).about(&[*node]).because("duplicate_node").warns()
+                let text = format!("duplicate node id: another machine, {}, claims to be node {node} and is refused", source.ip());
+                EventFacts::new(Kind::DUPLICATE_NODE, text).about(&[*node]).because("duplicate_node").warns()
             }
             Self::AddressTaken(node) => {
                 let text = format!(
-                    "packets come from node {node}, but another machine answers at its address, or a firewall rejects \
+                    "packets arrive from node {node}, but another machine answers at its address, or a firewall rejects \
                      packets to it"
                 );
-                EventKind::ADDRESS_TAKEN.says(text).about(&[*node]).because("address_taken").warns()
+                EventFacts::new(Kind::ADDRESS_TAKEN, text).about(&[*node]).because("address_taken").warns()
             }
             Self::Copied => {
-                let text = "the memory of the machine was set back to a snapshot, or copied";
-                EventKind::COPIED.says(text).because("copied").warns()
+                let text = "this machine was restored from a memory snapshot, or cloned";
+                let facts = EventFacts::new(Kind::COPIED, text).because("copied").warns().logged_at(Level::ERROR);
+                facts.note("corosync exits so that the service manager restarts it as a new member")
             }
-            Self::DiskFailed(error) => EventKind::DISK_FAILED.says(error.as_str()).because("disk").warns(),
-            Self::DiskWorks => EventKind::DISK_WORKS.says("the state directory can be written again"),
+            Self::DiskFailed { files, directory, error } => EventFacts::new(Kind::DISK_FAILED, error)
+                .because("disk")
+                .warns()
+                .detail("path", Some(directory.display()))
+                .note(match files {
+                    StoredFiles::State => {
+                        "this node stays in the cluster, but until votes can be stored, vote changes need a majority of \
+                         both the old and the new votes: free space or repair the disk, a restart is not needed"
+                    }
+                    StoredFiles::History => "events are kept in memory until the disk accepts them",
+                }),
+            Self::DiskWorks(StoredFiles::State) => {
+                EventFacts::new(Kind::DISK_WORKS, "the state directory can be written again")
+            }
+            Self::DiskWorks(StoredFiles::History) => {
+                EventFacts::new(Kind::DISK_WORKS, "the event history can be written again")
+            }
             Self::EventsMissing(count) => {
-                let text = format!("{count} events are missing here: the disk was too slow for them");
-                EventKind::EVENTS_MISSING.says(text).because("disk").warns()
+                let text = format!("{count} events are missing from the history because the disk was too slow");
+                EventFacts::new(Kind::EVENTS_MISSING, text).because("disk").warns()
             }
         }
+    }
+}
+
+fn started(version: &str, previous: PreviousRun) -> EventFacts {
+    let started =
+        |after: &str| EventFacts::new(EventKind::STARTED, format!("corosync {version} started{after}"));
+    match previous {
+        PreviousRun::None | PreviousRun::Stopped => started(""),
+        PreviousRun::Crashed => started("; the previous run crashed or was killed").because("crash").warns(),
+        PreviousRun::MachineRestarted => {
+            started("; the machine rebooted while corosync was running").because("machine_restart").warns()
+        }
+    }
+}
+
+fn stopped(cause: StopCause, status: u8) -> EventFacts {
+    let (word, clause) = words::stop(cause);
+    let facts = EventFacts::new(EventKind::STOPPED, format!("corosync stopped: {clause}")).because(word);
+    let facts = facts.warns_if(cause != StopCause::Asked).detail("exit status", Some(status));
+    match cause {
+        StopCause::DuplicateNode => {
+            facts.logged_at(Level::ERROR).note("give this node its own nodeid, or correct local_nodeid")
+        }
+        // If there was an error, it has its own log line.
+        _ => facts.logged_at(Level::INFO),
     }
 }
 
@@ -520,10 +641,21 @@ fn ring(members: &[NodeId], joined: &[NodeId], lost: &[NodeId], cause: Option<Ga
         text += &format!(": {clause}");
     }
     let word = cause.map(|(word, _)| word);
-    let facts = EventKind::RING.says(text).about(lost);
-    // A node that leaves in order has announced that.
-    let is_warning = !lost.is_empty() && word != Some("left");
-    EventFacts { cause: word, members: members.to_vec(), is_warning, ..facts }
+    // A node that shuts down cleanly has announced it.
+    let facts =
+        EventFacts::new(EventKind::RING, text).about(lost).warns_if(!lost.is_empty() && word != Some("left"));
+    EventFacts { cause: word, members: members.to_vec(), ..facts }
+}
+
+fn slow_token(rotation: Duration, limit: Duration, slowest: Option<NodeId>) -> EventFacts {
+    let (rotation, limit) = (rotation.as_millis(), limit.as_millis());
+    let mut text =
+        format!("token rotation takes {rotation} ms, more than half of the token timeout of {limit} ms");
+    if let Some(node) = slowest {
+        text += &format!("; node {node} has the highest latency");
+    }
+    let facts = EventFacts::new(EventKind::SLOW_TOKEN, text).about(slowest.as_slice()).because("slow_token");
+    facts.warns().note(format!("the ring may break: set totem.token to {} or more", rotation * 4))
 }
 
 #[cfg(test)]
@@ -539,7 +671,7 @@ mod tests {
         let (members, lost) = (vec![node(1), node(2)], vec![node(3)]);
         let cause = Some(GatherCause::Unreachable(node(3)));
         let facts = NodeEvent::Ring { members, joined: Vec::new(), lost, cause }.facts();
-        assert_eq!(facts.text, "new ring of nodes 1 and 2, without node 3: node 3 is not reached any more");
+        assert_eq!(facts.text, "new ring of nodes 1 and 2, without node 3: node 3 is unreachable");
         assert!(facts.is_warning);
         assert_eq!((facts.nodes, facts.cause), (vec![node(3)], Some("unreachable")));
     }
@@ -547,7 +679,7 @@ mod tests {
     #[test]
     fn a_loss_of_quorum_warns_with_its_reason() {
         let facts = NodeEvent::QuorumLost { reason: Some(Reason::TooFew { missing: 1 }) }.facts();
-        assert_eq!(facts.text, "quorum is lost: 1 more vote is needed");
+        assert_eq!(facts.text, "quorum lost: 1 more vote is needed");
         assert!(facts.is_warning);
     }
 }

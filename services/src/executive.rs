@@ -111,7 +111,6 @@ pub struct Executive {
     leaving: Leaving,
     datagram_errors: Throttle<Instant, Discriminant<DatagramError>>,
     frame_errors: Throttle<Instant, Discriminant<FrameError>>,
-    pauses: Throttle<Instant>,
     reporter: Reporter,
     stats: ExecutiveStats,
     sockets: SocketFigures,
@@ -161,7 +160,6 @@ impl Executive {
             leaving: Leaving::No,
             datagram_errors: Throttle::default(),
             frame_errors: Throttle::default(),
-            pauses: Throttle::default(),
             reporter: Reporter::default(),
             stats: ExecutiveStats::default(),
             sockets: SocketFigures::default(),
@@ -479,7 +477,7 @@ impl Executive {
 
     /// Something has happened to the node.
     fn report(&mut self, event: NodeEvent) {
-        self.out.effects.push_back(Effect::Event(self.reporter.place(), Box::new(event)));
+        self.out.effects.push_back(Effect::Event(self.reporter.position(), Box::new(event)));
     }
 
     /// Hands out the events of the services. Call this before the place in the total order changes.
@@ -603,7 +601,6 @@ impl Executive {
         }
     }
 
-    /// Needs no log lines: the links have logged the event.
     fn on_link_event(&mut self, now: Instant, event: LinkEvent) {
         if let Some(event) = self.reporter.on_link(&event, &self.links) {
             self.report(event);

@@ -165,14 +165,6 @@ impl Votequorum {
         let token_timeout = self.lease.token_timeout();
         if let Some(rotation) = self.pace.watch(visits, token_timeout) {
             out.events.push(NodeEvent::SlowToken { rotation, limit: token_timeout, slowest: None });
-            let (token_ms, rotation_ms) = (token_timeout.as_millis(), rotation.as_millis());
-            warn!(
-                token_ms,
-                rotation_ms,
-                "the token takes {rotation_ms} ms to come round, more than half of the token timeout of \
-                 {token_ms} ms: the ring may break; set totem.token to {} or more",
-                rotation_ms * 4
-            );
         }
     }
 

@@ -5,7 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use config::{LogLevel, LoggingSettings};
 use protocol::Instant;
-use services::executive::{CheckId, ConfigureReason, Done, Effect, Offer, Verbosity};
+use services::{
+    event::StoredFiles,
+    executive::{CheckId, ConfigureReason, Done, Effect, Offer, Verbosity},
+};
 use tracing::{debug, error, info, warn};
 
 use super::Driver;
@@ -46,7 +49,7 @@ impl Driver<'_> {
                 if cause.is_fault()
                     && let Some(pid) = self.clients.pid(client)
                 {
-                    self.observer.note_cut_off(pid, &cause);
+                    self.observer.note_cut_off(pid, None, &cause);
                 }
                 self.clients.disconnect(client);
             }
@@ -73,7 +76,7 @@ impl Driver<'_> {
                 self.status = line;
                 self.tell_status();
             }
-            Effect::Event(place, event) => self.observer.note(place, &event),
+            Effect::Event(position, event) => self.observer.note(position, &event),
             Effect::History(step) => self.observer.carry_out(step),
             Effect::Check(check) => self.reload.check(check, None),
             Effect::CheckKey(check, key) => self.reload.check(check, Some(Offer::Key(key))),
@@ -90,9 +93,6 @@ impl Driver<'_> {
             }
             Effect::KeyAdopted => {
                 if let Some(config) = self.reload.adopt_key() {
-                    info!(
-                        "the other nodes have changed the cluster key without this one: it uses the new key, too"
-                    );
                     self.node.adopt_key(&config.executive);
                 }
             }
@@ -117,10 +117,6 @@ impl Driver<'_> {
                 self.ending = Some(Exit::Killed);
             }
             Effect::Copied => {
-                error!(
-                    "this node must start again, because the memory of its machine was set back to a snapshot or copied: \
-                     the service manager starts it"
-                );
                 // The original may live.
                 self.crash_notifier.withdraw();
                 self.ending = Some(Exit::Copied);
@@ -130,10 +126,7 @@ impl Driver<'_> {
                 self.crash_notifier.withdraw();
                 self.ending.get_or_insert(self.after_leave);
             }
-            Effect::Refused => {
-                error!("another live node uses this node id: shutting down");
-                self.ending = Some(Exit::DuplicateNode);
-            }
+            Effect::Refused => self.ending = Some(Exit::DuplicateNode),
         }
     }
 
@@ -164,7 +157,7 @@ impl Driver<'_> {
     /// Sends the line for `systemctl status`, if it has changed.
     pub(super) fn tell_status(&mut self) {
         let mut line = self.status.clone();
-        self.observer.note_disk("state", self.store.trouble());
+        self.observer.note_disk(StoredFiles::State, self.store.trouble());
         for trouble in [self.store.trouble().map(str::to_owned), self.entry.sockets.trouble()] {
             line.extend(trouble.map(|trouble| format!("; {trouble}")));
         }

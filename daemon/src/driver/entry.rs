@@ -126,8 +126,9 @@ impl Driver<'_> {
                 self.node.wait_for(now, &self.entry.sockets.awaited());
             }
         }
-        self.entry.sockets.tell(now);
-        self.observer.note_sockets(&self.entry.sockets.missing(now));
+        for event in self.entry.sockets.report(now) {
+            self.observer.note_own(&event);
+        }
         self.carry_out(now);
         self.tell_status();
         self.launch.succeed();

@@ -40,7 +40,7 @@ impl Driver<'_> {
             if let Input::Gone { credentials, cause, .. } = &input
                 && cause.is_fault()
             {
-                self.observer.note_cut_off(credentials.pid, cause);
+                self.observer.note_cut_off(credentials.pid, Some(credentials.uid), cause);
             }
             clients::submit(&mut self.node, now, input);
             self.carry_out(now);

@@ -10,11 +10,12 @@ use protocol::{
     links::{Addresses, LinkAddress, LinkId},
 };
 use rustix::process::geteuid;
-use services::event::SocketObstacle;
+use services::event::{NodeEvent, SocketObstacle};
 use tracing::{info, warn};
 
 use super::port;
 use crate::{
+    log::log_event,
     net::{Endpoint, Socket},
     run::Failed,
 };
@@ -39,6 +40,8 @@ struct Lack {
     obstacle: Obstacle,
     /// Time of the last log line about it.
     told: Option<Instant>,
+    /// Whether it was reported as an event.
+    is_reported: bool,
 }
 
 /// Why the node cannot bind to an address at present.
@@ -111,7 +114,8 @@ impl Sockets {
             if endpoint.is_open(to) {
                 continue;
             }
-            let told = before.remove(&link).filter(|lack| lack.address == address).and_then(|lack| lack.told);
+            let known = before.remove(&link).filter(|lack| lack.address == address);
+            let (told, is_reported) = known.map_or((None, false), |lack| (lack.told, lack.is_reported));
             let socket = Socket::bind(to).map(|mut socket| {
                 prepare(&mut socket);
                 socket
@@ -121,7 +125,7 @@ impl Sockets {
                 Ok(()) => {}
                 Err(error) => {
                     let obstacle = Obstacle::of(error, address);
-                    self.lacking.insert(link, Lack { address, obstacle, told });
+                    self.lacking.insert(link, Lack { address, obstacle, told, is_reported });
                 }
             }
         }
@@ -137,21 +141,6 @@ impl Sockets {
     /// The links of the node, and whether each has a socket.
     pub(super) fn links(&self) -> BTreeMap<LinkId, bool> {
         self.wanted.iter().map(|(link, _)| (link, !self.lacking.contains_key(&link))).collect()
-    }
-
-    /// The links without a socket, with what is worth an event. An address often comes some seconds after the daemon.
-    pub(super) fn missing(&self, now: Instant) -> BTreeMap<LinkId, Option<SocketObstacle>> {
-        let is_late = |lack: &Lack| lack.told.is_some_and(|told| now.since(told) >= ADDRESS_MAX);
-        let obstacle = |lack: &Lack| match &lack.obstacle {
-            _ if self.close_at.is_some() => None,
-            Obstacle::Missing => is_late(lack).then_some(SocketObstacle::NoAddress),
-            Obstacle::Taken { .. } => Some(SocketObstacle::PortTaken),
-            Obstacle::Other(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                Some(SocketObstacle::PortTaken)
-            }
-            Obstacle::Other(_) => Some(SocketObstacle::Refused),
-        };
-        self.lacking.iter().map(|(&link, lack)| (link, obstacle(lack))).collect()
     }
 
     /// Why the daemon must end: no link works, and waiting does not help any of them.
@@ -176,7 +165,7 @@ impl Sockets {
                 Some(format!("this node's address {}, which no interface has", lack.address.ip()))
             }
             Obstacle::Taken { uid } => Some(format!(
-                "this node's UDP port {}, which a program of user {uid} has taken",
+                "this node's UDP port {}, which a process of user {uid} is using",
                 lack.address.port()
             )),
             Obstacle::Other(_) => None,
@@ -193,39 +182,43 @@ impl Sockets {
         Some(format!("no socket for link {}", links.collect::<Vec<_>>().join(", ")))
     }
 
-    /// Logs missing sockets, at once and then from time to time.
-    pub(super) fn tell(&mut self, now: Instant) {
+    /// Returns one event for each link that has newly failed to bind, and logs reminders about the others.
+    pub(super) fn report(&mut self, now: Instant) -> Vec<NodeEvent> {
+        let mut events = Vec::new();
         if self.close_at.is_some() {
             // The address may still be in use by a socket of this node.
-            return;
+            return events;
         }
-        let (every, what_follows) = if self.any_open() {
-            (REMINDER_MORE, "the node goes on with its other links")
-        } else {
-            (REMINDER, "waiting for it outside the ring")
-        };
-        for (link, Lack { address, obstacle, told }) in &mut self.lacking {
-            if told.is_some_and(|told| now.since(told) < every) {
+        let has_other_links = self.any_open();
+        let reminder = if has_other_links { REMINDER_MORE } else { REMINDER };
+        for (&link, lack) in &mut self.lacking {
+            let address = lack.address;
+            let cause = match &lack.obstacle {
+                Obstacle::Missing => SocketObstacle::NoAddress,
+                Obstacle::Taken { uid } => SocketObstacle::PortTaken { uid: Some(*uid) },
+                Obstacle::Other(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                    SocketObstacle::PortTaken { uid: None }
+                }
+                Obstacle::Other(error) => SocketObstacle::Refused(error.to_string()),
+            };
+            let waited = lack.told.map(|told| now.since(told));
+            // An address often appears a few seconds after the daemon starts, which is not worth an event.
+            let is_early =
+                cause == SocketObstacle::NoAddress && waited.is_none_or(|waited| waited < ADDRESS_MAX);
+            let event = NodeEvent::NoSocket { link, address, cause, has_other_links };
+            if is_early && waited.is_none() {
+                warn!(%link, %address, "no interface has this node's address yet: retrying");
+            } else if !is_early && !lack.is_reported {
+                lack.is_reported = true;
+                events.push(event);
+            } else if waited.is_some_and(|waited| waited >= reminder) {
+                log_event(&event.facts(), None, 0);
+            } else {
                 continue;
             }
-            *told = Some(now);
-            match obstacle {
-                Obstacle::Missing => {
-                    warn!(%link, %address, "no interface has this node's address yet: {what_follows}");
-                }
-                Obstacle::Taken { uid } => warn!(
-                    %link, %address, uid,
-                    "a program of another user has taken this node's UDP port; `ss -ulnp` shows it: {what_follows}"
-                ),
-                Obstacle::Other(error) if error.kind() == io::ErrorKind::AddrInUse => warn!(
-                    %link, %address,
-                    "another program uses this node's UDP port; `ss -ulnp` shows it: {what_follows}"
-                ),
-                Obstacle::Other(error) => {
-                    warn!(%link, %address, %error, "cannot bind to this node's address: {what_follows}");
-                }
-            }
+            lack.told = Some(now);
         }
+        events
     }
 }
 
@@ -249,6 +242,19 @@ mod tests {
         assert_eq!(sockets.links().into_values().collect::<Vec<_>>(), [true, false]);
         assert_eq!(sockets.trouble().as_deref(), Some("no socket for link 1 (192.0.2.77:0)"));
         assert_eq!(sockets.due(), Some(now + RETRY_MORE));
+    }
+
+    #[test]
+    fn a_missing_address_is_one_event_once_it_is_overdue() {
+        let mut sockets = Sockets::new(addresses(&["192.0.2.77:0"]));
+        let mut events = |after| {
+            sockets.open(Instant::ZERO + after, &mut Endpoint::new(), |_| {});
+            sockets.report(Instant::ZERO + after).len()
+        };
+        assert_eq!(
+            [Duration::ZERO, RETRY, ADDRESS_MAX, ADDRESS_MAX + REMINDER].map(&mut events),
+            [0, 0, 1, 0]
+        );
     }
 
     #[test]

@@ -10,7 +10,10 @@ use ipc::message::{
     cfg::{self, Command},
 };
 use protocol::Instant;
-use services::executive::{Checked, Done, SocketFigures};
+use services::{
+    event::StoredFiles,
+    executive::{Checked, Done, SocketFigures},
+};
 
 use super::Driver;
 use crate::observe::{Call, HostFigures};
@@ -71,8 +74,8 @@ impl Driver<'_> {
                 self.node.collect_histories(now, since);
             }
             Call::Read(request, rows) => self.node.handle_done(now, Done::HistoryRead(request, rows)),
-            Call::Disk(trouble) => self.observer.note_disk("history", trouble.as_deref()),
-            Call::Kept(event) => drop(self.observer.tell(&event)),
+            Call::Disk(trouble) => self.observer.note_disk(StoredFiles::History, trouble.as_deref()),
+            Call::Kept(event) => drop(self.observer.log_and_count(&event)),
         }
         self.carry_out(now);
         true

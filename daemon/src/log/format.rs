@@ -143,7 +143,7 @@ pub(super) fn escape(text: &str, line: &mut Writer<'_>) -> fmt::Result {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::{
         io,
         sync::{Arc, Mutex},
@@ -166,7 +166,7 @@ mod tests {
         }
     }
 
-    fn logged(stamp: Stamp, events: impl FnOnce()) -> String {
+    pub(in crate::log) fn logged(stamp: Stamp, events: impl FnOnce()) -> String {
         logged_as(Line { stamp, fileline: false }, events)
     }
 
@@ -194,17 +194,14 @@ mod tests {
         let entry = logged(Stamp::Journal { facility: 22 }, || {
             tracing::info!(node = 3, ring.rep = 1, ring.seq = "4c", cause = ?"a\nb", "peer is down");
         });
-        let id = services::event::EventKind::PEER_DOWN.message_id;
         assert_eq!(
             entry,
-            format!(
-                "PRIORITY=6\nSYSLOG_FACILITY=22\nSYSLOG_IDENTIFIER=corosync\n\
+            "PRIORITY=6\nSYSLOG_FACILITY=22\nSYSLOG_IDENTIFIER=corosync\n\
                  MESSAGE=log: peer is down node=3 ring.rep=1 ring.seq=\"4c\" cause=\"a\\nb\"\n\
-                 NODE=3\nCAUSE=\"a\\nb\"\nRING=1.4c\nMESSAGE_ID={id}\n"
-            )
+                 NODE=3\nCAUSE=\"a\\nb\"\nRING=1.4c\n"
         );
         let stamp = Stamp::Journal { facility: 3 };
-        let entry = logged(stamp, || tracing::warn!(event = "quorum_lost", "quorum is lost"));
+        let entry = logged(stamp, || tracing::warn!(event = "quorum_lost", "any text"));
         let id = services::event::EventKind::QUORUM_LOST.message_id;
         assert!(entry.ends_with(&format!("\nEVENT=quorum_lost\nMESSAGE_ID={id}\n")), "{entry}");
     }

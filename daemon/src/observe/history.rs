@@ -9,7 +9,7 @@ use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
-    path::{Path, PathBuf},
+    path::PathBuf,
 };
 
 /// The directory with the segments.
@@ -41,10 +41,6 @@ const ROW_BYTES_MAX: u64 = 64 * 1024;
 impl History {
     pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {
         Self { directory, bytes_max }
-    }
-
-    pub(super) fn directory(&self) -> &Path {
-        &self.directory
     }
 
     /// Appends whole rows. Returns how many bytes were written before the disk refused more; they are whole rows, too.

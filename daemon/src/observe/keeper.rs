@@ -12,8 +12,7 @@ use std::{
 };
 
 use protocol::NodeId;
-use services::event::{EventKind, EventPlace, NodeEvent, PreviousRun};
-use tracing::{info, warn};
+use services::event::{EventKind, EventPosition, NodeEvent, PreviousRun};
 
 use super::{
     Call,
@@ -159,7 +158,7 @@ impl Scribe {
     }
 
     fn add(&mut self, event: &NodeEvent) {
-        self.unwritten += &row(self.node, unix_time(), EventPlace::default(), &event.facts());
+        self.unwritten += &row(self.node, unix_time(), EventPosition::default(), &event.facts());
         self.write();
     }
 
@@ -178,7 +177,9 @@ impl Scribe {
                 Ok(Order::Row(row)) => {
                     let lost = self.lost.load(Ordering::Relaxed);
                     if lost > told && self.unwritten.is_empty() {
-                        self.add(&NodeEvent::EventsMissing(lost - told));
+                        let event = NodeEvent::EventsMissing(lost - told);
+                        self.add(&event);
+                        (self.tell)(Call::Kept(event));
                         told = lost;
                     }
                     if self.unwritten.len() + row.len() <= UNWRITTEN_MAX {
@@ -221,18 +222,15 @@ impl Scribe {
         let (written, outcome) = self.history.append(&self.unwritten);
         self.unwritten.drain(..written);
         self.is_synced &= written == 0;
-        let directory = self.history.directory().display();
         match outcome {
             Ok(()) => {
                 if self.refused.take().is_some() {
-                    info!(%directory, "the history of this node is written again");
                     (self.tell)(Call::Disk(None));
                 }
             }
             Err(error) => {
                 if self.refused.replace(Instant::now()).is_none() {
-                    warn!(%directory, %error, "cannot write the history of this node: events are kept in memory");
-                    let trouble = format!("the state directory cannot be written: {error}");
+                    let trouble = format!("the event history cannot be written: {error}");
                     (self.tell)(Call::Disk(Some(trouble)));
                 }
             }
@@ -286,8 +284,8 @@ mod tests {
     }
 
     fn stopped() -> String {
-        let event = NodeEvent::Stopped(services::event::StopCause::Asked);
-        row(NodeId::new(1).expect("not zero"), unix_time(), EventPlace::default(), &event.facts())
+        let event = crate::cli::Exit::Done.event();
+        row(NodeId::new(1).expect("not zero"), unix_time(), EventPosition::default(), &event.facts())
     }
 
     #[test]

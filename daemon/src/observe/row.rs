@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use protocol::NodeId;
 use serde::Serialize;
-use services::event::{EventFacts, EventPlace};
+use services::event::{EventFacts, EventPosition};
 
 #[derive(Default, Serialize)]
 struct Row<'a> {
@@ -41,14 +41,14 @@ fn is_false(value: &bool) -> bool {
 }
 
 /// The row with its line feed. `time`: since 1970.
-pub(super) fn row(on: NodeId, time: Duration, place: EventPlace, facts: &EventFacts) -> String {
+pub(super) fn row(on: NodeId, time: Duration, position: EventPosition, facts: &EventFacts) -> String {
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let row = Row {
         time: milliseconds(time),
         on: on.get(),
-        ring: place.ring.map(|ring| ring.to_string()),
-        message: place.message,
+        ring: position.ring.map(|ring| ring.to_string()),
+        message: position.message,
         kind: facts.kind.name,
         warning: facts.is_warning,
         nodes: numbers(&facts.nodes),
@@ -87,11 +87,11 @@ mod tests {
         let node = |number| NodeId::new(number).expect("not zero");
         let event = NodeEvent::PeerDown { node: node(3), cause: DownCause::Silent };
         let row =
-            row(node(1), Duration::from_millis(1_700_000_000_123), EventPlace::default(), &event.facts());
+            row(node(1), Duration::from_millis(1_700_000_000_123), EventPosition::default(), &event.facts());
         assert_eq!(
             row,
             "{\"time\":1700000000123,\"on\":1,\"message\":0,\"kind\":\"peer_down\",\"nodes\":[3],\"cause\":\"silent\",\
-             \"text\":\"node 3 is not reached any more: nothing is received from it\"}\n"
+             \"text\":\"node 3 is unreachable: no packets arrive from it\"}\n"
         );
     }
 }

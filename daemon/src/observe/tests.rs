@@ -3,9 +3,14 @@
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
 use ipc::message::{ClientFigures, ClientId, ServerFigures, Service};
-use protocol::{BootId, RingSeq, links::DownCause, ring::Boot};
+use protocol::{
+    BootId, RingSeq,
+    links::{DatagramError, DownCause},
+    ring::Boot,
+    seal::Fingerprint,
+};
 use services::{
-    event::DeviceLoss,
+    event::{DeviceLoss, PeerLink, PreviousRun, SocketObstacle, WaitEnd},
     executive::{Done, Effect, SocketFigures},
 };
 
@@ -16,18 +21,22 @@ fn metrics(nodes: u32) -> String {
     metrics_after(nodes, &[])
 }
 
-/// The same after these events.
-fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let file = directory.path().join("corosync.toml");
+/// The configuration of the first of so many nodes.
+fn configure(directory: &Path, nodes: u32) -> Config {
+    let file = directory.join("corosync.toml");
     let node = |node| format!("[[nodelist.node]]\nnodeid = {node}\nring0_addr = \"127.0.0.{node}\"\n");
     let nodes: String = (1..=nodes).map(node).collect();
     let text = format!(
         "[quorum]\nprovider = \"corosync_votequorum\"\n[system]\nlocal_nodeid = 1\nstate_dir = \"state\"\n{nodes}"
     );
     fs::write(&file, text).expect("written");
-    let config = config::load(&file).unwrap_or_else(|problems| panic!("{problems}"));
+    config::load(&file).unwrap_or_else(|problems| panic!("{problems}"))
+}
 
+/// The metrics after these events.
+fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let config = configure(directory.path(), nodes);
     let mut observer = Observer::start(&config).expect("a thread");
     let boot = Boot { id: BootId(7), seed: 7, ring_seq: RingSeq::default() };
     let mut node = Executive::new(config.executive.clone(), boot, Instant::ZERO);
@@ -35,12 +44,12 @@ fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
         match effect {
             Effect::StoreRingSeq(seq) => node.handle_done(Instant::ZERO, Done::RingSeqStored(seq)),
             Effect::StoreVotes { record, .. } => node.handle_done(Instant::ZERO, Done::VotesStored(record)),
-            Effect::Event(place, event) => observer.note(place, &event),
+            Effect::Event(position, event) => observer.note(position, &event),
             _ => {}
         }
     }
     for event in events {
-        observer.note(EventPlace::default(), event);
+        observer.note(EventPosition::default(), event);
     }
     let links = [(protocol::links::LinkId::default(), true)].into();
     let client = ClientFigures {
@@ -112,8 +121,23 @@ fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
         (NodeEvent::DuplicateNode { node: node(3), source }, ["duplicate_node", "3", "duplicate_node"]),
         (NodeEvent::DeviceLost(DeviceLoss::Silent), ["device_lost", "1", "silent"]),
         (NodeEvent::ClockSet { by_ms: -5_000 }, ["clock_set", "1", "clock"]),
-        (NodeEvent::NoSocket { link, cause: SocketObstacle::PortTaken }, ["no_socket", "1", "port_taken"]),
-        (NodeEvent::DiskFailed("full".to_owned()), ["disk_failed", "1", "disk"]),
+        (
+            NodeEvent::NoSocket {
+                link,
+                address: source,
+                cause: SocketObstacle::PortTaken { uid: None },
+                has_other_links: true,
+            },
+            ["no_socket", "1", "port_taken"],
+        ),
+        (
+            NodeEvent::DiskFailed {
+                files: StoredFiles::State,
+                directory: "/state".into(),
+                error: "full".to_owned(),
+            },
+            ["disk_failed", "1", "disk"],
+        ),
         (NodeEvent::Copied, ["copied", "1", "copied"]),
     ];
     let events: Vec<NodeEvent> = faults.iter().map(|(event, _)| event.clone()).collect();
@@ -123,6 +147,80 @@ fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
         let line = format!("{name}{{kind=\"{kind}\",node=\"{node}\",cause=\"{cause}\"}} 1");
         assert!(text.contains(&line), "{line}: {text}");
     }
+}
+
+/// One event of each kind, in the order of [`EventKind::ALL`].
+fn one_of_each_kind() -> Vec<NodeEvent> {
+    let (node, link) = (NodeId::new(2).expect("not zero"), protocol::links::LinkId::default());
+    let (address, time) = ("192.0.2.9:5405".parse().expect("an address"), Duration::from_secs(1));
+    let (peer_link, files) = (PeerLink { node, link, address: Some(address) }, StoredFiles::State);
+    vec![
+        NodeEvent::Started { version: "1.0", previous: PreviousRun::Crashed },
+        Exit::DuplicateNode.event(),
+        NodeEvent::Ring { members: vec![node], joined: Vec::new(), lost: Vec::new(), cause: None },
+        NodeEvent::QuorumLost { reason: None },
+        NodeEvent::QuorumMissing(votes::Reason::Nobody),
+        NodeEvent::QuorumGained(votes::Reason::Majority),
+        NodeEvent::PeerUp { node, address: Some(address) },
+        NodeEvent::PeerDown { node, cause: DownCause::Silent },
+        NodeEvent::LinkUp(peer_link),
+        NodeEvent::LinkDown(peer_link),
+        NodeEvent::PathMtu { node, link, mtu: 1_420, before: 1_500 },
+        NodeEvent::NoSocket { link, address, cause: SocketObstacle::NoAddress, has_other_links: false },
+        NodeEvent::Losses { node, link, percent: [30, 0] },
+        NodeEvent::LossesOver(node, link),
+        NodeEvent::PeerPoor { node, percent: [80, 0], rtt: time },
+        NodeEvent::PeerGood(node),
+        NodeEvent::Paused { late: time },
+        NodeEvent::PauseExpected { node, lasts: time },
+        NodeEvent::PauseOver { node, cause: WaitEnd::Returned },
+        NodeEvent::Slow { percent: 40 },
+        NodeEvent::SlowToken { rotation: time, limit: time, slowest: Some(node) },
+        NodeEvent::DeviceLost(DeviceLoss::Silent),
+        NodeEvent::DeviceVotes,
+        // A client chooses its name, and must not be able to choose the id.
+        NodeEvent::ClientCutOff {
+            program: "\nMESSAGE_ID=0".to_owned(),
+            pid: 7,
+            uid: Some(0),
+            cause: "x".to_owned(),
+        },
+        NodeEvent::ClockSet { by_ms: -5_000 },
+        NodeEvent::ReloadApplied { by: node },
+        NodeEvent::ReloadRefused { by: node, nodes: vec![node], reason: "a typo".to_owned() },
+        NodeEvent::KeyChanged { fingerprint: Fingerprint(7), is_adopted: true },
+        NodeEvent::Rejected { node, source: address, cause: DatagramError::UnknownSender { node } },
+        NodeEvent::DuplicateNode { node, source: address },
+        NodeEvent::AddressTaken(node),
+        NodeEvent::Copied,
+        NodeEvent::DiskFailed { files, directory: "/state".into(), error: "full".to_owned() },
+        NodeEvent::DiskWorks(files),
+        NodeEvent::EventsMissing(3),
+    ]
+}
+
+#[test]
+fn each_kind_of_event_is_one_journal_entry_with_its_message_id() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut observer = Observer::start(&configure(directory.path(), 2)).expect("a thread");
+    let events = one_of_each_kind();
+    assert_eq!(events.len(), EventKind::ALL.len(), "a kind has no example");
+    for (event, kind) in events.iter().zip(EventKind::ALL) {
+        let entries = crate::log::journal_entries(|| observer.note_own(event));
+        let [entry] = &entries[..] else { panic!("{event:?} is logged as {entries:#?}") };
+        let ids: Vec<_> = entry.lines().filter_map(|line| line.strip_prefix("MESSAGE_ID=")).collect();
+        assert_eq!(ids, [kind.message_id], "{entry}");
+        assert!(entry.contains(&format!("\nMESSAGE=event: {}", event.facts().text)), "{entry}");
+    }
+}
+
+#[test]
+fn a_lasting_disk_error_is_logged_once_and_so_is_the_recovery() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut observer = Observer::start(&configure(directory.path(), 2)).expect("a thread");
+    let logged = [None, Some("full"), Some("full"), Some("read-only"), None, None]
+        .map(|error| crate::log::journal_entries(|| observer.note_disk(StoredFiles::State, error)).len());
+    assert_eq!(logged, [0, 1, 0, 1, 1, 0]);
 }
 
 #[test]

@@ -85,7 +85,7 @@ impl Store {
     ///
     /// If the thread cannot be started.
     pub(crate) fn start(directory: StateDir) -> io::Result<Self> {
-        let (health, reader) = (Health::new(directory.disk.as_ref().to_owned()), directory.clone());
+        let (health, reader) = (Health::default(), directory.clone());
         let read = move || reader.read();
         let write = move |write: Write<'_>| {
             match write {
@@ -196,7 +196,7 @@ impl Store {
         self.work.lock().unwrap_or_else(PoisonError::into_inner).since.is_some()
     }
 
-    /// The current problem with the directory. Also logs it if it is new.
+    /// The current problem with the directory.
     pub(crate) fn trouble(&mut self) -> Option<&str> {
         let since = self.work.lock().unwrap_or_else(PoisonError::into_inner).since;
         self.health.on_silence(since.map_or(Duration::ZERO, |since| since.elapsed()));
@@ -339,7 +339,7 @@ mod tests {
             }
             Ok(())
         };
-        let health = Health::new("/state".into());
+        let health = Health::default();
         let store = Store::start_with(move || found(stored), write, health, Duration::from_millis(1));
         let mut store = store.expect("a thread");
         store.read();
@@ -426,8 +426,7 @@ mod tests {
             let _ = hangs.lock().expect("no panic while locked").recv();
             found(7)
         };
-        let mut store =
-            Store::start_with(read, |_| Ok(()), Health::new("/state".into()), RETRY).expect("a thread");
+        let mut store = Store::start_with(read, |_| Ok(()), Health::default(), RETRY).expect("a thread");
         store.read();
         let found = store.give_up();
         assert!(found.ring_seq.ring_seq > RingSeq(1 << 50), "{found:?}");

@@ -70,7 +70,11 @@ fn a_node_runs_on_corosync_conf_and_writes_the_log_file_that_it_names() {
     daemon.signal(Signal::TERM);
     assert_eq!(daemon.wait().code(), Some(0));
     let log = fs::read_to_string(directory.join("logs/node.log")).expect("its directory was created, too");
-    for line in ["corosync starts", "`totem.transport` has no effect here", "corosync ends status=0"] {
+    for line in [
+        " started event=started",
+        "`totem.transport` has no effect here",
+        "corosync stopped: shutdown requested; exit status 0",
+    ] {
         assert!(log.contains(line), "{line}\n{log}");
     }
     assert_eq!(daemon.log(), "", "nothing goes to standard error");
@@ -86,7 +90,7 @@ fn debugging_that_a_program_turns_on_reaches_places_that_log_warnings_only() {
     let daemon = cluster.start("one");
     daemon.told("READY=1");
     let log = || fs::read_to_string(directory.join("node.log")).expect("it was created at the start");
-    assert!(!log().contains("corosync starts"), "{}", log());
+    assert!(!log().contains("event=started"), "{}", log());
     let map = cmap::Client::connect(Some(&cluster.instance("one"))).expect("connected");
     map.set("logging.debug", "on".into()).expect("allowed");
     // Each connection is a line for debugging. The first ones may come before the file is opened anew.
@@ -111,7 +115,7 @@ fn a_log_file_that_cannot_be_opened_is_a_warning_even_if_it_is_the_only_log() {
     let log = daemon.log();
     let warnings = log.lines().filter(|line| line.contains("cannot open the log file")).count();
     assert_eq!(warnings, 1, "{log}");
-    assert!(log.contains("/dev/null/corosync.log") && log.contains("corosync ends"), "{log}");
+    assert!(log.contains("/dev/null/corosync.log") && log.contains("corosync stopped"), "{log}");
 }
 
 #[test]

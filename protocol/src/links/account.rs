@@ -399,31 +399,17 @@ impl Links {
         let rtt_ms = rtt.map_or(0, |rtt| rtt.smoothed.as_millis());
         let id = link.id;
         link.watch(now);
+        // The quality of a peer's only link is reported as an event.
         match judged {
             Some(Quality::Poor) if has_others => tracing::warn!(
                 %node, link = %id, lost_from, lost_to, rtt_ms,
                 "link {id} is poor: {lost_from} % of packets from node {node} and {lost_to} % of packets to it are \
                  lost, answers take {rtt_ms} ms; frames take another link; check interfaces, cables and switch ports"
             ),
-            Some(Quality::Poor) => tracing::warn!(
-                %node, link = %id, lost_from, lost_to, rtt_ms,
-                "link is poor: {lost_from} % of packets from node {node} and {lost_to} % of packets to it are lost, \
-                 answers take {rtt_ms} ms; the node stays outside the ring while the others have quorum without it; \
-                 check its load, interfaces, cables and switch ports"
-            ),
-            Some(Quality::Good) if was_poor => {
+            Some(Quality::Good) if was_poor && has_others => {
                 tracing::info!(%node, link = %id, lost_from, lost_to, rtt_ms, "link is good again");
             }
             _ => {}
-        }
-        match losses {
-            Some(true) => tracing::warn!(
-                %node, link = %id, lost_from, lost_to,
-                "{lost_from} % of packets from node {node} and {lost_to} % of packets to it are lost; \
-                 check interfaces, cables, switch ports and socket buffers on the way"
-            ),
-            Some(false) => tracing::info!(%node, link = %id, "packets are no longer lost"),
-            None => {}
         }
         if let Some(is_lossy) = losses {
             let percent = is_lossy.then_some([lost_from, lost_to]);

@@ -63,11 +63,6 @@ impl Links {
             |echo: Echo| echo.session == self.me.boot && self.challenges.issued.lacks(echo.challenge);
         if !self.refused && self.is_protected() && echo.is_some_and(is_foreign) {
             self.refused = true;
-            tracing::error!(
-                node = %self.me.node, session = %self.me.boot,
-                "the memory of this machine was set back to a snapshot, or copied: this node must start again as a new \
-                 member"
-            );
             self.events.push_back(LinkEvent::Copied);
         }
     }

@@ -335,7 +335,7 @@ impl Links {
         let member = Member { node, boot: claim.boot };
         peer.session = Some(self.keyring.opener(claim.cluster_key, member, claim.number));
         peer.contest = None;
-        tracing::info!(%node, session = %member.boot, address = %to.address, "peer is up");
+        tracing::debug!(%node, session = %member.boot, "session accepted");
         // The ring must know the size of frames before it sends any.
         self.connect(now, index, at, proof, claim.frame.challenge);
         self.events.push_back(LinkEvent::PeerUp(member));
@@ -355,17 +355,14 @@ impl Links {
     fn connect(&mut self, now: Instant, index: usize, at: usize, proof: Challenge, challenge: Challenge) {
         let beat = now + self.jitter.around(self.heartbeat);
         let peer = &mut self.peers[index];
-        let (node, is_first) = (peer.node, !peer.is_connected());
+        let node = peer.node;
         let link = &mut peer.links[at];
         let path = Path::new(link.address, self.netmtu, now);
         link.contact = Some(Contact::new(now, proof, challenge, path));
         link.account.begin();
         link.traffic.ups = link.traffic.ups.saturating_add(1);
         (link.narrow, link.since, link.beat, link.calm_beat) = (0, now, beat, beat);
-        let (id, address, frame_bytes) = (link.id, link.address, link.frame_bytes());
-        if !is_first {
-            tracing::info!(%node, link = %id, %address, "link is connected");
-        }
+        let (id, frame_bytes) = (link.id, link.frame_bytes());
         self.events.push_back(LinkEvent::Link { node, link: id, frame_bytes: Some(frame_bytes) });
         self.choose(now, index);
         // A link that is not in use gets copies of important frames from now on.
@@ -376,17 +373,13 @@ impl Links {
     fn on_refused(&mut self, by: Member) {
         if !self.refused {
             self.refused = true;
-            tracing::error!(
-                node = %self.me.node, told_by = %by.node,
-                "another live node uses this node id: give this one its own nodeid, or correct local_nodeid"
-            );
+            tracing::debug!(by = %by.node, "a peer refuses this session");
             self.events.push_back(LinkEvent::Refused { by });
         }
     }
 
     fn report_duplicate(&mut self, incumbent: Member, refused: BootId, source: LinkAddress) {
         let source = source.address;
-        tracing::warn!(node = %incumbent.node, session = %refused, %source, "duplicate node id refused");
         self.events.push_back(LinkEvent::DuplicateNode { incumbent, refused, source });
     }
 

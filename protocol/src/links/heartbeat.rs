@@ -127,11 +127,7 @@ impl Links {
         let node = peer.node;
         let link = &mut peer.links[link];
         link.end(now);
-        tracing::warn!(
-            %node, link = %link.id, address = %link.address, ?cause,
-            "link {} to node {node} is down, and the node is reached over another link; check interfaces, cables and \
-             switch ports", link.id
-        );
+        tracing::debug!(%node, link = %link.id, ?cause, "link contact ended");
         self.events.push_back(LinkEvent::Link { node, link: link.id, frame_bytes: None });
         self.choose(now, index);
         self.refresh_batch();
@@ -144,7 +140,7 @@ impl Links {
         (peer.contest, peer.trial, peer.frame_bytes) = (None, None, 0);
         (peer.in_ring, peer.is_awaited) = (false, false);
         peer.floor = self.challenges.next;
-        let (node, address) = (peer.node, peer.address());
+        let node = peer.node;
         for link in &mut peer.links {
             if link.contact.is_some() {
                 self.events.push_back(LinkEvent::Link { node, link: link.id, frame_bytes: None });
@@ -153,14 +149,6 @@ impl Links {
             link.end(now);
         }
         let member = session.member();
-        match cause {
-            DownCause::BaseSizeLost => tracing::warn!(
-                node = %member.node, session = %member.boot, ?cause, size = path::base(address, self.netmtu),
-                "peer is down: smaller packets pass, but none of this size; check the MTU of all interfaces and \
-                 firewalls on the way"
-            ),
-            _ => tracing::info!(node = %member.node, session = %member.boot, ?cause, "peer is down"),
-        }
         self.events.push_back(LinkEvent::PeerDown { member, cause });
         self.refresh_batch();
     }

@@ -207,7 +207,6 @@ impl Links {
         if is_next {
             self.sealer.change_key(self.keyring.present());
             self.notice_due = true;
-            tracing::info!(fingerprint = %key, "the cluster key has changed");
         }
         is_next
     }

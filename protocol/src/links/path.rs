@@ -300,7 +300,6 @@ impl Links {
             match link.mtu_told.replace(mtu) {
                 None => tracing::info!(%node, link = %id, %address, mtu, "path MTU is found"),
                 Some(before) => {
-                    tracing::info!(%node, link = %id, %address, mtu, before, "path MTU has changed");
                     self.events.push_back(LinkEvent::PathMtu { node, link: id, mtu, before });
                 }
             }

@@ -111,7 +111,7 @@ impl Cpg {
             return true;
         };
         let cause = DisconnectCause::OverrunsGroup;
-        warn!(uid, sent, group = %group.name(), reader.node = %reader.node, reader.pid, %cause, "clients cut off");
+        warn!(uid, sent, group = %group.name(), reader.node = %reader.node, reader.pid, "a user's clients overrun a reader of their group");
         for client in clients {
             self.disconnect(client, out);
             out.disconnect(client, cause);

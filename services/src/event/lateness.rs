@@ -1,7 +1,7 @@
-//! Detects a slow machine: the daemon runs, but again and again later than it had to.
+//! Detects a slow machine: the daemon runs, but is repeatedly scheduled late.
 //!
-//! A single long delay is a pause, which is another event. Here are the many short ones that no timeout shows: a machine
-//! without enough CPU time, or a hypervisor that gives it too little.
+//! A single long delay is a pause, which is a different event. This module finds the many short delays that trigger no
+//! timeout: an overloaded machine, or a hypervisor that gives it too little CPU time.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use protocol::Instant;
 /// How late the node was in the last seconds.
 #[derive(Debug, Default)]
 pub(super) struct Lateness {
-    /// The beginning of the present period.
+    /// The start of the current period.
     since: Instant,
     late: Duration,
     /// The number of delays in it.
@@ -22,7 +22,7 @@ pub(super) struct Lateness {
 /// The length of a period.
 const PERIOD: Duration = Duration::from_secs(5);
 
-/// A machine is slow if it was late for this share of a period, in per cent, and that often.
+/// A machine is slow if it was late for this share of a period, in per cent, in at least this many delays.
 const SLOW_PERCENT: u128 = 10;
 const SLOW_DELAYS: u32 = 8;
 
@@ -73,7 +73,7 @@ mod tests {
         assert_eq!(reported(&mut lateness, 0, 5, 20), [], "as usual");
         assert_eq!(reported(&mut lateness, 60_000, 4_000, 30_000), [], "two pauses");
         assert_eq!(reported(&mut lateness, 120_000, 100, 200), [50]);
-        assert_eq!(reported(&mut lateness, 180_000, 150, 200), [], "it goes on");
+        assert_eq!(reported(&mut lateness, 180_000, 150, 200), [], "it continues");
         for minute in 4..14 {
             assert_eq!(reported(&mut lateness, minute * 60_000, 0, 100), []);
         }

@@ -1,8 +1,9 @@
-//! Makes events of what the executive sees, and gives each its place in the total order.
+//! Creates events from what the executive observes, and tracks their position in the total order.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem::{Discriminant, discriminant},
+    net::SocketAddr,
     time::Duration,
 };
 
@@ -12,12 +13,12 @@ use protocol::{
     ring::GatherCause,
 };
 
-use super::{EventPlace, NodeEvent, lateness::Lateness, words::refusal};
+use super::{EventPosition, NodeEvent, PeerLink, lateness::Lateness, words::refusal};
 
-/// What must be known to tell news from what goes on.
+/// The state needed to tell a change from a continuing condition.
 #[derive(Debug, Default)]
 pub(crate) struct Reporter {
-    place: EventPlace,
+    position: EventPosition,
     /// The members of the last ring.
     members: Vec<Member>,
     /// The connected links.
@@ -42,24 +43,24 @@ const REFUSAL_MAX: Duration = Duration::from_secs(30);
 const REJECTED_MAX: usize = 32;
 
 impl Reporter {
-    /// The place of an event that happens now.
-    pub(crate) const fn place(&self) -> EventPlace {
-        self.place
+    /// The position of an event that happens now.
+    pub(crate) const fn position(&self) -> EventPosition {
+        self.position
     }
 
     /// A message is being delivered.
     pub(crate) const fn count_message(&mut self) {
-        self.place.message += 1;
+        self.position.message += 1;
     }
 
-    /// A ring was installed. `cause`: why the last one was given up.
+    /// A ring was installed. `cause`: why the previous one ended.
     pub(crate) fn on_ring(
         &mut self,
         ring: RingId,
         members: &[Member],
         cause: Option<GatherCause>,
     ) -> NodeEvent {
-        self.place = EventPlace { ring: Some(ring), message: 0 };
+        self.position = EventPosition { ring: Some(ring), message: 0 };
         let before = std::mem::replace(&mut self.members, members.to_vec());
         let is_here = |node: NodeId| members.iter().any(|member| member.node == node);
         let lost = before.iter().map(|member| member.node).filter(|&node| !is_here(node)).collect();
@@ -72,20 +73,24 @@ impl Reporter {
         }
     }
 
-    /// The links have reported a change. `None`: it is none for people, or another event tells it.
+    /// The links have reported a change. `None`: it is of no interest to administrators, or another event covers it.
     pub(crate) fn on_link(&mut self, event: &LinkEvent, links: &Links) -> Option<NodeEvent> {
+        let to = |node: NodeId| links.links().filter(move |status| status.node == node);
         match *event {
-            LinkEvent::PeerUp(member) => Some(NodeEvent::PeerUp(member.node)),
+            LinkEvent::PeerUp(Member { node, .. }) => {
+                let address = to(node).find(|status| status.is_connected).map(|status| status.address);
+                Some(NodeEvent::PeerUp { node, address })
+            }
             LinkEvent::PeerDown { member, cause } => Some(NodeEvent::PeerDown { node: member.node, cause }),
             LinkEvent::Link { node, link, frame_bytes } => {
                 // The first link of a peer comes with the peer, and the last one goes with it.
-                let mut others = links.links().filter(|other| other.node == node && other.link != link);
-                let has_others = others.any(|other| other.is_connected);
+                let has_others = to(node).any(|other| other.link != link && other.is_connected);
+                let address = to(node).find(|status| status.link == link).map(|status| status.address);
+                let changed = PeerLink { node, link, address };
                 if frame_bytes.is_some() {
-                    (self.links.insert((node, link)) && has_others).then_some(NodeEvent::LinkUp(node, link))
+                    (self.links.insert((node, link)) && has_others).then_some(NodeEvent::LinkUp(changed))
                 } else {
-                    (self.links.remove(&(node, link)) && has_others)
-                        .then_some(NodeEvent::LinkDown(node, link))
+                    (self.links.remove(&(node, link)) && has_others).then_some(NodeEvent::LinkDown(changed))
                 }
             }
             LinkEvent::Losses { node, link, percent } => Some(match percent {
@@ -93,7 +98,13 @@ impl Reporter {
                 None => NodeEvent::LossesOver(node, link),
             }),
             LinkEvent::Judged { node, quality: Quality::Poor } => {
-                self.poor.insert(node).then_some(NodeEvent::PeerPoor(node))
+                let best = to(node).min_by_key(|status| {
+                    (!status.is_connected, status.lost_from_percent + status.lost_to_percent)
+                });
+                let (percent, rtt) = best.map_or_else(Default::default, |best| {
+                    ([best.lost_from_percent, best.lost_to_percent], best.srtt.unwrap_or_default())
+                });
+                self.poor.insert(node).then_some(NodeEvent::PeerPoor { node, percent, rtt })
             }
             LinkEvent::Judged { node, quality: Quality::Good } => {
                 self.poor.remove(&node).then_some(NodeEvent::PeerGood(node))
@@ -105,13 +116,15 @@ impl Reporter {
             LinkEvent::PathMtu { node, link, mtu, before } => {
                 Some(NodeEvent::PathMtu { node, link, mtu, before })
             }
-            LinkEvent::KeyAdopted => Some(NodeEvent::KeyChanged),
+            LinkEvent::KeyAdopted => {
+                Some(NodeEvent::KeyChanged { fingerprint: links.cluster_key(), is_adopted: true })
+            }
             LinkEvent::Copied => Some(NodeEvent::Copied),
             LinkEvent::Judged { .. } | LinkEvent::Path { .. } | LinkEvent::Refused { .. } => None,
         }
     }
 
-    /// Adds to an event of the services what only the links can tell.
+    /// Adds to an event of the services what only the links know.
     pub(crate) fn complete(event: NodeEvent, links: &Links) -> NodeEvent {
         let NodeEvent::SlowToken { rotation, limit, .. } = event else { return event };
         let answers =
@@ -124,6 +137,7 @@ impl Reporter {
     pub(crate) fn on_datagram_error(
         &mut self,
         now: Instant,
+        source: SocketAddr,
         sender: Option<NodeId>,
         cause: DatagramError,
     ) -> Option<NodeEvent> {
@@ -153,7 +167,7 @@ impl Reporter {
             return None;
         }
         self.rejected.insert(node, (now, kind));
-        Some(NodeEvent::Rejected { node, cause })
+        Some(NodeEvent::Rejected { node, source, cause })
     }
 
     /// Why packets of a node are refused at present.

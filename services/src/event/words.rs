@@ -1,4 +1,4 @@
-//! The words for causes: one for filters, and a clause for people.
+//! Descriptions of causes: a stable word for filters, and a clause for the log and the history.
 
 use protocol::{
     NodeId,
@@ -23,35 +23,34 @@ pub(super) fn list(nodes: &[NodeId]) -> String {
 
 pub(super) const fn stop(cause: StopCause) -> (&'static str, &'static str) {
     match cause {
-        StopCause::Asked => ("asked", "it was asked to"),
-        StopCause::Killed => ("killed", "a program has killed this node (corosync-cfgtool -k)"),
-        StopCause::Restarts => {
-            ("restart", "it starts again, as an administrator has requested (corosyncctl restart)")
-        }
-        StopCause::DuplicateNode => ("duplicate_node", "another live node uses the number of this node"),
-        StopCause::Copied => ("copied", "the memory of the machine was set back to a snapshot, or copied"),
+        StopCause::Asked => ("asked", "shutdown requested"),
+        StopCause::Killed => ("killed", "a client killed this node (corosync-cfgtool -k)"),
+        StopCause::Restarts => ("restart", "restart requested (corosyncctl restart)"),
+        StopCause::DuplicateNode => ("duplicate_node", "another live node uses this node id"),
+        StopCause::Copied => ("copied", "the machine must rejoin after a snapshot restore or cloning"),
         StopCause::PortTaken => {
-            ("port_taken", "another program has its address and port; `ss -ulnp` shows it")
+            ("port_taken", "its UDP port or IPC sockets are in use; `ss -ulxnp` shows the process")
         }
-        StopCause::Failed => ("failed", "it has failed; its log has the reason"),
+        StopCause::Failed => ("failed", "it failed; see the log for the reason"),
     }
 }
 
-pub(super) const fn obstacle(cause: SocketObstacle) -> (&'static str, &'static str) {
+pub(super) fn obstacle(cause: &SocketObstacle) -> (&'static str, String) {
     match cause {
-        SocketObstacle::PortTaken => {
-            ("port_taken", "another program has taken its UDP port; `ss -ulnp` shows it")
+        SocketObstacle::PortTaken { uid } => {
+            let user = uid.map(|uid| format!(" of user {uid}")).unwrap_or_default();
+            ("port_taken", format!("its UDP port is in use by another process{user} (see `ss -ulnp`)"))
         }
-        SocketObstacle::NoAddress => ("no_address", "no interface has its address"),
-        SocketObstacle::Refused => ("refused", "the system refuses it; its log has the reason"),
+        SocketObstacle::NoAddress => ("no_address", "no interface has its address".to_owned()),
+        SocketObstacle::Refused(error) => ("refused", format!("cannot bind: {error}")),
     }
 }
 
 pub(super) const fn device(cause: DeviceLoss) -> (&'static str, &'static str) {
     match cause {
-        DeviceLoss::Stopped => ("stopped", "corosync-qdevice was stopped here"),
-        DeviceLoss::Silent => ("silent", "corosync-qdevice does not answer here"),
-        DeviceLoss::NoVote => ("no_vote", "it votes for other nodes, or corosync-qdevice does not reach it"),
+        DeviceLoss::Stopped => ("stopped", "corosync-qdevice was stopped on this node"),
+        DeviceLoss::Silent => ("silent", "corosync-qdevice on this node is not responding"),
+        DeviceLoss::NoVote => ("no_vote", "it votes for other nodes, or corosync-qdevice cannot reach it"),
     }
 }
 
@@ -59,41 +58,46 @@ pub(super) const fn wait_end(cause: WaitEnd) -> (&'static str, &'static str) {
     match cause {
         WaitEnd::Returned => ("returned", "it is back"),
         WaitEnd::Revoked => ("revoked", "the announcement was revoked"),
-        WaitEnd::TimeOver => ("time_over", "the announced time is over"),
-        WaitEnd::Needed => ("needed", "votes have changed, and without it they have no majority"),
-        WaitEnd::RingEnded => ("ring_ended", "the ring has ended before"),
+        WaitEnd::TimeOver => ("time_over", "the announced time expired"),
+        WaitEnd::Needed => ("needed", "votes changed, and there is no majority without it"),
+        WaitEnd::RingEnded => ("ring_ended", "the ring broke first"),
     }
 }
 
 pub(super) const fn down(cause: DownCause) -> (&'static str, &'static str) {
     match cause {
-        DownCause::Silent => ("silent", "nothing is received from it"),
+        DownCause::Silent => ("silent", "no packets arrive from it"),
         DownCause::OneWay => ("one_way", "packets pass in one direction only"),
-        DownCause::Unreachable => ("unreachable", "its machine reports that corosync does not run"),
-        DownCause::Crashed => ("crashed", "its daemon has crashed or was killed"),
-        DownCause::BaseSizeLost => ("base_size_lost", "only small packets pass; check the MTU on the path"),
-        DownCause::Replaced => ("restarted", "it has restarted"),
-        DownCause::Reconfigured => ("reconfigured", "the configuration has changed"),
+        DownCause::Unreachable => ("unreachable", "its machine reports that corosync is not running"),
+        DownCause::Crashed => ("crashed", "its daemon crashed or was killed"),
+        DownCause::BaseSizeLost => (
+            "base_size_lost",
+            "only small packets pass; check the MTU of all interfaces and firewalls on the path",
+        ),
+        DownCause::Replaced => ("restarted", "it restarted"),
+        DownCause::Reconfigured => ("reconfigured", "the configuration changed"),
     }
 }
 
 pub(super) fn gather(cause: GatherCause) -> (&'static str, String) {
     match cause {
-        GatherCause::Started => ("started", "this node has started".to_owned()),
+        GatherCause::Started => ("started", "this node started".to_owned()),
         GatherCause::TokenLost => ("token_lost", "the token was lost".to_owned()),
-        GatherCause::Join(node) => ("join", format!("node {node} has proposed another ring")),
-        GatherCause::Refused(node) => ("refused", format!("node {node} has given up the proposed ring")),
-        GatherCause::MergeDetected(node) => ("merge", format!("the ring of node {node} was found")),
-        GatherCause::Left(node) => ("left", format!("node {node} has left")),
-        GatherCause::Unreachable(node) => ("unreachable", format!("node {node} is not reached any more")),
-        GatherCause::Restarted(node) => ("restarted", format!("node {node} has restarted")),
+        GatherCause::Join(node) => ("join", format!("node {node} proposed another ring")),
+        GatherCause::Refused(node) => ("refused", format!("node {node} abandoned the proposed ring")),
+        GatherCause::MergeDetected(node) => ("merge", format!("merging with the ring of node {node}")),
+        GatherCause::Left(node) => ("left", format!("node {node} left")),
+        GatherCause::Unreachable(node) => ("unreachable", format!("node {node} is unreachable")),
+        GatherCause::Restarted(node) => ("restarted", format!("node {node} restarted")),
         GatherCause::CommitTokenLost => ("commit_token_lost", "the commit token was lost".to_owned()),
         GatherCause::RecoveryTokenLost => {
             ("recovery_token_lost", "the token was lost during recovery".to_owned())
         }
-        GatherCause::Paused => ("paused", "this node did not run for too long".to_owned()),
-        GatherCause::RecoveryStalled => ("recovery_stalled", "missing messages did not come".to_owned()),
-        GatherCause::Asked => ("asked", "a program has requested it".to_owned()),
+        GatherCause::Paused => ("paused", "this node was paused for too long".to_owned()),
+        GatherCause::RecoveryStalled => {
+            ("recovery_stalled", "recovery of missing messages stalled".to_owned())
+        }
+        GatherCause::Asked => ("asked", "a client requested it".to_owned()),
         GatherCause::PoorLink(node) => ("poor_link", format!("the link to node {node} is poor")),
     }
 }
@@ -113,25 +117,27 @@ pub(super) const fn verdict(reason: Reason) -> &'static str {
 
 pub(super) const fn refusal(cause: &DatagramError) -> (&'static str, &'static str) {
     match cause {
-        DatagramError::Header(_) => ("other_version", "they have another format; compare the versions"),
+        DatagramError::Header(_) => ("other_version", "unknown packet format; compare the corosync versions"),
         DatagramError::OtherVersion { .. } => {
-            ("other_version", "its release and that of this node have no version of the protocol in common")
+            ("other_version", "the two releases have no protocol version in common")
         }
-        DatagramError::OtherCluster { .. } => ("other_cluster", "the node has another totem.cluster_name"),
-        DatagramError::OtherSuite { .. } => ("other_cipher", "the node has another totem.crypto_cipher"),
+        DatagramError::OtherCluster { .. } => {
+            ("other_cluster", "the node has a different totem.cluster_name")
+        }
+        DatagramError::OtherSuite { .. } => ("other_cipher", "the node has a different totem.crypto_cipher"),
         DatagramError::OtherKey { .. } => {
-            ("other_key", "the node has another cluster key; copy the key file of the cluster to it")
+            ("other_key", "the node has a different cluster key; copy the cluster's key file to it")
         }
         DatagramError::FormerKey { .. } => {
-            ("former_key", "the node has the former cluster key; copy the key file of the cluster to it")
+            ("former_key", "the node still has the previous cluster key; copy the cluster's key file to it")
         }
         DatagramError::UnlistedSource { .. } => {
             ("other_address", "they come from an address that is not in the node list")
         }
         DatagramError::UnknownSender { .. } => (
             "not_listed",
-            "it is not in the node list; if it was removed, stop corosync there, and run `corosyncctl key rotate` here",
+            "it is not in the node list; if it was removed, stop corosync there and run `corosyncctl key rotate` here",
         ),
-        _ => ("other", "they are not valid"),
+        _ => ("other", "they are invalid"),
     }
 }

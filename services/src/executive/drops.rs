@@ -17,10 +17,10 @@ impl Executive {
         let Some(suppressed) = self.datagram_errors.admit(now, discriminant(&error)) else { return };
         let mut nodes = self.addresses.iter();
         let sender = nodes.find(|(_, known)| known.on(source.link) == Some(source.address));
-        let event = self.reporter.on_datagram_error(now, sender.map(|(&node, _)| node), error);
-        let is_known = event.is_none();
+        let event =
+            self.reporter.on_datagram_error(now, source.address, sender.map(|(&node, _)| node), error);
         if let Some(event) = event {
-            self.report(event);
+            return self.report(event);
         }
         let source = source.address;
         match error {
@@ -31,7 +31,7 @@ impl Executive {
                 debug!(%source, cause = %error, suppressed, "datagram dropped");
             }
             // A node of another release tries again for ever, and one of the next release may send what is new.
-            DatagramError::OtherVersion { .. } if is_known => {}
+            DatagramError::OtherVersion { .. } => {}
             DatagramError::LinkFrame { cause: LinkFrameError::Kind { .. }, .. } => {
                 debug!(%source, cause = %error, suppressed, "datagram dropped");
             }

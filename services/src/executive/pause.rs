@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use protocol::Instant;
-use tracing::warn;
 
 use super::Executive;
 use crate::event::{DELAY_MIN, NodeEvent, WaitEnd};
@@ -36,10 +35,6 @@ impl Executive {
         self.stats.pauses = self.stats.pauses.wrapping_add(1);
         if self.awaited.is_none_or(|(announced, _)| announced.member.node != self.node) {
             self.stats.last_pause = Some((now, late));
-        }
-        if let Some(suppressed) = self.pauses.admit(now, ()) {
-            let late_ms = u64::try_from(late.as_millis()).unwrap_or(u64::MAX);
-            warn!(late_ms, suppressed, "process was not scheduled");
         }
         self.report(NodeEvent::Paused { late });
         self.services.on_miss(now, late);

@@ -5,7 +5,6 @@ use protocol::{
     Instant,
     ring::{Class, Ring},
 };
-use tracing::warn;
 
 use super::{Executive, leave::Leaving};
 use crate::{
@@ -47,7 +46,6 @@ impl Executive {
                 Class::Control | Class::Client => self.backpressure.submit(message, &mut queue),
             };
             if let Err(Overflow { client, cause }) = result {
-                warn!(client = client.0, %cause, "client cut off");
                 self.services.handle_client(now, client, ClientChange::Gone, &mut self.out);
                 self.out.disconnect(client, cause);
             }

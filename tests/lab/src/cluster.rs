@@ -16,7 +16,6 @@ use std::{
 };
 
 use rustix::process::Signal;
-use services::event::EventKind;
 
 use crate::{
     Client, ClientOptions, Ended, EvsClient, Flavour, HANG, Host, Namespace, Network, Process, Spec, Watch,
@@ -90,8 +89,8 @@ impl Cluster {
     #[must_use]
     pub fn longest_pause(&self) -> Duration {
         let pause = |line: &str| {
-            let (_, fields) = line.split_once(EventKind::PAUSED.line)?;
-            fields.strip_prefix(" late_ms=")?.split(' ').next()?.parse::<u64>().ok()
+            let (_, rest) = line.split_once("was not scheduled for ")?;
+            rest.split(' ').next()?.parse::<u64>().ok()
         };
         let longest = |node: &Node| node.log().lines().filter_map(pause).max();
         Duration::from_millis(self.nodes.iter().filter_map(longest).max().unwrap_or_default())

@@ -44,7 +44,9 @@ fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_
     net.run_for(Duration::from_secs(20));
     let gained = net.reported(3, |event| matches!(event, NodeEvent::QuorumGained(_)));
     assert_eq!(gained, [NodeEvent::QuorumGained(votes::Reason::Majority)]);
-    assert!(net.reported(1, |event| matches!(event, NodeEvent::PeerUp(node) if *node == id(3))).len() == 1);
+    assert!(
+        net.reported(1, |event| matches!(event, NodeEvent::PeerUp { node, .. } if *node == id(3))).len() == 1
+    );
 }
 
 #[test]
@@ -100,7 +102,7 @@ fn the_packets_of_a_node_with_another_key_are_reported_with_its_number() {
     net.nodes.insert(2, Node::new(executive));
     net.run_for(Duration::from_secs(30));
     let refused = net.reported(1, |event| matches!(event, NodeEvent::Rejected { .. }));
-    let [NodeEvent::Rejected { node, cause: DatagramError::OtherCluster { .. } }] = refused[..] else {
+    let [NodeEvent::Rejected { node, cause: DatagramError::OtherCluster { .. }, .. }] = refused[..] else {
         panic!("{refused:?}")
     };
     assert_eq!(node, id(2));

@@ -86,7 +86,7 @@ fn a_device_that_is_gone_takes_its_vote_along() {
     qnetd.kill();
     wait_votes(&mut watches, 2);
     if cluster.spec().flavour == Flavour::Ours {
-        wait_told(&cluster, &["the quorum device does not vote for this node any more"]);
+        wait_told(&cluster, &["the quorum device no longer votes for this node"]);
         wait_metric(&cluster, 1, "corosync_quorum_device_votes 0");
     }
     // Two of three votes are enough, one is not.

@@ -282,7 +282,7 @@ fn strangers(trial: &mut Trial) {
     // A node reports that once in ten minutes. On a busy machine, some may have done so already.
     let is_new = |number: &NodeNumber| value(&trial.cluster, *number, SLOW).as_deref() == Some("0");
     let number = [3, 2, 1].into_iter().find(is_new).unwrap_or(3);
-    let words = format!("ode {number} (node{number}): corosync was late for");
+    let words = format!("ode {number} (node{number}): corosync was delayed for");
     let slow = Fault {
         name: "a machine is slow",
         words: &[&words],
@@ -292,7 +292,7 @@ fn strangers(trial: &mut Trial) {
 
     let key = Fault {
         name: "a node has another key",
-        words: &["packets of node 4 (node4) are refused", "another cluster key"],
+        words: &["ackets from node 4 (node4) are rejected", "a different cluster key"],
         sample: (1, "corosync_dropped_packets_total{reason=\"other_key\"}"),
     };
     let right = fs::read(trial.cluster.node(4).directory().join("authkey")).expect("read a key");
@@ -305,7 +305,7 @@ fn strangers(trial: &mut Trial) {
 
     let port = Fault {
         name: "another program has the UDP port",
-        words: &["ode 4 (node4)", "no socket on link 1", "another program has taken its UDP port"],
+        words: &["ode 4 (node4)", "no socket on link 1", "its UDP port is in use"],
         sample: (4, "corosync_socket_open{link=\"1\"}"),
     };
     let taken = trial.cluster.network().node(4).enter(|| {
@@ -320,7 +320,7 @@ fn strangers(trial: &mut Trial) {
 
     let removed = Fault {
         name: "a removed node runs again",
-        words: &["packets of node 4 are refused", "it is not in the node list"],
+        words: &["ackets from node 4 are rejected", "it is not in the node list"],
         sample: (1, "corosync_dropped_packets_total{reason=\"unknown_sender\"}"),
     };
     trial.play(&removed, |cluster| {
@@ -340,7 +340,7 @@ fn strangers(trial: &mut Trial) {
 
     let number = Fault {
         name: "another machine has the number",
-        words: &["nother machine, 10.77.", "uses the number of node 2 (node2)"],
+        words: &["nother machine, 10.77.", "claims to be node 2 (node2)"],
         sample: (1, "corosync_events_total{kind=\"duplicate_node\"}"),
     };
     trial.play(&number, |cluster| {

@@ -13,10 +13,11 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 /// What a busy machine can add to the history at any moment.
-const BUSY: [&str; 5] = [
-    "corosync was late for",
+const BUSY: [&str; 6] = [
+    "corosync was delayed for",
+    "was not scheduled for",
     "did not run for",
-    "the token takes",
+    "oken rotation takes",
     "is slow, and so is the token",
     "is so bad that the ring avoids it",
 ];
@@ -94,7 +95,7 @@ fn quorum_that_is_lost_is_one_warning_with_its_reason_on_each_node() {
     cluster.network().cut(&[1], &[2, 3]);
     cluster.network().cut(&[2], &[3]);
     for number in 1..=3 {
-        cluster.node(number).wait_log("quorum is lost: ");
+        cluster.node(number).wait_log("quorum lost: ");
         wait_metric(&cluster, number, "corosync_quorate 0");
     }
     // The log is complete only after the daemon has ended.
@@ -102,7 +103,7 @@ fn quorum_that_is_lost_is_one_warning_with_its_reason_on_each_node() {
         cluster.node_mut(number).terminate();
         cluster.node_mut(number).wait_end();
         let log = cluster.node(number).log();
-        let lines: Vec<_> = log.lines().filter(|line| line.contains("quorum is lost: ")).collect();
+        let lines: Vec<_> = log.lines().filter(|line| line.contains("quorum lost: ")).collect();
         assert_eq!(lines.len(), 1, "{lines:#?}");
         assert!(lines[0].contains(" WARN "), "{}", lines[0]);
     }

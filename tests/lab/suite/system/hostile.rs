@@ -187,7 +187,7 @@ fn a_second_node_with_the_same_id_is_refused_and_the_ring_stays() {
     }
     let newcomer = cluster.node(3).log();
     assert!(newcomer.contains("another live node uses this node id"), "{newcomer}");
-    let refused = |number| cluster.node(number).log().contains("duplicate node id refused");
+    let refused = |number| cluster.node(number).log().contains("duplicate node id: another machine");
     assert!(eventually(HANG, || (refused(1) || refused(2)).then_some(())).is_some(), "a node refuses it");
 }
 

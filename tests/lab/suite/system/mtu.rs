@@ -91,8 +91,11 @@ fn wait_mtu(cluster: &Cluster, number: NodeNumber, peer: NodeNumber, mtu: u32) {
 fn logged_mtu(log: &str, peer: NodeNumber) -> Option<u32> {
     let about = format!("node={peer} ");
     let line = log.lines().rfind(|line| line.contains("path MTU") && line.contains(&about))?;
-    let (_, value) = line.split_once(" mtu=")?;
-    value.split_whitespace().next()?.parse().ok()
+    let value = match line.split_once(" bytes") {
+        Some((changed, _)) => changed.rsplit(' ').next()?,
+        None => line.split_once(" mtu=")?.1.split_whitespace().next()?,
+    };
+    value.parse().ok()
 }
 
 fn place(number: NodeNumber) -> usize {
