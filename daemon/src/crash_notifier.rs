@@ -13,7 +13,7 @@
 use std::{
     env,
     io::{self, Write as _},
-    net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    net::{Ipv4Addr, Ipv6Addr, SocketAddr},
     os::{
         fd::{AsFd, OwnedFd},
         unix::process::CommandExt,
@@ -202,7 +202,8 @@ fn deliver(to: &[SocketAddr], datagram: &[u8]) {
         return;
     }
     // Not the daemon's port: the next daemon needs it.
-    let (v4, v6) = (UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)), UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)));
+    let v4 = crate::net::bind_udp((Ipv4Addr::UNSPECIFIED, 0).into());
+    let v6 = crate::net::bind_udp((Ipv6Addr::UNSPECIFIED, 0).into());
     for wait in COPIES {
         thread::sleep(wait);
         for address in to {
@@ -222,7 +223,8 @@ mod tests {
 
     #[test]
     fn the_last_notice_reaches_all_when_the_socket_closes() {
-        let peers = [0; 2].map(|_| UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there"));
+        let peers =
+            [0; 2].map(|_| std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there"));
         let to: Vec<LinkAddress> =
             peers.iter().map(|peer| peer.local_addr().expect("bound").into()).collect();
         let (ours, theirs) =

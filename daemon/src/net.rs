@@ -7,6 +7,7 @@
 mod endpoint;
 mod errors;
 mod filter;
+mod open;
 mod receive;
 mod send;
 
@@ -19,10 +20,12 @@ use std::{
 use protocol::links::LinkAddress;
 use quinn_udp::{UdpSockRef, UdpSocketState};
 use rustix::{event::PollFlags, net::sockopt};
+use socket2::SockRef;
 use tracing::{debug, warn};
 
 pub(crate) use self::endpoint::Endpoint;
 pub(crate) use self::errors::Reason;
+pub(crate) use self::open::{bind_udp, bind_udp_for, connect_tcp, listen_tcp};
 pub(crate) use self::receive::{Pending, Receiver};
 use self::{errors::Report, send::SendLog};
 
@@ -63,7 +66,7 @@ impl Socket {
     /// `AddrNotAvailable` if no interface has the address (yet), `AddrInUse`, or another error of the kernel.
     pub(crate) fn bind(to: LinkAddress) -> io::Result<Self> {
         let LinkAddress { link, address } = to;
-        let io = UdpSocket::bind(address)?;
+        let io = bind_udp(address)?;
         let state = UdpSocketState::new(UdpSockRef::from(&io))?;
         enlarge_buffers(&io);
         debug!(%link, %address, segments = state.max_gso_segments(), coalesced = state.gro_segments(), "socket is bound");
@@ -85,10 +88,10 @@ impl Socket {
     /// refusal of the kernel is only logged: the cluster works without it.
     pub(crate) fn mark(&self, dscp: u8) {
         // The field has two more bits, for congestion notification.
-        let class = dscp << 2;
-        let set = match self.io.local_addr() {
-            Ok(SocketAddr::V6(_)) => sockopt::set_ipv6_tclass(&self.io, class.into()),
-            _ => sockopt::set_ip_tos(&self.io, class),
+        let (class, socket) = (u32::from(dscp << 2), SockRef::from(&self.io));
+        let set = match self.bound.address {
+            SocketAddr::V4(_) => socket.set_tos_v4(class),
+            SocketAddr::V6(_) => socket.set_tclass_v6(class),
         };
         if let Err(error) = set {
             warn!(dscp, %error, "cannot set totem.ip_dscp: packets have no priority in the network");
@@ -120,13 +123,15 @@ impl Socket {
 /// Requests large socket buffers and logs the sizes that the kernel granted. With CAP_NET_ADMIN they may exceed the
 /// system's limit.
 fn enlarge_buffers(io: &UdpSocket) {
+    let socket = SockRef::from(io);
+    // socket2 has no SO_RCVBUFFORCE and SO_SNDBUFFORCE.
     let _ = sockopt::set_socket_recv_buffer_size_force(io, BUFFER_BYTES)
-        .or_else(|_| sockopt::set_socket_recv_buffer_size(io, BUFFER_BYTES));
+        .or_else(|_| socket.set_recv_buffer_size(BUFFER_BYTES));
     let _ = sockopt::set_socket_send_buffer_size_force(io, BUFFER_BYTES)
-        .or_else(|_| sockopt::set_socket_send_buffer_size(io, BUFFER_BYTES));
+        .or_else(|_| socket.set_send_buffer_size(BUFFER_BYTES));
     // The kernel doubles the requested size to account for its own overhead, and reports the doubled value.
-    let receive = sockopt::socket_recv_buffer_size(io).unwrap_or(0) / 2;
-    let send = sockopt::socket_send_buffer_size(io).unwrap_or(0) / 2;
+    let receive = socket.recv_buffer_size().unwrap_or(0) / 2;
+    let send = socket.send_buffer_size().unwrap_or(0) / 2;
     debug!(receive, send, "socket buffer sizes in bytes");
     if receive < BUFFER_BYTES_WANTED || send < BUFFER_BYTES_WANTED {
         warn!(
@@ -169,7 +174,7 @@ mod mark_tests {
         let mut sender = [Socket::bind(any.into()).expect("loopback is there")];
         let peer = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).expect("loopback is there");
         peer.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket option");
-        sockopt::set_ip_recvtos(&peer, true).expect("a socket option");
+        SockRef::from(&peer).set_recv_tos_v4(true).expect("a socket option");
         let to = Recipients::One(peer.local_addr().expect("bound").into());
         let run = [0, 2, 4].map(|start| Transmit { to, start, len: 2, probe: false });
         for (dscp, expected) in [(46, 46 << 2), (0, 0)] {

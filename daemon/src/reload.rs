@@ -2,7 +2,6 @@
 
 use std::{
     io,
-    net::UdpSocket,
     path::{Path, PathBuf},
     sync::Arc,
     task::{Context, Poll, ready},
@@ -379,7 +378,7 @@ fn unavailable(running: &Config, new: &Config) -> impl Iterator<Item = String> {
         if present().any(|known| known == address) {
             return None;
         }
-        let error = UdpSocket::bind(address).err()?;
+        let error = crate::net::bind_udp(address).err()?;
         let why = match error.kind() {
             // This node closes its present sockets when it moves.
             io::ErrorKind::AddrInUse if present().any(|own| own.port() == address.port()) => return None,

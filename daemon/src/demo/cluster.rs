@@ -3,7 +3,7 @@
 use std::{
     fs,
     io::{self, Write},
-    net::{Ipv4Addr, SocketAddr, UdpSocket},
+    net::{Ipv4Addr, SocketAddr},
     os::unix::{
         fs::{DirBuilderExt, OpenOptionsExt},
         process::CommandExt,
@@ -214,8 +214,8 @@ fn address(node: u32) -> Ipv4Addr {
 fn free_port(nodes: &[u32]) -> io::Result<u16> {
     let mut last = io::ErrorKind::AddrInUse.into();
     for _ in 0..100 {
-        let port = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
-        let bind = |&node: &u32| UdpSocket::bind(SocketAddr::from((address(node), port)));
+        let port = crate::net::bind_udp((Ipv4Addr::LOCALHOST, 0).into())?.local_addr()?.port();
+        let bind = |&node: &u32| crate::net::bind_udp(SocketAddr::from((address(node), port)));
         match nodes.iter().map(bind).collect::<io::Result<Vec<_>>>() {
             Ok(_) => return Ok(port),
             Err(error) => last = error,

@@ -190,11 +190,7 @@ impl Host {
         let config = config::load(&self.file).map_err(|problems| problems.to_string())?;
         let mut faults = Vec::new();
         for (_, address) in config.cluster.local.bound.iter() {
-            let listener = TcpListener::bind(address).and_then(|listener| {
-                listener.set_nonblocking(true)?;
-                Ok(listener)
-            });
-            match listener {
+            match crate::net::listen_tcp(address) {
                 Ok(listener) => self.listeners.push(listener),
                 Err(error) => faults.push(format!("TCP address {address}: {error}")),
             }

@@ -2,7 +2,7 @@
 
 use std::{
     fs, io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket},
+    net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
     thread,
@@ -22,6 +22,7 @@ use super::{Addresses, OtherVersion, Welcome, channel::Channel, decode_answer, e
 use crate::{
     check,
     cli::{CONFIG_DIR, Exit, tell},
+    net,
 };
 
 /// Time for a connection to one address of the cluster.
@@ -135,7 +136,7 @@ fn ask(line: &InvitationLine) -> Result<Welcome, Failed> {
     let own = own_addresses(&line.addresses);
     let mut faults = String::new();
     for (_, address) in &line.addresses {
-        let stream = match TcpStream::connect_timeout(address, CONNECT_MAX) {
+        let stream = match net::connect_tcp(*address, CONNECT_MAX) {
             Ok(stream) => stream,
             Err(error) => {
                 faults += &format!("\n  {address}: {error}");
@@ -159,10 +160,8 @@ fn ask(line: &InvitationLine) -> Result<Welcome, Failed> {
 fn own_addresses(cluster: &[(u8, SocketAddr)]) -> Addresses {
     let mut own = Addresses::new();
     for (link, address) in cluster {
-        let any: IpAddr =
-            if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         // This sends nothing, but makes the system choose.
-        let chosen = UdpSocket::bind((any, 0)).and_then(|socket| {
+        let chosen = net::bind_udp_for(*address).and_then(|socket| {
             socket.connect(address)?;
             socket.local_addr()
         });

@@ -12,7 +12,7 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     io::{self, Write},
-    net::{SocketAddr, TcpListener as StdTcpListener},
+    net::SocketAddr,
     os::{
         fd::{AsFd, BorrowedFd},
         linux::net::SocketAddrExt,
@@ -131,10 +131,7 @@ impl Responder {
         let (listener, responder) = (bind(shown, bind_local, UnixListener::from_std), self.clone());
         spawn("observe", async move { responder.serve_local(listener.await).await });
         let Some(address) = address else { return };
-        let bind_network = move || {
-            let listener = StdTcpListener::bind(address)?;
-            listener.set_nonblocking(true).map(|()| listener)
-        };
+        let bind_network = move || crate::net::listen_tcp(address);
         let listener = bind(address.to_string(), bind_network, TcpListener::from_std);
         spawn("metrics", async move { self.serve_network(listener.await).await });
     }
@@ -599,7 +596,7 @@ mod tests {
     async fn a_descriptor_that_a_program_sends_along_keeps_no_other_waiting() {
         const LINGER: Duration = Duration::from_secs(20);
         // Its last bytes find no room. So the kernel closes it after this time, and the thread that closes it waits.
-        let listener = StdTcpListener::bind("127.0.0.1:0").expect("bound");
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
         let lingering =
             net::TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
         lingering.set_nonblocking(true).expect("a mode");
