@@ -12,6 +12,8 @@
 
 use std::net::{IpAddr, SocketAddr};
 
+use crc::{CRC_16_IBM_3740, Crc};
+use data_encoding::{Encoding, Specification, Translate};
 use zeroize::Zeroizing;
 
 /// The content of the line.
@@ -43,7 +45,6 @@ pub enum InvitationError {
 }
 
 const FORMAT: u8 = 1;
-const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
 impl InvitationLine {
     /// The text to type.
@@ -59,18 +60,7 @@ impl InvitationLine {
         }
         let check = check(&bytes);
         bytes.extend(check);
-        let (mut text, mut bits, mut count) = (String::new(), 0_u32, 0);
-        for byte in bytes.iter() {
-            (bits, count) = (bits << 8 | u32::from(*byte), count + 8);
-            while count >= 5 {
-                count -= 5;
-                text.push(letter(bits >> count));
-            }
-        }
-        if count > 0 {
-            text.push(letter(bits << (5 - count)));
-        }
-        text
+        base32().encode(&bytes)
     }
 
     /// Reads what [`to_text`](Self::to_text) has made. Upper-case letters are accepted, too.
@@ -83,16 +73,9 @@ impl InvitationLine {
         if text.len() > TEXT_BYTES_MAX {
             return Err(damaged);
         }
-        let mut bytes = Zeroizing::new(Vec::new());
-        let (mut bits, mut count) = (0_u32, 0);
-        for given in text.trim().bytes().map(|letter| letter.to_ascii_lowercase()) {
-            let value = LETTERS.iter().position(|letter| *letter == given).ok_or(damaged)?;
-            (bits, count) = (bits << 5 | u32::try_from(value).unwrap_or_default(), count + 5);
-            if count >= 8 {
-                count -= 8;
-                bytes.push((bits >> count).to_le_bytes()[0]);
-            }
-        }
+        let (base32, text) = (base32(), text.trim().as_bytes());
+        let mut bytes = Zeroizing::new(vec![0; base32.decode_len(text.len()).map_err(|_| damaged)?]);
+        base32.decode_mut(text, &mut bytes).map_err(|_| damaged)?;
         let (content, sum) = bytes.split_last_chunk::<2>().ok_or(damaged)?;
         if check(content) != *sum {
             return Err(damaged);
@@ -122,20 +105,19 @@ fn addresses(mut bytes: &[u8]) -> Option<Vec<(u8, SocketAddr)>> {
     bytes.is_empty().then_some(addresses)
 }
 
-fn letter(bits: u32) -> char {
-    char::from(LETTERS[(bits & 31) as usize])
+/// Base32 without padding, and without the look-alikes l, o, 0 and 1. Decoding also accepts upper case.
+fn base32() -> Encoding {
+    const SYMBOLS: &str = "abcdefghijkmnpqrstuvwxyz23456789";
+    let letters = SYMBOLS.trim_end_matches(|symbol: char| symbol.is_ascii_digit());
+    let mut specification = Specification::new();
+    specification.symbols.push_str(SYMBOLS);
+    specification.translate = Translate { from: letters.to_ascii_uppercase(), to: letters.to_owned() };
+    specification.encoding().expect("the alphabet has 32 distinct symbols")
 }
 
-/// CRC-16 with the polynomial of CCITT.
+/// The CRC-16 that is also known as CCITT-FALSE.
 fn check(bytes: &[u8]) -> [u8; 2] {
-    let mut sum = 0xffff_u16;
-    for byte in bytes {
-        sum ^= u16::from(*byte) << 8;
-        for _ in 0..8 {
-            sum = if sum & 0x8000 == 0 { sum << 1 } else { sum << 1 ^ 0x1021 };
-        }
-    }
-    sum.to_be_bytes()
+    Crc::<u16>::new(&CRC_16_IBM_3740).checksum(bytes).to_be_bytes()
 }
 
 #[cfg(test)]
@@ -153,6 +135,7 @@ mod tests {
     #[test]
     fn a_line_comes_back_whole_and_does_not_print_its_secret() {
         let text = line().to_text();
+        assert_eq!(text, "afpfwyu4mjpfwyu4mjpfwyu4mjpaabgaaabacfi7aedcaaipzaaaaaaaaaaaaaaaaaaacfi8fv9s");
         assert!(text.bytes().all(|letter| letter.is_ascii_lowercase() || letter.is_ascii_digit()), "{text}");
         assert_eq!(InvitationLine::from_text(&text), Ok(line()));
         assert_eq!(InvitationLine::from_text(&format!(" {}\n", text.to_uppercase())), Ok(line()));
@@ -168,8 +151,7 @@ mod tests {
             let other = if text[place..].starts_with('a') { "b" } else { "a" };
             wrong.replace_range(place..place + 1, other);
             let read = InvitationLine::from_text(&wrong);
-            // The last letter has bits without a meaning.
-            assert!(read.is_err() || place + 1 == text.len(), "{place}: {read:?}");
+            assert!(read.is_err(), "{place}: {read:?}");
             assert_eq!(InvitationLine::from_text(&text[..place]), Err(InvitationError::Damaged), "{place}");
         }
         for text in ["", "a", "l0", &"a".repeat(10_000)] {

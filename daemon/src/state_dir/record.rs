@@ -78,16 +78,10 @@ pub(super) fn checked<'a>(bytes: &'a [u8], magic: &str, version: u32) -> Result<
     if is_whole { Ok(text) } else { Err(RecordError::Damaged) }
 }
 
-/// CRC-32 (ISO 3309). Calculated bit by bit: records are written rarely, so speed does not matter.
+/// The CRC-32 of zlib and Ethernet.
 pub(super) fn crc32(bytes: &[u8]) -> u32 {
-    !bytes.iter().fold(u32::MAX, |crc, &byte| {
-        (0..8).fold(
-            crc ^ u32::from(byte),
-            |crc, _| {
-                if crc & 1 == 1 { (crc >> 1) ^ 0xedb8_8320 } else { crc >> 1 }
-            },
-        )
-    })
+    const CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC);
+    CRC.checksum(bytes)
 }
 
 #[cfg(test)]
