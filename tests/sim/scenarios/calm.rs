@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use sim::{
+    effort::is_deep,
     network::Quality,
     seed,
     world::{
         Cluster, Options,
-        matrix::{Case, Matrix, is_deep},
+        matrix::{Case, Matrix},
     },
 };
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::is_deep,
     seed,
     world::{
         Cluster, Options, Seed,
-        matrix::{Case, Matrix, is_deep},
+        matrix::{Case, Matrix},
     },
 };
 

@@ -13,13 +13,14 @@ use protocol::{
     ring::Guarantee,
 };
 use sim::{
+    effort::is_deep,
     network::Quality,
     node::address_on,
     seed,
     workload::{Sizes, Workload},
     world::{
         Cluster, Options, RingsTold, Seed,
-        matrix::{Case, Matrix, is_deep},
+        matrix::{Case, Matrix},
     },
 };
 

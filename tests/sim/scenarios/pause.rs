@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::short_or,
     history::{Content, What},
     schedule::{Action, Timed},
     seed,
@@ -240,7 +241,7 @@ fn what_is_sent_during_a_pause_reaches_all_nodes_after_the_return() {
 #[test]
 fn a_pause_beyond_the_token_timeout_costs_two_changes_at_most() {
     Matrix::new(seed!()).losses([0, 10, 100]).play(|case| {
-        for percent in [110, 500, 10_000] {
+        for percent in [110, 500, short_or(2_000, 10_000)] {
             for victim in [0, case.nodes - 1] {
                 let (others, own) = rings_of_pause(case, victim, percent);
                 assert!(

@@ -7,6 +7,7 @@ pub mod availability;
 pub mod case;
 pub mod client;
 pub mod disk;
+pub mod effort;
 pub mod history;
 pub mod invariants;
 pub mod liveness;

@@ -23,6 +23,7 @@ use protocol::{
 };
 
 use crate::{
+    effort,
     network::{Arrival, Network, Quality},
     node::{Identity, address},
     rng::Rng,
@@ -131,19 +132,20 @@ impl Case {
 
     /// Whether a ring must survive this loss without a change.
     pub fn is_calm(&self) -> bool {
-        self.loss <= 100
+        self.loss <= effort::TOLERATED_LOSS
     }
 }
 
-/// Cases for these numbers of nodes without loss, each with the plain and with the accelerated ring.
+/// Cases for these numbers of nodes without loss, each with the plain and with the accelerated ring. Without `FULL=1`,
+/// only two of the sizes are used.
 pub fn cases(nodes: impl IntoIterator<Item = u32>) -> impl Iterator<Item = Case> {
-    nodes
+    effort::sizes(&Vec::from_iter(nodes))
         .into_iter()
         .flat_map(|nodes| [false, true].map(|accelerated| Case { accelerated, ..Case::of(nodes) }))
 }
 
 /// Runs a scenario on rings of 2, 3, 5, 8 and 17 nodes with 0, 1, 10 and 30 % of loss, with one or two seeds each, with
-/// the plain and with the accelerated ring.
+/// the plain and with the accelerated ring. Without `FULL=1`: two sizes, two loss rates and one seed.
 pub fn matrix(run: impl Fn(Case)) {
     matrix_from(2, run);
 }
@@ -151,8 +153,8 @@ pub fn matrix(run: impl Fn(Case)) {
 /// Like [`matrix`], for scenarios that need at least `nodes_min` nodes.
 pub fn matrix_from(nodes_min: u32, run: impl Fn(Case)) {
     for case in cases([2, 3, 5, 8, 17].into_iter().filter(|&nodes| nodes >= nodes_min)) {
-        for loss in [0, 10, 100, 300] {
-            for seed in 1..=if loss == 0 { 1 } else { 2 } {
+        for loss in effort::losses(&[0, 10, 100, 300]) {
+            for seed in 1..=if loss == 0 { 1 } else { effort::short_or(1, 2) } {
                 run(case.clone().loss(loss).seed(seed));
             }
         }

@@ -6,9 +6,9 @@ use std::{
 };
 
 use super::{Cluster, Options, Seed, Timing};
-use crate::network::Quality;
+use crate::{effort, network::Quality};
 
-/// The combinations with which a scenario runs.
+/// The combinations with which a scenario runs. Without `FULL=1`, only two sizes and two loss rates are used.
 #[derive(Clone, Debug)]
 pub struct Matrix {
     seed: Seed,
@@ -27,11 +27,6 @@ pub struct Case {
     /// Repetitions with the same size and loss are numbered from zero.
     pub round: u64,
     seed: Seed,
-}
-
-/// Whether tests should try much more than usual: `DEEP=1` is in the environment, as in `tests/run campaign`.
-pub fn is_deep() -> bool {
-    std::env::var_os("DEEP").is_some()
 }
 
 impl Matrix {
@@ -71,12 +66,16 @@ impl Matrix {
         assert!(failed.is_empty(), "{} of {} failed: {}", failed.len(), cases.len(), failed.join("; "));
     }
 
-    /// Every combination, or only the one that the environment variable `CASE` names.
+    /// The combinations that [`effort`] selects, or only the one that the environment variable `CASE` names.
     fn cases(&self) -> Vec<Case> {
         let only = std::env::var("CASE").ok();
         let mut cases = Vec::new();
-        for &nodes in &self.nodes {
-            for &loss in &self.losses {
+        let (sizes, losses) = match only {
+            Some(_) => (self.nodes.clone(), self.losses.clone()),
+            None => (effort::sizes(&self.nodes), effort::losses(&self.losses)),
+        };
+        for &nodes in &sizes {
+            for &loss in &losses {
                 for round in 0..self.rounds {
                     let mut case = Case { nodes, loss, round, seed: self.seed.clone() };
                     let place = case.place();
@@ -153,9 +152,9 @@ impl Case {
         Timing::for_token(Duration::from_millis(1000) + above_two * TOKEN_COEFFICIENT)
     }
 
-    /// Whether a ring must survive this loss without a change. Above 10 %, the token may be lost for too long.
+    /// Whether a ring must survive this loss without a change.
     pub fn is_calm(&self) -> bool {
-        self.loss <= 100
+        self.loss <= effort::TOLERATED_LOSS
     }
 
     /// Ends all faults and the loss, then calls [`World::finish`](super::World::finish).
