@@ -9,8 +9,7 @@ use std::{
 };
 
 use protocol::mutant::{self, Mutant};
-use services::Executive;
-use sim::{case::Case, invariants::Violation, machine::Machine, swarm};
+use sim::{case::Case, invariants::Violation, swarm};
 
 /// The run to start.
 #[derive(Clone, Copy)]
@@ -65,7 +64,7 @@ impl Notice {
 
 fn swarm_run(seed: u64) -> Vec<Violation> {
     let case = Case { seconds: BUSY.as_secs(), sick: true, ..Case::default() };
-    swarm::run(case.seed(seed), &case, <Executive as Machine>::start).violations
+    swarm::run(case.seed(seed), &case).violations
 }
 
 impl fmt::Display for Probe {

@@ -10,7 +10,7 @@ use sim::{
     seed,
     workload::{Sizes, Workload},
     world::{
-        Cluster, Options,
+        Options, World,
         matrix::{Case, Matrix},
     },
 };
@@ -19,7 +19,7 @@ use sim::{
 const START: Duration = Duration::from_secs(2);
 
 /// For each client, the number of group changes that it was notified of so far.
-fn views(world: &Cluster) -> Vec<usize> {
+fn views(world: &World) -> Vec<usize> {
     let clients = world.history.clients.values().filter(|client| !client.watcher);
     let count =
         |seen: &[sim::history::Seen]| seen.iter().filter(|s| matches!(s.what, What::View { .. })).count();
@@ -137,7 +137,7 @@ fn programs_that_come_and_go_while_the_barrier_runs_are_known_to_all_nodes() {
 }
 
 /// Two halves with a ring each. Each node has one client in each of these groups.
-fn halves(case: &Case, groups: Vec<&'static str>) -> Cluster {
+fn halves(case: &Case, groups: Vec<&'static str>) -> World {
     let mut world = case.off(Options { groups, ..Options::default() });
     let (left, right) = case.names().split_at(case.nodes / 2);
     world.cut(left.iter().copied(), right.iter().copied());

@@ -8,7 +8,7 @@ use sim::{
     network::Quality,
     seed,
     world::{
-        Cluster, Options,
+        Options, World,
         matrix::{Case, Matrix},
     },
 };
@@ -17,7 +17,7 @@ use sim::{
 const START: Duration = Duration::from_secs(10);
 
 /// A ring at rest, with the daemon's settings and without programs that send.
-fn idle(case: &Case, options: Options) -> Cluster {
+fn idle(case: &Case, options: Options) -> World {
     case.daemons_at_rest(Options { groups: Vec::new(), ..options }, START)
 }
 
@@ -54,7 +54,7 @@ fn an_idle_node_with_two_links_sends_few_datagrams() {
 
 /// Checks how many datagrams each node has sent in a second since there were `before`, [`SECONDS`] ago.
 #[track_caller]
-fn check_cost(world: &Cluster, before: &[u64]) {
+fn check_cost(world: &World, before: &[u64]) {
     let sent = world.datagrams_sent();
     let most = sent.iter().zip(before).map(|(now, before)| (now - before).div_ceil(SECONDS)).max();
     println!("{} nodes: at most {most:?} datagrams a second from a node", sent.len());
@@ -71,8 +71,8 @@ fn an_idle_node_sends_few_datagrams_where_larger_packets_do_not_pass() {
             world.network().set_path(from, to, usual);
         }
         world.run_for(2 * START);
-        let mtus = world.nodes().iter().filter_map(|node| node.machine.as_ref()).flat_map(|machine| {
-            let links = machine.links().links();
+        let mtus = world.nodes().iter().filter_map(|node| node.executive.as_ref()).flat_map(|executive| {
+            let links = executive.links().links();
             links.map(|link| link.path_mtu.unwrap_or_default()).collect::<Vec<_>>()
         });
         assert!(mtus.into_iter().all(|mtu| (1_484..=1_500).contains(&mtu)), "1,500 bytes pass");
@@ -89,7 +89,7 @@ fn an_idle_ring_stays_cheap_on_a_busy_machine() {
     Matrix::new(seed!()).nodes([3, 8]).losses([0]).play(|case| {
         let mut world = idle(case, Options { links: 2, ..Options::default() });
         let mut victims = case.names().iter().cycle();
-        let mut pause = |world: &mut Cluster, ms| {
+        let mut pause = |world: &mut World, ms| {
             world.pause(victims.next().expect("an endless list"), Duration::from_millis(ms));
             world.run_for(Duration::from_millis(170));
         };

@@ -13,7 +13,7 @@ use sim::{
     client::{Client, State},
     history::{Content, What},
     seed,
-    world::{Cluster, Options, Seed},
+    world::{Options, Seed, World},
 };
 
 /// Rotations until an agreed message is delivered: it waits for the token, and then for the token's way to all nodes.
@@ -23,12 +23,12 @@ const SAFE: u64 = AGREED + 2;
 
 /// A cluster whose clients have much more to send than the ring carries. All queues are full, and back-pressure holds
 /// the clients.
-fn flooded(seed: Seed, nodes: usize, len: usize) -> Cluster {
+fn flooded(seed: Seed, nodes: usize, len: usize) -> World {
     let names: Vec<String> = (1..=nodes).map(|number| format!("n{number}")).collect();
     let device = votes::DeviceOptions { votes: Some(1), ..votes::DeviceOptions::default() };
     let quorum = votes::Options { device: Some(device), ..votes::Options::default() };
     let options = Options { quorum: Some(quorum), ..Options::default() };
-    let mut world = Cluster::started(seed, names.iter().map(String::as_str), options);
+    let mut world = World::started(seed, names.iter().map(String::as_str), options);
     world.run_until_operational();
     let name = DeviceName::new(b"device");
     world.ask("n1", Request::Votequorum(votequorum::Request::QdeviceRegister { name }));
@@ -38,7 +38,7 @@ fn flooded(seed: Seed, nodes: usize, len: usize) -> Cluster {
 }
 
 /// Queues 6 MiB of messages on each node, which is more than its send queue holds.
-fn flood(world: &mut Cluster, len: usize) {
+fn flood(world: &mut World, len: usize) {
     for name in names(world) {
         world.sends(&name, (6 << 20) / len, len, Guarantee::Agreed);
     }
@@ -46,17 +46,12 @@ fn flood(world: &mut Cluster, len: usize) {
 }
 
 /// The names of the running nodes.
-fn names(world: &Cluster) -> Vec<String> {
+fn names(world: &World) -> Vec<String> {
     world.nodes().iter().filter(|node| node.is_up()).map(|node| node.identity.name.clone()).collect()
 }
 
 /// Runs until the condition holds on every node. Returns the rotations of the token since `start`.
-fn rotations_until(
-    world: &mut Cluster,
-    start: u64,
-    what: &str,
-    so: impl Fn(&mut Cluster, &str) -> bool,
-) -> u64 {
+fn rotations_until(world: &mut World, start: u64, what: &str, so: impl Fn(&mut World, &str) -> bool) -> u64 {
     for name in names(world) {
         while !so(world, &name) {
             let rotations = visits(world) - start;
@@ -67,7 +62,7 @@ fn rotations_until(
     visits(world) - start
 }
 
-fn visits(world: &Cluster) -> u64 {
+fn visits(world: &World) -> u64 {
     world.nodes()[0].visits
 }
 
@@ -79,7 +74,7 @@ fn status(reply: Option<Reply>) -> CsError {
 }
 
 /// Changes the votes of a node from another node.
-fn votes_change(world: &mut Cluster, votes: u32) {
+fn votes_change(world: &mut World, votes: u32) {
     let start = visits(world);
     let change = votequorum::Request::SetVotes { nodeid: 1, votes };
     assert_eq!(status(world.ask("n2", Request::Votequorum(change))), CsError::Ok);
@@ -92,7 +87,7 @@ fn votes_change(world: &mut Cluster, votes: u32) {
 }
 
 /// A quorum device votes yes and no alternately, and no in the end.
-fn device_polls(world: &mut Cluster) {
+fn device_polls(world: &mut World) {
     let (ring, _) = world.rings()[&0].clone().expect("there is a ring");
     let ring = RingId { nodeid: ring.rep, seq: ring.seq };
     for round in 0..30 {
@@ -114,7 +109,7 @@ fn device_polls(world: &mut Cluster) {
 }
 
 /// A client on node 2 joins the group of all others, and then leaves it or ends.
-fn a_program_comes_and_goes(world: &mut Cluster, leaves: bool) {
+fn a_program_comes_and_goes(world: &mut World, leaves: bool) {
     let before = world.clients().count();
     world.connect(1, "alpha");
     while world.clients().count() == before {
@@ -137,15 +132,15 @@ fn a_program_comes_and_goes(world: &mut Cluster, leaves: bool) {
 }
 
 /// Whether the other clients on a node have this process in their group.
-fn listed(world: &Cluster, name: &str, pid: u32) -> bool {
+fn listed(world: &World, name: &str, pid: u32) -> bool {
     let index = world.index(name);
     let here = |client: &&Client| client.node == index && client.state == State::Joined && !client.watcher;
     let mut here = world.clients().filter(here).filter(|client| client.pid != pid);
     here.any(|client| client.view.iter().any(|process| process.pid == pid))
 }
 
-fn reload(world: &mut Cluster) {
-    let reloads = |world: &Cluster, name: &str| world.nodes()[world.index(name)].reloads;
+fn reload(world: &mut World) {
+    let reloads = |world: &World, name: &str| world.nodes()[world.index(name)].reloads;
     let before = reloads(world, "n1");
     let start = visits(world);
     // The reply comes after all nodes have applied the reload. The operator's program does not wait for it.
@@ -190,7 +185,7 @@ fn sixteen_nodes_are_steered_through_a_flood() {
 #[test]
 fn what_programs_sent_before_they_leave_or_end_is_delivered_before_that() {
     // A client's leave waits for its own messages, but not for those of other clients.
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     for name in ["a", "b", "c"] {
         world.sends(name, 2_000, 1_300, Guarantee::Agreed);

@@ -1,16 +1,14 @@
 //! One seed gives one run. Many seeds give many clusters with different faults.
 
-use services::Executive;
 use sim::{
     case::Case,
     effort::short_or,
-    machine::Machine,
     swarm::{self, Outcome},
 };
 
 fn run(seed: u64, seconds: u64) -> Outcome {
     let case = Case { seconds, ..Case::default() };
-    swarm::run(case.seed(seed), &case, <Executive as Machine>::start)
+    swarm::run(case.seed(seed), &case)
 }
 
 #[test]

@@ -5,14 +5,14 @@ use std::time::Duration;
 use protocol::ring::Guarantee;
 use sim::{
     seed,
-    world::{Cluster, Options, matrix::Matrix},
+    world::{Options, World, matrix::Matrix},
 };
 
 /// Longer than the detection of a crash and the formation of two rings.
 const CHANGE_MAX: Duration = Duration::from_secs(2);
 
 /// A node crashes, the others form a ring without it, and it returns.
-fn restart(world: &mut Cluster, name: &str) {
+fn restart(world: &mut World, name: &str) {
     world.crash(name);
     let without = world.run_until_operational();
     world.restart(name);
@@ -42,7 +42,7 @@ fn a_cluster_forms_and_goes_on_though_no_disk_takes_anything() {
     for seed in 0..20 {
         let names = ["a", "b", "c", "d"];
         let seed = sim::world::Seed { value: seed, ..seed!() };
-        let mut world = Cluster::with_options(seed, names, Options::default(), sim::machine::Machine::start);
+        let mut world = World::with_options(seed, names, Options::default());
         names.iter().for_each(|name| world.hang_disk(name));
         world.start_all();
         assert!(world.run_until_operational() < CHANGE_MAX);
@@ -63,13 +63,13 @@ fn a_cluster_forms_and_goes_on_though_no_disk_takes_anything() {
 
 #[test]
 fn a_disk_that_works_again_catches_up_by_itself() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.hang_disk("c");
     for _ in 0..5 {
         restart(&mut world, "a");
     }
-    let held = |world: &Cluster| [0, 2].map(|index| world.nodes()[index].disk.ring_seq());
+    let held = |world: &World| [0, 2].map(|index| world.nodes()[index].disk.ring_seq());
     let [a, c] = held(&world);
     assert!(c < a, "{c} on the disk that hangs, {a} on the other one");
     world.fix_disks();
@@ -82,7 +82,7 @@ fn a_disk_that_works_again_catches_up_by_itself() {
 #[test]
 fn votes_change_and_quorum_stays_though_a_disk_hangs() {
     let options = Options { quorum: Some(votes::Options::default()), ..Options::default() };
-    let mut world = Cluster::started(seed!(), ["a", "b", "c"], options);
+    let mut world = World::started(seed!(), ["a", "b", "c"], options);
     world.run_until_operational();
     world.hang_disk("b");
     world.set_votes("c", 3);

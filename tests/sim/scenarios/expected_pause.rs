@@ -6,7 +6,7 @@ use protocol::ring::Guarantee;
 use sim::{
     seed,
     world::{
-        Cluster, Options,
+        World, Options,
         matrix::{Case, Matrix},
     },
 };
@@ -23,7 +23,7 @@ fn with_quorum(quorum: votes::Options) -> Options {
 }
 
 /// All nodes are in one ring and have quorum, and a pause of this one is announced.
-fn announced(case: &Case, node: &str, seconds: u32) -> Cluster {
+fn announced(case: &Case, node: &str, seconds: u32) -> World {
     let mut world = case.starting(with_quorum(votes::Options::default()));
     world.run_until_operational();
     world.run_until_quorate(case.names(), Duration::from_secs(10));
@@ -39,7 +39,7 @@ fn without(case: &Case, absent: &[&str]) -> Vec<&'static str> {
 }
 
 /// How often programs on these nodes were told that quorum is lost.
-fn losses(world: &Cluster, names: &[&str]) -> u32 {
+fn losses(world: &World, names: &[&str]) -> u32 {
     names.iter().map(|name| world.nodes()[world.index(name)].words_lost).sum()
 }
 
@@ -143,7 +143,7 @@ fn a_node_that_is_cut_off_instead_has_no_quorum_meanwhile_and_is_still_a_member(
 #[test]
 fn a_node_that_dies_during_its_pause_is_awaited_until_it_starts_again() {
     let options = Options { closed_ports: false, ..with_quorum(votes::Options::default()) };
-    let mut world = Cluster::started(seed!(), ["a", "b", "c"], options);
+    let mut world = World::started(seed!(), ["a", "b", "c"], options);
     world.run_until_operational();
     world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(5));
     world.expect_pause("a", "c", ANNOUNCED);
@@ -164,7 +164,7 @@ fn nodes_that_start_meanwhile_are_taken_in_afterwards() {
     // With them and without the paused node, the ring would be larger.
     let all = ["a", "b", "c", "d", "e", "f"];
     let options = Options { votes: vec![3, 3, 3, 1, 1, 1], ..with_quorum(votes::Options::default()) };
-    let mut world = Cluster::started(seed!(), all, options);
+    let mut world = World::started(seed!(), all, options);
     world.run_until_operational();
     world.run_until_quorate(&all, Duration::from_secs(5));
     ["e", "f"].into_iter().for_each(|name| world.crash(name));
@@ -188,7 +188,7 @@ fn nodes_that_start_meanwhile_are_taken_in_afterwards() {
 fn nobody_waits_for_a_node_without_which_the_others_have_no_majority() {
     // The tie-breaker would have quorum alone when it starts again.
     let quorum = votes::Options { tie_breaker: Some(votes::TieBreaker::Lowest), ..votes::Options::default() };
-    let mut world = Cluster::started(seed!(), ["a", "b"], with_quorum(quorum));
+    let mut world = World::started(seed!(), ["a", "b"], with_quorum(quorum));
     world.run_until_operational();
     world.run_until_quorate(&["a", "b"], Duration::from_secs(5));
     world.expect_pause("b", "a", ANNOUNCED);
@@ -203,7 +203,7 @@ fn nobody_waits_for_a_node_without_which_the_others_have_no_majority() {
 #[test]
 fn with_two_node_the_other_one_waits() {
     let quorum = votes::Options { two_node: true, ..votes::Options::default() };
-    let mut world = Cluster::started(seed!(), ["a", "b"], with_quorum(quorum));
+    let mut world = World::started(seed!(), ["a", "b"], with_quorum(quorum));
     world.run_until_operational();
     world.run_until_quorate(&["a", "b"], Duration::from_secs(5));
     world.expect_pause("b", "b", ANNOUNCED);

@@ -11,16 +11,16 @@ use sim::{
     network::Quality,
     rng::Rng,
     seed,
-    world::{Cluster, Options, Seed},
+    world::{Options, Seed, World},
 };
 
-fn sealed(seed: Seed, quality: Quality) -> Cluster {
+fn sealed(seed: Seed, quality: Quality) -> World {
     let protection = Protection::Aes256Gcm(ClusterKey(vec![42; 128].into()));
-    Cluster::started(seed, ["a", "b", "c"], Options { protection, quality, ..Options::default() })
+    World::started(seed, ["a", "b", "c"], Options { protection, quality, ..Options::default() })
 }
 
 /// The number of rings that the watching clients of A and C were notified of.
-fn rings_seen(world: &Cluster) -> usize {
+fn rings_seen(world: &World) -> usize {
     let clients = world.history.clients.values();
     let watchers = clients.filter(|client| client.watcher && [0, 2].contains(&client.node));
     watchers.flat_map(|client| &client.seen).filter(|seen| matches!(seen.what, What::Totem { .. })).count()
@@ -73,7 +73,7 @@ fn flipped_datagrams_do_not_pass_an_authentication_only_suite_either() {
     let protection = Protection::HmacSha256(ClusterKey(vec![42; 128].into()));
     let quality = Quality { flip: 50, truncate: 50, ..Quality::default() };
     let options = Options { protection, quality, ..Options::default() };
-    let mut world = Cluster::started(seed!(), ["a", "b", "c"], options);
+    let mut world = World::started(seed!(), ["a", "b", "c"], options);
     world.run_until_operational();
     world.each_sends(100, Guarantee::Safe);
     world.run_until_delivered();

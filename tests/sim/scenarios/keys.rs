@@ -11,65 +11,65 @@ use protocol::{
 use sim::{
     seed,
     workload::{Sizes, Workload},
-    world::{Cluster, Options, Seed},
+    world::{Options, Seed, World},
 };
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
 /// A ring of three nodes.
-fn sealed(seed: Seed, workload: Option<Workload>) -> Cluster {
+fn sealed(seed: Seed, workload: Option<Workload>) -> World {
     let protection = Protection::Aes256Gcm(ClusterKey(vec![42; 128].into()));
-    let mut world = Cluster::started(seed, NAMES, Options { protection, workload, ..Options::default() });
+    let mut world = World::started(seed, NAMES, Options { protection, workload, ..Options::default() });
     world.run_until_operational();
     world.run_for(Duration::from_secs(1));
     world
 }
 
 /// The same while a client on each node sends several hundred messages a second.
-fn busy(seed: Seed) -> Cluster {
+fn busy(seed: Seed) -> World {
     let every = Duration::from_millis(1)..Duration::from_millis(4);
     sealed(seed, Some(Workload { every, sizes: Sizes::Small, safe: 300, leaves: 0, dies: 0 }))
 }
 
-fn set_keys(world: &mut Cluster, key: u8) {
+fn set_keys(world: &mut World, key: u8) {
     NAMES.iter().for_each(|name| world.set_key(name, key));
 }
 
 /// Starts a reload at a node.
-fn reload(world: &mut Cluster, name: &str) {
+fn reload(world: &mut World, name: &str) {
     let refused = world.ask(name, Request::Cfg(cfg::Request::ReloadConfig));
     assert!(refused.is_none(), "{refused:?}");
 }
 
 /// Starts a change to a key that this node draws.
-fn rotate(world: &mut Cluster, name: &str, allows_absent: bool) {
+fn rotate(world: &mut World, name: &str, allows_absent: bool) {
     let refused = world.ask(name, Request::Cfg(cfg::Request::RotateKey { allows_absent }));
     assert!(refused.is_none(), "{refused:?}");
 }
 
 /// The keys with which the running nodes seal.
-fn keys(world: &Cluster) -> Vec<Fingerprint> {
-    let running = world.nodes().iter().filter_map(|node| node.machine.as_deref());
-    running.map(|machine| machine.links().cluster_key()).collect()
+fn keys(world: &World) -> Vec<Fingerprint> {
+    let running = world.nodes().iter().filter_map(|node| node.executive.as_deref());
+    running.map(|executive| executive.links().cluster_key()).collect()
 }
 
 /// The key of all running nodes. `None` if they have different ones.
-fn common_key(world: &Cluster) -> Option<Fingerprint> {
+fn common_key(world: &World) -> Option<Fingerprint> {
     let keys = keys(world);
     keys.first().copied().filter(|first| keys.iter().all(|key| key == first))
 }
 
 /// Runs until all running nodes have one key, and another one than `before`.
-fn run_until_changed(world: &mut Cluster, before: Option<Fingerprint>) {
+fn run_until_changed(world: &mut World, before: Option<Fingerprint>) {
     world.run_until_that("one new key", Duration::from_secs(2), |world| {
         common_key(world).is_some_and(|key| Some(key) != before)
     });
 }
 
 /// Datagrams that a running node could not open.
-fn unopened(world: &Cluster) -> u64 {
-    let running = world.nodes().iter().filter_map(|node| node.machine.as_deref());
-    let dropped = running.map(|machine| machine.links().stats().dropped);
+fn unopened(world: &World) -> u64 {
+    let running = world.nodes().iter().filter_map(|node| node.executive.as_deref());
+    let dropped = running.map(|executive| executive.links().stats().dropped);
     dropped.map(|dropped| dropped.forged + dropped.other_key).sum()
 }
 

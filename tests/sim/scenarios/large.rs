@@ -9,7 +9,7 @@ use sim::{
     effort::is_deep,
     seed,
     world::{
-        Cluster, Options, Seed,
+        Options, Seed, World,
         matrix::{Case, Matrix},
     },
 };
@@ -28,7 +28,7 @@ fn play(seed: Seed, scenario: impl Fn(&Case)) {
 }
 
 /// Starts all nodes at once, and waits for one ring. Returns the time that this took, too.
-fn cold_start(case: &Case) -> (Cluster, Duration) {
+fn cold_start(case: &Case) -> (World, Duration) {
     let mut world = case.daemons(Options::default());
     world.start_all();
     let took = world.run_until_operational();
@@ -38,7 +38,7 @@ fn cold_start(case: &Case) -> (Cluster, Duration) {
 }
 
 /// Every client sends a message, and all get all of them.
-fn check_works(world: &mut Cluster) {
+fn check_works(world: &mut World) {
     world.each_sends(1, Guarantee::Safe);
     world.run_until_delivered();
     world.check_invariants();

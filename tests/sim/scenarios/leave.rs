@@ -6,17 +6,17 @@ use protocol::ring::Guarantee;
 use sim::{
     history::End,
     seed,
-    world::{Cluster, matrix::Matrix},
+    world::{World, matrix::Matrix},
 };
 
 /// The time after which the start causes no more rings.
 const START: Duration = Duration::from_secs(2);
 
 /// Runs until a node that was asked to leave has stopped.
-fn run_until_left(world: &mut Cluster, name: &str) {
+fn run_until_left(world: &mut World, name: &str) {
     let index = world.index(name);
     world.run_until_that("it has left", Duration::from_secs(5), |world| {
-        world.nodes()[index].machine.is_none()
+        world.nodes()[index].executive.is_none()
     });
     let end = world.history.nodes[index].lives.last().and_then(|life| life.end);
     assert_eq!(end, Some(End::Left));

@@ -19,7 +19,7 @@ use sim::{
     seed,
     workload::{Sizes, Workload},
     world::{
-        Cluster, Options, RingsTold, Seed,
+        Options, RingsTold, Seed, World,
         matrix::{Case, Matrix},
     },
 };
@@ -37,12 +37,12 @@ const FAULT: Duration = Duration::from_secs(5);
 const BACK_MAX: Duration = Duration::from_secs(60);
 
 /// One ring of nodes with two links, with the daemon's settings.
-fn linked(case: &Case, options: Options) -> Cluster {
+fn linked(case: &Case, options: Options) -> World {
     case.daemons_at_rest(Options { links: 2, ..options }, START)
 }
 
 /// The same while a client on each node sends some two hundred messages a second.
-fn busy(case: &Case, options: Options) -> Cluster {
+fn busy(case: &Case, options: Options) -> World {
     let every = Duration::from_millis(1)..Duration::from_millis(10);
     let workload = Workload { every, sizes: Sizes::Small, safe: 200, leaves: 0, dies: 0 };
     linked(case, Options { workload: Some(workload), ..options })
@@ -55,20 +55,20 @@ struct Before {
 }
 
 impl Before {
-    fn new(world: &Cluster) -> Self {
+    fn new(world: &World) -> Self {
         Self { rings: world.rings_told(), at: world.now() }
     }
 
     /// Fails the test if any ring has changed since then.
     #[track_caller]
-    fn check_rings(&self, world: &Cluster, case: &Case) {
+    fn check_rings(&self, world: &World, case: &Case) {
         let changes = world.most_rings_since(&self.rings, case.names().iter().copied());
         assert_eq!(changes, 0, "changes of the membership since {}", self.at);
     }
 
     /// Also fails the test if any client got no message for longer than `most`.
     #[track_caller]
-    fn check(&self, world: &Cluster, case: &Case, most: Duration) {
+    fn check(&self, world: &World, case: &Case, most: Duration) {
         self.check_rings(world, case);
         let gap = world.longest_gap_since(self.at);
         assert!(gap.length <= most, "a client got no message for more than {most:?}: {gap:?}");
@@ -77,7 +77,7 @@ impl Before {
 
 /// While all nodes send, `fault` hits some links, and later they are repaired. Neither may be noticed. Prints the longest
 /// times without a message.
-fn endure(matrix: &Matrix, options: &Options, fault: impl Fn(&mut Cluster, &Case)) {
+fn endure(matrix: &Matrix, options: &Options, fault: impl Fn(&mut World, &Case)) {
     let mut gaps = Vec::new();
     matrix.play(|case| {
         let mut world = busy(case, options.clone());
@@ -103,12 +103,12 @@ fn usual(seed: Seed) -> Matrix {
     Matrix::new(seed).nodes([2, 3, 8]).losses([0]).rounds(if is_deep() { 34 } else { 2 })
 }
 
-fn lossy(world: &Cluster, loss: u32) -> Quality {
+fn lossy(world: &World, loss: u32) -> Quality {
     Quality { loss, ..world.network_view().base() }
 }
 
 /// Every second pair of nodes loses link 0, and the others lose link 1.
-fn cut_one_of_each_pair(world: &mut Cluster, case: &Case) {
+fn cut_one_of_each_pair(world: &mut World, case: &Case) {
     for one in 0..case.nodes {
         for other in (0..case.nodes).filter(|other| *other != one) {
             world.link((one + other) % 2).cut(one, other);
@@ -171,7 +171,7 @@ fn a_steady_sender_soon_finds_that_the_link_in_use_has_failed() {
     const INTERVAL: Duration = Duration::from_millis(10);
     Matrix::new(seed!()).nodes([2, 3]).losses([0]).rounds(6).play(|case| {
         let mut world = linked(case, Options::default());
-        let send = |world: &mut Cluster, count| {
+        let send = |world: &mut World, count| {
             for _ in 0..count {
                 world.sends("a", 1, 100, Guarantee::Agreed);
                 world.run_for(INTERVAL);
@@ -338,7 +338,7 @@ fn traffic_leaves_a_link_on_which_only_small_datagrams_pass() {
 }
 
 /// For `duration`, each client sends a hundred messages of `len` bytes a second.
-fn send_all(world: &mut Cluster, case: &Case, len: usize, duration: Duration) {
+fn send_all(world: &mut World, case: &Case, len: usize, duration: Duration) {
     let end = world.now() + duration;
     while world.now() < end {
         case.names().iter().for_each(|name| world.sends(name, 1, len, Guarantee::Agreed));
@@ -405,7 +405,7 @@ fn link(number: u8) -> LinkId {
 }
 
 /// Makes all nodes apply their configuration files.
-fn reload(world: &mut Cluster) {
+fn reload(world: &mut World) {
     let before: Vec<u64> = world.nodes().iter().map(|node| node.reloads).collect();
     let refused = world.ask("a", Request::Cfg(cfg::Request::ReloadConfig));
     assert!(refused.is_none(), "{refused:?}");
@@ -419,7 +419,7 @@ fn links_come_and_go_by_a_reload_under_load() {
     Matrix::new(seed!()).nodes([3, 5]).losses([0]).rounds(2).play(|case| {
         let mut world = busy(case, Options::default());
         let before = Before::new(&world);
-        let connected = |world: &Cluster| -> Vec<u8> {
+        let connected = |world: &World| -> Vec<u8> {
             let links = world.link_status("a", "b").into_iter().filter(|link| link.is_connected);
             links.map(|link| link.link.get()).collect()
         };

@@ -6,7 +6,7 @@ use protocol::ring::Guarantee;
 use sim::{
     history::{End, What},
     seed,
-    world::{Cluster, Timing},
+    world::{Timing, World},
 };
 
 use ipc::message::cpg::Reason;
@@ -21,7 +21,7 @@ fn crash_bound() -> Duration {
 
 #[test]
 fn three_nodes_start_within_a_second() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     let took = world.run_until_operational();
     world.finish();
     assert!(took < Duration::from_secs(1), "the first ring took {took:?}");
@@ -29,7 +29,7 @@ fn three_nodes_start_within_a_second() {
 
 #[test]
 fn a_single_node_is_a_ring_of_its_own() {
-    let mut world = Cluster::new(seed!(), ["a"]);
+    let mut world = World::new(seed!(), ["a"]);
     world.run_until_operational();
     world.each_sends(20, Guarantee::Safe);
     world.run_until_delivered();
@@ -38,7 +38,7 @@ fn a_single_node_is_a_ring_of_its_own() {
 
 #[test]
 fn a_node_that_comes_late_joins_the_ring() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.crash("c");
     world.run_until_operational();
     world.each_sends(50, Guarantee::Agreed);
@@ -52,7 +52,7 @@ fn a_node_that_comes_late_joins_the_ring() {
 
 #[test]
 fn a_crashed_member_is_left_out_in_time() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     world.each_sends(20, Guarantee::Agreed);
     world.run_for(Duration::from_millis(20));
@@ -64,7 +64,7 @@ fn a_crashed_member_is_left_out_in_time() {
 
 #[test]
 fn a_crashed_representative_is_left_out_in_time() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     world.each_sends(20, Guarantee::Safe);
     world.run_for(Duration::from_millis(20));
@@ -76,7 +76,7 @@ fn a_crashed_representative_is_left_out_in_time() {
 
 #[test]
 fn two_that_crash_together_are_left_out_together() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     world.each_sends(20, Guarantee::Safe);
     world.run_for(Duration::from_millis(7));
@@ -90,12 +90,12 @@ fn two_that_crash_together_are_left_out_together() {
 #[test]
 fn a_node_that_leaves_is_gone_at_once() {
     // The ring changes without a timeout, and the node's processes are reported as ended, not as lost.
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.each_sends(20, Guarantee::Agreed);
     world.run_until_delivered();
     world.leave("b");
-    while world.nodes()[1].machine.is_some() {
+    while world.nodes()[1].executive.is_some() {
         world.run_for(Duration::from_millis(1));
     }
     let took = world.run_until_operational();
@@ -106,7 +106,7 @@ fn a_node_that_leaves_is_gone_at_once() {
 
 #[test]
 fn four_of_five_leave_together() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     world.run_for(Duration::from_secs(2));
     let before = world.rings_told();
@@ -122,7 +122,7 @@ fn four_of_five_leave_together() {
 
 #[test]
 fn a_process_that_ends_is_told_of_once_and_so_is_one_that_leaves() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.each_sends(5, Guarantee::Agreed);
     let victim = world.clients().find(|client| client.node == 1 && !client.watcher).expect("one a node").id;
@@ -148,13 +148,13 @@ fn a_process_that_ends_is_told_of_once_and_so_is_one_that_leaves() {
 #[test]
 fn eight_nodes_that_come_and_go_end_in_one_ring() {
     let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
-    let mut world = Cluster::new(seed!(), names);
+    let mut world = World::new(seed!(), names);
     let mut dice = world.dice();
     world.run_until_operational();
     for _ in 0..12 {
         let name = *dice.pick(&names);
         let index = world.index(name);
-        if world.nodes()[index].machine.is_some() {
+        if world.nodes()[index].executive.is_some() {
             world.crash(name);
         } else {
             world.restart(name);

@@ -5,14 +5,14 @@ use std::time::Duration;
 use protocol::ring::Guarantee;
 use sim::{
     seed,
-    world::{Cluster, matrix::Matrix},
+    world::{World, matrix::Matrix},
 };
 
 /// The time after which the start causes no more rings.
 const START: Duration = Duration::from_secs(2);
 
 /// Separates every node from all others.
-fn scatter(world: &mut Cluster, names: &[&str]) {
+fn scatter(world: &mut World, names: &[&str]) {
     for (index, one) in names.iter().enumerate() {
         world.cut([*one], names.iter().skip(index + 1).copied());
     }

@@ -7,7 +7,7 @@ use sim::{
     network::Quality,
     seed,
     world::{
-        Cluster, Options,
+        Options, World,
         matrix::{Case, Matrix},
     },
 };
@@ -25,7 +25,7 @@ const GRAIN: usize = 16;
 const HEAD_BYTES: usize = 28;
 
 /// Sets the MTU of each path to the lower MTU of its two ends.
-fn set_mtus(world: &mut Cluster, mtus: &[usize]) {
+fn set_mtus(world: &mut World, mtus: &[usize]) {
     for (from, one) in mtus.iter().enumerate() {
         for (to, other) in mtus.iter().enumerate() {
             set_mtu(world, from, to, *one.min(other));
@@ -34,30 +34,30 @@ fn set_mtus(world: &mut Cluster, mtus: &[usize]) {
 }
 
 /// Drops IP packets from `from` to `to` that are larger than `mtu`.
-fn set_mtu(world: &mut Cluster, from: usize, to: usize, mtu: usize) {
+fn set_mtu(world: &mut World, from: usize, to: usize, mtu: usize) {
     let quality = Quality { size_max: Some(mtu - HEAD_BYTES), ..world.network_view().base() };
     world.network().set_path(from, to, quality);
 }
 
 /// The path MTU that node `from` has detected towards node `to`.
-fn found(world: &Cluster, from: usize, to: usize) -> Option<usize> {
-    let machine = world.nodes()[from].machine.as_ref()?;
-    let link = machine.links().links().find(|link| link.node == world.nodes()[to].identity.id)?;
+fn found(world: &World, from: usize, to: usize) -> Option<usize> {
+    let machine = world.nodes()[from].executive.as_ref()?;
+    let link = executive.links().links().find(|link| link.node == world.nodes()[to].identity.id)?;
     link.path_mtu
 }
 
-fn is_found(world: &Cluster, from: usize, to: usize, mtu: usize) -> bool {
+fn is_found(world: &World, from: usize, to: usize, mtu: usize) -> bool {
     found(world, from, to).is_some_and(|found| (mtu - GRAIN..=mtu).contains(&found))
 }
 
-fn all_found(world: &Cluster, mtus: &[usize]) -> bool {
+fn all_found(world: &World, mtus: &[usize]) -> bool {
     let count = mtus.len();
     let mut pairs = (0..count).flat_map(|from| (0..count).map(move |to| (from, to)));
     pairs.all(|(from, to)| from == to || is_found(world, from, to, mtus[from].min(mtus[to])))
 }
 
 /// One ring of nodes whose interfaces have these MTUs.
-fn ring_of(case: &Case, mtus: &[usize]) -> Cluster {
+fn ring_of(case: &Case, mtus: &[usize]) -> World {
     let mut world = case.off(Options { netmtu: 9216, ..Options::default() });
     set_mtus(&mut world, mtus);
     world.start_all();
@@ -66,7 +66,7 @@ fn ring_of(case: &Case, mtus: &[usize]) -> Cluster {
 }
 
 /// All clients send large messages for `duration`.
-fn busy_for(world: &mut Cluster, case: &Case, duration: Duration) {
+fn busy_for(world: &mut World, case: &Case, duration: Duration) {
     let end = world.now() + duration;
     while world.now() < end {
         case.names().iter().for_each(|name| world.sends(name, 1, 60_000, Guarantee::Agreed));

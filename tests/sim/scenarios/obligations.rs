@@ -12,7 +12,7 @@ use sim::{
     effort::short_or,
     schedule::{Action, Timed, Trouble},
     seed,
-    world::Cluster,
+    world::World,
 };
 
 /// The sender whose frames are lost.
@@ -39,7 +39,7 @@ fn a_node_that_vouched_for_a_delivery_beyond_a_hole_delivers_too_wherever_it_goe
 /// happens while the rest recovers or has just done so. Returns the number of deliveries that only an obligation
 /// justified.
 fn part(watched: usize, phase: Phase, after: Duration, then: Action) -> u64 {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c", "d", "e"]);
+    let mut world = World::new(seed!(), ["a", "b", "c", "d", "e"]);
     world.run_until_operational();
     let size_max = Some(300);
     let script = [

@@ -5,7 +5,7 @@ use sim::{
     network::Quality,
     seed,
     workload::{Sizes, Workload},
-    world::{Cluster, Options},
+    world::{Options, World},
 };
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// Three nodes with two clients each. Every client sends 200 messages of mixed sizes over a network with this quality.
 fn traffic_over(seed: sim::world::Seed, quality: Quality) {
     let options = Options { quality, groups: vec!["alpha", "beta"], ..Options::default() };
-    let mut world = Cluster::started(seed, ["a", "b", "c"], options);
+    let mut world = World::started(seed, ["a", "b", "c"], options);
     world.run_until_operational();
     world.each_sends(100, Guarantee::Agreed);
     world.each_sends(100, Guarantee::Safe);
@@ -39,7 +39,7 @@ fn ten_percent_of_loss_are_repaired() {
 #[test]
 fn thirty_percent_of_loss_may_change_the_ring_but_never_the_order() {
     // The ring may change repeatedly. The invariants must hold, and the cluster must settle when the loss ends.
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.quality(Quality { loss: 300, ..Quality::default() });
     world.each_sends(50, Guarantee::Agreed);
@@ -72,7 +72,7 @@ fn everything_at_once_changes_nothing() {
 #[test]
 fn every_size_around_the_limits_arrives_whole() {
     // One byte, around one frame, around the largest message in one piece, and above it in fragments.
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     for len in [1, 2, 15, 16, 17] {
         world.sends("a", 1, len, Guarantee::Agreed);
@@ -89,7 +89,7 @@ fn every_size_around_the_limits_arrives_whole() {
 
 #[test]
 fn small_messages_are_not_held_up_by_large_ones() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.sends("a", 5, 1_000_000, Guarantee::Agreed);
     world.run_for(Duration::from_millis(5));
@@ -108,7 +108,7 @@ fn eight_nodes_order_everything() {
     let every = Duration::from_millis(1)..Duration::from_millis(50);
     let workload = Workload { every, sizes: Sizes::Mixed, safe: 300, leaves: 20, dies: 20 };
     let options = Options { workload: Some(workload), ..Options::default() };
-    let mut world = Cluster::started(seed!(), ["a", "b", "c", "d", "e", "f", "g", "h"], options);
+    let mut world = World::started(seed!(), ["a", "b", "c", "d", "e", "f", "g", "h"], options);
     world.run_until_operational();
     world.run_for(Duration::from_secs(3));
     world.finish();

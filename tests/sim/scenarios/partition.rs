@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::ring::Guarantee;
-use sim::{seed, world::Cluster};
+use sim::{seed, world::World};
 
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -11,7 +11,7 @@ const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 fn messages_cross_a_partition_in_one_order() {
     // A and B are cut off from C while all three send. After the merge, nodes that stayed together must have delivered
     // the same messages in the same order.
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.cut(["a", "b"], ["c"]);
     world.each_sends(20, Guarantee::Agreed);
@@ -22,7 +22,7 @@ fn messages_cross_a_partition_in_one_order() {
 
 #[test]
 fn both_sides_of_three_and_two_go_on_and_merge_with_traffic_in_both() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     world.each_sends(30, Guarantee::Safe);
     world.run_for(Duration::from_millis(10));
@@ -41,7 +41,7 @@ fn both_sides_of_three_and_two_go_on_and_merge_with_traffic_in_both() {
 
 #[test]
 fn five_singletons_merge() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     for (index, one) in FIVE.into_iter().enumerate() {
         world.cut([one], FIVE.into_iter().skip(index + 1));
@@ -56,7 +56,7 @@ fn five_singletons_merge() {
 
 #[test]
 fn a_node_that_hears_no_other_is_left_out_and_comes_back() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     for from in ["a", "b", "d", "e"] {
         world.cut_one_way(from, "c");
@@ -70,7 +70,7 @@ fn a_node_that_hears_no_other_is_left_out_and_comes_back() {
 
 #[test]
 fn a_node_that_no_other_hears_is_left_out_and_comes_back() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     for to in ["a", "b", "d", "e"] {
         world.cut_one_way("c", to);
@@ -84,7 +84,7 @@ fn a_node_that_no_other_hears_is_left_out_and_comes_back() {
 
 #[test]
 fn one_direction_of_one_pair_is_cut_and_fixed() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.cut_one_way("a", "c");
     world.each_sends(20, Guarantee::Safe);
@@ -96,7 +96,7 @@ fn one_direction_of_one_pair_is_cut_and_fixed() {
 
 #[test]
 fn two_that_hear_a_third_but_not_each_other_keep_every_promise() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.cut(["a"], ["c"]);
     world.each_sends(20, Guarantee::Safe);
@@ -108,7 +108,7 @@ fn two_that_hear_a_third_but_not_each_other_keep_every_promise() {
 
 #[test]
 fn a_link_that_flaps_settles_when_it_stays() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c", "d"]);
+    let mut world = World::new(seed!(), ["a", "b", "c", "d"]);
     world.run_until_operational();
     for _ in 0..50 {
         world.each_sends(1, Guarantee::Agreed);
@@ -126,7 +126,7 @@ fn halves_that_left_out_others_do_not_answer_each_other_without_end() {
     // Each half has just lost a node when the two merge. So they disagree about the lost nodes, and neither accepts a
     // stranger's report.
     for step in 0..20 {
-        let mut world = Cluster::new(seed!(), ["a", "b", "c", "d"]);
+        let mut world = World::new(seed!(), ["a", "b", "c", "d"]);
         world.run_until_operational();
         world.cut(["a", "b"], ["c", "d"]);
         world.run_until_operational();

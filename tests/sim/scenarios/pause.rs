@@ -9,20 +9,20 @@ use sim::{
     schedule::{Action, Timed},
     seed,
     world::{
-        Cluster, Options, Timing,
+        Options, Timing, World,
         matrix::{Case, Matrix},
     },
 };
 
 /// The number of rings that a node's watching client was notified of.
-fn rings_seen(world: &Cluster) -> usize {
+fn rings_seen(world: &World) -> usize {
     let watcher = world.history.clients.values().find(|client| client.watcher).expect("every node has one");
     watcher.seen.iter().filter(|seen| matches!(seen.what, sim::history::What::Totem { .. })).count()
 }
 
 /// Pauses a member of a busy ring for `percent` of the token timeout. Returns the numbers of rings before and after.
 fn pause_of(seed: sim::world::Seed, name: &str, percent: u32) -> (usize, usize) {
-    let mut world = Cluster::new(seed, ["a", "b", "c"]);
+    let mut world = World::new(seed, ["a", "b", "c"]);
     world.run_until_operational();
     // The start causes no more rings after this time.
     world.run_for(Duration::from_secs(2));
@@ -67,7 +67,7 @@ fn a_paused_representative_is_left_out_and_comes_back() {
 
 #[test]
 fn all_nodes_of_a_host_that_stops_for_ten_seconds_go_on() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.each_sends(20, Guarantee::Safe);
     for name in ["a", "b", "c"] {
@@ -80,7 +80,7 @@ fn all_nodes_of_a_host_that_stops_for_ten_seconds_go_on() {
 
 #[test]
 fn what_clients_of_a_paused_node_sent_is_delivered_when_it_goes_on() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.pause("b", Duration::from_secs(5));
     world.sends("b", 50, 100, Guarantee::Agreed);
@@ -151,7 +151,7 @@ fn a_pause_changes_no_ring_however_long_a_steady_sender_has_kept_the_token() {
     const INTERVAL: Duration = Duration::from_millis(10);
     Matrix::new(seed!()).nodes([3]).losses([0]).rounds(10).play(|case| {
         let mut world = case.daemons_at_rest(Options::default(), Duration::from_secs(15));
-        let send = |world: &mut Cluster, count| {
+        let send = |world: &mut World, count| {
             for _ in 0..count {
                 world.sends("b", 1, 100, Guarantee::Agreed);
                 world.run_for(INTERVAL);
@@ -265,7 +265,7 @@ fn clocks_that_jump_while_nothing_is_heard_leave_every_node_awake() {
         (both_ways(), (1, 283), (0, 1_861)),
         (both_ways(), (0, 5_000), (1, 9_000)),
     ] {
-        let mut world = Cluster::new(seed!(), ["a", "b"]);
+        let mut world = World::new(seed!(), ["a", "b"]);
         world.run_until_operational();
         let jump = |(node, ms)| Action::ClockGap { node, by: Duration::from_millis(ms) };
         let script = [(0, cut), (775, jump(first)), (4_686, jump(second))];

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use sim::{
     seed,
-    world::{Cluster, Options},
+    world::{Options, World},
 };
 
 const SEVEN: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
@@ -17,7 +17,7 @@ fn options() -> Options {
 #[test]
 fn of_seven_nodes_split_four_and_three_only_the_four_have_quorum_and_never_both() {
     // Scenario 77, whichever side detects the partition last.
-    let mut world = Cluster::started(seed!(), SEVEN, options());
+    let mut world = World::started(seed!(), SEVEN, options());
     world.run_until_operational();
     world.run_until_quorate(&SEVEN, Duration::from_secs(5));
     for _ in 0..3 {
@@ -32,7 +32,7 @@ fn of_seven_nodes_split_four_and_three_only_the_four_have_quorum_and_never_both(
 
 #[test]
 fn the_side_that_hears_the_other_longer_does_not_believe_longer() {
-    let mut world = Cluster::started(seed!(), SEVEN, options());
+    let mut world = World::started(seed!(), SEVEN, options());
     world.run_until_operational();
     world.run_until_quorate(&SEVEN, Duration::from_secs(5));
     // The four receive nothing from the three, but the three receive everything.
@@ -49,7 +49,7 @@ fn the_side_that_hears_the_other_longer_does_not_believe_longer() {
 
 #[test]
 fn a_node_that_was_paused_while_the_others_went_on_believes_nothing_when_it_wakes() {
-    let mut world = Cluster::started(seed!(), ["a", "b", "c"], options());
+    let mut world = World::started(seed!(), ["a", "b", "c"], options());
     world.run_until_operational();
     world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(5));
     for victim in ["c", "a", "b"] {
@@ -64,7 +64,7 @@ fn a_node_that_was_paused_while_the_others_went_on_believes_nothing_when_it_wake
 
 #[test]
 fn a_crash_costs_the_others_quorum_for_less_than_two_token_timeouts() {
-    let mut world = Cluster::started(seed!(), ["a", "b", "c"], options());
+    let mut world = World::started(seed!(), ["a", "b", "c"], options());
     world.run_until_operational();
     world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(5));
     world.crash("c");
@@ -79,7 +79,7 @@ fn a_crash_costs_the_others_quorum_for_less_than_two_token_timeouts() {
 
 #[test]
 fn a_node_that_leaves_costs_no_other_node_quorum() {
-    let mut world = Cluster::started(seed!(), ["a", "b", "c"], options());
+    let mut world = World::started(seed!(), ["a", "b", "c"], options());
     world.run_until_operational();
     world.run_until_quorate(&["a", "b", "c"], Duration::from_secs(5));
     world.leave("c");
@@ -100,7 +100,7 @@ fn the_last_of_four_nodes_stands_when_they_go_one_by_one() {
         ..votes::Options::default()
     };
     let all = ["a", "b", "c", "d"];
-    let mut world = Cluster::started(seed!(), all, Options { quorum: Some(quorum), ..Options::default() });
+    let mut world = World::started(seed!(), all, Options { quorum: Some(quorum), ..Options::default() });
     world.run_until_operational();
     world.run_until_quorate(&all, Duration::from_secs(5));
     for left in [3, 2, 1] {
@@ -123,7 +123,7 @@ fn a_tie_breaker_that_starts_again_waits_until_the_word_of_the_other_has_ended()
     let quorum = votes::Options { tie_breaker: Some(votes::TieBreaker::Lowest), ..votes::Options::default() };
     for away in [0, 100, 300, 600, 900] {
         let options = Options { quorum: Some(quorum.clone()), ..Options::default() };
-        let mut world = Cluster::started(seed!(), ["a", "b"], options);
+        let mut world = World::started(seed!(), ["a", "b"], options);
         world.run_until_operational();
         world.run_until_quorate(&["a", "b"], Duration::from_secs(5));
         world.crash("a");
@@ -156,7 +156,7 @@ fn nodes_that_lose_what_they_remember_would_have_quorum_beside_the_others() {
 /// in the configuration file.
 fn have_quorum_after_a_power_cut(forgets: bool) -> bool {
     const ALL: [&str; 3] = ["a", "b", "c"];
-    let mut world = Cluster::started(seed!(), ALL, options());
+    let mut world = World::started(seed!(), ALL, options());
     world.run_until_operational();
     world.run_until_quorate(&ALL, Duration::from_secs(5));
     world.set_votes("a", 3);
@@ -183,8 +183,7 @@ fn the_votes_that_are_expected_outlive_a_power_cut_of_all_nodes_however_early_it
     const ALL: [&str; 3] = ["a", "b", "c"];
     for wait in [0, 1, 2, 3, 5, 8, 20, 1_000] {
         let quorum = votes::Options { expected_votes_tracking: true, ..votes::Options::default() };
-        let mut world =
-            Cluster::started(seed!(), ALL, Options { quorum: Some(quorum), ..Options::default() });
+        let mut world = World::started(seed!(), ALL, Options { quorum: Some(quorum), ..Options::default() });
         world.run_until_operational();
         world.run_until_quorate(&ALL, Duration::from_secs(5));
         world.set_expected("b", 5);

@@ -8,7 +8,7 @@ use sim::{
     network::Quality,
     seed,
     world::{
-        Cluster, Options,
+        Options, World,
         matrix::{Case, Matrix},
     },
 };
@@ -17,7 +17,7 @@ const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
 #[test]
 fn a_message_of_one_mebibyte_survives_a_change_in_its_middle() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c", "d"]);
+    let mut world = World::new(seed!(), ["a", "b", "c", "d"]);
     world.run_until_operational();
     world.sends("a", 2, 1_047_552, Guarantee::Agreed);
     world.sends("b", 2, 1_047_552, Guarantee::Safe);
@@ -31,7 +31,7 @@ fn a_message_of_one_mebibyte_survives_a_change_in_its_middle() {
 #[test]
 fn half_a_message_of_a_dead_sender_is_not_delivered() {
     // 900 kB need several dozen visits of the token. The sender crashes after a few.
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.sends("c", 1, 900_000, Guarantee::Agreed);
     world.run_for(Duration::from_millis(15));
@@ -48,7 +48,7 @@ fn half_a_message_of_a_dead_sender_is_not_delivered() {
 
 #[test]
 fn a_process_that_dies_between_two_fragments_leaves_nothing_behind() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.sends("c", 1, 3_000_000, Guarantee::Agreed);
     world.run_for(Duration::from_millis(30));
@@ -63,7 +63,7 @@ fn a_process_that_dies_between_two_fragments_leaves_nothing_behind() {
 fn a_second_crash_during_recovery_loses_nothing_of_the_survivors() {
     // The second node crashes at a different moment of the first one's removal in each step.
     for step in 0..40 {
-        let mut world = Cluster::new(seed!(), FIVE);
+        let mut world = World::new(seed!(), FIVE);
         world.run_until_operational();
         world.quality(Quality { loss: 50, ..Quality::default() });
         world.each_sends(10, Guarantee::Safe);
@@ -81,7 +81,7 @@ fn a_second_crash_during_recovery_loses_nothing_of_the_survivors() {
 
 #[test]
 fn recovery_under_heavy_loss_settles_once_the_loss_ends() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     world.run_until_operational();
     world.each_sends(100, Guarantee::Safe);
     world.quality(Quality { loss: 400, ..Quality::default() });
@@ -95,7 +95,7 @@ fn recovery_under_heavy_loss_settles_once_the_loss_ends() {
 
 #[test]
 fn one_change_after_the_other_keeps_every_promise() {
-    let mut world = Cluster::new(seed!(), FIVE);
+    let mut world = World::new(seed!(), FIVE);
     let mut dice = world.dice();
     world.run_until_operational();
     for _ in 0..20 {
@@ -202,7 +202,7 @@ fn a_large_backlog_of_an_old_ring_is_brought_in_bounded_time_and_once() {
 fn a_thousand_changes_leave_nothing_behind() {
     // The number of lines in a node's debug output measures the state that it holds.
     let mut world =
-        Cluster::started(seed!(), ["a", "b", "c"], Options { groups: vec!["alpha"], ..Options::default() });
+        World::started(seed!(), ["a", "b", "c"], Options { groups: vec!["alpha"], ..Options::default() });
     world.run_until_operational();
     let mut sizes = Vec::new();
     for change in 1..=500 {
@@ -213,7 +213,7 @@ fn a_thousand_changes_leave_nothing_behind() {
         world.run_until_operational();
         if change % 100 == 0 {
             world.run_for(Duration::from_secs(3));
-            let machine = world.nodes()[0].machine.as_ref().expect("it runs");
+            let machine = world.nodes()[0].executive.as_ref().expect("it runs");
             sizes.push(format!("{machine:#?}").lines().count());
         }
     }

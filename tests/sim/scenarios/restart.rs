@@ -7,12 +7,12 @@ use protocol::{RingSeq, ring::Guarantee};
 use sim::{
     history::{Process, What},
     seed,
-    world::{Cluster, matrix::Matrix},
+    world::{World, matrix::Matrix},
 };
 
 /// A node of a busy ring crashes and starts again after `wait`.
 fn restart_after(seed: sim::world::Seed, name: &str, wait: Duration) {
-    let mut world = Cluster::new(seed, ["a", "b", "c"]);
+    let mut world = World::new(seed, ["a", "b", "c"]);
     world.run_until_operational();
     world.each_sends(20, Guarantee::Safe);
     world.run_for(Duration::from_millis(5));
@@ -48,14 +48,14 @@ fn a_member_back_after_it_was_left_out_is_taken_in_again() {
 fn restart_keeps_ring_ids_unique() {
     // The node is killed repeatedly in the middle of its work, also before and after writes of its ring sequence.
     for effects in 0..60 {
-        let mut world = Cluster::new(seed!(), ["a", "b"]);
+        let mut world = World::new(seed!(), ["a", "b"]);
         world.run_until_operational();
         world.crash("a");
         world.run_for(Duration::from_millis(500));
         world.restart("a");
         world.crash_after_effects(0, effects);
         world.run_for(Duration::from_secs(2));
-        if world.nodes()[0].machine.is_none() {
+        if world.nodes()[0].executive.is_none() {
             world.restart("a");
         }
         world.run_until_operational();
@@ -65,7 +65,7 @@ fn restart_keeps_ring_ids_unique() {
 
 #[test]
 fn all_nodes_die_and_come_back() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     for _ in 0..5 {
         world.run_until_operational();
         world.each_sends(5, Guarantee::Agreed);
@@ -82,7 +82,7 @@ fn all_nodes_die_and_come_back() {
 #[test]
 fn a_node_that_lost_its_disk_gets_no_ring_id_twice() {
     // The other nodes still have the ring sequence.
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.crash("a");
     world.run_until_operational();
@@ -93,7 +93,7 @@ fn a_node_that_lost_its_disk_gets_no_ring_id_twice() {
 }
 
 /// For each client on another node: how many processes of this node it was notified of as lost, and as joined.
-fn comings_and_goings(world: &Cluster, node: usize) -> Vec<(usize, usize)> {
+fn comings_and_goings(world: &World, node: usize) -> Vec<(usize, usize)> {
     let others = world.history.clients.values().filter(|client| client.node != node && !client.watcher);
     let nodeid = world.history.nodes[node].nodeid;
     let of_node =

@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::ring::Guarantee;
 use sim::{
     seed,
-    world::{Cluster, Seed, Timing},
+    world::{Seed, Timing, World},
 };
 
 #[test]
@@ -21,7 +21,7 @@ fn sixty_four_nodes_form_one_ring_and_survive_the_loss_of_a_quarter() {
 
 fn survives(seed: Seed, nodes: usize) {
     let names: Vec<String> = (1..=nodes).map(|number| format!("n{number}")).collect();
-    let mut world = Cluster::new(seed, names.iter().map(String::as_str));
+    let mut world = World::new(seed, names.iter().map(String::as_str));
     let timing = world.options.timing;
     let formed = world.run_until_operational();
     world.each_sends(2, Guarantee::Safe);

@@ -6,13 +6,13 @@ use protocol::ring::Guarantee;
 use sim::{
     seed,
     world::{
-        Cluster, Options,
+        Options, World,
         matrix::{Case, Matrix},
     },
 };
 
 /// Starts all nodes at random moments within one second.
-fn stampede(case: &Case, options: Options) -> Cluster {
+fn stampede(case: &Case, options: Options) -> World {
     let mut world = case.off(options);
     let mut dice = world.dice();
     let mut order: Vec<(Duration, usize)> =

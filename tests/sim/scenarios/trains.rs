@@ -10,7 +10,7 @@ use protocol::{
 use sim::{
     network::Quality,
     seed,
-    world::{Cluster, Options, Release, Seed},
+    world::{Options, Release, Seed, World},
 };
 
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -19,19 +19,19 @@ const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 const DATAGRAMS: u64 = 6_000;
 
 /// A ring with the daemon's default window, whose paths are found.
-fn ring(seed: Seed, nodes: usize, options: Options) -> Cluster {
+fn ring(seed: Seed, nodes: usize, options: Options) -> World {
     // Without a seal, a damaged datagram would be delivered.
     let protection = Protection::Aes256Gcm(ClusterKey(vec![7; 32].into()));
     let options = Options { protection, netmtu: 1500, window_size: 512, max_messages: 256, ..options };
-    let mut world = Cluster::started(seed, NAMES[..nodes].iter().copied(), options);
+    let mut world = World::started(seed, NAMES[..nodes].iter().copied(), options);
     world.run_until_operational();
     world.run_for(Duration::from_secs(1));
     world
 }
 
 /// Frames that node A has numbered so far.
-fn frames(world: &Cluster) -> u64 {
-    world.nodes()[0].machine.as_ref().expect("it runs").ring().stats().sent.regulars
+fn frames(world: &World) -> u64 {
+    world.nodes()[0].executive.as_ref().expect("it runs").ring().stats().sent.regulars
 }
 
 /// What it took to deliver a stream.
@@ -44,7 +44,7 @@ struct Cost {
 }
 
 /// Node A sends messages of this size until they fill about [`DATAGRAMS`].
-fn stream(world: &mut Cluster, bytes: usize) -> Cost {
+fn stream(world: &mut World, bytes: usize) -> Cost {
     let (start, frames_before, sent) = (world.now(), frames(world), world.network_counts().sent);
     world.sends("a", DATAGRAMS as usize * 1_400 / bytes, bytes, Guarantee::Agreed);
     world.run_until_delivered();

@@ -6,7 +6,7 @@ use protocol::{NodeId, Versions, ring::Guarantee};
 use sim::{
     seed,
     workload::{Sizes, Workload},
-    world::{Cluster, Options, Release, Seed},
+    world::{Options, Release, Seed, World},
 };
 
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
@@ -20,29 +20,28 @@ fn release(newest: u8) -> Release {
 }
 
 /// Five nodes with quorum, on each of which a client sends several hundred messages a second.
-fn busy(seed: Seed) -> Cluster {
+fn busy(seed: Seed) -> World {
     let every = Duration::from_millis(1)..Duration::from_millis(4);
     let workload = Some(Workload { every, sizes: Sizes::Small, safe: 300, leaves: 0, dies: 0 });
     let releases = (1..=5).filter_map(NodeId::new).map(|node| (node, release(FIRST))).collect();
     let quorum = Some(votes::Options::default());
-    let mut world =
-        Cluster::started(seed, FIVE, Options { quorum, workload, releases, ..Options::default() });
+    let mut world = World::started(seed, FIVE, Options { quorum, workload, releases, ..Options::default() });
     world.run_until_operational();
     world.run_until_quorate(&FIVE, Duration::from_secs(5));
     world
 }
 
 /// Stops a node in order, installs another release, and starts the node. The others have quorum throughout.
-fn upgrade(world: &mut Cluster, name: &str, to: u8) {
+fn upgrade(world: &mut World, name: &str, to: u8) {
     let index = world.index(name);
-    let lost = |world: &Cluster| {
+    let lost = |world: &World| {
         let others = world.nodes().iter().enumerate().filter(|(other, _)| *other != index);
         others.map(|(_, node)| node.words_lost).sum::<u32>()
     };
     let before = lost(world);
     world.leave(name);
     world.run_until_that("it has left", Duration::from_secs(5), |world| {
-        world.nodes()[index].machine.is_none()
+        world.nodes()[index].executive.is_none()
     });
     world.install(name, release(to));
     world.restart(name);
@@ -51,9 +50,9 @@ fn upgrade(world: &mut Cluster, name: &str, to: u8) {
 }
 
 /// Whether the ring of node A uses the new feature.
-fn has_feature(world: &Cluster) -> bool {
-    let machine = world.nodes()[0].machine.as_deref();
-    machine.is_some_and(|machine| machine.ring().terms().accelerated())
+fn has_feature(world: &World) -> bool {
+    let machine = world.nodes()[0].executive.as_deref();
+    machine.is_some_and(|executive| machine.ring().terms().accelerated())
 }
 
 #[test]
@@ -81,7 +80,7 @@ fn a_node_two_releases_ahead_is_refused_by_name_and_harms_no_other() {
     assert_eq!(world.most_rings_since(&before, four.iter().copied()), 0, "the ring of the others stays");
     assert!(four.iter().all(|name| world.is_quorate(name)) && !world.is_quorate("e"));
     for node in &world.nodes()[..4] {
-        let links = node.machine.as_deref().expect("it runs").links();
+        let links = node.executive.as_deref().expect("it runs").links();
         let refused = links.peers().filter_map(|peer| Some((peer.node.get(), peer.refused?.0)));
         assert_eq!(refused.collect::<Vec<_>>(), [(5, release(FIRST + 2).versions)]);
     }

@@ -13,7 +13,7 @@ use crate::{
     invariants,
     network::Quality,
     schedule::Sickness,
-    world::{Cluster, Options, Seed, Timing, matrix::NAMES},
+    world::{Options, Seed, Timing, World, matrix::NAMES},
 };
 
 /// One node or one link with a long-lasting fault.
@@ -153,7 +153,7 @@ impl Trial {
     /// A faulty disk shows only when rings are formed, so one healthy node after the other crashes and starts again.
     fn restart_another(
         &self,
-        world: &mut Cluster,
+        world: &mut World,
         round: usize,
         healthy: &[usize],
         restarted: &mut [Option<Instant>],
@@ -169,7 +169,7 @@ impl Trial {
         }
     }
 
-    fn look(&self, world: &Cluster, healthy: &[usize], restarted: &[Option<Instant>], figures: &mut Figures) {
+    fn look(&self, world: &World, healthy: &[usize], restarted: &[Option<Instant>], figures: &mut Figures) {
         let settled = |node: usize| {
             let back = restarted[node].is_none_or(|at| world.now().since(at) >= RETURN_MAX);
             world.nodes()[node].is_up() && back
@@ -248,8 +248,8 @@ pub fn deny(seed: Seed, nodes: usize, going: Going, events: usize) -> Denials {
         go(&mut world, victim, going);
         let mut gaps = vec![Duration::ZERO; nodes];
         let bound = world.options.timing.settle_max() * 2;
-        let gone = |world: &Cluster| stayed.iter().all(|node| ring_size(world, *node) == nodes - 1);
-        let whole = |world: &Cluster| (0..nodes).all(|node| ring_size(world, node) == nodes);
+        let gone = |world: &World| stayed.iter().all(|node| ring_size(world, *node) == nodes - 1);
+        let whole = |world: &World| (0..nodes).all(|node| ring_size(world, node) == nodes);
         let mut noticed = watch(&mut world, &stayed, bound, &mut gaps, &mut denials, gone);
         come_back(&mut world, victim);
         noticed &= watch(&mut world, &stayed, bound, &mut gaps, &mut denials, whole);
@@ -260,7 +260,7 @@ pub fn deny(seed: Seed, nodes: usize, going: Going, events: usize) -> Denials {
     denials
 }
 
-fn go(world: &mut Cluster, victim: usize, going: Going) {
+fn go(world: &mut World, victim: usize, going: Going) {
     let others = (0..world.nodes().len()).filter(|node| *node != victim);
     match going {
         Going::Crash | Going::Silence => world.stop(victim, End::Crashed),
@@ -278,21 +278,21 @@ fn go(world: &mut Cluster, victim: usize, going: Going) {
     }
 }
 
-fn come_back(world: &mut Cluster, victim: usize) {
+fn come_back(world: &mut World, victim: usize) {
     world.heal();
-    if world.nodes()[victim].machine.is_none() {
+    if world.nodes()[victim].executive.is_none() {
         world.start(victim);
     }
 }
 
 /// Runs until `until` has held for the length of a lease, or `bound` is over. Returns whether it has.
 fn watch(
-    world: &mut Cluster,
+    world: &mut World,
     stayed: &[usize],
     bound: Duration,
     gaps: &mut [Duration],
     denials: &mut Denials,
-    until: impl Fn(&Cluster) -> bool,
+    until: impl Fn(&World) -> bool,
 ) -> bool {
     let (start, mut since) = (world.now(), None);
     let lease = world.options.timing.token_timeout * 2;
@@ -317,7 +317,7 @@ fn watch(
 }
 
 /// The number of members in the last ring that a node's programs were notified of.
-fn ring_size(world: &Cluster, node: usize) -> usize {
+fn ring_size(world: &World, node: usize) -> usize {
     let watcher = world
         .clients()
         .find(|client| client.watcher && client.node == node && client.state != crate::client::State::Gone);
@@ -325,7 +325,7 @@ fn ring_size(world: &Cluster, node: usize) -> usize {
 }
 
 /// A quorate cluster at rest, with the daemon's settings and the options of `more`.
-pub fn calm_cluster(seed: Seed, nodes: usize, more: Options) -> Cluster {
+pub fn calm_cluster(seed: Seed, nodes: usize, more: Options) -> World {
     let quality = Quality {
         delay: Duration::from_micros(100),
         jitter: Duration::from_micros(10),
@@ -341,7 +341,7 @@ pub fn calm_cluster(seed: Seed, nodes: usize, more: Options) -> Cluster {
         ..more
     };
     let names = NAMES.get(..nodes).expect("no more nodes than names");
-    let mut world = Cluster::started(seed, names.iter().copied(), options);
+    let mut world = World::started(seed, names.iter().copied(), options);
     world.run_until_operational();
     let bound = world.options.timing.settle_max();
     world.run_until_quorate(names, bound);
@@ -350,7 +350,7 @@ pub fn calm_cluster(seed: Seed, nodes: usize, more: Options) -> Cluster {
 }
 
 /// How long these messages waited for their delivery. Undelivered messages count up to now.
-fn waits(world: &Cluster, made: &[Made]) -> Vec<Duration> {
+fn waits(world: &World, made: &[Made]) -> Vec<Duration> {
     let mut waits = Vec::new();
     for client in world.history.clients.values().filter(|client| !client.watcher) {
         let mut own = made.iter().filter(|made| made.node == client.node);

@@ -10,7 +10,6 @@ use std::{
 use crate::{
     client::State,
     history::{Content, Fate, MessageId, Process, RingName, Seen, What},
-    machine::Machine,
     world::World,
 };
 
@@ -30,7 +29,7 @@ struct Progress {
     frames: u64,
 }
 
-impl<M: Machine> World<M> {
+impl World {
     /// Runs until every node is in a ring of exactly those nodes that it can exchange datagrams with, and its clients
     /// are in their groups. Returns how long that took.
     pub fn try_until_operational(&mut self) -> Result<Duration, Failed> {

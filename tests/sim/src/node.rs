@@ -14,9 +14,9 @@ use protocol::{
     Instant, NodeId,
     links::{Addresses, LinkAddress, LinkId},
 };
-use services::executive::{Done, FlowControl};
+use services::executive::{Done, Executive, FlowControl};
 
-use crate::{disk::Disk, machine::Outgoing, schedule::Moment};
+use crate::{disk::Disk, schedule::Moment};
 
 /// A node's clock. It has its own origin, and its rate deviates a little.
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +82,15 @@ pub struct Packet {
     pub datagram: Rc<[u8]>,
 }
 
+/// An outgoing datagram.
+#[derive(Clone, Debug)]
+pub struct Outgoing {
+    /// The receiver's address, and the link over which the datagram goes.
+    pub to: LinkAddress,
+    /// The content. It is shared, because one sealed frame often goes to all peers.
+    pub datagram: Rc<[u8]>,
+}
+
 /// An input of a client, as the ipc server passes it on.
 #[derive(Clone, Debug)]
 pub enum ClientInput {
@@ -142,12 +151,11 @@ pub fn address_on(link: LinkId, index: usize) -> SocketAddr {
 }
 
 /// A node, running or not.
-#[derive(Debug)]
-pub struct Node<M> {
+pub struct Node {
     /// The fixed properties.
     pub identity: Identity,
     /// The running node. It is boxed, because it is moved out and in at every turn.
-    pub machine: Option<Box<M>>,
+    pub executive: Option<Box<Executive>>,
     /// Counts the starts. Events for an earlier incarnation are ignored.
     pub life: u64,
     /// The addresses of its sockets, one for each link.
@@ -226,13 +234,13 @@ pub struct Node<M> {
     pub changes_key: bool,
 }
 
-impl<M> Node<M> {
+impl Node {
     /// A node that is off.
     pub fn new(identity: Identity, clock: Clock) -> Self {
         Self {
             addresses: identity.addresses.clone(),
             identity,
-            machine: None,
+            executive: None,
             life: 0,
             clock,
             latest: Instant::ZERO,
@@ -275,7 +283,7 @@ impl<M> Node<M> {
 
     /// Whether the node is running and not paused.
     pub fn is_up(&self) -> bool {
-        self.machine.is_some() && self.paused_until.is_none()
+        self.executive.is_some() && self.paused_until.is_none()
     }
 
     /// Adds a datagram to the socket's buffer. It is dropped if the buffer is full.
@@ -332,7 +340,7 @@ impl<M> Node<M> {
 
     /// Ends the node's process. Everything except the disk and the totals is lost.
     pub fn stop(&mut self) {
-        self.machine = None;
+        self.executive = None;
         self.life += 1;
         self.packets.clear();
         self.packet_bytes = 0;

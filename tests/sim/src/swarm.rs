@@ -5,17 +5,15 @@ use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 use protocol::{
     Instant, RingSeq,
     links::{LinkId, LinkMode, LinkSettings},
-    ring::{Boot, RingSettings},
+    ring::RingSettings,
     seal::{ClusterKey, Protection},
 };
-use services::executive::ExecutiveSettings;
 
 use crate::{
     case::Case,
     history::What,
     invariants::{self, Violation},
     liveness::Failed,
-    machine::Machine,
     network::{NetworkCounts, Quality},
     points::Points,
     rng::Rng,
@@ -183,15 +181,11 @@ impl Plan {
 }
 
 /// Runs the plan of a seed.
-pub fn run<M: Machine>(
-    seed: Seed,
-    case: &Case,
-    start: impl FnMut(ExecutiveSettings, Boot, Instant) -> M + 'static,
-) -> Outcome {
+pub fn run(seed: Seed, case: &Case) -> Outcome {
     let plan = Plan::new(seed.value, case).reduced(case);
     let names: Vec<String> = (1..=plan.nodes).map(name).collect();
     let workload = plan.options.workload.clone();
-    let mut world = World::with_options(seed, names.iter().map(String::as_str), plan.options, start);
+    let mut world = World::with_options(seed, names.iter().map(String::as_str), plan.options);
     if case.sick {
         world.watch_health(plan.sick);
     }
@@ -362,7 +356,7 @@ fn deaf(rng: &mut Rng, nodes: usize) -> Vec<(usize, usize)> {
 /// While the reachability does not change, rings must stop changing, and the members of each ring must all reach each
 /// other. Amir et al. 1995 assume that reachability is transitive; L6 of our list is the requirement for networks where
 /// it is not.
-fn lasts_although_deaf<M: Machine>(world: &mut World<M>, deaf: &[(usize, usize)]) -> Result<(), String> {
+fn lasts_although_deaf(world: &mut World, deaf: &[(usize, usize)]) -> Result<(), String> {
     restore(world);
     deaf.iter().for_each(|&(from, to)| world.cut_path(from, to));
     world.run_for(world.options.timing.settle_max() * 3);
@@ -384,7 +378,7 @@ fn lasts_although_deaf<M: Machine>(world: &mut World<M>, deaf: &[(usize, usize)]
 }
 
 /// Ends all faults.
-fn restore<M: Machine>(world: &mut World<M>) {
+fn restore(world: &mut World) {
     world.options.disk = Duration::from_micros(100)..Duration::from_millis(10);
     // The base quality still includes some loss, which a ring must tolerate.
     world.heal();
@@ -394,7 +388,7 @@ fn restore<M: Machine>(world: &mut World<M>) {
 }
 
 /// The number of rings that the watching clients of each node were notified of.
-fn rings_told<M: Machine>(world: &World<M>) -> Vec<u64> {
+fn rings_told(world: &World) -> Vec<u64> {
     let mut told = vec![0; world.nodes().len()];
     for client in world.history.clients.values().filter(|client| client.watcher) {
         let rings = client.seen.iter().filter(|seen| matches!(seen.what, What::Totem { .. }));
@@ -403,7 +397,7 @@ fn rings_told<M: Machine>(world: &World<M>) -> Vec<u64> {
     told
 }
 
-fn counts<M: Machine>(world: &World<M>) -> Counts {
+fn counts(world: &World) -> Counts {
     let seen = world.history.clients.values().flat_map(|client| &client.seen);
     Counts {
         time: world.now().since(Instant::ZERO),
@@ -416,7 +410,7 @@ fn counts<M: Machine>(world: &World<M>) -> Counts {
     }
 }
 
-fn points<M: Machine>(world: &World<M>, nodes: usize, ring_seq: u64) -> Points {
+fn points(world: &World, nodes: usize, ring_seq: u64) -> Points {
     let mut points = world.history.points.clone();
     points += &world.history.rings.points;
     let network = world.network_counts();

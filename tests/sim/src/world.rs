@@ -16,14 +16,13 @@ use protocol::{
     ring::{Boot, TraceEvent},
     seal::Protection,
 };
-use services::executive::{Done, ExecutiveSettings};
+use services::executive::{Done, Executive};
 
 use crate::{
     client::Client,
     history::{End, Fate, History, NodeHistory},
-    machine::{Machine, Outgoing},
     network::{Arrival, Network, Quality},
-    node::{Clock, Identity, Node, Packet, address_on},
+    node::{Clock, Identity, Node, Outgoing, Packet, address_on},
     rng::Rng,
     schedule::{Action, Moment},
     workload::Workload,
@@ -40,7 +39,6 @@ mod strike;
 mod turn;
 
 pub use observe::{DeliveryGap, RingsTold};
-pub use script::Cluster;
 pub use settings::{Release, Timing, settings};
 
 /// The seed of a run's randomness, and how to repeat the run.
@@ -237,11 +235,8 @@ impl PartialEq for Scheduled {
 
 impl Eq for Scheduled {}
 
-/// Creates a node: `M::start`, unless a test needs faulty nodes.
-type Start<M> = Box<dyn FnMut(ExecutiveSettings, Boot, Instant) -> M>;
-
 /// A simulated cluster: nodes, network, clocks, disks and clients.
-pub struct World<M: Machine> {
+pub struct World {
     /// Everything that nodes and clients observed, for the invariants.
     pub history: History,
     /// The configuration with which nodes start.
@@ -257,13 +252,12 @@ pub struct World<M: Machine> {
     /// The current second of virtual time, and its number of events so far. See [`EVENTS_PER_SECOND_MAX`].
     second: u64,
     second_events: u64,
-    nodes: Vec<Node<M>>,
+    nodes: Vec<Node>,
     by_address: BTreeMap<(LinkId, SocketAddr), usize>,
     clients: BTreeMap<ClientId, Client>,
     clients_made: u64,
     /// One for each link.
     networks: Vec<Network>,
-    start: Start<M>,
     arrivals: Vec<Arrival>,
     outgoing: Vec<Outgoing>,
     buffers: Vec<Vec<u8>>,
@@ -279,14 +273,9 @@ pub struct World<M: Machine> {
     verbose: bool,
 }
 
-impl<M: Machine> World<M> {
+impl World {
     /// A cluster of these nodes, all off. Node ids start at one.
-    pub fn with_options<'a>(
-        seed: Seed,
-        names: impl IntoIterator<Item = &'a str>,
-        options: Options,
-        start: impl FnMut(ExecutiveSettings, Boot, Instant) -> M + 'static,
-    ) -> Self {
+    pub fn with_options<'a>(seed: Seed, names: impl IntoIterator<Item = &'a str>, options: Options) -> Self {
         let mut rng = Rng::new(seed.value);
         // The first network draws from the seed as it did before there were others.
         let (first, mut rest) = (rng.fork(), Rng::new(!seed.value));
@@ -315,7 +304,6 @@ impl<M: Machine> World<M> {
             clients: BTreeMap::new(),
             clients_made: 0,
             networks,
-            start: Box::new(start),
             arrivals: Vec::new(),
             outgoing: Vec::new(),
             buffers: Vec::new(),
@@ -366,7 +354,7 @@ impl<M: Machine> World<M> {
     }
 
     /// All machines, in the order in which they were added.
-    pub fn nodes(&self) -> &[Node<M>] {
+    pub fn nodes(&self) -> &[Node] {
         &self.nodes
     }
 
@@ -420,17 +408,18 @@ impl<M: Machine> World<M> {
     /// Starts a node that is off.
     pub fn start(&mut self, index: usize) {
         let node = &mut self.nodes[index];
-        assert!(node.machine.is_none(), "{} runs already", node.identity.name);
+        assert!(node.executive.is_none(), "{} runs already", node.identity.name);
         let (id, seed) = (BootId(self.rng.next()), self.rng.next());
         let boot = Boot { id, seed, ring_seq: node.disk.ring_seq() };
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
         let identities: Vec<&Identity> = self.nodes.iter().map(|node| &node.identity).collect();
         let settings = settings(&self.options, &identities, index);
-        let mut machine = (self.start)(settings, boot, now);
-        machine.restore_votes(self.nodes[index].disk.votes());
-        self.offer_key(index, &mut machine);
-        self.nodes[index].machine = Some(Box::new(machine));
+        let mut executive = Executive::new(settings, boot, now);
+        executive.ring_trace().switch_on();
+        executive.restore_votes(self.nodes[index].disk.votes());
+        self.offer_key(index, &mut executive);
+        self.nodes[index].executive = Some(Box::new(executive));
         self.nodes[index].addresses = self.nodes[index].identity.addresses.clone();
         self.nodes[index].came = self.health.as_ref().map(|_| HashSet::new());
         self.nodes[index].came_again = 0;
@@ -453,7 +442,7 @@ impl<M: Machine> World<M> {
 
     /// Ends a node at once. Its clients lose their connections.
     pub fn stop(&mut self, index: usize, end: End) {
-        if self.nodes[index].machine.is_none() {
+        if self.nodes[index].executive.is_none() {
             return;
         }
         self.log(index, || format!("ends: {end:?}"));
@@ -478,7 +467,7 @@ impl<M: Machine> World<M> {
     pub fn pause_node(&mut self, index: usize, duration: Duration) {
         let until = self.now + duration;
         let node = &mut self.nodes[index];
-        if node.machine.is_some() {
+        if node.executive.is_some() {
             node.paused_until = Some(until);
             let life = node.life;
             self.schedule(until, Event::Resume { node: index, life });
@@ -488,7 +477,7 @@ impl<M: Machine> World<M> {
 
     /// Pauses a whole machine. Its clock stops too, so the node cannot measure the pause.
     pub fn stall_node(&mut self, index: usize, duration: Duration) {
-        if self.nodes[index].machine.is_some() && self.nodes[index].paused_until.is_none() {
+        if self.nodes[index].executive.is_some() && self.nodes[index].paused_until.is_none() {
             self.nodes[index].stalled_since = Some(self.now);
             self.pause_node(index, duration);
         }
@@ -520,14 +509,14 @@ impl<M: Machine> World<M> {
 
     /// Kills a node's process in the middle of its work, after this many more effects.
     pub fn crash_after_effects(&mut self, index: usize, effects: u32) {
-        if self.nodes[index].machine.is_some() {
+        if self.nodes[index].executive.is_some() {
             self.nodes[index].crash_after = Some(effects);
         }
     }
 
     /// Asks a node to leave the cluster.
     pub fn leave_node(&mut self, index: usize) {
-        if self.nodes[index].machine.is_some() {
+        if self.nodes[index].executive.is_some() {
             self.nodes[index].leave_asked = true;
             self.nodes[index].leaving = true;
             self.wants_turn(index);
@@ -568,18 +557,18 @@ impl<M: Machine> World<M> {
 
     fn handle(&mut self, event: Event) {
         let alive = |world: &Self, node: usize, life: u64| {
-            world.nodes[node].machine.is_some() && world.nodes[node].life == life
+            world.nodes[node].executive.is_some() && world.nodes[node].life == life
         };
         match event {
             Event::Arrive { to, packet } => {
-                if self.nodes[to].machine.is_some() {
+                if self.nodes[to].executive.is_some() {
                     self.nodes[to].receive(packet);
                     self.wants_turn(to);
                 } else if self.options.closed_ports {
                     self.refuse(to, packet);
                 }
             }
-            Event::Unreachable { node, packet } if self.nodes[node].machine.is_some() => {
+            Event::Unreachable { node, packet } if self.nodes[node].executive.is_some() => {
                 self.nodes[node].refusals.push(packet);
                 self.wants_turn(node);
             }
@@ -611,7 +600,7 @@ impl<M: Machine> World<M> {
             return;
         }
         node.wake_at = None;
-        let timeout = node.machine.as_deref().and_then(Machine::poll_timeout);
+        let timeout = node.executive.as_deref().and_then(Executive::poll_timeout);
         match timeout {
             Some((at, _)) if at > node.clock.local(self.now).max(node.latest) => self.wake(index, at),
             Some(_) => self.wants_turn(index),
@@ -674,7 +663,7 @@ impl<M: Machine> World<M> {
     }
 }
 
-impl<M: Machine> Drop for World<M> {
+impl Drop for World {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("seed {}, at {}. Repeat: {}", self.seed.value, self.now, self.seed.repeat);

@@ -7,22 +7,22 @@ use sim::{
     network::Quality,
     node::address,
     seed,
-    world::{Cluster, Options, Seed},
+    world::{Options, Seed, World},
 };
 
 use super::ms;
 
-fn sealed(seed: Seed, quality: Quality) -> Cluster {
+fn sealed(seed: Seed, quality: Quality) -> World {
     let protection = Protection::Aes256Gcm(ClusterKey(vec![42; 128].into()));
     let mut world =
-        Cluster::started(seed, ["a", "b", "c"], Options { protection, quality, ..Options::default() });
+        World::started(seed, ["a", "b", "c"], Options { protection, quality, ..Options::default() });
     world.run_until_operational();
     world
 }
 
 /// The numbers of datagrams that a node's links have dropped, by reason.
-fn dropped(world: &Cluster, index: usize) -> Drops {
-    world.nodes()[index].machine.as_ref().expect("it runs").links().stats().dropped
+fn dropped(world: &World, index: usize) -> Drops {
+    world.nodes()[index].executive.as_ref().expect("it runs").links().stats().dropped
 }
 
 /// Forged datagrams with much higher packet numbers must not move a replay window. Members' datagrams are still
@@ -63,7 +63,7 @@ pub(crate) fn a_late_datagram_is_not_an_old_one() {
 pub(crate) fn what_comes_again_is_dropped() {
     let mut world = sealed(seed!(), Quality::default());
     world.run_for(ms(1000));
-    let count = |world: &Cluster| {
+    let count = |world: &World| {
         (0..3).map(|index| dropped(world, index)).map(|d| d.replayed + d.too_old).sum::<u64>()
     };
     let mut again = 0;

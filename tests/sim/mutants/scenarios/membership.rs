@@ -7,7 +7,7 @@ use protocol::{ring::Guarantee, wire::Frame};
 use sim::{
     rings::{Case, Fate, Rings},
     seed,
-    world::{Cluster, Options, Timing},
+    world::{Options, Timing, World},
 };
 
 use super::ms;
@@ -23,7 +23,7 @@ pub(crate) fn a_member_known_to_be_down_is_not_waited_for() {
 
 /// A member that announces its leave must be replaced without a timeout.
 pub(crate) fn a_member_that_leaves_is_replaced_at_once() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.run_for(ms(1000));
     world.leave("c");
@@ -135,7 +135,7 @@ pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
         services::Executive::new(settings, boot, now)
     };
     let options = Options { timing: Timing::for_token(ms(2000)), ..Options::default() };
-    let mut world = Cluster::with_options(seed!(), ["a", "b", "c"], options, start);
+    let mut world = World::with_options(seed!(), ["a", "b", "c"], options, start);
     world.start_all();
     world.run_until_operational();
     // From now on, the token rests here.

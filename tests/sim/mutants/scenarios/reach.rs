@@ -15,14 +15,14 @@ use protocol::{
 use sim::{
     rings::{Case, Fate, HOP, Rings},
     seed,
-    world::Cluster,
+    world::World,
 };
 
 use super::ms;
 
 /// Two of four nodes lose each other permanently. The result must be a stable ring of three and a single node.
 pub(crate) fn two_of_four_that_lose_each_other_settle() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c", "d"]);
+    let mut world = World::new(seed!(), ["a", "b", "c", "d"]);
     world.run_until_operational();
     world.run_for(ms(2000));
     world.cut(["a"], ["c"]);
@@ -64,7 +64,7 @@ pub(crate) fn a_silent_node_is_left_out_until_its_frames_arrive() {
 /// Six single nodes merge at once. Each must install one new ring only.
 pub(crate) fn many_that_meet_at_once_become_one_ring_by_one_change() {
     let names = ["a", "b", "c", "d", "e", "f"];
-    let mut world = Cluster::new(seed!(), names);
+    let mut world = World::new(seed!(), names);
     for (index, one) in names.iter().enumerate() {
         world.cut([*one], names.iter().skip(index + 1).copied());
     }
@@ -80,7 +80,7 @@ pub(crate) fn many_that_meet_at_once_become_one_ring_by_one_change() {
 /// Two halves are separated and merge repeatedly.
 pub(crate) fn halves_that_come_and_go_are_kept_apart() {
     let names = ["a", "b", "c", "d"];
-    let mut world = Cluster::new(seed!(), names);
+    let mut world = World::new(seed!(), names);
     world.run_until_operational();
     world.run_for(ms(2000));
     let before = world.rings_told();

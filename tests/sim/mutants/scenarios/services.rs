@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::{Instant, NodeId, groups::Assembler, ring::Guarantee, wire::Fragment};
 use sim::{
     seed,
-    world::{Cluster, Options},
+    world::{Options, World},
 };
 
 use super::ms;
@@ -16,7 +16,7 @@ use super::ms;
 pub(crate) fn what_a_node_reported_before_it_died_in_the_barrier_is_forgotten() {
     let seed = seed!();
     let returns = || {
-        let mut world = Cluster::new(seed.clone(), ["a", "b", "c", "d"]);
+        let mut world = World::new(seed.clone(), ["a", "b", "c", "d"]);
         world.run_until_operational();
         world.crash("b");
         world.run_until_operational();
@@ -45,7 +45,7 @@ pub(crate) fn what_was_queued_for_an_abandoned_barrier_does_not_count() {
     let seed = seed!();
     let returns = || {
         let options = Options { netmtu: 576, max_messages: 1, groups: groups.clone(), ..Options::default() };
-        let mut world = Cluster::started(seed.clone(), ["a", "b", "c"], options);
+        let mut world = World::started(seed.clone(), ["a", "b", "c"], options);
         world.run_until_operational();
         world.crash("c");
         world.run_until_operational();
@@ -64,7 +64,7 @@ pub(crate) fn what_was_queued_for_an_abandoned_barrier_does_not_count() {
 
 /// The time at which A's clients are notified of the ring with this many members. It is the same in each run until the
 /// test interferes.
-fn end_of_barrier(mut world: Cluster, members: usize) -> Instant {
+fn end_of_barrier(mut world: World, members: usize) -> Instant {
     let start = world.now();
     while world.rings().get(&0).cloned().flatten().is_none_or(|(_, nodes)| nodes.len() < members) {
         world.run_for(STEP);
@@ -79,7 +79,7 @@ const LISTS_STEPS: u32 = 15;
 
 /// Clients send more than fits into a few visits of the token, and then leave.
 pub(crate) fn what_a_program_sent_before_it_left_is_heard() {
-    let mut world = Cluster::new(seed!(), ["a", "b", "c"]);
+    let mut world = World::new(seed!(), ["a", "b", "c"]);
     world.run_until_operational();
     world.sends("a", 300, 1_000, Guarantee::Agreed);
     let leaves = world.clients().find(|client| client.node == 0 && !client.watcher).map(|client| client.id);
@@ -92,7 +92,7 @@ pub(crate) fn what_a_program_sent_before_it_left_is_heard() {
 pub(crate) fn nobody_waits_for_a_node_that_may_have_quorum_alone() {
     let options =
         Options { quorum: Some(votes::Options::default()), votes: vec![3, 1, 1], ..Options::default() };
-    let mut world = Cluster::started(seed!(), ["a", "b", "c"], options);
+    let mut world = World::started(seed!(), ["a", "b", "c"], options);
     world.run_until_operational();
     world.run_until_quorate(&["a", "b", "c"], ms(5000));
     world.expect_pause("b", "a", 30);

@@ -18,11 +18,9 @@ use std::{
 };
 
 use clap::Parser;
-use services::Executive;
 use sim::{
     case::Case,
     invariants::Violation,
-    machine::Machine,
     points::{OF_SICKNESS, POINTS, Points},
     shrink::shrink,
     swarm::{self, Counts, Outcome, Plan},
@@ -270,7 +268,7 @@ fn tell(arguments: &Arguments, seed: u64, violations: &[Violation]) {
 
 /// Runs a seed. A panic counts as a violation.
 fn run(arguments: &Arguments, seed: u64, case: &Case) -> Outcome {
-    let attempt = || arguments.breaking(|| swarm::run(case.seed(seed), case, <Executive as Machine>::start));
+    let attempt = || arguments.breaking(|| swarm::run(case.seed(seed), case));
     catch_unwind(AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));

@@ -5,7 +5,6 @@ use std::time::Duration;
 use crate::{
     history::End,
     liveness::Failed,
-    machine::Machine,
     workload::{Sizes, Workload},
     world::World,
 };
@@ -13,7 +12,7 @@ use crate::{
 /// Clients send again, frequently and without a pause, and old datagrams are replayed. No ring may change meanwhile;
 /// `world/health.rs` checks that. The packet numbers of links may exceed the replay window in this phase. Small
 /// clusters on a fast network reach that if their token is never held.
-pub(super) fn work_on<M: Machine>(world: &mut World<M>, workload: Workload) -> Result<(), Failed> {
+pub(super) fn work_on(world: &mut World, workload: Workload) -> Result<(), Failed> {
     world.history.settled = false;
     if world.nodes().len() <= FEW_NODES {
         world.options.quality.delay = Duration::from_micros(50);
@@ -33,7 +32,7 @@ pub(super) fn work_on<M: Machine>(world: &mut World<M>, workload: Workload) -> R
 
 /// Tests `wait_for_all`. All nodes stop at once, and all but one start again. They must not be quorate before the last
 /// one is present, too.
-pub(super) fn blackout<M: Machine>(world: &mut World<M>) -> Result<(), Failed> {
+pub(super) fn blackout(world: &mut World) -> Result<(), Failed> {
     let waits = world.options.quorum.as_ref().is_some_and(|quorum| quorum.wait_for_all == Some(true));
     if !waits {
         return Ok(());

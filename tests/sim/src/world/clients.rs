@@ -8,11 +8,10 @@ use super::{Event, World};
 use crate::{
     client::{Client, State},
     history::Fate,
-    machine::Machine,
     node::ClientInput,
 };
 
-impl<M: Machine> World<M> {
+impl World {
     /// Connects a new client to a node after a short random delay.
     pub fn connect(&mut self, index: usize, group: &str) {
         let group = GroupName::new(group.as_bytes()).expect("a short name");
@@ -68,7 +67,7 @@ impl<M: Machine> World<M> {
     pub(super) fn act(&mut self, id: ClientId) {
         let Some(client) = self.clients.get_mut(&id) else { return };
         let node = &mut self.nodes[client.node];
-        if node.machine.is_none() {
+        if node.executive.is_none() {
             return;
         }
         let mut asked = false;

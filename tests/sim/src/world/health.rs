@@ -14,7 +14,6 @@ use super::World;
 use crate::{
     client::{Client, State},
     history::RingName,
-    machine::Machine,
     network::Quality,
     schedule::Action,
 };
@@ -63,7 +62,7 @@ struct Rest {
     ring: Option<RingName>,
 }
 
-impl<M: Machine> World<M> {
+impl World {
     /// Starts to check that healthy nodes have the quorum that they could have, and that rings do not change without a
     /// fault. All faults of `sick` count as one long-lasting fault.
     pub fn watch_health(&mut self, sick: Option<usize>) {
@@ -298,15 +297,17 @@ impl<M: Machine> World<M> {
     fn judge_accepted(&mut self) {
         let damaged = self.network_counts().damaged > 0;
         let wrong = self.nodes.iter().find_map(|node| {
-            let (taken, came) = (node.machine.as_ref()?.taken()?, node.came.as_ref()?.len() as u64);
+            let (links, came) = (node.executive.as_ref()?.links(), node.came.as_ref()?.len() as u64);
+            let accepted: u64 = links.links().map(|link| link.traffic.received().datagrams).sum();
+            let replayed = links.stats().dropped.replayed;
             let (name, copies) = (&node.identity.name, node.came_again);
-            if taken.accepted > came {
+            if accepted > came {
                 return Some(format!(
                     "{name} accepted {} datagrams, but only {came} different ones arrived",
-                    taken.accepted
+                    accepted
                 ));
             }
-            let dropped = taken.replayed;
+            let dropped = replayed;
             (dropped > copies && !damaged)
                 .then(|| format!("{name} dropped {dropped} replays, but only {copies} came"))
         });

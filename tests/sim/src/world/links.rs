@@ -5,14 +5,13 @@ use std::net::SocketAddr;
 
 use protocol::links::{LinkAddress, LinkId, LinkStatus};
 
-use super::{Cluster, Event, World};
+use super::{Event, World};
 use crate::{
-    machine::Machine,
     network::{Network, NetworkCounts},
     node::Packet,
 };
 
-impl<M: Machine> World<M> {
+impl World {
     /// The network of a link, 0 to 7, for faults.
     pub fn link(&mut self, link: usize) -> &mut Network {
         &mut self.networks[link]
@@ -109,13 +108,13 @@ impl<M: Machine> World<M> {
     }
 }
 
-impl Cluster {
+impl World {
     /// What a node knows of its links to another node, ascending. Fails the test if the node is off.
     #[track_caller]
     pub fn link_status(&self, from: &str, to: &str) -> Vec<LinkStatus> {
         let (from, to) = (self.index(from), self.nodes[self.index(to)].identity.id);
-        let machine = self.nodes[from].machine.as_ref().expect("the node runs");
-        machine.links().links().filter(|link| link.node == to).collect()
+        let executive = self.nodes[from].executive.as_ref().expect("the node runs");
+        executive.links().links().filter(|link| link.node == to).collect()
     }
 
     /// The links that carry the frames from one node to another.
@@ -127,13 +126,13 @@ impl Cluster {
 
     /// The number of datagrams that each running node has sent since its start, in their order.
     pub fn datagrams_sent(&self) -> Vec<u64> {
-        let running = self.nodes.iter().filter_map(|node| node.machine.as_ref());
-        running.map(|machine| machine.links().stats().sent.datagrams).collect()
+        let running = self.nodes.iter().filter_map(|node| node.executive.as_ref());
+        running.map(|executive| executive.links().stats().sent.datagrams).collect()
     }
 
     /// The bytes of these datagrams, without IP and UDP headers.
     pub fn bytes_sent(&self) -> Vec<u64> {
-        let running = self.nodes.iter().filter_map(|node| node.machine.as_ref());
-        running.map(|machine| machine.links().stats().sent.bytes).collect()
+        let running = self.nodes.iter().filter_map(|node| node.executive.as_ref());
+        running.map(|executive| executive.links().stats().sent.bytes).collect()
     }
 }

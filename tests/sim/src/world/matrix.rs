@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{Cluster, Options, Seed, Timing};
+use super::{Options, Seed, Timing, World};
 use crate::{effort, network::Quality};
 
 /// The combinations with which a scenario runs. Without `FULL=1`, only two sizes and two loss rates are used.
@@ -104,25 +104,24 @@ impl Case {
     }
 
     /// A cluster with all nodes running in one ring.
-    pub fn cluster(&self) -> Cluster {
+    pub fn cluster(&self) -> World {
         let mut world = self.starting(Options::default());
         world.run_until_operational();
         world
     }
 
     /// A cluster with all nodes started, but no common ring yet, with the case's loss and timers.
-    pub fn starting(&self, options: Options) -> Cluster {
-        Cluster::started(self.seed.clone(), self.names().iter().copied(), self.options(options))
+    pub fn starting(&self, options: Options) -> World {
+        World::started(self.seed.clone(), self.names().iter().copied(), self.options(options))
     }
 
     /// A cluster with all nodes off.
-    pub fn off(&self, options: Options) -> Cluster {
-        let start = <services::Executive as crate::machine::Machine>::start;
-        Cluster::with_options(self.seed.clone(), self.names().iter().copied(), self.options(options), start)
+    pub fn off(&self, options: Options) -> World {
+        World::with_options(self.seed.clone(), self.names().iter().copied(), self.options(options))
     }
 
     /// A cluster with all nodes off, and with the timers and limits that the daemon has by default.
-    pub fn daemons(&self, options: Options) -> Cluster {
+    pub fn daemons(&self, options: Options) -> World {
         let mut world = self.off(Options { window_size: 512, max_messages: 256, ..options });
         world.options.timing = Timing::of_daemon(self.nodes);
         world
@@ -130,7 +129,7 @@ impl Case {
 
     /// Daemons that have been in one ring for `time`, and for up to a second more. So a fault that follows hits another
     /// moment of the rotation and of the heartbeats in each round.
-    pub fn daemons_at_rest(&self, options: Options, time: Duration) -> Cluster {
+    pub fn daemons_at_rest(&self, options: Options, time: Duration) -> World {
         let mut world = self.daemons(options);
         world.start_all();
         world.run_until_operational();
@@ -159,7 +158,7 @@ impl Case {
 
     /// Ends all faults and the loss, then calls [`World::finish`](super::World::finish).
     #[track_caller]
-    pub fn finish(&self, world: &mut Cluster) {
+    pub fn finish(&self, world: &mut World) {
         world.options.quality.loss = 0;
         world.heal();
         world.finish();

@@ -9,7 +9,6 @@ use super::World;
 use crate::{
     history::{RingName, What},
     invariants::quorate_side::{self, Source, Told},
-    machine::Machine,
     node::Node,
 };
 
@@ -28,12 +27,12 @@ pub struct DeliveryGap {
     pub length: Duration,
 }
 
-impl<M: Machine> World<M> {
+impl World {
     /// The ring for which a program on this node would now be answered "quorate". `None` without quorum.
     pub fn quorate_in(&self, index: usize) -> Option<RingId> {
         let node = &self.nodes[index];
         let now = node.clock.local(self.now).max(node.latest);
-        node.machine.as_ref().filter(|_| node.is_up()).and_then(|machine| machine.quorate_in(now))
+        node.executive.as_ref().filter(|_| node.is_up()).and_then(|executive| executive.quorate_in(now))
     }
 
     /// The quorum that programs rely on now: answers to programs that poll, and last notifications to subscribed

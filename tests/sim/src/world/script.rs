@@ -4,34 +4,27 @@ use std::time::Duration;
 
 use ipc::message::{ClientId, Request, cfg, votequorum};
 use protocol::{Instant, ring::Guarantee};
-use services::executive::Executive;
 
 use super::{Options, Release, Seed, World};
 use crate::{
     history::End,
     liveness::Failed,
-    machine::Machine,
     network::Quality,
     node::ClientInput,
     rng::Rng,
     workload::{Sizes, Workload},
 };
 
-/// A cluster of real nodes, in contrast to the toys that test the invariants.
-pub type Cluster = World<Executive>;
-
-impl Cluster {
+impl World {
     /// A cluster with default options and all nodes started.
     pub fn new<'a>(seed: Seed, names: impl IntoIterator<Item = &'a str>) -> Self {
         Self::started(seed, names, Options::default())
     }
-}
 
-impl<M: Machine> World<M> {
     /// Starts every node that is off.
     pub fn start_all(&mut self) {
         for index in 0..self.nodes.len() {
-            if self.nodes[index].machine.is_none() {
+            if self.nodes[index].executive.is_none() {
                 self.start(index);
             }
         }
@@ -293,11 +286,8 @@ impl<M: Machine> World<M> {
     }
 
     /// A cluster with all nodes started.
-    pub fn started<'a>(seed: Seed, names: impl IntoIterator<Item = &'a str>, options: Options) -> Self
-    where
-        M: 'static,
-    {
-        let mut world = Self::with_options(seed, names, options, M::start);
+    pub fn started<'a>(seed: Seed, names: impl IntoIterator<Item = &'a str>, options: Options) -> Self {
+        let mut world = Self::with_options(seed, names, options);
         world.start_all();
         world
     }

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use protocol::ring::TraceEvent;
+use services::Executive;
 
 use super::{Event, World};
 use crate::{
     history::End,
-    machine::Machine,
     schedule::{Action, Timed},
 };
 
-impl<M: Machine> World<M> {
+impl World {
     /// Schedules all actions. Their times count from now.
     pub fn plan(&mut self, schedule: impl IntoIterator<Item = Timed>) {
         for Timed { at, action } in schedule {
@@ -57,7 +57,7 @@ impl<M: Machine> World<M> {
             Action::CrashAfter { node, effects } => self.crash_after_effects(node, effects),
             Action::CrashAtStore { node, moment } => self.nodes[node].crash_at_store = Some(moment),
             Action::Start { node } => {
-                if self.nodes[node].machine.is_none() {
+                if self.nodes[node].executive.is_none() {
                     self.start(node);
                 }
             }
@@ -188,7 +188,7 @@ impl<M: Machine> World<M> {
     fn change_clock(&mut self, index: usize, gap: Duration, drift: i32) {
         let node = &mut self.nodes[index];
         node.clock.change(self.now, gap, drift);
-        if let Some((timeout, _)) = node.machine.as_deref().and_then(Machine::poll_timeout) {
+        if let Some((timeout, _)) = node.executive.as_deref().and_then(Executive::poll_timeout) {
             node.wake_at = None;
             self.wake(index, timeout);
         }
@@ -216,9 +216,9 @@ impl<M: Machine> World<M> {
     }
 
     /// Collects the trace events of a node's ring after its turn, and triggers the traps that wait for them.
-    pub(super) fn take_records(&mut self, index: usize, machine: &mut M) {
+    pub(super) fn take_records(&mut self, index: usize, executive: &mut Executive) {
         let mut records = std::mem::take(&mut self.records);
-        machine.drain_records(&mut records);
+        executive.ring_trace().drain_into(&mut records);
         for record in records.drain(..) {
             if let TraceEvent::Entered(entered) = record
                 && let Some(position) = self.traps.iter().position(

@@ -7,9 +7,10 @@ use ipc::message::{
     cpg::GroupName,
     quorum::{self, TrackFlags},
 };
-use protocol::{Instant, links::LinkAddress};
+use protocol::{Instant, links::LinkAddress, seal::Salt};
 use services::executive::{
-    Checked, ClientChange, Done, Effect, ExecutiveSettings, FlowControl, KeyOffer, Program, Received,
+    Checked, ClientChange, Done, Effect, Executive, ExecutiveSettings, FlowControl, KeyOffer, Program,
+    Received,
 };
 
 use super::{Event, World, settings};
@@ -17,8 +18,7 @@ use crate::{
     client::Next,
     disk::Write,
     history::{End, Fate},
-    machine::{Machine, Outgoing},
-    node::{ClientInput, Identity, LISTENER, OPERATOR, Packet},
+    node::{ClientInput, Identity, LISTENER, OPERATOR, Outgoing, Packet},
     schedule::Moment,
     trace::digest,
 };
@@ -30,7 +30,7 @@ enum Running {
     No(End),
 }
 
-impl<M: Machine> World<M> {
+impl World {
     /// Processes one batch of each kind of input, and timers last. Otherwise a token that waits in the socket's buffer
     /// would count as lost.
     pub(super) fn turn(&mut self, index: usize) {
@@ -39,25 +39,26 @@ impl<M: Machine> World<M> {
         if !node.is_up() {
             return;
         }
-        let Some(mut machine) = node.machine.take() else { return };
+        let Some(mut executive) = node.executive.take() else { return };
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
         let name = self.verbose.then(|| self.nodes[index].identity.name.clone());
         let _span = name.map(|name| tracing::info_span!("node", %name, now = %self.now).entered());
         let mut cost = TURN_COST;
-        let ended = match self.work(index, &mut machine, now, &mut cost) {
+        let ended = match self.work(index, &mut executive, now, &mut cost) {
             Running::Yes => None,
             Running::No(end) => Some(end),
         };
-        self.take_records(index, &mut machine);
-        let timeout = machine.poll_timeout().map(|(at, _)| at);
+        self.take_records(index, &mut executive);
+        let timeout = executive.poll_timeout().map(|(at, _)| at);
         let node = &mut self.nodes[index];
-        if self.options.crash_notifiers
-            && let Some(notice) = machine.renew_crash_notice()
-        {
-            node.crash_notice = notice;
+        if self.options.crash_notifiers && executive.wants_crash_notice() {
+            let notice = executive.crash_notice(Salt::default());
+            let datagram: Rc<[u8]> = notice.datagram.into();
+            node.crash_notice =
+                notice.to.into_iter().map(|to| Outgoing { to, datagram: Rc::clone(&datagram) }).collect();
         }
-        node.machine = Some(machine);
+        node.executive = Some(executive);
         node.busy_until = self.now + cost;
         node.just_resumed = false;
         if let Some(end) = ended {
@@ -76,48 +77,60 @@ impl<M: Machine> World<M> {
         }
     }
 
-    fn work(&mut self, index: usize, machine: &mut M, now: Instant, cost: &mut Duration) -> Running {
+    fn work(
+        &mut self,
+        index: usize,
+        executive: &mut Executive,
+        now: Instant,
+        cost: &mut Duration,
+    ) -> Running {
         // A node that has just started may have effects before its first input.
-        if let ended @ Running::No(_) = self.carry_out(index, machine) {
+        if let ended @ Running::No(_) = self.carry_out(index, executive) {
             return ended;
         }
-        if let ended @ Running::No(_) = self.datagrams(index, machine, now, cost) {
+        if let ended @ Running::No(_) = self.datagrams(index, executive, now, cost) {
             return ended;
         }
         for refusal in std::mem::take(&mut self.nodes[index].refusals) {
-            machine.handle_unreachable(now, refusal.source, &refusal.datagram);
-            if let ended @ Running::No(_) = self.carry_out(index, machine) {
+            executive.handle_unreachable(now, refusal.source, &refusal.datagram);
+            if let ended @ Running::No(_) = self.carry_out(index, executive) {
                 return ended;
             }
         }
         while let Some(done) = self.nodes[index].done.pop_front() {
-            machine.handle_done(now, done);
-            if let ended @ Running::No(_) = self.carry_out(index, machine) {
+            executive.handle_done(now, done);
+            if let ended @ Running::No(_) = self.carry_out(index, executive) {
                 return ended;
             }
         }
-        if let ended @ Running::No(_) = self.inputs(index, machine, now, cost) {
+        if let ended @ Running::No(_) = self.inputs(index, executive, now, cost) {
             return ended;
         }
         if std::mem::take(&mut self.nodes[index].leave_asked) {
-            machine.leave(now);
-            if let ended @ Running::No(_) = self.carry_out(index, machine) {
+            executive.leave(now);
+            if let ended @ Running::No(_) = self.carry_out(index, executive) {
                 return ended;
             }
         }
-        if machine.poll_timeout().is_some_and(|(at, _)| at <= now) {
-            machine.handle_timeout(now);
-            if let ended @ Running::No(_) = self.carry_out(index, machine) {
+        if executive.poll_timeout().is_some_and(|(at, _)| at <= now) {
+            executive.handle_timeout(now);
+            if let ended @ Running::No(_) = self.carry_out(index, executive) {
                 return ended;
             }
-            self.judge_timeout(index, machine, now);
+            self.judge_timeout(index, executive, now);
         } else {
             self.nodes[index].spins = 0;
         }
         Running::Yes
     }
 
-    fn datagrams(&mut self, index: usize, machine: &mut M, now: Instant, cost: &mut Duration) -> Running {
+    fn datagrams(
+        &mut self,
+        index: usize,
+        executive: &mut Executive,
+        now: Instant,
+        cost: &mut Duration,
+    ) -> Running {
         let node = &mut self.nodes[index];
         let count = node.packets.len().min(BATCH_MAX);
         if count == 0 {
@@ -144,13 +157,19 @@ impl<M: Machine> World<M> {
         } else {
             self.history.trace().number(count as u64);
         }
-        machine.handle_datagrams(now, &mut batch);
+        executive.handle_datagrams(now, &mut batch);
         *cost += DATAGRAM_COST * u32::try_from(count).expect("a batch is small");
-        self.carry_out(index, machine)
+        self.carry_out(index, executive)
     }
 
     /// Processes clients' requests as far as back-pressure permits.
-    fn inputs(&mut self, index: usize, machine: &mut M, now: Instant, cost: &mut Duration) -> Running {
+    fn inputs(
+        &mut self,
+        index: usize,
+        executive: &mut Executive,
+        now: Instant,
+        cost: &mut Duration,
+    ) -> Running {
         let read_on = self.options.reads_on && self.nodes[index].is_open();
         for _ in 0..INPUTS_MAX {
             let Some(input) = self.nodes[index].next_input(read_on) else { break };
@@ -158,19 +177,19 @@ impl<M: Machine> World<M> {
             match input {
                 ClientInput::Joined(client) => {
                     let cpg = Service::Cpg;
-                    machine.handle_client(now, client, ClientChange::Joined(cpg, Program::ROOT));
+                    executive.handle_client(now, client, ClientChange::Joined(cpg, Program::ROOT));
                 }
                 ClientInput::Operator(request) => {
                     let service = match request {
                         Request::Cfg(_) => Service::Cfg,
                         _ => Service::Votequorum,
                     };
-                    machine.handle_client(now, OPERATOR, ClientChange::Joined(service, Program::ROOT));
-                    machine.handle_request(now, OPERATOR, request);
-                    machine.handle_client(now, OPERATOR, ClientChange::Gone);
+                    executive.handle_client(now, OPERATOR, ClientChange::Joined(service, Program::ROOT));
+                    executive.handle_request(now, OPERATOR, request);
+                    executive.handle_client(now, OPERATOR, ClientChange::Gone);
                 }
                 ClientInput::Listener => {
-                    machine.handle_client(
+                    executive.handle_client(
                         now,
                         LISTENER,
                         ClientChange::Joined(Service::Quorum, Program::ROOT),
@@ -179,10 +198,10 @@ impl<M: Machine> World<M> {
                     for request in
                         [quorum::Request::ModelGetType { model: 1 }, quorum::Request::TrackStart { flags }]
                     {
-                        machine.handle_request(now, LISTENER, Request::Quorum(request));
+                        executive.handle_request(now, LISTENER, Request::Quorum(request));
                     }
                 }
-                ClientInput::Gone(client) => machine.handle_client(now, client, ClientChange::Gone),
+                ClientInput::Gone(client) => executive.handle_client(now, client, ClientChange::Gone),
                 ClientInput::Request(id, request, message) => {
                     if let Some(client) = self.clients.get_mut(&id) {
                         client.taken(&request);
@@ -195,10 +214,10 @@ impl<M: Machine> World<M> {
                         self.log(index, || format!("c{} submits #{number}", id.0));
                         self.history.submitted(id, number);
                     }
-                    machine.handle_request(now, id, request);
+                    executive.handle_request(now, id, request);
                 }
             }
-            if let ended @ Running::No(_) = self.carry_out(index, machine) {
+            if let ended @ Running::No(_) = self.carry_out(index, executive) {
                 return ended;
             }
         }
@@ -206,8 +225,8 @@ impl<M: Machine> World<M> {
     }
 
     /// Carries out all pending effects, in order.
-    fn carry_out(&mut self, index: usize, machine: &mut M) -> Running {
-        while let Some(effect) = machine.poll_effect() {
+    fn carry_out(&mut self, index: usize, executive: &mut Executive) -> Running {
+        while let Some(effect) = executive.poll_effect() {
             // What a node reports changes nothing, so it does not count as an effect between two crashes.
             if let Effect::Event(_, event) = &effect {
                 self.log(index, || event.facts().text);
@@ -218,7 +237,7 @@ impl<M: Machine> World<M> {
                 *left = less;
             }
             match effect {
-                Effect::Transmit => self.transmit(index, machine),
+                Effect::Transmit => self.transmit(index, executive),
                 Effect::StoreRingSeq(_) if self.nodes[index].crash_at_store == Some(Moment::BeforeStore) => {
                     return Running::No(End::Crashed);
                 }
@@ -282,14 +301,14 @@ impl<M: Machine> World<M> {
                     let key = offer.wrapped.first().copied();
                     self.nodes[index].offered_key = key;
                     self.nodes[index].changes_key = true;
-                    self.offer_key(index, machine);
+                    self.offer_key(index, executive);
                     let settings = Box::new(self.settings_with(index, key.unwrap_or_default()));
                     self.nodes[index].done.push_back(Done::Checked(check, Checked::Good(settings)));
                 }
                 Effect::KeyAdopted => {
                     self.install_key(index);
                     let key = self.nodes[index].identity.key;
-                    machine.adopt_key(&self.settings_with(index, key));
+                    executive.adopt_key(&self.settings_with(index, key));
                 }
                 Effect::Apply(_) => {
                     self.nodes[index].reloads += 1;
@@ -319,9 +338,9 @@ impl<M: Machine> World<M> {
     }
 
     /// Hands a node the cluster key that is stored beside its key file, if there is one.
-    pub(super) fn offer_key(&self, index: usize, machine: &mut M) {
+    pub(super) fn offer_key(&self, index: usize, executive: &mut Executive) {
         if let Some(key) = self.nodes[index].offered_key {
-            machine.offer_key(self.nodes[index].latest, &self.settings_with(index, key));
+            executive.offer_key(self.nodes[index].latest, &self.settings_with(index, key));
         }
     }
 
@@ -341,9 +360,16 @@ impl<M: Machine> World<M> {
         settings(&self.options, &identities, index)
     }
 
-    fn transmit(&mut self, index: usize, machine: &mut M) {
+    fn transmit(&mut self, index: usize, executive: &mut Executive) {
         let mut outgoing = std::mem::take(&mut self.outgoing);
-        machine.drain_transmits(&mut outgoing);
+        // All packet numbers differ, so the salt may be the same. It must not make two runs differ.
+        let batch = executive.transmits(Salt::default());
+        for transmit in batch.transmits() {
+            let datagram: Rc<[u8]> = batch.bytes()[transmit.start..transmit.start + transmit.len].into();
+            let copies = batch.addresses(transmit.to);
+            outgoing.extend(copies.map(|to| Outgoing { to, datagram: Rc::clone(&datagram) }));
+        }
+        batch.clear();
         for Outgoing { to: LinkAddress { link, address }, datagram } in outgoing.drain(..) {
             // Datagrams to an unused address are lost, and so are those over a link that the node does not have.
             let Some(&to) = self.by_address.get(&(link, address)) else { continue };
@@ -456,9 +482,9 @@ impl<M: Machine> World<M> {
     }
 
     /// Fails the test if a timer expires again at once, many times in a row. A real node would use a whole core.
-    fn judge_timeout(&mut self, index: usize, machine: &mut M, now: Instant) {
+    fn judge_timeout(&mut self, index: usize, executive: &mut Executive, now: Instant) {
         let node = &mut self.nodes[index];
-        match machine.poll_timeout() {
+        match executive.poll_timeout() {
             Some((at, wake)) if at <= now => {
                 node.spins += 1;
                 assert!(node.spins < SPINS_MAX, "{}: {wake:?} is due again at once", node.identity.name);
