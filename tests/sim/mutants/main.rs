@@ -1,6 +1,6 @@
 //! Tests the tests: each rule of [`Mutant`] is broken, one at a time, and a test or a property must fail.
 //!
-//! For each rule, the run that is known to detect the breach is tried first, then seeds of the swarm. The run that
+//! For each rule, the run that is known to detect the breach is tried first, then random seeds. The run that
 //! detected it is repeated with no rule broken, and then must pass: a check that always fails proves nothing. At the
 //! end, a table shows which property detected which breach.
 //!
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
 /// Breaks a rule and searches for a run that detects it.
 fn hunt(mutant: Mutant, contents: &Contents) -> Row {
     let start = Instant::now();
-    let seeds = (0..SEEDS_MAX).map(|seed| Probe::Swarm { seed });
+    let seeds = (0..SEEDS_MAX).map(|seed| Probe::Random { seed });
     let mut tried = 0;
     for probe in known(mutant).into_iter().chain(seeds) {
         tried += 1;
@@ -107,7 +107,7 @@ impl fmt::Display for Row {
     }
 }
 
-/// The number of swarm seeds that are tried before a rule counts as untested.
+/// The number of random seeds that are tried before a rule counts as untested.
 const SEEDS_MAX: u64 = 40;
 /// The length of each violation's description in the table.
 const STORY_CHARS: usize = 140;

@@ -9,13 +9,13 @@ use std::{
 };
 
 use protocol::mutant::{self, Mutant};
-use sim::{case::Case, invariants::Violation, swarm};
+use sim::{case::Case, invariants::Violation, random};
 
 /// The run to start.
 #[derive(Clone, Copy)]
 pub(crate) enum Probe {
-    /// A seed of the swarm.
-    Swarm { seed: u64 },
+    /// A seed of the randomised simulation.
+    Random { seed: u64 },
     /// A schedule made for one rule. It panics if it detects the breach.
     Scenario { name: &'static str, run: fn() },
 }
@@ -31,7 +31,7 @@ impl Probe {
     /// Runs with one rule broken, or with none.
     pub(crate) fn run(self, mutant: Option<Mutant>) -> Option<Notice> {
         let run = || match self {
-            Self::Swarm { seed } => swarm_run(seed),
+            Self::Random { seed } => random_run(seed),
             Self::Scenario { run, .. } => {
                 run();
                 Vec::new()
@@ -62,15 +62,15 @@ impl Notice {
     }
 }
 
-fn swarm_run(seed: u64) -> Vec<Violation> {
-    let case = Case { seconds: BUSY.as_secs(), sick: true, ..Case::default() };
-    swarm::run(case.seed(seed), &case).violations
+fn random_run(seed: u64) -> Vec<Violation> {
+    let case = Case { seconds: BUSY.as_secs(), degraded: true, ..Case::default() };
+    random::run(case.seed(seed), &case).violations
 }
 
 impl fmt::Display for Probe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Swarm { seed } => write!(f, "swarm seed {seed}"),
+            Self::Random { seed } => write!(f, "random seed {seed}"),
             Self::Scenario { name, .. } => f.write_str(name),
         }
     }
@@ -95,5 +95,5 @@ impl Contents {
     }
 }
 
-/// The virtual time with faults in each run of the swarm.
+/// The virtual time with faults in each run of the randomised simulation.
 const BUSY: Duration = Duration::from_secs(60);

@@ -18,19 +18,19 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::OneVisitStability | M::DuplicateTokenCounts | M::AruRaisedByOthers => {
             scenario!(what_counts_as_held_by_all_is_held_by_all)
         }
-        M::FreedWhenDelivered => swarm(&[0]),
-        M::AruGoesOneStep => swarm(&[0]),
+        M::FreedWhenDelivered => random(&[0]),
+        M::AruGoesOneStep => random(&[0]),
         M::SafeLikeAgreed => scenario!(what_counts_as_held_by_all_is_held_by_all),
-        M::ForeignDataTaken => swarm(&[12]),
+        M::ForeignDataTaken => random(&[12]),
         M::JoinDiscarded => scenario!(a_member_that_gathers_is_followed),
-        M::RingSeqNotStored => swarm(&[0]),
-        M::RingSeqRestarts => swarm(&[3]),
+        M::RingSeqNotStored => random(&[0]),
+        M::RingSeqRestarts => random(&[3]),
         M::RecoveryBringsFew => scenario!(recovery_brings_hundreds_of_frames),
-        M::HoleWithoutSenderFilter => swarm(&[3]),
-        M::SplitMessageCrosses => swarm(&[3]),
-        M::ClientsNotHeld => swarm(&[0]),
-        M::BarrierEndsEarly => swarm(&[0]),
-        M::LostNodesStay => swarm(&[0]),
+        M::HoleWithoutSenderFilter => random(&[3]),
+        M::SplitMessageCrosses => random(&[3]),
+        M::ClientsNotHeld => random(&[0]),
+        M::BarrierEndsEarly => random(&[0]),
+        M::LostNodesStay => random(&[0]),
         M::AsksForTheYoungest => scenario!(frames_that_the_token_overtakes_are_not_asked_for),
         M::HeldDespiteRequests => scenario!(a_token_that_carries_requests_is_not_held),
         M::UnprovenSafeInRegular => {
@@ -56,18 +56,18 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::TimersBeforeInputs => scenario!(what_came_during_a_pause_is_read_before_the_clock),
         M::WindowMovedUnopened => scenario!(a_forged_number_moves_no_window),
         M::WindowBackwards => scenario!(a_late_datagram_is_not_an_old_one),
-        M::WindowNotCleared => swarm(&[2]),
-        M::PoorLinksIgnored => swarm(&[13]),
-        M::AnnouncedAtOnce => swarm(&[5]),
+        M::WindowNotCleared => random(&[2]),
+        M::PoorLinksIgnored => random(&[13]),
+        M::AnnouncedAtOnce => random(&[5]),
         M::NeededMemberAwaited => scenario!(nobody_waits_for_a_node_that_may_have_quorum_alone),
-        M::RestartForgetsToWait => swarm(&[21]),
-        M::FullQueueOvertaken => swarm(&[10]),
+        M::RestartForgetsToWait => random(&[21]),
+        M::FullQueueOvertaken => random(&[10]),
         M::ReplayAccepted => scenario!(what_comes_again_is_dropped),
         M::LeaveOvertakesMessages => scenario!(what_a_program_sent_before_it_left_is_heard),
         M::StagingKept => scenario!(what_a_node_reported_before_it_died_in_the_barrier_is_forgotten),
         M::AbortedRoundCounts => scenario!(what_was_queued_for_an_abandoned_barrier_does_not_count),
         M::AnyPieceContinues => scenario!(a_piece_of_another_message_ends_none),
-        M::EveryJoinAnswered => swarm(&[6]),
+        M::EveryJoinAnswered => random(&[6]),
         M::LoweredAruIgnored => scenario!(what_was_lowered_since_counts),
         M::TokenFromAnyMember => scenario!(a_token_skips_no_member),
         M::AckFromAnyMember => scenario!(only_the_next_member_can_stop_the_repair_of_a_token),
@@ -83,9 +83,9 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
     }
 }
 
-/// Runs of the swarm with these seeds.
-fn swarm(seeds: &[u64]) -> Vec<Probe> {
-    seeds.iter().map(|&seed| Probe::Swarm { seed }).collect()
+/// Runs of the randomised simulation with these seeds.
+fn random(seeds: &[u64]) -> Vec<Probe> {
+    seeds.iter().map(|&seed| Probe::Random { seed }).collect()
 }
 
 /// Rules that cannot be tested here, with the reason.

@@ -6,18 +6,19 @@ use std::time::Duration;
 use protocol::ring::Guarantee;
 use sim::{
     availability::{GOINGS, Going, Trial, calm_cluster, deny},
-    schedule::Sickness,
+    schedule::Degradation,
     seed,
     world::{Options, Seed},
 };
 
 /// Checks that the healthy nodes are without quorum for at most 0.1 % of ten minutes in all, and never for long.
 #[track_caller]
-fn healthy_nodes_have_quorum(seed: &Seed, sickness: &Sickness, places: &[(usize, usize)]) {
-    for &(nodes, sick) in places {
-        let trial = Trial { nodes, sickness: sickness.clone(), sick, duration: Duration::from_secs(60) };
+fn healthy_nodes_have_quorum(seed: &Seed, degradation: &Degradation, places: &[(usize, usize)]) {
+    for &(nodes, degraded) in places {
+        let trial =
+            Trial { nodes, degradation: degradation.clone(), degraded, duration: Duration::from_secs(60) };
         let figures = trial.run(seed.clone());
-        let place = format!("{sickness:?}, node {} of {nodes}", sick + 1);
+        let place = format!("{degradation:?}, node {} of {nodes}", degraded + 1);
         for (programs, share) in [("poll", figures.asked), ("subscribe", figures.heard)] {
             let (without, gap) = (share.without, share.gap_max);
             assert!(gap <= GAP_MAX, "{place}: programs that {programs} had no quorum for {gap:?}");
@@ -46,8 +47,8 @@ fn nodes_that_stay_keep_quorum(seed: &Seed, going: Going, clusters: &[usize]) {
 #[test]
 fn a_node_that_loses_most_packets_takes_no_quorum_from_the_others() {
     for loss in [600, 700, 800, 950] {
-        let sickness = Sickness::Loses { sent: loss, received: loss };
-        healthy_nodes_have_quorum(&seed!(), &sickness, &[(3, 0), (3, 2), (5, 2)]);
+        let degradation = Degradation::Loses { sent: loss, received: loss };
+        healthy_nodes_have_quorum(&seed!(), &degradation, &[(3, 0), (3, 2), (5, 2)]);
     }
 }
 
@@ -55,7 +56,7 @@ fn a_node_that_loses_most_packets_takes_no_quorum_from_the_others() {
 fn a_node_that_is_hardly_heard_takes_no_quorum_from_the_others() {
     healthy_nodes_have_quorum(
         &seed!(),
-        &Sickness::Loses { sent: 900, received: 0 },
+        &Degradation::Loses { sent: 900, received: 0 },
         &[(3, 0), (3, 2), (5, 2)],
     );
 }
@@ -64,7 +65,7 @@ fn a_node_that_is_hardly_heard_takes_no_quorum_from_the_others() {
 fn a_node_that_hardly_hears_takes_no_quorum_from_the_others() {
     healthy_nodes_have_quorum(
         &seed!(),
-        &Sickness::Loses { sent: 0, received: 900 },
+        &Degradation::Loses { sent: 0, received: 900 },
         &[(3, 0), (3, 2), (5, 2)],
     );
 }
@@ -73,38 +74,38 @@ fn a_node_that_hardly_hears_takes_no_quorum_from_the_others() {
 fn a_node_that_answers_late_takes_no_quorum_from_the_others() {
     for (least, most) in [(300, 450), (600, 900), (100, 2000)] {
         let late = Duration::from_millis(least)..Duration::from_millis(most);
-        healthy_nodes_have_quorum(&seed!(), &Sickness::Late(late), &[(3, 0), (3, 2), (5, 2)]);
+        healthy_nodes_have_quorum(&seed!(), &Degradation::Late(late), &[(3, 0), (3, 2), (5, 2)]);
     }
 }
 
 #[test]
 fn a_node_that_stands_still_now_and_then_takes_no_quorum_from_the_others() {
-    healthy_nodes_have_quorum(&seed!(), &Sickness::Pauses, &[(3, 0), (3, 2), (5, 2)]);
-    healthy_nodes_have_quorum(&seed!(), &Sickness::Stalls, &[(3, 0), (3, 2), (5, 2)]);
+    healthy_nodes_have_quorum(&seed!(), &Degradation::Pauses, &[(3, 0), (3, 2), (5, 2)]);
+    healthy_nodes_have_quorum(&seed!(), &Degradation::Stalls, &[(3, 0), (3, 2), (5, 2)]);
 }
 
 #[test]
 fn a_node_in_a_crash_loop_takes_no_quorum_from_the_others() {
     for seconds in [1, 5, 15] {
-        let sickness = Sickness::CrashLoop(Duration::from_secs(seconds));
-        healthy_nodes_have_quorum(&seed!(), &sickness, &[(3, 0), (3, 2), (5, 2)]);
+        let degradation = Degradation::CrashLoop(Duration::from_secs(seconds));
+        healthy_nodes_have_quorum(&seed!(), &degradation, &[(3, 0), (3, 2), (5, 2)]);
     }
 }
 
 #[test]
 fn a_bad_link_between_two_nodes_leaves_a_majority_with_quorum() {
-    healthy_nodes_have_quorum(&seed!(), &Sickness::Link(800), &[(3, 0), (3, 1), (5, 0)]);
+    healthy_nodes_have_quorum(&seed!(), &Degradation::Link(800), &[(3, 0), (3, 1), (5, 0)]);
 }
 
 #[test]
 fn a_slow_disk_takes_no_quorum_from_the_other_nodes_while_members_come_and_go() {
     let slow = Duration::from_millis(200)..Duration::from_secs(2);
-    healthy_nodes_have_quorum(&seed!(), &Sickness::SlowDisk(slow), &[(3, 0), (3, 2), (5, 2)]);
+    healthy_nodes_have_quorum(&seed!(), &Degradation::SlowDisk(slow), &[(3, 0), (3, 2), (5, 2)]);
 }
 
 #[test]
 fn a_disk_that_never_answers_takes_no_quorum_from_the_other_nodes_while_members_come_and_go() {
-    healthy_nodes_have_quorum(&seed!(), &Sickness::DeadDisk, &[(3, 0), (3, 2), (5, 2)]);
+    healthy_nodes_have_quorum(&seed!(), &Degradation::DeadDisk, &[(3, 0), (3, 2), (5, 2)]);
 }
 
 #[test]

@@ -3,12 +3,12 @@
 use sim::{
     case::Case,
     effort::short_or,
-    swarm::{self, Outcome},
+    random::{self, Outcome},
 };
 
 fn run(seed: u64, seconds: u64) -> Outcome {
     let case = Case { seconds, ..Case::default() };
-    swarm::run(case.seed(seed), &case)
+    random::run(case.seed(seed), &case)
 }
 
 #[test]
@@ -23,13 +23,13 @@ fn the_same_seed_twice_gives_the_same_trace() {
 
 #[test]
 fn a_swarm_of_random_clusters_satisfies_every_invariant() {
-    // A few seeds are enough for a normal test run; `storm` runs thousands.
+    // A few seeds are enough for a normal test run; `simulate` runs thousands.
     for seed in 0..10 {
         let outcome = run(seed, 20);
         let stories: Vec<String> = outcome.violations.iter().map(ToString::to_string).collect();
         assert!(
             stories.is_empty(),
-            "{}\nrepeat: cargo run --release -p sim --bin storm -- --seed {seed} --seconds 20",
+            "{}\nrepeat: cargo run --release -p sim --bin simulate -- --seed {seed} --seconds 20",
             stories.join("\n")
         );
     }

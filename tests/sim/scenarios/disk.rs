@@ -23,11 +23,11 @@ fn restart(world: &mut World, name: &str) {
 #[test]
 fn a_disk_that_hangs_holds_up_no_ring_and_its_node_stays_a_member() {
     Matrix::new(seed!()).nodes([2, 3, 5, 8]).losses([0, 10]).play(|case| {
-        for sick in [case.names()[0], case.names()[case.nodes - 1]] {
+        for degraded in [case.names()[0], case.names()[case.nodes - 1]] {
             let mut world = case.cluster();
             world.run_until_operational();
-            world.hang_disk(sick);
-            let others: Vec<_> = case.names().iter().copied().filter(|name| *name != sick).collect();
+            world.hang_disk(degraded);
+            let others: Vec<_> = case.names().iter().copied().filter(|name| *name != degraded).collect();
             for round in 0..10 {
                 restart(&mut world, others[round % others.len()]);
                 world.each_sends(3, Guarantee::Safe);

@@ -2,7 +2,7 @@
 //! have reported that they hold everything. Then one of these members fails to install that ring and is separated. It
 //! must still deliver the messages that were delivered as safe because of its report (Moser et al. 1994, section 3).
 //!
-//! Found by the swarm with obligations removed: `--seed 306 --seconds 40 --first-nodes 6 --keep 22,39-43`, with the
+//! Found by randomised simulation with obligations removed: `--seed 306 --seconds 40 --first-nodes 6 --keep 22,39-43`, with the
 //! schedules of that time.
 
 use std::time::Duration;

@@ -256,7 +256,7 @@ fn a_pause_beyond_the_token_timeout_costs_two_changes_at_most() {
 #[test]
 fn clocks_that_jump_while_nothing_is_heard_leave_every_node_awake() {
     // A node that receives nothing has only its own timers, and some of them are overdue after the jump. The schedules
-    // are reduced from the swarm's seeds 2108, 812 and 599; the last one has larger jumps.
+    // are reduced from the random seeds 2108, 812 and 599; the last one has larger jumps.
     let one_way = || Action::Cut { from: 1, to: 0 };
     let both_ways = || Action::Isolate { node: 0 };
     for (cut, first, second) in [

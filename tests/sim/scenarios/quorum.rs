@@ -118,8 +118,8 @@ fn the_last_of_four_nodes_stands_when_they_go_one_by_one() {
 
 #[test]
 fn a_tie_breaker_that_starts_again_waits_until_the_word_of_the_other_has_ended() {
-    // A starts again alone and has no record of its last quorate ring, while B has not detected the crash. Found by the
-    // swarm: `--seed 381 --first-nodes 2 --smooth --few-clients --keep 29,57,59`, with the schedules of that time.
+    // A starts again alone and has no record of its last quorate ring, while B has not detected the crash. Found by
+    // randomised simulation: `--seed 381 --first-nodes 2 --smooth --few-clients --keep 29,57,59`, with the schedules of that time.
     let quorum = votes::Options { tie_breaker: Some(votes::TieBreaker::Lowest), ..votes::Options::default() };
     for away in [0, 100, 300, 600, 900] {
         let options = Options { quorum: Some(quorum.clone()), ..Options::default() };

@@ -12,7 +12,7 @@ use crate::{
     history::{Content, End, What},
     invariants,
     network::Quality,
-    schedule::Sickness,
+    schedule::Degradation,
     world::{Options, Seed, Timing, World, matrix::NAMES},
 };
 
@@ -22,9 +22,9 @@ pub struct Trial {
     /// The number of nodes.
     pub nodes: usize,
     /// The fault.
-    pub sickness: Sickness,
+    pub degradation: Degradation,
     /// Index of the faulty node. For a link: index of its first node.
-    pub sick: usize,
+    pub degraded: usize,
     /// The duration of the fault and of the trial.
     pub duration: Duration,
 }
@@ -118,7 +118,7 @@ impl Trial {
     pub fn run(&self, seed: Seed) -> Figures {
         let mut world = calm_cluster(seed, self.nodes, Options::default());
         let mut dice = world.dice();
-        world.plan(self.sickness.draw(&mut dice, self.sick, self.nodes, self.duration));
+        world.plan(self.degradation.draw(&mut dice, self.degraded, self.nodes, self.duration));
         let healthy: Vec<usize> = (0..self.nodes).filter(|node| self.is_healthy(*node)).collect();
         let (start, told) = (world.now(), world.rings_told());
         let (mut figures, mut made, mut round) = (Figures::default(), Vec::new(), 0);
@@ -130,7 +130,7 @@ impl Trial {
                 world.sends(NAMES[node], 1, 64, Guarantee::Agreed);
                 made.push(Made { node, number, at: world.now() });
             }
-            if self.sickness.is_of_the_disk() {
+            if self.degradation.is_of_the_disk() {
                 self.restart_another(&mut world, round, &healthy, &mut restarted);
             }
             world.run_for(STEP);
@@ -138,7 +138,7 @@ impl Trial {
             self.look(&world, &healthy, &restarted, &mut figures);
         }
         figures.rings = world.most_rings_since(&told, healthy.iter().map(|node| NAMES[*node]));
-        if !self.sickness.is_of_the_disk() {
+        if !self.degradation.is_of_the_disk() {
             figures.waits = waits(&world, &made);
         }
         figures.broken = invariants::check(&world.history).iter().map(ToString::to_string).collect();
@@ -147,7 +147,7 @@ impl Trial {
 
     /// Both nodes of a faulty link are healthy.
     fn is_healthy(&self, node: usize) -> bool {
-        node != self.sick || matches!(self.sickness, Sickness::Link(_))
+        node != self.degraded || matches!(self.degradation, Degradation::Link(_))
     }
 
     /// A faulty disk shows only when rings are formed, so one healthy node after the other crashes and starts again.
@@ -180,7 +180,7 @@ impl Trial {
             return;
         }
         // The ring may exclude one of the two nodes of a faulty link.
-        let needed = if matches!(self.sickness, Sickness::Link(_)) { majority } else { could.len() };
+        let needed = if matches!(self.degradation, Degradation::Link(_)) { majority } else { could.len() };
         let count = |has: &dyn Fn(usize) -> bool| could.iter().filter(|node| has(**node)).count();
         figures.asked.look(count(&|node| world.quorate_in(node).is_some()) >= needed, STEP);
         figures.heard.look(count(&|node| world.nodes()[node].word.is_some()) >= needed, STEP);

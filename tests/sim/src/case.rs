@@ -1,7 +1,7 @@
 //! The parameters of a run besides its seed. They can reduce the schedule, the nodes, the network's faults and the
 //! clients.
 //!
-//! A case has the form of `storm`'s command line. To keep a failing case as a test, copy that line into the test.
+//! A case has the form of `simulate`'s command line. To keep a failing case as a test, copy that line into the test.
 
 use std::{fmt, str::FromStr, time::Duration};
 
@@ -38,7 +38,7 @@ pub struct Case {
     pub few_clients: bool,
     /// Let a node or a link be faulty for minutes in some seeds, and check the availability of quorum in all.
     #[arg(long)]
-    pub sick: bool,
+    pub degraded: bool,
 }
 
 /// A seed and its case, as one command line.
@@ -62,13 +62,13 @@ impl Default for Case {
             asymmetry: false,
             smooth: false,
             few_clients: false,
-            sick: false,
+            degraded: false,
         }
     }
 }
 
 impl Case {
-    /// Parses a line like `--seed 17 --keep 3,7-9 --smooth`, which `storm` prints after its name.
+    /// Parses a line like `--seed 17 --keep 3,7-9 --smooth`, which `simulate` prints after its name.
     ///
     /// # Panics
     /// If the line is invalid. That is an error in the test that contains it.
@@ -79,7 +79,7 @@ impl Case {
 
     /// The seed, with the command that repeats this case.
     pub fn seed(&self, value: u64) -> Seed {
-        Seed { value, repeat: format!("cargo run --release -p sim --bin storm -- --seed {value}{self}") }
+        Seed { value, repeat: format!("cargo run --release -p sim --bin simulate -- --seed {value}{self}") }
     }
 
     /// The time during which faults start.
@@ -109,8 +109,8 @@ impl fmt::Display for Case {
         if self.smooth {
             write!(f, " --smooth")?;
         }
-        if self.sick {
-            write!(f, " --sick")?;
+        if self.degraded {
+            write!(f, " --degraded")?;
         }
         if self.few_clients {
             write!(f, " --few-clients")?;
@@ -175,7 +175,7 @@ mod tests {
             asymmetry: true,
             smooth: true,
             few_clients: true,
-            sick: false,
+            degraded: false,
         };
         let line = format!("--seed 12{case}");
         assert_eq!(

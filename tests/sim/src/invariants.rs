@@ -77,10 +77,10 @@ const PROPERTIES: [(&str, Property); 18] = [
 pub fn check(history: &History) -> Vec<Violation> {
     let at_once = history.rings.broken.iter().take(BROKEN_MAX);
     let at_once = at_once.map(|(property, story)| Violation { property, story: story.clone() });
-    let judged = PROPERTIES
+    let checked = PROPERTIES
         .iter()
         .filter_map(|&(property, check)| Some(Violation { property, story: check(history).err()? }));
-    at_once.chain(judged).collect()
+    at_once.chain(checked).collect()
 }
 
 /// Formats a client's events around the event at `index`.

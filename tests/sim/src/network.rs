@@ -127,7 +127,7 @@ pub struct Network {
     base: Quality,
     paths: BTreeMap<(usize, usize), Quality>,
     /// Long-lasting faults in addition to the path's quality. [`Self::heal`] does not end them.
-    sick: BTreeMap<(usize, usize), Trouble>,
+    degraded: BTreeMap<(usize, usize), Trouble>,
     cuts: BTreeSet<(usize, usize)>,
     last_arrival: BTreeMap<(usize, usize), Instant>,
     link_free: BTreeMap<usize, Instant>,
@@ -143,7 +143,7 @@ impl Network {
             rng,
             base,
             paths: BTreeMap::new(),
-            sick: BTreeMap::new(),
+            degraded: BTreeMap::new(),
             cuts: BTreeSet::new(),
             last_arrival: BTreeMap::new(),
             link_free: BTreeMap::new(),
@@ -179,13 +179,13 @@ impl Network {
     }
 
     /// Adds a fault to one direction that [`Self::heal`] does not end.
-    pub fn set_sick(&mut self, from: usize, to: usize, trouble: Trouble) {
-        self.sick.insert((from, to), trouble);
+    pub fn degrade(&mut self, from: usize, to: usize, trouble: Trouble) {
+        self.degraded.insert((from, to), trouble);
     }
 
-    /// Ends all faults that [`Self::set_sick`] added.
+    /// Ends all faults that [`Self::degrade`] added.
     pub fn cure(&mut self) {
-        self.sick.clear();
+        self.degraded.clear();
     }
 
     /// Drops all datagrams from `from` to `to` until the cut ends.
@@ -215,7 +215,7 @@ impl Network {
     /// The current quality of one direction.
     pub fn quality(&self, from: usize, to: usize) -> Quality {
         let quality = *self.paths.get(&(from, to)).unwrap_or(&self.base);
-        match self.sick.get(&(from, to)) {
+        match self.degraded.get(&(from, to)) {
             Some(trouble) => quality.troubled(*trouble),
             None => quality,
         }

@@ -80,8 +80,8 @@ pub const POINTS: [&str; 89] = [
     "slow disk",
     "disk fails",
     "slow disk of a node",
-    "sick node",
-    "sick link",
+    "degraded node",
+    "degraded link",
     "trap",
     "trap sprung",
     "datagram lost",
@@ -90,7 +90,7 @@ pub const POINTS: [&str; 89] = [
     "datagram overtaken",
     "datagram damaged",
     "datagram too large",
-    "stranger with another key",
+    "foreign node with another key",
     "ring sequence near 2^16",
     "ring sequence near 2^32",
     "sealed with AES-256-GCM",
@@ -143,7 +143,8 @@ pub const POINTS: [&str; 89] = [
 ];
 
 /// Situations that occur only in runs with long-lasting faults.
-pub const OF_SICKNESS: [&str; 4] = ["slow disk of a node", "sick node", "sick link", "clock stopped"];
+pub const OF_DEGRADATION: [&str; 4] =
+    ["slow disk of a node", "degraded node", "degraded link", "clock stopped"];
 
 #[cfg(test)]
 mod tests {

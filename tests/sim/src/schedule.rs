@@ -9,13 +9,13 @@ use protocol::ring::Phase;
 
 use crate::rng::Rng;
 
+mod degradation;
 mod kinds;
 mod links;
-mod sickness;
 
+pub use degradation::{DEGRADATIONS, Degradation};
 pub use kinds::{KINDS, Kind};
 pub use links::spread;
-pub use sickness::{SICKNESSES, Sickness};
 
 /// Faults of a path in addition to its normal quality. Rates are per 1,000 datagrams.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -108,9 +108,9 @@ pub enum Action {
     /// A node's writes take this long from now on.
     DiskTakes { node: usize, least: Duration, most: Duration },
     /// All paths from and to a node have this trouble. `Heal` does not end it.
-    Sick { node: usize, sends: Trouble, receives: Trouble },
+    Degraded { node: usize, sends: Trouble, receives: Trouble },
     /// Both directions between two nodes have this trouble. `Heal` does not end it.
-    SickPair { one: usize, other: usize, trouble: Trouble },
+    DegradedPair { one: usize, other: usize, trouble: Trouble },
     /// The action has an effect on this link only. It must be one that acts on paths.
     OnLink { link: usize, action: Box<Action> },
     /// When a node enters a phase, `then` follows after a delay. Each trap is triggered once.
@@ -151,8 +151,8 @@ impl Action {
             Self::SlowDisk { .. } => "slow disk",
             Self::DiskFails { .. } => "disk fails",
             Self::DiskTakes { .. } => "slow disk of a node",
-            Self::Sick { .. } => "sick node",
-            Self::SickPair { .. } => "sick link",
+            Self::Degraded { .. } => "degraded node",
+            Self::DegradedPair { .. } => "degraded link",
             Self::OnLink { .. } => "fault of one link",
             Self::Trap { .. } => "trap",
         }
@@ -172,8 +172,8 @@ impl Action {
             | Self::Everywhere { .. }
             | Self::Path { .. }
             | Self::From { .. }
-            | Self::Sick { .. }
-            | Self::SickPair { .. } => Self::OnLink { link, action: Box::new(self) },
+            | Self::Degraded { .. }
+            | Self::DegradedPair { .. } => Self::OnLink { link, action: Box::new(self) },
             Self::Trap { node, phase, after, then } => {
                 Self::Trap { node, phase, after, then: Box::new(then.on_link(link)) }
             }

@@ -395,7 +395,7 @@ impl World {
         // Each node may send to all others at once.
         let crowds = self.nodes.len().div_ceil(CROWD) as u64;
         let most = EVENTS_PER_SECOND_MAX * crowds * crowds;
-        assert!(self.second_events < most, "a storm: {most} events within a second");
+        assert!(self.second_events < most, "a packet flood: {most} events within a second");
     }
 
     /// The index of the node with this name. Fails the test if there is none.

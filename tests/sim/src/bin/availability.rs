@@ -11,7 +11,7 @@ use std::{process::ExitCode, sync::mpsc, thread, time::Duration};
 use clap::Parser;
 use sim::{
     availability::{Denials, Figures, GOINGS, Trial, deny},
-    schedule::{SICKNESSES, Sickness},
+    schedule::{DEGRADATIONS, Degradation},
     world::Seed,
 };
 
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let good = match arguments.goings {
         Some(events) => goings(&arguments, events),
-        None => sicknesses(&arguments),
+        None => degradations(&arguments),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -59,7 +59,7 @@ fn seed(value: u64) -> Seed {
 }
 
 /// Returns whether all figures reach the required availability.
-fn sicknesses(arguments: &Arguments) -> bool {
+fn degradations(arguments: &Arguments) -> bool {
     println!(
         "{:32} {:>5} {:>5} | {:>8} {:>9} | {:>8} {:>9} | {:>5} {:>8} {:>8} {:>8}",
         "one node (the others are healthy)",
@@ -76,12 +76,12 @@ fn sicknesses(arguments: &Arguments) -> bool {
     );
     let duration = Duration::from_secs_f64(arguments.minutes * 60.0);
     let mut trials = Vec::new();
-    for (name, sickness) in SICKNESSES.iter().filter(|(name, _)| name.contains(&arguments.only)) {
+    for (name, degradation) in DEGRADATIONS.iter().filter(|(name, _)| name.contains(&arguments.only)) {
         for &nodes in &arguments.nodes {
-            let places = places(nodes, sickness, arguments.place).into_iter();
-            trials.extend(
-                places.map(|sick| (*name, Trial { nodes, sickness: sickness.clone(), sick, duration })),
-            );
+            let places = places(nodes, degradation, arguments.place).into_iter();
+            trials.extend(places.map(|degraded| {
+                (*name, Trial { nodes, degradation: degradation.clone(), degraded, duration })
+            }));
         }
     }
     let mut good = true;
@@ -95,7 +95,7 @@ fn sicknesses(arguments: &Arguments) -> bool {
             }
             figures
         },
-        |(name, trial), figures| good &= row(name, trial.nodes, trial.sick, &figures),
+        |(name, trial), figures| good &= row(name, trial.nodes, trial.degraded, &figures),
     );
     good
 }
@@ -129,10 +129,10 @@ fn in_parallel<T: Sync, R: Send>(
 }
 
 /// The nodes at which the fault is tried: the lowest, the middle and the highest one.
-fn places(nodes: usize, sickness: &Sickness, only: Option<usize>) -> Vec<usize> {
+fn places(nodes: usize, degradation: &Degradation, only: Option<usize>) -> Vec<usize> {
     match only {
         Some(place) => vec![place],
-        None if matches!(sickness, Sickness::Link(_)) => vec![0, nodes / 2],
+        None if matches!(degradation, Degradation::Link(_)) => vec![0, nodes / 2],
         None => vec![0, nodes / 2, nodes - 1],
     }
 }

@@ -15,7 +15,7 @@ fn check_client(client: &ClientHistory) -> Result<(), String> {
     for (index, seen) in client.seen.iter().enumerate() {
         let problem = match &seen.what {
             What::Totem { ring, members } => {
-                let problem = judge(client.process.node, current, *ring, members);
+                let problem = check_one(client.process.node, current, *ring, members);
                 current = Some((*ring, members));
                 problem
             }
@@ -31,7 +31,7 @@ fn check_client(client: &ClientHistory) -> Result<(), String> {
     Ok(())
 }
 
-fn judge(
+fn check_one(
     node: u32,
     before: Option<(RingName, &Vec<u32>)>,
     ring: RingName,

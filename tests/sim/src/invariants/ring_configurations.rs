@@ -52,8 +52,8 @@ pub fn check(history: &History) -> Result<(), String> {
 
 /// The survivors must be exactly the nodes that installed `next` and came from the same ring.
 fn passage(stays: &[Stay<'_>], stay: &Stay<'_>, survivors: &[Member], next: RingId) -> Result<(), String> {
-    if let Some(stranger) = survivors.iter().find(|member| !stay.members.contains(member)) {
-        return Err(format!("{}: {stranger:?} survives without having been a member", stay.name()));
+    if let Some(outsider) = survivors.iter().find(|member| !stay.members.contains(member)) {
+        return Err(format!("{}: {outsider:?} survives without having been a member", stay.name()));
     }
     // The last stay of an incarnation may have ended between the two configurations.
     for other in stays.iter().filter(|other| other.next == Some(next)) {

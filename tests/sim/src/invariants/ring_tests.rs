@@ -108,7 +108,7 @@ fn a_change_with_everything_in_its_place_satisfies_all() {
 }
 
 #[test]
-fn origin_is_judged() {
+fn origin_is_checked() {
     let mut rings = Rings::new();
     rings.delivers(&[0], 1, 1, Agreed);
     noticed(ring_origin::check, &rings, "never numbered");
@@ -127,7 +127,7 @@ fn origin_is_judged() {
 }
 
 #[test]
-fn configurations_are_judged() {
+fn configurations_are_checked() {
     let mut rings = Rings::new();
     rings.regular(0, 8, &[0]);
     noticed(ring_configurations::check, &rings, "without a transitional");
@@ -155,7 +155,7 @@ fn configurations_are_judged() {
 }
 
 #[test]
-fn agreement_is_judged() {
+fn agreement_is_checked() {
     let mut rings = Rings::new();
     (1..4).for_each(|seq| rings.numbers(0, seq, Agreed));
     rings.delivers(&[1], 1, 0, Agreed);
@@ -169,7 +169,7 @@ fn agreement_is_judged() {
 }
 
 #[test]
-fn atomicity_is_judged() {
+fn atomicity_is_checked() {
     let mut rings = Rings::new();
     rings.numbers(2, 1, Agreed);
     rings.delivers(&[1], 1, 2, Agreed);
@@ -181,7 +181,7 @@ fn atomicity_is_judged() {
 }
 
 #[test]
-fn safety_is_judged_also_for_nodes_that_part() {
+fn safety_is_checked_also_for_nodes_that_part() {
     let mut rings = Rings::new();
     rings.numbers(2, 1, Safe);
     rings.transitional(0, 8, &[0, 1]);
@@ -204,7 +204,7 @@ fn safety_is_judged_also_for_nodes_that_part() {
 }
 
 #[test]
-fn self_delivery_is_judged() {
+fn self_delivery_is_checked() {
     let mut rings = Rings::new();
     rings.numbers(0, 1, Agreed);
     rings.transitional(0, 8, &[0]);
@@ -213,7 +213,7 @@ fn self_delivery_is_judged() {
 }
 
 #[test]
-fn causality_is_judged() {
+fn causality_is_checked() {
     let mut rings = Rings::new();
     rings.numbers(2, 1, Agreed);
     rings.holds(&[1], 1);
@@ -225,7 +225,7 @@ fn causality_is_judged() {
 }
 
 #[test]
-fn tokens_are_judged_while_they_go_round() {
+fn tokens_are_checked_while_they_go_round() {
     let mut rings = Rings::new();
     rings.note(0, TraceEvent::TokenTaken { ring: ring(4), hop: 9 });
     rings.note(1, TraceEvent::TokenTaken { ring: ring(4), hop: 9 });

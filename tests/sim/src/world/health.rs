@@ -26,8 +26,8 @@ pub(super) struct Health {
     bad_links: BadLinks,
     next: Instant,
     /// A node with a long-lasting fault, or whose link to the next node has one. The other nodes must keep quorum.
-    sick: Option<usize>,
-    /// Time of the last fault that did not concern `sick`.
+    degraded: Option<usize>,
+    /// Time of the last fault that did not concern `degraded`.
     struck: Instant,
     /// Since when enough nodes are healthy for quorum, but no partition is quorate.
     inquorate: Option<Instant>,
@@ -64,34 +64,34 @@ struct Rest {
 
 impl World {
     /// Starts to check that healthy nodes have the quorum that they could have, and that rings do not change without a
-    /// fault. All faults of `sick` count as one long-lasting fault.
-    pub fn watch_health(&mut self, sick: Option<usize>) {
+    /// fault. All faults of `degraded` count as one long-lasting fault.
+    pub fn watch_health(&mut self, degraded: Option<usize>) {
         let nodes = vec![Watched::default(); self.nodes.len()];
-        self.health = Some(Health { nodes, next: self.now, sick, struck: self.now, ..Health::default() });
+        self.health = Some(Health { nodes, next: self.now, degraded, struck: self.now, ..Health::default() });
     }
 
-    /// Records the time of a fault, unless it belongs to the sick node or harms no healthy node.
+    /// Records the time of a fault, unless it belongs to the degraded node or harms no healthy node.
     pub(super) fn note_strike(&mut self, action: &Action) {
         let Some(health) = &mut self.health else { return };
         let action: &Action = if let Action::OnLink { action, .. } = action { action } else { action };
-        let of_the_sick = match action {
+        let concerns_degraded = match action {
             Action::Burst { .. }
             | Action::Flood { .. }
             | Action::Replay { .. }
             | Action::KillClient { .. }
             | Action::Connect { .. }
             | Action::Trap { .. }
-            | Action::Sick { .. }
-            | Action::SickPair { .. } => true,
+            | Action::Degraded { .. }
+            | Action::DegradedPair { .. } => true,
             Action::Crash { node }
             | Action::Start { node }
             | Action::Pause { node, .. }
             | Action::Stall { node, .. }
             | Action::Announce { node, .. }
-            | Action::DiskTakes { node, .. } => health.sick == Some(*node),
+            | Action::DiskTakes { node, .. } => health.degraded == Some(*node),
             _ => false,
         };
-        if !of_the_sick {
+        if !concerns_degraded {
             health.struck = self.now;
         }
     }
@@ -107,11 +107,11 @@ impl World {
     }
 
     fn look(&mut self) {
-        self.judge_quorum();
+        self.check_quorum();
         let Some(mut health) = self.health.take() else { return };
         health.nodes.resize_with(self.nodes.len(), Watched::default);
         self.note_bad_links(&mut health.bad_links);
-        let rest = self.without_the_sick();
+        let rest = self.without_degraded();
         let Health { nodes, bad_links, .. } = &mut health;
         for (node, watched) in nodes.iter_mut().enumerate() {
             if rest.iter().any(|other| self.is_bad_pair(bad_links, node, *other)) {
@@ -124,27 +124,27 @@ impl World {
                 rest.contains(&node) && good_paths && self.is_sound(node, watched.life)
             })
             .collect();
-        self.judge_calm(&mut health, &healthy);
+        self.check_calm(&mut health, &healthy);
         if self.options.quorum.is_some() && self.leases_last() {
-            self.judge_healthy(&mut health, &healthy);
+            self.check_healthy(&mut health, &healthy);
         }
         for (watched, node) in health.nodes.iter_mut().zip(&self.nodes) {
             watched.life = node.life;
         }
-        self.judge_accepted();
+        self.check_accepted();
         self.health = Some(health);
     }
 
     /// The largest connected part, without nodes whose paths to all others are poor. If only some paths are poor, the
     /// ring may exclude the node at either end. A bad disk does not exclude a node: the ring may choose it like any
     /// other.
-    fn without_the_sick(&self) -> Vec<usize> {
+    fn without_degraded(&self) -> Vec<usize> {
         let running: Vec<bool> =
             self.nodes.iter().map(|node| node.identity.expected && node.is_up()).collect();
         let part = self.largest_part(&running);
         let all: Vec<usize> = (0..part.len()).filter(|node| part[*node]).collect();
-        let sick = |a: &usize| all.len() > 2 && all.iter().all(|b| a == b || self.is_poor_pair(*a, *b));
-        all.iter().copied().filter(|node| !sick(node)).collect()
+        let degraded = |a: &usize| all.len() > 2 && all.iter().all(|b| a == b || self.is_poor_pair(*a, *b));
+        all.iter().copied().filter(|node| !degraded(node)).collect()
     }
 
     /// The largest subset of `among` that is connected by paths on which datagrams pass in both directions.
@@ -234,7 +234,7 @@ impl World {
         })
     }
 
-    fn judge_healthy(&mut self, health: &mut Health, healthy: &[bool]) {
+    fn check_healthy(&mut self, health: &mut Health, healthy: &[bool]) {
         let expected = self.nodes.iter().filter(|node| node.identity.expected).count();
         let majority = expected / 2 + 1;
         let enough = healthy.iter().filter(|healthy| **healthy).count() >= majority;
@@ -294,7 +294,7 @@ impl World {
 
     /// Replay protection: a node accepts no datagram twice and no damaged one, and drops no new datagram as a replay.
     /// The last check is skipped after damage, because a damaged sequence number may look like an old one.
-    fn judge_accepted(&mut self) {
+    fn check_accepted(&mut self) {
         let damaged = self.network_counts().damaged > 0;
         let wrong = self.nodes.iter().find_map(|node| {
             let (links, came) = (node.executive.as_ref()?.links(), node.came.as_ref()?.len() as u64);
@@ -342,7 +342,7 @@ impl World {
     }
 
     /// Checks that no new ring is installed once all nodes are in one ring and no fault is active.
-    fn judge_calm(&mut self, health: &mut Health, healthy: &[bool]) {
+    fn check_calm(&mut self, health: &mut Health, healthy: &[bool]) {
         let whole = self.nodes.iter().zip(healthy).all(|(node, healthy)| *healthy || !node.identity.expected);
         if !whole {
             health.rest = None;

@@ -57,7 +57,7 @@ impl World {
     }
 
     /// Records a violation if programs rely on quorum in two views that exclude each other.
-    pub(super) fn judge_quorum(&mut self) {
+    pub(super) fn check_quorum(&mut self) {
         if self.options.quorum.is_none() || !self.clocks_run_alike() {
             return;
         }
@@ -66,8 +66,8 @@ impl World {
         if told.windows(2).all(|pair| pair[0].ring == pair[1].ring) {
             return;
         }
-        let judged = quorate_side::check(&told);
-        self.note(quorate_side::PROPERTY, judged);
+        let checked = quorate_side::check(&told);
+        self.note(quorate_side::PROPERTY, checked);
     }
 
     /// Whether no clock has jumped while a lease may be valid. A lease depends on the clocks of two nodes: the one that
@@ -79,8 +79,8 @@ impl World {
         self.nodes.iter().all(|node| over(node.clock_jumped) && over(node.clock_fell_back))
     }
 
-    pub(super) fn note(&mut self, property: &'static str, judged: Result<(), String>) {
-        if let Err(story) = judged {
+    pub(super) fn note(&mut self, property: &'static str, checked: Result<(), String>) {
+        if let Err(story) = checked {
             self.history.rings.broken.push((property, format!("{} {story}", self.now)));
         }
     }

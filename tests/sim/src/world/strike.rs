@@ -43,8 +43,8 @@ impl World {
             | Action::Everywhere { .. }
             | Action::Path { .. }
             | Action::From { .. }
-            | Action::Sick { .. }
-            | Action::SickPair { .. } => {
+            | Action::Degraded { .. }
+            | Action::DegradedPair { .. } => {
                 (0..self.networks.len()).for_each(|link| self.strike_link(link, &action));
             }
             Action::OnLink { link, action } => self.strike_link(link, &action),
@@ -132,14 +132,14 @@ impl World {
                 let quality = base.troubled(trouble);
                 pairs().filter(|(a, _)| *a == node).for_each(|(a, b)| network.set_path(a, b, quality));
             }
-            Action::Sick { node, sends, receives } => {
+            Action::Degraded { node, sends, receives } => {
                 for (a, b) in pairs().filter(|(a, b)| *a == node || *b == node) {
-                    network.set_sick(a, b, if a == node { sends } else { receives });
+                    network.degrade(a, b, if a == node { sends } else { receives });
                 }
             }
-            Action::SickPair { one, other, trouble } => {
-                network.set_sick(one, other, trouble);
-                network.set_sick(other, one, trouble);
+            Action::DegradedPair { one, other, trouble } => {
+                network.degrade(one, other, trouble);
+                network.degrade(other, one, trouble);
             }
             _ => unreachable!("{action:?} does not act on a link"),
         }
@@ -150,7 +150,7 @@ impl World {
         let there = |node: usize| node < self.nodes.len();
         match *action {
             Action::Cut { from, to } | Action::Path { from, to, .. } => there(from) && there(to),
-            Action::CutPair { one, other } | Action::SickPair { one, other, .. } => {
+            Action::CutPair { one, other } | Action::DegradedPair { one, other, .. } => {
                 there(one) && there(other)
             }
             Action::Isolate { node }
@@ -171,7 +171,7 @@ impl World {
             | Action::Flood { node, .. }
             | Action::DiskFails { node, .. }
             | Action::DiskTakes { node, .. }
-            | Action::Sick { node, .. }
+            | Action::Degraded { node, .. }
             | Action::Trap { node, .. } => there(node),
             Action::OnLink { ref action, .. } => self.concerns_existing_nodes(action),
             Action::Divide { .. }

@@ -64,10 +64,10 @@ impl World {
         if let Some(end) = ended {
             // The node could not withdraw its quorum any more, but its programs lose their connections.
             self.stop(index, end);
-            self.judge_quorum();
+            self.check_quorum();
             return;
         }
-        self.judge_quorum();
+        self.check_quorum();
         let node = &mut self.nodes[index];
         if !node.packets.is_empty() || !node.done.is_empty() || node.has_input() {
             self.wants_turn(index);
@@ -117,7 +117,7 @@ impl World {
             if let ended @ Running::No(_) = self.carry_out(index, executive) {
                 return ended;
             }
-            self.judge_timeout(index, executive, now);
+            self.check_timeout(index, executive, now);
         } else {
             self.nodes[index].spins = 0;
         }
@@ -482,7 +482,7 @@ impl World {
     }
 
     /// Fails the test if a timer expires again at once, many times in a row. A real node would use a whole core.
-    fn judge_timeout(&mut self, index: usize, executive: &mut Executive, now: Instant) {
+    fn check_timeout(&mut self, index: usize, executive: &mut Executive, now: Instant) {
         let node = &mut self.nodes[index];
         match executive.poll_timeout() {
             Some((at, wake)) if at <= now => {

@@ -7,7 +7,7 @@ use crate::rng::Rng;
 
 /// The kind of long-lasting fault.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Sickness {
+pub enum Degradation {
     /// The node loses datagrams, per 1,000.
     Loses {
         /// Of the datagrams that it sends.
@@ -32,34 +32,34 @@ pub enum Sickness {
 }
 
 /// All faults of a node or a link, with their names in reports.
-pub const SICKNESSES: [(&str, Sickness); 20] = [
-    ("loses 20 %", Sickness::Loses { sent: 200, received: 200 }),
-    ("loses 40 %", Sickness::Loses { sent: 400, received: 400 }),
-    ("loses 60 %", Sickness::Loses { sent: 600, received: 600 }),
-    ("loses 70 %", Sickness::Loses { sent: 700, received: 700 }),
-    ("loses 80 %", Sickness::Loses { sent: 800, received: 800 }),
-    ("loses 95 %", Sickness::Loses { sent: 950, received: 950 }),
-    ("loses 90 % of what it sends", Sickness::Loses { sent: 900, received: 0 }),
-    ("loses 90 % of what it receives", Sickness::Loses { sent: 0, received: 900 }),
-    ("late by 300 to 450 ms each way", Sickness::Late(ms(300)..ms(450))),
-    ("late by 600 to 900 ms each way", Sickness::Late(ms(600)..ms(900))),
-    ("late by 0.1 to 2 s each way", Sickness::Late(ms(100)..ms(2000))),
-    ("stands still now and then", Sickness::Pauses),
-    ("stands still, and so does its clock", Sickness::Stalls),
-    ("crash loop, lives 1 s", Sickness::CrashLoop(ms(1000))),
-    ("crash loop, lives 5 s", Sickness::CrashLoop(ms(5000))),
-    ("crash loop, lives 15 s", Sickness::CrashLoop(ms(15_000))),
-    ("one link loses 80 %", Sickness::Link(800)),
-    ("writes take 0.2 to 2 s", Sickness::SlowDisk(ms(200)..ms(2000))),
-    ("writes take 5 to 20 s", Sickness::SlowDisk(ms(5000)..ms(20_000))),
-    ("writes never end", Sickness::DeadDisk),
+pub const DEGRADATIONS: [(&str, Degradation); 20] = [
+    ("loses 20 %", Degradation::Loses { sent: 200, received: 200 }),
+    ("loses 40 %", Degradation::Loses { sent: 400, received: 400 }),
+    ("loses 60 %", Degradation::Loses { sent: 600, received: 600 }),
+    ("loses 70 %", Degradation::Loses { sent: 700, received: 700 }),
+    ("loses 80 %", Degradation::Loses { sent: 800, received: 800 }),
+    ("loses 95 %", Degradation::Loses { sent: 950, received: 950 }),
+    ("loses 90 % of what it sends", Degradation::Loses { sent: 900, received: 0 }),
+    ("loses 90 % of what it receives", Degradation::Loses { sent: 0, received: 900 }),
+    ("late by 300 to 450 ms each way", Degradation::Late(ms(300)..ms(450))),
+    ("late by 600 to 900 ms each way", Degradation::Late(ms(600)..ms(900))),
+    ("late by 0.1 to 2 s each way", Degradation::Late(ms(100)..ms(2000))),
+    ("stands still now and then", Degradation::Pauses),
+    ("stands still, and so does its clock", Degradation::Stalls),
+    ("crash loop, lives 1 s", Degradation::CrashLoop(ms(1000))),
+    ("crash loop, lives 5 s", Degradation::CrashLoop(ms(5000))),
+    ("crash loop, lives 15 s", Degradation::CrashLoop(ms(15_000))),
+    ("one link loses 80 %", Degradation::Link(800)),
+    ("writes take 0.2 to 2 s", Degradation::SlowDisk(ms(200)..ms(2000))),
+    ("writes take 5 to 20 s", Degradation::SlowDisk(ms(5000)..ms(20_000))),
+    ("writes never end", Degradation::DeadDisk),
 ];
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-impl Sickness {
+impl Degradation {
     /// Whether the fault affects only disk writes. It then shows only when rings are formed.
     pub fn is_of_the_disk(&self) -> bool {
         matches!(self, Self::SlowDisk(_) | Self::DeadDisk)
@@ -71,11 +71,11 @@ impl Sickness {
         let lossy = |loss| Trouble { loss, ..Trouble::default() };
         match self {
             Self::Loses { sent, received } => {
-                once(Action::Sick { node, sends: lossy(*sent), receives: lossy(*received) })
+                once(Action::Degraded { node, sends: lossy(*sent), receives: lossy(*received) })
             }
             Self::Late(range) => again_and_again(duration, || {
                 let late = Trouble { delay: rng.duration(range.clone()), ..Trouble::default() };
-                (ms(1000), vec![(Duration::ZERO, Action::Sick { node, sends: late, receives: late })])
+                (ms(1000), vec![(Duration::ZERO, Action::Degraded { node, sends: late, receives: late })])
             }),
             Self::Pauses | Self::Stalls => again_and_again(duration, || {
                 let calm = rng.duration(ms(2000)..ms(15_000));
@@ -94,7 +94,7 @@ impl Sickness {
                 )
             }),
             Self::Link(loss) => {
-                once(Action::SickPair { one: node, other: (node + 1) % nodes, trouble: lossy(*loss) })
+                once(Action::DegradedPair { one: node, other: (node + 1) % nodes, trouble: lossy(*loss) })
             }
             Self::SlowDisk(range) => once(Action::DiskTakes { node, least: range.start, most: range.end }),
             Self::DeadDisk => once(Action::DiskTakes { node, least: duration * 2, most: duration * 3 }),

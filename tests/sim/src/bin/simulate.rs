@@ -1,9 +1,9 @@
-//! Runs the swarm with many seeds. Prints every violation with the command that repeats it.
+//! Runs the randomised simulation with many seeds. Prints every violation with the command that repeats it.
 //!
 //! ```text
-//! cargo run --release -p sim --bin storm -- --seeds 1000
-//! cargo run --release -p sim --bin storm -- --seed 17
-//! cargo run --release -p sim --bin storm -- --seed 17 --shrink
+//! cargo run --release -p sim --bin simulate -- --seeds 1000
+//! cargo run --release -p sim --bin simulate -- --seed 17
+//! cargo run --release -p sim --bin simulate -- --seed 17 --shrink
 //! ```
 
 use std::{
@@ -21,9 +21,9 @@ use clap::Parser;
 use sim::{
     case::Case,
     invariants::Violation,
-    points::{OF_SICKNESS, POINTS, Points},
+    points::{OF_DEGRADATION, POINTS, Points},
+    random::{self, Counts, Outcome, Plan},
     shrink::shrink,
-    swarm::{self, Counts, Outcome, Plan},
 };
 
 /// Runs random clusters with random faults in virtual time.
@@ -156,7 +156,7 @@ fn many(arguments: &Arguments) -> ExitCode {
     });
     let mut total = total.into_inner().expect("all threads are done");
     total.failed.sort_unstable();
-    let expected = |point: &&str| arguments.case.sick || !OF_SICKNESS.contains(point);
+    let expected = |point: &&str| arguments.case.degraded || !OF_DEGRADATION.contains(point);
     let missing: Vec<&str> = total.points.missing().filter(expected).collect();
     if arguments.json {
         println!("{}", total.json(start.elapsed()));
@@ -268,7 +268,7 @@ fn tell(arguments: &Arguments, seed: u64, violations: &[Violation]) {
 
 /// Runs a seed. A panic counts as a violation.
 fn run(arguments: &Arguments, seed: u64, case: &Case) -> Outcome {
-    let attempt = || arguments.breaking(|| swarm::run(case.seed(seed), case));
+    let attempt = || arguments.breaking(|| random::run(case.seed(seed), case));
     catch_unwind(AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));

@@ -17,7 +17,7 @@ use crate::{
     network::{NetworkCounts, Quality},
     points::Points,
     rng::Rng,
-    schedule::{self, Action, SICKNESSES, Scope, Sickness, Timed},
+    schedule::{self, Action, DEGRADATIONS, Degradation, Scope, Timed},
     workload::{Sizes, Workload},
     world::{Options, QueueLimits, Seed, Timing, World},
 };
@@ -78,9 +78,9 @@ pub struct Plan {
     /// The faults. A reduced case has only some of them.
     pub schedule: Vec<Timed>,
     /// This node, or its link to the next one, has a long-lasting fault.
-    sick: Option<usize>,
+    degraded: Option<usize>,
     /// How long that fault lasts after all others have ended.
-    ails: Duration,
+    degraded_for: Duration,
     /// After the run has settled, clients send again for a while.
     works_on: bool,
     /// For each node, whether it starts only with the first `Heal`. The others start at once.
@@ -90,7 +90,7 @@ pub struct Plan {
     /// Directions that stay cut for a while after the other faults, if the case includes asymmetry.
     deaf: Vec<(usize, usize)>,
     /// A machine with another cluster key is in the network, too.
-    stranger: bool,
+    foreign: bool,
 }
 
 impl Plan {
@@ -115,7 +115,7 @@ impl Plan {
             _ => 0,
         };
         let sealed = !matches!(options.protection, Protection::Cleartext);
-        let stranger = sealed && rng.chance(500);
+        let foreign = sealed && rng.chance(500);
         let (token, netmtu) = (options.timing.token_timeout, options.netmtu);
         let scope = Scope { nodes, token, busy: case.busy(), sealed, netmtu };
         let mut schedule = schedule::draw(&mut rng, &scope);
@@ -124,21 +124,21 @@ impl Plan {
         // Few runs send enough without a loss for the daemon's number. The generator is separate, see `quorum`.
         options.trains_after = *Rng::new(seed ^ 0x7472_6169_6e00).pick(&[0, 8, options.trains_after]);
         options.crash_notifiers = seed.is_multiple_of(3);
-        let (mut sick, mut ails) = (None, Duration::ZERO);
-        if case.sick && seed % 4 == 1 {
-            ails = case.busy() * 3 / 2;
+        let (mut degraded, mut degraded_for) = (None, Duration::ZERO);
+        if case.degraded && seed % 4 == 1 {
+            degraded_for = case.busy() * 3 / 2;
             options.quorum.get_or_insert_default();
-            let (node, actions) = ailment(seed, nodes, case.busy(), ails);
-            sick = Some(node);
+            let (node, actions) = ailment(seed, nodes, case.busy(), degraded_for);
+            degraded = Some(node);
             schedule.extend(actions);
             schedule.sort_by_key(|timed| timed.at);
         }
-        let works_on = case.sick && seed % 4 == 2;
-        if case.sick && seed % 16 == 2 {
+        let works_on = case.degraded && seed % 4 == 2;
+        if case.degraded && seed % 16 == 2 {
             // The token never rests, so links of small clusters exceed their replay windows.
             options.idle_rotations = 100_000;
         }
-        if case.sick && seed % 8 == 2 {
+        if case.degraded && seed % 8 == 2 {
             // Small queues, which are often full.
             options.queue = QueueLimits { message: 10 << 10, queue: 12 << 10 };
             options.reads_on = true;
@@ -155,7 +155,7 @@ impl Plan {
             options.link_priorities = std::array::from_fn(|_| *rng.pick(&[1, 2]));
             schedule::spread(&mut rng, &mut schedule, options.links, case.busy());
         }
-        Self { options, nodes, schedule, sick, ails, works_on, late, ring_seq, deaf, stranger }
+        Self { options, nodes, schedule, degraded, degraded_for, works_on, late, ring_seq, deaf, foreign }
     }
 
     /// The part of the plan that a reduced case keeps.
@@ -186,13 +186,13 @@ pub fn run(seed: Seed, case: &Case) -> Outcome {
     let names: Vec<String> = (1..=plan.nodes).map(name).collect();
     let workload = plan.options.workload.clone();
     let mut world = World::with_options(seed, names.iter().map(String::as_str), plan.options);
-    if case.sick {
-        world.watch_health(plan.sick);
+    if case.degraded {
+        world.watch_health(plan.degraded);
     }
-    if plan.stranger {
+    if plan.foreign {
         let id = u32::try_from(plan.nodes + 1).expect("few nodes");
-        world.add("stranger", id, false, 1);
-        world.history.points.meet("stranger with another key");
+        world.add("foreign", id, false, 1);
+        world.history.points.meet("foreign node with another key");
     }
     for index in 0..plan.nodes {
         world.set_disk(index, RingSeq(plan.ring_seq));
@@ -202,7 +202,7 @@ pub fn run(seed: Seed, case: &Case) -> Outcome {
     }
     let actions = plan.schedule.len() as u64;
     world.plan(plan.schedule);
-    world.run_for(case.busy() + plan.ails);
+    world.run_for(case.busy() + plan.degraded_for);
     let lasts = if case.asymmetry { lasts_although_deaf(&mut world, &plan.deaf) } else { Ok(()) };
     let before = rings_told(&world);
     restore(&mut world);
@@ -331,9 +331,9 @@ fn quorum(seed: u64) -> Option<votes::Options> {
 /// generator is separate.
 fn ailment(seed: u64, nodes: usize, busy: Duration, alone: Duration) -> (usize, Vec<Timed>) {
     let mut rng = Rng::new(seed ^ 0x7369_636b_0000);
-    let (_, sickness): &(&str, Sickness) = rng.pick(&SICKNESSES);
+    let (_, degradation): &(&str, Degradation) = rng.pick(&DEGRADATIONS);
     let node = rng.index(nodes);
-    let mut actions = sickness.draw(&mut rng, node, nodes, busy + alone);
+    let mut actions = degradation.draw(&mut rng, node, nodes, busy + alone);
     actions.push(Timed { at: busy, action: Action::Heal });
     (node, actions)
 }
