@@ -16,6 +16,8 @@ mod common;
 mod damping;
 mod demand;
 mod dispatch;
+#[cfg(any(test, feature = "fixtures"))]
+pub mod fixtures;
 mod flow;
 mod gather;
 mod installed;

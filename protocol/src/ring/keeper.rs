@@ -208,7 +208,7 @@ impl TokenKeeper {
     }
 
     /// Whether this node still retransmits the token that it passed on.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "fixtures"))]
     pub(super) fn retains(&self) -> bool {
         self.retained.is_some()
     }

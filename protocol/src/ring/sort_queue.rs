@@ -100,7 +100,7 @@ impl SortQueue {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "fixtures"))]
 impl SortQueue {
     /// As if everything up to `seq` had come and was freed.
     pub(crate) fn after(seq: Seq) -> Self {

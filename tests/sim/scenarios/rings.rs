@@ -2,6 +2,7 @@
 //! delivery and the accelerated ring. `docs/internals/testing.md` lists the test of each scenario.
 
 mod acceleration;
+mod exact;
 mod flow;
 mod hostile;
 mod interactive;

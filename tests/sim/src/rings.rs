@@ -14,12 +14,15 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use protocol::{
     BootId, Instant, Member, NodeId, RingSeq,
     links::Destination,
-    ring::{Boot, Class, Configuration, Guarantee, Output, PeerChange, Ring, RingSettings},
-    wire::Frame,
+    ring::{
+        Boot, Class, Configuration, Guarantee, Output, PeerChange, Phase, Ring, RingSettings, TraceEvent,
+        fixtures,
+    },
+    wire::{Frame, Seq, Token},
 };
 
 use crate::{
@@ -32,7 +35,7 @@ use crate::{
 
 mod watch;
 
-pub use watch::{Counts, Sent, Visit, Watch};
+pub use watch::{Counts, Seen, Sent, Visit, Watch};
 
 /// The fault that one copy of a frame meets on its way to one node.
 #[derive(Clone, Debug)]
@@ -45,6 +48,8 @@ pub enum Fate {
     Late(Duration),
     /// The copy arrives, and further copies arrive with these additional delays.
     Repeat(Vec<Duration>),
+    /// One copy arrives for each of these additional delays.
+    Copies(Vec<Duration>),
 }
 
 /// One copy of a frame on its way to one node.
@@ -92,6 +97,8 @@ pub struct Case {
     pub seed: u64,
     /// Whether nodes may pass the token on before the last frames of a visit (accelerated ring).
     pub accelerated: bool,
+    /// See [`Case::exact`].
+    pub is_exact: bool,
     /// Changes the default settings of each node.
     pub tweak: Tweak,
 }
@@ -106,7 +113,13 @@ impl std::fmt::Debug for Case {
 impl Case {
     /// This number of nodes on a network without loss.
     pub fn of(nodes: u32) -> Self {
-        Self { nodes, loss: 0, seed: 1, accelerated: true, tweak: Rc::new(|_, _| {}) }
+        Self { nodes, loss: 0, seed: 1, accelerated: true, is_exact: false, tweak: Rc::new(|_, _| {}) }
+    }
+
+    /// Like [`of`](Self::of), but every frame takes exactly [`HOP`] and is handled alone and in no time. Links report no
+    /// lost peers unless the test does it.
+    pub fn exact(nodes: u32) -> Self {
+        Self { is_exact: true, ..Self::of(nodes) }
     }
 
     /// Sets the loss, per 1,000 frames.
@@ -188,6 +201,7 @@ struct Node {
     inbox_bytes: usize,
     busy_until: Instant,
     work_at: Option<Instant>,
+    phase: Option<Phase>,
 }
 
 /// A frame that arrives at a node in the middle of its work.
@@ -228,7 +242,8 @@ impl Rings {
     /// All nodes of this case. They have just started, and their links are up.
     pub fn new(case: &Case) -> Self {
         let mut rng = Rng::new(case.seed);
-        let quality = Quality { delay: HOP, jitter: HOP / 4, loss: case.loss, ..Quality::default() };
+        let jitter = if case.is_exact { Duration::ZERO } else { HOP / 4 };
+        let quality = Quality { delay: HOP, jitter, loss: case.loss, ..Quality::default() };
         let mut rings = Self {
             watch: Watch::default(),
             case: case.clone(),
@@ -246,7 +261,9 @@ impl Rings {
             parted: BTreeSet::new(),
             boots: 0,
         };
-        rings.schedule(Instant::ZERO, Event::Look);
+        if !case.is_exact {
+            rings.schedule(Instant::ZERO, Event::Look);
+        }
         (1..=case.nodes).for_each(|node| rings.start(node));
         rings
     }
@@ -307,14 +324,28 @@ impl Rings {
 
     /// Starts a node with an empty disk. Its links to all running nodes are up at once.
     pub fn start(&mut self, node: u32) {
+        self.start_with(node, RingSeq(0));
+    }
+
+    /// Starts an incarnation of a node with this ring sequence on its disk, but reports no links.
+    pub fn boot(&mut self, node: u32, ring_seq: RingSeq) -> Member {
         self.boots += 1;
-        let boot = Boot { id: BootId(self.boots), seed: self.rng.next(), ring_seq: RingSeq(0) };
-        let ring = Ring::new(self.settings(node), boot, self.now);
+        let boot = Boot { id: BootId(self.boots), seed: self.rng.next(), ring_seq };
+        let mut ring = Ring::new(self.settings(node), boot, self.now);
+        if self.case.is_exact {
+            ring.trace().switch_on();
+        }
         let member = Member { node: number(node), boot: boot.id };
         let (inbox, busy_until) = (VecDeque::new(), self.now);
-        let node_value = Node { ring, member, inbox, inbox_bytes: 0, busy_until, work_at: None };
+        let node_value = Node { ring, member, inbox, inbox_bytes: 0, busy_until, work_at: None, phase: None };
         self.nodes.insert(node, node_value);
         self.watch.started(member);
+        member
+    }
+
+    /// Like [`start`](Self::start), with this ring sequence on the node's disk.
+    pub fn start_with(&mut self, node: u32, ring_seq: RingSeq) {
+        let member = self.boot(node, ring_seq);
         let peers: Vec<Member> = self.nodes.values().map(|node| node.member).collect();
         for peer in peers.into_iter().filter(|peer| *peer != member) {
             self.with(node, |ring, now| ring.handle_peer(now, peer, PeerChange::Up));
@@ -328,7 +359,9 @@ impl Rings {
         self.dying.remove(&node);
         if let Some(gone) = self.nodes.remove(&node) {
             self.watch.crashed(node);
-            self.schedule(self.now + DOWN_AFTER, Event::Down { member: gone.member });
+            if !self.case.is_exact {
+                self.schedule(self.now + DOWN_AFTER, Event::Down { member: gone.member });
+            }
         }
     }
 
@@ -400,6 +433,52 @@ impl Rings {
     /// The current incarnation of a running node.
     pub fn member(&self, node: u32) -> Member {
         self.nodes[&node].member
+    }
+
+    /// The ring of a running node.
+    pub fn ring(&self, node: u32) -> &Ring {
+        &self.nodes[&node].ring
+    }
+
+    /// The ring of a running node. Unlike [`with`](Self::with), this carries out no outputs.
+    pub fn ring_mut(&mut self, node: u32) -> &mut Ring {
+        &mut self.nodes.get_mut(&node).expect("the node runs").ring
+    }
+
+    /// The state that a node has entered last. Only an [exact](Case::exact) simulation records it.
+    pub fn phase(&self, node: u32) -> Option<Phase> {
+        self.nodes[&node].phase
+    }
+
+    /// The frames in flight with their senders and receivers, in the order of their arrival.
+    pub fn in_flight(&self) -> impl Iterator<Item = (u32, u32, &[u8])> {
+        self.events.values().filter_map(|event| match event {
+            Event::Arrive { to, from, frame } => Some((from.node.get(), *to, &**frame)),
+            _ => None,
+        })
+    }
+
+    /// Drops the frames in flight that `is_lost` selects.
+    pub fn drop_in_flight(&mut self, is_lost: impl Fn(&[u8]) -> bool) {
+        self.events.retain(|_, event| !matches!(event, Event::Arrive { frame, .. } if is_lost(frame)));
+    }
+
+    /// Sets an idle ring to the state after `base` frames. Its token must be in flight.
+    pub fn skip_to(&mut self, base: Seq) {
+        self.nodes.values_mut().for_each(|node| fixtures::skip_to(&mut node.ring, base));
+        self.watch.skipped_to(base);
+        let mut tokens = 0;
+        for event in self.events.values_mut() {
+            if let Event::Arrive { frame, .. } = event
+                && let Ok(Frame::Token(token)) = Frame::decode(frame)
+            {
+                let mut bytes = BytesMut::new();
+                Token { seq: base, aru: base, ..token }.encode(&mut bytes);
+                *frame = bytes[..].into();
+                tokens += 1;
+            }
+        }
+        assert_eq!(tokens, 1, "the token is between two nodes");
     }
 
     /// Runs for `duration` of virtual time.
@@ -556,10 +635,12 @@ impl Rings {
 
     /// Passes a batch of pending frames to a node, as the daemon's driver does. The ring handles the token last.
     fn work(&mut self, id: u32) {
-        let pace = self.paces.get(&id).map_or(FRAME_COST, |&(pace, _)| pace);
+        let (cost, batch_max) =
+            if self.case.is_exact { (Duration::ZERO, 1) } else { (FRAME_COST, BATCH_MAX) };
+        let pace = self.paces.get(&id).map_or(cost, |&(pace, _)| pace);
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.work_at = None;
-        let count = node.inbox.len().min(BATCH_MAX);
+        let count = node.inbox.len().min(batch_max);
         if count == 0 {
             return;
         }
@@ -584,7 +665,8 @@ impl Rings {
         }
     }
 
-    fn with(&mut self, node: u32, act: impl FnOnce(&mut Ring, Instant)) {
+    /// Calls the ring of a node, if it runs, and carries out its outputs.
+    pub fn with(&mut self, node: u32, act: impl FnOnce(&mut Ring, Instant)) {
         let now = self.now;
         if let Some(node) = self.nodes.get_mut(&node) {
             act(&mut node.ring, now);
@@ -606,7 +688,8 @@ impl Rings {
                     }
                     self.watch.configured(member, configuration);
                 }
-                Output::CompareLinks(_) | Output::Left => {}
+                Output::CompareLinks(peer) => self.watch.compares(member, peer.get()),
+                Output::Left => {}
                 Output::SendTrain { .. } => unreachable!("trains need links, so these nodes offer none"),
                 Output::Send { to, frame, .. } => {
                     if let Some(left) = self.dying.get_mut(&id) {
@@ -618,7 +701,15 @@ impl Rings {
                 }
             }
         }
-        if self.nodes.get(&id).is_some_and(|node| node.ring.is_operational()) {
+        let Some(node) = self.nodes.get_mut(&id) else { return };
+        let mut trace = Vec::new();
+        node.ring.trace().drain_into(&mut trace);
+        for event in trace {
+            if let TraceEvent::Entered(phase) = event {
+                node.phase = Some(phase);
+            }
+        }
+        if node.ring.is_operational() {
             self.watch.rested(id, &self.case);
         }
     }
@@ -653,6 +744,7 @@ impl Rings {
                 Fate::Lose => continue,
                 Fate::Pass => vec![Duration::ZERO],
                 Fate::Late(late) => vec![late],
+                Fate::Copies(late) => late,
                 Fate::Repeat(late) => std::iter::once(Duration::ZERO).chain(late).collect(),
             };
             let mut arrivals: Vec<Arrival> = Vec::new();

@@ -80,9 +80,12 @@ impl Held {
 
 /// One event that a ring reported, in the order of one incarnation.
 #[derive(Clone, Debug, Eq, PartialEq)]
-enum Seen {
+pub enum Seen {
+    /// The message with this number was delivered.
     Message(u64),
+    /// A transitional configuration, with the id of the ring that follows it.
     Transitional(RingId, Vec<Member>),
+    /// A regular configuration.
     Regular(RingId, Vec<Member>),
 }
 
@@ -97,6 +100,7 @@ struct Life {
     /// The place of the last delivery in `ring`.
     delivered: u64,
     held: BTreeMap<RingId, Held>,
+    compared: Vec<u32>,
 }
 
 /// Numbers of frames sent.
@@ -174,6 +178,20 @@ impl Watch {
         body.resize(len, id.to_le_bytes()[0]);
         self.messages.insert(id, Sent { by, at, guarantee, len, place: None });
         (id, body.freeze())
+    }
+
+    /// All running nodes continue as if they had delivered `base` frames.
+    pub(super) fn skipped_to(&mut self, base: Seq) {
+        for member in self.running.values() {
+            let life = self.lives.get_mut(member).expect("it was started");
+            let ring = life.ring.expect("it is in a ring");
+            life.held.entry(ring).or_default().upto = base.0;
+            self.highest.entry(ring).or_default().1 = base.0;
+        }
+    }
+
+    pub(super) fn compares(&mut self, member: Member, peer: u32) {
+        self.lives.get_mut(&member).expect("it was started").compared.push(peer);
     }
 
     pub(super) fn refused(&mut self, id: u64) {
@@ -351,6 +369,30 @@ impl Watch {
                 "{case:?}: node {node} has place {next}, which is agreed, and does not deliver it"
             );
         }
+    }
+
+    fn life(&self, node: u32) -> &Life {
+        &self.lives[&self.running[&node]]
+    }
+
+    /// Everything that a running node has delivered, in order.
+    pub fn seen(&self, node: u32) -> &[Seen] {
+        &self.life(node).seen
+    }
+
+    /// The last ring that a running node installed.
+    pub fn ring(&self, node: u32) -> Option<RingId> {
+        self.life(node).ring
+    }
+
+    /// The sequence number of the last message that a running node delivered in its ring.
+    pub fn delivered_up_to(&self, node: u32) -> Seq {
+        Seq(self.life(node).delivered)
+    }
+
+    /// The peers for which a running node was asked to compare its links.
+    pub fn compared(&self, node: u32) -> Vec<u32> {
+        self.life(node).compared.clone()
     }
 
     /// The members of the last regular configuration that a running node installed.

@@ -1,10 +1,6 @@
 //! Failures while a ring is being formed.
 
 use super::*;
-use crate::{
-    ring::{keeper::TokenKeeper, recovery::Recovery},
-    wire::{CommitEntry, CommitReport, Held, Seq},
-};
 
 #[test]
 fn a_member_lost_at_any_moment_of_forming_a_ring_is_left_out_at_once() {
@@ -14,8 +10,8 @@ fn a_member_lost_at_any_moment_of_forming_a_ring_is_left_out_at_once() {
         net.run_for(HOP / 2 * step);
         let gone = net.crash(3);
         net.down(gone);
-        let (start, limit) = (net.now, Duration::from_millis(1100));
-        while net.now.since(start) < limit && (net.members(1), net.members(2)) != (vec![1, 2], vec![1, 2]) {
+        let (start, limit) = (net.now(), Duration::from_millis(1100));
+        while net.now().since(start) < limit && (net.members(1), net.members(2)) != (vec![1, 2], vec![1, 2]) {
             net.run_for(Duration::from_millis(10));
         }
         for node in 1..=2 {
@@ -25,47 +21,16 @@ fn a_member_lost_at_any_moment_of_forming_a_ring_is_left_out_at_once() {
     }
 }
 
-#[test]
-fn a_node_that_completes_a_recovery_takes_over_the_obligations_of_the_others() {
-    // Node 1 recovers with node 2, which had completed an earlier attempt with node 3. If node 2 installs the ring now,
-    // it may deliver a message of node 3 beyond a hole. So node 1 has to deliver it, too, even if this attempt fails
-    // for node 1.
-    let boot = Boot { id: BootId(1), seed: 7, ring_seq: RingSeq(0) };
-    let mut common = Common::new(settings(1, 3), boot, Instant::ZERO);
-    let member = |node: u32| Member { node: NodeId::new(node).unwrap(), boot: BootId(node.into()) };
-    common.installed.members = (1..=4).map(member).collect();
-    let old_ring = common.installed.ring;
-    let terms = common.settings.terms();
-    let report = |obligations: &[u32]| CommitReport {
-        terms,
-        old_ring,
-        aru: Seq(0),
-        delivered: Seq(0),
-        stable: Seq(0),
-        high_seen: Seq(0),
-        obligations: obligations.iter().map(|&node| NodeId::new(node).unwrap()).collect(),
-        held: Held::default(),
-        more: Vec::new(),
-    };
-    let entry = |node, obligations| CommitEntry { member: member(node), report: Some(report(obligations)) };
-    let ring = RingId { seq: RingSeq(8), rep: member(1).node, nonce: 0 };
-    let entries = vec![entry(1, &[]), entry(2, &[2, 3])];
-    let keeper = TokenKeeper::new(ring, &[member(1), member(2)], member(1));
-    let mut recovery = Recovery::new(&mut common, keeper, CommitToken { ring, hop: 3, entries });
-    let _ = recovery.visit(&mut common, Token { token_seq: 5, ..Token::first(ring) });
-    let obligations = common.installed.report(terms).obligations;
-    assert_eq!(obligations.iter().map(|node| node.get()).collect::<Vec<_>>(), [1, 2, 3]);
-}
-
 /// Partitions four nodes `steps` half hops after a membership change has begun, while messages of both guarantees are
 /// on their way. Then the partition heals.
 fn fall_apart(steps: u32, disorder: bool, lose: Option<u64>, side: fn(u32) -> u32) {
     let mut net = Net::new(4);
     net.run_for(Duration::from_millis(100));
-    (net.disorder, net.lose) = (disorder, lose);
+    net.disorder(disorder);
+    net.lose(lose);
     let mut said = 0;
     let mut say = |net: &mut Net| {
-        for node in net.nodes.keys().copied().collect::<Vec<_>>() {
+        for node in net.running() {
             said += 1;
             let guarantee = if said % 2 == 0 { Guarantee::Safe } else { Guarantee::Agreed };
             net.send(node, guarantee, format!("{node}:{said}").into());
@@ -77,15 +42,16 @@ fn fall_apart(steps: u32, disorder: bool, lose: Option<u64>, side: fn(u32) -> u3
     // The change: node 4 announces its leave, and starts again as a new incarnation.
     net.with(4, Ring::leave);
     net.crash(4);
-    net.start(4, RingSeq(8));
+    net.start_with(4, RingSeq(8));
     net.run_for(HOP / 2 * steps);
-    net.cut = Box::new(move |a, b| side(a) != side(b));
+    net.cut(move |a, b| side(a) != side(b));
     net.run_for(secs(6));
     say(&mut net);
     net.run_for(secs(1));
-    net.cut = Box::new(|_, _| false);
+    net.cut(|_, _| false);
     net.run_for(secs(6));
-    (net.disorder, net.lose) = (false, None);
+    net.disorder(false);
+    net.lose(None);
     net.run_for(secs(3));
     for node in 1..=4 {
         assert_eq!(net.members(node), [1, 2, 3, 4], "node {node}, {steps} half hops");
@@ -139,13 +105,13 @@ fn a_representative_that_dies_unnoticed_at_any_moment_is_left_out() {
 fn a_node_with_a_smaller_netmtu_brings_the_others_a_larger_frame() {
     // Node 1 sends a large frame and crashes. Only node 2, which sends smaller frames, has received it.
     let mut net = Net::new(3);
-    net.nodes.get_mut(&2).unwrap().ring.common.settings.frame_bytes_max = 600;
+    fixtures::settings_mut(net.ring_mut(2)).frame_bytes_max = 600;
     net.run_for(Duration::from_millis(100));
-    net.cut = Box::new(|a, b| a == 1 && b == 3);
+    net.cut(|a, b| a == 1 && b == 3);
     net.send(1, Guarantee::Agreed, vec![1; 1300].into());
     net.run_for(Duration::from_millis(1));
     net.crash(1);
-    net.cut = Box::new(|_, _| false);
+    net.cut(|_, _| false);
     net.run_for(secs(6));
     assert_eq!(net.messages(3), [(1, vec![1; 1300].into())]);
     assert_eq!(net.seen(2), net.seen(3));

@@ -17,7 +17,7 @@ fn rings(net: &Net, node: u32) -> Vec<Vec<u32>> {
 }
 
 fn link(net: &mut Net, a: u32, b: u32, change: PeerChange) {
-    let (ma, mb) = (net.nodes[&a].member, net.nodes[&b].member);
+    let (ma, mb) = (net.member(a), net.member(b));
     net.with(a, |ring, now| ring.handle_peer(now, mb, change));
     net.with(b, |ring, now| ring.handle_peer(now, ma, change));
 }
@@ -40,7 +40,7 @@ fn a_node_that_died_260_times_without_being_taken_in_is_taken_in_when_it_stays()
         net.run_for(ms(20));
     }
     net.run_for(secs(2));
-    net.start(3, RingSeq(0));
+    net.start_with(3, RingSeq(0));
     net.run_for(secs(60));
     assert_eq!(rings(&net, 1).last().unwrap(), &[1, 2, 3], "{:?} / {:?}", rings(&net, 1), rings(&net, 3));
 }
@@ -50,37 +50,27 @@ fn a_node_that_only_some_members_hold_off_does_not_split_them() {
     // Nodes 1 and 3 damp each other, and node 2 damps neither. Then the ring of 1, 2 and 4 loses node 4.
     let mut net = Net::new(4);
     net.run_for(secs(1));
-    net.cut = Box::new(|a, b| (a == 3) != (b == 3));
+    net.cut(|a, b| (a == 3) != (b == 3));
     for n in [1, 2, 4] {
         link(&mut net, n, 3, PeerChange::Down);
     }
     net.run_for(secs(3));
-    let m: Vec<_> = (1..=3).map(|n| net.nodes[&n].member).collect();
-    for (at, of) in [(0_usize, 2), (2, 0)] {
-        let now = net.now;
-        let h = &mut net.nodes.get_mut(&m[at].node.get()).unwrap().ring.common.damping;
-        let (one, two) = ([m[at]], {
-            let mut t = vec![m[at], m[of]];
-            t.sort();
-            t
-        });
-        for _ in 0..8 {
-            h.on_installed(now, &one, &two);
-            h.on_installed(now, &two, &one);
-        }
+    for (at, of) in [(1, 3), (3, 1)] {
+        let (now, peer) = (net.now(), net.member(of));
+        (0..8).for_each(|_| fixtures::record_flap(net.ring_mut(at), now, peer));
     }
-    net.cut = Box::new(|_, _| false);
+    net.cut(|_, _| false);
     for n in [1, 2, 4] {
         link(&mut net, n, 3, PeerChange::Up);
     }
     net.run_for(secs(2));
     let gone = net.crash(4);
-    let t = net.now;
+    let t = net.now();
     net.down(gone);
-    while net.members(1) != [1, 2] && net.now < t + secs(40) {
+    while net.members(1) != [1, 2] && net.now() < t + secs(40) {
         net.run_for(ms(10));
     }
-    assert!(net.now.since(t) < secs(1) && !rings(&net, 1).contains(&vec![1]), "slow or split");
+    assert!(net.now().since(t) < secs(1) && !rings(&net, 1).contains(&vec![1]), "slow or split");
 }
 
 #[test]
@@ -88,7 +78,7 @@ fn links_that_change_without_end_do_not_keep_the_others_from_forming_a_ring() {
     let mut net = Net::new(4);
     net.run_for(secs(1));
     let gone = net.crash(4);
-    net.cut = Box::new(|a, b| a + b == 5 && (a == 2 || a == 3));
+    net.cut(|a, b| a + b == 5 && (a == 2 || a == 3));
     let before = (rings(&net, 1).len(), rings(&net, 2).len());
     net.down(gone);
     link(&mut net, 2, 3, PeerChange::Down);
@@ -114,9 +104,9 @@ fn links_that_change_without_end_do_not_keep_the_others_from_forming_a_ring() {
 fn one_join_does_not_use_up_all_ring_sequences() {
     let mut net = Net::new(3);
     net.run_for(secs(1));
-    let from = net.nodes[&3].member;
-    let serial = net.nodes.get_mut(&3).unwrap().ring.common.next_serial();
-    let all: Vec<_> = net.nodes.values().map(|n| n.member).collect();
+    let from = net.member(3);
+    let serial = fixtures::next_serial(net.ring_mut(3));
+    let all: Vec<_> = net.incarnations();
     let j = join(RingSeq(u64::MAX), serial, &all[2..], &[]);
     for n in 1..=2 {
         net.with(n, |ring, now| ring.handle_frame(now, from, &j).unwrap());
@@ -131,9 +121,9 @@ fn one_join_does_not_use_up_all_ring_sequences() {
 fn what_another_said_in_a_members_name_does_not_outlive_the_members_own_word() {
     let mut net = Net::new(3);
     net.run_for(secs(1));
-    let from = net.nodes[&3].member;
-    let serial = net.nodes.get_mut(&3).unwrap().ring.common.next_serial();
-    let members: Vec<_> = net.nodes.values().map(|n| n.member).collect();
+    let from = net.member(3);
+    let serial = fixtures::next_serial(net.ring_mut(3));
+    let members: Vec<_> = net.incarnations();
     let rows = vec![ReachRow { owner: 1, version: u32::MAX, ..ReachRow::default() }];
     let reach = ReachTable { members, rows };
     let mut f = bytes::BytesMut::new();
@@ -150,7 +140,7 @@ fn what_another_said_in_a_members_name_does_not_outlive_the_members_own_word() {
 
 /// The links of node `at` detect that a newer incarnation has replaced `old`.
 fn replaced(net: &mut Net, at: u32, old: Member) {
-    let new = net.nodes[&old.node.get()].member;
+    let new = net.member(old.node.get());
     net.with(at, |ring, now| ring.handle_peer(now, old, PeerChange::Replaced));
     link(net, at, new.node.get(), PeerChange::Up);
 }
@@ -163,10 +153,10 @@ fn a_life_that_this_node_has_not_met_is_not_taken_for_one_that_is_over() {
     net.run_for(secs(1));
     let old = net.crash(1);
     net.boot(1, RingSeq(4));
-    net.cut = Box::new(|a, b| a + b == 3);
+    net.cut(|a, b| a + b == 3);
     replaced(&mut net, 3, old);
     net.run_for(ms(25));
-    net.cut = Box::new(|_, _| false);
+    net.cut(|_, _| false);
     replaced(&mut net, 2, old);
     net.run_for(ms(25));
     assert_eq!([1, 2, 3].map(|node| net.members(node)), [[1, 2, 3]; 3]);
@@ -180,18 +170,18 @@ fn a_node_that_still_waits_for_another_refuses_to_go_on_without_it() {
     net.run_for(secs(1));
     let old = net.crash(1);
     net.boot(1, RingSeq(4));
-    net.cut = Box::new(|a, b| a + b == 3 || (a, b) == (2, 3));
+    net.cut(|a, b| a + b == 3 || (a, b) == (2, 3));
     replaced(&mut net, 3, old);
-    while !matches!(net.nodes[&1].ring.state, State::Commit(_)) {
+    while net.phase(1) != Some(Phase::Commit) {
         net.run_for(HOP);
     }
-    net.flying.clear();
-    net.cut = Box::new(|a, b| a + b == 3 || (a, b) == (1, 3));
+    net.drop_in_flight(|_| true);
+    net.cut(|a, b| a + b == 3 || (a, b) == (1, 3));
     net.run_for(ms(51));
-    net.cut = Box::new(|a, b| a + b == 3);
+    net.cut(|a, b| a + b == 3);
     net.run_for(ms(200));
-    assert!(matches!(net.nodes[&1].ring.state, State::Gather(_)), "it knows what 3 waits for");
-    net.cut = Box::new(|_, _| false);
+    assert!(net.phase(1).is_some_and(Phase::is_gather), "it knows what 3 waits for");
+    net.cut(|_, _| false);
     replaced(&mut net, 2, old);
     net.run_for(ms(25));
     assert_eq!([1, 2, 3].map(|node| net.members(node)), [[1, 2, 3]; 3]);

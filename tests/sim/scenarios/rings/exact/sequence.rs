@@ -1,37 +1,14 @@
 //! Very high places in the order: nothing special happens at 2^32 or 2^63.
 
+use protocol::wire::Seq;
+
 use super::*;
-use crate::{
-    ring::sort_queue::SortQueue,
-    wire::{Marks, MergeDetect, ReachTable, Seq},
-};
 
 impl Net {
     fn set_idle_visits(&mut self, visits: u32) {
-        for node in self.nodes.values_mut() {
-            node.ring.common.settings.seqno_unchanged_const = visits;
+        for node in self.running() {
+            fixtures::settings_mut(self.ring_mut(node)).seqno_unchanged_const = visits;
         }
-    }
-
-    /// Sets all nodes to the state after `base` frames that all members have received and freed.
-    fn skip_to(&mut self, base: Seq) {
-        for node in self.nodes.values_mut() {
-            let installed = &mut node.ring.common.installed;
-            assert_eq!(installed.queue.aru(), installed.high_seen, "nothing is on its way");
-            installed.queue = SortQueue::after(base);
-            (installed.high_seen, installed.delivered, installed.stable) = (base, base, base);
-        }
-        let mut tokens = 0;
-        for (_, _, frame) in self.flying.values_mut() {
-            if let Ok(Frame::Token(mut token)) = Frame::decode(frame) {
-                (token.seq, token.aru) = (base, base);
-                let mut bytes = bytes::BytesMut::new();
-                token.encode(&mut bytes);
-                *frame = bytes.freeze();
-                tokens += 1;
-            }
-        }
-        assert_eq!(tokens, 1, "the token is between two nodes");
     }
 }
 
@@ -46,7 +23,7 @@ fn places_pass_every_power_of_two_under_load_and_loss() {
         net.skip_to(Seq((1 << bits) - 8));
         net.set_idle_visits(1);
         // Every tenth frame is lost.
-        net.lose = Some(10);
+        net.lose(Some(10));
         for round in 0..40_u8 {
             for node in 1..=nodes {
                 let guarantee = if round % 3 == 0 { Guarantee::Safe } else { Guarantee::Agreed };
@@ -64,10 +41,10 @@ fn places_pass_every_power_of_two_under_load_and_loss() {
                 1,
                 "no change"
             );
-            assert!(net.nodes[&node].ring.common.installed.queue.aru() > Seq(1 << bits), "it was passed");
+            assert!(net.watch.delivered_up_to(node) > Seq(1 << bits), "it was passed");
         }
         // Such an old ring can also change its members.
-        net.lose = None;
+        net.lose(None);
         net.crash(nodes);
         net.run_for(secs(4));
         net.say(1, "after");
@@ -84,11 +61,11 @@ fn a_node_that_could_send_nothing_in_its_visit_requests_the_token() {
     let mut net = Net::new(2);
     net.set_idle_visits(u32::MAX);
     net.run_for(Duration::from_millis(10));
-    while !net.flying.values().any(|(_, to, frame)| *to == 1 && frame[0] == 0) {
+    while !net.in_flight().any(|(_, to, frame)| to == 1 && frame[0] == 0) {
         net.run_for(HOP / 2);
     }
     net.skip_to(Seq(10_000));
-    net.nodes.get_mut(&2).unwrap().ring.common.installed.stable = Seq(0);
+    fixtures::forget_stable(net.ring_mut(2));
     net.set_idle_visits(1);
     net.say(1, "one");
     net.say(2, "two");
@@ -101,16 +78,16 @@ fn a_node_whose_record_went_back_gives_no_ring_a_number_that_it_hears_of() {
     // Found in a scenario with loss. Frames of the other nodes arrived here, but no frame of this node arrived there.
     // So its first ring had no other member, and had a ring id that the others already knew.
     let mut net = Net::new(2);
-    let second = net.nodes[&2].member;
+    let second = net.member(2);
     net.boot(1, RingSeq(0));
     let ring = RingId { seq: RingSeq(400), rep: second.node, nonce: 3 };
     let reach = ReachTable { members: vec![second], rows: Vec::new() };
     let mut frame = bytes::BytesMut::new();
     MergeDetect { ring, serial: 1, members: Marks(1), chosen: Marks(1), reach }.encode(&mut frame);
-    let now = net.now;
+    let now = net.now();
     net.with(1, |ring, _| ring.handle_frame(now, second, &frame).unwrap());
-    net.cut = Box::new(|_, _| true);
+    net.cut(|_, _| true);
     net.run_for(secs(3));
     assert_eq!(net.members(1), [1]);
-    assert!(net.nodes[&1].ring.common.installed.ring.seq > RingSeq(400));
+    assert!(net.installed(1).seq > RingSeq(400));
 }

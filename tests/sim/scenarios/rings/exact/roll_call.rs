@@ -8,10 +8,10 @@ fn ms(ms: u64) -> Duration {
 
 /// All members wait for this one from now on, for so long at most.
 fn announce(net: &mut Net, node: u32, lasts: Duration) {
-    let member = net.nodes[&node].member;
-    for id in net.nodes.keys().copied().collect::<Vec<_>>() {
+    let member = net.member(node);
+    for id in net.running() {
+        let installed = net.installed(id);
         net.with(id, |ring, now| {
-            let installed = ring.common.installed.ring;
             ring.expect_pause(now, installed, member, lasts);
         });
     }
@@ -23,7 +23,7 @@ fn paused(node: u32, lasts: Duration) -> Net {
     net.run_for(secs(1));
     announce(&mut net, node, lasts);
     net.run_for(ms(300));
-    net.cut = Box::new(move |a, b| a == node || b == node);
+    net.cut(move |a, b| a == node || b == node);
     net
 }
 
@@ -32,14 +32,14 @@ fn rings(net: &Net, node: u32) -> usize {
 }
 
 fn presence(net: &Net, node: u32) -> Visits {
-    net.nodes[&node].ring.presence().expect("a ring of three")
+    net.ring(node).presence().expect("a ring of three")
 }
 
 #[test]
 fn a_ring_waits_for_a_member_whose_pause_was_announced() {
     for (node, lose) in [(1, None), (2, None), (3, None), (1, Some(7)), (3, Some(7))] {
         let mut net = paused(node, secs(30));
-        net.lose = lose;
+        net.lose(lose);
         let others: Vec<u32> = (1..=3).filter(|other| *other != node).collect();
         net.say(others[0], "meanwhile");
         for _ in 0..250 {
@@ -48,15 +48,15 @@ fn a_ring_waits_for_a_member_whose_pause_was_announced() {
             // The quorum lease counts from the first time, and the wait for it from the second one at another member.
             assert!(one.previous <= other.last && other.previous <= one.last, "{one:?} {other:?}");
             if lose.is_none() {
-                assert!(net.now.since(one.previous.min(other.previous)) < ms(300), "the lease is renewed");
+                assert!(net.now().since(one.previous.min(other.previous)) < ms(300), "the lease is renewed");
             }
         }
-        net.cut = Box::new(|_, _| false);
+        net.cut(|_, _| false);
         net.run_for(secs(2));
         for id in 1..=3 {
             assert_eq!(rings(&net, id), 1, "node {id}, without {node}, {lose:?}");
             assert_eq!(net.messages(id).len(), 1, "node {id}, without {node}, {lose:?}");
-            assert_eq!(net.nodes[&id].ring.awaited(), None, "node {id}, without {node}, {lose:?}");
+            assert_eq!(net.ring(id).awaited(), None, "node {id}, without {node}, {lose:?}");
         }
     }
 }
@@ -67,7 +67,7 @@ fn members_seldom_request_the_token_while_it_cannot_come() {
     net.run_for(secs(2));
     net.say(1, "meanwhile");
     net.run_for(secs(2));
-    let sent = |net: &Net| net.nodes[&1].ring.stats().sent.hold_cancels;
+    let sent = |net: &Net| net.ring(1).stats().sent.hold_cancels;
     let before = sent(&net);
     net.run_for(secs(1));
     let requests = sent(&net) - before;
@@ -81,7 +81,7 @@ fn a_member_that_is_lost_meanwhile_ends_the_wait() {
     let gone = net.crash(2);
     net.run_for(secs(4));
     assert_eq!(net.members(1), [1], "nobody waits for node 3 without node 2");
-    net.cut = Box::new(|_, _| false);
+    net.cut(|_, _| false);
     net.down(gone);
     net.run_for(secs(2));
     assert_eq!((net.members(1), net.members(3)), (vec![1, 3], vec![1, 3]));
@@ -107,9 +107,8 @@ fn a_wait_ends_with_the_announced_time_or_when_it_is_revoked() {
 fn an_announcement_for_another_ring_or_incarnation_has_no_effect() {
     let mut net = Net::new(3);
     net.run_for(secs(1));
-    let member = net.nodes[&3].member;
+    let (member, installed) = (net.member(3), net.installed(3));
     net.with(1, |ring, now| {
-        let installed = ring.common.installed.ring;
         let other = RingId { nonce: installed.nonce ^ 1, ..installed };
         ring.expect_pause(now, other, member, secs(30));
         assert_eq!(ring.awaited(), None);
@@ -123,21 +122,19 @@ fn the_awaited_member_believes_only_those_that_have_waited_for_it() {
     // Node 2 delivers the announcement a little later than the others.
     let mut net = Net::new(3);
     net.run_for(secs(1));
-    let member = net.nodes[&3].member;
+    let (member, installed) = (net.member(3), net.installed(3));
     let expect = |ring: &mut Ring, now| {
-        let installed = ring.common.installed.ring;
         ring.expect_pause(now, installed, member, secs(30));
     };
     net.with(1, expect);
     net.with(3, expect);
     net.run_for(ms(400));
-    assert!(net.nodes[&3].ring.awaited().is_some());
+    assert!(net.ring(3).awaited().is_some());
     net.with(2, expect);
     net.run_for(ms(400));
     net.with(2, |ring, now| {
-        let installed = ring.common.installed.ring;
         ring.expect_pause(now, installed, member, Duration::ZERO);
     });
     net.run_for(ms(400));
-    assert_eq!(net.nodes[&3].ring.awaited(), None);
+    assert_eq!(net.ring(3).awaited(), None);
 }

@@ -1,9 +1,9 @@
 //! Frames from faulty or malicious members. None of them may stop a node for good.
 
 use bytes::BytesMut;
+use protocol::wire::{Entry, RegularHead, RetransmitRange, Seq};
 
 use super::*;
-use crate::wire::{Entry, RegularHead, RetransmitRange, Seq};
 
 /// Node 2 of an installed ring of two, with the other member, the ring's id, and the time. Node 2 never holds the
 /// token. Node 1 has crashed and does not answer.
@@ -11,9 +11,9 @@ fn ring_of_two() -> (Ring, Member, RingId, Instant) {
     let mut net = Net::new(2);
     net.run_for(Duration::from_millis(100));
     let first = net.crash(1);
-    let second = net.nodes.remove(&2).unwrap().ring;
-    let id = second.common.installed.ring;
-    (second, first, id, net.now)
+    let id = net.installed(2);
+    let second = net.take(2).unwrap();
+    (second, first, id, net.now())
 }
 
 fn token(ring: RingId) -> Token {
@@ -70,9 +70,9 @@ fn a_frame_of_a_sender_outside_the_ring_is_dropped() {
 fn a_crowd_of_invented_lives_does_not_push_a_node_out_of_its_own_proposal() {
     let mut net = Net::new(2);
     net.run_for(Duration::from_millis(100));
-    let from = net.nodes[&1].member;
+    let from = net.member(1);
     let proc: Vec<_> = (0..128).map(|boot| Member { node: from.node, boot: BootId(1000 + boot) }).collect();
-    let serial = net.nodes.get_mut(&1).unwrap().ring.common.next_serial();
+    let serial = fixtures::next_serial(net.ring_mut(1));
     let join = join(RingSeq(100), serial, &proc, &[]);
     net.with(2, |ring, now| ring.handle_frame(now, from, &join).unwrap());
     net.run_for(secs(5));
@@ -84,22 +84,21 @@ fn a_join_from_before_the_installed_ring_changes_nothing_in_gather() {
     // The join was delayed: its sender has joined the installed ring since.
     let mut net = Net::new(3);
     net.run_for(Duration::from_millis(100));
-    let (from, failed) = (net.nodes[&1].member, net.nodes[&3].member);
-    let proc: Vec<_> = net.nodes.values().map(|node| node.member).collect();
-    net.cut = Box::new(|_, _| true);
+    let (from, failed) = (net.member(1), net.member(3));
+    let proc: Vec<_> = net.incarnations();
+    net.cut(|_, _| true);
     net.run_for(Duration::from_millis(1300));
-    let serial = net.nodes.get_mut(&1).unwrap().ring.common.next_serial();
+    let serial = fixtures::next_serial(net.ring_mut(1));
     let late = join(RingSeq(1), serial, &proc, &[failed]);
     net.with(2, |ring, now| ring.handle_frame(now, from, &late).unwrap());
-    net.cut = Box::new(|_, _| false);
+    net.cut(|_, _| false);
     net.run_for(secs(1));
     assert!(!net.seen(3).contains(&Seen::Regular(vec![1, 2])) && net.members(2) == [1, 2, 3]);
     assert_eq!(net.seen(2).iter().filter(|s| matches!(s, Seen::Regular(_))).count(), 2);
 }
 
-/// Runs until `is` is true for the state of `node`.
-fn run_until(net: &mut Net, node: u32, is: fn(&State) -> bool) {
-    while !is(&net.nodes[&node].ring.state) {
+fn run_until_commit(net: &mut Net, node: u32) {
+    while net.phase(node) != Some(Phase::Commit) {
         net.run_for(HOP);
     }
 }
@@ -108,48 +107,44 @@ fn run_until(net: &mut Net, node: u32, is: fn(&State) -> bool) {
 fn a_commit_token_comes_from_the_predecessor_or_not_at_all() {
     // Node 1 proposes a ring of three. Node 3 gets the proposal from node 1 itself, before node 2 has added its report.
     let mut net = Net::new(3);
-    run_until(&mut net, 1, |state| matches!(state, State::Commit(_)));
-    let (at, first, second) = (net.now, net.nodes[&1].member, net.nodes[&2].member);
-    let proposal = net.flying.values().find_map(|(_, to, frame)| {
-        let proposes = *to == 2 && matches!(Frame::decode(frame), Ok(Frame::CommitToken(_)));
-        proposes.then(|| frame.clone())
+    run_until_commit(&mut net, 1);
+    let (at, first, second) = (net.now(), net.member(1), net.member(2));
+    let proposal = net.in_flight().find_map(|(_, to, frame)| {
+        let proposes = to == 2 && matches!(Frame::decode(frame), Ok(Frame::CommitToken(_)));
+        proposes.then(|| frame.to_vec())
     });
     let proposal = proposal.expect("1 passes it to 2");
     net.with(3, |ring, _| ring.handle_frame(at, first, &proposal).unwrap());
-    assert!(matches!(net.nodes[&3].ring.state, State::Gather(_)), "not from 1");
+    assert!(net.phase(3).is_some_and(Phase::is_gather), "not from 1");
     net.with(3, |ring, _| ring.handle_frame(at, second, &proposal).unwrap());
-    assert!(matches!(net.nodes[&3].ring.state, State::Commit(_)), "but from 2");
+    assert_eq!(net.phase(3), Some(Phase::Commit), "but from 2");
 }
 
 #[test]
 fn only_the_next_member_can_say_that_a_token_has_arrived() {
     let mut net = Net::new(3);
     net.run_for(Duration::from_millis(100));
-    net.cut = Box::new(|_, to| to == 2);
+    net.cut(|_, to| to == 2);
     net.run_for(Duration::from_millis(300));
-    let (now, ring) = (net.now, net.nodes[&1].ring.common.installed.ring);
-    let [second, third] = [2, 3].map(|node| net.nodes[&node].member);
+    let (now, ring) = (net.now(), net.installed(1));
+    let [second, third] = [2, 3].map(|node| net.member(node));
     let mut ack = BytesMut::new();
     TokenAck { ring, token_seq: u64::MAX }.encode(&mut ack);
-    let first = &mut net.nodes.get_mut(&1).unwrap().ring;
-    let repeats = |ring: &Ring| match &ring.state {
-        State::Operational(operational) => operational.keeper.retains(),
-        _ => false,
-    };
-    assert!(repeats(first), "2 has not received it");
+    let first = net.ring_mut(1);
+    assert!(fixtures::retransmits_token(first), "2 has not received it");
     first.handle_frame(now, third, &ack).unwrap();
-    assert!(repeats(first), "3 is not the next member");
+    assert!(fixtures::retransmits_token(first), "3 is not the next member");
     first.handle_frame(now, second, &ack).unwrap();
-    assert!(!repeats(first));
+    assert!(!fixtures::retransmits_token(first));
 }
 
 #[test]
 fn a_member_that_has_gone_another_way_is_not_waited_for_in_commit() {
     // Node 1 proposes a ring of three, and the commit token is lost. Then node 2 announces another ring.
     let mut net = Net::new(3);
-    run_until(&mut net, 1, |state| matches!(state, State::Commit(_)));
-    net.flying.clear();
-    let (now, second) = (net.now, net.nodes[&2].member);
+    run_until_commit(&mut net, 1);
+    net.drop_in_flight(|_| true);
+    let (now, second) = (net.now(), net.member(2));
     let said = |seq| {
         let reach = ReachTable { members: vec![second], rows: Vec::new() };
         let ring = RingId { seq, rep: second.node, nonce: 3 };
@@ -158,12 +153,12 @@ fn a_member_that_has_gone_another_way_is_not_waited_for_in_commit() {
         MergeDetect { ring, serial, members: Marks(1), chosen: Marks(1), reach }.encode(&mut frame);
         frame
     };
-    let seq = net.nodes[&1].ring.common.ring_seq;
+    let seq = fixtures::ring_seq(net.ring(1));
     let before = said(RingSeq(seq.0 - 1));
     net.with(1, |ring, _| ring.handle_frame(now, second, &before).unwrap());
-    assert!(matches!(net.nodes[&1].ring.state, State::Commit(_)), "an older ring");
+    assert_eq!(net.phase(1), Some(Phase::Commit), "an older ring");
     net.with(1, |ring, _| ring.handle_frame(now, second, &said(seq)).unwrap());
-    assert!(matches!(net.nodes[&1].ring.state, State::Gather(_)));
+    assert!(net.phase(1).is_some_and(Phase::is_gather));
 }
 
 #[test]

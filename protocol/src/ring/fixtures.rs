@@ -1,0 +1,88 @@
+//! Settings, frames and shortcuts for tests. The shortcuts set up states that would take days to reach through the protocol.
+
+use std::time::Duration;
+
+use super::{Ring, RingSettings, State, sort_queue::SortQueue};
+use crate::{
+    node::{Member, NodeId},
+    ring_id::RingSeq,
+    time::Instant,
+    wire::{Join, Marks, ReachRow, ReachTable, Seq},
+};
+
+/// The settings of a node with this many peers.
+pub fn settings(node: u32, peers: usize) -> RingSettings {
+    RingSettings {
+        node: NodeId::new(node).expect("node ids start at one"),
+        token_timeout: Duration::from_millis(1000),
+        token_retransmit: Duration::from_millis(238),
+        token_hold: Duration::from_millis(180),
+        join: Duration::from_millis(50),
+        consensus: Duration::from_millis(1200),
+        merge: Duration::from_millis(200),
+        listen: Duration::from_millis(300),
+        window_size: 50,
+        max_messages: 17,
+        accelerated: true,
+        trains_after: None,
+        seqno_unchanged_const: 1,
+        frame_bytes_max: 1400,
+        message_bytes_max: 1 << 20,
+        send_queue_bytes_max: 8 << 20,
+        peers,
+    }
+}
+
+/// A join from the first member of `proc`, which reaches all others.
+pub fn join(ring_seq: RingSeq, serial: u32, proc: &[Member], fail: &[Member]) -> bytes::BytesMut {
+    let table = ReachTable { members: proc.to_vec(), rows: Vec::new() };
+    let fail = table.marks(fail.iter().copied());
+    let chosen = Marks(table.marks(proc.iter().copied()).0 & !fail.0);
+    let row =
+        ReachRow { version: serial, reaches: table.marks(proc[1..].iter().copied()), ..ReachRow::default() };
+    let reach = ReachTable { rows: vec![row], ..table };
+    let mut frame = bytes::BytesMut::new();
+    Join { ring_seq, serial, reach, fail, heard: chosen, chosen }.encode(&mut frame);
+    frame
+}
+
+/// The settings of a running ring, including those that a reload cannot change.
+pub fn settings_mut(ring: &mut Ring) -> &mut RingSettings {
+    &mut ring.common.settings
+}
+
+/// Reserves a serial number for a frame that a test forges in this node's name.
+pub fn next_serial(ring: &mut Ring) -> u32 {
+    ring.common.next_serial()
+}
+
+/// The highest ring sequence that the node knows.
+pub fn ring_seq(ring: &Ring) -> RingSeq {
+    ring.common.ring_seq
+}
+
+/// Whether the node still keeps the token that it passed on, to retransmit it.
+pub fn retransmits_token(ring: &Ring) -> bool {
+    matches!(&ring.state, State::Operational(operational) if operational.keeper.retains())
+}
+
+/// Sets an idle ring to the state after `base` frames that were all delivered and freed.
+pub fn skip_to(ring: &mut Ring, base: Seq) {
+    let installed = &mut ring.common.installed;
+    assert_eq!(installed.queue.aru(), installed.high_seen, "no frame is in flight");
+    installed.queue = SortQueue::after(base);
+    (installed.high_seen, installed.delivered, installed.stable) = (base, base, base);
+}
+
+/// Makes the node forget which frames are stable.
+pub fn forget_stable(ring: &mut Ring) {
+    ring.common.installed.stable = Seq(0);
+}
+
+/// Records that `peer` joined this node's ring and was lost again at once.
+pub fn record_flap(ring: &mut Ring, now: Instant, peer: Member) {
+    let me = ring.common.me;
+    let both = [me.min(peer), me.max(peer)];
+    ring.common.damping.on_installed(now, &[me], &both);
+    ring.common.damping.on_installed(now, &both, &[me]);
+}
