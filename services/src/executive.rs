@@ -7,6 +7,8 @@
 mod drops;
 mod entry;
 mod files;
+#[cfg(any(test, feature = "fixtures"))]
+pub mod fixtures;
 mod leave;
 mod moves;
 mod pause;

@@ -9,6 +9,7 @@ mod control;
 mod crash;
 mod determinism;
 mod disk;
+mod executive;
 mod flapping;
 mod hostile;
 mod keys;

@@ -14,7 +14,7 @@ use protocol::{
     Instant, NodeId,
     links::{Addresses, LinkAddress, LinkId},
 };
-use services::executive::{Done, Executive, FlowControl};
+use services::executive::{Done, Effect, Executive, FlowControl};
 
 use crate::{disk::Disk, schedule::Moment};
 
@@ -180,6 +180,8 @@ pub struct Node {
     pub inputs: VecDeque<ClientInput>,
     /// Completed effects that the node has not handled.
     pub done: VecDeque<Done>,
+    /// In a [manual](crate::world::World::manual) simulation: effects that the test has not taken.
+    pub effects: Vec<Effect>,
     /// A request to leave that the node has not handled.
     pub leave_asked: bool,
     /// The current flow control for clients.
@@ -252,6 +254,7 @@ impl Node {
             refusals: Vec::new(),
             inputs: VecDeque::new(),
             done: VecDeque::new(),
+            effects: Vec::new(),
             leave_asked: false,
             flow: FlowControl::Open,
             held: BTreeSet::new(),
@@ -347,6 +350,7 @@ impl Node {
         self.refusals.clear();
         self.inputs.clear();
         self.done.clear();
+        self.effects.clear();
         self.leave_asked = false;
         self.flow = FlowControl::Open;
         self.held.clear();

@@ -31,6 +31,7 @@ use crate::{
 mod clients;
 mod health;
 mod links;
+mod manual;
 pub mod matrix;
 mod observe;
 mod script;
@@ -270,6 +271,8 @@ pub struct World {
     faults_over: bool,
     /// The health of the nodes, if [`World::watch_health`] was called.
     health: Option<health::Health>,
+    /// See [`World::manual`].
+    is_manual: bool,
     verbose: bool,
 }
 
@@ -313,6 +316,7 @@ impl World {
             operators_answer: None,
             faults_over: false,
             health: None,
+            is_manual: false,
             verbose,
         };
         for name in names {
@@ -407,16 +411,24 @@ impl World {
 
     /// Starts a node that is off.
     pub fn start(&mut self, index: usize) {
+        let identities: Vec<&Identity> = self.nodes.iter().map(|node| &node.identity).collect();
+        let settings = settings(&self.options, &identities, index);
+        self.start_with(index, |boot, now| {
+            let mut executive = Executive::new(settings, boot, now);
+            executive.ring_trace().switch_on();
+            executive
+        });
+    }
+
+    /// Starts a node that is off, as `create` makes it.
+    pub fn start_with(&mut self, index: usize, create: impl FnOnce(Boot, Instant) -> Executive) {
         let node = &mut self.nodes[index];
         assert!(node.executive.is_none(), "{} runs already", node.identity.name);
         let (id, seed) = (BootId(self.rng.next()), self.rng.next());
         let boot = Boot { id, seed, ring_seq: node.disk.ring_seq() };
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
-        let identities: Vec<&Identity> = self.nodes.iter().map(|node| &node.identity).collect();
-        let settings = settings(&self.options, &identities, index);
-        let mut executive = Executive::new(settings, boot, now);
-        executive.ring_trace().switch_on();
+        let mut executive = create(boot, now);
         executive.restore_votes(self.nodes[index].disk.votes());
         self.offer_key(index, &mut executive);
         self.nodes[index].executive = Some(Box::new(executive));

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ipc::message::{Incoming, cpg::ZeroCopy};
 
-use super::{cfg_commands::voting, *};
+use super::*;
 
 const CLIENT: ClientId = ClientId(90);
 /// A user for each right.
@@ -17,28 +17,26 @@ fn entries(users: &[(Right, u32)]) -> Vec<(Key, Value)> {
 }
 
 /// A node with votes, whose configuration gives [`USERS`] their rights.
-fn node() -> Net {
-    let mut net = Net::of(1, |node, nodes| {
-        let mut settings = voting(node, nodes, Duration::from_secs(1));
-        settings.accounts.pacemaker_gid = Some(PACEMAKER_GID);
-        settings
-    });
-    net.with(1, |node, now| node.configure(now, ConfigureReason::Start, entries(&USERS)));
-    net.run_for(Duration::from_secs(1));
-    net.take(1);
-    net
+fn node() -> Single {
+    let mut settings = voting(1, 1, Duration::from_secs(1));
+    settings.accounts.pacemaker_gid = Some(PACEMAKER_GID);
+    let mut single = Single::new(settings);
+    single.with(|node, now| node.configure(now, ConfigureReason::Start, entries(&USERS)));
+    single.run_for(Duration::from_secs(1));
+    single.take();
+    single
 }
 
-impl Net {
+impl Single {
     fn connect_as(&mut self, client: ClientId, service: Service, uid: u32, gid: u32) {
         let program = Program { pid: 4711, uid, gid };
-        self.with(1, |node, now| node.handle_client(now, client, ClientChange::Joined(service, program)));
-        self.take(1);
+        self.with(|node, now| node.handle_client(now, client, ClientChange::Joined(service, program)));
+        self.take();
     }
 
     fn request(&mut self, client: ClientId, request: Request) -> Vec<Effect> {
-        self.with(1, |node, now| node.handle_request(now, client, request));
-        self.take(1)
+        self.with(|node, now| node.handle_request(now, client, request));
+        self.take()
     }
 }
 
@@ -62,9 +60,9 @@ fn request(service: Service, id: i32) -> Option<Request> {
 
 /// Sends a request as this user and group to a new node. Returns whether it was refused; then nothing else may happen.
 fn is_refused(service: Service, request: &Request, uid: u32, gid: u32) -> bool {
-    let mut net = node();
-    net.connect_as(CLIENT, service, uid, gid);
-    let effects = net.request(CLIENT, request.clone());
+    let mut single = node();
+    single.connect_as(CLIENT, service, uid, gid);
+    let effects = single.request(CLIENT, request.clone());
     let refused = effects.iter().any(|effect| matches!(effect, Effect::Denied(_)));
     if refused {
         let refusal = Reply::Refused(CsError::Access);
@@ -128,7 +126,7 @@ fn pacemakers_daemons_get_what_they_need_without_a_section_for_them() {
 
 #[test]
 fn pacemakers_group_stays_admitted_whatever_changes() {
-    let mut net = node();
+    let mut single = node();
     let admits = |effects: Vec<Effect>| {
         let rules = effects.into_iter().filter_map(|effect| match effect {
             Effect::Authorise(access) => Some(access),
@@ -136,60 +134,60 @@ fn pacemakers_group_stays_admitted_whatever_changes() {
         });
         rules.map(|access| access.gids.get(&PACEMAKER_GID).copied()).collect::<Vec<_>>()
     };
-    net.connect_as(CLIENT, Service::Cpg, 189, PACEMAKER_GID);
-    net.with(1, |node, now| node.configure(now, ConfigureReason::Reload, vec![]));
-    assert_eq!(admits(net.take(1)), [Some(Right::Use)]);
+    single.connect_as(CLIENT, Service::Cpg, 189, PACEMAKER_GID);
+    single.with(|node, now| node.configure(now, ConfigureReason::Reload, vec![]));
+    assert_eq!(admits(single.take()), [Some(Right::Use)]);
     // The name service does not answer during this reload.
     let settings = settings(1, 1);
     assert_eq!(settings.accounts.pacemaker_gid, None);
-    net.with(1, |node, now| {
+    single.with(|node, now| {
         node.reconfigure(now, &settings);
         node.configure(now, ConfigureReason::Reload, entries(&USERS));
     });
-    let effects = net.take(1);
+    let effects = single.take();
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Disconnect { .. })), "{effects:?}");
     assert_eq!(admits(effects), [Some(Right::Use)]);
 }
 
 #[test]
 fn a_right_that_is_taken_away_ends_the_connection_and_a_new_one_counts_at_once() {
-    let mut net = node();
+    let mut single = node();
     let (reader, member) = (ClientId(91), ClientId(92));
-    net.connect_as(reader, Service::Cmap, 1001, 1000);
-    net.connect_as(member, Service::Cpg, 1002, 1000);
-    net.request(member, Request::Cpg(join()));
-    assert_eq!(net.nodes[&1].executive.services.processes_local(), 1);
+    single.connect_as(reader, Service::Cmap, 1001, 1000);
+    single.connect_as(member, Service::Cpg, 1002, 1000);
+    single.request(member, Request::Cpg(join()));
+    assert_eq!(single.executive.services.processes_local(), 1);
 
     let entries = entries(&[(Right::Manage, 1001), (Right::Read, 1002)]);
-    net.with(1, |node, now| node.configure(now, ConfigureReason::Reload, entries));
+    single.with(|node, now| node.configure(now, ConfigureReason::Reload, entries));
     let ended = |effect: &Effect| match effect {
         Effect::Disconnect { client, cause } => Some((*client, *cause)),
         _ => None,
     };
-    let ended: Vec<_> = net.take(1).iter().filter_map(ended).collect();
+    let ended: Vec<_> = single.take().iter().filter_map(ended).collect();
     assert_eq!(ended, [(member, DisconnectCause::RightsReduced)]);
-    assert_eq!(net.nodes[&1].executive.services.processes_local(), 0, "it has left its group");
-    assert_eq!(net.request(member, Request::Cpg(join())).len(), 0, "nothing more comes from it");
+    assert_eq!(single.executive.services.processes_local(), 0, "it has left its group");
+    assert_eq!(single.request(member, Request::Cpg(join())).len(), 0, "nothing more comes from it");
 
     let set = request(Service::Cmap, 1).expect("the service has it");
-    let effects = net.request(reader, set);
+    let effects = single.request(reader, set);
     assert!(!effects.iter().any(|effect| matches!(effect, Effect::Denied(_))), "{effects:?}");
 }
 
 #[test]
 fn refusals_are_reported_once_a_second_with_their_number() {
-    let mut net = node();
-    net.connect_as(CLIENT, Service::Cfg, 1002, 1000);
+    let mut single = node();
+    single.connect_as(CLIENT, Service::Cfg, 1002, 1000);
     let mut denials = Vec::new();
     for _ in 0..3 {
         for _ in 0..10 {
             let reload = Request::Cfg(cfg::Request::ReloadConfig);
-            denials.extend(net.request(CLIENT, reload).into_iter().filter_map(|effect| match effect {
+            denials.extend(single.request(CLIENT, reload).into_iter().filter_map(|effect| match effect {
                 Effect::Denied(denial) => Some(denial),
                 _ => None,
             }));
         }
-        net.run_for(Duration::from_secs(1));
+        single.run_for(Duration::from_secs(1));
     }
     let program = Program { pid: 4711, uid: 1002, gid: 1000 };
     let (has, needs) = (Right::Use, Right::Manage);

@@ -59,7 +59,7 @@ impl World {
                 notice.to.into_iter().map(|to| Outgoing { to, datagram: Rc::clone(&datagram) }).collect();
         }
         node.executive = Some(executive);
-        node.busy_until = self.now + cost;
+        node.busy_until = if self.is_manual { self.now } else { self.now + cost };
         node.just_resumed = false;
         if let Some(end) = ended {
             // The node could not withdraw its quorum any more, but its programs lose their connections.
@@ -132,7 +132,7 @@ impl World {
         cost: &mut Duration,
     ) -> Running {
         let node = &mut self.nodes[index];
-        let count = node.packets.len().min(BATCH_MAX);
+        let count = node.packets.len().min(if self.is_manual { usize::MAX } else { BATCH_MAX });
         if count == 0 {
             return Running::Yes;
         }
@@ -226,6 +226,10 @@ impl World {
 
     /// Carries out all pending effects, in order.
     fn carry_out(&mut self, index: usize, executive: &mut Executive) -> Running {
+        if self.is_manual {
+            self.keep_effects(index, executive);
+            return Running::Yes;
+        }
         while let Some(effect) = executive.poll_effect() {
             // What a node reports changes nothing, so it does not count as an effect between two crashes.
             if let Effect::Event(_, event) = &effect {
@@ -360,7 +364,7 @@ impl World {
         settings(&self.options, &identities, index)
     }
 
-    fn transmit(&mut self, index: usize, executive: &mut Executive) {
+    pub(super) fn transmit(&mut self, index: usize, executive: &mut Executive) {
         let mut outgoing = std::mem::take(&mut self.outgoing);
         // All packet numbers differ, so the salt may be the same. It must not make two runs differ.
         let batch = executive.transmits(Salt::default());

@@ -1,9 +1,9 @@
 //! Commands to whole nodes: reloads, shutdowns, kills.
 
 use bytes::Bytes;
+use services::event::WaitEnd;
 
 use super::*;
-use crate::event::WaitEnd;
 
 const ADMIN: ClientId = ClientId(50);
 
@@ -29,19 +29,10 @@ impl Net {
         self.with(node, |executive, now| executive.handle_request(now, ADMIN, Request::Cfg(request)));
     }
 
-    /// Starts a node that is configured as one of `of` nodes.
-    fn start(&mut self, node: u32, of: u32) {
-        let boot = Boot { id: BootId(u64::from(node) << 40), seed: node.into(), ring_seq: RingSeq(0) };
-        let executive = Executive::new(settings(node, of), boot, self.now);
-        self.nodes.insert(node, Node::new(executive));
-        self.drain(node);
-    }
-
     /// Each node that was asked to check its configuration hands in the result `found`.
     fn check(&mut self, found: impl Fn(u32) -> Checked) {
-        let numbers: Vec<u32> = self.nodes.keys().copied().collect();
-        for node in numbers {
-            let check = self.nodes[&node].effects.iter().rev().find_map(|effect| match effect {
+        for node in self.running() {
+            let check = self.effects[&node].iter().rev().find_map(|effect| match effect {
                 Effect::Check(check) => Some(*check),
                 _ => None,
             });
@@ -60,7 +51,7 @@ impl Net {
     }
 
     fn members(&mut self, node: u32) -> usize {
-        self.nodes[&node].executive.services.configuration().map_or(0, |(_, members)| members)
+        self.members.get(&node).copied().unwrap_or_default()
     }
 }
 
@@ -94,11 +85,11 @@ fn a_program_that_commands_without_end_is_refused_until_the_token_comes() {
 #[test]
 fn a_reload_takes_a_new_node_into_the_ring_and_another_one_out_of_the_list() {
     let mut net = Net::administered(2);
-    net.start(3, 3);
+    net.start(3, settings(3, 3));
     net.run_for(Duration::from_secs(3));
     assert_eq!(net.members(1), 2, "node 3 is not configured there yet");
     // The others have dropped its datagrams so far. After the reload, its first datagram counts.
-    net.nodes.remove(&3);
+    net.crash(3);
     net.command(1, cfg::Request::ReloadConfig);
     net.run_for(Duration::from_millis(200));
     net.check(|node| good(node, 3));
@@ -107,12 +98,12 @@ fn a_reload_takes_a_new_node_into_the_ring_and_another_one_out_of_the_list() {
     assert!(effects.iter().any(|effect| matches!(effect, Effect::Apply(_))));
     assert_eq!(answered(&effects, cfg::Command::ReloadConfig), Some(CsError::Ok));
     assert!(statuses(&effects).last().is_some_and(|status| status.starts_with("2 of 3 nodes")));
-    net.start(3, 3);
+    net.start(3, settings(3, 3));
     net.run_for(Duration::from_secs(3));
     assert_eq!([net.members(1), net.members(2), net.members(3)], [3; 3]);
 
     // Node 3 ends, and then a reload removes it from the configuration of the others.
-    net.nodes.remove(&3);
+    net.crash(3);
     net.run_for(Duration::from_secs(5));
     net.take(1);
     net.take(2);
@@ -121,7 +112,7 @@ fn a_reload_takes_a_new_node_into_the_ring_and_another_one_out_of_the_list() {
     net.check(|node| good(node, 2));
     net.run_for(Duration::from_millis(200));
     assert_eq!([net.applied(1), net.applied(2)], [Some(true); 2]);
-    net.start(3, 3);
+    net.start(3, settings(3, 3));
     net.run_for(Duration::from_secs(5));
     assert_eq!([net.members(1), net.members(2), net.members(3)], [2, 2, 1], "it does not disturb the others");
 }
@@ -132,7 +123,7 @@ fn a_node_alone_becomes_a_ring_of_two_by_a_reload() {
     net.command(1, cfg::Request::ReloadConfig);
     net.check(|node| good(node, 2));
     assert_eq!(net.applied(1), Some(true));
-    net.start(2, 2);
+    net.start(2, settings(2, 2));
     net.run_for(Duration::from_secs(3));
     assert_eq!([net.members(1), net.members(2)], [2, 2]);
 }
@@ -142,12 +133,12 @@ fn a_node_that_was_away_gets_the_newer_file_although_it_does_not_know_all_nodes(
     let text = Bytes::from("# version 9\n".repeat(500));
     // Nodes 1 and 3 are a ring. The file of node 2 is older than node 3.
     let mut net = Net::administered_as(1, |node, _| settings(node, 3));
-    net.start(3, 3);
+    net.start(3, settings(3, 3));
     for node in [1, 3] {
         net.with(node, |executive, now| executive.keep_file(now, 9, text.clone()));
     }
     net.run_for(Duration::from_secs(3));
-    net.start(2, 2);
+    net.start(2, settings(2, 2));
     net.with(2, |executive, now| executive.keep_file(now, 8, Bytes::new()));
     net.run_for(Duration::from_secs(5));
     let files = |effects: Vec<Effect>| {
@@ -175,25 +166,11 @@ fn times_that_a_reload_changes_hold_in_the_ring_that_stands() {
     });
     net.run_for(Duration::from_millis(500));
     assert_eq!([net.applied(1), net.applied(2), net.applied(3)], [Some(true); 3]);
-    net.nodes.remove(&3);
+    net.crash(3);
     net.run_for(Duration::from_millis(3_500));
     assert_eq!(net.members(1), 3, "the old timeouts have passed");
     net.run_for(Duration::from_secs(8));
     assert_eq!(net.members(1), 2);
-}
-
-/// Settings with a quorum provider and this token timeout.
-pub(super) fn voting(node: u32, nodes: u32, token_timeout: Duration) -> ExecutiveSettings {
-    let voters = (1..=nodes).map(|node| votes::Voter { node, votes: 1 }).collect();
-    let options = votes::Options { node, nodes: voters, ..votes::Options::default() };
-    let mut settings = settings(node, nodes);
-    settings.quorum = Some(options.check().expect("options that fit").0);
-    settings.links.peer_timeout = token_timeout;
-    settings.ring.token_timeout = token_timeout;
-    settings.ring.token_retransmit = token_timeout * 10 / 42;
-    settings.ring.token_hold = token_timeout * 18 / 100;
-    settings.ring.consensus = token_timeout * 12 / 10;
-    settings
 }
 
 #[test]
@@ -211,22 +188,22 @@ fn a_ring_keeps_its_quorum_whatever_becomes_of_its_times() {
         for _ in 0..400 {
             net.run_for(second / 20);
             for node in 1..=3 {
-                let now = net.now;
-                assert!(net.nodes[&node].executive.quorate_in(now).is_some(), "node {node}");
+                let now = net.now();
+                assert!(net.executive(node).quorate_in(now).is_some(), "node {node}");
             }
         }
         // A node that is cut off loses quorum no later than the others announce quorum without it.
         net.take(1);
         net.take(3);
-        net.cut = Some(3);
+        net.isolate(3);
         let (mut lost, mut formed) = (None, None);
         for _ in 0..3_000 {
             net.run_for(second / 100);
-            let now = net.now;
-            if net.nodes[&3].executive.quorate_in(now).is_none() {
+            let now = net.now();
+            if net.executive(3).quorate_in(now).is_none() {
                 lost.get_or_insert(now);
             }
-            if net.members(1) == 2 && net.nodes[&1].executive.quorate_in(now).is_some() {
+            if net.members(1) == 2 && net.executive(1).quorate_in(now).is_some() {
                 formed.get_or_insert(now);
             }
         }
@@ -242,10 +219,7 @@ fn a_reload_does_not_shorten_the_lease_of_a_ring_that_needs_a_poor_link() {
     let mut net = Net::administered_as(2, |node, nodes| voting(node, nodes, second));
     for (node, other) in [(2, 1), (1, 2)] {
         net.with(node, |executive, now| {
-            let other = NodeId::new(other).unwrap();
-            executive.ring.handle_quality(now, other, protocol::links::Quality::Poor);
-            executive.ring.gather(now);
-            executive.settle(now);
+            fixtures::gather_with_poor_link(executive, now, NodeId::new(other).unwrap());
         });
     }
     net.run_for(second * 5);
@@ -256,10 +230,10 @@ fn a_reload_does_not_shorten_the_lease_of_a_ring_that_needs_a_poor_link() {
         net.run_for(second / 2);
         assert_eq!([net.applied(1), net.applied(2)], [Some(true); 2]);
         for node in [1, 2] {
-            let executive = &net.nodes[&node].executive;
-            assert_eq!(executive.ring.token_timeout(), after * 4, "node {node}");
-            assert!(executive.quorate_in(net.now + after * 6).is_some(), "node {node}, {after:?}");
-            assert!(executive.quorate_in(net.now + after * 8).is_none(), "node {node}, {after:?}");
+            let executive = net.executive(node);
+            assert_eq!(executive.ring().token_timeout(), after * 4, "node {node}");
+            assert!(executive.quorate_in(net.now() + after * 6).is_some(), "node {node}, {after:?}");
+            assert!(executive.quorate_in(net.now() + after * 8).is_none(), "node {node}, {after:?}");
         }
     }
 }
@@ -273,7 +247,7 @@ fn a_member_that_dies_during_a_reload_leaves_all_others_as_they_were() {
         net.run_for(Duration::from_millis(10));
         net.check(|node| good(node, 3));
         net.run_for(Duration::from_micros(millis * 100));
-        net.nodes.remove(&3);
+        net.crash(3);
         net.run_for(Duration::from_secs(15));
         let ends = [net.applied(1), net.applied(2)];
         assert!(ends[0].is_some() && ends[0] == ends[1], "after {millis}00 microseconds: {ends:?}");
@@ -289,7 +263,7 @@ fn a_partition_during_a_reload_never_divides_nodes_that_stay_together() {
         net.run_for(Duration::from_millis(10));
         net.check(|node| good(node, 3));
         net.run_for(Duration::from_micros(millis * 100));
-        net.cut = Some(3);
+        net.isolate(3);
         net.run_for(Duration::from_secs(15));
         let ends = [net.applied(1), net.applied(2), net.applied(3)];
         assert!(ends.iter().all(Option::is_some), "after {millis}00 microseconds: {ends:?}");
@@ -297,7 +271,7 @@ fn a_partition_during_a_reload_never_divides_nodes_that_stay_together() {
         divided += u32::from(ends[0] != ends[2]);
 
         // Whatever the result was, the next reload has the same result on all nodes.
-        net.cut = None;
+        net.world.heal();
         net.run_for(Duration::from_secs(5));
         assert_eq!([net.members(1), net.members(2), net.members(3)], [3; 3]);
         net.command(3, cfg::Request::ReloadConfig);
@@ -386,10 +360,10 @@ fn an_announced_pause_costs_no_membership_change_and_the_others_keep_quorum() {
         let is_lost = events.iter().any(|event| matches!(event, NodeEvent::QuorumLost { .. }));
         // It cannot know at once whether the others have waited.
         assert_eq!(is_lost, node == 3, "node {node}: {events:?}");
-        assert!(net.nodes[&node].executive.quorate_in(net.now).is_some(), "node {node}");
+        assert!(net.executive(node).quorate_in(net.now()).is_some(), "node {node}");
     }
     // A longer token timeout would be the wrong remedy.
-    assert_eq!(net.nodes[&3].executive.stats().last_pause, None);
+    assert_eq!(net.executive(3).stats().last_pause, None);
 }
 
 #[test]

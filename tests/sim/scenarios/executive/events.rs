@@ -2,7 +2,7 @@
 
 use protocol::links::DownCause;
 
-use super::{cfg_commands::voting, *};
+use super::*;
 
 /// Three nodes in a ring with quorum. The events until then are dropped.
 fn three() -> Net {
@@ -27,7 +27,7 @@ fn id(node: u32) -> NodeId {
 #[test]
 fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_once() {
     let mut net = three();
-    net.cut = Some(3);
+    net.isolate(3);
     net.run_for(Duration::from_secs(10));
     for node in [1, 2] {
         let down = net.reported(node, |event| matches!(event, NodeEvent::PeerDown { .. }));
@@ -40,7 +40,7 @@ fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_
     let lost = net.reported(3, |event| matches!(event, NodeEvent::QuorumLost { .. }));
     assert_eq!(lost.len(), 1, "{lost:?}");
 
-    net.cut = None;
+    net.world.heal();
     net.run_for(Duration::from_secs(20));
     let gained = net.reported(3, |event| matches!(event, NodeEvent::QuorumGained(_)));
     assert_eq!(gained, [NodeEvent::QuorumGained(votes::Reason::Majority)]);
@@ -79,10 +79,9 @@ fn the_node_that_answers_last_is_named_if_that_explains_a_slow_token() {
         net.pause(2, Duration::from_millis(50));
         net.run_for(Duration::from_millis(1));
     }
-    let links = net.nodes[&1].executive.links();
     let slowest = |rotation| {
         let event = NodeEvent::SlowToken { rotation, limit: Duration::from_secs(1), slowest: None };
-        let NodeEvent::SlowToken { slowest, .. } = Reporter::complete(event, links) else {
+        let NodeEvent::SlowToken { slowest, .. } = fixtures::completed(net.executive(1), event) else {
             panic!("another event")
         };
         slowest
@@ -97,9 +96,7 @@ fn the_packets_of_a_node_with_another_key_are_reported_with_its_number() {
     let mut net = three();
     let mut foreign = settings(2, 3);
     foreign.links.cluster_name = "other".to_owned();
-    let boot = Boot { id: BootId(77), seed: 7, ring_seq: RingSeq(0) };
-    let executive = Executive::new(foreign, boot, net.now);
-    net.nodes.insert(2, Node::new(executive));
+    net.start(2, foreign);
     net.run_for(Duration::from_secs(30));
     let refused = net.reported(1, |event| matches!(event, NodeEvent::Rejected { .. }));
     let [NodeEvent::Rejected { node, cause: DatagramError::OtherCluster { .. }, .. }] = refused[..] else {

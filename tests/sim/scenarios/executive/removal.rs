@@ -19,24 +19,20 @@ fn voting(node: u32, first: u32) -> ExecutiveSettings {
 impl Net {
     /// A node starts again, with a file that lists nodes 3 to 5.
     fn restart(&mut self, node: u32) {
-        let votes = self.nodes.remove(&node).and_then(|node| node.votes).expect("it has stored its votes");
-        let boot = Boot { id: BootId(u64::from(node) << 40), seed: node.into(), ring_seq: RingSeq(1_000) };
-        let mut executive = Executive::new(voting(node, 3), boot, self.now);
-        executive.restore_votes(VoteHistory::Stored(*votes.clone()));
-        self.nodes.insert(node, Node { executive, effects: Vec::new(), votes: Some(votes) });
-        self.drain(node);
+        let votes = self.world.nodes()[index(node)].disk.votes();
+        assert!(matches!(votes, VoteHistory::Stored(_)), "it has stored its votes");
+        self.start(node, voting(node, 3));
     }
 
     fn is_quorate(&self, node: u32) -> bool {
-        self.nodes[&node].executive.services.verdict().is_some_and(|verdict| verdict.is_quorate())
+        self.executive(node).verdict().is_some_and(|verdict| verdict.is_quorate())
     }
 
     /// Each node that checks its file for a reload finds a good one: on nodes 3 to 5 it lists these, and on others all five.
     fn find_files(&mut self) -> usize {
-        let numbers: Vec<u32> = self.nodes.keys().copied().collect();
         let mut found = 0;
-        for node in numbers {
-            let effects = std::mem::take(&mut self.nodes.get_mut(&node).unwrap().effects);
+        for node in self.running() {
+            let effects = self.take(node);
             for effect in effects {
                 if let Effect::Check(check) = effect {
                     let settings = Box::new(voting(node, if node >= 3 { 3 } else { 1 }));
@@ -70,12 +66,13 @@ fn nodes_that_start_again_before_removed_ones_have_stopped_have_no_quorum_beside
     assert!(!(net.is_quorate(1) && net.is_quorate(5)), "two sides have quorum");
 
     // They stop. Then the list applies by itself, and two of three nodes are enough.
-    net.nodes.retain(|node, _| *node > 2);
+    net.crash(1);
+    net.crash(2);
     for _ in 0..20 {
         net.run_for(Duration::from_millis(500));
         net.find_files();
     }
-    net.nodes.remove(&3);
+    net.crash(3);
     net.run_for(Duration::from_secs(5));
     assert!(net.is_quorate(4) && net.is_quorate(5));
 }
@@ -85,7 +82,7 @@ fn a_node_that_was_cut_off_does_not_change_the_configuration_alone() {
     let mut net = Net::of(5, |node, _| voting(node, 1));
     net.run_for(Duration::from_secs(3));
     // The node has not noticed yet that it is alone.
-    net.cut = Some(1);
+    net.isolate(1);
     let text = "a new file".into();
     net.with(1, |executive, now| {
         executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, Program::ROOT));

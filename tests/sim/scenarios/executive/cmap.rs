@@ -28,7 +28,7 @@ impl Net {
     /// Hands in a request and returns the reply. Events for clients stay among the effects.
     fn ask_map(&mut self, client: u64, request: cmap::Request) -> cmap::Reply {
         self.with(1, |node, now| node.handle_request(now, ClientId(client), Request::Cmap(request)));
-        let effects = &mut self.nodes.get_mut(&1).unwrap().effects;
+        let effects = self.effects.get_mut(&1).unwrap();
         let place = effects.iter().position(|effect| matches!(effect, Effect::Reply { .. })).unwrap();
         match effects.remove(place) {
             Effect::Reply { reply: Reply::Cmap(reply), client: to } if to == ClientId(client) => reply,
@@ -89,7 +89,7 @@ fn members_come_and_go_in_the_map() {
     assert_eq!(net.get(A, "runtime.members.2.status"), Some("joined".into()));
     assert_eq!(net.get(A, "runtime.members.2.ip"), Some("r(0) ip(10.0.0.2) ".into()));
     net.track(A, "runtime.members.", track::ALL).unwrap();
-    net.nodes.remove(&2);
+    net.crash(2);
     net.run_for(Duration::from_secs(3));
     let left = cmap::Change::Modified { old: "joined".into(), new: "left".into() };
     assert_eq!(net.told(A), [("runtime.members.2.status".to_owned(), left)]);
@@ -179,7 +179,7 @@ fn figures_are_true() {
         assert_ne!(net.count(&format!("stats.srp.{key}")), 0, "{key}");
     }
     let sent = net.count("stats.knet.node2.link0.tx_total_bytes");
-    let links = net.nodes[&1].executive.links();
+    let links = net.executive(1).links();
     let sum = links.links().next().unwrap().traffic.sent().bytes;
     assert!(sent <= sum && sum <= links.stats().sent.bytes, "{sent} {sum}");
     let frames = net.count("stats.srp.mcast_rx");
@@ -229,12 +229,10 @@ fn the_map_says_why_packets_of_a_node_are_dropped_until_it_is_connected() {
     const KEY: &str = "stats.knet.node2.rejected";
     let mut net = world(2);
     assert_eq!(net.get(B, KEY), None);
-    for (boot, cluster) in [(77, "other"), (78, "test")] {
+    for cluster in ["other", "test"] {
         let mut settings = settings(2, 2);
         settings.links.cluster_name = cluster.to_owned();
-        let boot = Boot { id: BootId(boot), seed: boot, ring_seq: RingSeq(0) };
-        let executive = Executive::new(settings, boot, net.now);
-        net.nodes.insert(2, Node::new(executive));
+        net.start(2, settings);
         net.run_for(Duration::from_secs(20));
         let why = (cluster == "other").then(|| "the node has another totem.cluster_name".into());
         assert_eq!(net.get(B, KEY), why);
@@ -302,10 +300,10 @@ fn program(client: u64) -> ClientFigures {
 fn clients_appear_in_the_figures_while_they_are_connected() {
     let mut net = world(1);
     net.run_for(Duration::from_secs(1));
-    assert!(net.nodes[&1].executive.wants_host_stats(net.now));
+    assert!(net.executive(1).wants_host_stats(net.now()));
     let server = ServerFigures { clients: vec![program(16)], closed: 8 };
     net.with(1, |node, now| node.handle_host_stats(now, Duration::from_secs(1_000), server));
-    assert!(!net.nodes[&1].executive.wants_host_stats(net.now));
+    assert!(!net.executive(1).wants_host_stats(net.now()));
     assert_eq!(net.get(B, "stats.ipcs.service2.77.0x10.procname"), Some("prog".into()));
     assert_eq!(net.get(B, "stats.ipcs.service2.77.0x10.sent"), Some(6u32.into()));
     assert_eq!(net.get(B, "stats.ipcs.service2.77.0x10.queueing"), Some(1i32.into()));
@@ -330,9 +328,9 @@ fn a_client_that_selects_the_figures_again_and_again_does_not_refresh_them_more_
             net.ask_map(B, cmap::Request::SetCurrentMap { map }),
             cmap::Reply::SetCurrentMap(CsError::Ok)
         );
-        let node = &net.nodes[&1].executive;
-        assert!(!node.wants_host_stats(net.now));
-        assert!(!node.services.wants_figures(net.now, ClientId(B), &read));
+        let node = net.executive(1);
+        assert!(!node.wants_host_stats(net.now()));
+        assert!(!fixtures::refreshes_stats(node, net.now(), ClientId(B), &read));
     }
 }
 
