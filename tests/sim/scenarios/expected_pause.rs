@@ -6,7 +6,7 @@ use protocol::ring::Guarantee;
 use sim::{
     seed,
     world::{
-        World, Options,
+        Options, World,
         matrix::{Case, Matrix},
     },
 };

@@ -10,6 +10,7 @@ mod crash;
 mod determinism;
 mod disk;
 mod executive;
+mod expected_pause;
 mod flapping;
 mod hostile;
 mod keys;
