@@ -67,6 +67,14 @@ mutants! {
     AckFromAnyMember,
     /// Hold-cancel frames are accepted from any node, not only from members.
     HoldCancelledByStrangers,
+    /// A member keeps holding the token although another one has requested it.
+    HoldCancelIgnored,
+    /// A request for the token is sent once, even if no token comes.
+    HoldCancelNotRepeated,
+    /// Frames that a visit has sequenced are not sent if the node enters Gather before they have left.
+    VisitCutShort,
+    /// A member sends frames after the token although another member has not offered acceleration.
+    AcceleratedAlone,
 
     // Membership.
     /// A join that is older than the installed ring makes a member of that ring enter Gather.
@@ -158,6 +166,9 @@ mutants! {
     /// The replay window does not clear old marks when it moves: after one window length, new datagrams count as
     /// replays.
     WindowNotCleared,
+    /// The heartbeats that go to one peer on several links share a packet number and so a nonce, as they would with one
+    /// counter for each link.
+    NonceSharedByLinks,
     /// Links that lose most datagrams, or answer late, count as good.
     PoorLinksIgnored,
 

@@ -509,6 +509,9 @@ impl Ring {
                 info!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), ?cause, "entering GATHER");
                 self.pending = None;
+                if !rules::completes_visit() {
+                    common.outputs.retain(|output| !matches!(output, Output::Send { .. }));
+                }
                 common.stats.count_gather(cause);
                 common.trace.note(|| TraceEvent::Entered(cause.phase()));
                 if let State::Operational(operational) = &state {

@@ -198,7 +198,14 @@ impl Sealer {
     /// before this call. Allocates once every 2^26 datagrams.
     pub fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
         let SealBuffer { bytes, drafts, trains } = batch;
+        let mut previous = None;
         for draft in drafts.drain(..) {
+            if crate::mutant!(NonceSharedByLinks)
+                && previous.replace((draft.class, draft.to)) == Some((Class::Link, draft.to))
+                && draft.class == Class::Link
+            {
+                self.header.number -= 1;
+            }
             self.seal_one(salt, draft, &mut bytes[draft.start..draft.start + draft.len]);
         }
         for (place, datagram_bytes) in trains.drain(..) {

@@ -111,7 +111,8 @@ impl Operational {
             demand: Demand::new(now),
             flow: Flow::default(),
             acceleration: Acceleration::new(
-                common.installed.terms.accelerated() && !alone(common),
+                rules::accelerates(common.installed.terms.accelerated(), common.settings.accelerated)
+                    && !alone(common),
                 common.settings.max_messages,
             ),
             relaying,
@@ -446,7 +447,9 @@ impl Operational {
             Timer::RollCall => self.call_again(common),
             Timer::TokenHold if self.held.is_some() => self.end_stay(common),
             // The hold-cancel brought no token.
-            Timer::TokenHold if common.packer.has_sendable() => self.cancel_hold(common),
+            Timer::TokenHold if common.packer.has_sendable() && rules::may_request_token(self.cancels) => {
+                self.cancel_hold(common)
+            }
             _ => {}
         }
         Step::Stay

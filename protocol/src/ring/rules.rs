@@ -115,6 +115,35 @@ pub(super) fn may_cancel_hold(is_member: bool) -> bool {
     is_member || mutant!(HoldCancelledByStrangers)
 }
 
+/// A member that holds the token passes it on when another member requests it.
+///
+/// Broken by: HoldCancelIgnored.
+pub(super) fn honours_hold_cancel() -> bool {
+    !mutant!(HoldCancelIgnored)
+}
+
+/// A request for the token is repeated until the token arrives, because the request may be lost. `sent`: the requests
+/// since the last visit.
+///
+/// Broken by: HoldCancelNotRepeated.
+pub(super) fn may_request_token(sent: u32) -> bool {
+    sent == 0 || !mutant!(HoldCancelNotRepeated)
+}
+
+/// All frames that a visit has sequenced leave before the node's first join, also those that follow the token.
+///
+/// Broken by: VisitCutShort.
+pub(super) fn completes_visit() -> bool {
+    !mutant!(VisitCutShort)
+}
+
+/// Frames follow the token only if all members have offered that. `agreed`: they have. `offered`: this node has.
+///
+/// Deviation 15. Broken by: AcceleratedAlone.
+pub(super) fn accelerates(agreed: bool, offered: bool) -> bool {
+    agreed || offered && mutant!(AcceleratedAlone)
+}
+
 // Membership.
 
 /// A join counts only if it is newer than the last one of the same incarnation, and not older than the installed ring:

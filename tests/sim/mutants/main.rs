@@ -24,7 +24,7 @@ use protocol::mutant::Mutant;
 
 use self::{
     probe::{Contents, Notice, Probe},
-    table::{UNBROKEN, known},
+    table::{NOT_WRITTEN, UNBROKEN, known},
 };
 
 fn main() -> ExitCode {
@@ -49,6 +49,7 @@ fn main() -> ExitCode {
     rows.iter().for_each(|row| println!("{row}"));
     if !rows.is_empty() {
         UNBROKEN.iter().for_each(|(rule, reason)| println!("not broken: {rule}: {reason}"));
+        NOT_WRITTEN.iter().for_each(|rules| println!("no mutation yet: {rules}"));
     }
     conclusion.exit_code()
 }

@@ -72,6 +72,11 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::TokenFromAnyMember => scenario!(a_token_skips_no_member),
         M::AckFromAnyMember => scenario!(only_the_next_member_can_stop_the_repair_of_a_token),
         M::HoldCancelledByStrangers => scenario!(only_members_can_request_the_token),
+        M::HoldCancelIgnored => scenario!(a_requested_token_comes_at_once),
+        M::HoldCancelNotRepeated => scenario!(a_lost_request_for_the_token_is_repeated),
+        M::VisitCutShort => scenario!(a_visit_is_complete_before_a_gather),
+        M::AcceleratedAlone => scenario!(one_plain_member_makes_a_plain_ring),
+        M::NonceSharedByLinks => scenario!(packet_numbers_are_unique_across_links),
         M::CommitTokenFromAnyMember => scenario!(a_commit_token_skips_no_member),
         M::CliqueIgnored => scenario!(two_of_four_that_lose_each_other_settle),
         M::OneEndMakesALink => scenario!(a_node_that_one_end_denies_is_left_out),
@@ -88,9 +93,8 @@ fn random(seeds: &[u64]) -> Vec<Probe> {
     seeds.iter().map(|&seed| Probe::Random { seed }).collect()
 }
 
-/// Rules that cannot be tested here, with the reason.
+/// Rules without a mutation because breaking them has no visible effect, with the reason.
 pub(crate) const UNBROKEN: &[(&str, &str)] = &[
-    // A breach has no visible effect.
     (
         "what one member has delivered is held by all",
         "a safe message is delivered only when it is stable, which members report too",
@@ -127,11 +131,11 @@ pub(crate) const UNBROKEN: &[(&str, &str)] = &[
         "a ring is given up only when all members of the next one have named it",
         "where rows and the time without news are the same, so is the choice; no run has shown a difference",
     ),
-    // The feature that this rule belongs to is missing.
-    ("frames sent after the token are numbered before a gather", "the accelerated ring"),
-    ("only an idle ring's token is requested out of turn", "requests for the token"),
     ("a new node's report of lost peers is its own", "it reports only which nodes it reaches itself"),
-    ("one counter for the nonces of all links", "several links"),
-    ("quorum: one verdict for each configuration, its width, wait_for_all, tie-breakers", "votequorum"),
-    ("a reload applies on all nodes or none, and a repeated one changes nothing", "reload"),
+];
+
+/// Rules that the code implements, and whose mutations are not written yet.
+pub(crate) const NOT_WRITTEN: &[&str] = &[
+    "votes: one verdict for each configuration, the width of vote counts, tie-breakers, wait_for_all except after a restart",
+    "reload: it applies on all nodes or none, and a repeated one changes nothing",
 ];

@@ -104,7 +104,7 @@ impl Operational {
         if self.is_requested() {
             self.visit.numbers_from = common.now;
         }
-        if common.now >= self.visit.numbers_from {
+        if common.now >= self.visit.numbers_from && rules::honours_hold_cancel() {
             self.end_stay(common);
         }
     }

@@ -1,5 +1,7 @@
 //! Checks of incoming datagrams.
 
+use std::collections::BTreeMap;
+
 use protocol::links::Drops;
 use protocol::ring::Guarantee;
 use protocol::seal::{ClusterKey, Protection};
@@ -77,5 +79,25 @@ pub(crate) fn what_comes_again_is_dropped() {
     }
     let noticed = count(&world) - before;
     assert!(noticed * 10 >= again * 8, "{again} datagrams were replayed, {noticed} were dropped");
+    world.finish();
+}
+
+/// No two different datagrams of a node have the same packet number, on whichever links they travel. The simulator's
+/// salt is constant, so they would have the same nonce.
+pub(crate) fn packet_numbers_are_unique_across_links() {
+    let protection = Protection::Aes256Gcm(ClusterKey(vec![42; 128].into()));
+    let mut world =
+        World::started(seed!(), ["a", "b"], Options { protection, links: 2, ..Options::default() });
+    let mut seen = BTreeMap::new();
+    for _ in 0..2000 {
+        world.run_for(ms(1));
+        for link in 0..2 {
+            let Some(captured) = world.link(link).pick_captured() else { continue };
+            // Sender, session and packet number.
+            let number = captured.datagram[8..28].to_vec();
+            let first = seen.entry(number).or_insert_with(|| captured.datagram.clone());
+            assert!(*first == captured.datagram, "node {} has used a nonce twice", captured.from + 1);
+        }
+    }
     world.finish();
 }

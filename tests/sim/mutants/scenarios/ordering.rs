@@ -1,6 +1,9 @@
 //! The token, the total order, and retransmission.
 
-use protocol::{ring::Guarantee, wire::Frame};
+use protocol::{
+    ring::{Guarantee, fixtures},
+    wire::Frame,
+};
 use sim::rings::{Case, Fate, HOP, Rings};
 
 use super::ms;
@@ -71,4 +74,64 @@ pub(crate) fn what_counts_as_held_by_all_is_held_by_all() {
             rings.finish();
         }
     }
+}
+
+/// Node 1 has sent last, so it holds the token. Then node 3 sends, and the first `lost` hold-cancels do not arrive.
+/// Returns the time until the message is delivered.
+fn delay_behind_a_held_token(mut lost: u32) -> std::time::Duration {
+    let mut rings = Rings::formed(&Case::of(3));
+    rings.send(1, 100, Guarantee::Agreed);
+    rings.run_for(ms(20));
+    rings.fault(move |passing| {
+        if lost > 0 && passing.to == 1 && matches!(passing.frame, Frame::HoldCancel(_)) {
+            lost -= 1;
+            return Fate::Lose;
+        }
+        Fate::Pass
+    });
+    rings.send(3, 100, Guarantee::Agreed);
+    let took = rings.run_until_delivered(ms(1000));
+    rings.finish();
+    took
+}
+
+/// A message on an idle ring must not wait for the end of the token hold.
+pub(crate) fn a_requested_token_comes_at_once() {
+    let took = delay_behind_a_held_token(0);
+    assert!(took < ms(5), "the message took {took:?}");
+}
+
+/// Nor must it wait that long if the request for the token is lost.
+pub(crate) fn a_lost_request_for_the_token_is_repeated() {
+    let took = delay_behind_a_held_token(1);
+    assert!(took < ms(30), "the message took {took:?}");
+}
+
+/// A join arrives between any two frames of an accelerated visit. The watch fails the run if a frame leaves for the
+/// first time while its sender gathers.
+pub(crate) fn a_visit_is_complete_before_a_gather() {
+    for frames in 0..20 {
+        let mut rings = Rings::formed(&Case::of(3));
+        for _ in 0..40 {
+            rings.send(2, 1200, Guarantee::Agreed);
+        }
+        let members = [1, 2, 3].map(|node| rings.member(node));
+        let ring_seq = fixtures::ring_seq(rings.ring(1));
+        let join = fixtures::join(ring_seq, fixtures::next_serial(rings.ring_mut(1)), &members, &[]);
+        rings.interrupt_after_frames(2, frames, members[0], join.freeze());
+        rings.run_for(ms(3000));
+        assert_eq!(rings.watch.rings_most(), 2, "the join made them gather");
+        rings.finish();
+    }
+}
+
+/// One member does not offer acceleration, so no member may send frames after the token.
+pub(crate) fn one_plain_member_makes_a_plain_ring() {
+    let mut rings = Rings::formed(&Case::of(3).tweak(|node, settings| settings.accelerated = node != 2));
+    for _ in 0..200 {
+        rings.send(1, 1200, Guarantee::Agreed);
+    }
+    rings.run_until_delivered(ms(1000));
+    assert_eq!(rings.watch.counts.data_after_token, 0, "frames followed the token");
+    rings.finish();
 }
