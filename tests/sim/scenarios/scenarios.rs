@@ -15,13 +15,23 @@ struct Row<'a> {
 fn every_scenario_has_a_row_and_every_named_test_exists() {
     let (top, document) = document();
     let rows: Vec<Row<'_>> = document.lines().filter_map(row).collect();
-    let numbers: Vec<usize> = rows.iter().map(|row| row.number).collect();
-    assert_eq!(numbers, (1..=100).collect::<Vec<_>>(), "one row for each number, in order");
+    assert!(rows.is_sorted_by_key(|row| row.number), "the rows are in order");
+    let count = format!("The table has {} faults", rows.len());
+    assert!(document.contains(&count), "the document must say: {count}");
+    let uncovered =
+        document.lines().filter_map(|line| line.strip_prefix("- Scenario ")?.split(':').next()?.parse().ok());
+    let mut numbers: Vec<usize> = rows.iter().map(|row| row.number).chain(uncovered).collect();
+    numbers.sort_unstable();
+    assert_eq!(
+        numbers,
+        (1..=100).collect::<Vec<_>>(),
+        "each number is either tested or listed as not covered"
+    );
     let mut faults = Vec::new();
     for Row { number, tests } in rows {
         let named = names(tests);
-        if named.is_empty() && !tests.starts_with("waits for ") {
-            faults.push(format!("{number}: neither a test nor what it waits for: {tests}"));
+        if named.is_empty() {
+            faults.push(format!("{number}: the row names no test: {tests}"));
         }
         let missing = named.into_iter().filter(|name| !exists(&top, name));
         faults.extend(missing.map(|name| format!("{number}: there is no test {name}")));

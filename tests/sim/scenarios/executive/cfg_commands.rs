@@ -153,6 +153,37 @@ fn a_node_that_was_away_gets_the_newer_file_although_it_does_not_know_all_nodes(
 }
 
 #[test]
+fn a_node_with_an_outdated_configuration_joins_and_gets_the_newer_file() {
+    let text = Bytes::from("# version 9\n");
+    let configure = |net: &mut Net, node, version: u64, text: &Bytes| {
+        net.with(node, |executive, now| {
+            let key = Key::new("totem.config_version").unwrap();
+            executive.configure(now, ConfigureReason::Start, vec![(key, version.into())]);
+            executive.keep_file(now, version, text.clone());
+        });
+    };
+    let mut net = Net::of(2, |node, _| settings(node, 3));
+    configure(&mut net, 1, 9, &text);
+    configure(&mut net, 2, 9, &text);
+    net.run_for(Duration::from_secs(3));
+    net.events.clear();
+    net.start(3, settings(3, 3));
+    configure(&mut net, 3, 8, &Bytes::from("# version 8\n"));
+    net.run_for(Duration::from_secs(5));
+
+    assert_eq!([net.members(1), net.members(2), net.members(3)], [3; 3]);
+    let rings = net.events.iter().filter(|(id, event)| *id == 1 && matches!(event, NodeEvent::Ring { .. }));
+    assert_eq!(rings.count(), 1, "it costs the others one change, like any node that starts");
+    for node in 1..=3 {
+        let taken = net.take(node).into_iter().find_map(|effect| match effect {
+            Effect::TakeFile(text) => Some(text),
+            _ => None,
+        });
+        assert_eq!(taken, (node == 3).then(|| text.clone()), "node {node}");
+    }
+}
+
+#[test]
 fn times_that_a_reload_changes_hold_in_the_ring_that_stands() {
     let mut net = Net::administered(3);
     net.command(3, cfg::Request::ReloadConfig);
