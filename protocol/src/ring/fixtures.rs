@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use super::{Ring, RingSettings, State, sort_queue::SortQueue};
+use super::{Guarantee, Ring, RingSettings, State, sort_queue::SortQueue};
 use crate::{
     node::{Member, NodeId},
-    ring_id::RingSeq,
+    ring_id::{RingId, RingSeq},
     time::Instant,
-    wire::{Join, Marks, ReachRow, ReachTable, Seq},
+    wire::{Entry, Join, Marks, ReachRow, ReachTable, RegularHead, Seq},
 };
 
 /// The settings of a node with this many peers.
@@ -43,6 +43,14 @@ pub fn join(ring_seq: RingSeq, serial: u32, proc: &[Member], fail: &[Member]) ->
     let reach = ReachTable { rows: vec![row], ..table };
     let mut frame = bytes::BytesMut::new();
     Join { ring_seq, serial, reach, fail, heard: chosen, chosen }.encode(&mut frame);
+    frame
+}
+
+/// A frame with one empty message.
+pub fn empty_message(sender: NodeId, ring: RingId, seq: Seq) -> bytes::BytesMut {
+    let mut frame = bytes::BytesMut::new();
+    RegularHead { guarantee: Guarantee::Agreed, count: 1, sender, ring, seq }.encode(&mut frame);
+    Entry::encode_head(&mut frame, None, 0);
     frame
 }
 

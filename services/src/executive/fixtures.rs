@@ -86,6 +86,11 @@ pub fn gather_with_poor_link(executive: &mut Executive, now: Instant, peer: Node
     executive.settle(now);
 }
 
+/// Applies settings without a reload.
+pub fn reconfigure(executive: &mut Executive, now: Instant, settings: &ExecutiveSettings) {
+    executive.reconfigure(now, settings);
+}
+
 /// The event as the node would report it now.
 pub fn completed(executive: &Executive, event: NodeEvent) -> NodeEvent {
     Reporter::complete(event, &executive.links)

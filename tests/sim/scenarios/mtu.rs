@@ -41,7 +41,7 @@ fn set_mtu(world: &mut World, from: usize, to: usize, mtu: usize) {
 
 /// The path MTU that node `from` has detected towards node `to`.
 fn found(world: &World, from: usize, to: usize) -> Option<usize> {
-    let machine = world.nodes()[from].executive.as_ref()?;
+    let executive = world.nodes()[from].executive.as_ref()?;
     let link = executive.links().links().find(|link| link.node == world.nodes()[to].identity.id)?;
     link.path_mtu
 }

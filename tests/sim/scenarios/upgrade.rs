@@ -51,8 +51,7 @@ fn upgrade(world: &mut World, name: &str, to: u8) {
 
 /// Whether the ring of node A uses the new feature.
 fn has_feature(world: &World) -> bool {
-    let machine = world.nodes()[0].executive.as_deref();
-    machine.is_some_and(|executive| machine.ring().terms().accelerated())
+    world.nodes()[0].executive.as_deref().is_some_and(|executive| executive.ring().terms().accelerated())
 }
 
 #[test]

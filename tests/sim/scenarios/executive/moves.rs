@@ -27,12 +27,12 @@ fn the_only_connected_link_changes_its_address_when_all_nodes_know_of_it() {
     next.addresses = addresses(&[1, 11]);
     // The peer has a link more than this node.
     next.links.peers[0].addresses = addresses(&[12, 22, 32]);
-    net.with(1, |node, now| node.reconfigure(now, &next));
+    net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
     assert_eq!(links(&net), [(0, 2), (1, 22)]);
     let at = net.now() + next.ring.token_timeout;
     net.run_for(HOP * 2);
     // A second request for the same change puts nothing off.
-    net.with(1, |node, now| node.reconfigure(now, &next));
+    net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
     assert_eq!(net.executive(1).next_move(), Some(at));
     net.run_for(next.ring.token_timeout - HOP * 3);
     assert_eq!(links(&net), [(0, 2), (1, 22)]);
@@ -42,7 +42,7 @@ fn the_only_connected_link_changes_its_address_when_all_nodes_know_of_it() {
     // The peer answers at none of its addresses. Nothing must wait for a node without a connection.
     net.run_for(Duration::from_secs(5));
     next.links.peers[0].addresses = addresses(&[13]);
-    net.with(1, |node, now| node.reconfigure(now, &next));
+    net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
     assert_eq!(links(&net), [(0, 13)]);
 }
 
@@ -54,7 +54,7 @@ fn addresses_change_at_once_while_the_link_in_use_stays() {
     next.addresses = addresses(&[1, 11]);
     for second in [22_u8, 32] {
         next.links.peers[0].addresses = addresses(&[2, second.into()]);
-        net.with(1, |node, now| node.reconfigure(now, &next));
+        net.with(1, |node, now| fixtures::reconfigure(node, now, &next));
         assert_eq!(links(&net), [(0, 2), (1, second)]);
     }
 }

@@ -1,7 +1,7 @@
 //! Frames from faulty or malicious members. None of them may stop a node for good.
 
 use bytes::BytesMut;
-use protocol::wire::{Entry, RegularHead, RetransmitRange, Seq};
+use protocol::wire::{RetransmitRange, Seq};
 
 use super::*;
 
@@ -58,10 +58,7 @@ fn requests_that_no_member_can_serve_end_with_the_recovery_they_were_made_for() 
 #[test]
 fn a_frame_of_a_sender_outside_the_ring_is_dropped() {
     let (mut ring, from, id, now) = ring_of_two();
-    let mut frame = BytesMut::new();
-    let sender = NodeId::new(99).unwrap();
-    RegularHead { guarantee: Guarantee::Agreed, count: 1, sender, ring: id, seq: Seq(1) }.encode(&mut frame);
-    Entry::encode_head(&mut frame, None, 0);
+    let frame = fixtures::empty_message(NodeId::new(99).unwrap(), id, Seq(1));
     ring.handle_frame(now, from, &frame).unwrap();
     assert!(!std::iter::from_fn(|| ring.poll_output()).any(|output| matches!(output, Output::Deliver(_))));
 }
