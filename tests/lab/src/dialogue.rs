@@ -4,7 +4,7 @@ use std::{
     fmt::Debug,
     fs,
     io::{BufRead as _, BufReader, Write as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
     process::{ChildStdin, Command, Stdio},
     sync::mpsc::{Receiver, RecvTimeoutError, channel},
     thread,
@@ -105,8 +105,16 @@ impl<E: Debug + DeserializeOwned + Send + 'static> Dialogue<E> {
 /// Compiles a program of `tests/lab/c` with these libraries. Returns the path of the executable.
 #[must_use]
 pub fn compile(name: &str, libraries: &[&str]) -> PathBuf {
-    let source = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/c")).join(name).with_extension("c");
-    let program = sandbox::root().join(name);
+    compile_file(
+        &Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/c")).join(name).with_extension("c"),
+        libraries,
+    )
+}
+
+/// Like [`compile`], for a C file in any directory.
+#[must_use]
+pub fn compile_file(source: &Path, libraries: &[&str]) -> PathBuf {
+    let program = sandbox::root().join(source.file_stem().expect("a file has a name"));
     fs::create_dir_all(sandbox::root()).expect("make the directory for the tests' files");
     run(quiet("gcc")
         .stdout(Stdio::piped())

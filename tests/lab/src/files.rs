@@ -1,7 +1,7 @@
 //! The files of a node's directory: configuration and key, for our daemon and for Debian's corosync.
 
 use std::{
-    fs,
+    fmt, fs,
     path::{Path, PathBuf},
 };
 
@@ -22,6 +22,15 @@ impl Flavour {
     #[must_use]
     pub fn under_test() -> Self {
         if std::env::var_os("YARDSTICK").is_some() { Self::Debian } else { Self::Ours }
+    }
+}
+
+impl fmt::Display for Flavour {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Ours => "this daemon",
+            Self::Debian => "corosync",
+        })
     }
 }
 

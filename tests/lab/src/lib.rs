@@ -1,4 +1,4 @@
-//! Real daemons in network namespaces: the harness of the system and interop tests, of `ring-bench` and `ring-trials`.
+//! Real daemons in network namespaces: the harness of the system and interop tests, and of the benchmarks.
 //!
 //! Each test runs in namespaces of its own ([`sandbox`]). So all processes that it starts, its mounts and
 //! its files in `/dev/shm` end with it, however it ends. Inside, a [`Cluster`] is a bridge with one network namespace
@@ -10,20 +10,18 @@
 //! process. The limits of those waits only prevent a test from hanging; they are not measurements.
 
 mod attack;
-pub mod bench;
 mod client;
 mod cluster;
 pub mod compare;
 pub mod containers;
 mod dialogue;
 mod evs;
-pub mod figures;
 mod files;
 mod host;
+pub mod joins;
 pub mod link_trials;
 mod log;
 pub mod machines;
-mod marked_part;
 mod network;
 mod notify;
 pub mod order;
@@ -35,7 +33,6 @@ pub mod quorum_trials;
 mod relay;
 pub mod runner;
 pub mod sandbox;
-pub mod security;
 pub mod sick_node;
 mod slow_names;
 pub mod trials;
@@ -55,7 +52,7 @@ use rustix::{
 pub use attack::{Datagram, Injector, PORT, Sniffer, record};
 pub use client::{Client, ClientOptions, Departure, Event, Members, Report, settle};
 pub use cluster::{Cluster, Node, NodeNumber, StateFault};
-pub use dialogue::compile;
+pub use dialogue::{compile, compile_file};
 pub use evs::{EvsClient, EvsLibrary, EvsReport};
 pub use files::{Crypto, Flavour, Spec};
 pub use host::Host;

@@ -1,4 +1,4 @@
-//! Measures which quorum information clients of real daemons receive, and when: the trials of `quorum-trials` and
+//! Measures which quorum information clients of real daemons receive, and when: the trials of `bench quorum` and
 //! `system_quorum`.
 //!
 //! The clients use Debian's libquorum, libvotequorum and libcmap. All times are on one clock.

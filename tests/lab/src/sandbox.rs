@@ -238,28 +238,6 @@ pub fn program(name: &str) -> PathBuf {
     }
 }
 
-/// The daemon, compiled like that of the packages. `COROSYNC_BIN` names another one.
-///
-/// It is built if this is called before [`enter`].
-///
-/// # Panics
-/// If it cannot be built.
-#[must_use]
-pub fn packaged() -> PathBuf {
-    if let Some(daemon) = env::var_os("COROSYNC_BIN") {
-        return daemon.into();
-    }
-    let target_dir = target_dir();
-    let target = target_dir.parent().expect("a profile is below a target directory");
-    if env::var_os(ROOT_VARIABLE).is_none() {
-        let mut compile = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/compile"));
-        forget_package(&mut compile);
-        let status = compile.arg("--quiet").env("CARGO_TARGET_DIR", target).status().expect("run bash");
-        assert!(status.success(), "packaging/compile fails");
-    }
-    target.join("dist/corosync")
-}
-
 /// The path of an example of this workspace.
 #[must_use]
 pub fn example(name: &str) -> PathBuf {
@@ -405,7 +383,7 @@ fn sweep() {
 }
 
 /// Runs a command that must succeed. Returns its output.
-pub(crate) fn run(command: &mut Command) -> String {
+pub fn run(command: &mut Command) -> String {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {}: {errors}", output.status);

@@ -1,5 +1,5 @@
 //! Measures how quickly real daemons detect failures, and whether they detect failures that do not exist. The trials
-//! are used by `ring-trials` and the failover tests.
+//! are used by `bench` and the failover tests.
 //!
 //! All times are measured on one clock, from an action of the harness (a signal, a packet filter) to a notification of
 //! a libcpg client. Nothing is read from logs. Only the time at which a daemon knows of a crash comes from its metrics.

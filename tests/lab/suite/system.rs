@@ -18,7 +18,6 @@ mod links;
 mod mtu;
 mod nodes;
 mod order;
-mod performance;
 mod quorum;
 mod report;
 mod rights;
@@ -43,7 +42,6 @@ pub(crate) fn tests() -> Vec<Test> {
         mtu::tests(),
         nodes::tests(),
         order::tests(),
-        performance::tests(),
         quorum::tests(),
         report::tests(),
         rights::tests(),

@@ -11,7 +11,7 @@ use std::{
 
 use lab::{
     Client, ClientOptions, Cluster, Datagram, Ended, Event, Flavour, HANG, Injector, Network, NodeNumber,
-    PORT, Spec, assert_in_some_trial, eventually, record, sandbox, security::Joins, settle, system_tests,
+    PORT, Spec, assert_in_some_trial, eventually, joins::Joins, record, sandbox, settle, system_tests,
 };
 use rustix::process::Signal;
 

@@ -1,5 +1,5 @@
 //! Real daemons that are connected by two networks. One of them fails while programs send: no program may notice, and the
-//! network is used again later. The times are printed, and only the membership is asserted. `ring-trials figures` checks
+//! network is used again later. The times are printed, and only the membership is asserted. `bench resilience` checks
 //! the times in many more trials.
 
 use std::{

@@ -1,4 +1,4 @@
-//! Quorum information from real daemons: after a pause, beside a faulty node, and with many clients. `quorum-trials`
+//! Quorum information from real daemons: after a pause, beside a faulty node, and with many clients. `bench quorum`
 //! repeats these trials more often and checks the times.
 
 use std::time::Duration;
@@ -38,7 +38,7 @@ fn a_change_reaches_every_one_of_many_clients() {
     }
 }
 
-/// `ring-trials sick` does the same for longer, and compares it with Debian's corosync.
+/// `bench faulty` does the same for longer, and compares it with Debian's corosync.
 fn one_sick_node_costs_the_others_no_quorum() {
     for sickness in Sickness::ALL {
         assert_calm(Duration::ZERO, || {

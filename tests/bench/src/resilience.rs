@@ -1,68 +1,73 @@
-//! The figures of redundant links, idle rings, failures and large messages, as one table: `ring-trials figures`.
+//! `bench resilience`: one table of link failures, idle cost, node failures and bandwidth, for several cluster sizes.
 //!
-//! Each part starts clusters of its own, with default settings, and prints a row as soon as it is measured. Where
-//! Debian's corosync can do the same, it is measured in the same run. "CPUs busy" is the load of the whole machine
-//! during the measurement: near 100 %, the machine is the limit and not the daemon. The table can go to
-//! `docs/reference/performance.md`, too.
+//! Each part starts its own clusters with default settings and prints its rows as soon as they are measured. "CPU load" is
+//! that of the whole machine during the measurement: near 100 %, the machine is the limit and not the daemon.
 
 use std::{
-    fmt, fs,
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
-    path::PathBuf,
     thread,
     time::{Duration, Instant},
 };
 
-use clap::ValueEnum;
+use clap::{Args, ValueEnum};
+use lab::{
+    Client, ClientOptions, Cluster, Event, Flavour, NodeNumber, Spec,
+    link_trials::{LinkFault, LinkTrials},
+    trials::{Cut, Nuisance, Trials, percentile},
+};
 use serde_json::{Value, json};
 
 use crate::{
-    Client, ClientOptions, Cluster, Event, Flavour, NodeNumber, Spec,
-    bench::{Candidate, ETHERNET_MTU, page::machine},
-    link_trials::{LinkFault, LinkTrials},
-    marked_part::{MarkedPart, TRIALS},
-    trials::{Cut, Nuisance, Trials, percentile},
+    candidate::{Candidate, ETHERNET_MTU},
+    cpu_load::CpuLoad,
+    units::rounded,
 };
 
-/// A group of figures.
+#[derive(Args, Debug)]
+pub(crate) struct Resilience {
+    /// Measure only these parts.
+    #[arg(long = "only", value_delimiter = ',', value_enum,
+        default_values_t = [Part::Links, Part::Idle, Part::Kill, Part::Cut, Part::Rack, Part::Bytes, Part::Quiet])]
+    parts: Vec<Part>,
+    /// Cluster sizes for the parts `idle`, `kill`, `cut` and `rack`.
+    #[arg(long = "nodes", value_delimiter = ',', default_values_t = [3, 8, 32, 64])]
+    sizes: Vec<NodeNumber>,
+    /// Number of trials of each kind and size.
+    #[arg(long, default_value_t = 100)]
+    trials: usize,
+    /// Start no further trial of a kind and size after this time. The part `quiet` takes twice as long.
+    #[arg(long, default_value_t = 5.0)]
+    minutes: f64,
+    /// Measure Debian's corosync as well, with up to eight nodes.
+    #[arg(long)]
+    with_corosync: bool,
+    /// Print one JSON object for each row.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Resilience {
+    fn limit(&self) -> Duration {
+        Duration::from_secs_f64(self.minutes * 60.0)
+    }
+}
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
-pub enum Part {
-    /// The longest time without a message, and changes of the membership, while an interface of one of two links is down,
-    /// or the link drops all packets or 30 % of them.
+enum Part {
+    /// The longest delivery gap, and membership changes, while one of two links is down or drops 100 % or 30 % of its packets.
     Links,
-    /// CPU time and packets of an idle node.
+    /// CPU usage and packet rate of an idle node.
     Idle,
-    /// The time from `kill -9` of a daemon until all survivors have the new configuration.
+    /// The time from `kill -9` of a daemon until all survivors have the new membership.
     Kill,
     /// The same from the moment at which all packets of a node are dropped.
     Cut,
-    /// The time in which all nodes start and form one ring, and the times in which a ring replaces a quarter of its nodes,
-    /// such as those of a rack, and takes them back.
+    /// The time to form a cluster, to remove a failed quarter of its nodes (a rack), and to take them back.
     Rack,
-    /// The bytes that leave each node while one of eight sends large messages.
+    /// The bytes that each node transmits while one of eight sends large messages.
     Bytes,
-    /// Changes of the membership while all links lose 10 % of their packets, and while one daemon after the other is
-    /// stopped for 600 ms.
+    /// Membership changes with 10 % packet loss, and while one daemon after the other is paused for 600 ms.
     Quiet,
-}
-
-/// What to measure.
-#[derive(Clone, Debug)]
-pub struct FigureOptions {
-    /// The parts.
-    pub parts: Vec<Part>,
-    /// Numbers of nodes for [`Part::Idle`], [`Part::Kill`], [`Part::Cut`] and [`Part::Rack`].
-    pub sizes: Vec<NodeNumber>,
-    /// Trials of each kind and size.
-    pub trials: usize,
-    /// No further trial of a kind and size begins after this time. [`Part::Quiet`] takes twice as long.
-    pub limit: Duration,
-    /// Measure Debian's corosync as well, in clusters of up to [`DEBIAN_NODES_MAX`] nodes.
-    pub with_corosync: bool,
-    /// Print one JSON object for each row.
-    pub json: bool,
-    /// The page that gets the table, too.
-    pub page: Option<PathBuf>,
 }
 
 /// One row of the table.
@@ -85,14 +90,7 @@ struct Measured {
 }
 
 /// Measures and prints all figures. Returns whether those of our daemon are within their bounds.
-///
-/// # Panics
-/// If the table is to go to a page, and the page cannot be written or has no place for it, or Debian's corosync is not
-/// installed.
-#[must_use]
-pub fn measure(options: &FigureOptions) -> bool {
-    let page = options.page.as_ref().map(|page| (MarkedPart::new(page, TRIALS), machine()));
-    let mut table = HEADING.to_owned();
+pub(crate) fn run(options: &Resilience) -> bool {
     if !options.json {
         println!("{HEADING}");
     }
@@ -107,18 +105,12 @@ pub fn measure(options: &FigureOptions) -> bool {
             let theirs = options.with_corosync && nodes <= DEBIAN_NODES_MAX;
             for flavour in [Some(Flavour::Ours), theirs.then_some(Flavour::Debian)].into_iter().flatten() {
                 for row in part.try_rows(options, flavour, nodes) {
-                    let line = row.line();
                     if options.json {
                         println!("{}", row.json());
                     } else {
-                        println!("{line}");
+                        println!("{}", row.line());
                     }
-                    table += &format!("\n{line}");
                     within &= flavour == Flavour::Debian || row.is_within();
-                }
-                // After each measurement: all of them take hours, and the next one may be interrupted.
-                if let Some((place, machine)) = &page {
-                    place.replace(&format!("{machine}\n\n{table}\n"));
                 }
             }
         }
@@ -128,8 +120,8 @@ pub fn measure(options: &FigureOptions) -> bool {
 
 impl Part {
     /// Measures this part. If that fails, there is one row that says so, and the other parts can still be measured.
-    fn try_rows(self, options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
-        let load = Load::now();
+    fn try_rows(self, options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+        let load = CpuLoad::now();
         // The message of the panic goes to the standard error.
         catch_unwind(AssertUnwindSafe(|| self.rows(options, flavour, nodes))).unwrap_or_else(|_| {
             let measured = Measured::new(flavour, nodes, &load);
@@ -137,7 +129,7 @@ impl Part {
         })
     }
 
-    fn rows(self, options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+    fn rows(self, options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
         match self {
             Self::Links => [LinkFault::Down(1), LinkFault::Cut, LinkFault::Loses(30)]
                 .into_iter()
@@ -154,14 +146,14 @@ impl Part {
 }
 
 /// Repeats a trial as often as the options say, but not for longer.
-fn repeat(options: &FigureOptions, mut trial: impl FnMut(usize)) {
+fn repeat(options: &Resilience, mut trial: impl FnMut(usize)) {
     let start = Instant::now();
-    (0..options.trials).take_while(|_| start.elapsed() < options.limit).for_each(&mut trial);
+    (0..options.trials).take_while(|_| start.elapsed() < options.limit()).for_each(&mut trial);
 }
 
-fn links(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber, fault: LinkFault) -> [Row; 2] {
+fn links(options: &Resilience, flavour: Flavour, nodes: NodeNumber, fault: LinkFault) -> [Row; 2] {
     let mut trials = LinkTrials::new(flavour, nodes);
-    let (load, mut gaps, mut changes) = (Load::now(), Vec::new(), Vec::new());
+    let (load, mut gaps, mut changes) = (CpuLoad::now(), Vec::new(), Vec::new());
     repeat(options, |_| {
         trials.strike(fault);
         trials.work(FAULT);
@@ -176,8 +168,8 @@ fn links(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber, fault: Li
     };
     let measured = Measured::new(flavour, nodes, &load);
     [
-        measured.row(format!("no message while {fault}"), "ms", gaps, GAP_MAX),
-        measured.row(format!("changes while {fault}"), "", changes, 0.0),
+        measured.row(format!("delivery gap while {fault}"), "ms", gaps, GAP_MAX),
+        measured.row(format!("membership changes while {fault}"), "", changes, 0.0),
     ]
 }
 
@@ -187,8 +179,8 @@ fn count(flavour: Flavour, changes: &[Event]) -> f64 {
     changes.len() as f64
 }
 
-fn quiet(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
-    let (load, duration) = (Load::now(), options.limit * QUIET_LIMITS);
+fn quiet(options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
+    let (load, duration) = (CpuLoad::now(), options.limit() * QUIET_LIMITS);
     // Two clusters at the same time, because neither needs much of the CPUs.
     let endured = thread::scope(|scope| {
         let start = |nuisance| {
@@ -201,7 +193,7 @@ fn quiet(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Vec<Ro
     let (measured, minutes) = (Measured::new(flavour, nodes, &load), duration.as_secs_f64() / 60.0);
     let rows = ["10 % loss on all links", "pauses of 600 ms"].into_iter().zip(&endured);
     let rows = rows.map(|(nuisance, changes)| {
-        let what = format!("changes in {minutes} min with {nuisance}");
+        let what = format!("membership changes in {minutes} min with {nuisance}");
         measured.row(what, "", vec![count(flavour, changes)], 0.0)
     });
     rows.collect()
@@ -222,7 +214,7 @@ fn idle(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
         };
         (1..=nodes).map(look).collect()
     };
-    let (load, start, before) = (Load::now(), Instant::now(), look());
+    let (load, start, before) = (CpuLoad::now(), Instant::now(), look());
     thread::sleep(IDLE);
     let seconds = start.elapsed().as_secs_f64();
     let (measured, after) = (Measured::new(flavour, nodes, &load), look());
@@ -230,24 +222,24 @@ fn idle(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let run = pairs().map(|(after, before)| 100.0 * (after.0 - before.0) / seconds).collect();
     let sent = pairs().map(|(after, before)| (after.1 - before.1) / seconds).collect();
     vec![
-        measured.row("idle daemon, of a core", "%", run, IDLE_PERCENT_MAX),
+        measured.row("CPU usage of an idle daemon", "%", run, IDLE_PERCENT_MAX),
         measured.row("packets of an idle node", "/s", sent, IDLE_PACKETS_MAX),
     ]
 }
 
-fn kill(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Row {
+fn kill(options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Row {
     let mut trials = Trials::of(Spec { flavour, nodes, ..Spec::default() });
-    let (load, mut samples) = (Load::now(), Vec::new());
+    let (load, mut samples) = (CpuLoad::now(), Vec::new());
     repeat(options, |trial| {
         let victim = 1 + (trial % usize::from(nodes)) as NodeNumber;
         samples.push(trials.kill(victim).replaced.as_secs_f64() * 1e3);
     });
-    Measured::new(flavour, nodes, &load).row("ring without a killed daemon", "ms", samples, KILL_MAX)
+    Measured::new(flavour, nodes, &load).row("new membership after kill -9", "ms", samples, KILL_MAX)
 }
 
-fn cut(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Row {
+fn cut(options: &Resilience, flavour: Flavour, nodes: NodeNumber) -> Row {
     // A ring damps peers that it loses repeatedly, so each node is cut off once.
-    let (load, mut samples, mut trials) = (Load::now(), Vec::new(), None);
+    let (load, mut samples, mut trials) = (CpuLoad::now(), Vec::new(), None);
     repeat(options, |trial| {
         let victim = 1 + (trial % usize::from(nodes)) as NodeNumber;
         if victim == 1 {
@@ -257,17 +249,17 @@ fn cut(options: &FigureOptions, flavour: Flavour, nodes: NodeNumber) -> Row {
         let trials = trials.get_or_insert_with(|| Trials::of(Spec { flavour, nodes, ..Spec::default() }));
         samples.push(trials.cut(victim).replaced.as_secs_f64() * 1e3);
     });
-    Measured::new(flavour, nodes, &load).row("ring without a node that is cut off", "ms", samples, CUT_MAX)
+    Measured::new(flavour, nodes, &load).row("new membership after a node is cut off", "ms", samples, CUT_MAX)
 }
 
 fn rack(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     if nodes < RACKS {
         return Vec::new();
     }
-    let (load, spec) = (Load::now(), Spec { flavour, nodes, token_ms: None, ..Spec::default() });
+    let (load, spec) = (CpuLoad::now(), Spec { flavour, nodes, token_ms: None, ..Spec::default() });
     let started = Candidate::start("", spec.clone(), ETHERNET_MTU).start_to_ring();
     let start = Measured::new(flavour, nodes, &load);
-    let (load, mut trials) = (Load::now(), Trials::of(spec));
+    let (load, mut trials) = (CpuLoad::now(), Trials::of(spec));
     // Each node dies once, so the ring damps none of them.
     let deaths: Vec<Cut> = (0..RACKS)
         .map(|rack| {
@@ -280,9 +272,9 @@ fn rack(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let lost = deaths.iter().map(|death| ms(death.replaced)).collect();
     let back = deaths.iter().map(|death| ms(death.healed)).collect();
     vec![
-        start.row("ring of all nodes, after their start", "ms", vec![ms(started)], f64::INFINITY),
-        measured.row("ring without a killed quarter", "ms", lost, f64::INFINITY),
-        measured.row("ring with that quarter, after its start", "ms", back, f64::INFINITY),
+        start.row("cluster start", "ms", vec![ms(started)], f64::INFINITY),
+        measured.row("new membership after a quarter is killed", "ms", lost, f64::INFINITY),
+        measured.row("that quarter rejoins", "ms", back, f64::INFINITY),
     ]
 }
 
@@ -292,7 +284,7 @@ fn bytes(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let options = ClientOptions { size: Some(LARGE_BYTES), verify: false, ..ClientOptions::default() };
     let mut clients = cluster.clients(&options);
     let look = || -> Vec<u64> { (1..=nodes).map(|node| cluster.network().sent(node).bytes).collect() };
-    let (load, before) = (Load::now(), look());
+    let (load, before) = (CpuLoad::now(), look());
     clients.iter_mut().for_each(|client| client.command(&format!("expect {LARGE_MESSAGES}")));
     clients[0].command(&format!("send {LARGE_MESSAGES}"));
     let reports: Vec<_> = clients.iter_mut().map(|client| client.wait_reached(0)).collect();
@@ -304,15 +296,15 @@ fn bytes(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
     let end = reports.iter().map(|report| report.last_delivery_ns).max().unwrap_or_default();
     let seconds = (end - reports[0].first_send_ns) as f64 / 1e9;
     vec![
-        measured.row("bytes from the only sender, to the payload", "", sender, BYTES_MAX),
-        measured.row("bytes from each other node, to the payload", "", sent.collect(), f64::INFINITY),
+        measured.row("bytes sent per payload byte, sender", "", sender, BYTES_MAX),
+        measured.row("bytes sent per payload byte, other nodes", "", sent.collect(), f64::INFINITY),
         measured.row("payload", "MB/s", vec![payload / seconds / 1e6], f64::INFINITY),
     ]
 }
 
 impl Measured {
     /// `load`: that at the start of the measurement, which ends now.
-    fn new(flavour: Flavour, nodes: NodeNumber, load: &Load) -> Self {
+    fn new(flavour: Flavour, nodes: NodeNumber, load: &CpuLoad) -> Self {
         Self { flavour, nodes, busy_percent: load.busy_percent() }
     }
 
@@ -336,10 +328,10 @@ impl Row {
 
     fn json(&self) -> Value {
         let Self { what, unit, flavour, nodes, samples, bound, busy_percent } = self;
-        let [median, p99, most] = self.summary().map(|figures| figures.map(Some)).unwrap_or_default();
+        let [median, p99, max] = self.summary().map(|figures| figures.map(Some)).unwrap_or_default();
         let bound = bound.is_finite().then_some(bound);
         json!({ "figure": what, "unit": unit, "daemon": flavour.to_string(), "nodes": nodes, "trials": samples.len(),
-            "median": median, "p99": p99, "most": most, "bound": bound, "ok": self.is_within(),
+            "median": median, "p99": p99, "max": max, "bound": bound, "ok": self.is_within(),
             "busy_percent": busy_percent })
     }
 
@@ -347,65 +339,20 @@ impl Row {
     fn line(&self) -> String {
         let Self { what, unit, flavour, nodes, samples, bound, busy_percent } = self;
         let show = |value: f64| format!("{} {unit}", rounded(value)).trim_end().to_owned();
-        let [median, p99, most] = self.summary().map(|figures| figures.map(show)).unwrap_or_default();
+        let [median, p99, max] = self.summary().map(|figures| figures.map(show)).unwrap_or_default();
         let verdict = if self.is_within() { "" } else { ", OVER" };
         let bound = if bound.is_finite() { show(*bound) + verdict } else { String::new() };
         let trials = samples.len();
         format!(
-            "| {what} | {flavour} | {nodes} | {trials} | {median} | {p99} | {most} | {bound} | {busy_percent:.0} % |"
+            "| {what} | {flavour} | {nodes} | {trials} | {median} | {p99} | {max} | {bound} | {busy_percent:.0} % |"
         )
     }
 }
 
-/// Three digits at least.
-pub(crate) fn rounded(value: f64) -> String {
-    let digits = if value >= 100.0 {
-        0
-    } else if value >= 10.0 {
-        1
-    } else {
-        2
-    };
-    format!("{value:.digits$}")
-}
-
-impl fmt::Display for Flavour {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Ours => "ours",
-            Self::Debian => "Debian corosync",
-        })
-    }
-}
-
-/// The CPU time of the whole machine, in ticks.
-pub(crate) struct Load {
-    busy: f64,
-    all: f64,
-}
-
-impl Load {
-    pub(crate) fn now() -> Self {
-        let stat = fs::read_to_string("/proc/stat").expect("read the machine's times");
-        let line = stat.lines().next().expect("a line for all CPUs");
-        let ticks: Vec<f64> =
-            line.split_whitespace().skip(1).filter_map(|field| field.parse().ok()).collect();
-        // The fields are user, nice, system, idle, iowait, irq, softirq, steal; those after it are counted in user.
-        let all = ticks.iter().take(8).sum();
-        Self { busy: all - ticks.iter().skip(3).take(2).sum::<f64>(), all }
-    }
-
-    /// The share of CPU time that was used since then, in per cent.
-    pub(crate) fn busy_percent(&self) -> f64 {
-        let now = Self::now();
-        100.0 * (now.busy - self.busy) / (now.all - self.all).max(1.0)
-    }
-}
-
-const HEADING: &str = "| figure | daemon | nodes | trials | median | 99 % | most | bound | CPUs busy |\n\
+const HEADING: &str = "| figure | daemon | nodes | trials | median | p99 | max | bound | CPU load |\n\
                        |---|---|---:|---:|---:|---:|---:|---:|---:|";
 /// In larger clusters, one trial of Debian's corosync takes up to a minute.
-pub const DEBIAN_NODES_MAX: NodeNumber = 8;
+const DEBIAN_NODES_MAX: NodeNumber = 8;
 /// How long a fault of a link lasts.
 const FAULT: Duration = Duration::from_millis(1_500);
 /// The time from the first ring to the measurement of the idle daemons, and the time of the measurement. After packets that
@@ -441,9 +388,9 @@ mod tests {
         assert_eq!(
             rows.each_ref().map(Row::line),
             [
-                "| idle | ours | 3 | 3 | 3.00 ms | 200 ms | 200 ms | 250 ms | 6 % |",
-                "| idle | ours | 3 | 1 | 251 ms | 251 ms | 251 ms | 250 ms, OVER | 6 % |",
-                "| idle | ours | 3 | 0 |  |  |  |  | 6 % |",
+                "| idle | this daemon | 3 | 3 | 3.00 ms | 200 ms | 200 ms | 250 ms | 6 % |",
+                "| idle | this daemon | 3 | 1 | 251 ms | 251 ms | 251 ms | 250 ms, OVER | 6 % |",
+                "| idle | this daemon | 3 | 0 |  |  |  |  | 6 % |",
             ]
         );
         assert_eq!(rows.each_ref().map(Row::is_within), [true, false, false]);

@@ -1,32 +1,25 @@
-//! `ring-roundtrip`: measures how long a 64-byte agreed message takes to be delivered to its own sender, with the Rust
-//! client and with Debian's libcpg on the same daemons. The ring is first idle, then at half of its throughput: with short
-//! messages of other nodes, and with large ones of another program on the same node.
-//!
-//! The program prints Markdown for `docs/reference/performance.md`. The clients are measured alternately, so that their ratio is
-//! meaningful even if other programs disturb the figures themselves.
+//! `bench libraries`: compares the self-delivery latency of the Rust client library with that of Debian's libcpg, on the same
+//! daemons. The clients are measured alternately, so that other load on the machine affects them alike.
 
 use std::{
     path::Path,
-    process::ExitCode,
     time::{Duration, Instant},
 };
 
-use clap::{Parser, ValueEnum};
+use clap::{Args, ValueEnum};
 use corosync_client::{
     Error, Guarantee,
     cpg::{AsyncClient, Client, Event, GroupName},
 };
-use lab::{
-    Cluster, Spec,
-    bench::{HalfLoad, round_trips},
-    compile,
-    sandbox::{self, Place},
+use lab::{Cluster, Spec};
+
+use crate::{
+    half_load::HalfLoad,
+    latency::{cpg_roundtrip, round_trips},
 };
 
-/// Measures round trips with real daemons.
-#[derive(Clone, Debug, Parser)]
-#[command(name = "ring-roundtrip")]
-struct Arguments {
+#[derive(Args, Debug)]
+pub(crate) struct Libraries {
     /// Round trips in each turn.
     #[arg(long, default_value_t = 300)]
     count: u32,
@@ -36,9 +29,6 @@ struct Arguments {
     /// What else the ring carries.
     #[arg(long, value_delimiter = ',', value_enum, default_values_t = [Load::Idle, Load::Half, Load::Large])]
     loads: Vec<Load>,
-    /// Internal: run as this client and print its times.
-    #[arg(long, hide = true)]
-    client: Option<String>,
 }
 
 /// What the ring carries besides the messages that are measured.
@@ -48,44 +38,20 @@ enum Load {
     Idle,
     /// Messages of 1,024 bytes from the two other nodes, half as many as the ring can carry.
     Half,
-    /// Messages of 1 MiB from another program on the same node, half as many as the ring can carry.
+    /// Messages of 1 MiB from another client on the same node, half as many as the ring can carry.
     Large,
 }
 
 /// The clients that are compared.
 const CLIENTS: [&str; 3] = ["libcpg", "thread", "task"];
 
-fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    if let Some(kind) = &arguments.client {
-        return match be_client(kind, arguments.count) {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(error) => {
-                eprintln!("{kind}: {error}");
-                ExitCode::FAILURE
-            }
-        };
-    }
-    match sandbox::enter() {
-        Place::Inside => {
-            measure(&arguments);
-            ExitCode::SUCCESS
-        }
-        Place::Done(code) => code,
-        Place::Refused(reason) => {
-            eprintln!("{reason}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-fn measure(arguments: &Arguments) {
+pub(crate) fn run(arguments: &Libraries) {
     let cluster = Cluster::start(Spec::default());
-    let libcpg = compile("cpg_roundtrip", &["-lcpg"]);
-    println!("| load | client | median | 90 % | 99 % | to libcpg's median | from | to |");
+    let libcpg = cpg_roundtrip();
+    println!("| load | client | median | p90 | p99 | ratio to libcpg | lower quartile | upper quartile |");
     println!("|---|---|---:|---:|---:|---:|---:|---:|");
     for load in &arguments.loads {
-        let act = |name| take_turns(&cluster, &libcpg, arguments, name);
+        let act = |name| take_turns(&cluster, libcpg, arguments, name);
         let (name, mut half) = match load {
             Load::Idle => {
                 act("idle");
@@ -94,22 +60,22 @@ fn measure(arguments: &Arguments) {
             Load::Half => ("half", HalfLoad::of_others(&cluster)),
             Load::Large => ("large", HalfLoad::of_a_neighbour(&cluster)),
         };
-        eprintln!("{name}: half of the throughput is {:.0} messages a second", half.messages_per_s());
+        eprintln!("{name}: half of the throughput is {:.0} messages per second", half.messages_per_s());
         half.during(|| act(name));
     }
 }
 
 /// Prints a table of all clients. Each turn gives one ratio to libcpg's median, because the clients of a turn run
-/// directly after each other. The table contains the median and the quartiles of these ratios, since other programs
-/// disturb single turns.
-fn take_turns(cluster: &Cluster, libcpg: &Path, arguments: &Arguments, load: &str) {
+/// directly after each other. The table contains the median and the quartiles of these ratios, since other load
+/// disturbs single turns.
+fn take_turns(cluster: &Cluster, libcpg: &Path, arguments: &Libraries, load: &str) {
     let mut times: [Vec<u64>; 3] = Default::default();
     let mut ratios: [Vec<f64>; 3] = Default::default();
     for turn in 0..arguments.turns {
         let mut medians = [0; 3];
-        for place in 0..CLIENTS.len() {
+        for offset in 0..CLIENTS.len() {
             // A different client starts each turn.
-            let client = (turn + place) % CLIENTS.len();
+            let client = (turn + offset) % CLIENTS.len();
             let mut round = turn_of(CLIENTS[client], cluster, libcpg, arguments.count);
             round.sort_unstable();
             medians[client] = at(&round, 50);
@@ -122,7 +88,7 @@ fn take_turns(cluster: &Cluster, libcpg: &Path, arguments: &Arguments, load: &st
     for ((kind, times), ratios) in CLIENTS.into_iter().zip(&mut times).zip(&mut ratios) {
         times.sort_unstable();
         ratios.sort_unstable_by(f64::total_cmp);
-        let us = |percent| format!("{:.0} us", at(times, percent) as f64 / 1000.0);
+        let us = |percent| format!("{:.0} µs", at(times, percent) as f64 / 1000.0);
         let ratio = |percent| format!("{:.2}", at(ratios, percent));
         let (median, low, high) = (ratio(50), ratio(25), ratio(75));
         println!("| {load} | {kind} | {} | {} | {} | {median} | {low} | {high} |", us(50), us(90), us(99));
@@ -133,10 +99,10 @@ fn take_turns(cluster: &Cluster, libcpg: &Path, arguments: &Arguments, load: &st
 fn turn_of(kind: &str, cluster: &Cluster, libcpg: &Path, count: u32) -> Vec<u64> {
     let count = count.to_string();
     if kind == "libcpg" {
-        return round_trips(cluster, libcpg, ["roundtrip", &count]);
+        return round_trips(cluster, libcpg, ["self", &count]);
     }
     let own_path = std::env::current_exe().expect("own path");
-    round_trips(cluster, &own_path, ["--client", kind, "--count", &count])
+    round_trips(cluster, &own_path, ["library-client", kind, &count])
 }
 
 /// The value at this percentile.
@@ -145,7 +111,7 @@ fn at<T: Copy>(sorted: &[T], percent: usize) -> T {
 }
 
 /// Runs the measurement in a process on a node.
-fn be_client(kind: &str, count: u32) -> Result<(), Error> {
+pub(crate) fn run_client(kind: &str, count: u32) -> Result<(), Error> {
     let group = GroupName::new(b"roundtrip").expect("short");
     let times = match kind {
         "thread" => {

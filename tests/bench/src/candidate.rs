@@ -1,35 +1,24 @@
-//! Rings under measurement: what they carry, what that costs their daemons, and how long a message takes.
+//! A cluster under measurement: its throughput, and the CPU time and memory of its daemons.
 //!
-//! Several rings take turns ([`in_turn`]). Their ratios are then meaningful even if other programs disturb the figures
-//! themselves. `ring-bench`, `ring-roundtrip` and the comparison with an older build (`tests/run performance`) use this
-//! module.
-
-pub mod chart;
-mod half_load;
-mod latency;
-pub mod page;
+//! Several clusters are measured alternately ([`in_turn`]), so that other load on the machine affects them alike.
 
 use std::{
-    ffi::OsStr,
     fs,
     path::Path,
+    process::Command,
     thread,
     time::{Duration, Instant},
 };
 
-use rustix::process::Signal;
-
-pub use half_load::HalfLoad;
-pub use latency::Latency;
-
-use crate::{
+use lab::{
     Client, ClientOptions, Cluster, Flavour, HANG, NodeNumber, Process, Report, Spec, eventually, now_ns,
-    process::quiet, sandbox,
+    sandbox,
 };
+use rustix::process::Signal;
 
 /// One ring under measurement.
 #[derive(Debug)]
-pub struct Candidate {
+pub(crate) struct Candidate {
     name: &'static str,
     cluster: Cluster,
     start_to_ring: Duration,
@@ -37,38 +26,38 @@ pub struct Candidate {
 
 /// The resources that a daemon uses without traffic.
 #[derive(Clone, Copy, Debug)]
-pub struct Idle {
-    /// CPU time, of a core.
-    pub cpu_percent: f64,
-    /// Resident memory.
-    pub resident_mib: f64,
+pub(crate) struct Idle {
+    /// CPU usage, in percent of one core.
+    pub(crate) cpu_percent: f64,
+    /// Resident memory, including helper processes.
+    pub(crate) resident_mib: f64,
 }
 
 /// The throughput of a ring.
 #[derive(Clone, Copy, Debug)]
-pub struct Rate {
+pub(crate) struct Rate {
     /// Messages that each node delivers.
-    pub messages_per_s: f64,
+    pub(crate) messages_per_s: f64,
     /// Bytes of these messages.
-    pub bytes_per_s: f64,
-    /// CPU time of all daemons for each message, in microseconds.
-    pub cpu_us: f64,
+    pub(crate) bytes_per_s: f64,
+    /// CPU time of all daemons per message, in microseconds.
+    pub(crate) cpu_us: f64,
 }
 
-/// What the daemons of a ring need while one node sends now and then.
+/// The cost of messages that one node sends at a fixed rate.
 #[derive(Clone, Copy, Debug)]
-pub struct Cost {
-    /// CPU time of all daemons, of a core.
-    pub cpu_percent: f64,
-    /// CPU time of all daemons for each message, in microseconds.
-    pub cpu_us: f64,
-    /// Datagrams of all nodes for each message.
-    pub datagrams: f64,
+pub(crate) struct Cost {
+    /// CPU usage of all daemons, in percent of one core.
+    pub(crate) cpu_percent: f64,
+    /// CPU time of all daemons per message, in microseconds.
+    pub(crate) cpu_us: f64,
+    /// Datagrams of all nodes per message.
+    pub(crate) datagrams: f64,
 }
 
 /// Counters of all daemons of a ring, added up.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Frames {
+pub(crate) struct Frames {
     tokens: u64,
     sent: u64,
     resent: u64,
@@ -80,8 +69,7 @@ impl Candidate {
     ///
     /// # Panics
     /// If Debian's corosync is wanted and not installed.
-    #[must_use]
-    pub fn start(name: &'static str, spec: Spec, mtu: u32) -> Self {
+    pub(crate) fn start(name: &'static str, spec: Spec, mtu: u32) -> Self {
         let is_there = spec.flavour == Flavour::Ours || Path::new("/usr/sbin/corosync").exists();
         assert!(is_there, "Debian's package corosync is not installed");
         let mut cluster = Cluster::new(spec);
@@ -97,31 +85,30 @@ impl Candidate {
     }
 
     /// Its name in tables.
-    #[must_use]
-    pub fn name(&self) -> &'static str {
+    pub(crate) fn name(&self) -> &'static str {
         self.name
     }
 
     /// The time from the start of the first daemon until each node's client has received the ring of all nodes.
-    #[must_use]
-    pub fn start_to_ring(&self) -> Duration {
+    pub(crate) fn start_to_ring(&self) -> Duration {
         self.start_to_ring
     }
 
     /// What each daemon uses without traffic.
-    pub fn idle(&mut self, duration: Duration) -> Vec<Idle> {
+    pub(crate) fn idle(&mut self, duration: Duration) -> Vec<Idle> {
         let numbers = 1..=self.cluster.spec().nodes;
         let before: Vec<_> =
-            numbers.clone().map(|number| self.cluster.node_mut(number).daemon().cpu_time()).collect();
+            numbers.clone().map(|number| self.cluster.node_mut(number).daemon().run_time()).collect();
         let start = Instant::now();
         thread::sleep(duration);
         let wall = start.elapsed().as_secs_f64();
         let idle = numbers.zip(before).map(|(number, before)| {
             let daemon = self.cluster.node_mut(number).daemon();
-            let cpu = (daemon.cpu_time() - before).as_secs_f64();
+            let cpu = daemon.run_time().saturating_sub(before).as_secs_f64();
             Idle {
                 cpu_percent: 100.0 * cpu / wall,
-                resident_mib: daemon.resident() as f64 / f64::from(1 << 20),
+                resident_mib: (daemon.resident() + resident_of_children(daemon.pid())) as f64
+                    / f64::from(1 << 20),
             }
         });
         idle.collect()
@@ -129,7 +116,7 @@ impl Candidate {
 
     /// Nodes 1 to `senders` send `count` messages each, as fast as they can. The rate counts what each node delivers,
     /// including its own messages.
-    pub fn rate(&mut self, size: usize, count: u64, senders: NodeNumber) -> Rate {
+    pub(crate) fn rate(&mut self, size: usize, count: u64, senders: NodeNumber) -> Rate {
         let options = ClientOptions { size: Some(size), verify: false, ..ClientOptions::default() };
         let mut clients = self.cluster.clients(&options);
         let total = count * u64::from(senders);
@@ -154,8 +141,8 @@ impl Candidate {
         }
     }
 
-    /// Node 1 sends this number of messages of 64 bytes a second, one by one.
-    pub fn cost(&mut self, per_second: u32, duration: Duration) -> Cost {
+    /// Node 1 sends this number of 64-byte messages per second.
+    pub(crate) fn cost(&mut self, per_second: u32, duration: Duration) -> Cost {
         let options = ClientOptions { size: Some(64), verify: false, ..ClientOptions::default() };
         let mut clients = self.cluster.clients(&options);
         let (cpu_before, sent_before, start) = (self.run_time(), self.datagrams(), Instant::now());
@@ -176,25 +163,18 @@ impl Candidate {
         }
     }
 
-    /// Runs a program on node 1 that prints round trips; see [`round_trips`].
-    pub fn round_trips(&self, program: &Path, count: u32) -> Vec<u64> {
-        round_trips(&self.cluster, program, ["roundtrip", &count.to_string()])
-    }
-
-    /// Two nodes of this ring, ready to send half of what the ring can carry.
-    #[must_use]
-    pub fn half_load(&self) -> HalfLoad {
-        HalfLoad::of_others(&self.cluster)
+    pub(crate) fn cluster(&self) -> &Cluster {
+        &self.cluster
     }
 
     /// The counters of the daemons so far.
-    pub fn frames(&mut self) -> Frames {
+    pub(crate) fn frames(&mut self) -> Frames {
         let mut frames = Frames::default();
         for number in 1..=self.cluster.spec().nodes {
-            let map = self.stats(number);
-            frames.tokens += figure(&map, TOKENS);
-            frames.sent += figure(&map, "stats.srp.mcast_tx");
-            frames.resent += figure(&map, "stats.srp.mcast_retx");
+            let stats = self.stats(number);
+            frames.tokens += figure(&stats, TOKENS);
+            frames.sent += figure(&stats, "stats.srp.mcast_tx");
+            frames.resent += figure(&stats, "stats.srp.mcast_retx");
             frames.cpu += self.cluster.node_mut(number).daemon().cpu_time();
         }
         frames
@@ -206,13 +186,18 @@ impl Candidate {
     ///
     /// # Panics
     /// If strace is not installed.
-    pub fn calls(&mut self, size: usize, senders: NodeNumber, duration: Duration) -> Vec<(String, f64)> {
+    pub(crate) fn calls(
+        &mut self,
+        size: usize,
+        senders: NodeNumber,
+        duration: Duration,
+    ) -> Vec<(String, f64)> {
         let (last, count) = (self.cluster.spec().nodes, self.count(size, senders, duration));
         let loop_thread = self.cluster.node_mut(last).daemon().pid().to_string();
         let directory = self.cluster.node(last).directory();
         let (summary, log) = (directory.join("calls"), directory.join("strace.log"));
         let before = figure(&self.stats(last), TOKENS);
-        let mut command = quiet("strace");
+        let mut command = Command::new("strace");
         command.args(["-c", "-U", "calls,name", "-p", &loop_thread, "-o"]).arg(&summary);
         let mut strace = Process::start(&mut command, &log);
         eventually(HANG, || strace.log().contains("attached").then_some(()))
@@ -221,7 +206,7 @@ impl Candidate {
         strace.signal(Signal::INT);
         strace.wait(HANG).expect("strace ends");
         let visits = figure(&self.stats(last), TOKENS) - before;
-        calls_a_visit(&fs::read_to_string(&summary).expect("strace writes a summary"), visits)
+        calls_per_visit(&fs::read_to_string(&summary).expect("strace writes a summary"), visits)
     }
 
     /// The statistics of a node.
@@ -232,7 +217,7 @@ impl Candidate {
 
     /// The number of messages that each sender must send for a measurement of this duration.
     fn count(&mut self, size: usize, senders: NodeNumber, duration: Duration) -> u64 {
-        // The first trial can be over after some milliseconds, in which all memory is new. Then it finds half of the rate.
+        // The first probe may last only milliseconds and is slowed by page faults, so a second one corrects it.
         let first = (PROBE_BYTES / size as u64).clamp(20, 10_000);
         [duration / 4, duration].into_iter().fold(first, |count, duration| {
             let each_per_s = self.rate(size, count, senders).messages_per_s / f64::from(senders);
@@ -255,27 +240,37 @@ impl Candidate {
 
 impl Frames {
     /// Formats the difference to an earlier count.
-    #[must_use]
-    pub fn since(self, before: Self) -> String {
+    pub(crate) fn since(self, before: Self) -> String {
         let Self { tokens, sent, resent, cpu } = before;
         let (tokens, sent, resent) = (self.tokens - tokens, self.sent - sent, self.resent - resent);
         let share = |part: u64, whole: u64| part as f64 / whole.max(1) as f64;
         let (visit, again) = (share(sent, tokens), share(resent * 1000, sent));
         let cpu = (self.cpu - cpu).as_secs_f64() * 1e6 / sent.max(1) as f64;
         format!(
-            "{sent} frames, {visit:.1} a visit, {again:.2} of 1000 retransmitted, {cpu:.2} us of CPU a frame"
+            "{sent} frames, {visit:.1} per token visit, {again:.2} of 1000 retransmitted, {cpu:.2} µs of CPU per frame"
         )
     }
 }
 
+/// The resident memory of a daemon's helper processes, in bytes.
+fn resident_of_children(parent: u32) -> u64 {
+    let number = |status: &str, name: &str| -> Option<u64> {
+        status.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()
+    };
+    let processes = fs::read_dir("/proc").expect("list processes").flatten();
+    let statuses = processes.filter_map(|process| fs::read_to_string(process.path().join("status")).ok());
+    let children = statuses.filter(|status| number(status, "PPid:") == Some(parent.into()));
+    children.filter_map(|status| number(&status, "VmRSS:")).sum::<u64>() * 1024
+}
+
 /// A number in the statistics of a node.
-fn figure(map: &str, key: &str) -> u64 {
-    let line = map.lines().find(|line| line.starts_with(key)).expect("a key of the map");
+fn figure(stats: &str, key: &str) -> u64 {
+    let line = stats.lines().find(|line| line.starts_with(key)).expect("a cmap key");
     line.rsplit(' ').next().and_then(|value| value.parse().ok()).expect("a number")
 }
 
 /// The calls in a summary of strace with the columns `calls,name`, divided by the number of visits.
-fn calls_a_visit(summary: &str, visits: u64) -> Vec<(String, f64)> {
+fn calls_per_visit(summary: &str, visits: u64) -> Vec<(String, f64)> {
     let mut calls = Vec::new();
     for line in summary.lines() {
         let mut columns = line.split_whitespace();
@@ -292,16 +287,16 @@ fn calls_a_visit(summary: &str, visits: u64) -> Vec<(String, f64)> {
 
 /// Measures each candidate once in each round, directly after each other. `measure` also gets the candidate's index.
 /// Returns the results of each candidate.
-pub fn in_turn<T>(
+pub(crate) fn in_turn<T>(
     candidates: &mut [Candidate],
     rounds: usize,
     mut measure: impl FnMut(usize, &mut Candidate) -> T,
 ) -> Vec<Vec<T>> {
     let mut results: Vec<Vec<T>> = candidates.iter().map(|_| Vec::new()).collect();
     for round in 0..rounds {
-        for place in 0..candidates.len() {
-            // A different candidate begins each round.
-            let index = (round + place) % candidates.len();
+        for offset in 0..candidates.len() {
+            // A different candidate starts each round.
+            let index = (round + offset) % candidates.len();
             results[index].push(measure(index, &mut candidates[index]));
         }
     }
@@ -309,7 +304,7 @@ pub fn in_turn<T>(
 }
 
 /// Measures the throughput of each candidate `rounds` times for about `duration`, with messages of `size` bytes.
-pub fn streams(
+pub(crate) fn streams(
     candidates: &mut [Candidate],
     size: usize,
     senders: NodeNumber,
@@ -322,31 +317,15 @@ pub fn streams(
 }
 
 /// The result whose figure is the median. There must be at least one.
-pub fn median_by<T>(mut results: Vec<T>, figure: impl Fn(&T) -> f64) -> T {
+pub(crate) fn median_by<T>(mut results: Vec<T>, figure: impl Fn(&T) -> f64) -> T {
     results.sort_by(|one, other| figure(one).total_cmp(&figure(other)));
     let middle = results.len() / 2;
     results.swap_remove(middle)
 }
 
 /// The median of the ratios of two candidates, each of figures from the same round.
-#[must_use]
-pub fn median_ratio(ones: &[f64], others: &[f64]) -> f64 {
+pub(crate) fn median_ratio(ones: &[f64], others: &[f64]) -> f64 {
     median_by(ones.iter().zip(others).map(|(one, other)| one / other).collect(), |ratio| *ratio)
-}
-
-/// Runs a program on node 1 that measures round trips and prints one time a line, in nanoseconds.
-///
-/// # Panics
-/// If the program fails.
-pub fn round_trips<A: AsRef<OsStr>>(
-    cluster: &Cluster,
-    program: &Path,
-    arguments: impl IntoIterator<Item = A>,
-) -> Vec<u64> {
-    let output = cluster.run_on(1, program, arguments);
-    assert!(output.status.success(), "{program:?}: {}", String::from_utf8_lossy(&output.stderr));
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    text.lines().map(|line| line.parse().expect("nanoseconds")).collect()
 }
 
 /// The time at which the last node had all nodes in its ring.
@@ -360,7 +339,7 @@ fn watch_ring(cluster: &Cluster) -> u64 {
 /// The number of tokens that a node has received.
 const TOKENS: &str = "stats.srp.orf_token_rx";
 /// The MTU of Ethernet, in bytes.
-pub const ETHERNET_MTU: u32 = 1500;
+pub(crate) const ETHERNET_MTU: u32 = 1500;
 /// The amount of data in the first, short measurement of a size.
 const PROBE_BYTES: u64 = 4_000_000;
 
@@ -383,6 +362,6 @@ mod tests {
     fn the_summary_of_strace_has_a_line_for_each_call_and_one_for_all() {
         let summary = "    calls syscall\n--------- ----------------\n      200 recvmmsg\n      300 ppoll\n\
                        --------- ----------------\n      500 total\n";
-        assert_eq!(calls_a_visit(summary, 100), [("ppoll".to_owned(), 3.0), ("recvmmsg".to_owned(), 2.0)]);
+        assert_eq!(calls_per_visit(summary, 100), [("ppoll".to_owned(), 3.0), ("recvmmsg".to_owned(), 2.0)]);
     }
 }

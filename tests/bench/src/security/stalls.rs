@@ -1,5 +1,4 @@
-//! Programs of another user try to keep the daemon's loop busy. Meanwhile a program of root asks again and again: no answer can
-//! come while the loop does something else.
+//! Clients of another user try to overload the daemon's main loop. Meanwhile a client of root measures its response time.
 
 use std::{
     os::{
@@ -15,29 +14,30 @@ use std::{
 use bytes::Bytes;
 use corosync_client::{Error, Guarantee, cfg, cmap, cpg, evs};
 
-use super::Table;
-use crate::{ATTEMPTS, Cluster, Flavour, HANG, Spec, become_user, sandbox::run};
+use lab::{ATTEMPTS, Cluster, Flavour, HANG, Spec, become_user, sandbox::run};
 
-/// What the programs of a user do at the same time.
+use super::Table;
+
+/// What the clients of a user do at the same time.
 struct Attack {
     /// What the user does, for the table.
     does: &'static str,
     /// The right of the user. `None`: it may not connect.
     right: Option<&'static str>,
-    programs: usize,
-    /// What one program does until the end, or until its connection ends. Then it begins again. With its number.
+    clients: usize,
+    /// What one client does until the end, or until its connection ends. Then it begins again. With its number.
     act: fn(usize, &AtomicBool) -> Result<(), Error>,
 }
 
 const ATTACKS: [Attack; 8] = [
-    Attack { does: "connects and hangs up", right: None, programs: 4, act: hang_up },
-    Attack { does: "opens the map and closes it", right: Some("read"), programs: 8, act: open_and_close },
-    Attack { does: "reads all statistics", right: Some("read"), programs: 30, act: read_statistics },
-    Attack { does: "joins and leaves groups", right: Some("use"), programs: 30, act: join_and_leave },
-    Attack { does: "sends 1 MB to 40 programs", right: Some("use"), programs: 41, act: send_to_many },
-    Attack { does: "leaves floods unread", right: Some("use"), programs: 41, act: leave_unread },
-    Attack { does: "sets what 40 programs track", right: Some("manage"), programs: 41, act: change_for_many },
-    Attack { does: "reloads", right: Some("manage"), programs: 4, act: reload },
+    Attack { does: "connects and hangs up", right: None, clients: 4, act: hang_up },
+    Attack { does: "opens and closes cmap", right: Some("read"), clients: 8, act: open_and_close },
+    Attack { does: "reads all statistics", right: Some("read"), clients: 30, act: read_statistics },
+    Attack { does: "joins and leaves groups", right: Some("use"), clients: 30, act: join_and_leave },
+    Attack { does: "sends 1 MB to 40 clients", right: Some("use"), clients: 41, act: send_to_many },
+    Attack { does: "leaves floods unread", right: Some("use"), clients: 41, act: leave_unread },
+    Attack { does: "sets what 40 clients track", right: Some("manage"), clients: 41, act: change_for_many },
+    Attack { does: "reloads", right: Some("manage"), clients: 4, act: reload },
 ];
 
 pub(super) fn measure(seconds: usize, table: &mut Table) {
@@ -57,12 +57,12 @@ pub(super) fn measure(seconds: usize, table: &mut Table) {
         }
         table.add(figure, longest.as_secs_f64() * 1e3, "ms", STALL_MAX.as_secs_f64() * 1e3);
     };
-    add("longest wait of a program of root for an answer", None, USER_FIRST);
+    add("longest response time for root", None, USER_FIRST);
     for (attack, user) in ATTACKS.iter().zip(USER_FIRST..) {
         let right = attack.right.map_or("has no right".to_owned(), |right| format!("may `{right}`"));
         add(&format!("the same while a user who {right} {}", attack.does), Some(attack), user);
     }
-    table.add("changes of the membership meanwhile", (rings(&cluster) - before) as f64, "", 0.0);
+    table.add("membership changes meanwhile", (rings(&cluster) - before) as f64, "", 0.0);
 }
 
 /// The number of rings that node 1 has installed.
@@ -78,7 +78,7 @@ fn rings(cluster: &Cluster) -> u64 {
     }
 }
 
-/// The longest time that node 1 takes to answer a program of root during an attack.
+/// The longest time that node 1 takes to answer a client of root during an attack.
 fn longest_answer(cluster: &Cluster, attack: Option<&Attack>, user: u32, time: Duration) -> Duration {
     let longest = cluster.network().node(1).enter(|| {
         let map = cmap::Client::connect_within(None, HANG)?;
@@ -87,10 +87,10 @@ fn longest_answer(cluster: &Cluster, attack: Option<&Attack>, user: u32, time: D
         }
         let is_over = AtomicBool::new(false);
         thread::scope(|scope| {
-            let programs = attack
+            let clients = attack
                 .into_iter()
-                .flat_map(|attack| (0..attack.programs).map(move |number| (number, attack.act)));
-            for (number, act) in programs {
+                .flat_map(|attack| (0..attack.clients).map(move |number| (number, attack.act)));
+            for (number, act) in clients {
                 let is_over = &is_over;
                 scope.spawn(move || {
                     become_user(user);
@@ -101,7 +101,7 @@ fn longest_answer(cluster: &Cluster, attack: Option<&Attack>, user: u32, time: D
                     }
                 });
             }
-            go_first();
+            use_real_time_priority();
             let longest = ask(&map, time);
             is_over.store(true, Ordering::Relaxed);
             longest
@@ -123,7 +123,7 @@ fn ask(map: &cmap::Client, time: Duration) -> Result<Duration, Error> {
 
 /// Lets this thread run before those of ordinary priority, as the daemon's loop does. Without root, the attackers' need for the
 /// CPU counts, too.
-fn go_first() {
+fn use_real_time_priority() {
     let parameters = libc::sched_param { sched_priority: 1 };
     // SAFETY: the call reads only `parameters`, which lives until it returns.
     unsafe { libc::sched_setscheduler(0, libc::SCHED_RR, &raw const parameters) };
@@ -182,7 +182,7 @@ fn leave_unread(number: usize, is_over: &AtomicBool) -> Result<(), Error> {
     }
     let client = evs::Client::connect(None)?;
     client.join(&[GROUP])?;
-    // Until all programs together have left as much as they may. Then they end at the same time.
+    // Until all clients together have left as much as they may. Then they end at the same time.
     let begin = Instant::now();
     while !is_over.load(Ordering::Relaxed) && begin.elapsed() < UNREAD {
         thread::sleep(PAUSE);
@@ -235,7 +235,7 @@ const TRACKINGS: u64 = 8;
 const PAUSE: Duration = Duration::from_millis(1);
 const WAIT: Duration = Duration::from_millis(100);
 const BUSY_MAX: Duration = Duration::from_secs(1);
-/// For how long programs do not read.
+/// For how long clients do not read.
 const UNREAD: Duration = Duration::from_secs(3);
-/// The longest time in which the loop may answer nobody.
+/// The longest time in which the loop may be unresponsive.
 const STALL_MAX: Duration = Duration::from_millis(50);

@@ -1,6 +1,6 @@
-//! The memory of a node is set back while it sends, as restoring a snapshot does with that of a virtual machine.
+//! The memory of a sending node is rolled back, as when a virtual machine is restored from a snapshot.
 //!
-//! Packet numbers then come again. If a nonce came again, too, anybody who records the packets could read some of them.
+//! Packet numbers then repeat. If a nonce repeated too, an eavesdropper could decrypt some packets.
 
 use std::{
     collections::BTreeMap,
@@ -14,8 +14,9 @@ use protocol::{
     seal::{Header, Salt},
 };
 
+use lab::{Client, ClientOptions, Cluster, Datagram, Flavour, Network, Program, Sniffer, Spec, sandbox};
+
 use super::Table;
-use crate::{Client, ClientOptions, Cluster, Datagram, Flavour, Network, Program, Sniffer, Spec, sandbox};
 
 /// A packet, and the salt of its nonce.
 type Sealed = (Salt, Vec<u8>);
@@ -24,7 +25,7 @@ type Sealed = (Salt, Vec<u8>);
 #[derive(Debug, Default)]
 struct Packets {
     by_number: BTreeMap<(BootId, u64), Vec<Sealed>>,
-    /// Different packets with a number that was used before.
+    /// Different reused packet numbers.
     numbers: usize,
     /// Those of them whose salt was the same, too.
     nonces: usize,
@@ -47,7 +48,7 @@ impl Packets {
 pub(super) fn measure(set_backs: usize, table: &mut Table) {
     let mut cluster = Cluster::start(Spec { flavour: Flavour::Ours, ..Spec::default() });
     cluster.network().split_batches();
-    // Node 1 has no programs: their memory would have to be set back, too.
+    // Node 1 has no clients: their memory would have to be set back, too.
     let options = ClientOptions { size: Some(200), ..ClientOptions::default() };
     let mut clients = [2, 3].map(|number| cluster.client(number, &options));
     clients.iter_mut().for_each(|client| client.wait_members(0, &[2, 3]));
@@ -60,9 +61,9 @@ pub(super) fn measure(set_backs: usize, table: &mut Table) {
         }
     }
     assert_eq!(done, set_backs, "the memory of a node cannot be set back often enough");
-    table.add("times that a node's memory was set back", done as f64, "", f64::INFINITY);
-    table.add("packets with a number that was used before", numbers as f64, "", f64::INFINITY);
-    table.add("nonces that were used twice", nonces as f64, "", 0.0);
+    table.add("snapshots restored", done as f64, "", f64::INFINITY);
+    table.add("reused packet numbers", numbers as f64, "", f64::INFINITY);
+    table.add("reused nonces", nonces as f64, "", 0.0);
 }
 
 /// Sets the memory of node 1 back, and starts the node again. Returns what it has sent since the snapshot.
@@ -84,7 +85,7 @@ fn set_back(cluster: &mut Cluster, clients: &mut [Client]) -> Packets {
     snapshot.say("keep");
     snapshot.wait_line("kept");
     work(&mut packets);
-    // A node that hears its peers notices that it was set back, and ends at once.
+    // A node that hears its peers notices that it was set back, and exits at once.
     cluster.network().cut_one_way(&[2, 3], &[1]);
     snapshot.say("return");
     let answer = snapshot.wait("an answer", |line| Some(line.to_owned()));

@@ -1,4 +1,4 @@
-//! The cluster key changes again and again while programs send, and at every tenth change a node is killed.
+//! The cluster key is rotated repeatedly while clients send. During every tenth rotation a node is killed.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -9,17 +9,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::Table;
-use crate::{
+use lab::{
     Client, ClientOptions, Cluster, Event, Flavour, HANG, NodeNumber, Report, Spec, eventually,
     sandbox::program, settle,
 };
 
-/// Three nodes, each with a program that sends and checks what it receives.
+use super::Table;
+
+/// Three nodes, each with a client that sends and checks what it receives.
 struct Rotations {
     cluster: Cluster,
     clients: Vec<Client>,
-    /// The events of each program whose rings are counted.
+    /// The events of each client whose rings are counted.
     marks: Vec<usize>,
     /// All keys that were replaced.
     former: Vec<Vec<u8>>,
@@ -45,7 +46,7 @@ impl Rotations {
         self.marks = self.clients.iter_mut().map(Client::mark).collect();
     }
 
-    /// Notes the present key, and lets all programs send.
+    /// Notes the present key, and lets all clients send.
     fn begin(&mut self) {
         self.former.push(self.key(1));
         self.clients.iter_mut().for_each(|client| client.command("send 1000"));
@@ -75,9 +76,9 @@ impl Rotations {
         // This sleep is the trial itself. It does not wait for an event.
         thread::sleep(moment);
         self.cluster.node_mut(victim).kill();
-        let place = usize::from(victim) - 1;
-        drop(self.clients.remove(place));
-        self.marks.remove(place);
+        let index = usize::from(victim) - 1;
+        drop(self.clients.remove(index));
+        self.marks.remove(index);
         let others: Vec<u32> = ALL.into_iter().filter(|node| *node != victim).map(u32::from).collect();
         self.wait_ring(&others);
         let has_changed = change.wait().expect("wait for a tool").success();
@@ -98,14 +99,14 @@ impl Rotations {
         }
     }
 
-    /// Waits until all programs were told of a ring with these nodes.
+    /// Waits until all clients were told of a ring with these nodes.
     fn wait_ring(&mut self, nodes: &[u32]) {
         for (client, mark) in self.clients.iter_mut().zip(&self.marks) {
             client.wait_ring(*mark, nodes);
         }
     }
 
-    /// Counts the rings that programs were told of since the last call, except those that are expected.
+    /// Counts the rings that clients were told of since the last call, except those that are expected.
     fn count_rings(&mut self, expected: usize) {
         let rings = self.clients.iter_mut().zip(&mut self.marks).map(|(client, mark)| {
             let begin = std::mem::replace(mark, client.mark());
@@ -115,7 +116,7 @@ impl Rotations {
         self.changes += rings.max().unwrap_or_default().saturating_sub(expected);
     }
 
-    /// Waits until all messages of all programs are delivered, and counts those that are missing.
+    /// Waits until all messages of all clients are delivered, and counts those that are missing.
     fn count_lost(&mut self) {
         let reports = settle(&mut self.clients);
         let sent: u64 = reports.iter().map(|report| report.sent).sum();
@@ -136,7 +137,7 @@ impl Rotations {
         assert!(eventually(HANG, is_new).is_some(), "the nodes have different keys, or the former one");
     }
 
-    /// The keys with which the members seal, as node 1 knows them.
+    /// The keys with which the members encrypt, as node 1 knows them.
     fn keys_in_use(&self) -> BTreeSet<String> {
         let output = self.cluster.run_on(1, program("corosyncctl"), ["key", "status", "--json"]);
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).expect("the status of keys");
@@ -147,8 +148,8 @@ impl Rotations {
     /// The number of former keys that are still in the memory of a daemon.
     fn remembered(&mut self) -> usize {
         let pids = ALL.map(|number| self.cluster.node_mut(number).daemon().pid());
-        let places: BTreeSet<usize> = pids.iter().flat_map(|pid| find(*pid, &self.former)).collect();
-        places.len()
+        let indexes: BTreeSet<usize> = pids.iter().flat_map(|pid| find(*pid, &self.former)).collect();
+        indexes.len()
     }
 }
 
@@ -168,8 +169,8 @@ pub(super) fn measure(rotations: usize, table: &mut Table) {
         trial.rotate_and_kill(by, victim, moment);
     }
     trial.count_lost();
-    let of = format!("{rotations} changes of the key, {kills} with a killed node");
-    table.add(&format!("{of}: other changes of the membership"), trial.changes as f64, "", 0.0);
+    let of = format!("{rotations} key rotations, {kills} with a killed node");
+    table.add(&format!("{of}: other membership changes"), trial.changes as f64, "", 0.0);
     table.add(&format!("{of}: lost messages"), trial.lost as f64, "", 0.0);
     table.add(&format!("{of}: keys in use at the end"), trial.keys_in_use().len() as f64, "", 1.0);
     let mut left = 0;
@@ -177,20 +178,20 @@ pub(super) fn measure(rotations: usize, table: &mut Table) {
         left = trial.remembered();
         (left == 0).then_some(())
     });
-    table.add("former keys in the memory of the daemons", left as f64, "", 0.0);
+    table.add("old keys left in the daemons' memory", left as f64, "", 0.0);
 }
 
 fn assert_alike(reports: &[Report]) {
     let is_alike = reports.iter().all(|report| report.hash == reports[0].hash);
-    assert!(is_alike, "programs have received different messages: {reports:#?}");
+    assert!(is_alike, "clients have received different messages: {reports:#?}");
 }
 
-/// Finds copies of these keys in the memory of a process. Returns the places of those keys in the list.
+/// Finds copies of these keys in the memory of a process. Returns the indexes of those keys in the list.
 fn find(pid: u32, keys: &[Vec<u8>]) -> BTreeSet<usize> {
     // A copy can begin at any address. But one of its first eight words is at a multiple of eight.
     let mut words = HashMap::new();
-    for (place, key) in keys.iter().enumerate() {
-        words.extend(key.windows(WORD).take(WORD).map(|word| (word, place)));
+    for (index, key) in keys.iter().enumerate() {
+        words.extend(key.windows(WORD).take(WORD).map(|word| (word, index)));
     }
     let mappings = fs::read_to_string(format!("/proc/{pid}/maps")).expect("read a child's mappings");
     let memory = File::open(format!("/proc/{pid}/mem")).expect("open a child's memory");
@@ -207,8 +208,8 @@ fn find(pid: u32, keys: &[Vec<u8>]) -> BTreeSet<usize> {
 
 /// Start and end of a mapping, if the process can write there.
 fn writable(mapping: &str) -> Option<(u64, u64)> {
-    let (place, rest) = mapping.split_once(' ')?;
-    let (start, end) = place.split_once('-')?;
+    let (range, rest) = mapping.split_once(' ')?;
+    let (start, end) = range.split_once('-')?;
     let address = |text| u64::from_str_radix(text, 16).ok();
     rest.starts_with("rw").then_some((address(start)?, address(end)?))
 }

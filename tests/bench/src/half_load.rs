@@ -1,4 +1,4 @@
-//! Other programs' messages: half of what a ring can carry.
+//! Background load: half of a cluster's maximum throughput.
 
 use std::{
     sync::mpsc::{RecvTimeoutError, channel},
@@ -6,29 +6,27 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{Client, ClientOptions, Cluster, NodeNumber};
+use lab::{Client, ClientOptions, Cluster, NodeNumber};
 
-/// Programs that together send messages at half of the ring's throughput.
+/// Clients that together send messages at half of the ring's throughput.
 #[derive(Debug)]
-pub struct HalfLoad {
+pub(crate) struct HalfLoad {
     senders: Vec<Client>,
     messages_per_s: f64,
 }
 
 impl HalfLoad {
     /// Short messages, of 1,024 bytes, from nodes 2 and 3.
-    #[must_use]
-    pub fn of_others(cluster: &Cluster) -> Self {
+    pub(crate) fn of_others(cluster: &Cluster) -> Self {
         Self::new(cluster, &[2, 3], 1024, 40_000)
     }
 
-    /// Messages of 1 MiB from a program on node 1: the largest ones that libcpg sends as a whole.
-    #[must_use]
-    pub fn of_a_neighbour(cluster: &Cluster) -> Self {
+    /// Messages of 1 MiB from a client on node 1: the largest ones that libcpg sends as a whole.
+    pub(crate) fn of_a_neighbour(cluster: &Cluster) -> Self {
         Self::new(cluster, &[1], 1_047_552, 300)
     }
 
-    /// Starts the programs and measures the throughput with `probe` messages of each.
+    /// Starts the clients and measures the throughput with `probe` messages of each.
     fn new(cluster: &Cluster, nodes: &[NodeNumber], bytes: usize, probe: u32) -> Self {
         let options = ClientOptions {
             group: format!("load-{bytes}"),
@@ -48,14 +46,13 @@ impl HalfLoad {
         Self { senders, messages_per_s: full / 2.0 }
     }
 
-    /// Messages of all programs in a second.
-    #[must_use]
-    pub fn messages_per_s(&self) -> f64 {
+    /// Messages per second of all clients together.
+    pub(crate) fn messages_per_s(&self) -> f64 {
         self.messages_per_s
     }
 
     /// Sends while `act` runs.
-    pub fn during<T>(&mut self, act: impl FnOnce() -> T) -> T {
+    pub(crate) fn during<T>(&mut self, act: impl FnOnce() -> T) -> T {
         let each_per_s = self.messages_per_s / self.senders.len() as f64;
         let each = (each_per_s * PERIOD.as_secs_f64()).ceil();
         let period = Duration::from_secs_f64(each / each_per_s);

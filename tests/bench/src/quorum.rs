@@ -1,33 +1,17 @@
-//! `quorum-trials`: tests whether a daemon that was stopped, and excluded meanwhile, answers a client with outdated
-//! "quorate"; and measures how long a change takes to reach a thousand clients. All daemons have default settings.
-//!
-//! ```text
-//! cargo run --release -p bench --bin quorum-trials -- pause --trials 200
-//! cargo run --release -p bench --bin quorum-trials -- crowd --clients 1000
-//! ```
-//!
-//! The exit status is 1 if an answer was outdated or a figure exceeds its limit.
+//! `bench quorum`: checks that a daemon that was paused, and removed from the membership meanwhile, never gives a client a
+//! stale "quorate"; and measures how long a change takes to reach a thousand clients. All daemons have default settings.
 
-use std::{process::ExitCode, time::Duration};
+use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::Subcommand;
 use lab::{
     quorum_trials::{Crowd, Pause, Pauses, Spread},
-    sandbox::{self, Place},
     trials::Summary,
 };
 
-/// Tests the quorum information that clients receive.
-#[derive(Clone, Debug, Parser)]
-#[command(name = "quorum-trials")]
-struct Arguments {
-    #[command(subcommand)]
-    trial: Trial,
-}
-
 #[derive(Clone, Copy, Debug, Subcommand)]
-enum Trial {
-    /// Stop one daemon after the other (SIGSTOP) until the others have excluded it, then continue it (SIGCONT).
+pub(crate) enum QuorumTrial {
+    /// Pause one daemon after the other (SIGSTOP) until the others have excluded it, then resume it (SIGCONT).
     Pause {
         /// Number of pauses.
         #[arg(long, default_value_t = 200)]
@@ -48,23 +32,10 @@ enum Trial {
     },
 }
 
-fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    match sandbox::enter() {
-        Place::Inside if run(arguments.trial) => ExitCode::SUCCESS,
-        Place::Inside => ExitCode::FAILURE,
-        Place::Done(code) => code,
-        Place::Refused(reason) => {
-            eprintln!("quorum-trials: {reason}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
 /// Returns whether all results are within their limits.
-fn run(trial: Trial) -> bool {
+pub(crate) fn run(trial: QuorumTrial) -> bool {
     match trial {
-        Trial::Pause { trials, in_reach } => {
+        QuorumTrial::Pause { trials, in_reach } => {
             // Start new daemons for each round: a ring damps peers that are lost repeatedly.
             let victims: Vec<_> = (1..=3).cycle().take(trials).collect();
             let rounds = victims.chunks(3).map(|round| (Pauses::new(), round));
@@ -78,7 +49,7 @@ fn run(trial: Trial) -> bool {
                 .collect();
             report_pauses(&pauses) || in_reach
         }
-        Trial::Crowd { clients, trials } => {
+        QuorumTrial::Crowd { clients, trials } => {
             let mut crowd = Crowd::new(clients);
             let spreads: Vec<_> = (0..trials).flat_map(|_| crowd.change()).collect();
             println!("resident memory of the daemon: {} MiB", crowd.resident() >> 20);

@@ -1,31 +1,23 @@
-//! The CPU time that the daemons need for a message, beside an older build of them.
+//! `bench regression`: compares the CPU time per message with that of an older build.
 //!
-//! `REFERENCE_DAEMON` names that build; `tests/run performance` makes it. Both rings exist at the same time and are
-//! measured in turn, so other programs disturb them alike. Each round gives one ratio, and the median of all rounds
-//! counts.
+//! Both clusters run at the same time and are measured alternately, so that other load on the machine affects them alike.
+//! Each round gives one ratio, and the median of all rounds counts.
 
 use std::{
-    env,
+    path::Path,
     time::{Duration, Instant},
 };
 
-use lab::{
-    Flavour, Spec,
-    bench::{Candidate, ETHERNET_MTU, in_turn, median_by, median_ratio, streams},
-    sandbox::{self, Need},
-    system_tests,
-};
+use lab::{Flavour, Spec};
 
-pub(crate) fn tests() -> Vec<sandbox::Test> {
-    system_tests![[Need::Libcpg] a_message_costs_no_more_cpu_time_than_before]
-}
+use crate::candidate::{Candidate, ETHERNET_MTU, in_turn, median_by, median_ratio, streams};
 
-/// What the programs of a ring send.
+/// What the clients send.
 #[derive(Clone, Copy, Debug)]
 enum Sending {
-    /// One program sends messages of this size as fast as it can.
+    /// One client sends messages of this size as fast as it can.
     Stream { bytes: usize },
-    /// One program sends this number of small messages a second, one by one.
+    /// One client sends this number of small messages per second, one by one.
     Paced { per_second: u32 },
 }
 
@@ -36,17 +28,15 @@ struct Compared {
     reference: Vec<f64>,
 }
 
-fn a_message_costs_no_more_cpu_time_than_before() -> sandbox::Outcome {
-    let Some(reference) = env::var_os("REFERENCE_DAEMON") else {
-        return sandbox::Outcome::Skipped("no older build is named: see tests/run performance".to_owned());
-    };
+/// Returns whether this build is within [`RATIO_MAX`] of the reference.
+pub(crate) fn run(reference: &Path) -> bool {
     let start = Instant::now();
     let spec = |build| Spec { flavour: Flavour::Ours, token_ms: None, build, ..Spec::default() };
     let mut rings = [("this build", None), ("reference", Some(reference.into()))]
         .map(|(name, build)| Candidate::start(name, spec(build), ETHERNET_MTU));
     let mut all = SENDINGS.map(|sending| Compared { sending, ours: Vec::new(), reference: Vec::new() });
     all.iter_mut().for_each(|costs| costs.measure(&mut rings));
-    // Other programs may have caused a figure above the limit, so it gets more rounds.
+    // Other load may have caused a figure above the limit, so it gets more rounds.
     while start.elapsed() < AGAIN_UNTIL
         && let Some(costs) = all.iter_mut().find(|costs| costs.ratio() > RATIO_MAX)
     {
@@ -55,8 +45,10 @@ fn a_message_costs_no_more_cpu_time_than_before() -> sandbox::Outcome {
     let lines: Vec<_> = all.iter().map(Compared::line).collect();
     println!("{}", lines.join("\n"));
     let above: Vec<_> = all.iter().filter(|costs| costs.ratio() > RATIO_MAX).map(Compared::line).collect();
-    assert!(above.is_empty(), "more than {RATIO_MAX} times the CPU time:\n{}", above.join("\n"));
-    sandbox::Outcome::Holds
+    if !above.is_empty() {
+        eprintln!("more than {RATIO_MAX} times the CPU time:\n{}", above.join("\n"));
+    }
+    above.is_empty()
 }
 
 impl Compared {
@@ -81,13 +73,13 @@ impl Compared {
 
     fn line(&self) -> String {
         let what = match self.sending {
-            Sending::Stream { bytes } => format!("{bytes} bytes, as fast as one program can send"),
-            Sending::Paced { per_second } => format!("64 bytes, {per_second} times a second"),
+            Sending::Stream { bytes } => format!("{bytes} bytes, as fast as one client can send"),
+            Sending::Paced { per_second } => format!("64 bytes, {per_second} times per second"),
         };
         let [ours, reference] = [&self.ours, &self.reference].map(|all| median_by(all.clone(), |us| *us));
         let (ratio, rounds) = (self.ratio(), self.ours.len());
         format!(
-            "{what}: {ours:.1} us a message, reference {reference:.1} us, ratio {ratio:.2} in {rounds} rounds"
+            "{what}: {ours:.1} µs per message, reference {reference:.1} µs, ratio {ratio:.2} in {rounds} rounds"
         )
     }
 }

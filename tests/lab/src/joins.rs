@@ -6,16 +6,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::Table;
-use crate::{
-    Client, ClientOptions, Cluster, Datagram, HANG, Injector, Network, Spec, record, trials::Summary,
-};
+use crate::{Client, ClientOptions, Cluster, Datagram, HANG, Injector, Network, Spec, record};
 
-/// A ring whose node 3 starts again and again.
+/// A ring whose node 3 restarts repeatedly.
 #[derive(Debug)]
 pub struct Joins {
     cluster: Cluster,
-    /// A program on node 1.
+    /// A client on node 1.
     client: Client,
     /// A packet of node 3 whose session can be replaced. So each copy could be the first packet of a new start.
     forged: Datagram,
@@ -83,23 +80,6 @@ impl Default for Joins {
     fn default() -> Self {
         Self::new()
     }
-}
-
-pub(super) fn measure(trials: usize, table: &mut Table) {
-    let mut joins = Joins::new();
-    let (mut usual, mut flooded, mut rates) = (Vec::new(), Vec::new(), Vec::new());
-    for _ in 0..trials {
-        usual.push(joins.join());
-        let (took, rate) = joins.join_among_forgeries();
-        flooded.push(took);
-        rates.push(rate);
-    }
-    let median = |times: &[Duration]| Summary::new(times).median_ms;
-    let usual = median(&usual);
-    table.add("start of a node until it is in the ring, median", usual, "ms", f64::INFINITY);
-    let least = rates.into_iter().fold(f64::INFINITY, f64::min);
-    table.add("forged first packets from its address, at least", least.round(), "/s", f64::INFINITY);
-    table.add("the same start among them, median", median(&flooded), "ms", 2.0 * usual);
 }
 
 /// Fifty thousand packets a second.

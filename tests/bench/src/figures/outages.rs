@@ -1,0 +1,209 @@
+//! The figures of a node failure: the time until the survivors have the new membership, and until pacemaker has moved a resource.
+//!
+//! Each trial has a new cluster. A trial mostly waits for timeouts, so a few run at the same time. Their faults are staggered,
+//! and none is injected before all clusters have started, so that they rarely compete for the CPUs.
+
+use std::{
+    panic::resume_unwind,
+    thread,
+    time::{Duration, SystemTime},
+};
+
+use lab::{
+    ClientOptions, Cluster, Flavour, HANG, NodeNumber, Spec, eventually, now_ns,
+    pacemaker::{Pacemaker, View, started_at},
+    trials::Summary,
+};
+
+use super::pages::Section;
+use crate::units::time;
+
+#[derive(Clone, Copy, Debug)]
+enum Outage {
+    /// The daemon gets SIGKILL, and its host keeps running.
+    Killed,
+    /// All packets of the node are dropped without an error, as after a power failure.
+    Dead,
+}
+
+const OUTAGES: [(Outage, &str); 2] =
+    [(Outage::Killed, "`kill -9` of the daemon"), (Outage::Dead, "a dead machine (silent cut)")];
+
+pub(super) fn membership(trials: usize) -> Section {
+    let [ours, theirs] = defaults();
+    let [our_timeouts, their_timeouts] = [&ours, &theirs].map(timeouts);
+    let tuned = Spec { token_ms: Some(our_timeouts[0]), ..theirs.clone() };
+    let daemons =
+        [("this daemon", ours), ("corosync", theirs), ("corosync with this daemon's timeouts", tuned)];
+    let (mut section, medians) = compare("New membership", &daemons, |spec, outage| {
+        let prepare = || {
+            let cluster = start(spec);
+            let clients = cluster.clients(&ClientOptions::default());
+            thread::sleep(SETTLE);
+            (clients, cluster)
+        };
+        overlap(trials, Duration::from_millis(330), prepare, |trial, (clients, cluster)| {
+            let victim = NODES[trial % NODES.len()];
+            let survivors = survivors(victim).into_iter().map(u32::from).collect::<Vec<_>>();
+            let mut watchers: Vec<_> =
+                NODES.iter().zip(clients).filter(|(node, _)| **node != victim).collect();
+            let marks: Vec<_> = watchers.iter_mut().map(|(_, client)| client.mark()).collect();
+            let failed_at = now_ns();
+            outage.inject(cluster, victim);
+            let times =
+                watchers.iter_mut().zip(marks).map(|((_, client), mark)| client.wait_ring(mark, &survivors));
+            Duration::from_nanos(times.max().expect("survivors") - failed_at)
+        })
+    });
+    let ([our_token, our_consensus], [their_token, their_consensus]) = (our_timeouts, their_timeouts);
+    let defaults = format!(
+        "Both daemons had their default timeouts, which differ: `token` {our_token} ms and `consensus` {our_consensus} ms here,\n\
+         {their_token} ms and {their_consensus} ms in corosync."
+    );
+    section.markdown += &format!("\n{defaults}\n");
+    section.note = format!(
+        "{defaults} With this daemon's timeouts, corosync had the new membership\n\
+         {} after `kill -9` and {} after a dead machine.\n",
+        medians[0][2], medians[1][2],
+    );
+    section
+}
+
+pub(super) fn pacemaker(trials: usize) -> Section {
+    let [ours, theirs] = defaults().map(|spec| Spec { hosts: true, ..spec });
+    let (mut section, _) =
+        compare("Resource failover", &[("this daemon", ours), ("corosync", theirs)], |spec, outage| {
+            let prepare = || {
+                let cluster = start(spec);
+                let pacemaker = Pacemaker::start(&cluster);
+                // Polling `crm_mon` takes CPU time from the starting daemons, and pacemaker waits this long for its election anyway.
+                thread::sleep(Duration::from_secs(5));
+                let victim = View::wait_whole(&cluster, &NODES);
+                thread::sleep(SETTLE);
+                (pacemaker, cluster, victim)
+            };
+            overlap(trials, Duration::from_millis(2_530), prepare, |_, (_, cluster, victim)| {
+                let (failed_at, survivors) = (SystemTime::now(), survivors(*victim));
+                outage.inject(cluster, *victim);
+                let started =
+                    eventually(HANG, || survivors.iter().find_map(|&node| started_at(cluster, node)));
+                started
+                    .expect("the resource moves")
+                    .duration_since(failed_at)
+                    .expect("it moves after the failure")
+            })
+        });
+    section.note =
+        "Resource failover is that of a Pacemaker `Dummy` resource, and does not include fencing.\n"
+            .to_owned();
+    section
+}
+
+/// Measures each outage with each daemon. The README gets the first two daemons. Also returns the medians, by outage and daemon.
+fn compare(
+    what: &str,
+    daemons: &[(&str, Spec)],
+    measure: impl Fn(&Spec, Outage) -> Vec<Duration>,
+) -> (Section, [Vec<String>; 2]) {
+    let markdown =
+        "| after | daemon | trials | median | min | max |\n|---|---|---:|---:|---:|---:|\n".to_owned();
+    let mut section = Section { markdown, ..Section::default() };
+    let medians = OUTAGES.map(|(outage, label)| {
+        let mut medians = Vec::new();
+        for (name, spec) in daemons {
+            let Summary { count, min_ms, median_ms, max_ms, .. } = Summary::new(&measure(spec, outage));
+            let [median, min, max] = [median_ms, min_ms, max_ms].map(|ms| time(ms * 1e3));
+            section.markdown += &format!("| {label} | {name} | {count} | {median} | {min} | {max} |\n");
+            medians.push(median);
+        }
+        section.rows.push([format!("{what} after {label}"), medians[0].clone(), medians[1].clone()]);
+        medians
+    });
+    (section, medians)
+}
+
+/// Runs the trials in batches. The clusters of a batch are prepared together. Then their trials start `stagger` apart.
+fn overlap<T: Send>(
+    trials: usize,
+    stagger: Duration,
+    prepare: impl Fn() -> T + Sync,
+    trial: impl Fn(usize, &mut T) -> Duration + Sync,
+) -> Vec<Duration> {
+    let mut times = Vec::new();
+    for first in (0..trials).step_by(BATCH) {
+        let mut clusters = in_parallel(first..trials.min(first + BATCH), |_| prepare());
+        times.extend(in_parallel(clusters.iter_mut().enumerate(), |(index, cluster)| {
+            thread::sleep(stagger * index as u32);
+            trial(first + index, cluster)
+        }));
+    }
+    times
+}
+
+fn in_parallel<I: Send, O: Send>(inputs: impl Iterator<Item = I>, work: impl Fn(I) -> O + Sync) -> Vec<O> {
+    let work = &work;
+    thread::scope(|scope| {
+        let threads: Vec<_> = inputs.map(|input| scope.spawn(move || work(input))).collect();
+        threads.into_iter().map(|thread| thread.join().unwrap_or_else(|panic| resume_unwind(panic))).collect()
+    })
+}
+
+impl Outage {
+    fn inject(self, cluster: &mut Cluster, victim: NodeNumber) {
+        match self {
+            Self::Killed => {
+                cluster.node_mut(victim).kill();
+            }
+            Self::Dead => {
+                cluster.network().cut(&[victim], &survivors(victim));
+                // Only now: before the cut, the host would tell its peers that the daemon is gone.
+                cluster.node_mut(victim).kill();
+                if cluster.spec().hosts {
+                    cluster.host(victim).kill_all();
+                }
+            }
+        }
+    }
+}
+
+/// This daemon and corosync, with their default timeouts.
+fn defaults() -> [Spec; 2] {
+    [Flavour::Ours, Flavour::Debian].map(|flavour| Spec { flavour, token_ms: None, ..Spec::default() })
+}
+
+fn start(spec: &Spec) -> Cluster {
+    let mut cluster = Cluster::new(spec.clone());
+    for node in NODES {
+        if spec.flavour == Flavour::Debian {
+            // Several corosync daemons with real-time priority can starve a small host during a fault.
+            cluster.node(node).edit_config(|text| text.replace("system {\n", "system {\n  sched_rr: no\n"));
+        }
+        cluster.start_node(node);
+    }
+    for node in NODES {
+        cluster.node_mut(node).wait_ready();
+    }
+    cluster
+}
+
+/// The `token` and `consensus` timeouts that a running daemon reports, in milliseconds.
+fn timeouts(spec: &Spec) -> [u32; 2] {
+    let cluster = start(spec);
+    ["token", "consensus"].map(|name| {
+        let key = format!("runtime.config.totem.{name}");
+        let output = cluster.run_on(1, "/usr/sbin/corosync-cmapctl", ["-g", &key]);
+        let text = String::from_utf8_lossy(&output.stdout);
+        let value = text.split_whitespace().last().and_then(|value| value.parse().ok());
+        value.unwrap_or_else(|| panic!("{key}: {output:?}"))
+    })
+}
+
+fn survivors(victim: NodeNumber) -> Vec<NodeNumber> {
+    NODES.into_iter().filter(|&node| node != victim).collect()
+}
+
+const NODES: [NodeNumber; 3] = [1, 2, 3];
+/// The most clusters that run at the same time.
+const BATCH: usize = 3;
+/// How long a new cluster is left alone, so that the fault hits an idle one.
+const SETTLE: Duration = Duration::from_secs(2);

@@ -1,0 +1,154 @@
+//! Writes the generated parts of `README.md` and `performance.md`. Text outside the markers is not changed.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use serde::{Deserialize, Serialize};
+
+/// The results of one part of the benchmark.
+#[derive(Debug, Default, Deserialize, Serialize)]
+pub(super) struct Section {
+    /// The text for `performance.md`.
+    pub(super) markdown: String,
+    /// Rows of the README's table: what was measured, this daemon, corosync.
+    pub(super) rows: Vec<[String; 3]>,
+    /// What a reader of these rows must know.
+    pub(super) note: String,
+    /// File name and SVG text.
+    pub(super) chart: Option<(String, String)>,
+}
+
+/// Each heading, with its results if it has any.
+type Sections<'a> = [(&'a str, Option<&'a Section>)];
+
+pub(super) struct Pages {
+    root: PathBuf,
+}
+
+/// The root of the repository.
+pub(super) const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+
+impl Pages {
+    /// # Panics
+    /// If a page lacks its markers. That is better found before anything is measured.
+    pub(super) fn open() -> Self {
+        let pages = Self { root: ROOT.into() };
+        pages.with(README, "");
+        pages.with(PERFORMANCE, "");
+        pages
+    }
+
+    pub(super) fn write(&self, provenance: &str, sections: &Sections) {
+        for (page, text) in
+            [(README, comparison(provenance, sections)), (PERFORMANCE, results(provenance, sections))]
+        {
+            fs::write(self.root.join(page.0), self.with(page, &text)).expect("write a page");
+        }
+        // Charts of earlier runs must not outlive their figures.
+        let charts = self.root.join(Path::new(PERFORMANCE.0).with_extension(""));
+        drop(fs::remove_dir_all(&charts));
+        fs::create_dir_all(&charts).expect("create the directory of the charts");
+        for (name, svg) in sections.iter().filter_map(|&(_, section)| section?.chart.as_ref()) {
+            fs::write(charts.join(name), svg).expect("write a chart");
+        }
+    }
+
+    /// The page with this text between its markers.
+    fn with(&self, (file, begin): (&str, &str), text: &str) -> String {
+        let page = fs::read_to_string(self.root.join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
+        replaced(&page, begin, text).unwrap_or_else(|| panic!("{file} lacks the lines {begin} and {END}"))
+    }
+}
+
+/// The README's table.
+fn comparison(provenance: &str, sections: &Sections) -> String {
+    let mut table = "| | this daemon | corosync |\n|---|---:|---:|\n".to_owned();
+    let mut notes = format!("{provenance}\n");
+    for (heading, section) in sections {
+        let Some(section) = section else {
+            table += &format!("| {heading} | not measured | not measured |\n");
+            continue;
+        };
+        table.extend(section.rows.iter().map(|row| format!("| {} |\n", row.join(" | "))));
+        notes += &section.note;
+    }
+    format!("{table}\n{notes}")
+}
+
+fn results(provenance: &str, sections: &Sections) -> String {
+    let mut text = format!("{provenance}\n");
+    for (heading, section) in sections {
+        text +=
+            &format!("\n### {heading}\n\n{}", section.map_or("Not measured.\n", |section| &section.markdown));
+    }
+    text
+}
+
+/// The page with this text after the marker `begin`. `None` if it does not have both markers.
+fn replaced(page: &str, begin: &str, text: &str) -> Option<String> {
+    let start = page.find(begin)? + begin.len();
+    let end = start + page[start..].find(END)?;
+    Some(format!("{}\n\n{text}\n{}", &page[..start], &page[end..]))
+}
+
+/// Each page, and the marker before its figures.
+const README: (&str, &str) = ("README.md", "<!-- figures: comparison -->");
+const PERFORMANCE: (&str, &str) = ("docs/reference/performance.md", "<!-- figures: results -->");
+const END: &str = "<!-- /figures -->";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_text_between_the_markers_is_replaced() {
+        let page = format!("before\n<!-- a -->\nold\n{END}\nafter\n");
+        let expected = format!("before\n<!-- a -->\n\nnew\n\n{END}\nafter\n");
+        assert_eq!(replaced(&page, "<!-- a -->", "new\n"), Some(expected));
+        assert_eq!(replaced(&page, "<!-- b -->", "new\n"), None);
+    }
+
+    #[test]
+    fn a_failed_part_is_shown_as_missing_and_the_others_stay() {
+        let rows = vec![["Memory", "7 MiB", "79 MiB"].map(String::from)];
+        let section = Section { markdown: "A table.\n".into(), rows, ..Section::default() };
+        let sections = [("Latency", None), ("Resources", Some(&section))];
+        let table = comparison("Here.", &sections);
+        assert!(
+            table.ends_with(
+                "| Latency | not measured | not measured |\n| Memory | 7 MiB | 79 MiB |\n\nHere.\n"
+            )
+        );
+        assert_eq!(
+            results("Here.", &sections),
+            "Here.\n\n### Latency\n\nNot measured.\n\n### Resources\n\nA table.\n"
+        );
+    }
+
+    #[test]
+    fn the_pages_have_no_hand_written_figures() {
+        assert_eq!(figures_in("in 7 ms, or (1.5 s); 3 nodes\n```\nping 2 ms\n```\n"), ["7 ms", "1.5 s"]);
+        for page in [README, PERFORMANCE] {
+            let figures = figures_in(&Pages::open().with(page, ""));
+            assert!(
+                figures.is_empty(),
+                "{}: only tests/bench/figures may write figures: {figures:?}",
+                page.0
+            );
+        }
+    }
+
+    /// Numbers with the unit of a measurement, outside of code blocks.
+    fn figures_in(page: &str) -> Vec<String> {
+        const UNITS: [&str; 8] = ["us", "µs", "ms", "s", "%", "MiB", "MB/s", "msg/s"];
+        let words = page.split("```").step_by(2).flat_map(str::split_whitespace);
+        let words: Vec<_> =
+            words.map(|word| word.trim_matches(['(', ')', '.', ',', ';', ':', '*'])).collect();
+        let is_figure = |pair: &&[&str]| {
+            pair[0].starts_with(|first: char| first.is_ascii_digit()) && UNITS.contains(&pair[1])
+        };
+        words.windows(2).filter(is_figure).map(|pair| pair.join(" ")).collect()
+    }
+}

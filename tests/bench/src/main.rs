@@ -1,0 +1,109 @@
+//! Benchmarks of real daemons in network namespaces, beside Debian's corosync.
+//!
+//! `tests/bench/figures` regenerates the published figures. The other subcommands print single tables:
+//!
+//! ```text
+//! cargo run --release -p bench -- throughput --with-corosync
+//! cargo run --release -p bench -- kill --nodes 5 --trials 100
+//! ```
+
+mod candidate;
+mod cpu_load;
+mod failover;
+mod figures;
+mod half_load;
+mod latency;
+mod libraries;
+mod quorum;
+mod regression;
+mod resilience;
+mod security;
+mod throughput;
+mod units;
+
+use std::{path::PathBuf, process::ExitCode};
+
+use clap::Parser;
+use lab::sandbox::{self, Place};
+
+/// Benchmarks of real daemons.
+///
+/// The daemon is built with the profile of this binary, unless COROSYNC_BIN names another one. The exit status is 1 if a figure
+/// exceeds its limit or is missing, and 3 if this machine does not allow namespaces.
+#[derive(Debug, Parser)]
+#[command(name = "bench")]
+enum Benchmark {
+    /// Regenerate all figures and charts of README.md and performance.md. Run it through tests/bench/figures.
+    Figures(figures::FigureOptions),
+    #[command(flatten)]
+    Traffic(throughput::Measurement),
+    /// Compare the latency of the Rust client library with that of libcpg.
+    Libraries(libraries::Libraries),
+    /// Fail if a message costs more CPU time than with an older build.
+    Regression {
+        /// The daemon of the older build.
+        reference: PathBuf,
+    },
+    #[command(flatten)]
+    Failover(failover::Trial),
+    /// Measure link failures, idle cost, node failures and bandwidth for several cluster sizes. Takes about two hours.
+    Resilience(resilience::Resilience),
+    /// Check the quorum information that clients receive.
+    #[command(subcommand)]
+    Quorum(quorum::QuorumTrial),
+    /// Measure the effect of local and network attacks, and of key rotation under load. Needs root.
+    Security(security::Security),
+    /// The client process of `libraries`.
+    #[command(hide = true)]
+    LibraryClient { kind: String, count: u32 },
+}
+
+fn main() -> ExitCode {
+    let benchmark = Benchmark::parse();
+    // That client is started on a node, so it is in the sandbox already.
+    let is_client = matches!(benchmark, Benchmark::LibraryClient { .. });
+    match if is_client { Place::Inside } else { sandbox::enter() } {
+        Place::Inside if run(&benchmark) => ExitCode::SUCCESS,
+        Place::Inside => ExitCode::FAILURE,
+        Place::Done(code) => code,
+        Place::Refused(reason) => {
+            eprintln!("bench: {reason}");
+            ExitCode::from(3)
+        }
+    }
+}
+
+/// Returns whether all figures were measured and are within their limits.
+fn run(benchmark: &Benchmark) -> bool {
+    match benchmark {
+        Benchmark::Figures(options) => figures::run(options),
+        Benchmark::Traffic(measurement) => {
+            throughput::run(measurement);
+            true
+        }
+        Benchmark::Libraries(options) => {
+            libraries::run(options);
+            true
+        }
+        Benchmark::Regression { reference } => regression::run(reference),
+        Benchmark::Failover(trial) => failover::run(trial),
+        Benchmark::Resilience(options) => resilience::run(options),
+        Benchmark::Quorum(trial) => quorum::run(*trial),
+        Benchmark::Security(options) => security::run(options),
+        Benchmark::LibraryClient { kind, count } => {
+            libraries::run_client(kind, *count).inspect_err(|error| eprintln!("{kind}: {error}")).is_ok()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn the_options_of_all_subcommands_are_consistent() {
+        Benchmark::command().debug_assert();
+    }
+}
