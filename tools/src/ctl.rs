@@ -60,7 +60,7 @@ enum Command {
     Doctor,
     /// Show members, links, rates and programs, refreshed until q is pressed.
     Top(Top),
-    /// Measure latency and throughput between the nodes. Ends at once if other programs send.
+    /// Measure node-to-node latency and throughput. Stops if other clients are sending.
     Bench(Bench),
     /// Explain quorum, or calculate it for another set of nodes.
     #[command(subcommand)]

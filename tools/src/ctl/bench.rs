@@ -1,7 +1,7 @@
 //! `corosyncctl bench`: measures latency and throughput of the ring between the nodes of a live cluster.
 //!
-//! It takes a few seconds and a share of the ring's window, and gives way: if other programs send, or members or quorum
-//! change, it ends at once ([`guard`]). [`limit`] says what limits the throughput.
+//! It runs for a few seconds and uses a share of the ring's window. It stops at once if other clients send, or if membership or
+//! quorum change ([`guard`]). [`limit`] finds the bottleneck.
 
 mod guard;
 mod limit;
@@ -34,7 +34,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(5..=60))]
     seconds: u32,
 
-    /// How much of the ring's window to use. Programs that begin to send have the rest at once.
+    /// How much of the ring's window to use. The rest remains available to other clients.
     #[arg(long, value_name = "PERCENT", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=100))]
     share: u32,
 }
@@ -50,7 +50,7 @@ const PARTS: [u32; 3] = [2, 3, 5];
 /// What was measured.
 struct Results {
     members: usize,
-    /// Round trips of small messages, one after the other, ascending.
+    /// Times from sending a small safe message to its delivery, ascending.
     round_trips: Vec<Duration>,
     small: Streamed,
     large: Streamed,
@@ -81,22 +81,22 @@ fn measure(
 ) -> Result<Results, Failure> {
     let time = |tenths| Duration::from_secs(bench.seconds.into()) * tenths / 10;
     let [round_trips, small, large] = PARTS.map(time);
-    progress.tell("looking whether other programs send");
+    progress.show("checking that the cluster is idle");
     let guard = Guard::start(daemon)?;
     let mut load = Load::start(daemon, in_flight_max(bench, daemon, snapshot)?).map_err(explain)?;
 
-    progress.tell("measuring round trips");
+    progress.show("measuring round trips");
     let round_trips = load.round_trips(SMALL, Instant::now() + round_trips, &guard)?;
-    progress.tell("measuring small messages");
+    progress.show("measuring small messages");
     let small = load.stream(SMALL, Instant::now() + small, &guard)?;
-    progress.tell("measuring large messages");
+    progress.show("measuring large messages");
     let meter = Meter::start(daemon)?;
     let large = load.stream(LARGE, Instant::now() + large, &guard)?;
     let limit = meter.stop(daemon, &large, bench.share)?;
     Ok(Results { members: snapshot.members.len(), round_trips, small, large, limit })
 }
 
-/// How many bytes may be on their way: a share of what all nodes together may send in one rotation of the token.
+/// The most bytes in flight: a share of what all nodes together may send in one rotation of the token.
 fn in_flight_max(bench: &Bench, daemon: &Daemon, snapshot: &Snapshot) -> Result<usize, Failure> {
     const WINDOW: u32 = 512;
     const FRAME_BYTES: u32 = 1_400;
@@ -119,7 +119,7 @@ fn explain(error: Error) -> Failure {
 }
 
 impl Results {
-    /// The round trip that this share of all did not exceed.
+    /// A percentile of the round trips.
     fn round_trip(&self, percent: usize) -> Duration {
         let last = self.round_trips.len().saturating_sub(1);
         self.round_trips.get(last * percent / 100).copied().unwrap_or_default()
@@ -128,11 +128,11 @@ impl Results {
     fn text(&self) -> String {
         let ms = |time: Duration| format!("{:.2} ms", time.as_secs_f64() * 1_000.0);
         format!(
-            "Ring:            {} nodes; this node sends, and all receive\n\
-             Round trip:      {} (median), {} (99 %), of {} messages one after the other\n\
-             Small messages:  {:.0} per second, of {SMALL} bytes\n\
-             Large messages:  {} per second, in messages of {}\n\
-             Limit:           {}\n",
+            "Cluster:         {} nodes; this node sends, and all receive\n\
+             Round trip:      {} (median), {} (p99) until all nodes have confirmed a message; {} samples\n\
+             Small messages:  {:.0} per second to all nodes, {SMALL} bytes each\n\
+             Large messages:  {} per second to all nodes, {} each\n\
+             Bottleneck:      {}\n",
             self.members,
             ms(self.round_trip(50)),
             ms(self.round_trip(99)),
@@ -150,7 +150,7 @@ impl Results {
             "members": self.members,
             "round_trips": self.round_trips.len(),
             "round_trip_median_us": us(self.round_trip(50)),
-            "round_trip_99_percent_us": us(self.round_trip(99)),
+            "round_trip_p99_us": us(self.round_trip(99)),
             "small_messages_per_second": self.small.messages_per_second(),
             "small_bytes": SMALL,
             "large_messages_per_second": self.large.messages_per_second(),
@@ -167,7 +167,7 @@ struct Progress {
 }
 
 impl Progress {
-    fn tell(&self, what: &str) {
+    fn show(&self, what: &str) {
         if self.is_shown {
             // There is no other place to report an error of this output.
             let _ = write!(io::stderr(), "\r\x1b[K{what} ...");

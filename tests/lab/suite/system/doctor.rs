@@ -3,7 +3,7 @@
 use std::{
     fs,
     process::{Command, Output},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use lab::{
@@ -19,7 +19,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_node_without_a_daemon_and_one_without_a_ring_are_judged,
         [] a_user_who_may_only_read_gets_the_same_diagnosis,
         [] the_members_and_what_they_send_are_shown,
-        [Libcpg] a_measurement_ends_when_other_programs_send,
+        [] the_round_trip_of_bench_rises_with_the_network_delay,
+        [Libcpg] bench_stops_when_other_clients_send,
     ]
 }
 
@@ -114,7 +115,28 @@ fn the_members_and_what_they_send_are_shown() {
     assert_eq!((code, &view["members"]), (Some(0), &serde_json::json!([1, 2, 3])));
 }
 
-fn a_measurement_ends_when_other_programs_send() {
+fn the_round_trip_of_bench_rises_with_the_network_delay() {
+    const DELAY: Duration = Duration::from_millis(5);
+    let cluster = Cluster::start(ours());
+    wait_whole(&cluster);
+    let round_trip = || {
+        // A small share, because the relay that delays the packets drops bursts.
+        let arguments = ["bench", "--seconds", "5", "--share", "5", "--json"];
+        let (code, results) = parse(&cluster.run_on(1, sandbox::program("corosyncctl"), arguments));
+        assert_eq!(code, Some(0), "{results:#}");
+        Duration::from_micros(results["round_trip_median_us"].as_u64().expect("a time"))
+    };
+    let direct = round_trip();
+    cluster.network().delay(3, DELAY);
+    let delayed = round_trip();
+    println!("round trip: {direct:?}, and {delayed:?} with a delay of {DELAY:?} each way");
+    assert!(
+        delayed >= 2 * DELAY && delayed > direct,
+        "the round trip does not include the way to node 3 and back"
+    );
+}
+
+fn bench_stops_when_other_clients_send() {
     let cluster = Cluster::start(ours());
     wait_whole(&cluster);
     let bench = || cluster.run_on(1, sandbox::program("corosyncctl"), ["bench", "--seconds", "5", "--json"]);
@@ -131,10 +153,7 @@ fn a_measurement_ends_when_other_programs_send() {
     sender.command("send 10000000");
     let (code, refused) = parse(&bench());
     assert_eq!(code, Some(1), "{refused:#}");
-    assert!(
-        refused["error"].as_str().is_some_and(|text| text.contains("other programs send")),
-        "{refused:#}"
-    );
+    assert!(refused["error"].as_str().is_some_and(|text| text.contains("other clients send")), "{refused:#}");
 }
 
 /// The exit status and the diagnosis of a node.

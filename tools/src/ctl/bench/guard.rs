@@ -1,6 +1,6 @@
-//! Ends a measurement that could disturb the cluster.
+//! Stops a measurement that could disturb the cluster.
 //!
-//! A thread looks at the cluster, because answers take longer while the ring is busy.
+//! A separate thread watches the cluster, because answers take longer while the ring is busy.
 
 use std::{
     sync::{
@@ -19,54 +19,54 @@ use corosync_client::{
 
 use crate::{Failure, local_daemon::Daemon};
 
-/// Watches other programs, members and quorum, until it is dropped.
+/// Watches other clients, members and quorum, until it is dropped.
 pub(super) struct Guard(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     /// Messages that the measurement has sent.
     sent: AtomicU64,
-    /// Why the measurement must end.
+    /// Why the measurement must stop.
     reason: OnceLock<String>,
 }
 
 /// The connections of the thread.
 struct Watch {
     quorum: quorum::Client,
-    map: cmap::Client,
+    cmap: cmap::Client,
     /// When the messages were counted for the first time, and how many there were.
     since: Instant,
     before: u64,
 }
 
-/// Other programs are quiet if they send fewer messages a second. An idle pacemaker sends a few.
+/// Other clients are quiet if they send fewer messages per second. An idle pacemaker sends a few.
 const OTHERS_MAX: u64 = 50;
 
 /// How long to listen before the start.
 const LISTEN: Duration = Duration::from_millis(500);
 
-/// Time between two looks.
-const LOOK: Duration = Duration::from_millis(200);
+/// The polling interval.
+const POLL: Duration = Duration::from_millis(200);
 
 impl Guard {
     /// Listens for a while, and starts the thread.
     ///
     /// # Errors
-    /// If other programs send.
+    /// If other clients send.
     pub(super) fn start(daemon: &Daemon) -> Result<Self, Failure> {
-        let (quorum, map) = (daemon.quorum()?, daemon.cmap()?);
+        let (quorum, cmap) = (daemon.quorum()?, daemon.cmap()?);
         quorum.track_start(TrackFlags::CHANGES_ONLY)?;
-        let watch = Watch { since: Instant::now(), before: received(&map)?, quorum, map };
+        let watch = Watch { since: Instant::now(), before: received(&cmap)?, quorum, cmap };
         let shared = Arc::<Shared>::default();
         thread::sleep(LISTEN);
-        if let Some(reason) = watch.look(&shared.sent)? {
+        if let Some(reason) = watch.poll(&shared.sent)? {
             return Err(Failure::new(reason));
         }
         let seen = Arc::clone(&shared);
         thread::spawn(move || {
             while Arc::strong_count(&seen) > 1 && seen.reason.get().is_none() {
-                thread::sleep(LOOK);
-                if let Some(reason) = watch.look(&seen.sent).unwrap_or_else(|error| Some(error.to_string())) {
+                thread::sleep(POLL);
+                if let Some(reason) = watch.poll(&seen.sent).unwrap_or_else(|error| Some(error.to_string())) {
                     let _ = seen.reason.set(reason);
                 }
             }
@@ -74,7 +74,7 @@ impl Guard {
         Ok(Self(shared))
     }
 
-    /// Whether the measurement may go on.
+    /// Whether the measurement may continue.
     ///
     /// # Errors
     /// If it may not.
@@ -94,34 +94,34 @@ impl Guard {
 }
 
 impl Watch {
-    /// Why the measurement must end, if so.
-    fn look(&self, sent: &AtomicU64) -> Result<Option<String>, Error> {
+    /// Why the measurement must stop, if so.
+    fn poll(&self, sent: &AtomicU64) -> Result<Option<String>, Error> {
         if self.quorum.dispatch(Some(Duration::ZERO))?.is_some() {
-            return Ok(Some("stopped: the members of the cluster or quorum have changed".to_owned()));
+            return Ok(Some("stopped: membership or quorum has changed".to_owned()));
         }
-        let received = received(&self.map)?.saturating_sub(self.before);
+        let received = received(&self.cmap)?.saturating_sub(self.before);
         // In this order: each own message that was delivered is among those that were sent.
         let rate = others(received, sent.load(Ordering::SeqCst), self.since.elapsed());
         Ok(rate.map(|rate| {
             format!(
-                "stopped: other programs send {rate} messages a second; try again when the cluster is quiet"
+                "stopped: other clients send {rate} messages per second; try again when the cluster is idle"
             )
         }))
     }
 }
 
-/// The messages that other programs send in a second, if these are too many. Messages of the measurement that are still on
-/// their way hide some of them, but not for long.
+/// The messages that other clients send in a second, if these are too many. Messages of the measurement that are still in
+/// flight hide some of them, but not for long.
 fn others(received: u64, sent: u64, time: Duration) -> Option<u64> {
     let others = received.saturating_sub(sent) as f64 / time.as_secs_f64().max(LISTEN.as_secs_f64());
     (others > OTHERS_MAX as f64).then_some(others as u64)
 }
 
-/// The number of programs' messages that the ring has delivered here: those of all nodes.
-fn received(map: &cmap::Client) -> Result<u64, Error> {
+/// The number of client messages that the ring has delivered here: those of all nodes.
+fn received(cmap: &cmap::Client) -> Result<u64, Error> {
     let mut all = 0;
     for service in ["runtime.services.cpg.", "runtime.services.evs."] {
-        for (key, value) in map.entries(service)? {
+        for (key, value) in cmap.entries(service)? {
             if let (true, Value::U64(count)) = (key.as_str().ends_with(".rx"), value) {
                 all += count;
             }
@@ -138,7 +138,7 @@ mod tests {
     fn own_messages_and_a_few_of_others_are_no_reason_to_stop() {
         let second = Duration::from_secs(1);
         assert_eq!(others(10_050, 10_000, second), None);
-        assert_eq!(others(9_000, 10_000, second), None, "some are on their way");
+        assert_eq!(others(9_000, 10_000, second), None, "some are in flight");
         assert_eq!(others(10_051, 10_000, second), Some(51));
         assert_eq!(others(500, 0, 10 * second), None);
     }

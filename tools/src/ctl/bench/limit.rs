@@ -1,4 +1,4 @@
-//! Finds out what limits the throughput: packets that are lost, an interface, a CPU, or the latency.
+//! Finds out what limits the throughput: packet loss, an interface, a CPU, or the latency.
 
 use std::{collections::BTreeMap, fmt, fs, path::Path, time::Instant};
 
@@ -11,7 +11,7 @@ use crate::{Failure, local_daemon::Daemon};
 /// What limits the throughput.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Limit {
-    /// Packets are lost, and sent again: the share of all frames, in percent.
+    /// Packets are lost and retransmitted: the share of all frames, in percent.
     Losses(f64),
     /// An interface of this node sends nearly as fast as it can. With its speed in Mb/s.
     Interface { name: String, mbit: u64 },
@@ -127,21 +127,21 @@ impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Losses(percent) => {
-                write!(f, "the network loses packets: {percent:.1} % of all frames were sent again")
+                write!(f, "packet loss: {percent:.1} % of all frames were retransmitted")
             }
             Self::Interface { name, mbit } => {
-                write!(f, "the interface {name} of this node, with {mbit} Mb/s")
+                write!(f, "interface {name} of this node ({mbit} Mb/s)")
             }
             Self::Cpu { node, percent } => {
-                write!(f, "the daemon of {node}, which used {percent} % of a CPU")
+                write!(f, "CPU: the daemon on {node} used {percent} % of a core")
             }
             Self::Share(share) => {
                 write!(
                     f,
-                    "perhaps this measurement, which keeps to {share} % of the ring's window: compare --share 100"
+                    "probably this benchmark's limit of {share} % of the ring's window; try --share 100"
                 )
             }
-            Self::Latency => f.write_str("the latency of the network: messages wait for the token"),
+            Self::Latency => f.write_str("network latency: messages wait for the token"),
         }
     }
 }

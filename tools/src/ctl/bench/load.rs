@@ -1,4 +1,7 @@
-//! Sends messages to a group of its own, and counts them when they come back.
+//! Sends messages to a group of its own, and times their delivery.
+//!
+//! The node that holds the token delivers its own agreed messages before any peer has them, so their delivery says nothing about
+//! the network. Every measurement therefore ends with a safe message, which is delivered only when all nodes have it.
 
 use std::time::{Duration, Instant};
 
@@ -13,9 +16,9 @@ use crate::{Failure, local_daemon::Daemon};
 /// The only member of the benchmark's group.
 pub(super) struct Load {
     client: cpg::Client,
-    /// Most bytes that may be on their way.
+    /// The most bytes in flight.
     in_flight_max: usize,
-    /// Messages that were sent and that came back, since the start.
+    /// Messages that were sent and delivered so far.
     sent: u64,
     received: u64,
 }
@@ -25,7 +28,7 @@ pub(super) struct Load {
 pub(super) struct Streamed {
     pub(super) messages: u64,
     pub(super) time: Duration,
-    /// How often sending had to wait because enough was on its way, and how often because the daemon took nothing.
+    /// How often sending had to wait for the limit of bytes in flight, and how often for the daemon.
     pub(super) held_by_share: u64,
     pub(super) held_by_daemon: u64,
 }
@@ -53,7 +56,7 @@ impl Load {
         Ok(Self { client, in_flight_max, sent: 0, received: 0 })
     }
 
-    /// Sends messages one after the other. Returns the times until they came back, ascending.
+    /// Sends safe messages one after the other. Returns the times until their delivery, ascending.
     pub(super) fn round_trips(
         &mut self,
         bytes: usize,
@@ -64,18 +67,15 @@ impl Load {
         let mut times = Vec::new();
         while Instant::now() < until {
             guard.check()?;
-            let began = Instant::now();
-            guard.sending();
-            self.client.multicast(Guarantee::Agreed, &message)?;
-            self.sent += 1;
-            self.drain()?;
-            times.push(began.elapsed());
+            let start = Instant::now();
+            self.confirm(&message, guard)?;
+            times.push(start.elapsed());
         }
         times.sort_unstable();
         Ok(times)
     }
 
-    /// Sends messages as fast as the ring takes them, with a limit on what is on its way.
+    /// Sends messages as fast as the ring takes them, with a limit on the bytes in flight.
     pub(super) fn stream(
         &mut self,
         bytes: usize,
@@ -84,7 +84,7 @@ impl Load {
     ) -> Result<Streamed, Failure> {
         let message = vec![0; bytes];
         let in_flight_max = u64::try_from(self.in_flight_max / bytes).unwrap_or(u64::MAX).max(1);
-        let (began, before) = (Instant::now(), self.received);
+        let (start, before) = (Instant::now(), self.received);
         let mut streamed = Streamed::default();
         while Instant::now() < until {
             guard.check()?;
@@ -109,13 +109,16 @@ impl Load {
                 wait = Duration::ZERO;
             }
         }
-        (streamed.messages, streamed.time) = (self.received - before, began.elapsed());
-        self.drain()?;
+        self.confirm(&message, guard)?;
+        (streamed.messages, streamed.time) = (self.received - before, start.elapsed());
         Ok(streamed)
     }
 
-    /// Waits until all messages have come back.
-    fn drain(&mut self) -> Result<(), Failure> {
+    /// Sends a safe message and waits for its delivery. Then all nodes have it, and all earlier messages.
+    fn confirm(&mut self, message: &[u8], guard: &Guard) -> Result<(), Failure> {
+        guard.sending();
+        self.client.multicast(Guarantee::Safe, message)?;
+        self.sent += 1;
         while self.received < self.sent {
             if !self.receive(DELIVERY_MAX)? {
                 return Err(Failure::new("stopped: the ring delivers no messages; see `corosyncctl doctor`"));
