@@ -8,7 +8,7 @@
 //! The votes are small and change rarely, so each change is written completely.
 //!
 //! [`StateDir`] reads and writes the files. [`Store`] does this in a separate thread. If the directory is full,
-//! read-only, damaged or does not respond, the node still joins its cluster: `protocol/src/ring/commit.rs` describes
+//! read-only, damaged or does not respond, the node still joins its cluster: `protocol/src/ring/state/commit.rs` describes
 //! what then keeps ring ids unique, and `votes` how vote changes wait until they are stored.
 
 #[cfg(test)]

@@ -8,41 +8,22 @@
 //! `gather` finds the members, `commit` collects their reports, `recovery` brings them to the same messages,
 //! `operational` numbers, retransmits and delivers. The rules are in `rules`.
 
-mod acceleration;
 mod cause;
-mod clique;
-mod commit;
 mod common;
-mod damping;
-mod demand;
 mod dispatch;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
 mod flow;
-mod gather;
-mod installed;
-mod keeper;
-mod merge;
-mod operational;
+mod membership;
+mod order;
 mod output;
-mod parts;
-mod paths;
-mod plan;
-mod reach;
-mod recovery;
-mod relaying;
-mod requested;
-mod requests;
-mod roll_call;
+mod retransmit;
 mod rules;
 mod settings;
-mod sort_queue;
+mod state;
 mod stats;
-mod stay;
-mod storage;
 mod timers;
 mod trace;
-mod trains;
 
 use std::time::Duration;
 
@@ -50,8 +31,10 @@ use bytes::Bytes;
 use tracing::{debug, info};
 
 use self::{
-    cause::Step, commit::Commit, common::Common, gather::Gather, operational::Operational, parts::Parts,
-    recovery::Recovery,
+    cause::Step,
+    common::Common,
+    order::parts::Parts,
+    state::{commit::Commit, gather::Gather, operational::Operational, recovery::Recovery},
 };
 pub use self::{
     cause::{GatherCause, PeerChange},

@@ -38,7 +38,7 @@ pub enum GatherCause {
 
 impl GatherCause {
     /// The phase for an observer.
-    pub(super) fn phase(self) -> Phase {
+    pub(crate) fn phase(self) -> Phase {
         match self {
             Self::Started => Phase::GatherStarted,
             Self::TokenLost => Phase::GatherTokenLost,
@@ -65,7 +65,7 @@ pub enum PeerChange {
 
 /// The change that a state requests. Only the ring itself changes states.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(crate) enum Step {
     Stay,
     /// `without` is over.
     Gather {
@@ -78,7 +78,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    pub(super) fn gather(cause: GatherCause) -> Self {
+    pub(crate) fn gather(cause: GatherCause) -> Self {
         Self::Gather { cause, without: None }
     }
 }

@@ -9,16 +9,17 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tracing::trace;
 
 use super::{
-    damping::Damping,
-    installed::Installed,
+    flow::frame_size::Paths,
+    membership::{
+        damping::Damping,
+        reach::Reach,
+        ring_seq_storage::{ANSWER_MAX, Storage},
+    },
+    order::{installed::Installed, parts::digest},
     output::{Configuration, Delivery, Guarantee, Output},
-    parts::digest,
-    paths::Paths,
-    reach::Reach,
     rules,
     settings::{Boot, RingSettings},
     stats::RingStats,
-    storage::{ANSWER_MAX, Storage},
     timers::Timers,
     trace::{Trace, TraceEvent},
 };
@@ -44,67 +45,67 @@ const DAMPING_TIMEOUTS: u32 = 3;
 const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Bytes of a usual Ethernet packet.
-pub(super) const FRAME_BYTES_USUAL: usize = 1_500;
+pub(crate) const FRAME_BYTES_USUAL: usize = 1_500;
 
 /// At most so many bytes of padding. A little more room than this is filled with the beginning of the next message.
 const PADDING_MAX: usize = 272;
 
 /// Bytes of a frame that fits, sealed, into the smallest packet that every link carries: 576 bytes.
-pub(super) const FRAME_BYTES_LEAST: usize = 496;
+pub(crate) const FRAME_BYTES_LEAST: usize = 496;
 
 /// Most fragments of a frame.
 const PARTS_MAX: usize = 255;
 
 /// Shared by all states.
 #[derive(Debug)]
-pub(super) struct Common {
-    pub(super) settings: RingSettings,
-    pub(super) me: Member,
-    pub(super) now: Instant,
-    pub(super) outputs: VecDeque<Output>,
+pub(crate) struct Common {
+    pub(crate) settings: RingSettings,
+    pub(crate) me: Member,
+    pub(crate) now: Instant,
+    pub(crate) outputs: VecDeque<Output>,
     /// Frames from this node to itself: the tokens of a ring of one.
-    pub(super) loopback: VecDeque<Bytes>,
-    pub(super) timers: Timers,
-    pub(super) packer: Packer,
-    pub(super) assembler: Assembler,
-    pub(super) installed: Installed,
+    pub(crate) loopback: VecDeque<Bytes>,
+    pub(crate) timers: Timers,
+    pub(crate) packer: Packer,
+    pub(crate) assembler: Assembler,
+    pub(crate) installed: Installed,
     /// Whether `installed` was formed with the protocol; otherwise it is the ring of one that a node starts with.
-    pub(super) formed: bool,
+    pub(crate) formed: bool,
     /// The highest ring sequence known, of this node and of all others.
-    pub(super) ring_seq: RingSeq,
+    pub(crate) ring_seq: RingSeq,
     /// The ring sequence on this node's disk.
-    pub(super) storage: Storage,
+    pub(crate) storage: Storage,
     /// The installed ring, or the one that is being formed, waits this many token timeouts for its token.
-    pub(super) patience: u32,
+    pub(crate) patience: u32,
     /// Which nodes reach each other.
-    pub(super) reach: Reach,
-    pub(super) damping: Damping,
+    pub(crate) reach: Reach,
+    pub(crate) damping: Damping,
     /// How large a frame each path carries.
     paths: Paths,
     /// Whether a peer can be reached over a link that is not in use.
-    pub(super) has_spare_links: bool,
+    pub(crate) has_spare_links: bool,
     /// When the token was here in the installed ring.
-    pub(super) visits: Visits,
+    pub(crate) visits: Visits,
     /// The places that this node served when the token last had requests.
-    pub(super) served: BTreeSet<Seq>,
+    pub(crate) served: BTreeSet<Seq>,
     /// The last time at which this node retransmitted a frame twice in a row.
-    pub(super) repeated_at: Instant,
+    pub(crate) repeated_at: Instant,
     /// The same for the quorum lease: a roll call counts like a visit.
-    pub(super) presence: Visits,
+    pub(crate) presence: Visits,
     /// A member whose pause was announced is away. Meanwhile no other node is taken in: the larger ring would lack the
     /// member.
-    pub(super) is_waiting: bool,
+    pub(crate) is_waiting: bool,
     /// The nodes with which this node wanted to merge when it gave up the installed ring.
-    pub(super) tried: Vec<Member>,
-    pub(super) trace: Trace,
-    pub(super) stats: RingStats,
+    pub(crate) tried: Vec<Member>,
+    pub(crate) trace: Trace,
+    pub(crate) stats: RingStats,
     serial: u32,
     pool: BytesMut,
     random: u64,
 }
 
 impl Common {
-    pub(super) fn new(settings: RingSettings, boot: Boot, now: Instant) -> Self {
+    pub(crate) fn new(settings: RingSettings, boot: Boot, now: Instant) -> Self {
         let me = Member { node: settings.node, boot: boot.id };
         let mut random = boot.seed ^ boot.id.0;
         // The configuration of this node alone, before any ring. It is never delivered. Its id is unique to this
@@ -144,24 +145,24 @@ impl Common {
     }
 
     /// Continues above the highest ring sequence on stable storage. Call this before the node has formed a ring.
-    pub(super) fn resume(&mut self, stored: RingSeq) {
+    pub(crate) fn resume(&mut self, stored: RingSeq) {
         let seq = rules::first_ring_seq(stored);
         self.installed.ring.seq = seq;
         self.ring_seq = seq;
         self.storage = Storage::new(stored);
     }
 
-    pub(super) fn random(&mut self) -> u32 {
+    pub(crate) fn random(&mut self) -> u32 {
         next_random(&mut self.random)
     }
 
     /// A ring of `members` is about to be formed. If it needs a member with poor links, its timeouts are longer.
-    pub(super) fn choose_patience(&mut self, members: &[Member]) {
+    pub(crate) fn choose_patience(&mut self, members: &[Member]) {
         self.patience = if self.reach.has_poor_links(members) { PATIENCE_POOR } else { 1 };
     }
 
     /// How long the installed ring, or the one that is being formed, waits for its token.
-    pub(super) fn token_timeout(&self) -> Duration {
+    pub(crate) fn token_timeout(&self) -> Duration {
         self.settings.token_timeout * self.patience
     }
 
@@ -169,14 +170,14 @@ impl Common {
     /// it goes on, a member may stand still for as long as in a busy ring.
     ///
     /// Quorum leases last for two token timeouts. So after a slow rotation, the rest counts as a part of the timeout.
-    pub(super) fn absence_max(&self) -> Duration {
+    pub(crate) fn absence_max(&self) -> Duration {
         let (timeout, rotation) = (self.token_timeout(), self.now.since(self.visits.last));
         timeout + self.settings.token_hold.min(timeout.saturating_sub(rotation))
     }
 
     /// Requests that this ring sequence is put on stable storage, if it is not there yet. Call it as soon as the
     /// sequence may be needed: then a ring seldom waits for the disk.
-    pub(super) fn store(&mut self, seq: RingSeq) {
+    pub(crate) fn store(&mut self, seq: RingSeq) {
         let due = self.now + ANSWER_MAX.min(self.settings.token_timeout / 4);
         if let Some(seq) = self.storage.want(seq, due) {
             self.outputs.push_back(Output::StoreRingSeq(seq));
@@ -184,14 +185,14 @@ impl Common {
     }
 
     /// For the next join or merge-detect.
-    pub(super) fn next_serial(&mut self) -> u32 {
+    pub(crate) fn next_serial(&mut self) -> u32 {
         self.serial = self.serial.saturating_add(1);
         self.serial
     }
 
     /// Recomputes the damped peers: peers outside the ring whose links flap, and `declined` peers, which refuse to
     /// merge with this node. The others must not count on these links either, so this node's own row denies them.
-    pub(super) fn refresh_damping(&mut self, declined: BTreeSet<Member>) {
+    pub(crate) fn refresh_damping(&mut self, declined: BTreeSet<Member>) {
         let has_quorum = self.reach.has_quorum(&self.installed.members);
         self.damping.limit((!has_quorum).then(|| self.settings.token_timeout * DAMPING_TIMEOUTS));
         let is_damped = |&peer: &Member| {
@@ -202,30 +203,30 @@ impl Common {
     }
 
     /// Frames of up to this size reach a peer. `None`: it is down.
-    pub(super) fn on_path(&mut self, node: NodeId, frame_bytes: Option<usize>) {
+    pub(crate) fn on_path(&mut self, node: NodeId, frame_bytes: Option<usize>) {
         self.paths.set(node, frame_bytes);
         self.measure_paths();
     }
 
     /// The installed ring has other members, or a path has changed.
-    pub(super) fn measure_paths(&mut self) {
+    pub(crate) fn measure_paths(&mut self) {
         self.paths.measure(&self.installed.members);
     }
 
     /// The largest frame that reaches all members of the installed ring.
-    pub(super) fn frame_bytes(&self) -> usize {
+    pub(crate) fn frame_bytes(&self) -> usize {
         self.paths.ring().min(self.settings.frame_bytes_max)
     }
 
     /// Builds a frame in pooled memory.
-    pub(super) fn build(&mut self, write: impl FnOnce(&mut BytesMut)) -> Bytes {
+    pub(crate) fn build(&mut self, write: impl FnOnce(&mut BytesMut)) -> Bytes {
         self.reserve(FRAME_BYTES_USUAL);
         write(&mut self.pool);
         self.pool.split().freeze()
     }
 
     /// Copies a received frame into pooled memory, or a large one into memory of its own.
-    pub(super) fn keep(&mut self, bytes: &[u8]) -> Bytes {
+    pub(crate) fn keep(&mut self, bytes: &[u8]) -> Bytes {
         if bytes.len() >= Assembler::LARGE_FRAME_BYTES {
             return Bytes::copy_from_slice(bytes);
         }
@@ -236,7 +237,7 @@ impl Common {
 
     /// Packs waiting messages into the frame for place `seq` of the installed ring. `None` if nothing may be sent. The frame may
     /// fill so many datagrams, at least one. `before`: the length of the frame before, if both leave together, or 0.
-    pub(super) fn next_frame(
+    pub(crate) fn next_frame(
         &mut self,
         seq: Seq,
         before: usize,
@@ -267,17 +268,17 @@ impl Common {
     }
 
     /// The number of datagrams that a frame needs on the present paths.
-    pub(super) fn datagrams(&self, frame: &[u8]) -> u32 {
+    pub(crate) fn datagrams(&self, frame: &[u8]) -> u32 {
         u32::try_from(train::segments(frame.len(), self.frame_bytes())).unwrap_or(u32::MAX)
     }
 
     /// What a frame that was just numbered counts in flow control. A train counts like its datagrams.
-    pub(super) fn fresh_weight(&self, frame: &[u8]) -> u32 {
+    pub(crate) fn fresh_weight(&self, frame: &[u8]) -> u32 {
         self.datagrams(frame).saturating_mul(weight(&frame[..frame.len().min(self.frame_bytes())]))
     }
 
     /// The datagrams of the longest train within this weight. With 1, the frame is no train.
-    pub(super) fn datagrams_within(&self, weight: u32) -> usize {
+    pub(crate) fn datagrams_within(&self, weight: u32) -> usize {
         let path_bytes = self.frame_bytes();
         (weight as usize / path_bytes.div_ceil(FRAME_BYTES_USUAL)).clamp(1, train::segments_max(path_bytes))
     }
@@ -289,12 +290,12 @@ impl Common {
     }
 
     /// Sends a frame that fits a datagram.
-    pub(super) fn send(&mut self, to: Destination, frame: Bytes) {
+    pub(crate) fn send(&mut self, to: Destination, frame: Bytes) {
         self.send_over(Routing::Usual, to, frame);
     }
 
     /// Sends a frame that is not larger than the paths carry.
-    pub(super) fn send_over(&mut self, routing: Routing, to: Destination, frame: Bytes) {
+    pub(crate) fn send_over(&mut self, routing: Routing, to: Destination, frame: Bytes) {
         if to == Destination::Node(self.me.node) {
             self.loopback.push_back(frame);
         } else {
@@ -304,7 +305,7 @@ impl Common {
     }
 
     /// Sends a frame that was just numbered to all. If it is larger than the paths carry, it is a train, which is never relayed.
-    pub(super) fn send_fresh(&mut self, routing: Routing, frame: Bytes) {
+    pub(crate) fn send_fresh(&mut self, routing: Routing, frame: Bytes) {
         let path_bytes = self.frame_bytes();
         if frame.len() <= path_bytes {
             return self.send_over(routing, Destination::All, frame);
@@ -313,19 +314,19 @@ impl Common {
     }
 
     /// Sends a frame of any size, in fragments if it is larger than the path carries.
-    pub(super) fn send_large(&mut self, routing: Routing, to: Destination, frame: Bytes) {
+    pub(crate) fn send_large(&mut self, routing: Routing, to: Destination, frame: Bytes) {
         self.send_within(routing, to, frame, self.paths.to(to));
     }
 
     /// Retransmits a control frame that did not arrive, perhaps because of its size: it goes in fragments that every
     /// path carries.
-    pub(super) fn send_again(&mut self, to: Destination, frame: Bytes) {
+    pub(crate) fn send_again(&mut self, to: Destination, frame: Bytes) {
         self.send_within(Routing::Retransmitted, to, frame, FRAME_BYTES_LEAST);
     }
 
     /// Retransmits a numbered frame. It may be larger than the paths carry now: it was a train, or they have changed, or a node with
     /// other paths has numbered it. Then it goes in fragments, because those of several attempts add up. Returns its weight.
-    pub(super) fn send_ordered_again(&mut self, routing: Routing, frame: Bytes) -> u32 {
+    pub(crate) fn send_ordered_again(&mut self, routing: Routing, frame: Bytes) -> u32 {
         let weight = weight(&frame);
         weight.max(self.send_within(routing, Destination::All, frame, self.paths.ring()))
     }
@@ -355,7 +356,7 @@ impl Common {
 
     /// Keeps a frame of the installed ring if a member has sent it, if it is new, and if its place lies within the
     /// queue.
-    pub(super) fn take_regular(&mut self, regular: &Regular<'_>) {
+    pub(crate) fn take_regular(&mut self, regular: &Regular<'_>) {
         if !self.installed.has_node(regular.head.sender) || !self.installed.queue.wants(regular.head.seq) {
             return;
         }
@@ -367,7 +368,7 @@ impl Common {
     }
 
     /// Delivers the next frames in the order, as far as their guarantees allow.
-    pub(super) fn deliver_ready(&mut self) {
+    pub(crate) fn deliver_ready(&mut self) {
         loop {
             let seq = self.installed.delivered.next();
             let Some(slot) = self.installed.queue.get(seq) else { return };
@@ -379,7 +380,7 @@ impl Common {
     }
 
     /// Delivers the messages of the frame at `seq`, if it is here.
-    pub(super) fn deliver(&mut self, seq: Seq) {
+    pub(crate) fn deliver(&mut self, seq: Seq) {
         let Some(slot) = self.installed.queue.get(seq) else { return };
         let (ring, sender, guarantee) = (slot.head.ring, slot.head.sender, slot.head.guarantee);
         self.trace.note(|| TraceEvent::Delivered { ring, seq, sender, guarantee });
@@ -396,12 +397,12 @@ impl Common {
     }
 
     /// Whether the frame at `seq` is here and holds safe messages.
-    pub(super) fn is_safe(&self, seq: Seq) -> bool {
+    pub(crate) fn is_safe(&self, seq: Seq) -> bool {
         self.installed.queue.get(seq).is_some_and(|slot| slot.head.guarantee == Guarantee::Safe)
     }
 
     /// After a visit of the regular token.
-    pub(super) fn note_visit(&mut self, token: &Token) {
+    pub(crate) fn note_visit(&mut self, token: &Token) {
         let (own_aru, stable) = (self.installed.queue.aru(), self.installed.stable);
         let (ring, seq, aru) = (token.ring, token.seq, token.aru);
         self.trace.note(|| TraceEvent::TokenVisited { ring, seq, aru, own_aru, stable });
@@ -411,7 +412,7 @@ impl Common {
         self.presence = Visits { previous, last: self.now };
     }
 
-    pub(super) fn configure(&mut self, configuration: Configuration) {
+    pub(crate) fn configure(&mut self, configuration: Configuration) {
         self.trace.note(|| TraceEvent::Configured(configuration.clone()));
         self.outputs.push_back(Output::Configure(configuration));
     }

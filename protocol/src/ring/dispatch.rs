@@ -1,7 +1,12 @@
 //! Hands each event to the present state. The handlers are in the files of the states.
 
 use super::{
-    GatherCause, Ring, State, cause::Step, gather, keeper, keeper::TokenKeeper, rules, timers::Timer,
+    GatherCause, Ring, State,
+    cause::Step,
+    retransmit::token_retransmitter::{self, TokenKeeper},
+    rules,
+    state::gather,
+    timers::Timer,
 };
 use crate::{
     links::Destination,
@@ -116,7 +121,7 @@ impl Ring {
 
     fn on_commit_token(&mut self, from: Member, token: CommitToken) {
         let members: Vec<_> = token.members().collect();
-        if !rules::may_pass_commit_token(from, keeper::predecessor(&members, self.common.me)) {
+        if !rules::may_pass_commit_token(from, token_retransmitter::predecessor(&members, self.common.me)) {
             return;
         }
         let common = &mut self.common;

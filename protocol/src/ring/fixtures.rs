@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Guarantee, Ring, RingSettings, State, sort_queue::SortQueue};
+use super::{Guarantee, Ring, RingSettings, State, order::sort_queue::SortQueue};
 use crate::{
     node::{Member, NodeId},
     ring_id::{RingId, RingSeq},

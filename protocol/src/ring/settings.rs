@@ -71,7 +71,7 @@ impl RingSettings {
 
     /// These settings with the pace of a cluster of this size. Otherwise a ring of 64 nodes would need more CPU time
     /// for joins than one machine has.
-    pub(super) fn paced(mut self) -> Self {
+    pub(crate) fn paced(mut self) -> Self {
         let nodes = u32::try_from((self.peers + 1).max(CROWD)).unwrap_or(u32::MAX);
         let crowd = u32::try_from(CROWD).unwrap_or(1);
         self.join = self.join * nodes / crowd;
@@ -80,7 +80,7 @@ impl RingSettings {
     }
 
     /// The terms that this node offers for a new ring.
-    pub(super) fn terms(&self) -> Terms {
+    pub(crate) fn terms(&self) -> Terms {
         let accelerated = if self.accelerated { Terms::ACCELERATED } else { 0 };
         let trains = if self.trains_after.is_some() { Terms::TRAINS } else { 0 };
         Terms { features: accelerated | trains, window: self.window_size }

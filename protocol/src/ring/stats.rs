@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::GatherCause;
+use super::cause::GatherCause;
 use crate::{
     time::Instant,
     wire::{Frame, FrameKind},
@@ -66,18 +66,18 @@ pub struct FrameCounts {
 
 impl FrameCounts {
     /// Counts a frame by its kind. Regular frames are counted when they are numbered.
-    pub(super) fn count_sent(&mut self, frame: &[u8]) {
+    pub(crate) fn count_sent(&mut self, frame: &[u8]) {
         match frame.first().and_then(|&kind| FrameKind::from_number(kind)) {
             Some(FrameKind::Regular) | None => {}
             Some(kind) => self.count(kind),
         }
     }
 
-    pub(super) fn count_received(&mut self, frame: &Frame<'_>) {
+    pub(crate) fn count_received(&mut self, frame: &Frame<'_>) {
         self.count(frame.kind());
     }
 
-    pub(super) fn count(&mut self, kind: FrameKind) {
+    pub(crate) fn count(&mut self, kind: FrameKind) {
         let counter = match kind {
             FrameKind::Token => &mut self.tokens,
             FrameKind::Regular => &mut self.regulars,
@@ -93,7 +93,7 @@ impl FrameCounts {
 }
 
 impl RingStats {
-    pub(super) fn count_gather(&mut self, cause: GatherCause) {
+    pub(crate) fn count_gather(&mut self, cause: GatherCause) {
         self.gather_entered += 1;
         if self.gathers_in_a_row == 0 {
             self.given_up = Some(cause);
@@ -107,24 +107,24 @@ impl RingStats {
         }
     }
 
-    pub(super) fn count_operational(&mut self) {
+    pub(crate) fn count_operational(&mut self) {
         self.operational_entered += 1;
         self.gathers_in_a_row = 0;
     }
 
-    pub(super) fn on_token(&mut self, now: Instant) {
+    pub(crate) fn on_token(&mut self, now: Instant) {
         if let Some(before) = self.token_at.replace(now) {
             self.token_interval = smooth(self.token_interval, now.since(before));
         }
     }
 
-    pub(super) fn on_token_passed(&mut self, now: Instant) {
+    pub(crate) fn on_token_passed(&mut self, now: Instant) {
         if let Some(came) = self.token_at {
             self.token_stay = smooth(self.token_stay, now.since(came));
         }
     }
 
-    pub(super) fn on_backlog(&mut self, frames: u32) {
+    pub(crate) fn on_backlog(&mut self, frames: u32) {
         let sample = u64::from(frames) * 16;
         let smoothed = (u64::from(self.backlog_sixteenths) * 7 + sample) / 8;
         self.backlog_sixteenths = u32::try_from(smoothed).unwrap_or(u32::MAX);

@@ -3,7 +3,7 @@
 //! With it, the simulator checks extended virtual synchrony frame by frame, and injects faults in states that last
 //! microseconds. A ring starts with the journal off; then each event costs one comparison.
 
-use super::{Configuration, Guarantee};
+use super::output::{Configuration, Guarantee};
 use crate::{node::NodeId, ring_id::RingId, wire::Seq};
 
 /// One event in a ring.
@@ -134,13 +134,13 @@ impl Trace {
         }
     }
 
-    pub(super) fn note(&mut self, record: impl FnOnce() -> TraceEvent) {
+    pub(crate) fn note(&mut self, record: impl FnOnce() -> TraceEvent) {
         if let Some(journal) = &mut self.journal {
             journal.push(record());
         }
     }
 
-    pub(super) fn meet(&mut self, point: Point) {
+    pub(crate) fn meet(&mut self, point: Point) {
         self.note(|| TraceEvent::Met(point));
     }
 }

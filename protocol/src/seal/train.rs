@@ -1,7 +1,7 @@
 //! Trains: a frame that is sealed once, and travels in several datagrams.
 //!
 //! Much of the work on a frame does not depend on its size: to begin and to finish the cipher, to decode, to keep and to deliver
-//! it. The segments of a train share that work. The ring decides when a frame is so large, see `ring/trains.rs`.
+//! it. The segments of a train share that work. The ring decides when a frame is so large, see `ring/flow/segmentation.rs`.
 //!
 //! ```text
 //!   sealed      | header | text ........................................ | tag |

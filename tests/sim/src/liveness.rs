@@ -112,7 +112,7 @@ impl World {
     }
 
     /// The longest time for which a ring keeps out a member that it has lost repeatedly
-    /// (`protocol/src/ring/damping.rs`): 600 ms after the third loss, twice as long after each further one, up to 30 s.
+    /// (`protocol/src/ring/membership/damping.rs`): 600 ms after the third loss, twice as long after each further one, up to 30 s.
     pub(crate) fn held_off_max(&self) -> Duration {
         let watchers =
             self.history.clients.values().filter(|client| client.watcher && client.ended.is_none());

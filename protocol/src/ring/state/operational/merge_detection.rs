@@ -10,15 +10,15 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    cause::{GatherCause, Step},
-    common::Common,
-    rules,
-    timers::Timer,
-};
 use crate::{
     links::{Destination, Routing},
     node::Member,
+    ring::{
+        cause::{GatherCause, Step},
+        common::Common,
+        rules,
+        timers::Timer,
+    },
     ring_id::RingId,
     time::Instant,
     wire::{Join, MEMBERS_MAX, MergeDetect},
@@ -40,7 +40,7 @@ const STABLE_MAX_JOINS: u32 = 20;
 
 /// What a member of an installed ring knows of other rings.
 #[derive(Debug)]
-pub(super) struct Merge {
+pub(crate) struct Merge {
     installed: Instant,
     /// The last notice of each peer, be it a member or not.
     notices: BTreeMap<Member, Notice>,
@@ -70,7 +70,7 @@ struct Notice {
 
 impl Merge {
     /// A ring was installed just now.
-    pub(super) fn new(common: &mut Common) -> Self {
+    pub(crate) fn new(common: &mut Common) -> Self {
         let mut merge = Self {
             installed: common.now,
             notices: BTreeMap::new(),
@@ -93,13 +93,13 @@ impl Merge {
     }
 
     /// The links report a change of a node that is no member.
-    pub(super) fn on_peer(&mut self, common: &mut Common) -> Step {
+    pub(crate) fn on_peer(&mut self, common: &mut Common) -> Step {
         self.changed = common.now;
         self.announce_soon(common);
         self.consider(common)
     }
 
-    pub(super) fn on_merge_detect(
+    pub(crate) fn on_merge_detect(
         &mut self,
         common: &mut Common,
         from: Member,
@@ -121,7 +121,7 @@ impl Merge {
     }
 
     /// A node outside the ring gathers. It is taken in at once if it has chosen the same members as this node.
-    pub(super) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
+    pub(crate) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
         common.reach.learn(from, &join.reach);
         let chosen: Vec<_> = join.reach.marked(join.chosen).collect();
         self.notices.insert(from, Notice { at: common.now, ring: None, members: vec![from], chosen });
@@ -135,12 +135,12 @@ impl Merge {
     }
 
     /// Chosen nodes that are not in the ring.
-    pub(super) fn tries<'a>(&'a self, common: &'a Common) -> impl Iterator<Item = Member> + 'a {
+    pub(crate) fn tries<'a>(&'a self, common: &'a Common) -> impl Iterator<Item = Member> + 'a {
         self.chosen.iter().copied().filter(|&member| !common.installed.has_member(member))
     }
 
     /// Timer `MergeDetect`.
-    pub(super) fn on_timeout(&mut self, common: &mut Common) -> Step {
+    pub(crate) fn on_timeout(&mut self, common: &mut Common) -> Step {
         let step = self.consider(common);
         let has_news = self.announcements_left > 0
             || self.strangers(common).next().is_some()

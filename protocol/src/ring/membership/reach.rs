@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
-    clique::{Graph, has_quorum},
-    rules,
-};
+use super::clique::{Graph, has_quorum};
 use crate::{
     links::Quality,
     node::{Member, NodeId},
+    ring::rules,
     time::Instant,
     wire::{MEMBERS_MAX, Marks, ReachRow, ReachTable, Stake},
 };
@@ -19,7 +17,7 @@ const ROWS_MAX: usize = 2 * MEMBERS_MAX;
 /// The rows of all members, as far as they have come here. A row lists the members that its owner reaches in both
 /// directions. Two members are linked if neither of their rows denies it.
 #[derive(Debug)]
-pub(super) struct Reach {
+pub(crate) struct Reach {
     me: Member,
     /// Peers with a proven session, and since when.
     peers: BTreeMap<Member, Instant>,
@@ -81,7 +79,7 @@ struct Row {
 
 impl Reach {
     /// `stake`: the votes that this node brings into a ring.
-    pub(super) fn new(me: Member, stake: Stake) -> Self {
+    pub(crate) fn new(me: Member, stake: Stake) -> Self {
         Self {
             me,
             peers: BTreeMap::new(),
@@ -107,7 +105,7 @@ impl Reach {
     }
 
     /// Frames flow both ways between `peer` and this node. Any earlier incarnation of it is over.
-    pub(super) fn up(&mut self, peer: Member, now: Instant) {
+    pub(crate) fn up(&mut self, peer: Member, now: Instant) {
         let (last, before) = self.incarnations.entry(peer.node).or_insert((peer, None));
         if *last != peer {
             *before = Some(std::mem::replace(last, peer));
@@ -120,7 +118,7 @@ impl Reach {
     }
 
     /// Frames do not flow both ways any more.
-    pub(super) fn down(&mut self, peer: Member) {
+    pub(crate) fn down(&mut self, peer: Member) {
         self.peers.remove(&peer);
         if let Some(row) = self.rows.get_mut(&peer) {
             row.first_hand = false;
@@ -130,7 +128,7 @@ impl Reach {
     }
 
     /// `peer` is up and takes no part in forming a ring.
-    pub(super) fn set_unresponsive(&mut self, peer: Member) {
+    pub(crate) fn set_unresponsive(&mut self, peer: Member) {
         let is_up = self.peers.contains_key(&peer);
         if is_up && rules::leaves_out_unresponsive() && self.unresponsive.insert(peer) {
             self.renew();
@@ -139,7 +137,7 @@ impl Reach {
 
     /// A ring of `members` is installed. Rows of nodes that are neither members nor up are dropped, and unresponsive
     /// peers get another chance.
-    pub(super) fn on_installed(&mut self, members: &[Member]) {
+    pub(crate) fn on_installed(&mut self, members: &[Member]) {
         (self.ring, self.is_installed) = (members.to_vec(), true);
         if rules::forgives_unresponsive() {
             self.unresponsive.clear();
@@ -154,35 +152,35 @@ impl Reach {
     }
 
     /// Peers with a proven session, ascending.
-    pub(super) fn peers(&self) -> impl Iterator<Item = Member> {
+    pub(crate) fn peers(&self) -> impl Iterator<Item = Member> {
         self.peers.keys().copied()
     }
 
     /// Whether a newer incarnation of the node has taken this one's place.
-    pub(super) fn is_over(&self, member: Member) -> bool {
+    pub(crate) fn is_over(&self, member: Member) -> bool {
         let replaced = self.incarnations.get(&member.node).is_some_and(|&(_, before)| before == Some(member));
         replaced || (member.node == self.me.node && member != self.me)
     }
 
     /// The time since which frames flow both ways between `peer` and this node.
-    pub(super) fn up_since(&self, peer: Member) -> Option<Instant> {
+    pub(crate) fn up_since(&self, peer: Member) -> Option<Instant> {
         self.peers.get(&peer).copied()
     }
 
     /// Whether this node reaches `member`: its own row.
-    pub(super) fn reaches(&self, member: Member) -> bool {
+    pub(crate) fn reaches(&self, member: Member) -> bool {
         self.peers.contains_key(&member)
             && !self.unresponsive.contains(&member)
             && !self.damped.contains(&member)
     }
 
     /// Whether the row of `owner`, another node, is known and lists `member`.
-    pub(super) fn says(&self, owner: Member, member: Member) -> bool {
+    pub(crate) fn says(&self, owner: Member, member: Member) -> bool {
         self.rows.get(&owner).is_some_and(|row| row.reaches.binary_search(&member).is_ok())
     }
 
     /// From now on these peers are damped, and no others.
-    pub(super) fn set_damped(&mut self, peers: BTreeSet<Member>) {
+    pub(crate) fn set_damped(&mut self, peers: BTreeSet<Member>) {
         if self.damped != peers {
             self.damped = peers;
             self.renew();
@@ -190,7 +188,7 @@ impl Reach {
     }
 
     /// This node begins to gather: the present state of its links counts until a ring is installed.
-    pub(super) fn on_gather(&mut self) {
+    pub(crate) fn on_gather(&mut self) {
         self.is_installed = false;
         let doubtful =
             |node: &NodeId| self.quality.get(node).is_some_and(|quality| *quality != Quality::Poor);
@@ -199,7 +197,7 @@ impl Reach {
     }
 
     /// The links report another quality. Returns whether this node's row has changed.
-    pub(super) fn set_quality(&mut self, node: NodeId, quality: Quality) -> bool {
+    pub(crate) fn set_quality(&mut self, node: NodeId, quality: Quality) -> bool {
         let before = self.is_poor_to(node);
         match quality {
             Quality::Good => self.quality.remove(&node),
@@ -225,7 +223,7 @@ impl Reach {
     }
 
     /// This node's votes have changed. Returns whether the row has, too.
-    pub(super) fn set_stake(&mut self, stake: Stake) -> bool {
+    pub(crate) fn set_stake(&mut self, stake: Stake) -> bool {
         let changed = std::mem::replace(&mut self.stake, stake) != stake;
         if changed {
             self.renew();
@@ -242,12 +240,12 @@ impl Reach {
     }
 
     /// Whether the link to `node` is doubtful at present, or worse.
-    pub(super) fn is_doubtful(&self, node: NodeId) -> bool {
+    pub(crate) fn is_doubtful(&self, node: NodeId) -> bool {
         self.quality.contains_key(&node)
     }
 
     /// Whether either of two members reports that the link between them is poor.
-    pub(super) fn is_poor(&self, one: Member, other: Member) -> bool {
+    pub(crate) fn is_poor(&self, one: Member, other: Member) -> bool {
         let says = |owner: Member, other: Member| match self.rows.get(&owner) {
             _ if owner == self.me => self.is_poor_to(other.node),
             Some(row) => row.poor.binary_search(&other).is_ok(),
@@ -257,12 +255,12 @@ impl Reach {
     }
 
     /// Whether a ring of `members` has quorum, as far as is known.
-    pub(super) fn has_quorum(&self, members: &[Member]) -> bool {
+    pub(crate) fn has_quorum(&self, members: &[Member]) -> bool {
         has_quorum(members.iter().map(|member| self.stake_of(*member)), true)
     }
 
     /// Whether any link between two of `members` is poor.
-    pub(super) fn has_poor_links(&self, members: &[Member]) -> bool {
+    pub(crate) fn has_poor_links(&self, members: &[Member]) -> bool {
         let listed = |other: &Member| members.binary_search(other).is_ok();
         let rows = members.iter().filter_map(|owner| self.rows.get(owner));
         self.own_marks(Mark::Poor).any(|peer| listed(&peer))
@@ -270,12 +268,12 @@ impl Reach {
     }
 
     /// The version of this node's row; it grows with each change.
-    pub(super) fn version(&self) -> u32 {
+    pub(crate) fn version(&self) -> u32 {
         self.version
     }
 
     /// Whether a frame with this serial is newer than all before it from the same sender. It is recorded as seen.
-    pub(super) fn is_news(&mut self, from: Member, serial: u32) -> bool {
+    pub(crate) fn is_news(&mut self, from: Member, serial: u32) -> bool {
         if !self.serials.contains_key(&from) && self.serials.len() >= ROWS_MAX {
             // Incarnations that came and went without ever being in a ring with this node.
             self.grouped = None;
@@ -290,7 +288,7 @@ impl Reach {
     }
 
     /// Takes over newer rows. Returns whether any link has changed by that.
-    pub(super) fn learn(&mut self, from: Member, table: &ReachTable) -> bool {
+    pub(crate) fn learn(&mut self, from: Member, table: &ReachTable) -> bool {
         let mut changed = false;
         for row in &table.rows {
             let Some(&owner) = table.members.get(usize::from(row.owner)) else { continue };
@@ -329,7 +327,7 @@ impl Reach {
 
     /// The known rows of `members`, which are ascending. A row that lists other members does not fit into the table and
     /// is left out.
-    pub(super) fn table(&self, members: Vec<Member>) -> ReachTable {
+    pub(crate) fn table(&self, members: Vec<Member>) -> ReachTable {
         let mut table = ReachTable { members, rows: Vec::new() };
         for (place, member) in table.members.iter().enumerate() {
             let Ok(owner) = u8::try_from(place) else { break };
@@ -352,14 +350,14 @@ impl Reach {
     }
 
     /// The members that should form a ring with this node. `members`: the candidates, ascending, this node among them.
-    pub(super) fn group(&mut self, members: &[Member]) -> Vec<Member> {
+    pub(crate) fn group(&mut self, members: &[Member]) -> Vec<Member> {
         let Grouped { members, group, .. } = self.grouped(members);
         group.places().filter_map(|place| members.get(place).copied()).collect()
     }
 
     /// The result of [`group`](Self::group) if that is a better ring than `ring`; otherwise `ring`. `members` contains
     /// `ring`.
-    pub(super) fn group_if_better(&mut self, members: &[Member], ring: &[Member]) -> Vec<Member> {
+    pub(crate) fn group_if_better(&mut self, members: &[Member], ring: &[Member]) -> Vec<Member> {
         let Grouped { members, graph, group } = self.grouped(members);
         let places = ring.iter().filter_map(|member| members.binary_search(member).ok());
         let today = places.fold(Marks::default(), |mut marks, place| {

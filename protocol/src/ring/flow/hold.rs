@@ -29,10 +29,10 @@ const UNPROVEN_MAX_BUSY: Duration = Duration::from_millis(5);
 const LINGER: Duration = Duration::from_micros(400);
 
 /// It lingers only if the interactive program has sent within this time. Otherwise its next message would hardly come meanwhile.
-pub(super) const CONVERSING: Duration = Duration::from_millis(1);
+pub(crate) const CONVERSING: Duration = Duration::from_millis(1);
 
 /// And only if the others have sent so many messages in the last rotation. Fewer may be those of programs that wait for them.
-pub(super) const STREAM_MESSAGES: u32 = 4;
+pub(crate) const STREAM_MESSAGES: u32 = 4;
 
 /// The frames of a small batch, in flow control's units. So many Ethernet packets are one message for the kernel.
 const BATCH_FRAMES: u32 = 44;
@@ -45,7 +45,7 @@ const NEXT_TURN: Duration = Duration::from_nanos(1);
 
 /// What can show that the frames of a visit have arrived.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Proof {
+pub(crate) enum Proof {
     /// A rotation, or the next frame, if this visit can still number that: its rest and its allowance are limited.
     NextFrame { until: Instant },
     /// Only a rotation. If the link in use fails, no next frame arrives either, but the token finds another link.
@@ -56,24 +56,24 @@ pub(super) enum Proof {
 
 /// One visit of the token.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Visit {
-    pub(super) came_at: Instant,
+pub(crate) struct Visit {
+    pub(crate) came_at: Instant,
     /// Other members have numbered frames since the visit before.
-    pub(super) others_send: bool,
+    pub(crate) others_send: bool,
     /// A program on another node is interactive, see [`Token::haste`](crate::wire::Token::haste).
-    pub(super) is_hasty: bool,
+    pub(crate) is_hasty: bool,
     /// This node numbers no frames before.
-    pub(super) numbers_from: Instant,
+    pub(crate) numbers_from: Instant,
     /// When this node numbered the first frame in it.
-    pub(super) numbered_at: Option<Instant>,
+    pub(crate) numbered_at: Option<Instant>,
     /// When the token goes round to show whether these frames have arrived.
-    pub(super) proof_at: Option<Instant>,
+    pub(crate) proof_at: Option<Instant>,
     /// This node has numbered a batch, and may number more in this visit.
-    pub(super) has_more: bool,
+    pub(crate) has_more: bool,
 }
 
 impl Visit {
-    pub(super) fn at(now: Instant) -> Self {
+    pub(crate) fn at(now: Instant) -> Self {
         Self {
             came_at: now,
             others_send: false,
@@ -88,31 +88,31 @@ impl Visit {
 
 /// What a node knows when its work on the token is done.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Situation {
-    pub(super) now: Instant,
+pub(crate) struct Situation {
+    pub(crate) now: Instant,
     /// When the token came.
-    pub(super) came_at: Instant,
+    pub(crate) came_at: Instant,
     /// Messages that wait here are numbered at this time.
-    pub(super) numbers_from: Instant,
+    pub(crate) numbers_from: Instant,
     /// This node has sent a batch, and may send another one.
-    pub(super) has_more: bool,
+    pub(crate) has_more: bool,
     /// An interactive program here will soon send again, and the other members only collect streams.
-    pub(super) lingers: bool,
+    pub(crate) lingers: bool,
     /// Another member sends or lacks something, a safe message waits, or more messages wait here than a visit may send.
-    pub(super) is_needed: bool,
+    pub(crate) is_needed: bool,
     /// This node has numbered the last frame.
-    pub(super) is_home: bool,
+    pub(crate) is_home: bool,
     /// When the frames of this visit get the rotation that shows whether they have arrived. `None`: there are none.
-    pub(super) proof_at: Option<Instant>,
+    pub(crate) proof_at: Option<Instant>,
     /// No frame was numbered for so many rotations that the token may rest.
-    pub(super) is_idle: bool,
+    pub(crate) is_idle: bool,
     /// The longest stay.
-    pub(super) rest: Duration,
+    pub(crate) rest: Duration,
 }
 
 impl Situation {
     /// When the token is passed on: at once, if the time is not in the future.
-    pub(super) fn passes_at(&self) -> Instant {
+    pub(crate) fn passes_at(&self) -> Instant {
         if self.now < self.numbers_from {
             return self.numbers_from;
         }
@@ -137,7 +137,7 @@ impl Situation {
 /// When the rotation begins that shows whether the frames of a visit have arrived. The first one was numbered at `first`, the
 /// last one now, and the one before it `interval` earlier. If the next one will probably come too late to share the rotation,
 /// the token leaves with the last one.
-pub(super) fn proof_at(first: Instant, now: Instant, interval: Duration, proof: Proof) -> Instant {
+pub(crate) fn proof_at(first: Instant, now: Instant, interval: Duration, proof: Proof) -> Instant {
     let latest = match proof {
         Proof::NextFrame { until } => until.min(now + UNPROVEN_MAX),
         Proof::Rotation => first + UNPROVEN_MAX,
@@ -148,7 +148,7 @@ pub(super) fn proof_at(first: Instant, now: Instant, interval: Duration, proof: 
 
 /// The frames of a batch for which other programs may have to wait. The token needs at least `rotation` to go round. If the members
 /// are far apart, a small batch would cost much throughput and save little time.
-pub(super) fn batch_frames(rotation: Duration) -> u32 {
+pub(crate) fn batch_frames(rotation: Duration) -> u32 {
     u32::try_from(rotation.as_micros() / FRAME_TIME.as_micros()).unwrap_or(u32::MAX).max(BATCH_FRAMES)
 }
 

@@ -12,23 +12,23 @@
 
 use tracing::debug;
 
-use super::{
-    cause::{GatherCause, Step},
-    common::Common,
-    keeper::TokenKeeper,
-    rules,
-    timers::Timer,
-};
 use crate::{
     node::Member,
+    ring::{
+        cause::{GatherCause, Step},
+        common::Common,
+        retransmit::token_retransmitter::TokenKeeper,
+        rules,
+        timers::Timer,
+    },
     ring_id::RingSeq,
     wire::{CommitToken, Join, MergeDetect, Regular},
 };
 
 /// From the acceptance of a commit token to its second visit (Amir et al. 1995, section 4.3).
 #[derive(Debug)]
-pub(super) struct Commit {
-    pub(super) keeper: TokenKeeper,
+pub(crate) struct Commit {
+    pub(crate) keeper: TokenKeeper,
     members: Vec<Member>,
     /// The token, until the ring sequence is on stable storage or the disk is overdue.
     waiting: Option<CommitToken>,
@@ -36,7 +36,7 @@ pub(super) struct Commit {
 
 impl Commit {
     /// The first visit of the token.
-    pub(super) fn new(common: &mut Common, token: CommitToken) -> Self {
+    pub(crate) fn new(common: &mut Common, token: CommitToken) -> Self {
         common.timers.clear();
         let members: Vec<_> = token.members().collect();
         common.choose_patience(&members);
@@ -51,7 +51,7 @@ impl Commit {
     }
 
     /// The disk has answered, or is overdue: the token moves on if it need not wait any longer.
-    pub(super) fn on_storage(&mut self, common: &mut Common) {
+    pub(crate) fn on_storage(&mut self, common: &mut Common) {
         if self.waiting.is_none() {
             return;
         }
@@ -84,7 +84,7 @@ impl Commit {
         self.keeper = TokenKeeper::new(token.ring, &self.members, common.me);
     }
 
-    pub(super) fn on_commit_token(&mut self, common: &mut Common, token: CommitToken) -> Step {
+    pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: CommitToken) -> Step {
         let ours = token.ring == self.keeper.ring() && token.members().eq(self.members.iter().copied());
         let complete = token.entries.iter().all(|entry| entry.report.is_some());
         // Before this node's own report has left, no genuine token can contain it.
@@ -100,11 +100,11 @@ impl Commit {
     /// A late frame is kept, and the report may already have gone without it. So where it is delivered is settled with
     /// the other members.
     #[expect(clippy::unused_self, reason = "the same call as in other states")]
-    pub(super) fn on_regular(&self, common: &mut Common, regular: &Regular<'_>) {
+    pub(crate) fn on_regular(&self, common: &mut Common, regular: &Regular<'_>) {
         common.take_regular(regular);
     }
 
-    pub(super) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
+    pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::CommitTokenLost),
             Timer::TokenRetransmit => self.keeper.resend(common),
@@ -115,7 +115,7 @@ impl Commit {
     }
 
     /// A member that is in a newer ring, or in another one, will never install this ring.
-    pub(super) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
+    pub(crate) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
         if self.has(from) && self.keeper.is_overtaken_by(notice.ring) {
             return Step::gather(GatherCause::MergeDetected(from.node));
         }
@@ -123,7 +123,7 @@ impl Commit {
     }
 
     /// A join counts if its sender has chosen other members, or has given up this ring.
-    pub(super) fn on_join(&self, from: Member, join: &Join) -> Step {
+    pub(crate) fn on_join(&self, from: Member, join: &Join) -> Step {
         let gave_up = join.ring_seq >= self.keeper.ring().seq;
         let dissents = !join.reach.marked(join.chosen).eq(self.members.iter().copied());
         match self.members.contains(&from) {
@@ -133,13 +133,13 @@ impl Commit {
         }
     }
 
-    pub(super) fn has(&self, member: Member) -> bool {
+    pub(crate) fn has(&self, member: Member) -> bool {
         self.members.contains(&member)
     }
 }
 
 /// Passes a commit token on.
-pub(super) fn pass(common: &mut Common, keeper: &mut TokenKeeper, token: &mut CommitToken) {
+pub(crate) fn pass(common: &mut Common, keeper: &mut TokenKeeper, token: &mut CommitToken) {
     token.hop = token.hop.saturating_add(1);
     let mut frame = bytes::BytesMut::new();
     token.encode(&mut frame);

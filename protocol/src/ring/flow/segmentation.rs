@@ -8,8 +8,8 @@ use crate::wire::{Seq, Token};
 
 /// The choice of one node on one ring. Amounts are in flow control's units.
 #[derive(Debug)]
-pub(super) struct Trains {
-    /// [`RingSettings::trains_after`](super::RingSettings::trains_after), if this ring can have trains.
+pub(crate) struct Trains {
+    /// [`RingSettings::trains_after`](crate::ring::RingSettings::trains_after), if this ring can have trains.
     least: Option<u32>,
     /// Frames that this node has numbered since the last loss.
     lossless: u32,
@@ -20,17 +20,17 @@ pub(super) struct Trains {
 }
 
 impl Trains {
-    pub(super) fn new(least: Option<u32>) -> Self {
+    pub(crate) fn new(least: Option<u32>) -> Self {
         Self { least, lossless: 0, needed: least.unwrap_or(0), overdue: Seq(0) }
     }
 
     /// Whether the next frame may be a train.
-    pub(super) fn are_allowed(&self) -> bool {
+    pub(crate) fn are_allowed(&self) -> bool {
         self.least.is_some() && self.lossless >= self.needed
     }
 
     /// This node has numbered frames of this weight.
-    pub(super) fn on_numbered(&mut self, frames: u32) {
+    pub(crate) fn on_numbered(&mut self, frames: u32) {
         self.lossless = self.lossless.saturating_add(frames);
     }
 
@@ -38,7 +38,7 @@ impl Trains {
     ///
     /// A request does not reach this node if a member on the way serves it. But `aru` does: every member has lowered it in the last
     /// rotation to what it held then, and frames that the token had overtaken were there by then, unless they were lost.
-    pub(super) fn on_token(&mut self, token: &Token, passed: Seq) {
+    pub(crate) fn on_token(&mut self, token: &Token, passed: Seq) {
         let overdue = std::mem::replace(&mut self.overdue, passed);
         let Some(least) = self.least.filter(|_| token.aru < overdue || !token.rtr.is_empty()) else { return };
         if let Some(lasted) = self.lossless.checked_sub(self.needed) {

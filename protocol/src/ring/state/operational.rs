@@ -1,44 +1,49 @@
 //! Operational: the ring is installed. The token goes round, and messages are numbered, repaired and delivered.
 
-mod claim;
+mod hold_cancel;
+mod merge_detection;
+mod roll_call;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{
-    acceleration::Acceleration,
-    cause::{GatherCause, Step},
-    common::{Common, FRAME_BYTES_USUAL, Visits},
-    demand::Demand,
-    flow::{Flow, FlowLimits, URGENT_MAX},
-    keeper::{LOSSES_REMEMBERED, Pace, TokenKeeper},
-    merge::Merge,
-    output::Output,
-    relaying::Relaying,
-    requests,
-    roll_call::RollCall,
-    rules,
-    sort_queue::PLACES_MAX,
-    stay::{CONVERSING, Proof, STREAM_MESSAGES, Situation, Visit, batch_frames, proof_at},
-    timers::Timer,
-    trace::TraceEvent,
-    trains::Trains,
-};
+use self::{merge_detection::Merge, roll_call::RollCall};
 use crate::{
     links::{Destination, Routing},
     node::{Member, NodeId},
+    ring::{
+        cause::{GatherCause, Step},
+        common::{Common, FRAME_BYTES_USUAL, Visits},
+        flow::{
+            acceleration::Acceleration,
+            demand::Demand,
+            hold::{CONVERSING, Proof, STREAM_MESSAGES, Situation, Visit, batch_frames, proof_at},
+            relaying::Relaying,
+            segmentation::Trains,
+            window::{Flow, FlowLimits, URGENT_MAX},
+        },
+        order::sort_queue::PLACES_MAX,
+        output::Output,
+        retransmit::{
+            request_list,
+            token_retransmitter::{LOSSES_REMEMBERED, Pace, TokenKeeper},
+        },
+        rules,
+        timers::Timer,
+        trace::TraceEvent,
+    },
     time::Instant,
     wire::{self, FrameKind, Join, MergeDetect, Regular, Seq, Token},
 };
 
 /// An installed ring (Amir et al. 1995, section 3).
 #[derive(Debug)]
-pub(super) struct Operational {
-    pub(super) keeper: TokenKeeper,
+pub(crate) struct Operational {
+    pub(crate) keeper: TokenKeeper,
     /// Nodes outside the ring.
-    pub(super) merge: Merge,
-    pub(super) demand: Demand,
+    pub(crate) merge: Merge,
+    pub(crate) demand: Demand,
     flow: Flow,
     acceleration: Acceleration,
     relaying: Relaying,
@@ -90,7 +95,7 @@ pub(super) struct Operational {
 }
 
 impl Operational {
-    pub(super) fn new(common: &mut Common, keeper: TokenKeeper) -> Self {
+    pub(crate) fn new(common: &mut Common, keeper: TokenKeeper) -> Self {
         common.timers.clear();
         common.measure_paths();
         let now = common.now;
@@ -143,7 +148,7 @@ impl Operational {
     }
 
     /// The token is here. It is new, and every frame that came before it has been handled.
-    pub(super) fn visit(&mut self, common: &mut Common, mut token: Token) {
+    pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) {
         common.timers.arm(Timer::TokenLoss, common.now + common.absence_max());
         common.timers.disarm(Timer::TokenHold);
         if self.roll_call.as_ref().is_some_and(|roll_call| roll_call.ends_with_visit(common)) {
@@ -170,7 +175,7 @@ impl Operational {
         self.visit.numbers_from = self.numbers_from(common, &token);
         let sent = self.send(common, &mut token);
         self.missed_to = rules::requested_up_to(self.seq_prev, token.seq);
-        requests::add(common, &mut token, self.missed_to);
+        request_list::add(common, &mut token, self.missed_to);
         update_aru(common, &mut token);
         common.note_visit(&token);
 
@@ -257,7 +262,7 @@ impl Operational {
     }
 
     /// The token has come with this `aru`.
-    pub(super) fn learn_stable(&mut self, common: &mut Common, aru: Seq) {
+    pub(crate) fn learn_stable(&mut self, common: &mut Common, aru: Seq) {
         let stable = rules::stable_after_rotation(self.aru_prev, aru);
         common.installed.stable = common.installed.stable.max(stable);
     }
@@ -269,7 +274,7 @@ impl Operational {
         common.stats.on_backlog(backlog);
         let allowance = self.flow.allowance(token, common.installed.stable, backlog, limits);
         let again_max = Flow::again_max(allowance, backlog, limits);
-        let again = requests::serve(common, token, common.installed.ring, again_max);
+        let again = request_list::serve(common, token, common.installed.ring, again_max);
         let fresh_max = Flow::fresh_max(allowance, again);
         let fresh = self.number(common, token, fresh_max, URGENT_MAX);
         self.flow.settle(token, again + fresh, self::backlog(common, limits));
@@ -402,7 +407,7 @@ impl Operational {
     }
 
     /// A message was queued: of this program, or of the node itself.
-    pub(super) fn on_multicast(&mut self, common: &mut Common, program: Option<u64>) {
+    pub(crate) fn on_multicast(&mut self, common: &mut Common, program: Option<u64>) {
         self.demand.on_queued(common.now, program);
         if !common.packer.has_sendable() {
             return;
@@ -439,7 +444,7 @@ impl Operational {
         }
     }
 
-    pub(super) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
+    pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::TokenLost),
             Timer::MergeDetect => return self.merge.on_timeout(common),
@@ -455,7 +460,7 @@ impl Operational {
         Step::Stay
     }
 
-    pub(super) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
+    pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
         let (seq, sender) = (regular.head.seq, regular.head.sender);
         self.keeper.settle_by_frame(common, seq);
         let was_missed = seq <= self.missed_to && !common.installed.queue.has(seq);
@@ -483,7 +488,7 @@ impl Operational {
     }
 
     /// A member that gathers ends the ring; another node may become a member.
-    pub(super) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
+    pub(crate) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
         if !common.installed.has_member(from) {
             return self.merge.on_join(common, from, join);
         }
@@ -494,7 +499,7 @@ impl Operational {
         Step::Stay
     }
 
-    pub(super) fn on_merge_detect(
+    pub(crate) fn on_merge_detect(
         &mut self,
         common: &mut Common,
         from: Member,
@@ -515,7 +520,7 @@ impl Operational {
     }
 
     /// A peer has come up. If it is a new incarnation of a member, that member is over.
-    pub(super) fn on_peer_up(&mut self, common: &mut Common, peer: Member) -> Step {
+    pub(crate) fn on_peer_up(&mut self, common: &mut Common, peer: Member) -> Step {
         let mut members = common.installed.members.iter().copied();
         match members.find(|member| member.node == peer.node && *member != peer) {
             Some(earlier) if earlier != common.me => {
@@ -526,17 +531,17 @@ impl Operational {
     }
 
     /// A peer is down or over. If it is a member, the ring ends with `step`.
-    pub(super) fn on_peer_gone(&mut self, common: &mut Common, peer: Member, step: Step) -> Step {
+    pub(crate) fn on_peer_gone(&mut self, common: &mut Common, peer: Member, step: Step) -> Step {
         if common.installed.has_member(peer) { step } else { self.merge.on_peer(common) }
     }
 
     /// The member whose pause was announced, and until when the others wait for it. It may be this node.
-    pub(super) fn awaited(&self) -> Option<(NodeId, Instant)> {
+    pub(crate) fn awaited(&self) -> Option<(NodeId, Instant)> {
         self.roll_call.as_ref().map(RollCall::awaited)
     }
 
     /// A member will stand still, and the others wait for it until then. If that is over already, they wait no longer.
-    pub(super) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
+    pub(crate) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
         if until > common.now {
             self.roll_call = Some(RollCall::new(common, node, until));
         } else if self.awaited().is_some_and(|(awaited, _)| awaited == node) {
@@ -551,7 +556,7 @@ impl Operational {
     }
 
     /// Another member calls, or answers a call of this node.
-    pub(super) fn on_roll_call(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
+    pub(crate) fn on_roll_call(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
         if call.ring != common.installed.ring || !common.installed.has_member(from) {
             return;
         }
@@ -571,7 +576,7 @@ impl Operational {
     }
 
     /// How long the token may have rested since it came here last, or may still rest.
-    pub(super) fn rest(&self, common: &Common) -> Duration {
+    pub(crate) fn rest(&self, common: &Common) -> Duration {
         // A member that has requested the token, or has sent since, may keep it while it sends steadily.
         let is_taken = self.is_requested() || self.last.1 != common.me.node;
         let passed_at = self.passed_at.filter(|_| self.comes_back && !is_taken);

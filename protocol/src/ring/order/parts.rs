@@ -12,7 +12,7 @@ const BYTES_MAX: usize = 8 << 20;
 
 /// Incomplete frames, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Parts {
+pub(crate) struct Parts {
     begun: VecDeque<Begun>,
     bytes: usize,
 }
@@ -28,7 +28,7 @@ struct Begun {
 impl Parts {
     /// Takes a fragment. Returns the frame if this was the last missing fragment. All fragments are dropped if they are not of
     /// one frame.
-    pub(super) fn take(&mut self, from: Member, part: &Part<'_>) -> Option<Bytes> {
+    pub(crate) fn take(&mut self, from: Member, part: &Part<'_>) -> Option<Bytes> {
         let count = usize::from(part.count);
         // Most fragments belong to the newest frame.
         let known = self
@@ -62,7 +62,7 @@ impl Parts {
 }
 
 /// Distinguishes the frames of one sender. Members are trusted, so the digest need not resist deliberate collisions.
-pub(super) fn digest(frame: &[u8]) -> u64 {
+pub(crate) fn digest(frame: &[u8]) -> u64 {
     let word = |bytes: &[u8]| bytes.iter().fold(0_u64, |word, byte| word << 8 | u64::from(*byte));
     // FNV-1a (Fowler, Noll and Vo) over words instead of bytes. The shift mixes the high bits into the low ones.
     frame.chunks(8).fold(frame.len() as u64 ^ 0xcbf2_9ce4_8422_2325, |digest, bytes| {

@@ -1,12 +1,12 @@
 //! The token's retransmission request list.
 
-use super::{
-    common::{Common, FRAME_BYTES_LEAST},
-    rules,
-    sort_queue::PLACES_MAX,
-};
 use crate::{
     links::{Destination, Routing},
+    ring::{
+        common::{Common, FRAME_BYTES_LEAST},
+        order::sort_queue::PLACES_MAX,
+        rules,
+    },
     ring_id::RingId,
     wire::{RTR_MAX, RetransmitRange, Seq, Token},
 };
@@ -16,7 +16,7 @@ use crate::{
 ///
 /// A frame that was requested again goes over all links. With many nodes and links, that takes hundreds of datagrams, so the
 /// first time it takes the links in use.
-pub(super) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: u32) -> u32 {
+pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: u32) -> u32 {
     if token.rtr.is_empty() {
         return 0;
     }
@@ -74,7 +74,7 @@ fn clipped(common: &Common, range: RetransmitRange) -> impl Iterator<Item = Seq>
 }
 
 /// Requests the frames that are missing here, up to the place `limit`.
-pub(super) fn add(common: &Common, token: &mut Token, limit: Seq) {
+pub(crate) fn add(common: &Common, token: &mut Token, limit: Seq) {
     let queue = &common.installed.queue;
     let last = limit.min(token.seq).0.min(queue.released().0.saturating_add(PLACES_MAX));
     let missing = (queue.aru().0 + 1..=last).map(Seq).filter(|&seq| queue.get(seq).is_none());
@@ -82,7 +82,7 @@ pub(super) fn add(common: &Common, token: &mut Token, limit: Seq) {
 }
 
 /// Requests all of `missing`, which are ascending, as far as the list has room.
-pub(super) fn add_all(token: &mut Token, ring: RingId, missing: impl Iterator<Item = Seq>) {
+pub(crate) fn add_all(token: &mut Token, ring: RingId, missing: impl Iterator<Item = Seq>) {
     let others = token.rtr.clone();
     let asked = |seq: Seq| {
         others.iter().any(|range| {

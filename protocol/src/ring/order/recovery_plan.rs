@@ -2,22 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use super::{installed::Installed, rules, sort_queue::PLACES_MAX};
+use super::{installed::Installed, sort_queue::PLACES_MAX};
 use crate::{
     node::{Member, NodeId},
+    ring::rules,
     wire::{CommitReport, CommitToken, Seq},
 };
 
 /// All members that come from the same old ring read the same reports, so they compute the same plan. Delivery follows
 /// the plan and never what a single member happens to hold; so all of them deliver the same.
 #[derive(Debug)]
-pub(super) struct Plan {
+pub(crate) struct Plan {
     /// Members of the new ring that come from this node's old ring, ascending: the members of the
     /// transitional configuration.
-    pub(super) transitional: Vec<Member>,
+    pub(crate) transitional: Vec<Member>,
     reports: Vec<CommitReport>,
     /// The highest place that any of them knows of.
-    pub(super) high: Seq,
+    pub(crate) high: Seq,
     /// Everything up to here is stable: one of them knows that, or has delivered it.
     proven: Seq,
     obligations: BTreeSet<NodeId>,
@@ -25,7 +26,7 @@ pub(super) struct Plan {
 
 impl Plan {
     /// The plan for this node's old ring.
-    pub(super) fn new(installed: &Installed, token: &CommitToken) -> Self {
+    pub(crate) fn new(installed: &Installed, token: &CommitToken) -> Self {
         let survivors = token.entries.iter().filter_map(|entry| {
             let report = entry.report.as_ref().filter(|report| report.old_ring == installed.ring)?;
             Some((entry.member, report.clone()))
@@ -47,37 +48,37 @@ impl Plan {
 
     /// Whether any member holds the frame at `seq`. If not, the place is a hole, and stays one even if the frame turns
     /// up later.
-    pub(super) fn has(&self, seq: Seq) -> bool {
+    pub(crate) fn has(&self, seq: Seq) -> bool {
         self.reports.iter().any(|report| report.holds(seq))
     }
 
     /// The members that hold the frame at `seq`.
-    pub(super) fn holders(&self, seq: Seq) -> impl Iterator<Item = Member> {
+    pub(crate) fn holders(&self, seq: Seq) -> impl Iterator<Item = Member> {
         let holds = move |(_, report): &(&Member, &CommitReport)| report.holds(seq);
         self.transitional.iter().zip(&self.reports).filter(holds).map(|(&member, _)| member)
     }
 
     /// The places of frames that this node lacks and another member holds, ascending.
-    pub(super) fn needs<'a>(&'a self, installed: &'a Installed) -> impl Iterator<Item = Seq> + 'a {
+    pub(crate) fn needs<'a>(&'a self, installed: &'a Installed) -> impl Iterator<Item = Seq> + 'a {
         let queue = &installed.queue;
         let last = rules::recovered_up_to(self.high, queue.released());
         (queue.aru().0 + 1..=last.0).map(Seq).filter(|&seq| queue.get(seq).is_none() && self.has(seq))
     }
 
     /// Whether the old regular configuration ends before the frame at `seq`.
-    pub(super) fn ends_regular(&self, seq: Seq, safe: bool) -> bool {
+    pub(crate) fn ends_regular(&self, seq: Seq, safe: bool) -> bool {
         rules::ends_regular(!self.has(seq), safe, seq, self.proven)
     }
 
     /// Whether a frame of `sender` is delivered beyond a hole.
-    pub(super) fn delivers_beyond_hole(&self, sender: NodeId) -> bool {
+    pub(crate) fn delivers_beyond_hole(&self, sender: NodeId) -> bool {
         let survives = self.transitional.iter().any(|member| member.node == sender);
         rules::may_deliver_beyond_hole(survives, self.obligations.contains(&sender))
     }
 
     /// The nodes whose messages another member may deliver beyond a hole once this node has reported that it has
     /// everything: what [`Self::delivers_beyond_hole`] allows.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.transitional.iter().map(|member| member.node).chain(self.obligations.iter().copied())
     }
 }

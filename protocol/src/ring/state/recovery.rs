@@ -2,21 +2,19 @@
 
 use tracing::debug;
 
-use super::{
-    cause::{GatherCause, Step},
-    commit,
-    common::Common,
-    installed::Installed,
-    keeper::TokenKeeper,
-    output::{Configuration, Guarantee},
-    plan::Plan,
-    requests, rules,
-    sort_queue::SortQueue,
-    timers::Timer,
-    trace::{Point, TraceEvent},
-};
+use super::commit;
 use crate::{
     node::Member,
+    ring::{
+        cause::{GatherCause, Step},
+        common::Common,
+        order::{installed::Installed, recovery_plan::Plan, sort_queue::SortQueue},
+        output::{Configuration, Guarantee},
+        retransmit::{request_list, token_retransmitter::TokenKeeper},
+        rules,
+        timers::Timer,
+        trace::{Point, TraceEvent},
+    },
     wire::{CommitToken, Join, MergeDetect, Regular, Seq, Terms, Token},
 };
 
@@ -28,8 +26,8 @@ const STALL_TOKENS: u32 = 4;
 /// Old frames are retransmitted unchanged, with the id and the places of the ring that ordered them. The new ring's
 /// token carries the requests for them. So a later attempt can use what this one has brought, if this one fails.
 #[derive(Debug)]
-pub(super) struct Recovery {
-    pub(super) keeper: TokenKeeper,
+pub(crate) struct Recovery {
+    pub(crate) keeper: TokenKeeper,
     members: Vec<Member>,
     plan: Plan,
     /// Window size and other terms of the new ring.
@@ -43,7 +41,7 @@ pub(super) struct Recovery {
 }
 
 impl Recovery {
-    pub(super) fn new(common: &mut Common, mut keeper: TokenKeeper, mut token: CommitToken) -> Self {
+    pub(crate) fn new(common: &mut Common, mut keeper: TokenKeeper, mut token: CommitToken) -> Self {
         common.timers.disarm(Timer::Join);
         common.timers.disarm(Timer::Consensus);
         common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
@@ -66,7 +64,7 @@ impl Recovery {
 
     /// The commit token has come back to the representative after its second rotation: all members are in Recovery, and
     /// the regular token starts.
-    pub(super) fn on_commit_token(&mut self, common: &mut Common, token: &CommitToken) -> Step {
+    pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: &CommitToken) -> Step {
         let ours = token.ring == self.keeper.ring() && token.ring.rep == common.me.node;
         let mut is_new = || self.keeper.accept(common, u64::from(token.hop));
         if !ours || !rules::may_start_token(self.started, &mut is_new) {
@@ -77,10 +75,10 @@ impl Recovery {
         self.visit(common, first)
     }
 
-    pub(super) fn visit(&mut self, common: &mut Common, mut token: Token) -> Step {
+    pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) -> Step {
         common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
         let old_ring = common.installed.ring;
-        requests::serve(common, &mut token, old_ring, common.settings.max_messages);
+        request_list::serve(common, &mut token, old_ring, common.settings.max_messages);
         self.watch_progress(common);
         let members = u16::try_from(self.members.len()).unwrap_or(u16::MAX);
         if self.plan.needs(&common.installed).next().is_none() {
@@ -91,7 +89,7 @@ impl Recovery {
             token.complete = token.complete.saturating_add(1).min(members);
         } else if token.complete < members {
             token.complete = rules::complete_after_gap(token.complete);
-            requests::add_all(&mut token, old_ring, self.plan.needs(&common.installed));
+            request_list::add_all(&mut token, old_ring, self.plan.needs(&common.installed));
         }
         if token.complete >= members {
             return Step::Operational(token);
@@ -114,7 +112,7 @@ impl Recovery {
         self.lacking = lacking;
     }
 
-    pub(super) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
+    pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
         if regular.head.ring == self.keeper.ring() {
             let sender = regular.head.sender;
             if self.members.iter().any(|member| member.node == sender) && self.early.wants(regular.head.seq) {
@@ -129,7 +127,7 @@ impl Recovery {
         }
     }
 
-    pub(super) fn on_join(&self, from: Member, join: &Join) -> Step {
+    pub(crate) fn on_join(&self, from: Member, join: &Join) -> Step {
         if self.members.contains(&from) && join.ring_seq >= self.keeper.ring().seq {
             Step::gather(GatherCause::Join(from.node))
         } else {
@@ -137,7 +135,7 @@ impl Recovery {
         }
     }
 
-    pub(super) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
+    pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::RecoveryTokenLost),
             Timer::TokenRetransmit => self.keeper.resend(common),
@@ -148,14 +146,14 @@ impl Recovery {
     }
 
     /// A member that is in a newer ring, or in another one, will never install this ring.
-    pub(super) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
+    pub(crate) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
         if self.has(from) && self.keeper.is_overtaken_by(notice.ring) {
             return Step::gather(GatherCause::MergeDetected(from.node));
         }
         Step::Stay
     }
 
-    pub(super) fn has(&self, member: Member) -> bool {
+    pub(crate) fn has(&self, member: Member) -> bool {
         self.members.contains(&member)
     }
 
@@ -169,7 +167,7 @@ impl Recovery {
 
     /// Ends the old configuration and installs the new one. The plan alone decides what is delivered in the old regular
     /// and what in the transitional configuration (Moser et al. 1994).
-    pub(super) fn install(self, common: &mut Common) -> TokenKeeper {
+    pub(crate) fn install(self, common: &mut Common) -> TokenKeeper {
         let Self { keeper, members, plan, terms, early, .. } = self;
         let ring = keeper.ring();
         let old = common.installed.ring;

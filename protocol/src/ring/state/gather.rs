@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::debug;
 
-use super::{
-    cause::{GatherCause, Step},
-    common::Common,
-    rules,
-    timers::Timer,
-};
 use crate::{
     links::{Destination, Routing},
     node::Member,
+    ring::{
+        cause::{GatherCause, Step},
+        common::Common,
+        rules,
+        timers::Timer,
+    },
     ring_id::{RingId, RingSeq},
     time::Instant,
     wire::{CommitEntry, CommitToken, Join, MEMBERS_MAX, Marks, MergeDetect, ReachTable, Regular},
@@ -36,12 +36,12 @@ const LINKS_CONSENSUS: u32 = 4;
 const LEAVE_DIVISOR: u32 = 5;
 
 /// The sets of Amir et al. 1995, section 4.2. They only grow. The choice among nodes that do not all reach each other
-/// is our own, see [`super::clique`].
+/// is our own, see [`clique`](crate::ring::membership::clique).
 ///
 /// This node proposes and accepts nothing before every considered peer that is up has sent a join. A silent peer is
 /// left out only after the consensus timeout, or when the links report it as down.
 #[derive(Debug)]
-pub(super) struct Gather {
+pub(crate) struct Gather {
     began: Instant,
     /// When a link or a set changed last.
     changed: Instant,
@@ -85,7 +85,7 @@ struct Announced {
 
 impl Gather {
     /// Starts with all members of the installed ring and all peers that are up. `without` is over.
-    pub(super) fn new(common: &mut Common, cause: GatherCause, without: Option<Member>) -> Self {
+    pub(crate) fn new(common: &mut Common, cause: GatherCause, without: Option<Member>) -> Self {
         common.timers.clear();
         common.reach.on_gather();
         let peers: Vec<_> = common.reach.peers().collect();
@@ -135,7 +135,7 @@ impl Gather {
     }
 
     /// Chooses members, announces a new choice, and proposes the ring if all chosen members agree.
-    pub(super) fn update(&mut self, common: &mut Common) -> Step {
+    pub(crate) fn update(&mut self, common: &mut Common) -> Step {
         common.store(common.ring_seq.next());
         let patient = common.now.since(self.began) < common.settings.join * DECLINE_JOINS;
         let declined = self.elsewhere.iter().filter(|&(_, &wants_me)| !wants_me && !patient);
@@ -201,12 +201,12 @@ impl Gather {
 
     /// Late frames of the installed ring are still delivered in it.
     #[expect(clippy::unused_self, reason = "the same call as in other states")]
-    pub(super) fn on_regular(&self, common: &mut Common, regular: &Regular<'_>) {
+    pub(crate) fn on_regular(&self, common: &mut Common, regular: &Regular<'_>) {
         common.take_regular(regular);
         common.deliver_ready();
     }
 
-    pub(super) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
+    pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::Join => {
                 self.send_join(common);
@@ -217,7 +217,7 @@ impl Gather {
         }
     }
 
-    pub(super) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
+    pub(crate) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
         if self.fail.contains(&from) {
             return Step::Stay;
         }
@@ -248,7 +248,7 @@ impl Gather {
 
     /// The sender is up and in a ring. If that is the installed ring, the sender does not know yet that this node
     /// gathers.
-    pub(super) fn on_merge_detect(
+    pub(crate) fn on_merge_detect(
         &mut self,
         common: &mut Common,
         from: Member,
@@ -278,13 +278,13 @@ impl Gather {
     }
 
     /// The links report a change of a peer.
-    pub(super) fn on_peer(&mut self, common: &mut Common, member: Member) -> Step {
+    pub(crate) fn on_peer(&mut self, common: &mut Common, member: Member) -> Step {
         self.consider(common, std::iter::once(member));
         self.update(common)
     }
 
     /// `member` is over.
-    pub(super) fn on_gone(&mut self, common: &mut Common, member: Member) -> Step {
+    pub(crate) fn on_gone(&mut self, common: &mut Common, member: Member) -> Step {
         if member != common.me && self.proc.contains(&member) {
             self.fail.insert(member);
         }
@@ -374,7 +374,7 @@ impl Gather {
 
     /// Accepts a proposed ring if its members are the ones that this node has chosen. If this node still waits for a
     /// link, the proposer does not know that, and gets a join.
-    pub(super) fn on_commit_token(&mut self, common: &mut Common, token: CommitToken) -> Step {
+    pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: CommitToken) -> Step {
         if !self.accepts(common, &token) {
             return Step::Stay;
         }
@@ -394,7 +394,7 @@ impl Gather {
 }
 
 /// Another node has named this ring sequence: the next ring's will be above it.
-pub(super) fn learn_ring_seq(common: &mut Common, heard: RingSeq) {
+pub(crate) fn learn_ring_seq(common: &mut Common, heard: RingSeq) {
     common.ring_seq = common.ring_seq.max(heard.min(highest_accepted(common.ring_seq)));
 }
 

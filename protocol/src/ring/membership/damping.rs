@@ -7,9 +7,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{reach::Reach, rules};
+use super::reach::Reach;
 use crate::{
     node::{BootId, Member, NodeId},
+    ring::rules,
     time::Instant,
 };
 
@@ -33,7 +34,7 @@ const FORGOTTEN: Duration = Duration::from_secs(300);
 
 /// How often each node was lost, in all its incarnations.
 #[derive(Debug, Default)]
-pub(super) struct Damping {
+pub(crate) struct Damping {
     nodes: BTreeMap<NodeId, FlapHistory>,
     /// No wait is longer than this at present.
     limit: Option<Duration>,
@@ -53,7 +54,7 @@ struct FlapHistory {
 
 impl Damping {
     /// The ring of `old` was replaced by the ring of `new`.
-    pub(super) fn on_installed(&mut self, now: Instant, old: &[Member], new: &[Member]) {
+    pub(crate) fn on_installed(&mut self, now: Instant, old: &[Member], new: &[Member]) {
         for &member in new {
             if !old.contains(&member) {
                 let record = self.nodes.entry(member.node).or_default();
@@ -79,24 +80,24 @@ impl Damping {
     }
 
     /// This node gave up its ring to merge with `member`, which was lost before the merge was complete.
-    pub(super) fn on_missed(&mut self, now: Instant, member: Member) {
+    pub(crate) fn on_missed(&mut self, now: Instant, member: Member) {
         self.nodes.entry(member.node).or_default().lose(now);
     }
 
     /// `node` has announced its leave.
-    pub(super) fn on_left(&mut self, node: NodeId) {
+    pub(crate) fn on_left(&mut self, node: NodeId) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.left = true;
         }
     }
 
     /// Limits all waits from now on. Where quorum is missing, a node that comes and goes is better than none.
-    pub(super) fn limit(&mut self, limit: Option<Duration>) {
+    pub(crate) fn limit(&mut self, limit: Option<Duration>) {
         self.limit = limit;
     }
 
     /// The time from which this node would merge with `member`.
-    pub(super) fn until(&self, member: Member, reach: &Reach) -> Instant {
+    pub(crate) fn until(&self, member: Member, reach: &Reach) -> Instant {
         let known = self.nodes.get(&member.node).filter(|_| rules::damps_flapping());
         let Some(record) = known else { return Instant::ZERO };
         let costly = record.losses.checked_sub(FREE + 1).max(record.crashes.checked_sub(FREE_CRASHES + 1));

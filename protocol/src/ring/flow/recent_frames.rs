@@ -9,7 +9,7 @@ use crate::{
 
 /// The places of the frames of the last visits.
 #[derive(Debug, Default)]
-pub(super) struct RecentFrames(VecDeque<(Seq, u32)>);
+pub(crate) struct RecentFrames(VecDeque<(Seq, u32)>);
 
 /// Visits that are remembered. Frames are requested up to two visits later; requests for older frames have other
 /// causes.
@@ -17,7 +17,7 @@ const VISITS: usize = 4;
 
 impl RecentFrames {
     /// Adds the last `count` frames up to the place `last`.
-    pub(super) fn add(&mut self, last: Seq, count: u32) {
+    pub(crate) fn add(&mut self, last: Seq, count: u32) {
         if self.0.len() == VISITS {
             self.0.pop_front();
         }
@@ -26,7 +26,7 @@ impl RecentFrames {
 
     /// How many of these frames the token requests. Call this before any request is served, because served requests are
     /// removed from the token.
-    pub(super) fn requested(&self, ring: RingId, token: &Token) -> u32 {
+    pub(crate) fn requested(&self, ring: RingId, token: &Token) -> u32 {
         let mut sum = 0_u32;
         for range in token.rtr.iter().filter(|range| range.ring == ring) {
             for &(first, count) in &self.0 {

@@ -10,7 +10,7 @@ use crate::{
 /// Path sizes in bytes of a frame. A newly numbered frame fits the paths to all members of the ring. If a path shrinks
 /// later, larger frames are retransmitted in fragments.
 #[derive(Debug)]
-pub(super) struct Paths {
+pub(crate) struct Paths {
     /// The peers that are up. A peer without an entry gets frames of any size.
     peers: BTreeMap<NodeId, usize>,
     /// The smallest path to a member of the installed ring.
@@ -18,12 +18,12 @@ pub(super) struct Paths {
 }
 
 impl Paths {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { peers: BTreeMap::new(), ring: usize::MAX }
     }
 
     /// Frames of up to this size reach the peer. `None`: the peer is down.
-    pub(super) fn set(&mut self, node: NodeId, frame_bytes: Option<usize>) {
+    pub(crate) fn set(&mut self, node: NodeId, frame_bytes: Option<usize>) {
         match frame_bytes {
             Some(frame_bytes) => self.peers.insert(node, frame_bytes),
             None => self.peers.remove(&node),
@@ -31,18 +31,18 @@ impl Paths {
     }
 
     /// Recomputes the smallest path of the ring. Call this after a change of the members or of a path.
-    pub(super) fn measure(&mut self, members: &[Member]) {
+    pub(crate) fn measure(&mut self, members: &[Member]) {
         let paths = members.iter().filter_map(|member| self.peers.get(&member.node));
         self.ring = paths.copied().min().unwrap_or(usize::MAX);
     }
 
     /// The largest frame that reaches all members of the installed ring.
-    pub(super) fn ring(&self) -> usize {
+    pub(crate) fn ring(&self) -> usize {
         self.ring
     }
 
     /// The largest frame that reaches the destination.
-    pub(super) fn to(&self, to: Destination) -> usize {
+    pub(crate) fn to(&self, to: Destination) -> usize {
         let path = match to {
             Destination::All => self.peers.values().copied().min(),
             Destination::Node(node) => self.peers.get(&node).copied(),

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{
-    common::Common,
-    timers::Timer,
-    trace::{Point, TraceEvent},
-};
 use crate::{
     links::{Destination, Routing},
     node::{Member, NodeId},
+    ring::{
+        common::Common,
+        timers::Timer,
+        trace::{Point, TraceEvent},
+    },
     ring_id::RingId,
     time::Instant,
     wire::Seq,
@@ -25,7 +25,7 @@ use crate::{
 /// wait follows the measured rotation: so a busy ring repairs a lost token within milliseconds, without an
 /// acknowledgement for each token.
 #[derive(Debug)]
-pub(super) struct TokenKeeper {
+pub(crate) struct TokenKeeper {
     ring: RingId,
     successor: NodeId,
     predecessor: NodeId,
@@ -65,7 +65,7 @@ struct Retained {
 
 /// What the token does after this node has passed it on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Pace {
+pub(crate) enum Pace {
     /// It comes back without a rest, and members wait for it.
     Busy,
     /// It comes back without a rest, and only shows whether frames have arrived.
@@ -85,7 +85,7 @@ struct Rotation {
 
 impl TokenKeeper {
     /// `members` ascending, with `me` among them.
-    pub(super) fn new(ring: RingId, members: &[Member], me: Member) -> Self {
+    pub(crate) fn new(ring: RingId, members: &[Member], me: Member) -> Self {
         let after = members.iter().find(|member| member.node > me.node).or(members.first());
         Self {
             ring,
@@ -103,35 +103,35 @@ impl TokenKeeper {
     }
 
     /// The member that passes tokens to this node.
-    pub(super) fn predecessor(&self) -> NodeId {
+    pub(crate) fn predecessor(&self) -> NodeId {
         self.predecessor
     }
 
     /// The member to which this node passes tokens.
-    pub(super) fn successor(&self) -> NodeId {
+    pub(crate) fn successor(&self) -> NodeId {
         self.successor
     }
 
-    pub(super) fn ring(&self) -> RingId {
+    pub(crate) fn ring(&self) -> RingId {
         self.ring
     }
 
     /// Whether a member of `ring` can never install the ring of these tokens any more.
-    pub(super) fn is_overtaken_by(&self, ring: RingId) -> bool {
+    pub(crate) fn is_overtaken_by(&self, ring: RingId) -> bool {
         ring.seq >= self.ring.seq && ring != self.ring
     }
 
     /// Hops in a rotation.
-    pub(super) fn members(&self) -> u64 {
+    pub(crate) fn members(&self) -> u64 {
         self.members
     }
 
-    pub(super) fn accepted(&self) -> u64 {
+    pub(crate) fn accepted(&self) -> u64 {
         self.accepted
     }
 
     /// Whether a token with this counter is new. It counts as accepted from now on.
-    pub(super) fn accept(&mut self, common: &mut Common, hop: u64) -> bool {
+    pub(crate) fn accept(&mut self, common: &mut Common, hop: u64) -> bool {
         if hop <= self.accepted {
             return false;
         }
@@ -154,12 +154,12 @@ impl TokenKeeper {
     }
 
     /// Passes a commit token on to the next member, and retransmits it until there is a sign that it has arrived.
-    pub(super) fn pass(&mut self, common: &mut Common, hop: u64, frame: Bytes) {
+    pub(crate) fn pass(&mut self, common: &mut Common, hop: u64, frame: Bytes) {
         self.pass_over(Routing::Redundant, Pace::Busy, common, hop, Seq(u64::MAX), frame);
     }
 
     /// The same for a regular token. `seq` is the token's: frames with higher places prove that it has arrived.
-    pub(super) fn pass_ordered(&mut self, common: &mut Common, pace: Pace, hop: u64, seq: Seq, frame: Bytes) {
+    pub(crate) fn pass_ordered(&mut self, common: &mut Common, pace: Pace, hop: u64, seq: Seq, frame: Bytes) {
         // An idle token is repeated late. So it goes over all links, and one that fails does not stop the ring. If a network
         // has failed for all members, each of them would lose the token. So one that comes late goes on over all links, too.
         let is_redundant = pace == Pace::Idle || self.is_late;
@@ -209,12 +209,12 @@ impl TokenKeeper {
 
     /// Whether this node still retransmits the token that it passed on.
     #[cfg(any(test, feature = "fixtures"))]
-    pub(super) fn retains(&self) -> bool {
+    pub(crate) fn retains(&self) -> bool {
         self.retained.is_some()
     }
 
     /// The successor has the token with this counter, or a later one came back.
-    pub(super) fn settle(&mut self, common: &mut Common, hop: u64) {
+    pub(crate) fn settle(&mut self, common: &mut Common, hop: u64) {
         if self.retained.as_ref().is_some_and(|retained| retained.hop <= hop) {
             self.retained = None;
             common.timers.disarm(Timer::TokenRetransmit);
@@ -222,7 +222,7 @@ impl TokenKeeper {
     }
 
     /// The successor has got the token twice. If it was sent only twice, the first one was late, and none was lost.
-    pub(super) fn on_acknowledged(&mut self, common: &mut Common, hop: u64) {
+    pub(crate) fn on_acknowledged(&mut self, common: &mut Common, hop: u64) {
         if let Some((_, lost_before)) = self.doubted.take_if(|(doubted, _)| *doubted == hop) {
             self.lost_at = lost_before;
         }
@@ -230,7 +230,7 @@ impl TokenKeeper {
     }
 
     /// A frame of this ring is here.
-    pub(super) fn settle_by_frame(&mut self, common: &mut Common, seq: Seq) {
+    pub(crate) fn settle_by_frame(&mut self, common: &mut Common, seq: Seq) {
         if self.retained.as_ref().is_some_and(|retained| retained.seq < seq) {
             self.retained = None;
             common.timers.disarm(Timer::TokenRetransmit);
@@ -238,18 +238,18 @@ impl TokenKeeper {
     }
 
     /// How long a member that needs the token waits for it before it requests it again.
-    pub(super) fn patience(&self) -> Duration {
+    pub(crate) fn patience(&self) -> Duration {
         self.rotation.resend_wait()
     }
 
     /// The shortest rotation so far; zero before the first one.
-    pub(super) fn rotation_min(&self) -> Duration {
+    pub(crate) fn rotation_min(&self) -> Duration {
         self.rotation.min.unwrap_or_default()
     }
 
     /// Another member misses the token. If this node would repeat it late, and does not know that it has arrived, it may be
     /// lost: then it is retransmitted now.
-    pub(super) fn on_missed(&mut self, common: &mut Common) {
+    pub(crate) fn on_missed(&mut self, common: &mut Common) {
         // On its way, the token needs some time.
         let is_doubtful = |retained: &Retained| {
             retained.pace != Pace::Busy && common.now.since(retained.sent_at) >= retained.wait / 2
@@ -264,7 +264,7 @@ impl TokenKeeper {
     ///
     /// If no member waits for it, the second copy only asks for an acknowledgement: the token may rest, or a member may stand
     /// still. Without an answer, a copy was probably lost.
-    pub(super) fn resend(&mut self, common: &mut Common) {
+    pub(crate) fn resend(&mut self, common: &mut Common) {
         let Some(retained) = &mut self.retained else { return };
         common.trace.meet(Point::TokenResent);
         let is_needed = retained.pace == Pace::Busy;
@@ -292,7 +292,7 @@ impl TokenKeeper {
 }
 
 /// The member that passes tokens to `me` on a ring of `members`, which are ascending.
-pub(super) fn predecessor(members: &[Member], me: Member) -> Member {
+pub(crate) fn predecessor(members: &[Member], me: Member) -> Member {
     let before = members.iter().rev().find(|member| member.node < me.node).or(members.last());
     before.copied().unwrap_or(me)
 }
@@ -324,7 +324,7 @@ impl Rotation {
 }
 
 /// A lost token or frame is remembered for this long. Meanwhile, each idle token is acknowledged.
-pub(super) const LOSSES_REMEMBERED: Duration = Duration::from_secs(10);
+pub(crate) const LOSSES_REMEMBERED: Duration = Duration::from_secs(10);
 
 /// If no member waits for the token, it is repeated only if each hop took this long.
 const HOP_SLOW: Duration = Duration::from_millis(1);

@@ -2,7 +2,7 @@
 //!
 //! A program *streams* if it sends the next message without waiting for the one before. Its messages can wait for each other, so
 //! that a visit of the token serves many. Any other program is *interactive*: each of its messages is due at once, and streams on
-//! all nodes leave in small batches for its sake. `stay.rs` says what the token does meanwhile.
+//! all nodes leave in small batches for its sake. `hold.rs` says what the token does meanwhile.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::time::Instant;
 
 /// What a node knows about its programs, and about interactive ones on other nodes.
 #[derive(Debug)]
-pub(super) struct Demand {
+pub(crate) struct Demand {
     /// Messages that were queued since frames were numbered.
     queued: u32,
     /// When the first one of them was queued, and the last one.
@@ -30,7 +30,7 @@ pub(super) struct Demand {
 }
 
 impl Demand {
-    pub(super) fn new(now: Instant) -> Self {
+    pub(crate) fn new(now: Instant) -> Self {
         Self {
             queued: 0,
             first_at: now,
@@ -46,7 +46,7 @@ impl Demand {
     }
 
     /// A message was queued: of this program, or of the node itself.
-    pub(super) fn on_queued(&mut self, now: Instant, program: Option<u64>) {
+    pub(crate) fn on_queued(&mut self, now: Instant, program: Option<u64>) {
         if self.queued == 0 {
             self.first_at = now;
         } else {
@@ -59,13 +59,13 @@ impl Demand {
     }
 
     /// More messages will follow soon.
-    pub(super) fn expect_more(&mut self, now: Instant) {
+    pub(crate) fn expect_more(&mut self, now: Instant) {
         self.streams_until = now + STREAM_REMEMBERED;
         self.singles = 0;
     }
 
     /// Frames of this weight were numbered.
-    pub(super) fn on_numbered(&mut self, now: Instant, frames: u32) {
+    pub(crate) fn on_numbered(&mut self, now: Instant, frames: u32) {
         let (queued, was_lull) = (std::mem::take(&mut self.queued), now >= self.last_at + LULL);
         match queued {
             0 => {}
@@ -88,31 +88,31 @@ impl Demand {
     }
 
     /// An interactive program on another node has sent.
-    pub(super) fn on_haste(&mut self, now: Instant) {
+    pub(crate) fn on_haste(&mut self, now: Instant) {
         self.shared_until = now + RIVAL_REMEMBERED;
     }
 
-    pub(super) fn is_streaming(&self, now: Instant) -> bool {
+    pub(crate) fn is_streaming(&self, now: Instant) -> bool {
         now < self.streams_until
     }
 
-    pub(super) fn is_interactive(&self, now: Instant) -> bool {
+    pub(crate) fn is_interactive(&self, now: Instant) -> bool {
         now < self.interactive_until && !self.is_streaming(now)
     }
 
     /// Whether other programs may have to wait for the batches of a stream.
-    pub(super) fn has_rivals(&self, now: Instant) -> bool {
+    pub(crate) fn has_rivals(&self, now: Instant) -> bool {
         now < self.shared_until.max(self.neighbour_until)
     }
 
     /// When the oldest message was queued that has not seen the token.
-    pub(super) fn first_at(&self) -> Instant {
+    pub(crate) fn first_at(&self) -> Instant {
         self.first_at
     }
 
     /// When the waiting messages are due, if the node has collected them from `since` on. They fill `backlog` frames, and `enough` need no
     /// others. The time is not in the past.
-    pub(super) fn due(&self, now: Instant, since: Instant, backlog: u32, enough: u32) -> Instant {
+    pub(crate) fn due(&self, now: Instant, since: Instant, backlog: u32, enough: u32) -> Instant {
         let enough = if now < self.neighbour_until { enough.min(FRAMES_WORTH_IT) } else { enough };
         if !self.is_streaming(now) || backlog >= enough || self.bursts.is_complete(self.queued) {
             return now;

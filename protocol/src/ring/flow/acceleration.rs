@@ -5,7 +5,7 @@
 //! the buffers on the way hold, or if the token is so far ahead that the other members take the frames for lost. In
 //! both cases the frames are requested again, and the sender adapts.
 
-use super::requested::RecentFrames;
+use super::recent_frames::RecentFrames;
 use crate::{
     ring_id::RingId,
     wire::{Seq, Token},
@@ -13,7 +13,7 @@ use crate::{
 
 /// The accelerated window of one node on one ring. It adapts to how often the frames in it are requested again.
 #[derive(Debug)]
-pub(super) struct Acceleration {
+pub(crate) struct Acceleration {
     /// Most frames that may follow the token. `None` if some member of the ring does not support acceleration.
     window: Option<u32>,
     window_max: u32,
@@ -27,7 +27,7 @@ pub(super) struct Acceleration {
 
 impl Acceleration {
     /// `window_max`: how many frames one visit may send.
-    pub(super) fn new(accelerated: bool, window_max: u32) -> Self {
+    pub(crate) fn new(accelerated: bool, window_max: u32) -> Self {
         let window_max = window_max.max(WINDOW_MIN);
         Self {
             window: accelerated.then_some(WINDOW_FIRST.min(window_max)),
@@ -40,13 +40,13 @@ impl Acceleration {
 
     /// Counts requests for frames that followed the token. Call this before any request is served, because served
     /// requests are removed from the token.
-    pub(super) fn on_requests(&mut self, ring: RingId, token: &Token) {
+    pub(crate) fn on_requests(&mut self, ring: RingId, token: &Token) {
         self.asked = self.asked.saturating_add(self.followed.requested(ring, token));
     }
 
     /// Returns how many frames of a batch follow the token. `batch` has the datagrams of each frame, and `last` is its highest
     /// place. The window counts datagrams, but a train is not divided: at least one frame follows.
-    pub(super) fn split(&mut self, last: Seq, batch: impl DoubleEndedIterator<Item = u32> + Clone) -> usize {
+    pub(crate) fn split(&mut self, last: Seq, batch: impl DoubleEndedIterator<Item = u32> + Clone) -> usize {
         let Some(window) = self.window else { return 0 };
         let count = batch.clone().sum();
         if count < BATCH_MIN {

@@ -5,7 +5,7 @@
 //! same way, so the token does not overtake them. A frame that is lost on the way is missing at all members behind that
 //! place. If that happens often, the sender sends directly for a while.
 
-use super::requested::RecentFrames;
+use super::recent_frames::RecentFrames;
 use crate::{
     links::Routing,
     ring_id::RingId,
@@ -14,7 +14,7 @@ use crate::{
 
 /// The choice of one node on one ring.
 #[derive(Debug)]
-pub(super) struct Relaying {
+pub(crate) struct Relaying {
     /// The ring is large enough.
     is_possible: bool,
     recent: RecentFrames,
@@ -41,7 +41,7 @@ const PAUSE_MAX: u32 = 64_000;
 
 impl Relaying {
     /// For a ring with this number of members.
-    pub(super) fn new(members: usize) -> Self {
+    pub(crate) fn new(members: usize) -> Self {
         Self {
             is_possible: members >= MEMBERS_MIN,
             recent: RecentFrames::default(),
@@ -53,17 +53,17 @@ impl Relaying {
     }
 
     /// Whether the ring is large enough.
-    pub(super) fn is_possible(&self) -> bool {
+    pub(crate) fn is_possible(&self) -> bool {
         self.is_possible
     }
 
     /// Counts requests for relayed frames. Call this before any request is served.
-    pub(super) fn on_requests(&mut self, ring: RingId, token: &Token) {
+    pub(crate) fn on_requests(&mut self, ring: RingId, token: &Token) {
         self.requested = self.requested.saturating_add(self.recent.requested(ring, token));
     }
 
     /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest place.
-    pub(super) fn choose(&mut self, last: Seq, count: usize) -> Routing {
+    pub(crate) fn choose(&mut self, last: Seq, count: usize) -> Routing {
         if !self.is_possible || count < BATCH_MIN {
             return Routing::Usual;
         }

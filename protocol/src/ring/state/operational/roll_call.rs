@@ -18,10 +18,10 @@
 //! The awaited member calls, too. After its pause, its own lease is renewed within one round trip. If none of the others
 //! answers, it waits like them: after a migration, the network may be late.
 
-use super::{common::Common, timers::Timer};
 use crate::{
     links::{Destination, Routing},
     node::NodeId,
+    ring::{common::Common, timers::Timer},
     time::Instant,
     wire,
 };
@@ -37,7 +37,7 @@ const AWAY_DIVISOR: u32 = 2;
 
 /// What one member of the ring knows.
 #[derive(Debug)]
-pub(super) struct RollCall {
+pub(crate) struct RollCall {
     /// The member whose pause was announced. It may be this node.
     awaited: NodeId,
     /// When the wait ends, even if the member is still away.
@@ -57,7 +57,7 @@ struct Other {
 
 impl RollCall {
     /// The first call is due at once.
-    pub(super) fn new(common: &mut Common, awaited: NodeId, until: Instant) -> Self {
+    pub(crate) fn new(common: &mut Common, awaited: NodeId, until: Instant) -> Self {
         common.timers.arm(Timer::RollCall, common.now);
         // The token has shown that all members were in the ring at this time.
         let since = common.presence.previous;
@@ -66,12 +66,12 @@ impl RollCall {
         Self { awaited, until, others: others.collect() }
     }
 
-    pub(super) fn awaited(&self) -> (NodeId, Instant) {
+    pub(crate) fn awaited(&self) -> (NodeId, Instant) {
         (self.awaited, self.until)
     }
 
     /// Calls the others that have not answered lately. Returns whether the wait goes on.
-    pub(super) fn call(&self, common: &mut Common) -> bool {
+    pub(crate) fn call(&self, common: &mut Common) -> bool {
         if self.until <= common.now {
             return false;
         }
@@ -89,7 +89,7 @@ impl RollCall {
     }
 
     /// Another member has answered. Returns whether the wait goes on.
-    pub(super) fn on_answer(&mut self, common: &mut Common, from: NodeId, answer: wire::RollCall) -> bool {
+    pub(crate) fn on_answer(&mut self, common: &mut Common, from: NodeId, answer: wire::RollCall) -> bool {
         let called_at = Instant::from_nanos(answer.called_at);
         if called_at > common.now {
             // This node has not sent such a call.
@@ -107,7 +107,7 @@ impl RollCall {
     }
 
     /// Whether the token's visit shows that the pause is over.
-    pub(super) fn ends_with_visit(&self, common: &Common) -> bool {
+    pub(crate) fn ends_with_visit(&self, common: &Common) -> bool {
         // A shorter absence may have another reason.
         let longest = common.token_timeout() + common.settings.token_hold;
         self.awaited != common.me.node && common.now.since(common.visits.last) > longest

@@ -3,7 +3,7 @@
 //! The sequence of a ring is on stable storage before the ring forms, so that no later incarnation of this node forms
 //! another ring with the same id (Amir et al. 1995, section 5). But a disk may be full, fail, or never answer, and that
 //! must not stop the other nodes: this node passes the commit token on after [`ANSWER_MAX`] at the latest.
-//! [`super::commit`] says what keeps ids unique then.
+//! `state/commit.rs` says what keeps ids unique then.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use crate::{ring_id::RingSeq, time::Instant};
 
 /// How long a ring waits for an answer of the disk, counted from the request, unless the token timeout is so short that
 /// a quarter of it is less. A disk that works needs some milliseconds; one that is overdue costs later rings nothing.
-pub(super) const ANSWER_MAX: Duration = Duration::from_millis(100);
+pub(crate) const ANSWER_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
-pub(super) struct Storage {
+pub(crate) struct Storage {
     /// Everything up to here is on stable storage.
     durable: RingSeq,
     /// The highest sequence that was needed so far.
@@ -24,13 +24,13 @@ pub(super) struct Storage {
 }
 
 impl Storage {
-    pub(super) fn new(durable: RingSeq) -> Self {
+    pub(crate) fn new(durable: RingSeq) -> Self {
         Self { durable, wanted: durable, request: None }
     }
 
     /// `seq` is needed. Returns the sequence that the disk must store now, if any; the answer is due by `due`.
     #[must_use = "nothing else asks for it"]
-    pub(super) fn want(&mut self, seq: RingSeq, due: Instant) -> Option<RingSeq> {
+    pub(crate) fn want(&mut self, seq: RingSeq, due: Instant) -> Option<RingSeq> {
         self.wanted = self.wanted.max(seq);
         if self.request.is_some() || self.wanted <= self.durable {
             return None;
@@ -40,13 +40,13 @@ impl Storage {
     }
 
     /// Everything up to `seq` is on stable storage.
-    pub(super) fn on_stored(&mut self, seq: RingSeq) {
+    pub(crate) fn on_stored(&mut self, seq: RingSeq) {
         self.durable = self.durable.max(seq);
         self.request.take_if(|(asked, _)| *asked <= seq);
     }
 
     /// Until when a ring with this sequence waits. `None` if it need not, because the sequence is stored.
-    pub(super) fn waits_until(&self, seq: RingSeq) -> Option<Instant> {
+    pub(crate) fn waits_until(&self, seq: RingSeq) -> Option<Instant> {
         (seq > self.durable).then(|| self.request.map_or(Instant::ZERO, |(_, due)| due))
     }
 }

@@ -90,7 +90,7 @@ impl Operational {
         common.build(|out| notice.encode(out))
     }
 
-    pub(in crate::ring) fn on_hold_cancel(&mut self, common: &mut Common, from: Member, notice: HoldCancel) {
+    pub(crate) fn on_hold_cancel(&mut self, common: &mut Common, from: Member, notice: HoldCancel) {
         if notice.ring != common.installed.ring || !rules::may_cancel_hold(common.installed.has_member(from))
         {
             return;

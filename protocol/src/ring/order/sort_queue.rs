@@ -4,8 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use super::rules;
-use crate::wire::{Held, RegularHead, Seq};
+use crate::{
+    ring::rules,
+    wire::{Held, RegularHead, Seq},
+};
 
 /// Most places between the oldest frame kept and the newest. What lies beyond is dropped, and senders
 /// stop well before it.

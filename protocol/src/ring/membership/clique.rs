@@ -16,19 +16,19 @@ use crate::wire::{Marks, Stake};
 
 /// At most 128 nodes, named by their places in a list, with their links and votes.
 #[derive(Debug, Default)]
-pub(super) struct Graph {
+pub(crate) struct Graph {
     /// For each node, the nodes that are linked to it, as bits. A link works in both directions.
-    pub(super) links: Vec<u128>,
+    pub(crate) links: Vec<u128>,
     /// For each node, the nodes to which its link is poor.
-    pub(super) poor: Vec<u128>,
+    pub(crate) poor: Vec<u128>,
     /// For each node, the nodes to which its link may be poor.
-    pub(super) doubtful: Vec<u128>,
-    pub(super) stakes: Vec<Stake>,
+    pub(crate) doubtful: Vec<u128>,
+    pub(crate) stakes: Vec<Stake>,
 }
 
 /// The quality of a ring. A membership change is worth its cost only if it leads to a higher rank.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Rank {
+pub(crate) struct Rank {
     standing: Standing,
     members: u32,
 }
@@ -44,7 +44,7 @@ enum Standing {
 impl Graph {
     /// One doubtful link says little, and not which of its ends is at fault. But if all links of a node are doubtful, the
     /// node is at fault, and its links count as poor. It takes at least two.
-    pub(super) fn distrust_common_ends(&mut self) {
+    pub(crate) fn distrust_common_ends(&mut self) {
         let all = (0..self.links.len()).fold(0, |all, place| all | bit(place));
         let is_at_fault = |place: &usize| {
             let linked = row(&self.links, *place) & all;
@@ -61,7 +61,7 @@ impl Graph {
 
     /// The clique that contains `me`, as bits. The best clique of all nodes comes first, then the best clique of the
     /// remaining nodes, and so on.
-    pub(super) fn group_of(&self, me: usize) -> u128 {
+    pub(crate) fn group_of(&self, me: usize) -> u128 {
         let mut left = (0..self.links.len()).fold(0, |all, place| all | bit(place));
         loop {
             let group = self.best(left);
@@ -73,7 +73,7 @@ impl Graph {
     }
 
     /// The rank of a ring of the nodes in `group`, which are bits.
-    pub(super) fn rank(&self, group: u128) -> Rank {
+    pub(crate) fn rank(&self, group: u128) -> Rank {
         let poor = Marks(group).places().any(|place| row(&self.poor, place) & group != 0);
         let standing = if !poor && self.has_quorum(group, false) {
             Standing::QuorumOnGoodLinks
@@ -102,7 +102,7 @@ impl Graph {
 }
 
 /// Whether a ring of members with these stakes has quorum.
-pub(super) fn has_quorum(stakes: impl Iterator<Item = Stake>, with_device: bool) -> bool {
+pub(crate) fn has_quorum(stakes: impl Iterator<Item = Stake>, with_device: bool) -> bool {
     let (mut votes, mut device, mut needed) = (0_u32, 0, u32::MAX);
     for stake in stakes {
         votes = votes.saturating_add(stake.votes.into());
