@@ -4,13 +4,20 @@
 //! Ordering and Membership Protocol" (1995), with the delivery rules of "Extended Virtual Synchrony"
 //! (Moser et al. 1994). Departures are listed in `docs/internals/deviations.md`.
 //!
-//! Only this file changes states. `dispatch` hands each event to the present state, and each state has its own file:
-//! `gather` finds the members, `commit` collects their reports, `recovery` brings them to the same messages,
-//! `operational` numbers, retransmits and delivers. The rules are in `rules`.
+//! Only this file changes states. Each module uses only those below it in the table.
+//!
+//! | module | content |
+//! |---|---|
+//! | `state` | Gather, Commit, Recovery and Operational |
+//! | `retransmit` | retransmission of the token and of requested frames |
+//! | `common` | the data that outlives a state |
+//! | `flow` | flow control and token hold |
+//! | `membership` | reachability, cliques, flap damping |
+//! | `order` | the frames of the installed ring, and the recovery plan |
+//! | `rules` | the protocol's rules, one function each |
 
 mod cause;
 mod common;
-mod dispatch;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
 mod flow;
@@ -34,7 +41,7 @@ use self::{
     cause::Step,
     common::Common,
     order::parts::Parts,
-    state::{commit::Commit, gather::Gather, operational::Operational, recovery::Recovery},
+    state::{Commit, Gather, Operational, Recovery, State},
 };
 pub use self::{
     cause::{GatherCause, PeerChange},
@@ -50,7 +57,7 @@ use crate::{
     node::{Member, NodeId},
     ring_id::{RingId, RingSeq},
     time::Instant,
-    wire::{Frame, FrameError, Leave, Stake, Terms, Token},
+    wire::{Frame, FrameError, Join, Leave, Stake, Terms, Token, TokenAck},
 };
 
 /// Copies of a leave notice. It is not acknowledged, and a lost one costs the others a token timeout.
@@ -71,18 +78,6 @@ pub struct Ring {
     /// request frames that have just arrived.
     pending: Option<Token>,
     parts: Parts,
-}
-
-#[derive(Debug)]
-enum State {
-    /// The node has just started and waits for its peers to appear.
-    Listen,
-    Gather(Gather),
-    Commit(Commit),
-    Recovery(Recovery),
-    Operational(Box<Operational>),
-    /// Left for good.
-    Left,
 }
 
 impl Ring {
@@ -142,7 +137,7 @@ impl Ring {
     pub fn handle_timeout(&mut self, now: Instant) {
         self.common.now = now;
         while let Some(timer) = self.common.timers.expire(now) {
-            self.on_timeout(timer);
+            self.handle(|state, common| state.on_timeout(common, timer));
             self.pump();
         }
     }
@@ -164,10 +159,13 @@ impl Ring {
         if change != PeerChange::Up {
             self.common.on_path(member.node, None);
         }
+        let common = &mut self.common;
         let step = match change {
-            PeerChange::Up => self.on_peer_up(member),
-            PeerChange::Down => self.on_peer_down(member),
-            PeerChange::Replaced => self.on_member_over(member, GatherCause::Restarted(member.node)),
+            PeerChange::Up => self.state.on_peer_up(common, member),
+            PeerChange::Down => self.state.on_peer_down(common, member),
+            PeerChange::Replaced => {
+                self.state.on_member_over(common, member, GatherCause::Restarted(member.node))
+            }
         };
         self.step(step);
         self.pump();
@@ -181,7 +179,8 @@ impl Ring {
         let spoils =
             quality == Quality::Poor && member.is_some_and(|member| self.state.is_forming_with(member));
         if self.common.reach.set_quality(node, quality) || spoils {
-            self.on_own_row(spoils, node);
+            self.handle(|state, common| state.on_own_row(common, spoils, node));
+            self.pump();
         }
     }
 
@@ -189,7 +188,8 @@ impl Ring {
     pub fn set_stake(&mut self, now: Instant, stake: Stake) {
         self.common.now = now;
         if self.common.reach.set_stake(stake) {
-            self.on_own_row(false, self.common.me.node);
+            self.handle(|state, common| state.on_own_row(common, false, common.me.node));
+            self.pump();
         }
     }
 
@@ -449,6 +449,131 @@ impl Ring {
     /// The journal of inner events, for tests.
     pub fn trace(&mut self) -> &mut Trace {
         &mut self.common.trace
+    }
+
+    fn dispatch(&mut self, from: Member, frame: Frame<'_>) -> Result<(), FrameError> {
+        if from != self.common.me {
+            self.common.stats.received.count_received(&frame);
+        }
+        match frame {
+            Frame::Regular(regular) => self.state.on_regular(&mut self.common, &regular),
+            Frame::Token(token) => self.on_token(from, token),
+            Frame::CommitToken(token) => {
+                self.handle(|state, common| state.on_commit_token(common, from, token))
+            }
+            Frame::Join(join) => self.on_join(from, &join),
+            Frame::MergeDetect(notice) => {
+                self.handle(|state, common| state.on_merge_detect(common, from, &notice))
+            }
+            Frame::Leave(_) => self.on_leave(from),
+            Frame::HoldCancel(notice) => {
+                if let State::Operational(operational) = &mut self.state {
+                    operational.on_hold_cancel(&mut self.common, from, notice);
+                }
+            }
+            Frame::TokenAck(ack) => self.state.on_token_ack(&mut self.common, from, ack),
+            Frame::RollCall(call) => {
+                if let State::Operational(operational) = &mut self.state {
+                    operational.on_roll_call(&mut self.common, from, call);
+                }
+            }
+            Frame::Part(part) => {
+                if let Some(whole) = self.parts.take(from, &part) {
+                    match Frame::decode(&whole)? {
+                        Frame::Part(_) => {}
+                        frame => return self.dispatch(from, frame),
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn on_token(&mut self, from: Member, token: Token) {
+        let Some(keeper) = self.state.regular_token() else { return };
+        if token.ring != keeper.ring() || !rules::may_pass_token(from.node, keeper.predecessor()) {
+            return;
+        }
+        // Both copies of a token may have come while this node stood still.
+        let waits = self.pending.as_ref().is_some_and(|pending| pending.token_seq >= token.token_seq);
+        let is_new = token.token_seq > keeper.accepted() && !waits;
+        if is_new {
+            self.pending = Some(token);
+            return;
+        }
+        // A repeated token is no visit. Only the mutation `DuplicateTokenCounts` gets past this condition.
+        if rules::is_visit(is_new)
+            && let State::Operational(operational) = &mut self.state
+        {
+            operational.learn_stable(&mut self.common, token.aru);
+        }
+        let ack = TokenAck { ring: token.ring, token_seq: token.token_seq };
+        let frame = self.common.build(|out| ack.encode(out));
+        self.common.send(Destination::Node(from.node), frame);
+        // The predecessor may wait for the token, which may be lost behind this node. But if the ring is idle, it only asks
+        // whether its own token has arrived.
+        let is_idle = matches!(self.state, State::Operational(_))
+            && self.common.installed.stable >= self.common.installed.high_seen
+            && !self.common.packer.has_sendable();
+        if let Some(keeper) = self.state.regular_token().filter(|_| !is_idle && !waits) {
+            keeper.on_missed(&mut self.common);
+        }
+    }
+
+    /// Handles the token that came with the last batch.
+    fn visit_pending(&mut self) {
+        let Some(token) = self.pending.take() else { return };
+        let common = &mut self.common;
+        let is_new = self
+            .state
+            .regular_token()
+            .is_some_and(|keeper| keeper.ring() == token.ring && keeper.accept(common, token.token_seq));
+        let step = match &mut self.state {
+            State::Operational(operational) if is_new => {
+                operational.visit(common, token);
+                Step::Stay
+            }
+            State::Recovery(recovery) if is_new => recovery.visit(common, token),
+            _ => Step::Stay,
+        };
+        self.step(step);
+    }
+
+    fn on_join(&mut self, from: Member, join: &Join) {
+        let common = &mut self.common;
+        let is_new = common.reach.is_news(from, join.serial);
+        let is_member = common.installed.has_member(from);
+        let is_current = rules::is_join_current(is_new, is_member, join.ring_seq, common.installed.ring.seq);
+        if from.node == common.me.node || !is_current {
+            return;
+        }
+        let step = match &mut self.state {
+            State::Listen => Step::gather(GatherCause::Join(from.node)),
+            State::Operational(operational) => operational.on_join(common, from, join),
+            State::Commit(commit) => commit.on_join(from, join),
+            State::Recovery(recovery) => recovery.on_join(from, join),
+            State::Gather(_) | State::Left => Step::Stay,
+        };
+        self.step(step);
+        // Also the join that has just ended another state.
+        if let State::Gather(gather) = &mut self.state {
+            let step = gather.on_join(&mut self.common, from, join);
+            self.step(step);
+        }
+    }
+
+    fn on_leave(&mut self, from: Member) {
+        if !rules::is_leave_believed() {
+            return;
+        }
+        self.common.damping.on_left(from.node);
+        self.handle(|state, common| state.on_member_over(common, from, GatherCause::Left(from.node)));
+    }
+
+    /// Passes an event to the current state, and makes the change that it requests.
+    fn handle(&mut self, event: impl FnOnce(&mut State, &mut Common) -> Step) {
+        let step = event(&mut self.state, &mut self.common);
+        self.step(step);
     }
 
     fn on_sendable(&mut self, program: Option<u64>) {

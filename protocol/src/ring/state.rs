@@ -1,6 +1,178 @@
-//! The states of the ring.
+//! The states of the ring. [`State`] passes each event to the current one, which may request a change with a [`Step`].
+//!
+//! `gather` finds the members, `commit` collects their reports, `recovery` brings them to the same messages, and
+//! `operational` sequences, retransmits and delivers.
 
-pub(super) mod commit;
-pub(super) mod gather;
-pub(super) mod operational;
-pub(super) mod recovery;
+mod commit;
+mod gather;
+mod operational;
+mod recovery;
+
+pub(super) use self::{commit::Commit, gather::Gather, operational::Operational, recovery::Recovery};
+use super::{
+    cause::{GatherCause, Step},
+    common::Common,
+    retransmit::token_retransmitter::{self, TokenKeeper},
+    rules,
+    timers::Timer,
+};
+use crate::{
+    node::{Member, NodeId},
+    wire::{CommitToken, MergeDetect, Regular, TokenAck},
+};
+
+#[derive(Debug)]
+pub(super) enum State {
+    /// The node has just started and waits for its peers to appear.
+    Listen,
+    Gather(Gather),
+    Commit(Commit),
+    Recovery(Recovery),
+    Operational(Box<Operational>),
+    /// Left for good.
+    Left,
+}
+
+impl State {
+    pub(super) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
+        let is_installed = rules::belongs_to(regular.head.ring, common.installed.ring);
+        match self {
+            Self::Recovery(recovery) => recovery.on_regular(common, regular),
+            Self::Operational(operational) if is_installed => operational.on_regular(common, regular),
+            Self::Gather(gather) if is_installed => gather.on_regular(common, regular),
+            Self::Commit(commit) if is_installed => commit.on_regular(common, regular),
+            // A late frame of an older ring, or one of a ring that will announce itself by merge-detects.
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_token_ack(&mut self, common: &mut Common, from: Member, ack: TokenAck) {
+        let Some(keeper) = self.any_token() else { return };
+        if ack.ring == keeper.ring() && rules::may_acknowledge_token(from.node, keeper.successor()) {
+            keeper.on_acknowledged(common, ack.token_seq);
+        }
+    }
+
+    pub(super) fn on_commit_token(&mut self, common: &mut Common, from: Member, token: CommitToken) -> Step {
+        let members: Vec<_> = token.members().collect();
+        if !rules::may_pass_commit_token(from, token_retransmitter::predecessor(&members, common.me)) {
+            return Step::Stay;
+        }
+        match self {
+            Self::Gather(gather) => gather.on_commit_token(common, token),
+            Self::Commit(commit) => commit.on_commit_token(common, token),
+            Self::Recovery(recovery) => recovery.on_commit_token(common, &token),
+            Self::Listen | Self::Operational(_) | Self::Left => Step::Stay,
+        }
+    }
+
+    pub(super) fn on_merge_detect(
+        &mut self,
+        common: &mut Common,
+        from: Member,
+        notice: &MergeDetect,
+    ) -> Step {
+        if from.node == common.me.node || !common.reach.is_news(from, notice.serial) {
+            return Step::Stay;
+        }
+        if !common.formed {
+            // The stored sequence may be out of date, and this node's first ring may have no other member. There may be
+            // a node that this one receives from, and that does not receive from this one yet. That node must never see
+            // an old ring id again.
+            gather::learn_ring_seq(common, notice.ring.seq);
+        }
+        match self {
+            Self::Operational(operational) => operational.on_merge_detect(common, from, notice),
+            Self::Gather(gather) => gather.on_merge_detect(common, from, notice),
+            Self::Commit(commit) => commit.on_merge_detect(from, notice),
+            Self::Recovery(recovery) => recovery.on_merge_detect(from, notice),
+            Self::Listen | Self::Left => Step::Stay,
+        }
+    }
+
+    pub(super) fn on_peer_up(&mut self, common: &mut Common, member: Member) -> Step {
+        common.reach.up(member, common.now);
+        match self {
+            Self::Listen if common.reach.peers().count() >= common.settings.peers => {
+                Step::gather(GatherCause::Started)
+            }
+            Self::Operational(operational) => operational.on_peer_up(common, member),
+            Self::Gather(gather) => gather.on_peer(common, member),
+            _ => Step::Stay,
+        }
+    }
+
+    /// This node does not reach a peer any more: the two cannot be in one ring.
+    pub(super) fn on_peer_down(&mut self, common: &mut Common, member: Member) -> Step {
+        common.reach.down(member);
+        let step = Step::gather(GatherCause::Unreachable(member.node));
+        match self {
+            Self::Operational(operational) => operational.on_peer_gone(common, member, step),
+            Self::Commit(commit) if commit.has(member) => step,
+            Self::Recovery(recovery) if recovery.has(member) => step,
+            Self::Gather(gather) => gather.on_peer(common, member),
+            _ => Step::Stay,
+        }
+    }
+
+    /// An incarnation of a node has ended: it left, or another one has taken its place.
+    pub(super) fn on_member_over(&mut self, common: &mut Common, member: Member, cause: GatherCause) -> Step {
+        common.reach.down(member);
+        let step = Step::Gather { cause, without: Some(member) };
+        match self {
+            Self::Operational(operational) => operational.on_peer_gone(common, member, step),
+            Self::Commit(commit) if commit.has(member) => step,
+            Self::Recovery(recovery) if recovery.has(member) => step,
+            Self::Gather(gather) => gather.on_gone(common, member),
+            _ => Step::Stay,
+        }
+    }
+
+    /// What this node reports about itself and its links has changed. `spoils`: the ring that is being formed with
+    /// `node` would not last.
+    pub(super) fn on_own_row(&mut self, common: &mut Common, spoils: bool, node: NodeId) -> Step {
+        match self {
+            Self::Operational(operational) => operational.merge.on_peer(common),
+            Self::Gather(gather) => gather.update(common),
+            _ if spoils => Step::gather(GatherCause::PoorLink(node)),
+            _ => Step::Stay,
+        }
+    }
+
+    pub(super) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
+        match self {
+            Self::Listen if timer == Timer::Listen => Step::gather(GatherCause::Started),
+            Self::Gather(gather) => gather.on_timeout(common, timer),
+            Self::Commit(commit) => commit.on_timeout(common, timer),
+            Self::Recovery(recovery) => recovery.on_timeout(common, timer),
+            Self::Operational(operational) => operational.on_timeout(common, timer),
+            Self::Listen | Self::Left => Step::Stay,
+        }
+    }
+
+    /// The regular token's keeper, in states in which that token goes round.
+    pub(super) fn regular_token(&mut self) -> Option<&mut TokenKeeper> {
+        match self {
+            Self::Operational(operational) => Some(&mut operational.keeper),
+            Self::Recovery(recovery) => Some(&mut recovery.keeper),
+            _ => None,
+        }
+    }
+
+    /// The keeper of the token that goes round, be it the regular or the commit token.
+    fn any_token(&mut self) -> Option<&mut TokenKeeper> {
+        match self {
+            Self::Commit(commit) => Some(&mut commit.keeper),
+            state => state.regular_token(),
+        }
+    }
+
+    /// Whether a ring with this member is being formed.
+    pub(super) fn is_forming_with(&self, member: Member) -> bool {
+        match self {
+            Self::Commit(commit) => commit.has(member),
+            Self::Recovery(recovery) => recovery.has(member),
+            _ => false,
+        }
+    }
+}
