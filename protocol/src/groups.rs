@@ -4,4 +4,4 @@ mod assembler;
 mod packer;
 
 pub use assembler::{Assembled, Assembler};
-pub use packer::{Packed, Packer};
+pub use packer::{Class, Packed, Packer, QueueFull};

@@ -46,12 +46,13 @@ use self::{
 pub use self::{
     cause::{GatherCause, PeerChange},
     common::Visits,
-    output::{Class, Configuration, Delivery, Guarantee, Output, QueueFull},
+    output::{Configuration, Delivery, Guarantee, Output},
     settings::{Boot, RingSettings},
     stats::{FrameCounts, RingStats},
     timers::Timer,
     trace::{Phase, Point, Trace, TraceEvent},
 };
+pub use crate::groups::{Class, QueueFull};
 use crate::{
     links::{Destination, Quality, Routing, TokenVisit},
     node::{Member, NodeId},

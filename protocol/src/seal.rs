@@ -27,7 +27,6 @@ mod hmac;
 mod stamp;
 #[cfg(test)]
 mod tests;
-mod wrap;
 
 use zeroize::Zeroizing;
 

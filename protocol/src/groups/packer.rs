@@ -19,13 +19,39 @@ use bytes::{Buf, Bytes, BytesMut};
 
 use self::fair::FairQueue;
 use crate::{
+    guarantee::Guarantee,
     mutant,
-    ring::{Class, Guarantee, QueueFull},
     wire::{Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, WHOLE_HEAD_BYTES},
 };
 
 /// The minimum size of a first fragment in bytes. If less room is left, the message starts in the next frame.
 pub(super) const PIECE_BYTES_MIN: usize = 256;
+
+/// Which messages the next visit of the token numbers first.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Class {
+    /// Messages of the sync barrier: numbered as soon as a configuration is installed.
+    Sync,
+    /// Changes of votes, joins and leaves of groups, commands to daemons. Held back from a configuration's installation
+    /// until [`Ring::release_clients`](crate::ring::Ring::release_clients), then numbered before clients' messages. Each
+    /// visit of the token has room for them.
+    Control,
+    /// Messages of clients. Held back like control messages. Each program's messages keep their order, and programs take
+    /// turns.
+    Client,
+}
+
+/// The queue of messages that wait for the token is full. Nothing was queued.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[error("{bytes} bytes do not fit into the send queue: {queued} of {max} are in use")]
+pub struct QueueFull {
+    /// Bytes of the message.
+    pub bytes: usize,
+    /// Bytes in the queue.
+    pub queued: usize,
+    /// The limit.
+    pub max: usize,
+}
 
 /// The queues of messages, one for each [`Class`].
 #[derive(Debug)]

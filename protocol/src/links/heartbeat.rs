@@ -7,20 +7,11 @@ use super::{
     calm::PingWaits,
     copies::Issued,
     frame::{Challenge, Echo, Kind, LinkFrame},
-    link::{Link, PeerTimeouts},
+    link::{HELLO_WAIT_FIRST, PeerTimeouts},
     path,
     peer::Peer,
 };
 use crate::{seal::Class, time::Instant};
-
-/// Wait after the first hello; it doubles up to the heartbeat interval. It is short so that a lost hello delays a start
-/// only a little.
-pub(super) const HELLO_WAIT_FIRST: Duration = Duration::from_millis(20);
-
-/// After this many hellos without an answer, the wait grows to [`HELLO_WAIT_LONG`] heartbeats. A node that starts sends
-/// hellos itself, so this delays only networks that come back after a long time.
-const HELLOS_QUICK: u32 = 100;
-const HELLO_WAIT_LONG: u32 = 5;
 
 /// Every fifth heartbeat tests the packet size in use: the base size, or a larger one.
 const WIDE_EVERY: u32 = 5;
@@ -32,9 +23,6 @@ const BASE_OVERDUE_HEARTBEATS: u32 = 10;
 /// Number of pings that follow each other at the pace of hellos after this node was paused. The peers may have ended
 /// their sessions with this node in the meantime; each of these pings can prove a new one.
 const URGENT_BEATS: u32 = 5;
-
-/// Every fourth hello is small. See [`Links::greet`].
-const SMALL_HELLO_EVERY: u32 = 4;
 
 /// Maximum age of a challenge whose echo is accepted as proof.
 pub(super) const CHALLENGE_AGE_MAX: Duration = Duration::from_secs(5);
@@ -261,40 +249,6 @@ impl Links {
                 link.slow_down(self.heartbeat);
             }
         }
-    }
-}
-
-impl Link {
-    /// The link is not connected any more. The next hello is due now.
-    fn end(&mut self, now: Instant) {
-        if self.contact.take().is_some() {
-            self.traffic.downs = self.traffic.downs.saturating_add(1);
-            self.since = now;
-        }
-        (self.in_use, self.is_avoided, self.hellos) = (false, false, 0);
-        (self.hello_wait, self.beat) = (HELLO_WAIT_FIRST, now);
-    }
-
-    /// The peer is there, or the network has just come back: the next hellos follow each other quickly. Peers that come up
-    /// at the same time can then form a ring in one step.
-    pub(super) fn hurry(&mut self, now: Instant, heartbeat: Duration) {
-        if self.hello_wait >= heartbeat {
-            self.hello_wait = HELLO_WAIT_FIRST;
-            self.beat = self.beat.min(now + HELLO_WAIT_FIRST);
-        }
-        self.hellos %= SMALL_HELLO_EVERY;
-    }
-
-    /// Counts a hello. Returns whether it is a small one.
-    fn next_hello_is_small(&mut self) -> bool {
-        self.hellos = self.hellos.wrapping_add(1);
-        self.hellos.is_multiple_of(SMALL_HELLO_EVERY)
-    }
-
-    /// Doubles the wait between hellos, up to the heartbeat interval. After a long time it grows further.
-    fn slow_down(&mut self, heartbeat: Duration) {
-        let most = if self.hellos > HELLOS_QUICK { heartbeat * HELLO_WAIT_LONG } else { heartbeat };
-        self.hello_wait = (self.hello_wait * 2).min(most);
     }
 }
 

@@ -10,20 +10,6 @@ use crate::{
     ring_id::{RingId, RingSeq},
 };
 
-/// Which messages the next visit of the token numbers first.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Class {
-    /// Messages of the sync barrier: numbered as soon as a configuration is installed.
-    Sync,
-    /// Changes of votes, joins and leaves of groups, commands to daemons. Held back from a configuration's installation
-    /// until [`Ring::release_clients`](super::Ring::release_clients), then numbered before clients' messages. Each
-    /// visit of the token has room for them.
-    Control,
-    /// Messages of clients. Held back like control messages. Each program's messages keep their order, and programs take
-    /// turns.
-    Client,
-}
-
 /// One whole message, in its place in the total order.
 #[derive(Clone, Debug)]
 pub struct Delivery {
@@ -98,16 +84,4 @@ pub enum Output {
     Configure(Configuration),
     /// The node has left the ring after [`Ring::leave`](super::Ring::leave); it may stop.
     Left,
-}
-
-/// The queue of messages that wait for the token is full. Nothing was queued.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("{bytes} bytes do not fit into the send queue: {queued} of {max} are in use")]
-pub struct QueueFull {
-    /// Bytes of the message.
-    pub bytes: usize,
-    /// Bytes in the queue.
-    pub queued: usize,
-    /// The limit.
-    pub max: usize,
 }

@@ -17,13 +17,25 @@ use hkdf::Hkdf;
 use sha2::Sha256;
 use zeroize::{Zeroize, Zeroizing};
 
-use super::{Cipher, Header, Protection, Suite, aes_gcm::AesGcmCipher, hmac::HmacCipher, stamp::Stamper};
+use super::{
+    Cipher, ClusterKey, Header, Protection, Suite, TAG_BYTES,
+    aes_gcm::{Aead, AesGcmCipher, portable::Aes256Gcm},
+    hmac::HmacCipher,
+    stamp::Stamper,
+};
 use crate::node::Member;
 
 /// Tells cluster keys apart without revealing them. Equal keys have equal fingerprints in one cluster, and different
 /// ones in clusters with other names.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Fingerprint(pub u64);
+
+impl Fingerprint {
+    /// The fingerprint of a wrapped key, not authenticated.
+    pub fn of_wrapped(wrapped: &[u8]) -> Option<Self> {
+        wrapped.first_chunk().map(|bytes| Self(u64::from_be_bytes(*bytes)))
+    }
+}
 
 impl std::fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -91,8 +103,40 @@ impl ClusterSecret {
         KeySign { epoch: self.epoch(), stamper: self.stamper.clone() }
     }
 
+    /// Encrypts another cluster key with this one. `nonce` must be random.
+    ///
+    /// A key needs protection of its own on its way to the other nodes: with the suite HMAC-SHA256 frames are not encrypted, and frames stay in memory for a
+    /// while. Anyone with the current key can decrypt it.
+    ///
+    /// | bytes | field       | note                                                             |
+    /// |--------|-------------|------------------------------------------------------------------|
+    /// | 0..8   | fingerprint | of the new key; a node that has it already need not open the rest |
+    /// | 8..20  | nonce       | random                                                           |
+    /// | 20..   | key         | AES-256-GCM with `Expand(root, "totem wrap 1", 32)`              |
+    /// | last 16 | tag        | covers the fingerprint, too                                      |
+    pub fn wrap_key(&self, key: &ClusterKey, fingerprint: Fingerprint, nonce: [u8; 12]) -> Vec<u8> {
+        let mut wrapped = fingerprint.0.to_be_bytes().to_vec();
+        wrapped.extend_from_slice(&nonce);
+        wrapped.extend_from_slice(&key.0);
+        let (head, text) = wrapped.split_at_mut(WRAP_HEAD_BYTES);
+        let tag = Aes256Gcm::new(&self.wrapping_key()).seal(nonce, &head[..8], text);
+        wrapped.extend_from_slice(&tag);
+        wrapped
+    }
+
+    /// Decrypts a cluster key. `None` if it was not encrypted with this one, or was modified.
+    pub fn unwrap_key(&self, wrapped: &[u8]) -> Option<ClusterKey> {
+        let (head, rest) = wrapped.split_first_chunk::<WRAP_HEAD_BYTES>()?;
+        let (text, tag) = rest.split_last_chunk::<TAG_BYTES>()?;
+        let (fingerprint, nonce) = head.split_first_chunk::<8>()?;
+        let nonce: [u8; 12] = nonce.try_into().ok()?;
+        let mut key = Zeroizing::new(text.to_vec());
+        let genuine = Aes256Gcm::new(&self.wrapping_key()).open(nonce, fingerprint, &mut key, tag);
+        genuine.then_some(ClusterKey(key))
+    }
+
     /// The key that encrypts another cluster key.
-    pub(super) fn wrapping_key(&self) -> Zeroizing<[u8; 32]> {
+    fn wrapping_key(&self) -> Zeroizing<[u8; 32]> {
         expand(&self.root, &[b"totem wrap 1"])
     }
 
@@ -156,6 +200,9 @@ impl std::fmt::Debug for SessionSecret {
     }
 }
 
+/// Bytes before the encrypted key in a wrapped key.
+const WRAP_HEAD_BYTES: usize = 20;
+
 fn cluster_tag(cluster_name: &str) -> u16 {
     let mut tag = [0; 2];
     Hkdf::<Sha256>::new(Some(b"totem cluster tag 1"), cluster_name.as_bytes())
@@ -176,10 +223,7 @@ fn expand<const N: usize>(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; N
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        node::{BootId, NodeId},
-        seal::ClusterKey,
-    };
+    use crate::node::{BootId, NodeId};
 
     #[test]
     fn other_names_give_other_tags() {
@@ -231,5 +275,29 @@ mod tests {
         assert_eq!(format!("{secret:?}"), "ClusterSecret { suite: Aes256Gcm, .. }");
         assert_eq!(format!("{:?}", secret.session(member)), "SessionSecret(..)");
         assert_eq!(format!("{protection:?}"), "Aes256Gcm(ClusterKey(..))");
+    }
+
+    fn wrapping_secret(key: u8) -> ClusterSecret {
+        let key = ClusterKey(Zeroizing::new(vec![key; 32]));
+        ClusterSecret::new(&Protection::HmacSha256(key), "alpha")
+    }
+
+    #[test]
+    fn a_wrapped_key_opens_with_the_present_one_only() {
+        let next = ClusterKey(Zeroizing::new((0..=255).collect()));
+        let fingerprint = Fingerprint(0x0102_0304_0506_0708);
+        let wrapped = wrapping_secret(7).wrap_key(&next, fingerprint, [9; 12]);
+        assert_eq!(wrapped.len(), 20 + 256 + 16);
+        assert_eq!(wrapped[..20], [1, 2, 3, 4, 5, 6, 7, 8, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9, 9]);
+        assert!(!wrapped.windows(8).any(|window| window == &next.0[16..24]), "the key is hidden");
+        assert_eq!(Fingerprint::of_wrapped(&wrapped), Some(fingerprint));
+        assert_eq!(wrapping_secret(7).unwrap_key(&wrapped).expect("the same key").0, next.0);
+        assert!(wrapping_secret(8).unwrap_key(&wrapped).is_none());
+        for at in 0..wrapped.len() {
+            let mut changed = wrapped.clone();
+            changed[at] ^= 1;
+            assert!(wrapping_secret(7).unwrap_key(&changed).is_none(), "byte {at}");
+            assert!(wrapping_secret(7).unwrap_key(&wrapped[..at]).is_none(), "{at} bytes");
+        }
     }
 }
