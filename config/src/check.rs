@@ -12,9 +12,9 @@ use std::{
 
 use protocol::{
     Versions,
+    crypto::{ClusterKey, Protection},
     links::{LinkSettings, PeerSettings},
     ring::RingSettings,
-    seal::{ClusterKey, Protection},
 };
 use services::executive::{Accounts, ExecutiveSettings, Right};
 

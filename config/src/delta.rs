@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, time::Duration};
 
 use protocol::{
     NodeId,
+    crypto::Protection,
     links::{LinkId, LinkMode},
-    seal::Protection,
 };
 use services::executive::Right;
 
@@ -328,7 +328,7 @@ fn secret(protection: &Protection) -> &[u8] {
 
 #[cfg(test)]
 mod tests {
-    use protocol::seal::ClusterKey;
+    use protocol::crypto::ClusterKey;
     use zeroize::Zeroizing;
 
     use super::*;

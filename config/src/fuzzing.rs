@@ -2,7 +2,7 @@
 
 use std::{io, net::SocketAddr, path::Path};
 
-use protocol::seal::ClusterKey;
+use protocol::crypto::ClusterKey;
 use zeroize::Zeroizing;
 
 use crate::{

@@ -15,8 +15,8 @@ use std::{
 };
 
 use protocol::{
+    crypto::{ClusterKey, ClusterSecret, Fingerprint, Protection},
     links::LinkSettings,
-    seal::{ClusterKey, ClusterSecret, Fingerprint, Protection},
 };
 use zeroize::Zeroizing;
 

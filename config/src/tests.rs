@@ -18,7 +18,7 @@ use std::{
     path::Path,
 };
 
-use protocol::seal::ClusterKey;
+use protocol::crypto::ClusterKey;
 use zeroize::Zeroizing;
 
 use crate::{

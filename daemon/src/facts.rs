@@ -44,7 +44,7 @@ use std::{
 };
 
 use config::{Config, TypedValue};
-use protocol::seal::Fingerprint;
+use protocol::crypto::Fingerprint;
 use services::executive::Checked;
 use tokio::sync::mpsc;
 

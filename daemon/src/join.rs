@@ -22,7 +22,7 @@ mod machine;
 use std::net::IpAddr;
 
 use bytes::{Buf, BufMut, TryGetError};
-use protocol::seal::ClusterKey;
+use protocol::crypto::ClusterKey;
 
 pub(crate) use self::{host::Invitations, machine::run};
 

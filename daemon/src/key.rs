@@ -7,7 +7,7 @@ use config::{
     Config,
     keyfile::{self, KEY_BYTES_MAX, KEY_BYTES_MIN},
 };
-use protocol::seal::{ClusterKey, ClusterSecret, Fingerprint, Protection, Salt};
+use protocol::crypto::{ClusterKey, ClusterSecret, Fingerprint, Protection, Salt};
 use tracing::{error, info};
 
 use crate::sys;

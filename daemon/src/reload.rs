@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use config::{Config, Delta, Diagnostics, FileChoice, LogLevel, LoggingSettings, Severity, replace};
-use protocol::seal::ClusterKey;
+use protocol::crypto::ClusterKey;
 use services::executive::{CheckId, Checked, ExecutiveSettings, KeyOffer, Offer};
 use tokio::sync::mpsc;
 use tracing::{error, info};

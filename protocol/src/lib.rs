@@ -8,20 +8,20 @@
 
 #![forbid(unsafe_code)]
 
+pub mod crypto;
 pub mod groups;
 mod guarantee;
+pub mod identity;
 pub mod links;
 pub mod mutant;
-pub mod node;
 pub mod random;
 pub mod ring;
 pub mod ring_id;
-pub mod seal;
 pub mod time;
 mod version;
 pub mod wire;
 
-pub use node::{BootId, Member, NodeId};
+pub use identity::{BootId, Member, NodeId};
 pub use ring_id::{RingId, RingSeq};
 pub use time::Instant;
 pub use version::Versions;

@@ -20,21 +20,17 @@
 //! paths allow.
 //!
 //! Nodes may be connected by up to eight links, each over a network of its own (`link.rs`). A session uses all of them: it
-//! begins with the first link that is proven, and lasts while one is connected. `choice.rs` decides which links carry
+//! begins with the first link that is proven, and lasts while one is connected. `selection.rs` decides which links carry
 //! the frames.
 //!
 //! Challenges contain their own time of issue, so an unproven sender costs no memory. Expensive work for unproven
 //! senders is rate-limited for each peer. Unauthenticated datagrams get no answer, and no answer is larger than its
 //! request.
 
-mod account;
 mod batch;
 mod bucket;
-mod calm;
-mod choice;
-mod copies;
+mod clones;
 mod crash_notice;
-mod doubt;
 mod error;
 pub mod frame;
 mod handshake;
@@ -43,39 +39,43 @@ mod keyring;
 mod link;
 mod path;
 mod peer;
+mod quality;
 mod reconfigure;
 mod relay;
+mod segments;
+mod selection;
 mod settings;
 mod stats;
+mod suppression;
+mod suspicion;
 #[cfg(test)]
 mod tests;
-mod trains;
 
 use std::{collections::VecDeque, net::SocketAddr, ops::Range, time::Duration};
 
-pub use account::{Quality, Tally};
 pub use batch::{Recipient, Recipients, Transmit, TransmitBatch};
-pub use calm::TokenVisit;
 pub use crash_notice::CrashNotice;
 pub use error::DatagramError;
 pub use frame::LinkFrameError;
 pub use peer::DownCause;
+pub use quality::{Quality, Tally};
 pub use settings::{Addresses, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError, PeerSettings};
 pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic};
+pub use suppression::TokenVisit;
 
 use crate::{
-    node::{BootId, Member, NodeId},
-    seal::{Class, Header, Sealed, Sealer, train::Segment},
+    crypto::{Class, Header, Sealed, Sealer, segmented::Segment},
+    identity::{BootId, Member, NodeId},
     time::Instant,
     version::Versions,
 };
 use bucket::Bucket;
-use calm::Rotation;
 use frame::{Challenge, Kind, LinkFrame};
 use heartbeat::{Challenges, Jitter};
 use keyring::Keyring;
 use link::PeerTimeouts;
 use peer::Peer;
+use suppression::Rotation;
 
 /// The recipients of a frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -286,7 +286,7 @@ impl Links {
     }
 
     /// Opens a datagram in place. `None` means that the datagram was link traffic and is already handled; an answer may
-    /// be in [`transmits`](Self::transmits). It may also have been a segment of a [train](crate::seal::train) that is not complete.
+    /// be in [`transmits`](Self::transmits). It may also have been a segment of a [train](crate::crypto::segmented) that is not complete.
     /// A complete one is opened in `whole`: any vector, whose memory is used again.
     ///
     /// # Errors
@@ -384,7 +384,7 @@ impl Links {
 
     /// Whether datagrams are encrypted or at least authenticated.
     pub const fn is_protected(&self) -> bool {
-        !matches!(self.keyring.present().suite(), crate::seal::Suite::Cleartext)
+        !matches!(self.keyring.present().suite(), crate::crypto::Suite::Cleartext)
     }
 
     /// Runs the cheap checks first, then those that need the key. Datagrams of unproven sessions are handled
@@ -505,7 +505,7 @@ impl Links {
         let peer = &mut self.peers[index];
         let used = peer.links.iter().filter(|link| link.in_use).count();
         let mut carried = 0_u8;
-        for (link, carries) in peer.links.iter().zip(choice::carriers(peer, mode, turn, used)) {
+        for (link, carries) in peer.links.iter().zip(selection::carriers(peer, mode, turn, used)) {
             if link.contact.is_some() && (carries || routing != Routing::Usual) {
                 carried |= link.id.bit();
             }

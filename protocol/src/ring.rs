@@ -54,8 +54,8 @@ pub use self::{
 };
 pub use crate::groups::{Class, QueueFull};
 use crate::{
+    identity::{Member, NodeId},
     links::{Destination, Quality, Routing, TokenVisit},
-    node::{Member, NodeId},
     ring_id::{RingId, RingSeq},
     time::Instant,
     wire::{Frame, FrameError, Join, Leave, Stake, Terms, Token, TokenAck},

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::node::NodeId;
+use crate::identity::NodeId;
 
 /// The counter inside a [`RingId`].
 ///

@@ -17,7 +17,7 @@ mod join;
 mod merge_detect;
 mod notice;
 mod part;
-mod reach;
+mod reach_table;
 mod regular;
 mod token;
 
@@ -30,7 +30,7 @@ pub use self::{
     merge_detect::MergeDetect,
     notice::{HoldCancel, Leave, RollCall, TokenAck},
     part::{PART_HEAD_BYTES, Part},
-    reach::{Marks, ReachRow, ReachTable, Stake},
+    reach_table::{Marks, ReachRow, ReachTable, Stake},
     regular::{
         Entries, Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, REGULAR_HEAD_BYTES, Regular, RegularHead,
         WHOLE_HEAD_BYTES,

@@ -17,9 +17,9 @@ use ipc::message::{
 };
 use protocol::{
     BootId, Instant, Member, NodeId, RingId, RingSeq,
+    crypto::Protection,
     links::{Addresses, LinkSettings},
     ring::{Class, Configuration, Delivery, Guarantee},
-    seal::Protection,
 };
 
 use crate::{

@@ -29,8 +29,8 @@ use ipc::message::{
 };
 use protocol::{
     Instant, Member, NodeId, RingId,
+    crypto::Fingerprint,
     links::{Addresses, LinkId, LinkSettings},
-    seal::Fingerprint,
 };
 use tracing::{info, trace, warn};
 use votes::Effectiveness;

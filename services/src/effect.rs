@@ -52,7 +52,7 @@ pub enum Done {
 /// A new cluster key on its way to all nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyOffer {
-    /// The key, encrypted with the present one: see [`ClusterSecret::wrap_key`](protocol::seal::ClusterSecret::wrap_key).
+    /// The key, encrypted with the present one: see [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
     pub wrapped: Bytes,
     /// Whether nodes of the node list may be absent. They keep the old key.
     pub allows_absent: bool,

@@ -14,9 +14,9 @@ use std::{fmt::Display, net::SocketAddr, path::PathBuf, time::Duration};
 
 use protocol::{
     NodeId, RingId,
+    crypto::Fingerprint,
     links::{DatagramError, DownCause, LinkId},
     ring::GatherCause,
-    seal::Fingerprint,
 };
 use tracing::Level;
 use votes::Reason;

@@ -23,10 +23,10 @@ use ipc::message::{
 };
 use protocol::{
     Instant, Member, NodeId, RingId,
+    crypto::Salt,
     links::{Addresses, CrashNotice, DatagramError, DownCause, LinkAddress, LinkEvent, Links, TransmitBatch},
     mutant,
     ring::{Boot, Configuration, Delivery, Output, PeerChange, Ring, Trace as RingTrace},
-    seal::Salt,
     wire::FrameError,
 };
 use throttle::Throttle;
@@ -381,7 +381,7 @@ impl Executive {
     /// [`Effect::Transmit`].
     ///
     /// Draw the salt from the kernel for each call, after all other calls. Only then is it safe to restore a snapshot of
-    /// this machine: see [`protocol::seal`].
+    /// this machine: see [`protocol::crypto`].
     pub fn transmits(&mut self, salt: Salt) -> &mut TransmitBatch {
         self.links.seal(salt);
         self.links.transmits()

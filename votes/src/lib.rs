@@ -11,18 +11,18 @@
 
 #![forbid(unsafe_code)]
 
-mod assembly;
-mod judge;
-mod node;
+mod node_votes;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod verdict;
 mod vote_report;
+mod vote_state;
 mod voter_set;
 
-pub use assembly::{Assembly, Change, Effectiveness, Refusal};
-pub use judge::{Reason, Verdict, judge};
-pub use node::{Node, Postponed, StoredVotes, VoteHistory};
+pub use node_votes::{Node, Postponed, StoredVotes, VoteHistory};
 pub use settings::{Caution, Contradiction, DeviceOptions, DeviceSettings, Options, Settings};
+pub use verdict::{Reason, Verdict, judge};
 pub use vote_report::{Device, VoteReport};
+pub use vote_state::{Assembly, Change, Effectiveness, Refusal};
 pub use voter_set::{TieBreaker, Voter, VoterSet, VotesError};

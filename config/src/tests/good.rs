@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use protocol::{NodeId, seal::Protection};
+use protocol::{NodeId, crypto::Protection};
 use services::executive::Right;
 
 use super::{FakeHost, NODES, address, good, on, parse};

@@ -15,7 +15,7 @@ use config::{
     invitation::{InvitationError, InvitationLine},
     keyfile, replace,
 };
-use protocol::seal::ClusterKey;
+use protocol::crypto::ClusterKey;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
 use super::{Addresses, OtherVersion, Welcome, channel::Channel, decode_answer, encode_addresses};

@@ -49,7 +49,7 @@ pub(crate) enum Reason {
 }
 
 /// Bytes of the datagram that are kept: its header, which identifies the session.
-const QUOTED_BYTES: usize = protocol::seal::Header::BYTES;
+const QUOTED_BYTES: usize = protocol::crypto::Header::BYTES;
 
 /// Entries read from the queue in one call.
 const ENTRIES_MAX: usize = 64;

@@ -9,7 +9,7 @@ use libc::{
     BPF_ABS, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_K, BPF_LD, BPF_LEN, BPF_RET,
     BPF_W, SKF_AD_OFF, SKF_AD_RANDOM,
 };
-use protocol::seal::Header;
+use protocol::crypto::Header;
 use socket2::{SockFilter, SockRef};
 use tracing::warn;
 

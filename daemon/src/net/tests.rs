@@ -128,7 +128,7 @@ fn a_closed_port_is_told_with_the_beginning_of_the_datagram() {
     let told: Vec<_> = sender.take_reports().collect();
     assert_eq!(told.len(), 1);
     assert_eq!((told[0].peer, told[0].reason), (closed.into(), Reason::PortClosed));
-    assert_eq!(told[0].quoted(), &bytes[..protocol::seal::Header::BYTES]);
+    assert_eq!(told[0].quoted(), &bytes[..protocol::crypto::Header::BYTES]);
     assert_eq!(sender.take_reports().count(), 0);
 }
 

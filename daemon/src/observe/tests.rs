@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 use ipc::message::{ClientFigures, ClientId, ServerFigures, Service};
 use protocol::{
     BootId, RingSeq,
+    crypto::Fingerprint,
     links::{DatagramError, DownCause},
     ring::Boot,
-    seal::Fingerprint,
 };
 use services::{
     event::{DeviceLoss, PeerLink, PreviousRun, SocketObstacle, WaitEnd},

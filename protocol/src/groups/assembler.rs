@@ -9,8 +9,8 @@ use bytes::{Bytes, BytesMut};
 
 use super::packer::PIECE_BYTES_MIN;
 use crate::{
+    identity::NodeId,
     mutant,
-    node::NodeId,
     wire::{Fragment, Lane},
 };
 

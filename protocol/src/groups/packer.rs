@@ -328,7 +328,7 @@ mod tests {
     use super::*;
     use crate::{
         groups::{Assembled, Assembler},
-        node::NodeId,
+        identity::NodeId,
         ring_id::{RingId, RingSeq},
         wire::{Entries, REGULAR_HEAD_BYTES, RegularHead, Seq},
     };

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::LinkAddress;
-use crate::seal::SealBuffer;
+use crate::crypto::SealBuffer;
 
 /// The recipients of a datagram.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::DatagramError;
 use crate::{
-    node::BootId,
-    seal::{Header, Opener, replay::ReplayError},
+    crypto::{Header, Opener, replay::ReplayError},
+    identity::BootId,
     time::Instant,
 };
 

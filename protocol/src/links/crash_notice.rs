@@ -23,7 +23,7 @@ use super::{
     link::Link,
 };
 use crate::{
-    seal::{Class, Header, Salt, SealBuffer, Sealed, replay::ReplayError},
+    crypto::{Class, Header, Salt, SealBuffer, Sealed, replay::ReplayError},
     time::Instant,
 };
 

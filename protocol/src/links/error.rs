@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use super::LinkFrameError;
 use crate::{
-    node::NodeId,
-    seal::{HeaderError, OpenError, Suite},
+    crypto::{HeaderError, OpenError, Suite},
+    identity::NodeId,
     version::Versions,
 };
 

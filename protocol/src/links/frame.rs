@@ -2,7 +2,7 @@
 
 use super::Tally;
 use crate::{
-    node::{BootId, Member, NodeId},
+    identity::{BootId, Member, NodeId},
     time::Instant,
     version::Versions,
 };

@@ -22,8 +22,8 @@ use super::{
     peer::{Claim, Contest, Peer},
 };
 use crate::{
-    node::{BootId, Member, NodeId},
-    seal::{Class, Sealed},
+    crypto::{Class, Sealed},
+    identity::{BootId, Member, NodeId},
     time::Instant,
     version::Versions,
 };

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use super::{
     DownCause, LinkEvent, Links, Recipients, Tally,
-    calm::PingWaits,
-    copies::Issued,
+    clones::Issued,
     frame::{Challenge, Echo, Kind, LinkFrame},
     link::{HELLO_WAIT_FIRST, PeerTimeouts},
     path,
     peer::Peer,
+    suppression::PingWaits,
 };
-use crate::{seal::Class, time::Instant};
+use crate::{crypto::Class, time::Instant};
 
 /// Every fifth heartbeat tests the packet size in use: the base size, or a larger one.
 const WIDE_EVERY: u32 = 5;

@@ -27,8 +27,8 @@ use std::time::Duration;
 
 use super::{DatagramError, LinkEvent, LinkSettings, Links, peer::Claim};
 use crate::{
-    node::Member,
-    seal::{Class, ClusterSecret, Fingerprint, Header, KeySign, OpenError, Opener, Salt, Sealed},
+    crypto::{Class, ClusterSecret, Fingerprint, Header, KeySign, OpenError, Opener, Salt, Sealed},
+    identity::Member,
     time::Instant,
 };
 
@@ -159,7 +159,7 @@ impl SecondKey {
 
 impl Links {
     /// Seals all datagrams that wait. `salt` must be random, and drawn from the kernel after the last call that may have
-    /// added a datagram: see [`Sealer::seal`](crate::seal::Sealer::seal).
+    /// added a datagram: see [`Sealer::seal`](crate::crypto::Sealer::seal).
     pub fn seal(&mut self, salt: Salt) {
         self.sealer.seal(salt, self.batch.buffer());
     }

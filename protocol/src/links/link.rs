@@ -4,15 +4,15 @@ use std::{net::SocketAddr, time::Duration};
 
 use super::{
     ATTEMPT_BURST, ATTEMPT_REFILL, DownCause, LinkAddress, LinkId, LinkSettings,
-    account::Account,
     bucket::Attempts,
-    choice::Standing,
-    doubt::Doubt,
     frame::Challenge,
     path::{self, Path},
+    quality::Account,
+    selection::Standing,
     stats::{LinkStatus, LinkTraffic},
+    suspicion::Doubt,
 };
-use crate::{node::NodeId, seal::train::Reassembly, time::Instant};
+use crate::{crypto::segmented::Reassembly, identity::NodeId, time::Instant};
 
 /// A configured link to a peer, connected or not.
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use super::{
     LinkAddress, LinkEvent, Links,
     frame::{Challenge, LinkFrame},
 };
-use crate::{seal::OVERHEAD_BYTES, time::Instant};
+use crate::{crypto::OVERHEAD_BYTES, time::Instant};
 
 /// The packet size that every IPv4 host must accept (RFC 791), and that every IPv6 link must carry (RFC 8200).
 const IPV4_BASE: usize = 576;

@@ -4,14 +4,14 @@ use std::{net::SocketAddr, time::Duration};
 
 use super::{
     LinkAddress, PeerSettings, Quality,
-    choice::Trial,
     frame::{Challenge, LinkFrame},
     link::{Link, PeerTimeouts},
+    selection::Trial,
     stats::PeerStatus,
 };
 use crate::{
-    node::{BootId, NodeId},
-    seal::{Fingerprint, Opener},
+    crypto::{Fingerprint, Opener},
+    identity::{BootId, NodeId},
     time::Instant,
     version::Versions,
 };

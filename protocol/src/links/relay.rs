@@ -9,7 +9,7 @@
 //! opens it once. So a datagram cannot go round in circles, and a sender without the key causes no traffic.
 
 use super::{Class, DatagramError, Header, LinkAddress, Links, Opened, Routing, Sealed};
-use crate::seal::OpenError;
+use crate::crypto::OpenError;
 
 impl Links {
     /// Sends a frame to the next member of the ring, which hands it on. Returns `false` if there is no such member.

@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, fmt, net::SocketAddr, time::Duration};
 
 use crate::{
-    node::NodeId,
-    seal::{ClusterSecret, Fingerprint, OVERHEAD_BYTES, Protection},
+    crypto::{ClusterSecret, Fingerprint, OVERHEAD_BYTES, Protection},
+    identity::NodeId,
     version::Versions,
 };
 
@@ -336,7 +336,7 @@ mod tests {
     use zeroize::Zeroizing;
 
     use super::*;
-    use crate::seal::ClusterKey;
+    use crate::crypto::ClusterKey;
 
     fn peer(node: u32, address: &str) -> PeerSettings {
         let address: SocketAddr = address.parse().unwrap();

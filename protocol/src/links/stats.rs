@@ -4,8 +4,8 @@ use std::{net::SocketAddr, time::Duration};
 
 use super::{DatagramError, LinkId, Quality};
 use crate::{
-    node::{BootId, NodeId},
-    seal::{HeaderError, OpenError, replay::ReplayError},
+    crypto::{HeaderError, OpenError, replay::ReplayError},
+    identity::{BootId, NodeId},
     time::Instant,
     version::Versions,
 };

@@ -5,12 +5,11 @@ use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
 use super::*;
-use crate::seal::{ClusterKey, Protection, Salt};
+use crate::crypto::{ClusterKey, Protection, Salt};
 
 mod awaited;
-mod copies;
+mod clones;
 mod crash_notice;
-mod doubt;
 mod drops;
 mod duplicates;
 mod flood;
@@ -20,9 +19,10 @@ mod reconfigure;
 mod redundancy;
 mod relay;
 mod replay;
+mod segments;
 mod sessions;
 mod sizes;
-mod trains;
+mod suspicion;
 mod versions;
 
 const LATENCY: Duration = Duration::from_millis(1);

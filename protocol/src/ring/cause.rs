@@ -1,7 +1,7 @@
 //! Why the ring changes its state.
 
 use super::trace::Phase;
-use crate::node::{Member, NodeId};
+use crate::identity::{Member, NodeId};
 
 /// Why a node starts to gather.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

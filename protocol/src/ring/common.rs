@@ -24,12 +24,12 @@ use super::{
     trace::{Trace, TraceEvent},
 };
 use crate::{
+    crypto::segmented,
     groups::{Assembled, Assembler, Packer},
+    identity::{Member, NodeId},
     links::{Destination, Routing},
-    node::{Member, NodeId},
     random,
     ring_id::{RingId, RingSeq},
-    seal::train,
     time::Instant,
     wire::{Entries, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular, RegularHead, Seq, Stake, Token},
 };
@@ -244,7 +244,7 @@ impl Common {
         datagrams: usize,
     ) -> Option<(RegularHead, Bytes)> {
         let path_bytes = self.frame_bytes();
-        let frame_bytes = train::frame_bytes(datagrams, path_bytes);
+        let frame_bytes = segmented::frame_bytes(datagrams, path_bytes);
         let is_large = frame_bytes.min(self.packer.queued_bytes()) >= Assembler::LARGE_FRAME_BYTES;
         let mut own = BytesMut::with_capacity(if is_large { frame_bytes } else { 0 });
         if !is_large {
@@ -269,7 +269,7 @@ impl Common {
 
     /// The number of datagrams that a frame needs on the present paths.
     pub(crate) fn datagrams(&self, frame: &[u8]) -> u32 {
-        u32::try_from(train::segments(frame.len(), self.frame_bytes())).unwrap_or(u32::MAX)
+        u32::try_from(segmented::segments(frame.len(), self.frame_bytes())).unwrap_or(u32::MAX)
     }
 
     /// What a frame that was just numbered counts in flow control. A train counts like its datagrams.
@@ -280,7 +280,8 @@ impl Common {
     /// The datagrams of the longest train within this weight. With 1, the frame is no train.
     pub(crate) fn datagrams_within(&self, weight: u32) -> usize {
         let path_bytes = self.frame_bytes();
-        (weight as usize / path_bytes.div_ceil(FRAME_BYTES_USUAL)).clamp(1, train::segments_max(path_bytes))
+        (weight as usize / path_bytes.div_ceil(FRAME_BYTES_USUAL))
+            .clamp(1, segmented::segments_max(path_bytes))
     }
 
     fn reserve(&mut self, bytes: usize) {
@@ -440,7 +441,8 @@ fn weight(frame: &[u8]) -> u32 {
 /// datagram. A single frame is padded only if it is a little shorter than the one `before`.
 fn padding(frame_bytes: usize, before: usize, path_bytes: usize) -> usize {
     if frame_bytes > path_bytes {
-        return train::frame_bytes(train::segments(frame_bytes, path_bytes), path_bytes) - frame_bytes;
+        return segmented::frame_bytes(segmented::segments(frame_bytes, path_bytes), path_bytes)
+            - frame_bytes;
     }
     let missing = before.min(path_bytes).saturating_sub(frame_bytes);
     if missing <= PADDING_MAX { missing } else { 0 }

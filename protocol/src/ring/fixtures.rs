@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Guarantee, Ring, RingSettings, State, order::sort_queue::SortQueue};
 use crate::{
-    node::{Member, NodeId},
+    identity::{Member, NodeId},
     ring_id::{RingId, RingSeq},
     time::Instant,
     wire::{Entry, Join, Marks, ReachRow, ReachTable, RegularHead, Seq},

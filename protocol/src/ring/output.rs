@@ -5,8 +5,8 @@ use bytes::Bytes;
 pub use crate::guarantee::Guarantee;
 use crate::{
     groups::Assembled,
+    identity::{Member, NodeId},
     links::{Destination, Routing},
-    node::{Member, NodeId},
     ring_id::{RingId, RingSeq},
 };
 
@@ -69,7 +69,7 @@ pub enum Output {
         /// The plain frame.
         frame: Bytes,
     },
-    /// Seal the plain frame, and send it to all as a [train](crate::seal::train).
+    /// Seal the plain frame, and send it to all as a [train](crate::crypto::segmented).
     SendTrain {
         /// The plain frame.
         frame: Bytes,

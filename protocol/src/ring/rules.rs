@@ -9,8 +9,8 @@
 use std::collections::BTreeSet;
 
 use crate::{
+    identity::{Member, NodeId},
     mutant,
-    node::{Member, NodeId},
     ring_id::{RingId, RingSeq},
     wire::{Seq, Token},
 };

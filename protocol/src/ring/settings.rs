@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    node::{BootId, NodeId},
+    identity::{BootId, NodeId},
     ring_id::RingSeq,
     wire::Terms,
 };
@@ -46,7 +46,7 @@ pub struct RingSettings {
     /// Offer to pass the token on before the last frames of a visit (Babay and Amir 2016). It takes effect if all
     /// members of the ring offer it.
     pub accelerated: bool,
-    /// A node sends [trains](crate::seal::train) after so many frames without a loss in the ring, usually
+    /// A node sends [trains](crate::crypto::segmented) after so many frames without a loss in the ring, usually
     /// [`TRAINS_AFTER`](Self::TRAINS_AFTER). `None`: it does not offer them, and so no member of its ring sends any.
     pub trains_after: Option<u32>,
     /// Idle rotations before the token rests, at least one.

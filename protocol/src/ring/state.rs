@@ -17,7 +17,7 @@ use super::{
     timers::Timer,
 };
 use crate::{
-    node::{Member, NodeId},
+    identity::{Member, NodeId},
     wire::{CommitToken, MergeDetect, Regular, TokenAck},
 };
 

@@ -6,7 +6,7 @@ use super::{
     *,
 };
 use crate::{
-    node::BootId,
+    identity::BootId,
     wire::{CommitEntry, CommitReport, CommitToken, Held, Seq},
 };
 

@@ -4,7 +4,7 @@
 //! microseconds. A ring starts with the journal off; then each event costs one comparison.
 
 use super::output::{Configuration, Guarantee};
-use crate::{node::NodeId, ring_id::RingId, wire::Seq};
+use crate::{identity::NodeId, ring_id::RingId, wire::Seq};
 
 /// One event in a ring.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::{FrameError, FrameKind, MEMBERS_MAX, Reader, Seq, Writer, put_head};
 use crate::{
-    node::{Member, NodeId},
+    identity::{Member, NodeId},
     ring_id::RingId,
 };
 
@@ -96,7 +96,7 @@ impl Terms {
     /// request these frames again at once.
     pub const ACCELERATED: u32 = 1;
 
-    /// A frame may travel as a [train](crate::seal::train). Members without this feature would drop its datagrams.
+    /// A frame may travel as a [train](crate::crypto::segmented). Members without this feature would drop its datagrams.
     pub const TRAINS: u32 = 2;
 
     /// The terms that both members support.

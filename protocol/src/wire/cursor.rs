@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use crate::{
-    node::{BootId, Member, NodeId},
+    identity::{BootId, Member, NodeId},
     ring_id::{RingId, RingSeq},
     wire::{FrameError, FrameKind, Seq},
 };

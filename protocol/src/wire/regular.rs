@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::{FrameError, FrameKind, Reader, Seq, Writer, put_head};
-use crate::{guarantee::Guarantee, node::NodeId, ring_id::RingId};
+use crate::{guarantee::Guarantee, identity::NodeId, ring_id::RingId};
 
 /// Bytes before the first entry.
 pub const REGULAR_HEAD_BYTES: usize = 34;

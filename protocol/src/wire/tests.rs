@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::{
-    node::{BootId, Member, NodeId},
+    identity::{BootId, Member, NodeId},
     ring::Guarantee,
     ring_id::{RingId, RingSeq},
 };

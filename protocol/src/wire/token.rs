@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::{FrameError, FrameKind, Reader, Seq, Writer, put_head};
-use crate::{node::NodeId, ring_id::RingId};
+use crate::{identity::NodeId, ring_id::RingId};
 
 /// Maximum number of ranges in a token's retransmission request list. With a full list a token has 1,327 bytes and
 /// still fits a datagram of the usual size.

@@ -26,7 +26,7 @@ use ipc::message::{
     CsError,
     cmap::{Key, Value},
 };
-use protocol::{NodeId, seal::Fingerprint};
+use protocol::{NodeId, crypto::Fingerprint};
 
 use crate::cmap::{Map, keys};
 

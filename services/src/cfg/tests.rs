@@ -6,7 +6,7 @@ use std::{
 };
 
 use ipc::message::cfg::{Interface, LinkStatus, NodeStatus};
-use protocol::{BootId, RingSeq, links::PeerSettings, seal::Protection};
+use protocol::{BootId, RingSeq, crypto::Protection, links::PeerSettings};
 
 use super::*;
 

@@ -4,8 +4,8 @@ use std::mem::discriminant;
 
 use protocol::{
     Instant, NodeId,
+    crypto::OpenError,
     links::{DatagramError, LinkAddress, LinkFrameError},
-    seal::OpenError,
     wire::FrameError,
 };
 use tracing::{debug, trace, warn};

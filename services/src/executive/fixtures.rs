@@ -5,9 +5,9 @@ use std::{net::SocketAddr, time::Duration};
 use ipc::message::{ClientId, Reply, Request, cpg};
 use protocol::{
     Instant, NodeId,
+    crypto::Protection,
     links::{LinkSettings, PeerSettings, Quality},
     ring::RingSettings,
-    seal::Protection,
 };
 
 use super::{Accounts, Effect, Executive, ExecutiveSettings};

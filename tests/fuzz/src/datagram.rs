@@ -6,11 +6,11 @@ use bytes::Bytes;
 use protocol::{
     BootId, Member, NodeId,
     links::frame::LinkFrame,
-    seal::{
+    crypto::{
         Class, ClusterKey, ClusterSecret, Header, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer,
         Sealed, Sealer,
         replay::{ReplayError, ReplayWindow},
-        train::{self, Arrival, Reassembly, Segment},
+        segmented::{self, Arrival, Reassembly, Segment},
     },
 };
 
@@ -113,7 +113,7 @@ fn trains(input: &mut Input<'_>) {
         }
         let Ok(Some(segment)) = Segment::parse(&arrived) else { continue };
         if let Arrival::Complete { .. } = reassembly.take(&segment, &mut whole) {
-            assert!(whole.len() <= train::FRAME_BYTES_MAX + OVERHEAD_BYTES);
+            assert!(whole.len() <= segmented::FRAME_BYTES_MAX + OVERHEAD_BYTES);
             let opened =
                 Sealed::parse(&mut whole).ok().and_then(|sealed| sealed.open_once(&SECRETS[0], ME).ok());
             assert!(

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use protocol::{
+    crypto::{ClusterKey, Protection},
     ring::Guarantee,
-    seal::{ClusterKey, Protection},
 };
 use sim::{
     history::{End, What},

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ipc::message::{Request, cfg};
 use protocol::{
+    crypto::{ClusterKey, Fingerprint, Protection},
     ring::Guarantee,
-    seal::{ClusterKey, Fingerprint, Protection},
 };
 use sim::{
     seed,

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use protocol::{
     NodeId,
+    crypto::{ClusterKey, Protection},
     ring::{Guarantee, RingSettings},
-    seal::{ClusterKey, Protection},
 };
 use sim::{
     network::Quality,

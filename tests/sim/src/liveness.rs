@@ -122,7 +122,7 @@ impl World {
     }
 
     /// The longest probation of a link that was poor, before a ring relies on it again
-    /// (`protocol/src/links/account.rs`). It doubles after each relapse, and a relapse takes at least as long as
+    /// (`protocol/src/links/quality.rs`). It doubles after each relapse, and a relapse takes at least as long as
     /// the probation before it.
     pub(crate) fn probation_max(&self) -> Duration {
         let mut probation = PROBATION_FIRST;

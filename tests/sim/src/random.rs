@@ -4,9 +4,9 @@ use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 
 use protocol::{
     Instant, RingSeq,
+    crypto::{ClusterKey, Protection},
     links::{LinkId, LinkMode, LinkSettings},
     ring::RingSettings,
-    seal::{ClusterKey, Protection},
 };
 
 use crate::{

@@ -12,9 +12,9 @@ use std::{
 use ipc::message::{ClientId, Reply, cpg::GroupName};
 use protocol::{
     BootId, Instant, NodeId,
+    crypto::Protection,
     links::{LinkAddress, LinkId, LinkMode, LinkSettings},
     ring::{Boot, TraceEvent},
-    seal::Protection,
 };
 use services::executive::{Done, Executive};
 

@@ -6,7 +6,7 @@ use super::{
     frame::{Echo, Kind},
     *,
 };
-use crate::seal::{ClusterSecret, HeaderError, OpenError, replay::ReplayError};
+use crate::crypto::{ClusterSecret, HeaderError, OpenError, replay::ReplayError};
 
 /// A datagram as `sender` would seal it with these settings.
 pub(super) fn forge(settings: &LinkSettings, sender: Member, class: Class, frame: &[u8]) -> Vec<u8> {
@@ -51,7 +51,7 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
     let other_suite = LinkSettings { protection: hmac, ..ours.clone() };
     let cleartext = LinkSettings { protection: Protection::Cleartext, ..ours.clone() };
     let tag = |name: &str| ClusterSecret::new(&Protection::Cleartext, name).tag();
-    let aes = crate::seal::Suite::Aes256Gcm;
+    let aes = crate::crypto::Suite::Aes256Gcm;
     let mut expected = Drops::default();
 
     let cases: Vec<Case> = vec![

@@ -4,7 +4,7 @@ use super::{
     drops::{forge, hello},
     *,
 };
-use crate::seal::Class;
+use crate::crypto::Class;
 
 /// Starts node 2 again while each millisecond brings these datagrams from its address to node 1. Returns the time until
 /// node 1 has the new session.

@@ -1,7 +1,7 @@
 //! Path MTU discovery: the search, and paths whose MTU changes.
 
 use super::*;
-use crate::seal::Header;
+use crate::crypto::Header;
 
 /// Bytes of the IPv4 and UDP headers.
 const HEAD_BYTES: usize = 28;

@@ -1,7 +1,7 @@
 //! Frames that each member of the ring hands on to the next one.
 
 use super::*;
-use crate::seal::Header;
+use crate::crypto::Header;
 
 /// Nodes that have just formed a ring.
 fn ring(nodes: u32) -> World {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    identity::{Member, NodeId},
     links::Destination,
-    node::{Member, NodeId},
 };
 
 /// Path sizes in bytes of a frame. A newly numbered frame fits the paths to all members of the ring. If a path shrinks
@@ -54,7 +54,7 @@ impl Paths {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::BootId;
+    use crate::identity::BootId;
 
     #[test]
     fn the_smallest_path_to_a_member_counts_for_the_ring_and_any_for_all() {

@@ -89,7 +89,7 @@ impl Relaying {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{node::NodeId, ring_id::RingSeq, wire::RetransmitRange};
+    use crate::{identity::NodeId, ring_id::RingSeq, wire::RetransmitRange};
 
     fn ring() -> RingId {
         RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 }

@@ -1,4 +1,4 @@
-//! Whether a node sends its frames as trains: sealed once, in several datagrams (`seal/train.rs`).
+//! Whether a node sends its frames as trains: sealed once, in several datagrams (`crypto/segmented.rs`).
 //!
 //! A train costs all members less CPU time than its datagrams would as single frames. But if one datagram is lost or overtaken,
 //! all are retransmitted. So a node sends trains only after it has sent for a while without any loss in the ring, and stops with the
@@ -59,7 +59,7 @@ const NEEDED_MAX: u32 = 1 << 20;
 mod tests {
     use super::*;
     use crate::{
-        node::NodeId,
+        identity::NodeId,
         ring_id::{RingId, RingSeq},
     };
 

@@ -101,7 +101,7 @@ impl Flow {
 mod tests {
     use super::*;
     use crate::{
-        node::NodeId,
+        identity::NodeId,
         ring_id::{RingId, RingSeq},
     };
 

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::reach::Reach;
 use crate::{
-    node::{BootId, Member, NodeId},
+    identity::{BootId, Member, NodeId},
     ring::rules,
     time::Instant,
 };

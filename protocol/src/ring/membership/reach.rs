@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::clique::{Graph, has_quorum};
 use crate::{
+    identity::{Member, NodeId},
     links::Quality,
-    node::{Member, NodeId},
     ring::rules,
     time::Instant,
     wire::{MEMBERS_MAX, Marks, ReachRow, ReachTable, Stake},
@@ -464,7 +464,7 @@ impl Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::BootId;
+    use crate::identity::BootId;
 
     fn member(node: u32) -> Member {
         Member { node: NodeId::new(node).unwrap(), boot: BootId(node.into()) }

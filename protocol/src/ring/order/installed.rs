@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::sort_queue::SortQueue;
 use crate::{
-    node::{Member, NodeId},
+    identity::{Member, NodeId},
     ring::output::Guarantee,
     ring_id::RingId,
     wire::{CommitReport, RegularHead, Seq, Terms},

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::{Bytes, BytesMut};
 
-use crate::{node::Member, wire::Part};
+use crate::{identity::Member, wire::Part};
 
 /// Most incomplete frames, and most bytes of their fragments. Beyond either limit, the oldest frame is dropped.
 const BEGUN_MAX: usize = 512;
@@ -74,7 +74,7 @@ pub(crate) fn digest(frame: &[u8]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::{BootId, NodeId};
+    use crate::identity::{BootId, NodeId};
 
     fn from(boot: u64) -> Member {
         Member { node: NodeId::new(1).unwrap(), boot: BootId(boot) }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{installed::Installed, sort_queue::PLACES_MAX};
 use crate::{
-    node::{Member, NodeId},
+    identity::{Member, NodeId},
     ring::rules,
     wire::{CommitReport, CommitToken, Seq},
 };

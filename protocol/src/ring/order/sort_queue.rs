@@ -114,7 +114,7 @@ impl SortQueue {
 mod tests {
     use super::*;
     use crate::{
-        node::NodeId,
+        identity::NodeId,
         ring::Guarantee,
         ring_id::{RingId, RingSeq},
     };

@@ -118,7 +118,7 @@ fn ask(token: &mut Token, ring: RingId, seq: Seq) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{node::NodeId, ring_id::RingSeq};
+    use crate::{identity::NodeId, ring_id::RingSeq};
 
     fn ring() -> RingId {
         RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 }

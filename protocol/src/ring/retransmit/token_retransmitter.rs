@@ -5,8 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::{
+    identity::{Member, NodeId},
     links::{Destination, Routing},
-    node::{Member, NodeId},
     ring::{
         common::Common,
         timers::Timer,

@@ -13,7 +13,7 @@
 use tracing::debug;
 
 use crate::{
-    node::Member,
+    identity::Member,
     ring::{
         cause::{GatherCause, Step},
         common::Common,

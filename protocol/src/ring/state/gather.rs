@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tracing::debug;
 
 use crate::{
+    identity::Member,
     links::{Destination, Routing},
-    node::Member,
     ring::{
         cause::{GatherCause, Step},
         common::Common,

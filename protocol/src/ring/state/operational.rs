@@ -10,8 +10,8 @@ use bytes::Bytes;
 
 use self::{merge_detection::Merge, roll_call::RollCall};
 use crate::{
+    identity::{Member, NodeId},
     links::{Destination, Routing},
-    node::{Member, NodeId},
     ring::{
         cause::{GatherCause, Step},
         common::{Common, FRAME_BYTES_USUAL, Visits},

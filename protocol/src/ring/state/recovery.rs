@@ -4,7 +4,7 @@ use tracing::debug;
 
 use super::commit;
 use crate::{
-    node::Member,
+    identity::Member,
     ring::{
         cause::{GatherCause, Step},
         common::Common,

@@ -154,7 +154,7 @@ impl Figures {
         }
         let (sent, received) = (links.stats().sent.datagrams, links.stats().received.datagrams);
         let sealed = |count: u64| if links.is_protected() { count } else { 0 };
-        let overhead = sealed(sent).wrapping_mul(protocol::seal::OVERHEAD_BYTES as u64);
+        let overhead = sealed(sent).wrapping_mul(protocol::crypto::OVERHEAD_BYTES as u64);
         for (name, count) in [
             ("tx_crypt_packets", sealed(sent)),
             ("tx_crypt_byte_overhead", overhead),

@@ -11,7 +11,7 @@ use std::{
 
 use protocol::{
     BootId,
-    seal::{Header, Salt},
+    crypto::{Header, Salt},
 };
 
 use lab::{Client, ClientOptions, Cluster, Datagram, Flavour, Network, Program, Sniffer, Spec, sandbox};

@@ -6,7 +6,7 @@ use ipc::message::{ClientId, Request, Service, cpg};
 use protocol::{
     BootId, Instant, NodeId, RingSeq,
     ring::Boot,
-    seal::{Class, ClusterSecret, Header, Salt, Suite, TAG_BYTES},
+    crypto::{Class, ClusterSecret, Header, Salt, Suite, TAG_BYTES},
 };
 use services::{
     Executive,

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use protocol::crypto::{ClusterKey, Protection};
 use protocol::links::Drops;
 use protocol::ring::Guarantee;
-use protocol::seal::{ClusterKey, Protection};
 use sim::{
     network::Quality,
     node::address,

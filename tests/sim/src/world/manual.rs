@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::{Instant, seal::Salt};
+use protocol::{Instant, crypto::Salt};
 use services::executive::{Effect, Executive};
 
 use super::{Options, Seed, World};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use protocol::{
     Versions,
+    crypto::{ClusterKey, Protection},
     links::{Addresses, LinkSettings, PeerSettings},
     ring::RingSettings,
-    seal::{ClusterKey, Protection},
 };
 use services::executive::{Accounts, ExecutiveSettings};
 use votes::Voter;

@@ -7,7 +7,7 @@ use ipc::message::{
     cpg::GroupName,
     quorum::{self, TrackFlags},
 };
-use protocol::{Instant, links::LinkAddress, seal::Salt};
+use protocol::{Instant, crypto::Salt, links::LinkAddress};
 use services::executive::{
     Checked, ClientChange, Done, Effect, Executive, ExecutiveSettings, FlowControl, KeyOffer, Program,
     Received,

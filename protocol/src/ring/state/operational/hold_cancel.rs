@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::Operational;
 use crate::{
+    identity::{Member, NodeId},
     links::{Destination, Routing},
-    node::{Member, NodeId},
     ring::{common::Common, rules, timers::Timer},
     wire::{HoldCancel, Token},
 };

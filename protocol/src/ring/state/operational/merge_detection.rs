@@ -11,8 +11,8 @@ use std::{
 };
 
 use crate::{
+    identity::Member,
     links::{Destination, Routing},
-    node::Member,
     ring::{
         cause::{GatherCause, Step},
         common::Common,

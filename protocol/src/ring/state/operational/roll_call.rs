@@ -19,8 +19,8 @@
 //! answers, it waits like them: after a migration, the network may be late.
 
 use crate::{
+    identity::NodeId,
     links::{Destination, Routing},
-    node::NodeId,
     ring::{common::Common, timers::Timer},
     time::Instant,
     wire,

@@ -1,10 +1,10 @@
-//! Frames that travel in several datagrams. `seal/train.rs` has their format.
+//! Frames that travel in several datagrams. `crypto/segmented.rs` has their format.
 
 use super::{Class, DatagramError, Header, LinkAddress, Links, Opened, Recipients};
 use crate::{
-    seal::{
+    crypto::{
         OVERHEAD_BYTES,
-        train::{self, Arrival, Segment},
+        segmented::{self, Arrival, Segment},
     },
     time::Instant,
 };
@@ -15,8 +15,8 @@ impl Links {
     ///
     /// The frame is dropped and counted if no peer has a proven session, or if it is larger than a train.
     pub fn send_train(&mut self, frame: &[u8], path_bytes: usize) {
-        let segments = train::segments(frame.len(), path_bytes);
-        if path_bytes > self.frame_bytes_max || segments > train::segments_max(path_bytes) {
+        let segments = segmented::segments(frame.len(), path_bytes);
+        if path_bytes > self.frame_bytes_max || segments > segmented::segments_max(path_bytes) {
             self.stats.too_large += 1;
             return;
         }

@@ -1,7 +1,7 @@
 //! Effects and limits of "port unreachable" messages.
 
 use super::*;
-use crate::seal::Header;
+use crate::crypto::Header;
 
 /// A datagram that node 1 sends to node 2 now, as a router would quote it.
 fn quoted(world: &mut World) -> Vec<u8> {

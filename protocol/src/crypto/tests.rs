@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::node::BootId;
+use crate::identity::BootId;
 
 const HELLO: &[u8] = b"hello, ring";
 

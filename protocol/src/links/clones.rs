@@ -1,7 +1,7 @@
 //! Copies: a virtual machine was set back to a snapshot with its memory, or was cloned while it ran.
 //!
 //! A copy goes on as an incarnation that has lived further, or still lives elsewhere. Its packets are sealed safely (see
-//! [`crate::seal`]). But it uses packet numbers again, its ring has ended, and the others have seen what it has not. So it
+//! [`crate::crypto`]). But it uses packet numbers again, its ring has ended, and the others have seen what it has not. So it
 //! must end, and start as a new incarnation.
 //!
 //! ```text
@@ -28,7 +28,7 @@ use super::{
     handshake::due,
     peer::Claim,
 };
-use crate::{seal::replay::ReplayError, time::Instant};
+use crate::{crypto::replay::ReplayError, time::Instant};
 
 /// No node issues this challenge. Its echo tells a node that it is a copy.
 const NEVER: Challenge = Challenge(u64::MAX);

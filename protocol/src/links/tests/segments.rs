@@ -1,7 +1,7 @@
 //! Frames that travel in several datagrams.
 
 use super::*;
-use crate::seal::{Header, OVERHEAD_BYTES, OpenError};
+use crate::crypto::{Header, OVERHEAD_BYTES, OpenError};
 
 /// What every path carries in one datagram.
 const PATH_BYTES: usize = 496;

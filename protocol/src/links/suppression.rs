@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use super::{Links, peer::Peer};
 use crate::{
-    node::{Member, NodeId},
+    identity::{Member, NodeId},
     ring_id::RingId,
     time::Instant,
 };

@@ -1,6 +1,6 @@
 //! Sealing and opening of datagrams: sessions, keys, replay windows.
 //!
-//! Each incarnation of a node (its [`BootId`](crate::node::BootId)) seals with keys of its own, derived from the
+//! Each incarnation of a node (its [`BootId`](crate::identity::BootId)) seals with keys of its own, derived from the
 //! cluster's key, and numbers its datagrams. So two senders, or two incarnations of one sender, never use the same key
 //! and nonce. A datagram for all nodes is sealed once. A datagram for one node opens only there, so an attacker cannot
 //! redirect one node's token to another.
@@ -17,14 +17,14 @@
 //! addresses or freshness; [`crate::links`] does.
 
 pub mod header;
-pub mod keys;
 pub mod replay;
-pub mod train;
+pub mod secret;
+pub mod segmented;
 
 mod aes_gcm;
 mod buffer;
+mod header_mac;
 mod hmac;
-mod stamp;
 #[cfg(test)]
 mod tests;
 
@@ -32,17 +32,17 @@ use zeroize::Zeroizing;
 
 pub use buffer::SealBuffer;
 pub use header::{Class, Header, HeaderError, Salt, Suite};
-pub(crate) use keys::KeySign;
-pub use keys::{ClusterSecret, Fingerprint};
+pub(crate) use secret::KeySign;
+pub use secret::{ClusterSecret, Fingerprint};
 
 use crate::{
+    identity::{Member, NodeId},
     mutant,
-    node::{Member, NodeId},
 };
 use buffer::Draft;
-use keys::SessionSecret;
+use header_mac::Stamper;
 use replay::{ReplayError, ReplayWindow};
-use stamp::Stamper;
+use secret::SessionSecret;
 
 /// Length in bytes of the authentication tag behind a sealed frame, for every suite.
 pub const TAG_BYTES: usize = 16;
@@ -208,7 +208,7 @@ impl Sealer {
             self.seal_one(salt, draft, &mut bytes[draft.start..draft.start + draft.len]);
         }
         for (place, datagram_bytes) in trains.drain(..) {
-            train::cut(&mut bytes[place], datagram_bytes);
+            segmented::cut(&mut bytes[place], datagram_bytes);
         }
     }
 

@@ -1,6 +1,6 @@
 //! The outer header: the data that a receiver needs before it can open a datagram.
 
-use crate::node::{BootId, NodeId};
+use crate::identity::{BootId, NodeId};
 
 /// The protection of a datagram. It is part of the header so that a node with another suite is distinguished from one
 /// with another key.
@@ -85,8 +85,8 @@ pub struct Salt(pub u64);
 /// | 4       | epoch       | derived from the cluster key; selects it during a change   |
 /// | 5       | flags       | 0x01: for one node only; the tag covers its number, too    |
 /// |         |             | 0x02: to be handed on along the ring, see `links/relay.rs` |
-/// |         |             | 0x04: only in the segments of a [train](super::train)      |
-/// | 6..8    | stamp       | of a link frame: see `seal/stamp.rs`; otherwise zero       |
+/// |         |             | 0x04: only in the segments of a [train](super::segmented)      |
+/// | 6..8    | stamp       | of a link frame: see `crypto/header_mac.rs`; otherwise zero       |
 /// | 8..12   | sender      | [`NodeId`], not zero                                       |
 /// | 12..20  | session     | the sender's [`BootId`]                                    |
 /// | 20..28  | number      | counts the sender's datagrams                              |

@@ -17,14 +17,14 @@ use std::{
 use zeroize::Zeroizing;
 
 #[cfg(feature = "native-cipher")]
-use crate::seal::aes_gcm::native;
+use crate::crypto::aes_gcm::native;
 use crate::{
-    node::{BootId, Member, NodeId},
-    seal::{
+    crypto::{
         Class, ClusterKey, ClusterSecret, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer, Sealed,
         Sealer, TAG_BYTES,
         aes_gcm::{Aead, portable},
     },
+    identity::{BootId, Member, NodeId},
 };
 
 /// Frames in a round. They do not fit into the first cache of a CPU, as in a busy node.

@@ -1,7 +1,7 @@
 //! Both implementations against published vectors, and against each other.
 
 use super::{Aead, portable};
-use crate::seal::tests::hex;
+use crate::crypto::tests::hex;
 
 /// Key, nonce, associated data, text, encrypted text and tag: cases 13, 14 and 16 of "The Galois/Counter Mode of
 /// Operation" (McGrew and Viega 2005), appendix B.

@@ -1,5 +1,5 @@
 use super::*;
-use crate::seal::{Class, SealBuffer};
+use crate::crypto::{Class, SealBuffer};
 
 /// A header with flags and stamp of zero. `name` tells it from others.
 fn head(name: u8) -> Vec<u8> {

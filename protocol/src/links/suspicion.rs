@@ -15,8 +15,8 @@ use super::{
     frame::{Kind, LinkFrame},
 };
 use crate::{
-    node::{BootId, Member},
-    seal::{Class, Header, train},
+    crypto::{Class, Header, segmented},
+    identity::{BootId, Member},
     time::Instant,
 };
 
@@ -95,7 +95,7 @@ impl Links {
     pub(super) fn is_ours(&self, quoted: &[u8]) -> bool {
         quoted
             .first_chunk::<{ Header::BYTES }>()
-            .and_then(|head| Header::decode(&train::sealed_head(head)).ok())
+            .and_then(|head| Header::decode(&segmented::sealed_head(head)).ok())
             .is_some_and(|header| self.sealer.has_sealed(&header, QUOTED_MAX))
     }
 

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
     Assembly, Change, Device, Effectiveness, Refusal, Settings, Verdict, VoteReport, VoterSet,
-    assembly::reconfigure,
+    vote_state::reconfigure,
 };
 
 /// One node's state of votes.

@@ -29,7 +29,7 @@ use super::{
     path,
     peer::Peer,
 };
-use crate::{node::NodeId, time::Instant};
+use crate::{identity::NodeId, time::Instant};
 
 /// How a link has proved itself.
 #[derive(Debug, Default)]

@@ -20,10 +20,10 @@ use zeroize::{Zeroize, Zeroizing};
 use super::{
     Cipher, ClusterKey, Header, Protection, Suite, TAG_BYTES,
     aes_gcm::{Aead, AesGcmCipher, portable::Aes256Gcm},
+    header_mac::Stamper,
     hmac::HmacCipher,
-    stamp::Stamper,
 };
-use crate::node::Member;
+use crate::identity::Member;
 
 /// Tells cluster keys apart without revealing them. Equal keys have equal fingerprints in one cluster, and different
 /// ones in clusters with other names.
@@ -223,7 +223,7 @@ fn expand<const N: usize>(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; N
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::{BootId, NodeId};
+    use crate::identity::{BootId, NodeId};
 
     #[test]
     fn other_names_give_other_tags() {

@@ -8,7 +8,7 @@ use aes_gcm::{
 use super::{Aead, TAG_BYTES};
 
 /// An expanded key of the crate `aes-gcm`, which wipes it.
-pub(in crate::seal) struct Aes256Gcm(aes_gcm::Aes256Gcm);
+pub(in crate::crypto) struct Aes256Gcm(aes_gcm::Aes256Gcm);
 
 impl Aead for Aes256Gcm {
     fn new(key: &[u8; 32]) -> Self {

@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::{FrameError, FrameKind, MEMBERS_MAX, Reader, Writer, check_sorted};
-use crate::node::Member;
+use crate::identity::Member;
 
 /// A subset of the members in a [`ReachTable`]: one bit for each place in the table.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]

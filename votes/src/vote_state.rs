@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     Device, Reason, Verdict, VoteReport, Voter, VoterSet, VotesError,
-    judge::{in_force, judge},
+    verdict::{in_force, judge},
 };
 
 /// A change of votes within a configuration.

@@ -7,7 +7,7 @@ use ring_crypto::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, Tag, UnboundKey};
 use super::{Aead, TAG_BYTES};
 
 /// An expanded key of the crate `ring`.
-pub(in crate::seal) struct Aes256Gcm(LessSafeKey);
+pub(in crate::crypto) struct Aes256Gcm(LessSafeKey);
 
 impl Aes256Gcm {
     /// Overwrites the key with one that is no secret. `ring` itself leaves keys in memory.

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::seal::Header;
+use crate::crypto::Header;
 
 /// Three nodes that send frames to each other for this time.
 fn busy(time: Duration) -> World {

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::{Class, Header, Sealed, TAG_BYTES};
-use crate::node::NodeId;
+use crate::identity::NodeId;
 
 /// Datagrams of one batch. [`Sealer::seal`](super::Sealer::seal) seals those that are only laid out.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl SealBuffer {
         start..self.bytes.len()
     }
 
-    /// Makes a [train](super::train) of the datagram at `place`, which was appended last. Returns the ranges of its segments. Each has
+    /// Makes a [train](super::segmented) of the datagram at `place`, which was appended last. Returns the ranges of its segments. Each has
     /// `datagram_bytes`, or the last one less. A datagram that is not larger stays as it is.
     pub fn cut(
         &mut self,
