@@ -40,7 +40,7 @@ use crate::{
     mutant,
 };
 use buffer::Draft;
-use header_mac::Stamper;
+use header_mac::HeaderMac;
 use replay::{ReplayError, ReplayWindow};
 use secret::SessionSecret;
 
@@ -165,7 +165,7 @@ pub struct Sealer {
     cipher: Cipher,
     /// The generation that `cipher` belongs to.
     generation: u64,
-    stamper: Stamper,
+    header_mac: HeaderMac,
     /// Template for the header of the next datagram.
     header: Header,
 }
@@ -182,13 +182,13 @@ impl Sealer {
             epoch: cluster.epoch(),
             addressed: false,
             relayed: false,
-            stamp: 0,
+            mac: 0,
             sender: me.node,
             session: me.boot,
             number: 0,
             salt: Salt::default(),
         };
-        Self { secret, cipher, generation: 0, stamper: cluster.stamper().clone(), header }
+        Self { secret, cipher, generation: 0, header_mac: cluster.header_mac().clone(), header }
     }
 
     /// Seals the datagrams of `batch` that are only laid out, in their order, and cuts trains into their segments.
@@ -196,7 +196,7 @@ impl Sealer {
     /// `salt` must come from the kernel's random number generator, and must be drawn when nothing more is laid out
     /// before this call. Allocates once every 2^26 datagrams.
     pub fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
-        let SealBuffer { bytes, drafts, trains } = batch;
+        let SealBuffer { bytes, drafts, to_segment } = batch;
         let mut previous = None;
         for draft in drafts.drain(..) {
             if crate::mutant!(NonceSharedByLinks)
@@ -207,8 +207,8 @@ impl Sealer {
             }
             self.seal_one(salt, draft, &mut bytes[draft.start..draft.start + draft.len]);
         }
-        for (place, datagram_bytes) in trains.drain(..) {
-            segmented::cut(&mut bytes[place], datagram_bytes);
+        for (range, datagram_bytes) in to_segment.drain(..) {
+            segmented::cut(&mut bytes[range], datagram_bytes);
         }
     }
 
@@ -218,7 +218,7 @@ impl Sealer {
         let mut header = Header { class, addressed: to.is_some(), relayed, salt, ..self.header };
         self.header.number += 1;
         if class == Class::Link {
-            header.stamp = self.stamper.stamp(&header.encode());
+            header.mac = self.header_mac.mac(&header.encode());
         }
         let (head, rest) = datagram.split_first_chunk_mut::<{ Header::BYTES }>().expect(LAID_OUT);
         let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>().expect(LAID_OUT);
@@ -232,7 +232,7 @@ impl Sealer {
         self.secret = cluster.session(Member { node: self.header.sender, boot: self.header.session });
         self.generation = generation_of(self.header.number);
         self.cipher = self.secret.generation(self.generation);
-        self.stamper = cluster.stamper().clone();
+        self.header_mac = cluster.header_mac().clone();
         self.header.epoch = cluster.epoch();
     }
 
@@ -240,8 +240,8 @@ impl Sealer {
     /// not compared.
     pub fn has_sealed(&self, header: &Header, last: u64) -> bool {
         let next = self.header.number;
-        let Header { class, addressed, relayed, stamp, number, epoch, salt, .. } = *header;
-        *header == Header { class, addressed, relayed, stamp, number, epoch, salt, ..self.header }
+        let Header { class, addressed, relayed, mac, number, epoch, salt, .. } = *header;
+        *header == Header { class, addressed, relayed, mac, number, epoch, salt, ..self.header }
             && number < next
             && next - number <= last
     }
@@ -312,8 +312,8 @@ impl<'d> Sealed<'d> {
 
     /// Whether the header was probably made with this cluster key. Only link frames have a stamp. Without a key, it has no
     /// meaning.
-    pub fn has_stamp(&self, cluster: &ClusterSecret) -> bool {
-        cluster.suite() == Suite::Cleartext || cluster.stamper().stamp(&self.head) == self.header.stamp
+    pub fn has_header_mac(&self, cluster: &ClusterSecret) -> bool {
+        cluster.suite() == Suite::Cleartext || cluster.header_mac().mac(&self.head) == self.header.mac
     }
 
     /// Opens a datagram of a session that is not known (yet), without any state.
@@ -362,8 +362,8 @@ impl SessionKeys {
             return Err(OpenError::Forged);
         }
         let generation = generation_of(sealed.header.number);
-        let place = usize::from(generation & 1 == 1);
-        let cipher = match &mut self.ciphers[place] {
+        let slot = usize::from(generation & 1 == 1);
+        let cipher = match &mut self.ciphers[slot] {
             Some((have, cipher)) if *have == generation => &*cipher,
             other => &other.insert((generation, self.secret.generation(generation))).1,
         };

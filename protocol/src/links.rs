@@ -143,7 +143,7 @@ pub enum LinkEvent {
         before: usize,
     },
     /// The quality of the best link to a node has changed. The quality outlives sessions.
-    Judged {
+    QualityChanged {
         /// The node.
         node: NodeId,
         /// The new quality.
@@ -184,8 +184,8 @@ pub enum LinkEvent {
     },
     /// The memory of this node was set back or copied. It must start again as a new incarnation. Its links are dead from
     /// now on.
-    Copied,
-    /// This node seals with the key that another node has distributed. See [`Links::offer_key`].
+    Cloned,
+    /// This node seals with the key that another node has distributed. See [`Links::propose_key`].
     KeyAdopted,
     /// This node is the refused duplicate, as reported by `by`, and must stop. Its links are dead from now on.
     Refused {
@@ -225,9 +225,9 @@ pub struct Links {
     batch: TransmitBatch,
     events: VecDeque<LinkEvent>,
     /// Rate limit for datagrams from unconfigured addresses and for datagrams with this node's own number.
-    strangers: Bucket,
+    unknown_senders: Bucket,
     /// Time of the last report about a duplicate of this node.
-    namesake_reported: Option<Instant>,
+    duplicate_reported: Option<Instant>,
     /// This node is a duplicate and sends nothing.
     refused: bool,
     /// A new crash notice is due.
@@ -272,8 +272,8 @@ impl Links {
             jitter: Jitter::new(seed),
             batch: TransmitBatch::default(),
             events: VecDeque::new(),
-            strangers: Bucket::new(STRANGER_REFILL, STRANGER_BURST, now),
-            namesake_reported: None,
+            unknown_senders: Bucket::new(UNKNOWN_REFILL, UNKNOWN_BURST, now),
+            duplicate_reported: None,
             refused: false,
             notice_due: true,
             stats: LinkStats::default(),
@@ -330,20 +330,20 @@ impl Links {
         match index {
             None if routing == Routing::Relayed && self.send_relayed(frame) => {}
             None => {
-                let place = self.lay_out(Class::Frame, None, frame);
-                self.queue(Recipients::All, &place);
+                let range = self.lay_out(Class::Frame, None, frame);
+                self.queue(Recipients::All, &range);
                 let is_redundant = matches!(routing, Routing::Redundant | Routing::Retransmitted);
                 if is_redundant && self.has_spares() {
-                    self.queue(Recipients::Spares, &place);
+                    self.queue(Recipients::Spares, &range);
                 }
             }
             Some(index) => {
-                let place = self.lay_out(Class::Frame, Some(self.peers[index].node), frame);
-                self.queue_for(index, routing, &place);
+                let range = self.lay_out(Class::Frame, Some(self.peers[index].node), frame);
+                self.queue_for(index, routing, &range);
             }
         }
         if let (Routing::Retransmitted, Some(index)) = (routing, index) {
-            self.begin_trial(now, index);
+            self.start_path_probe(now, index);
         }
     }
 
@@ -400,7 +400,7 @@ impl Links {
         let Header { sender: node, session: boot, class, .. } = sealed.header;
         self.filter(&sealed.header)?;
         if node == self.me.node {
-            return self.on_namesake(now, source, sealed).map(|()| None);
+            return self.on_own_node_id(now, source, sealed).map(|()| None);
         }
         let index = self.peer_index(node).ok_or(DatagramError::UnknownSender { node })?;
         if sealed.header.relayed {
@@ -411,7 +411,7 @@ impl Links {
         }
         let peer = &mut self.peers[index];
         let Some(at) = peer.link_at(source) else {
-            let error = self.on_stranger(now, source, index, sealed);
+            let error = self.on_unlisted_source(now, source, index, sealed);
             self.hasten(index);
             return Err(error);
         };
@@ -477,10 +477,10 @@ impl Links {
     /// Adds a link frame to the batch and queues it. If `node` is given, only that node can open it. Returns its length
     /// when sealed, in bytes.
     fn post(&mut self, class: Class, node: Option<NodeId>, to: Recipients, frame: &[u8]) -> usize {
-        let place = self.lay_out(class, node, frame);
-        self.stats.sent.count(self.copies(to), place.len());
-        self.batch.push(to, place.clone());
-        place.len()
+        let range = self.lay_out(class, node, frame);
+        self.stats.sent.count(self.copies(to), range.len());
+        self.batch.push(to, range.clone());
+        range.len()
     }
 
     /// Adds a frame to the batch, where it must still be queued.
@@ -489,18 +489,18 @@ impl Links {
     }
 
     /// Queues a frame of the ring for all peers.
-    fn queue(&mut self, to: Recipients, place: &Range<usize>) {
-        self.stats.sent.count(self.copies(to), place.len());
-        self.batch.push(to, place.clone());
+    fn queue(&mut self, to: Recipients, range: &Range<usize>) {
+        self.stats.sent.count(self.copies(to), range.len());
+        self.batch.push(to, range.clone());
         for link in self.peers.iter_mut().flat_map(|peer| &mut peer.links) {
             if link.contact.is_some() && link.in_use == (to == Recipients::All) {
-                link.traffic.sent_frames.count(1, place.len());
+                link.traffic.sent_frames.count(1, range.len());
             }
         }
     }
 
     /// Queues a sealed frame of the ring for one peer.
-    fn queue_for(&mut self, index: usize, routing: Routing, place: &Range<usize>) {
+    fn queue_for(&mut self, index: usize, routing: Routing, range: &Range<usize>) {
         let (mode, turn) = (self.mode, self.turn);
         let peer = &mut self.peers[index];
         let used = peer.links.iter().filter(|link| link.in_use).count();
@@ -511,9 +511,9 @@ impl Links {
             }
         }
         for link in peer.links.iter_mut().filter(|link| carried & link.id.bit() != 0) {
-            self.stats.sent.count(1, place.len());
-            link.traffic.sent_frames.count(1, place.len());
-            self.batch.push(Recipients::One(link.to()), place.clone());
+            self.stats.sent.count(1, range.len());
+            link.traffic.sent_frames.count(1, range.len());
+            self.batch.push(Recipients::One(link.to()), range.clone());
         }
     }
 
@@ -534,5 +534,5 @@ const ATTEMPT_BURST: u32 = 1_000;
 const ATTEMPT_REFILL: Duration = Duration::from_millis(1);
 
 /// The same limit for datagrams from all other addresses together. Their only use is to detect a duplicate node id.
-const STRANGER_BURST: u32 = 100;
-const STRANGER_REFILL: Duration = Duration::from_millis(20);
+const UNKNOWN_BURST: u32 = 100;
+const UNKNOWN_REFILL: Duration = Duration::from_millis(20);

@@ -223,7 +223,7 @@ impl Ring {
             window_size: _,
             max_messages: _,
             accelerated: _,
-            trains_after: _,
+            segmentation_after: _,
             seqno_unchanged_const: _,
             frame_bytes_max: _,
             message_bytes_max: _,
@@ -304,7 +304,7 @@ impl Ring {
         self.pump();
     }
 
-    /// Queues a message; `head` and `body` are delivered as one. `program` is any number for the program that sends a
+    /// Queues a message; `head` and `body` are delivered as one. `client` is any number for the program that sends a
     /// message of [`Class::Client`]; other messages have none.
     ///
     /// # Errors
@@ -313,14 +313,14 @@ impl Ring {
         &mut self,
         now: Instant,
         class: Class,
-        program: u64,
+        client: u64,
         guarantee: Guarantee,
         head: Bytes,
         body: Bytes,
     ) -> Result<(), QueueFull> {
         self.common.now = now;
-        self.common.packer.push(class, program, guarantee, head, body)?;
-        self.on_sendable((class == Class::Client).then_some(program));
+        self.common.packer.push(class, client, guarantee, head, body)?;
+        self.on_sendable((class == Class::Client).then_some(client));
         Ok(())
     }
 
@@ -335,8 +335,8 @@ impl Ring {
     }
 
     /// Bytes of messages of [`Class::Client`] that one program has sent and that wait for the token.
-    pub fn queued_by(&self, program: u64) -> usize {
-        self.common.packer.queued_by(program)
+    pub fn queued_by(&self, client: u64) -> usize {
+        self.common.packer.queued_by(client)
     }
 
     /// The sync of the installed configuration is complete: messages of all classes may be numbered.
@@ -436,7 +436,7 @@ impl Ring {
             ring: installed.ring,
             members: &installed.members,
             at: self.common.visits.last,
-            rest: operational.rest(&self.common),
+            hold: operational.hold(&self.common),
             awaited: operational.awaited().map(|(node, _)| node),
             repeated_at: self.common.repeated_at,
         })
@@ -491,13 +491,15 @@ impl Ring {
     }
 
     fn on_token(&mut self, from: Member, token: Token) {
-        let Some(keeper) = self.state.regular_token() else { return };
-        if token.ring != keeper.ring() || !rules::may_pass_token(from.node, keeper.predecessor()) {
+        let Some(retransmitter) = self.state.regular_token() else { return };
+        if token.ring != retransmitter.ring()
+            || !rules::may_pass_token(from.node, retransmitter.predecessor())
+        {
             return;
         }
         // Both copies of a token may have come while this node stood still.
         let waits = self.pending.as_ref().is_some_and(|pending| pending.token_seq >= token.token_seq);
-        let is_new = token.token_seq > keeper.accepted() && !waits;
+        let is_new = token.token_seq > retransmitter.accepted() && !waits;
         if is_new {
             self.pending = Some(token);
             return;
@@ -516,8 +518,8 @@ impl Ring {
         let is_idle = matches!(self.state, State::Operational(_))
             && self.common.installed.stable >= self.common.installed.high_seen
             && !self.common.packer.has_sendable();
-        if let Some(keeper) = self.state.regular_token().filter(|_| !is_idle && !waits) {
-            keeper.on_missed(&mut self.common);
+        if let Some(retransmitter) = self.state.regular_token().filter(|_| !is_idle && !waits) {
+            retransmitter.on_missed(&mut self.common);
         }
     }
 
@@ -525,10 +527,9 @@ impl Ring {
     fn visit_pending(&mut self) {
         let Some(token) = self.pending.take() else { return };
         let common = &mut self.common;
-        let is_new = self
-            .state
-            .regular_token()
-            .is_some_and(|keeper| keeper.ring() == token.ring && keeper.accept(common, token.token_seq));
+        let is_new = self.state.regular_token().is_some_and(|retransmitter| {
+            retransmitter.ring() == token.ring && retransmitter.accept(common, token.token_seq)
+        });
         let step = match &mut self.state {
             State::Operational(operational) if is_new => {
                 operational.visit(common, token);
@@ -577,9 +578,9 @@ impl Ring {
         self.step(step);
     }
 
-    fn on_sendable(&mut self, program: Option<u64>) {
+    fn on_sendable(&mut self, client: Option<u64>) {
         if let State::Operational(operational) = &mut self.state {
-            operational.on_multicast(&mut self.common, program);
+            operational.on_multicast(&mut self.common, client);
         }
         self.pump();
     }
@@ -613,7 +614,7 @@ impl Ring {
                 if !rules::keeps_old_ring()
                     && let State::Recovery(recovery) = &state
                 {
-                    common.installed.ring = recovery.keeper.ring();
+                    common.installed.ring = recovery.retransmitter.ring();
                 }
                 info!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), ?cause, "entering GATHER");
@@ -641,11 +642,11 @@ impl Ring {
             (Step::Recovery(token), State::Commit(commit)) => {
                 common.stats.recovery_entered += 1;
                 common.trace.note(|| TraceEvent::Entered(Phase::Recovery));
-                self.state = State::Recovery(Recovery::new(common, commit.keeper, token));
+                self.state = State::Recovery(Recovery::new(common, commit.retransmitter, token));
                 Step::Stay
             }
             (Step::Operational(token), State::Recovery(recovery)) => {
-                let keeper = recovery.install(common);
+                let retransmitter = recovery.install(common);
                 common.stats.count_operational();
                 common.trace.note(|| TraceEvent::Entered(Phase::Operational));
                 if common.installed.members.len() == 1 {
@@ -653,7 +654,7 @@ impl Ring {
                 }
                 info!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), "entering OPERATIONAL");
-                let mut operational = Operational::new(common, keeper);
+                let mut operational = Operational::new(common, retransmitter);
                 operational.visit(common, token);
                 self.state = State::Operational(Box::new(operational));
                 Step::Stay

@@ -237,7 +237,7 @@ mod tests {
             window_size: 1,
             max_messages: 1,
             accelerated: true,
-            trains_after: None,
+            segmentation_after: None,
             seqno_unchanged_const: 1,
             frame_bytes_max: 1_400,
             message_bytes_max: 1_000,

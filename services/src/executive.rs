@@ -291,7 +291,7 @@ impl Executive {
     /// Another node has distributed the cluster key of `settings`, and it is stored here. From now on this node accepts it,
     /// and changes to it when a reload is applied or a peer uses it ([`Effect::KeyAdopted`]).
     pub fn offer_key(&mut self, now: Instant, settings: &ExecutiveSettings) {
-        self.links.offer_key(now, &settings.links);
+        self.links.propose_key(now, &settings.links);
     }
 
     /// These settings are in force after [`Effect::KeyAdopted`]. They differ from the former ones only in the cluster key.
@@ -543,8 +543,8 @@ impl Executive {
                 self.links.send(now, to, routing, &frame);
                 self.announce_transmits();
             }
-            Output::SendTrain { frame, path_bytes } => {
-                self.links.send_train(&frame, path_bytes);
+            Output::SendSegmented { frame, path_bytes } => {
+                self.links.send_segmented(&frame, path_bytes);
                 self.announce_transmits();
             }
             Output::CompareLinks(node) => {
@@ -618,13 +618,13 @@ impl Executive {
                 self.on_peer(now, member, PeerChange::Replaced);
             }
             LinkEvent::PeerDown { member, .. } => self.on_peer(now, member, PeerChange::Down),
-            LinkEvent::Judged { node, quality } => self.ring.handle_quality(now, node, quality),
+            LinkEvent::QualityChanged { node, quality } => self.ring.handle_quality(now, node, quality),
             LinkEvent::AddressTaken { .. }
             | LinkEvent::DuplicateNode { .. }
             | LinkEvent::Losses { .. }
             | LinkEvent::PathMtu { .. } => {}
             LinkEvent::KeyAdopted => self.out.effects.push_back(Effect::KeyAdopted),
-            LinkEvent::Copied => self.out.effects.push_back(Effect::Copied),
+            LinkEvent::Cloned => self.out.effects.push_back(Effect::Copied),
             LinkEvent::Refused { .. } => self.out.effects.push_back(Effect::Refused),
         }
     }

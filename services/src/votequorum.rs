@@ -35,7 +35,7 @@ use protocol::{
 };
 use tracing::{debug, info, warn};
 use votes::{
-    Change, DeviceSettings, Effectiveness, Node, Reason, Settings, VoteHistory, VoteReport, VoterSet,
+    Change, DeviceSettings, Effectiveness, NodeVotes, Reason, Settings, VoteHistory, VoteReport, VoterSet,
 };
 
 use self::{
@@ -58,7 +58,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Votequorum {
     this: NodeId,
-    node: Node,
+    node: NodeVotes,
     record: Record,
     lease: QuorumLease,
     pace: Pace,
@@ -134,7 +134,7 @@ impl Votequorum {
         let lease = QuorumLease::new(token_timeout, lease::device_wait(&settings));
         Self {
             this,
-            node: Node::new(settings, VoteHistory::FirstStart),
+            node: NodeVotes::new(settings, VoteHistory::FirstStart),
             record: Record::new(lease.length()),
             lease,
             pace: Pace::default(),
@@ -275,7 +275,7 @@ impl Votequorum {
         for (state, _) in self.seen.values_mut() {
             *state = NodeState::Dead;
         }
-        let members = self.node.assembly().map_or(&[][..], |assembly| assembly.members());
+        let members = self.node.vote_state().map_or(&[][..], |vote_state| vote_state.members());
         for vote_report in members {
             let state = if vote_report.leaving { NodeState::Leaving } else { NodeState::Member };
             self.seen.insert(vote_report.node, (state, vote_report.clone()));
@@ -437,8 +437,8 @@ impl Votequorum {
 impl Votequorum {
     /// The votes may have changed: judges again, notifies programs, and proposes a new voter set if one is due.
     fn settle(&mut self, now: Instant, out: &mut Outbox) {
-        let Some(assembly) = self.node.assembly() else { return };
-        let (verdict, pending) = (assembly.verdict(), assembly.is_pending());
+        let Some(vote_state) = self.node.vote_state() else { return };
+        let (verdict, pending) = (vote_state.verdict(), vote_state.is_pending());
         let quorate = verdict.is_quorate();
         if verdict.expected != std::mem::replace(&mut self.expected, verdict.expected) {
             for (client, context) in listeners(&self.clients) {
@@ -524,12 +524,12 @@ impl Votequorum {
 
     /// The verdict on the votes of the present members; `None` before the first ring.
     pub(crate) fn verdict(&self) -> Option<votes::Verdict> {
-        self.node.assembly().map(votes::Assembly::verdict)
+        self.node.vote_state().map(votes::VoteState::verdict)
     }
 
     /// Whether the vote of the quorum device decides, and it has not voted for the present configuration yet.
     pub(crate) fn awaits_device(&self) -> bool {
-        self.node.assembly().is_some_and(votes::Assembly::is_pending)
+        self.node.vote_state().is_some_and(votes::VoteState::is_pending)
     }
 
     /// Whether nodes outside of the present configuration may have quorum.
@@ -544,8 +544,9 @@ impl Votequorum {
 
     /// Whether the other members can wait for this one: they have quorum without it, and nobody else can have it then.
     pub(crate) fn stands_without(&self, node: NodeId) -> bool {
-        let assembly = self.node.assembly();
-        assembly.is_some_and(|assembly| assembly.stands_without(node.get())) || mutant!(NeededMemberAwaited)
+        let vote_state = self.node.vote_state();
+        vote_state.is_some_and(|vote_state| vote_state.stands_without(node.get()))
+            || mutant!(NeededMemberAwaited)
     }
 
     /// Whether the quorum device votes for this node. `None`: no device is configured.
@@ -565,7 +566,7 @@ impl Votequorum {
     /// node waits for all, only a ring of all nodes has quorum. With `two_node` a ring still prefers both nodes.
     pub(crate) fn stake(&self) -> Stake {
         let own = self.node.own();
-        let verdict = self.node.assembly().map(votes::Assembly::verdict);
+        let verdict = self.node.vote_state().map(votes::VoteState::verdict);
         let expected = verdict.map_or(0, |verdict| verdict.expected).max(own.voter_set.expected);
         let expected = u64::from(expected);
         // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring seems to have quorum

@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_burst_after_a_pause_needs_no_rest() {
+    fn a_burst_after_a_pause_needs_no_delay() {
         let mut share = Share::new(At(0));
         for second in 1..100 {
             for _ in 0..5 {

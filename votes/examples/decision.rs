@@ -4,7 +4,7 @@
 
 use std::{hint::black_box, time::Instant};
 
-use votes::{Node, Options, TieBreaker, VoteReport, Voter, judge};
+use votes::{NodeVotes, Options, TieBreaker, VoteReport, Voter, evaluate};
 
 fn main() {
     for count in [3, 16, 64] {
@@ -13,7 +13,7 @@ fn main() {
             let tie_breaker = Some(TieBreaker::Lowest);
             let options = Options { node, nodes: nodes.clone(), tie_breaker, ..Options::default() };
             let (settings, _) = options.check().expect("options that fit");
-            Node::new(settings, votes::VoteHistory::FirstStart).vote_report()
+            NodeVotes::new(settings, votes::VoteHistory::FirstStart).vote_report()
         };
         // Vote reports from the network: each has its own copy of the voter set, so all copies must be compared.
         let apart: Vec<VoteReport> = (1..=count / 2).map(vote_report).collect();
@@ -24,7 +24,7 @@ fn main() {
             const ROUNDS: u32 = 100_000;
             let begun = Instant::now();
             for _ in 0..ROUNDS {
-                black_box(judge(black_box(vote_reports)));
+                black_box(evaluate(black_box(vote_reports)));
             }
             println!("{count} nodes, half of them present, {what}: {:?}", begun.elapsed() / ROUNDS);
         }

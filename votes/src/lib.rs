@@ -1,7 +1,7 @@
 //! Quorum calculation.
 //!
-//! This crate is pure arithmetic. [`judge`] computes a [`Verdict`] with its reason from the vote reports of the members that
-//! are present. [`Assembly`] is the state that the members of one configuration agree on. [`Node`] is the state that
+//! This crate is pure arithmetic. [`evaluate`] computes a [`Verdict`] with its reason from the vote reports of the members that
+//! are present. [`VoteState`] is the state that the members of one configuration agree on. [`NodeVotes`] is the state that
 //! one node keeps from one configuration to the next. None of them handles rings, messages or clients. The service
 //! votequorum collects the vote reports. A program can also build vote reports itself, to compute the result of a planned change.
 //!
@@ -20,9 +20,9 @@ mod vote_report;
 mod vote_state;
 mod voter_set;
 
-pub use node_votes::{Node, Postponed, StoredVotes, VoteHistory};
+pub use node_votes::{NodeVotes, Postponed, StoredVotes, VoteHistory};
 pub use settings::{Caution, Contradiction, DeviceOptions, DeviceSettings, Options, Settings};
-pub use verdict::{Reason, Verdict, judge};
+pub use verdict::{Reason, Verdict, evaluate};
 pub use vote_report::{Device, VoteReport};
-pub use vote_state::{Assembly, Change, Effectiveness, Refusal};
+pub use vote_state::{Change, Effectiveness, Refusal, VoteState};
 pub use voter_set::{TieBreaker, Voter, VoterSet, VotesError};

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::{
-    Assembly, Change, Device, Effectiveness, Refusal, Settings, Verdict, VoteReport, VoterSet,
+    Change, Device, Effectiveness, Refusal, Settings, Verdict, VoteReport, VoteState, VoterSet,
     vote_state::reconfigure,
 };
 
@@ -14,11 +14,11 @@ use crate::{
 /// order. So all members of one configuration have the same vote reports and reach the same verdict. If the exchange of
 /// vote reports is aborted, `assemble` is not called.
 #[derive(Clone, Debug)]
-pub struct Node {
+pub struct NodeVotes {
     settings: Settings,
     own: VoteReport,
     /// The last configuration for which [`assemble`](Self::assemble) was called.
-    assembly: Option<Assembly>,
+    vote_state: Option<VoteState>,
     /// Nodes that announced their leave and have not been present since.
     gone: BTreeSet<u32>,
     /// A change of the configuration file that has not been delivered to the other members yet.
@@ -81,7 +81,7 @@ pub enum VoteHistory {
     Unreadable,
 }
 
-impl Node {
+impl NodeVotes {
     /// A node that starts. It has no quorum before it is assembled, not even in a cluster of one node.
     pub fn new(mut settings: Settings, history: VoteHistory) -> Self {
         let listed = &Arc::clone(&settings.voter_set);
@@ -142,7 +142,7 @@ impl Node {
         Self {
             settings,
             own,
-            assembly: None,
+            vote_state: None,
             gone: BTreeSet::new(),
             unannounced: None,
             expected_max,
@@ -159,8 +159,8 @@ impl Node {
     }
 
     /// The last assembled configuration, with all changes since.
-    pub fn assembly(&self) -> Option<&Assembly> {
-        self.assembly.as_ref()
+    pub fn vote_state(&self) -> Option<&VoteState> {
+        self.vote_state.as_ref()
     }
 
     /// The node's own vote report, as the other members have it.
@@ -190,7 +190,7 @@ impl Node {
     pub fn vote_report(&self) -> VoteReport {
         let mut vote_report = self.own.clone();
         if let Some(change) = &self.unannounced {
-            let voter_sets = self.assembly.as_ref().map(Assembly::voter_sets);
+            let voter_sets = self.vote_state.as_ref().map(VoteState::voter_sets);
             reconfigure(&mut vote_report, change, &voter_sets.unwrap_or_default());
         }
         vote_report.device = Device { polled: false, casts: false, ..vote_report.device };
@@ -199,12 +199,12 @@ impl Node {
 
     /// Computes the verdict from the vote reports of all members. A member whose votes are unknown has no vote report.
     pub fn assemble(&mut self, vote_reports: Vec<VoteReport>) -> Verdict {
-        let assembly = Assembly::new(vote_reports);
+        let vote_state = VoteState::new(vote_reports);
         self.unannounced = None;
         self.has_requested = false;
-        self.gone.retain(|node| assembly.member(*node).is_none());
-        let verdict = assembly.verdict();
-        self.assembly = Some(assembly);
+        self.gone.retain(|node| vote_state.member(*node).is_none());
+        let verdict = vote_state.verdict();
+        self.vote_state = Some(vote_state);
         self.remember();
         verdict
     }
@@ -215,7 +215,7 @@ impl Node {
     /// The reason why it would be refused.
     pub fn check(&self, change: &Change) -> Result<(), Refusal> {
         let tracked = if self.settings.expected_votes_tracking { self.expected_max } else { 0 };
-        self.assembly.as_ref().ok_or(Refusal::NoVoteReports)?.check(change, tracked)
+        self.vote_state.as_ref().ok_or(Refusal::NoVoteReports)?.check(change, tracked)
     }
 
     /// Applies a change of `sender` at its place in the total order, and computes the verdict again.
@@ -229,7 +229,7 @@ impl Node {
         effectiveness: Effectiveness,
     ) -> Result<Verdict, Refusal> {
         let verdict =
-            self.assembly.as_mut().ok_or(Refusal::NoVoteReports)?.apply(sender, change, effectiveness)?;
+            self.vote_state.as_mut().ok_or(Refusal::NoVoteReports)?.apply(sender, change, effectiveness)?;
         match change {
             Change::Leaving => {
                 self.gone.insert(sender);
@@ -254,9 +254,9 @@ impl Node {
 
     /// Whether nodes outside of the present configuration may have quorum.
     pub fn others_may_have_quorum(&self) -> bool {
-        self.assembly
+        self.vote_state
             .as_ref()
-            .is_none_or(|assembly| !assembly.verdict().is_quorate() && !assembly.has_majority())
+            .is_none_or(|vote_state| !vote_state.verdict().is_quorate() && !vote_state.has_majority())
     }
 
     /// Whether a postponed file must be applied now, and perhaps no other node remembers that. `true` is returned once in each
@@ -265,11 +265,11 @@ impl Node {
     /// The nodes that the file lacks are absent, and cannot have quorum elsewhere.
     pub fn take_due_reload(&mut self) -> bool {
         let (listed, may_request) = (&self.settings.voter_set, self.awaits_reload && !self.has_requested);
-        let all_listed = |assembly: &Assembly| {
-            assembly.members().iter().all(|vote_report| listed.votes(vote_report.node).is_some())
+        let all_listed = |vote_state: &VoteState| {
+            vote_state.members().iter().all(|vote_report| listed.votes(vote_report.node).is_some())
         };
         let is_due =
-            may_request && self.assembly.as_ref().is_some_and(all_listed) && !self.others_may_have_quorum();
+            may_request && self.vote_state.as_ref().is_some_and(all_listed) && !self.others_may_have_quorum();
         self.has_requested |= is_due;
         is_due
     }
@@ -303,45 +303,45 @@ impl Node {
     /// The next voter set, if one is needed and this node must propose it.
     pub fn propose(&self) -> Option<Change> {
         let floor = self.settings.downscale_floor;
-        self.presiding()?.successor(&self.gone, floor, &self.listed).map(Change::Elect)
+        self.as_proposer()?.successor(&self.gone, floor, &self.listed).map(Change::Elect)
     }
 
     /// The voter set without those nodes that a postponed file lacks and that are absent. Otherwise half of a cluster could not be
     /// removed one by one. Each member that knows the file proposes the same.
     pub fn removal(&self) -> Option<Change> {
-        let (assembly, postponed) = (self.assembly.as_ref()?, self.postponed.as_ref()?);
-        let removed = assembly.removed(&postponed.listed);
+        let (vote_state, postponed) = (self.vote_state.as_ref()?, self.postponed.as_ref()?);
+        let removed = vote_state.removed(&postponed.listed);
         let next =
-            if removed.is_empty() { None } else { assembly.successor(&removed, Some(1), &self.listed) };
+            if removed.is_empty() { None } else { vote_state.successor(&removed, Some(1), &self.listed) };
         next.map(Change::Elect)
     }
 
     /// Whether last man standing will remove nodes from the voter set when its window ends.
     pub fn can_shrink(&self) -> bool {
         self.settings.last_man_standing.is_some()
-            && self.assembly.as_ref().is_some_and(|assembly| assembly.shrunk().is_some())
+            && self.vote_state.as_ref().is_some_and(|vote_state| vote_state.shrunk().is_some())
     }
 
     /// The voter set of the nodes that are left, if this node must propose it. Call this when the window of last man
     /// standing has ended.
     pub fn shrink(&self) -> Option<Change> {
-        let assembly = self.presiding()?;
-        self.settings.last_man_standing.and_then(|_| assembly.shrunk()).map(Change::Elect)
+        let vote_state = self.as_proposer()?;
+        self.settings.last_man_standing.and_then(|_| vote_state.shrunk()).map(Change::Elect)
     }
 
     /// The assembly, if this node is the one that proposes voter sets.
-    fn presiding(&self) -> Option<&Assembly> {
-        self.assembly.as_ref().filter(|assembly| assembly.proposer() == Some(self.settings.node))
+    fn as_proposer(&self) -> Option<&VoteState> {
+        self.vote_state.as_ref().filter(|vote_state| vote_state.proposer() == Some(self.settings.node))
     }
 
     fn remember(&mut self) {
-        let Some(assembly) = &self.assembly else { return };
-        if let Some(own) = assembly.member(self.settings.node) {
+        let Some(vote_state) = &self.vote_state else { return };
+        if let Some(own) = vote_state.member(self.settings.node) {
             self.own.clone_from(own);
         }
         let expected = self.own.pending.iter().map(|voter_set| voter_set.expected);
         let expected = expected.fold(self.own.voter_set.expected, u32::max);
-        self.expected_max = self.expected_max.max(expected).max(assembly.verdict().expected);
+        self.expected_max = self.expected_max.max(expected).max(vote_state.verdict().expected);
     }
 }
 

@@ -31,12 +31,12 @@ fn cautions(options: &Options) -> Vec<Caution> {
 }
 
 /// Node `node` of a cluster in which all nodes have the same options.
-fn node(options: &Options, node: u32) -> Node {
-    Node::new(file(options, node), VoteHistory::FirstStart)
+fn node(options: &Options, node: u32) -> NodeVotes {
+    NodeVotes::new(file(options, node), VoteHistory::FirstStart)
 }
 
 /// Makes the nodes members of one configuration. All must reach the same verdict.
-fn assemble(nodes: &mut [&mut Node]) -> Verdict {
+fn assemble(nodes: &mut [&mut NodeVotes]) -> Verdict {
     let vote_reports: Vec<VoteReport> = nodes.iter().map(|node| node.vote_report()).collect();
     let verdicts: Vec<Verdict> = nodes.iter_mut().map(|node| node.assemble(vote_reports.clone())).collect();
     assert!(verdicts.windows(2).all(|pair| pair[0] == pair[1]), "{verdicts:?}");
@@ -44,10 +44,10 @@ fn assemble(nodes: &mut [&mut Node]) -> Verdict {
 }
 
 /// Delivers a change to all members; all accept it, or all refuse it. Then the members store new voter sets.
-fn apply(nodes: &mut [&mut Node], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
+fn apply(nodes: &mut [&mut NodeVotes], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
     let mut verdict = deliver(nodes, sender, change)?;
     for stores in nodes.iter().map(|node| node.own().node).collect::<Vec<_>>() {
-        if let Some(number) = nodes[0].assembly().and_then(Assembly::elected) {
+        if let Some(number) = nodes[0].vote_state().and_then(VoteState::elected) {
             verdict = deliver(nodes, stores, &Change::Stored(number))?;
         }
     }
@@ -55,7 +55,7 @@ fn apply(nodes: &mut [&mut Node], sender: u32, change: &Change) -> Result<Verdic
 }
 
 /// Delivers a change to all members; all accept it, or all refuse it.
-fn deliver(nodes: &mut [&mut Node], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
+fn deliver(nodes: &mut [&mut NodeVotes], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
     let mut results: Vec<_> =
         nodes.iter_mut().map(|node| node.apply(sender, change, Effectiveness::Certain)).collect();
     assert!(results.windows(2).all(|pair| pair[0] == pair[1]), "{results:?}");
@@ -63,7 +63,7 @@ fn deliver(nodes: &mut [&mut Node], sender: u32, change: &Change) -> Result<Verd
 }
 
 /// Applies all proposals of the members.
-fn agree(nodes: &mut [&mut Node]) {
+fn agree(nodes: &mut [&mut NodeVotes]) {
     while let Some((sender, change)) =
         nodes.iter().find_map(|node| node.propose().map(|change| (node.own().node, change)))
     {
@@ -72,7 +72,7 @@ fn agree(nodes: &mut [&mut Node]) {
 }
 
 /// The window of last man standing ends.
-fn window_ends(nodes: &mut [&mut Node]) {
+fn window_ends(nodes: &mut [&mut NodeVotes]) {
     let (sender, change) = nodes
         .iter()
         .find_map(|node| node.shrink().map(|change| (node.own().node, change)))
@@ -96,7 +96,7 @@ fn more_than_half_of_the_votes_is_quorum() {
         [(1, 1, true), (2, 1, false), (2, 2, true), (3, 2, true), (4, 2, false), (5, 2, false), (5, 3, true)]
     {
         let options = options(count);
-        let mut nodes: Vec<Node> = (1..=present).map(|number| node(&options, number)).collect();
+        let mut nodes: Vec<NodeVotes> = (1..=present).map(|number| node(&options, number)).collect();
         let verdict = assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
         assert_eq!(verdict.is_quorate(), quorate, "{present} of {count}: {verdict:?}");
         assert_eq!((verdict.expected, verdict.total, verdict.quorum), (count, present, count / 2 + 1));
@@ -105,7 +105,7 @@ fn more_than_half_of_the_votes_is_quorum() {
 
 #[test]
 fn a_node_that_has_not_been_assembled_has_no_quorum() {
-    assert!(node(&options(1), 1).assembly().is_none());
+    assert!(node(&options(1), 1).vote_state().is_none());
     assert!(!node(&options(1), 1).own().quorate);
 }
 
@@ -179,7 +179,7 @@ fn an_even_split_is_decided_by_one_node_or_not_at_all() {
             let sides = if with == 1 { ([1, 2], [3, 4]) } else { ([1, 3], [2, 4]) };
             assert_eq!(others.len(), 2);
             for side in [sides.0, sides.1] {
-                let mut nodes: Vec<Node> = side.iter().map(|number| node(&options, *number)).collect();
+                let mut nodes: Vec<NodeVotes> = side.iter().map(|number| node(&options, *number)).collect();
                 let verdict = assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
                 let expected = if side.contains(&holder) {
                     Reason::TieWon { holder }
@@ -220,7 +220,7 @@ fn the_last_man_stands_when_the_losses_are_a_window_apart() {
     assert!(assemble(&mut [&mut a, &mut b, &mut c]).is_quorate());
     assert!(a.can_shrink());
     window_ends(&mut [&mut a, &mut b, &mut c]);
-    assert_eq!(a.assembly().expect("assembled").verdict().expected, 3);
+    assert_eq!(a.vote_state().expect("assembled").verdict().expected, 3);
     assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::Majority);
     window_ends(&mut [&mut a, &mut b]);
     assert_eq!(assemble(&mut [&mut a]).reason, Reason::TieWon { holder: 1 });
@@ -250,7 +250,7 @@ fn nodes_that_were_left_out_do_not_take_quorum_from_the_last_men() {
     // When the nodes are together again, all have their votes again.
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut f]).is_quorate());
     agree(&mut [&mut a, &mut b, &mut c, &mut f]);
-    assert_eq!(a.assembly().expect("assembled").verdict().expected, 6);
+    assert_eq!(a.vote_state().expect("assembled").verdict().expected, 6);
 }
 
 #[test]
@@ -269,8 +269,8 @@ fn a_shrink_that_may_not_have_reached_all_takes_a_majority_of_both() {
     let verdict = assemble(&mut [&mut a, &mut b, &mut d]);
     assert!(verdict.is_quorate(), "two of three, and three of five");
     agree(&mut [&mut a, &mut b, &mut d]);
-    assert_eq!(a.assembly().expect("assembled").voter_sets().len(), 1, "now it is certain");
-    assert_eq!(a.assembly().expect("assembled").verdict().expected, 4, "and the fourth has its vote back");
+    assert_eq!(a.vote_state().expect("assembled").voter_sets().len(), 1, "now it is certain");
+    assert_eq!(a.vote_state().expect("assembled").verdict().expected, 4, "and the fourth has its vote back");
 }
 
 #[test]
@@ -302,7 +302,7 @@ fn a_node_that_leaves_takes_its_vote_along_down_to_the_floor() {
 }
 
 /// Of five nodes, the fifth, the fourth and the third leave in this order. Returns the expected votes after each leave.
-fn leave_in_order(nodes: &mut [&mut Node]) -> Vec<u32> {
+fn leave_in_order(nodes: &mut [&mut NodeVotes]) -> Vec<u32> {
     let mut expected = Vec::new();
     for leaver in [5, 4, 3] {
         let members = &mut nodes[..leaver as usize];
@@ -329,26 +329,26 @@ fn a_cluster_that_was_shut_down_in_order_has_quorum_when_it_is_back() {
     let options = Options { allow_downscale: true, expected_votes_tracking: true, ..options(5) };
     nodes!(options => a b c d e);
     leave_in_order(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    let again = |node: &Node| {
-        Node::new(node.settings().clone(), VoteHistory::Stored(node.stored_votes(Duration::ZERO)))
+    let again = |node: &NodeVotes| {
+        NodeVotes::new(node.settings().clone(), VoteHistory::Stored(node.stored_votes(Duration::ZERO)))
     };
     let [mut a, mut b, mut c, mut d, mut e] = [&a, &b, &c, &d, &e].map(again);
     assert!(!assemble(&mut [&mut d, &mut e]).is_quorate());
     assert!(!assemble(&mut [&mut a, &mut b, &mut d, &mut e]).is_quorate(), "the third one has a vote");
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]).is_quorate());
     agree(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    assert_eq!(a.assembly().expect("assembled").verdict().expected, 5, "all have their votes again");
+    assert_eq!(a.vote_state().expect("assembled").verdict().expected, 5, "all have their votes again");
 }
 
 #[test]
 fn the_others_wait_for_a_node_only_where_nobody_else_can_have_quorum_meanwhile() {
     for (count, present, stand) in [(2, 2, false), (3, 3, true), (3, 2, false), (4, 4, true), (5, 4, true)] {
         let options = options(count);
-        let mut nodes: Vec<Node> = (1..=present).map(|number| node(&options, number)).collect();
+        let mut nodes: Vec<NodeVotes> = (1..=present).map(|number| node(&options, number)).collect();
         assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
-        let assembly = nodes[0].assembly().expect("assembled");
+        let vote_state = nodes[0].vote_state().expect("assembled");
         for number in 1..=present {
-            assert_eq!(assembly.stands_without(number), stand, "{present} of {count}, without {number}");
+            assert_eq!(vote_state.stands_without(number), stand, "{present} of {count}, without {number}");
         }
     }
     // The absent node may start again beside the tie-breaker's vote or the device's.
@@ -359,7 +359,7 @@ fn the_others_wait_for_a_node_only_where_nobody_else_can_have_quorum_meanwhile()
     ] {
         nodes!(options => a b);
         assemble(&mut [&mut a, &mut b]);
-        assert_eq!(a.assembly().map(|assembly| assembly.stands_without(2)), Some(stand), "{options:?}");
+        assert_eq!(a.vote_state().map(|vote_state| vote_state.stands_without(2)), Some(stand), "{options:?}");
     }
 }
 
@@ -367,11 +367,14 @@ fn the_others_wait_for_a_node_only_where_nobody_else_can_have_quorum_meanwhile()
 fn votes_that_may_soon_be_in_force_count_for_a_wait_too() {
     nodes!(options(3) => a b c);
     assemble(&mut [&mut a, &mut b, &mut c]);
-    assert!(a.assembly().is_some_and(|assembly| assembly.stands_without(3)));
+    assert!(a.vote_state().is_some_and(|vote_state| vote_state.stands_without(3)));
     let change = Change::Votes { node: 3, votes: 3 };
     deliver(&mut [&mut a, &mut b, &mut c], 1, &change).expect("it is taken");
-    assert!(!a.assembly().is_some_and(|assembly| assembly.stands_without(3)), "node 3 has three of five");
-    assert!(a.assembly().is_some_and(|assembly| assembly.stands_without(2)));
+    assert!(
+        !a.vote_state().is_some_and(|vote_state| vote_state.stands_without(3)),
+        "node 3 has three of five"
+    );
+    assert!(a.vote_state().is_some_and(|vote_state| vote_state.stands_without(2)));
 }
 
 /// Two nodes and a device with one vote.
@@ -393,13 +396,13 @@ fn a_devices_vote_counts_once_and_for_one_configuration() {
     for sender in [1, 2] {
         apply(&mut [&mut a, &mut b], sender, &Change::Device(device(true))).expect("it is taken");
     }
-    assert_eq!(a.assembly().expect("assembled").verdict().total, 3, "once");
+    assert_eq!(a.vote_state().expect("assembled").verdict().total, 3, "once");
 
     // The device has not voted in the next configuration yet. So the verdict is open, and the node's earlier quorum is
     // kept.
     let verdict = assemble(&mut [&mut a]);
     assert!(!verdict.is_quorate() && verdict.device_decides);
-    assert!(a.assembly().is_some_and(Assembly::is_pending) && a.own().quorate);
+    assert!(a.vote_state().is_some_and(VoteState::is_pending) && a.own().quorate);
     let verdict = apply(&mut [&mut a], 1, &Change::Device(device(true))).expect("it is taken");
     assert_eq!(verdict.reason, Reason::Majority);
 
@@ -407,7 +410,7 @@ fn a_devices_vote_counts_once_and_for_one_configuration() {
     assert!(!assemble(&mut [&mut b]).is_quorate());
     let verdict = apply(&mut [&mut b], 2, &Change::Device(device(false))).expect("it is taken");
     assert_eq!(verdict.reason, Reason::TooFew { missing: 1 });
-    assert!(!b.assembly().is_some_and(Assembly::is_pending) && !b.own().quorate);
+    assert!(!b.vote_state().is_some_and(VoteState::is_pending) && !b.own().quorate);
 
     // A node that has just started does not end the quorum of the others.
     let mut again = node(&options, 2);
@@ -451,7 +454,7 @@ fn a_master_beside_which_the_others_have_a_majority_is_warned_of() {
         assert_eq!(cautions(&options), Vec::from_iter(caution), "{count} nodes");
 
         // One node has the device's vote, and all others are together.
-        let mut nodes: Vec<Node> = (1..=count).map(|number| node(&options, number)).collect();
+        let mut nodes: Vec<NodeVotes> = (1..=count).map(|number| node(&options, number)).collect();
         let (one, others) = nodes.split_at_mut(1);
         assemble(&mut [&mut one[0]]);
         let votes = one[0].settings().device.map_or(0, |device| device.votes);
@@ -577,10 +580,10 @@ fn the_order_of_vote_reports_does_not_matter() {
     let mut vote_reports: Vec<VoteReport> =
         [2, 4, 6].map(|number| node(&options, number).vote_report()).into();
     vote_reports[0].voter_set = Arc::new(vote_reports[0].voter_set.numbered(3));
-    let verdict = judge(&vote_reports);
+    let verdict = evaluate(&vote_reports);
     for _ in 0..3 {
         vote_reports.rotate_left(1);
-        assert_eq!(judge(&vote_reports), verdict);
+        assert_eq!(evaluate(&vote_reports), verdict);
     }
 }
 

@@ -98,7 +98,7 @@ impl fmt::Display for Reason {
 ///
 /// Every member with the same vote reports reaches the same verdict; the order of the vote reports does not matter. If all
 /// vote reports share one voter set, this takes a few nanoseconds for each vote report.
-pub fn judge(vote_reports: &[VoteReport]) -> Verdict {
+pub fn evaluate(vote_reports: &[VoteReport]) -> Verdict {
     let voter_sets = in_force(vote_reports);
     let counts: Vec<Count<'_>> =
         voter_sets.iter().map(|voter_set| Count::of(voter_set, vote_reports)).collect();

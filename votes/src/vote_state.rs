@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     Device, Reason, Verdict, VoteReport, Voter, VoterSet, VotesError,
-    verdict::{in_force, judge},
+    verdict::{evaluate, in_force},
 };
 
 /// A change of votes within a configuration.
@@ -96,7 +96,7 @@ pub enum Refusal {
 
 /// The votes of one configuration. All its members have the same value.
 #[derive(Clone, Debug)]
-pub struct Assembly {
+pub struct VoteState {
     /// Ascending by node.
     members: Vec<VoteReport>,
     verdict: Verdict,
@@ -115,15 +115,15 @@ struct Elected {
     stored: BTreeSet<u32>,
 }
 
-impl Assembly {
+impl VoteState {
     /// Computes the verdict for a new configuration. A member whose votes are unknown has no vote report.
     pub fn new(mut vote_reports: Vec<VoteReport>) -> Self {
         vote_reports.sort_by_key(|vote_report| vote_report.node);
         share(&mut vote_reports);
-        let verdict = judge(&vote_reports);
-        let mut assembly = Self { members: vote_reports, verdict, pending: false, elected: None };
-        assembly.judge_anew();
-        assembly
+        let verdict = evaluate(&vote_reports);
+        let mut vote_state = Self { members: vote_reports, verdict, pending: false, elected: None };
+        vote_state.reevaluate();
+        vote_state
     }
 
     /// The members' vote reports, with all changes applied.
@@ -133,8 +133,8 @@ impl Assembly {
 
     /// The vote report of one member.
     pub fn member(&self, node: u32) -> Option<&VoteReport> {
-        let place = self.members.binary_search_by_key(&node, |vote_report| vote_report.node).ok()?;
-        self.members.get(place)
+        let position = self.members.binary_search_by_key(&node, |vote_report| vote_report.node).ok()?;
+        self.members.get(position)
     }
 
     /// The current verdict.
@@ -245,7 +245,7 @@ impl Assembly {
                 self.apply_to_sender(sender, change)?;
             }
         }
-        self.judge_anew();
+        self.reevaluate();
         Ok(self.verdict)
     }
 
@@ -347,10 +347,10 @@ impl Assembly {
             }
             return Ok(());
         }
-        if self.members.iter().any(|vote_report| !may_doubt(vote_report, &next)) {
+        if self.members.iter().any(|vote_report| !has_room_for(vote_report, &next)) {
             return Err(Refusal::TooMany);
         }
-        self.members.iter_mut().for_each(|vote_report| doubt(vote_report, &next));
+        self.members.iter_mut().for_each(|vote_report| add_pending(vote_report, &next));
         if effectiveness == Effectiveness::Certain {
             self.elected = Some(Elected { next, stored: BTreeSet::new() });
         }
@@ -410,8 +410,8 @@ impl Assembly {
         Ok(next)
     }
 
-    fn judge_anew(&mut self) {
-        self.verdict = judge(&self.members);
+    fn reevaluate(&mut self) {
+        self.verdict = evaluate(&self.members);
         let quorate = self.verdict.is_quorate();
         let silent = |vote_report: &VoteReport| vote_report.device.alive && !vote_report.device.polled;
         self.pending = !quorate && self.verdict.device_decides && self.members.iter().any(silent);
@@ -462,17 +462,17 @@ pub(crate) fn reconfigure(vote_report: &mut VoteReport, change: &Change, voter_s
             Arc::new(listed.numbered(number))
         }
     };
-    doubt(vote_report, &next);
+    add_pending(vote_report, &next);
 }
 
 /// Whether a vote report has room for another pending voter set.
-fn may_doubt(vote_report: &VoteReport, next: &Arc<VoterSet>) -> bool {
+fn has_room_for(vote_report: &VoteReport, next: &Arc<VoterSet>) -> bool {
     vote_report.pending.len() < VoteReport::PENDING_MAX
         || vote_report.pending.iter().any(|known| known.is_like(next))
 }
 
 /// Adds a pending voter set. It replaces an earlier one that differs only in its number.
-fn doubt(vote_report: &mut VoteReport, next: &Arc<VoterSet>) {
+fn add_pending(vote_report: &mut VoteReport, next: &Arc<VoterSet>) {
     if vote_report.voter_set == *next {
         return;
     }

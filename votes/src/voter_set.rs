@@ -145,8 +145,8 @@ impl VoterSet {
 
     /// A node's votes, if it is a voter.
     pub fn votes(&self, node: u32) -> Option<u32> {
-        let place = self.voters.binary_search_by_key(&node, |voter| voter.node).ok()?;
-        Some(self.voters[place].votes)
+        let position = self.voters.binary_search_by_key(&node, |voter| voter.node).ok()?;
+        Some(self.voters[position].votes)
     }
 
     /// The node whose half keeps quorum after an even split. `None` if there is no tie-breaker, or none of its candidates has

@@ -214,7 +214,7 @@ impl Snapshot {
                 "Time between two visits of the token, smoothed.",
                 ring.token_interval,
             ),
-            ("token_stay_seconds", "How long the token stays here, smoothed.", ring.token_stay),
+            ("token_stay_seconds", "How long the token stays here, smoothed.", ring.token_held),
             (
                 "token_age_seconds",
                 "Time since the last visit of the token.",
@@ -344,7 +344,7 @@ impl Snapshot {
             ("replayed", drops.replayed),
             ("too_old", drops.too_old),
             ("far_ahead", drops.far_ahead),
-            ("broken_train", drops.broken_train),
+            ("stray_segment", drops.stray_segment),
             ("forged", drops.forged),
             ("malformed", drops.link_frame),
             ("stale", drops.stale),

@@ -11,7 +11,7 @@ pub struct SealBuffer {
     pub(super) bytes: Vec<u8>,
     pub(super) drafts: Vec<Draft>,
     /// Datagrams that are cut when they are sealed: the place of all their segments, and the bytes of one.
-    pub(super) trains: Vec<(Range<usize>, usize)>,
+    pub(super) to_segment: Vec<(Range<usize>, usize)>,
 }
 
 /// A datagram that is not sealed yet. Its frame is in clear, and its header and tag are missing.
@@ -30,20 +30,20 @@ impl SealBuffer {
     ///
     /// Allocates only if there is no room.
     pub fn lay_out(&mut self, class: Class, to: Option<NodeId>, frame: &[u8]) -> Range<usize> {
-        let place = self.place(frame);
-        self.drafts.push(Draft { start: place.start, len: place.len(), class, to, relayed: false });
-        place
+        let range = self.append(frame);
+        self.drafts.push(Draft { start: range.start, len: range.len(), class, to, relayed: false });
+        range
     }
 
     /// The same for a frame that each member of the ring hands on to the next one.
     pub fn lay_out_relayed(&mut self, frame: &[u8]) -> Range<usize> {
-        let place = self.place(frame);
-        let (start, len) = (place.start, place.len());
+        let range = self.append(frame);
+        let (start, len) = (range.start, range.len());
         self.drafts.push(Draft { start, len, class: Class::Frame, to: None, relayed: true });
-        place
+        range
     }
 
-    fn place(&mut self, frame: &[u8]) -> Range<usize> {
+    fn append(&mut self, frame: &[u8]) -> Range<usize> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; Header::BYTES]);
         self.bytes.extend_from_slice(frame);
@@ -60,25 +60,25 @@ impl SealBuffer {
         start..self.bytes.len()
     }
 
-    /// Makes a [train](super::segmented) of the datagram at `place`, which was appended last. Returns the ranges of its segments. Each has
+    /// Makes a [train](super::segmented) of the datagram at `range`, which was appended last. Returns the ranges of its segments. Each has
     /// `datagram_bytes`, or the last one less. A datagram that is not larger stays as it is.
     pub fn cut(
         &mut self,
-        place: &Range<usize>,
+        range: &Range<usize>,
         datagram_bytes: usize,
     ) -> impl Iterator<Item = Range<usize>> + use<> {
-        let segments = (place.len() - Header::BYTES).div_ceil(datagram_bytes - Header::BYTES);
-        let end = place.end + (segments - 1) * Header::BYTES;
+        let segments = (range.len() - Header::BYTES).div_ceil(datagram_bytes - Header::BYTES);
+        let end = range.end + (segments - 1) * Header::BYTES;
         if segments > 1 {
             self.bytes.resize(end, 0);
-            self.trains.push((place.start..end, datagram_bytes));
+            self.to_segment.push((range.start..end, datagram_bytes));
         }
-        (place.start..end).step_by(datagram_bytes).map(move |start| start..end.min(start + datagram_bytes))
+        (range.start..end).step_by(datagram_bytes).map(move |start| start..end.min(start + datagram_bytes))
     }
 
-    /// Removes the datagram at `place`, which was appended last.
-    pub fn take_back(&mut self, place: &Range<usize>) {
-        self.bytes.truncate(place.start);
+    /// Removes the datagram at `range`, which was appended last.
+    pub fn take_back(&mut self, range: &Range<usize>) {
+        self.bytes.truncate(range.start);
     }
 
     /// The sealed datagrams.
@@ -87,7 +87,7 @@ impl SealBuffer {
     /// If one of them is not sealed: its frame would be sent in clear.
     pub fn bytes(&self) -> &[u8] {
         assert!(
-            self.drafts.is_empty() && self.trains.is_empty(),
+            self.drafts.is_empty() && self.to_segment.is_empty(),
             "datagrams are sealed before they are read"
         );
         &self.bytes
@@ -97,6 +97,6 @@ impl SealBuffer {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.drafts.clear();
-        self.trains.clear();
+        self.to_segment.clear();
     }
 }

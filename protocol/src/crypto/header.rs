@@ -106,7 +106,7 @@ pub struct Header {
     /// Whether each member of the ring hands the datagram on to the next one.
     pub relayed: bool,
     /// Shows that a holder of the cluster key has made this header. Only link frames have one.
-    pub stamp: u16,
+    pub mac: u16,
     /// The sending node, as claimed until the datagram is opened.
     pub sender: NodeId,
     /// The sender's incarnation.
@@ -180,7 +180,7 @@ impl Header {
         bytes[4] = self.epoch;
         bytes[5] = if self.addressed { Self::FLAG_ADDRESSED } else { 0 };
         bytes[5] |= if self.relayed { Self::FLAG_RELAYED } else { 0 };
-        bytes[6..8].copy_from_slice(&self.stamp.to_be_bytes());
+        bytes[6..8].copy_from_slice(&self.mac.to_be_bytes());
         bytes[8..12].copy_from_slice(&self.sender.get().to_be_bytes());
         bytes[12..20].copy_from_slice(&self.session.0.to_be_bytes());
         bytes[20..28].copy_from_slice(&self.number.to_be_bytes());
@@ -193,7 +193,7 @@ impl Header {
     /// # Errors
     /// If it is not a valid header of this version.
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Result<Self, HeaderError> {
-        let [version, class, tag0, tag1, epoch, flags, stamp0, stamp1, a0, a1, a2, a3, rest @ ..] = bytes;
+        let [version, class, tag0, tag1, epoch, flags, mac0, mac1, a0, a1, a2, a3, rest @ ..] = bytes;
         let (session, rest) = rest.split_at(8);
         let (number, salt) = rest.split_at(8);
         if version >> 4 != Self::VERSION {
@@ -210,7 +210,7 @@ impl Header {
             epoch: *epoch,
             addressed: flags & Self::FLAG_ADDRESSED != 0,
             relayed: flags & Self::FLAG_RELAYED != 0,
-            stamp: u16::from_be_bytes([*stamp0, *stamp1]),
+            mac: u16::from_be_bytes([*mac0, *mac1]),
             sender: NodeId::new(u32::from_be_bytes([*a0, *a1, *a2, *a3])).ok_or(HeaderError::NoSender)?,
             session: BootId(be_u64(session)),
             number: be_u64(number),
@@ -245,7 +245,7 @@ mod tests {
             epoch: 0,
             addressed: true,
             relayed: false,
-            stamp: 0x0708,
+            mac: 0x0708,
             sender: NodeId::new(258).unwrap(),
             session: BootId(0x0123_4567_89ab_cdef),
             number: (1 << 26) + 7,

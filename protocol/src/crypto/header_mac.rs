@@ -21,15 +21,15 @@ use super::Header;
 
 /// Makes and checks the stamps of one cluster key. The cluster key cannot be derived from it.
 #[derive(Clone)]
-pub(super) struct Stamper(Box<Aes128Enc>);
+pub(super) struct HeaderMac(Box<Aes128Enc>);
 
-impl Stamper {
+impl HeaderMac {
     pub(super) fn new(key: &[u8; 16]) -> Self {
         Self(Box::new(Aes128Enc::new(key.into())))
     }
 
     /// The stamp of an encoded header. The header's own stamp does not matter.
-    pub(super) fn stamp(&self, head: &[u8; Header::BYTES]) -> u16 {
+    pub(super) fn mac(&self, head: &[u8; Header::BYTES]) -> u16 {
         let mut bytes = [0; 16];
         bytes[..2].copy_from_slice(&head[..2]);
         bytes[2..4].copy_from_slice(&head[4..6]);
@@ -42,8 +42,8 @@ impl Stamper {
     }
 }
 
-impl std::fmt::Debug for Stamper {
+impl std::fmt::Debug for HeaderMac {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Stamper(..)")
+        f.write_str("HeaderMac(..)")
     }
 }

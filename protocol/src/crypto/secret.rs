@@ -20,7 +20,7 @@ use zeroize::{Zeroize, Zeroizing};
 use super::{
     Cipher, ClusterKey, Header, Protection, Suite, TAG_BYTES,
     aes_gcm::{Aead, AesGcmCipher, portable::Aes256Gcm},
-    header_mac::Stamper,
+    header_mac::HeaderMac,
     hmac::HmacCipher,
 };
 use crate::identity::Member;
@@ -49,7 +49,7 @@ pub struct ClusterSecret {
     tag: u16,
     fingerprint: Fingerprint,
     root: Zeroizing<[u8; 32]>,
-    stamper: Stamper,
+    header_mac: HeaderMac,
 }
 
 impl ClusterSecret {
@@ -68,7 +68,7 @@ impl ClusterSecret {
             suite: protection.suite(),
             tag: cluster_tag(cluster_name),
             fingerprint: Fingerprint(fingerprint),
-            stamper: Stamper::new(&expand(&root, &[b"totem stamp 1"])),
+            header_mac: HeaderMac::new(&expand(&root, &[b"totem stamp 1"])),
             root,
         }
     }
@@ -94,13 +94,13 @@ impl ClusterSecret {
     }
 
     /// Makes stamps with this key.
-    pub(super) const fn stamper(&self) -> &Stamper {
-        &self.stamper
+    pub(super) const fn header_mac(&self) -> &HeaderMac {
+        &self.header_mac
     }
 
     /// What recognises the headers of link frames that were made with this key, and can do nothing else.
     pub(crate) fn sign(&self) -> KeySign {
-        KeySign { epoch: self.epoch(), stamper: self.stamper.clone() }
+        KeySign { epoch: self.epoch(), header_mac: self.header_mac.clone() }
     }
 
     /// Encrypts another cluster key with this one. `nonce` must be random.
@@ -160,14 +160,14 @@ impl std::fmt::Debug for ClusterSecret {
 #[derive(Clone, Debug)]
 pub(crate) struct KeySign {
     epoch: u8,
-    stamper: Stamper,
+    header_mac: HeaderMac,
 }
 
 impl KeySign {
     /// Whether the header of this link frame was made with the key. By chance, that is so for one forged header in
     /// 2^24.
     pub(crate) fn is_on(&self, header: &Header) -> bool {
-        header.epoch == self.epoch && self.stamper.stamp(&header.encode()) == header.stamp
+        header.epoch == self.epoch && self.header_mac.mac(&header.encode()) == header.mac
     }
 }
 

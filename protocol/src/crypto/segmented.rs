@@ -62,7 +62,7 @@ pub fn sealed_head(head: &[u8; Header::BYTES]) -> [u8; Header::BYTES] {
 /// The train that is arriving over one link. Segments must come in their order. Otherwise the train is lost, and the ring
 /// retransmits its frame. It holds at most [`FRAME_BYTES_MAX`] bytes, with header and tag.
 #[derive(Debug, Default)]
-pub struct Reassembly {
+pub struct SegmentBuffer {
     /// The header, and the pieces so far. Empty between two trains.
     bytes: Vec<u8>,
     /// The index of the next segment.
@@ -92,7 +92,7 @@ pub enum Arrival {
     },
 }
 
-impl Reassembly {
+impl SegmentBuffer {
     /// Takes a segment. If it is the last one, `whole` gets the sealed datagram, in exchange for its memory.
     pub fn take(&mut self, segment: &Segment<'_>, whole: &mut Vec<u8>) -> Arrival {
         let Segment { head, index, count, piece } = *segment;

@@ -419,15 +419,15 @@ fn a_batch_has_no_gaps_and_its_room_is_reused() {
     let third = batch.lay_out(Class::Frame, None, HELLO);
     pair.sealer.seal(Salt(1), &mut batch);
     assert_eq!(batch.bytes()[..second.end], before);
-    for place in [first, second, third] {
-        let datagram = batch.bytes()[place].to_vec();
+    for range in [first, second, third] {
+        let datagram = batch.bytes()[range].to_vec();
         assert_eq!(pair.open(&datagram).unwrap(), HELLO);
     }
-    let (place, room) = (batch.bytes().as_ptr(), batch.bytes.capacity());
+    let (range, room) = (batch.bytes().as_ptr(), batch.bytes.capacity());
     batch.clear();
     batch.lay_out(Class::Frame, None, HELLO);
     pair.sealer.seal(SALT, &mut batch);
-    assert_eq!((batch.bytes().as_ptr(), batch.bytes.capacity()), (place, room));
+    assert_eq!((batch.bytes().as_ptr(), batch.bytes.capacity()), (range, room));
 }
 
 #[test]
@@ -474,20 +474,20 @@ fn a_memory_that_is_set_back_uses_no_nonce_twice() {
 }
 
 #[test]
-fn a_stamp_belongs_to_one_key_and_one_header() {
+fn a_header_mac_belongs_to_one_key_and_one_header() {
     let ours = cluster(&suites()[0]);
     let good = Sealer::new(&ours, sender()).seal_alone(SALT, Class::Link, None, HELLO);
-    let is_stamped = |datagram: &[u8], secret: &ClusterSecret| {
-        Sealed::parse(&mut datagram.to_vec()).unwrap().has_stamp(secret)
+    let has_mac = |datagram: &[u8], secret: &ClusterSecret| {
+        Sealed::parse(&mut datagram.to_vec()).unwrap().has_header_mac(secret)
     };
-    assert!(is_stamped(&good, &ours));
-    assert!(!is_stamped(&good, &cluster(&Protection::Aes256Gcm(key(1)))));
-    assert!(!is_stamped(&good, &ClusterSecret::new(&suites()[0], "beta")));
+    assert!(has_mac(&good, &ours));
+    assert!(!has_mac(&good, &cluster(&Protection::Aes256Gcm(key(1)))));
+    assert!(!has_mac(&good, &ClusterSecret::new(&suites()[0], "beta")));
     // Epoch, sender, session, number and salt.
     for at in [4, 11, 12, 19, 20, 27, 28, 35] {
         let mut changed = good.clone();
         changed[at] ^= 1;
-        assert!(!is_stamped(&changed, &ours), "byte {at}");
+        assert!(!has_mac(&changed, &ours), "byte {at}");
     }
     let header = Sealed::parse(&mut good.clone()).unwrap().header;
     assert!(ours.sign().is_on(&header));

@@ -21,7 +21,7 @@ use crate::{
 /// change. Such a fragment is dropped together with the stored message.
 #[derive(Debug)]
 pub struct Assembler {
-    begun: BTreeMap<(NodeId, Lane), Assembly>,
+    begun: BTreeMap<(NodeId, Lane), Reassembly>,
     message_bytes_max: usize,
     /// The rest of the present chunk.
     pool: BytesMut,
@@ -37,7 +37,7 @@ pub struct Assembled {
 }
 
 #[derive(Debug)]
-struct Assembly {
+struct Reassembly {
     message: u32,
     total: usize,
     /// Bytes so far.
@@ -75,27 +75,28 @@ impl Assembler {
         bytes: &[u8],
     ) -> Option<Assembled> {
         let (offset, total) = (fragment.offset as usize, fragment.total as usize);
-        let place = (sender, fragment.lane());
+        let key = (sender, fragment.lane());
         if offset == 0 && total <= self.message_bytes_max {
             let body = if total >= LONG_BYTES && bytes.len() >= PIECE_BYTES_MIN {
                 Body::Pieces { pieces: Vec::new(), kept: 0, was_copied: false }
             } else {
                 Body::Copied(self.allocate(total))
             };
-            self.begun.insert(place, Assembly { message: fragment.message, total, len: 0, body });
+            self.begun.insert(key, Reassembly { message: fragment.message, total, len: 0, body });
         }
-        let assembly = self.begun.get_mut(&place)?;
-        let next = assembly.message == fragment.message && assembly.len == offset && assembly.total == total;
+        let reassembly = self.begun.get_mut(&key)?;
+        let next =
+            reassembly.message == fragment.message && reassembly.len == offset && reassembly.total == total;
         let continues = (next || mutant!(AnyPieceContinues)) && bytes.len() <= total - offset;
         if !continues {
-            self.begun.remove(&place);
+            self.begun.remove(&key);
             return None;
         }
-        assembly.add(frame, bytes);
-        if assembly.len < total {
+        reassembly.add(frame, bytes);
+        if reassembly.len < total {
             return None;
         }
-        self.begun.remove(&place).map(|whole| whole.body.finish())
+        self.begun.remove(&key).map(|whole| whole.body.finish())
     }
 
     /// An empty buffer with room for so many bytes.
@@ -129,7 +130,7 @@ impl Assembled {
     }
 }
 
-impl Assembly {
+impl Reassembly {
     fn add(&mut self, frame: &Bytes, bytes: &[u8]) {
         self.len += bytes.len();
         let is_large = frame.len() >= Assembler::LARGE_FRAME_BYTES;

@@ -151,7 +151,7 @@ impl Packer {
     }
 
     /// Queues a message that consists of `head` and `body`. Neither is copied yet. Messages of one class keep their
-    /// order, but clients' messages only those of one `program`, which is any number that names it.
+    /// order, but clients' messages only those of one `client`, which is any number that names it.
     ///
     /// # Errors
     /// [`QueueFull`] if the message does not fit; then it is not queued. Sync and control messages are always
@@ -159,7 +159,7 @@ impl Packer {
     pub fn push(
         &mut self,
         class: Class,
-        program: u64,
+        client: u64,
         guarantee: Guarantee,
         head: Bytes,
         body: Bytes,
@@ -173,7 +173,7 @@ impl Packer {
         match class {
             Class::Sync => self.sync.push(message),
             Class::Control => self.control.push(message),
-            Class::Client => self.clients.push(program, message),
+            Class::Client => self.clients.push(client, message),
         }
         Ok(())
     }
@@ -184,8 +184,8 @@ impl Packer {
     }
 
     /// Bytes of the waiting clients' messages of one program. A message counts until its last byte is numbered.
-    pub fn queued_by(&self, program: u64) -> usize {
-        self.clients.bytes_of(program)
+    pub fn queued_by(&self, client: u64) -> usize {
+        self.clients.bytes_of(client)
     }
 
     /// Bytes of the waiting control messages.
@@ -412,7 +412,7 @@ mod tests {
     }
 
     #[test]
-    fn what_steers_goes_before_clients_messages_and_before_the_rest_of_one() {
+    fn control_messages_go_before_clients_messages_and_before_the_rest_of_one() {
         let (mut packer, mut assembler) = (packer(), Assembler::new(1 << 20));
         let push = |packer: &mut Packer, class, name: u8, len| {
             packer.push(class, 0, Guarantee::Agreed, vec![name; len].into(), Bytes::new()).unwrap();
@@ -434,9 +434,9 @@ mod tests {
     }
 
     /// Queues a client's message of one program. The tests recognise it by `name`.
-    fn send(packer: &mut Packer, program: u64, name: u8, len: usize) {
+    fn send(packer: &mut Packer, client: u64, name: u8, len: usize) {
         let message = vec![name; len].into();
-        packer.push(Class::Client, program, Guarantee::Agreed, message, Bytes::new()).unwrap();
+        packer.push(Class::Client, client, Guarantee::Agreed, message, Bytes::new()).unwrap();
     }
 
     /// The messages that a receiver gets until nothing waits any more.
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_small_message_waits_for_one_frame_of_another_program_and_not_for_its_large_message() {
+    fn a_small_message_waits_for_one_frame_of_another_client_and_not_for_its_large_message() {
         let (mut packer, mut assembler) = (packer(), Assembler::new(1 << 20));
         send(&mut packer, 1, b'a', 5000);
         send(&mut packer, 1, b'b', 10);
@@ -465,20 +465,20 @@ mod tests {
     }
 
     #[test]
-    fn programs_have_equal_shares_whatever_the_size_of_their_messages() {
+    fn clients_have_equal_shares_whatever_the_size_of_their_messages() {
         let mut packer = packer();
-        for (program, len) in [(1, 300), (2, 60)] {
-            (0..60_000 / len).for_each(|_| send(&mut packer, program, b'm', len));
+        for (client, len) in [(1, 300), (2, 60)] {
+            (0..60_000 / len).for_each(|_| send(&mut packer, client, b'm', len));
         }
         for _ in 0..40 {
             packer.fill(&mut BytesMut::new(), 700, 700).unwrap();
         }
-        let sent = [1, 2].map(|program| 60_000 - packer.queued_by(program));
+        let sent = [1, 2].map(|client| 60_000 - packer.queued_by(client));
         assert!(sent[0] > 10_000 && sent[0].abs_diff(sent[1]) <= 700, "{sent:?}");
     }
 
     #[test]
-    fn programs_have_equal_shares_of_a_train_and_one_alone_fills_it_in_one_piece() {
+    fn clients_have_equal_shares_of_a_segmented_frame_and_one_alone_fills_it_in_one_piece() {
         let mut packer = packer();
         send(&mut packer, 1, b'a', 500_000);
         assert_eq!(packer.fill(&mut BytesMut::new(), 11_200, 700).map(|packed| packed.count), Some(1));
@@ -489,7 +489,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_take_turns_with_large_messages_and_a_change_loses_none() {
+    fn clients_take_turns_with_large_messages_and_a_change_loses_none() {
         let (mut packer, mut assembler) = (packer(), Assembler::new(1 << 20));
         for name in [b'a', b'b'] {
             send(&mut packer, 1, name, 2000);

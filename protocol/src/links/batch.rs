@@ -99,9 +99,9 @@ impl TransmitBatch {
         &mut self.bytes
     }
 
-    /// Queues the datagram at `place`.
-    pub(super) fn push(&mut self, to: Recipients, place: Range<usize>) {
-        self.transmits.push(Transmit { to, start: place.start, len: place.len(), probe: false });
+    /// Queues the datagram at `range`.
+    pub(super) fn push(&mut self, to: Recipients, range: Range<usize>) {
+        self.transmits.push(Transmit { to, start: range.start, len: range.len(), probe: false });
     }
 
     /// Marks the last datagram as a probe of the path MTU.

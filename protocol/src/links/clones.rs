@@ -58,12 +58,12 @@ impl Issued {
 
 impl Links {
     /// Ends this node's links if `echo`, from an authentic frame, shows that another copy of this incarnation exists.
-    pub(super) fn notice_copy(&mut self, echo: Option<Echo>) {
+    pub(super) fn detect_clone(&mut self, echo: Option<Echo>) {
         let is_foreign =
             |echo: Echo| echo.session == self.me.boot && self.challenges.issued.lacks(echo.challenge);
         if !self.refused && self.is_protected() && echo.is_some_and(is_foreign) {
             self.refused = true;
-            self.events.push_back(LinkEvent::Copied);
+            self.events.push_back(LinkEvent::Cloned);
         }
     }
 
@@ -76,7 +76,7 @@ impl Links {
         claim: &Claim,
         proof: Option<Challenge>,
     ) -> Result<(), DatagramError> {
-        self.notice_copy(claim.frame.echo());
+        self.detect_clone(claim.frame.echo());
         let is_protected = self.is_protected();
         let peer = &mut self.peers[index];
         let (node, number) = (peer.node, claim.number);

@@ -63,7 +63,7 @@ impl Links {
         sealed.header.class == Class::Link
             && !sealed.header.addressed
             && sealed.frame_bytes() == NOTICE_BYTES
-            && self.keyring.check_stamp(sealed).is_ok()
+            && self.keyring.check_header_mac(sealed).is_ok()
     }
 
     /// Handles a crash notice of peer `index`.
@@ -82,7 +82,7 @@ impl Links {
             return Err(DatagramError::Unproven { node });
         }
         // Any machine can send the head of a recorded datagram with another end, and opening it takes some microseconds.
-        if !self.strangers.take(now) {
+        if !self.unknown_senders.take(now) {
             return Err(DatagramError::Limited { node });
         }
         let secret = self.keyring.of_epoch(epoch).ok_or(DatagramError::OtherKey { node })?;

@@ -54,7 +54,7 @@ pub enum Kind {
     Refused(Echo),
     /// The machine of this member has reported to the sender that its port is closed. The recipient should ask the
     /// member, too. Needs no answer.
-    Doubt(Member),
+    Suspicion(Member),
     /// The sender's daemon has crashed. Its crash notifier process sends this; see [`CrashNotice`](super::CrashNotice). Needs no
     /// answer.
     Crashed,
@@ -118,7 +118,7 @@ impl LinkFrame {
     /// The echo; `None` for a hello, a doubt and a crash notice.
     pub const fn echo(&self) -> Option<Echo> {
         match self.kind {
-            Kind::Hello | Kind::Doubt(_) | Kind::Crashed => None,
+            Kind::Hello | Kind::Suspicion(_) | Kind::Crashed => None,
             Kind::Ping(echo) | Kind::Pong(echo) | Kind::Probe(echo) | Kind::Refused(echo) => Some(echo),
         }
     }
@@ -126,7 +126,7 @@ impl LinkFrame {
     /// Encodes the frame without padding.
     pub fn encode(&self) -> [u8; Self::BYTES] {
         let echo = match self.kind {
-            Kind::Doubt(member) => {
+            Kind::Suspicion(member) => {
                 Echo { session: member.boot, challenge: Challenge(u64::from(member.node.get())) }
             }
             _ => self.echo().unwrap_or(NO_ECHO),
@@ -138,7 +138,7 @@ impl LinkFrame {
             Kind::Pong(_) => 3,
             Kind::Probe(_) => 4,
             Kind::Refused(_) => 5,
-            Kind::Doubt(_) => 6,
+            Kind::Suspicion(_) => 6,
             Kind::Crashed => 7,
         };
         bytes[1] = self.avoided;
@@ -180,7 +180,7 @@ impl LinkFrame {
             6 => {
                 let node = u32::try_from(echo.challenge.0).ok().and_then(NodeId::new);
                 let node = node.ok_or(LinkFrameError::Reserved)?;
-                Kind::Doubt(Member { node, boot: echo.session })
+                Kind::Suspicion(Member { node, boot: echo.session })
             }
             kind => return Err(LinkFrameError::Kind { kind }),
         };
@@ -244,13 +244,13 @@ mod tests {
     }
 
     #[test]
-    fn a_doubt_names_a_member() {
+    fn a_suspicion_names_a_member() {
         let mut bytes = PING;
         bytes[0] = 6;
         bytes[20..28].copy_from_slice(&3_u64.to_be_bytes());
         let frame = LinkFrame::decode(&bytes).unwrap();
         let member = Member { node: NodeId::new(3).unwrap(), boot: BootId(0xfedc_ba98_7654_3210) };
-        assert_eq!((frame.kind, frame.echo()), (Kind::Doubt(member), None));
+        assert_eq!((frame.kind, frame.echo()), (Kind::Suspicion(member), None));
         assert_eq!(frame.encode(), bytes);
         bytes[20] = 1;
         assert_eq!(LinkFrame::decode(&bytes), Err(LinkFrameError::Reserved), "no node has this number");

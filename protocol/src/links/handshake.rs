@@ -38,10 +38,10 @@ impl Links {
         frame: LinkFrame,
         bytes: usize,
     ) -> Result<(), DatagramError> {
-        self.notice_copy(frame.echo());
+        self.detect_clone(frame.echo());
         let echo = frame.echo().filter(|echo| self.is_fresh(now, *echo, Challenge(0)));
-        self.peers[index].links[at].account.on_frame(frame.tally);
-        self.judge_link(now, index, at);
+        self.peers[index].links[at].estimator.on_frame(frame.tally);
+        self.evaluate_link(now, index, at);
         self.on_avoided(now, index, frame.avoided);
         let peer = &mut self.peers[index];
         let node = peer.node;
@@ -87,7 +87,7 @@ impl Links {
                 self.say(now, node, to, Kind::Pong(echo), bytes);
             }
             (Kind::Pong(_), Some(_)) => {}
-            (Kind::Doubt(doubted), _) => self.on_doubt(now, doubted),
+            (Kind::Suspicion(suspected), _) => self.on_suspicion(now, suspected),
             (Kind::Refused(_), Some(_)) => self.on_refused(member),
             // A crash notice never comes over a link.
             (Kind::Crashed, _) | (Kind::Pong(_) | Kind::Refused(_), None) => {
@@ -105,7 +105,7 @@ impl Links {
             changed |= std::mem::replace(&mut link.is_avoided, is_avoided) != is_avoided;
         }
         if changed {
-            self.choose(now, index);
+            self.select_links(now, index);
         }
     }
 
@@ -156,7 +156,7 @@ impl Links {
             (Kind::Hello | Kind::Ping(_), None) => {
                 self.say(now, node, source, Kind::Pong(echo), claim.bytes);
             }
-            (Kind::Doubt(_) | Kind::Crashed, _)
+            (Kind::Suspicion(_) | Kind::Crashed, _)
             | (Kind::Pong(_) | Kind::Probe(_) | Kind::Refused(_), None) => {
                 return Err(DatagramError::Stale { node });
             }
@@ -180,7 +180,7 @@ impl Links {
     ///
     /// It is always dropped. But if it is from a second incarnation of a peer that is up, that incarnation may receive
     /// a refusal, so that its administrator learns the cause.
-    pub(super) fn on_stranger(
+    pub(super) fn on_unlisted_source(
         &mut self,
         now: Instant,
         source: LinkAddress,
@@ -192,7 +192,7 @@ impl Links {
         let peer = &self.peers[index];
         let incumbent = peer.session.as_ref().map(|session| session.member().boot);
         let other = incumbent.is_some_and(|boot| boot != sealed.header.session);
-        if !other || check_shape(&self.keyring, &sealed).is_err() || !self.strangers.take(now) {
+        if !other || check_shape(&self.keyring, &sealed).is_err() || !self.unknown_senders.take(now) {
             return dropped;
         }
         let Ok(claim) = self.open_claim(source, None, sealed) else { return dropped };
@@ -208,7 +208,7 @@ impl Links {
     }
 
     /// Handles a datagram with this node's own number. Of two nodes with one number, the one that has peers stays.
-    pub(super) fn on_namesake(
+    pub(super) fn on_own_node_id(
         &mut self,
         now: Instant,
         source: LinkAddress,
@@ -219,7 +219,7 @@ impl Links {
             return Err(DatagramError::Reflected);
         }
         check_shape(&self.keyring, &sealed)?;
-        if !self.strangers.take(now) {
+        if !self.unknown_senders.take(now) {
             return Err(DatagramError::Limited { node });
         }
         let claim = self.open_claim(source, None, sealed)?;
@@ -233,7 +233,7 @@ impl Links {
             (Kind::Probe(_), Some(_)) => self.say(now, node, source, Kind::Pong(echo), claim.bytes),
             (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) if here_first => {
                 self.say(now, node, source, Kind::Refused(echo), LinkFrame::BYTES);
-                if due(&mut self.namesake_reported, now) {
+                if due(&mut self.duplicate_reported, now) {
                     self.report_duplicate(self.me, claim.boot, source);
                 }
             }
@@ -243,7 +243,7 @@ impl Links {
             (_, Some(_)) | (Kind::Hello | Kind::Ping(_), None) => {
                 return Err(DatagramError::Unproven { node });
             }
-            (Kind::Doubt(_) | Kind::Crashed, _)
+            (Kind::Suspicion(_) | Kind::Crashed, _)
             | (Kind::Pong(_) | Kind::Probe(_) | Kind::Refused(_), None) => {
                 return Err(DatagramError::Stale { node });
             }
@@ -359,12 +359,12 @@ impl Links {
         let link = &mut peer.links[at];
         let path = Path::new(link.address, self.netmtu, now);
         link.contact = Some(Contact::new(now, proof, challenge, path));
-        link.account.begin();
+        link.estimator.begin();
         link.traffic.ups = link.traffic.ups.saturating_add(1);
-        (link.narrow, link.since, link.beat, link.calm_beat) = (0, now, beat, beat);
+        (link.narrow, link.since, link.beat, link.suppressed_beat) = (0, now, beat, beat);
         let (id, frame_bytes) = (link.id, link.frame_bytes());
         self.events.push_back(LinkEvent::Link { node, link: id, frame_bytes: Some(frame_bytes) });
-        self.choose(now, index);
+        self.select_links(now, index);
         // A link that is not in use gets copies of important frames from now on.
         self.refresh_batch();
     }
@@ -393,15 +393,15 @@ impl Links {
         let is_ping = matches!(kind, Kind::Ping(_));
         let bytes = if is_ping { bytes } else { bytes.min(base) };
         let challenge = self.challenges.issue(now, bytes >= base);
-        let place = self.peer_index(node).and_then(|index| Some((index, self.peers[index].link_at(to)?)));
+        let position = self.peer_index(node).and_then(|index| Some((index, self.peers[index].link_at(to)?)));
         let (mut avoided, mut tally) = (0, Tally::default());
-        if let Some((index, at)) = place {
+        if let Some((index, at)) = position {
             avoided = avoided_links(&self.peers[index]);
             let vouched = self.rotation.vouches(&self.peers[index]);
             let link = &mut self.peers[index].links[at];
             // Frames above the base size are probes of the path MTU. If one is lost, that is no evidence of a bad link.
             if bytes <= base {
-                tally = link.account.number();
+                tally = link.estimator.number();
             }
             // Nor does the link owe an answer to a larger packet than it is known to carry.
             let is_carried =
@@ -412,7 +412,7 @@ impl Links {
         }
         let frame = LinkFrame { kind, avoided, versions: self.versions, challenge, tally };
         let data = self.post(Class::Link, Some(node), Recipients::One(to), &frame.encode_padded(bytes));
-        if let Some((index, at)) = place {
+        if let Some((index, at)) = position {
             let traffic = &mut self.peers[index].links[at].traffic;
             let counter = match kind {
                 Kind::Pong(_) => &mut traffic.sent_pongs,
@@ -454,7 +454,7 @@ impl Links {
 /// The links that the peer should avoid, as [`LinkFrame::avoided`]: those that are not connected or are poor, while
 /// another one works.
 fn avoided_links(peer: &Peer) -> u8 {
-    let is_bad = |link: &&Link| link.contact.is_none() || link.account.quality() == Quality::Poor;
+    let is_bad = |link: &&Link| link.contact.is_none() || link.estimator.quality() == Quality::Poor;
     if peer.links.iter().all(|link| is_bad(&link)) {
         return 0;
     }
@@ -471,7 +471,7 @@ fn check_shape(keyring: &Keyring, sealed: &Sealed<'_>) -> Result<(), DatagramErr
         let cause = LinkFrameError::Length { have: sealed.frame_bytes() };
         return Err(DatagramError::LinkFrame { node, cause });
     }
-    keyring.check_stamp(sealed)
+    keyring.check_header_mac(sealed)
 }
 
 /// Whether a report is due again. If so, records `now` as the time of the last report.

@@ -39,13 +39,13 @@ impl Links {
             // rest of such a call.
             return;
         }
-        self.end_calm(now);
+        self.end_suppression(now);
         self.test_sizes(now);
         for index in 0..self.peers.len() {
             self.settle_contest(now, index);
-            self.settle_trial(now, index);
+            self.settle_path_probe(now, index);
             for link in 0..self.peers[index].links.len() {
-                self.settle_doubt(now, index, link);
+                self.settle_suspicion(now, index, link);
                 self.settle_path(now, index, link);
                 self.give_up(now, index, link);
             }
@@ -63,7 +63,7 @@ impl Links {
 
     /// Recomputes the next deadline, because something may now be due earlier.
     pub(super) fn schedule(&mut self) {
-        self.due = first_deadline(&self.peers, &self.limits, self.rotation.is_calm);
+        self.due = first_deadline(&self.peers, &self.limits, self.rotation.is_suppressed);
         if self.rotation.are_sizes_due {
             self.due = self.due.min(self.rotation.sizes_due_at);
         }
@@ -76,10 +76,10 @@ impl Links {
     /// intervals to show that they are alive.
     pub fn handle_pause(&mut self, now: Instant) {
         self.limits.resumed = now;
-        self.rotation.is_calm = false;
+        self.rotation.is_suppressed = false;
         for link in self.peers.iter_mut().flat_map(|peer| &mut peer.links) {
             link.beat = now;
-            link.account.resume();
+            link.estimator.resume();
             if let Some(contact) = &mut link.contact {
                 contact.beats_urgent = URGENT_BEATS;
             }
@@ -89,13 +89,13 @@ impl Links {
 
     /// The same if only this peer has changed.
     pub(super) fn hasten(&mut self, index: usize) {
-        self.due = self.due.min(self.peers[index].deadline(&self.limits, self.rotation.is_calm));
+        self.due = self.due.min(self.peers[index].deadline(&self.limits, self.rotation.is_suppressed));
     }
 
     fn give_up(&mut self, now: Instant, index: usize, link: usize) {
         let limits = self.peers[index].limits(&self.limits);
         let link_state = &self.peers[index].links[link];
-        let poor_since = link_state.account.poor_since();
+        let poor_since = link_state.estimator.poor_since();
         let contact = link_state.contact.as_ref();
         if let Some(contact) = contact.filter(|contact| contact.end(&limits, poor_since) <= now) {
             let cause = contact.cause(&limits, poor_since);
@@ -117,7 +117,7 @@ impl Links {
         link.end(now);
         tracing::debug!(%node, link = %link.id, ?cause, "link contact ended");
         self.events.push_back(LinkEvent::Link { node, link: link.id, frame_bytes: None });
-        self.choose(now, index);
+        self.select_links(now, index);
         self.refresh_batch();
     }
 
@@ -125,7 +125,7 @@ impl Links {
     pub(super) fn end_session(&mut self, now: Instant, index: usize, cause: DownCause) {
         let peer = &mut self.peers[index];
         let Some(session) = peer.session.take() else { return };
-        (peer.contest, peer.trial, peer.frame_bytes) = (None, None, 0);
+        (peer.contest, peer.path_probe, peer.frame_bytes) = (None, None, 0);
         (peer.in_ring, peer.is_awaited) = (false, false);
         peer.floor = self.challenges.next;
         let node = peer.node;
@@ -148,8 +148,8 @@ impl Links {
         for index in 0..self.peers.len() {
             for link in 0..self.peers[index].links.len() {
                 let peer = &self.peers[index];
-                let is_calm = self.rotation.is_calm && peer.in_ring;
-                if peer.session.is_none() || peer.links[link].next_beat(is_calm) > now {
+                let is_suppressed = self.rotation.is_suppressed && peer.in_ring;
+                if peer.session.is_none() || peer.links[link].next_beat(is_suppressed) > now {
                     continue;
                 }
                 if peer.links[link].contact.is_some() {
@@ -173,16 +173,16 @@ impl Links {
         let missing = contact.unanswered(now, &self.limits);
         let missing_base = contact.unanswered_base(now) >= self.heartbeat * BASE_OVERDUE_HEARTBEATS;
         if !is_awaited {
-            link.account.on_beat(missing > self.heartbeat * 2 + answer_max, self.limits.beats(waits.usual));
+            link.estimator.on_beat(missing > self.heartbeat * 2 + answer_max, self.limits.beats(waits.usual));
         }
         if missing > Duration::ZERO {
             link.watch(now);
         }
         link.beat = now + self.jitter.around(wait);
-        let wait = if link.is_watched(now) { waits.watched } else { waits.calm };
-        link.calm_beat = now + self.jitter.around(wait);
+        let wait = if link.is_watched(now) { waits.watched } else { waits.suppressed };
+        link.suppressed_beat = now + self.jitter.around(wait);
         let base = path::base_frame_bytes(link.address, self.netmtu);
-        self.judge_link(now, index, at);
+        self.evaluate_link(now, index, at);
         if missing_base {
             self.ping(now, index, at, base);
         }
@@ -193,7 +193,7 @@ impl Links {
         }
         if self.peers[index].links.len() > 1 {
             // A link may have been good for long enough now.
-            self.choose(now, index);
+            self.select_links(now, index);
         }
     }
 
@@ -228,12 +228,12 @@ impl Links {
     /// Without it, a peer behind a path with a too small MTU looks like a peer that is not running.
     fn greet(&mut self, now: Instant) {
         // The sealed small hello, and the one of the base size for each address family.
-        let mut places = [None, None, None];
+        let mut ranges = [None, None, None];
         for peer in self.peers.iter_mut().filter(|peer| peer.session.is_none()) {
             for link in peer.links.iter_mut().filter(|link| link.beat <= now) {
                 let small = link.next_hello_is_small();
                 let size = if small { 0 } else { 1 + usize::from(link.address.is_ipv6()) };
-                let place = places[size].get_or_insert_with(|| {
+                let range = ranges[size].get_or_insert_with(|| {
                     let base = path::base_frame_bytes(link.address, self.netmtu);
                     let bytes = if small { LinkFrame::BYTES } else { base };
                     let challenge = self.challenges.issue(now, !small);
@@ -242,9 +242,9 @@ impl Links {
                     let hello = LinkFrame { kind: Kind::Hello, avoided: 0, versions, challenge, tally };
                     self.batch.buffer().lay_out(Class::Link, None, &hello.encode_padded(bytes))
                 });
-                self.stats.sent.count(1, place.len());
-                link.traffic.sent_pings.count(1, place.len());
-                self.batch.push(Recipients::One(link.to()), place.clone());
+                self.stats.sent.count(1, range.len());
+                link.traffic.sent_pings.count(1, range.len());
+                self.batch.push(Recipients::One(link.to()), range.clone());
                 link.beat = now + self.jitter.around(link.hello_wait);
                 link.slow_down(self.heartbeat);
             }
@@ -253,8 +253,8 @@ impl Links {
 }
 
 /// The earliest deadline of `peers`.
-pub(super) fn first_deadline(peers: &[Peer], limits: &PeerTimeouts, calm: bool) -> Instant {
-    peers.iter().map(|peer| peer.deadline(limits, calm)).min().unwrap_or(Instant::NEVER)
+pub(super) fn first_deadline(peers: &[Peer], limits: &PeerTimeouts, suppressed: bool) -> Instant {
+    peers.iter().map(|peer| peer.deadline(limits, suppressed)).min().unwrap_or(Instant::NEVER)
 }
 
 /// Issues challenges, each larger than all before it.

@@ -56,7 +56,7 @@ enum Role {
     /// The key file has it, but the reload is not applied yet.
     Next,
     /// Another node has distributed it, and the reload is not applied yet, as far as this node knows.
-    Offered,
+    Proposed,
     /// It was the present key before the last change.
     Former,
 }
@@ -78,10 +78,10 @@ impl Keyring {
     }
 
     /// Checks cheaply that a link frame was made with an accepted key.
-    pub(super) fn check_stamp(&self, sealed: &Sealed<'_>) -> Result<(), DatagramError> {
+    pub(super) fn check_header_mac(&self, sealed: &Sealed<'_>) -> Result<(), DatagramError> {
         let Header { sender: node, epoch, .. } = sealed.header;
         let secret = self.of_epoch(epoch).ok_or(DatagramError::OtherKey { node })?;
-        if sealed.has_stamp(secret) {
+        if sealed.has_header_mac(secret) {
             Ok(())
         } else {
             Err(DatagramError::Open { node, cause: OpenError::Forged })
@@ -113,7 +113,7 @@ impl Keyring {
         let second = self.second.as_ref().filter(|second| second.secret.fingerprint() == cluster_key);
         let theirs = second.map_or(&self.present, |second| &second.secret);
         let newest = match &self.second {
-            Some(SecondKey { secret, role: Role::Next | Role::Offered, .. }) => secret,
+            Some(SecondKey { secret, role: Role::Next | Role::Proposed, .. }) => secret,
             _ => &self.present,
         };
         let mut opener = Opener::after(theirs, member, number);
@@ -133,7 +133,7 @@ impl Keyring {
         }
         let known = self.second.as_ref().filter(|second| second.is_next(key)).map(|second| second.role);
         // The check of a reload accepts an offered key again. It stays an offered one.
-        let role = known.filter(|known| *known == Role::Offered).unwrap_or(role);
+        let role = known.filter(|known| *known == Role::Proposed).unwrap_or(role);
         self.second = Some(SecondKey { secret: next, role, since: now });
         known.is_none()
     }
@@ -179,8 +179,8 @@ impl Links {
 
     /// The same for a key that another node has distributed, and that this node has stored. This node also changes to it
     /// if a peer uses it, and then reports [`LinkEvent::KeyAdopted`].
-    pub fn offer_key(&mut self, now: Instant, settings: &LinkSettings) {
-        self.expect_key(now, settings.cluster_secret(), Role::Offered);
+    pub fn propose_key(&mut self, now: Instant, settings: &LinkSettings) {
+        self.expect_key(now, settings.cluster_secret(), Role::Proposed);
     }
 
     fn expect_key(&mut self, now: Instant, next: ClusterSecret, role: Role) {
@@ -213,8 +213,8 @@ impl Links {
 
     /// Changes to an offered key if a peer uses it.
     fn adopt_key(&mut self, now: Instant, used: Fingerprint) {
-        let offered = self.keyring.second.as_ref().filter(|second| second.role == Role::Offered);
-        if offered.is_some_and(|second| second.secret.fingerprint() == used) && self.seal_with(now, used) {
+        let proposed = self.keyring.second.as_ref().filter(|second| second.role == Role::Proposed);
+        if proposed.is_some_and(|second| second.secret.fingerprint() == used) && self.seal_with(now, used) {
             self.events.push_back(LinkEvent::KeyAdopted);
         }
     }
@@ -227,7 +227,7 @@ impl Links {
         let is_used = keys().any(|used| used == Some(key));
         let all_have_changed = || keys().all(|used| used == Some(self.cluster_key()));
         let is_over = match second.role {
-            Role::Offered => {
+            Role::Proposed => {
                 if is_used {
                     self.adopt_key(now, key);
                 }

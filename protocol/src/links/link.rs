@@ -7,12 +7,12 @@ use super::{
     bucket::Attempts,
     frame::Challenge,
     path::{self, Path},
-    quality::Account,
-    selection::Standing,
+    quality::QualityEstimator,
+    selection::Stability,
     stats::{LinkStatus, LinkTraffic},
-    suspicion::Doubt,
+    suspicion::Suspicion,
 };
-use crate::{crypto::segmented::Reassembly, identity::NodeId, time::Instant};
+use crate::{crypto::segmented::SegmentBuffer, identity::NodeId, time::Instant};
 
 /// A configured link to a peer, connected or not.
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Link {
     /// Time of the next hello or ping.
     pub(super) beat: Instant,
     /// Time of the next ping while the peer is calm.
-    pub(super) calm_beat: Instant,
+    pub(super) suppressed_beat: Instant,
     /// Wait after the next hello.
     pub(super) hello_wait: Duration,
     /// Number of hellos sent; it selects the small ones.
@@ -38,14 +38,14 @@ pub(super) struct Link {
     pub(super) mtu_told: Option<usize>,
     /// Rate limit for datagrams of unproven sessions. A first datagram comes over all links, and counts on each.
     pub(super) attempts: Attempts,
-    pub(super) account: Account,
+    pub(super) estimator: QualityEstimator,
     pub(super) traffic: LinkTraffic,
-    pub(super) train: Reassembly,
+    pub(super) reassembly: SegmentBuffer,
     /// Whether frames to the peer take this link.
     pub(super) in_use: bool,
     /// The peer receives nothing over this link, or avoids it for another reason.
     pub(super) is_avoided: bool,
-    pub(super) standing: Standing,
+    pub(super) stability: Stability,
     /// Time at which the link was last connected or disconnected.
     pub(super) since: Instant,
 }
@@ -58,19 +58,19 @@ impl Link {
             address: to.address,
             contact: None,
             beat: now,
-            calm_beat: now,
+            suppressed_beat: now,
             hello_wait: HELLO_WAIT_FIRST,
             hellos: 0,
             narrow: 0,
             narrow_reported: None,
             mtu_told: None,
             attempts: Attempts::new(ATTEMPT_REFILL, ATTEMPT_BURST, now),
-            account: Account::new(),
+            estimator: QualityEstimator::new(),
             traffic: LinkTraffic::default(),
-            train: Reassembly::default(),
+            reassembly: SegmentBuffer::default(),
             in_use: false,
             is_avoided: false,
-            standing: Standing::default(),
+            stability: Stability::default(),
             since: now,
         }
     }
@@ -86,17 +86,17 @@ impl Link {
         self.id == source.link && self.address.ip() == address.ip() && self.address.port() == address.port()
     }
 
-    /// Time of the next hello or ping. `calm`: the token shows that the peer lives.
-    pub(super) fn next_beat(&self, calm: bool) -> Instant {
+    /// Time of the next hello or ping. `suppressed`: the token shows that the peer lives.
+    pub(super) fn next_beat(&self, suppressed: bool) -> Instant {
         let is_quiet = self.contact.as_ref().is_some_and(Contact::is_quiet);
-        if calm && is_quiet { self.calm_beat } else { self.beat }
+        if suppressed && is_quiet { self.suppressed_beat } else { self.beat }
     }
 
     /// There is evidence against the link: it is pinged soon, and more often for a while.
     pub(super) fn watch(&mut self, now: Instant) {
         let Some(contact) = &mut self.contact else { return };
         if contact.watched_until <= now {
-            self.calm_beat = self.calm_beat.min(self.beat.max(now + WATCH_BEGINS));
+            self.suppressed_beat = self.suppressed_beat.min(self.beat.max(now + WATCH_BEGINS));
         }
         contact.watched_until = contact.watched_until.max(now + WATCHED);
     }
@@ -104,7 +104,7 @@ impl Link {
     /// Whether there is any reason to watch the link closely.
     pub(super) fn is_watched(&self, now: Instant) -> bool {
         let young = self.contact.as_ref().is_some_and(|contact| now < contact.watched_until);
-        young || self.account.is_suspicious()
+        young || self.estimator.is_suspicious()
     }
 
     /// The largest frame that the path carries, in bytes; 0 while the link is not connected.
@@ -153,9 +153,9 @@ impl Link {
             is_in_use: self.in_use,
             since: self.since,
             srtt: self.contact.as_ref().and_then(|contact| contact.rtt).map(|rtt| rtt.smoothed),
-            quality: self.account.quality(),
-            lost_from_percent: self.account.lost_from(),
-            lost_to_percent: self.account.lost_to(),
+            quality: self.estimator.quality(),
+            lost_from_percent: self.estimator.lost_from(),
+            lost_to_percent: self.estimator.lost_to(),
             path_mtu: self.contact.as_ref().map(|contact| contact.path.mtu()),
             frame_bytes: self.frame_bytes(),
             traffic: self.traffic,
@@ -197,9 +197,9 @@ pub(super) struct Contact {
     /// Number of heartbeats that still follow at the faster pace after a pause.
     pub(super) beats_urgent: u32,
     /// Set while the peer is reported as unreachable.
-    pub(super) doubt: Option<Doubt>,
+    pub(super) suspicion: Option<Suspicion>,
     /// Earliest time at which the next such report causes pings.
-    pub(super) doubt_after: Instant,
+    pub(super) suspicion_after: Instant,
     /// Until then, the link is watched: pings follow each other more closely, even if the peer is calm.
     pub(super) watched_until: Instant,
     /// Round-trip time; `None` before the first measurement.
@@ -233,8 +233,8 @@ impl Contact {
             challenge,
             beats: 0,
             beats_urgent: 0,
-            doubt: None,
-            doubt_after: now,
+            suspicion: None,
+            suspicion_after: now,
             watched_until: now + WATCHED_FIRST,
             rtt: None,
             path,
@@ -259,7 +259,7 @@ impl Contact {
     pub(super) fn hear(&mut self, now: Instant) {
         self.heard = now;
         self.waits.sign = None;
-        self.doubt = None;
+        self.suspicion = None;
     }
 
     /// Records an echo. `base`: it came in a datagram of the base size.
@@ -326,8 +326,9 @@ impl Contact {
         let heard = after(self.waits.sign, silence).max(resumed + grace);
         let echoed = after(self.waits.echo.map(|since| since.max(resumed)), echo);
         let echoed_base = after(self.waits.base.map(|since| since.max(resumed)), base);
-        let doubted = self.doubt.map_or(Instant::NEVER, |doubt| doubt.until.max(resumed + grace));
-        [heard, doubted, echoed, echoed_base]
+        let suspected =
+            self.suspicion.map_or(Instant::NEVER, |suspicion| suspicion.until.max(resumed + grace));
+        [heard, suspected, echoed, echoed_base]
     }
 
     /// Usual upper limit of the time to answer a ping; zero before the first measurement.

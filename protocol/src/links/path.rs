@@ -135,7 +135,7 @@ impl Path {
     }
 
     /// Counts losses when the time to answer is over. `echoed` is the latest challenge that the peer has echoed.
-    fn judge(&mut self, echoed: Challenge) {
+    fn evaluate(&mut self, echoed: Challenge) {
         for asked in &mut self.asked {
             asked.losses += u32::from(asked.challenge.is_some_and(|challenge| challenge < echoed));
         }
@@ -263,7 +263,7 @@ impl Links {
         let Some(contact) = link.contact.as_mut().filter(|contact| contact.path.due <= now) else { return };
         let wait = contact.answer_max().max(ANSWER_MIN);
         let before = contact.path.mtu;
-        contact.path.judge(contact.echoed);
+        contact.path.evaluate(contact.echoed);
         contact.path.search();
         let again = contact.path.asked.iter().any(|asked| asked.challenge.is_some());
         contact.path.due = if contact.path.asked.is_empty() { Instant::NEVER } else { now + wait };

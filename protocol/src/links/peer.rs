@@ -6,7 +6,7 @@ use super::{
     LinkAddress, PeerSettings, Quality,
     frame::{Challenge, LinkFrame},
     link::{Link, PeerTimeouts},
-    selection::Trial,
+    selection::PathProbe,
     stats::PeerStatus,
 };
 use crate::{
@@ -36,9 +36,9 @@ pub(super) struct Peer {
     /// The peer may be silent, because its pause was announced, or that of this node.
     pub(super) is_awaited: bool,
     /// Set while the links to the peer are compared.
-    pub(super) trial: Option<Trial>,
+    pub(super) path_probe: Option<PathProbe>,
     /// Earliest time of the next such comparison.
-    pub(super) trial_after: Instant,
+    pub(super) path_probe_after: Instant,
     /// The quality that was reported last.
     pub(super) quality: Quality,
     /// Since when all connected links to the peer have been poor.
@@ -68,8 +68,8 @@ impl Peer {
             unreachable: None,
             in_ring: false,
             is_awaited: false,
-            trial: None,
-            trial_after: now,
+            path_probe: None,
+            path_probe_after: now,
             quality: Quality::Good,
             all_poor_since: None,
             frame_bytes: 0,
@@ -101,18 +101,18 @@ impl Peer {
     }
 
     /// The earliest time at which this peer needs a call of [`Links::handle_timeout`](super::Links::handle_timeout).
-    /// `calm`: the token goes round.
-    pub(super) fn deadline(&self, limits: &PeerTimeouts, calm: bool) -> Instant {
-        let (calm, limits) = (calm && self.in_ring, self.limits(limits));
+    /// `suppressed`: the token goes round.
+    pub(super) fn deadline(&self, limits: &PeerTimeouts, suppressed: bool) -> Instant {
+        let (suppressed, limits) = (suppressed && self.in_ring, self.limits(limits));
         let links = self.links.iter().map(|link| {
             let Some(contact) = &link.contact else { return link.beat };
-            let ask = contact.doubt.map_or(Instant::NEVER, |doubt| doubt.ask_at);
-            let end = contact.end(&limits, link.account.poor_since());
-            link.next_beat(calm).min(end).min(ask).min(contact.path.due())
+            let ask = contact.suspicion.map_or(Instant::NEVER, |suspicion| suspicion.ask_at);
+            let end = contact.end(&limits, link.estimator.poor_since());
+            link.next_beat(suppressed).min(end).min(ask).min(contact.path.due())
         });
         let contest = self.contest.as_ref().map_or(Instant::NEVER, |contest| contest.due);
-        let trial = self.trial.as_ref().map_or(Instant::NEVER, |trial| trial.due);
-        links.min().unwrap_or(Instant::NEVER).min(contest).min(trial)
+        let path_probe = self.path_probe.as_ref().map_or(Instant::NEVER, |path_probe| path_probe.due);
+        links.min().unwrap_or(Instant::NEVER).min(contest).min(path_probe)
     }
 
     /// The limits that apply to this peer at present.

@@ -45,7 +45,7 @@ pub enum Quality {
 
 /// The account of the link to one peer. It outlives sessions.
 #[derive(Debug)]
-pub(super) struct Account {
+pub(super) struct QualityEstimator {
     /// Number of the last numbered frame that was sent to the peer.
     sent: u32,
     /// The highest frame number received; `None` before the first frame of a session.
@@ -66,7 +66,7 @@ pub(super) struct Account {
     /// Time at which the link last became poor.
     poor_since: Instant,
     /// Since when a poor link has been without evidence against it.
-    calm: Option<Instant>,
+    clean: Option<Instant>,
     /// Time without evidence after which a poor link is good again.
     probation: Duration,
     /// Time at which the link last became good again.
@@ -120,7 +120,7 @@ const DOUBTFUL_LOST: u32 = WHOLE / 6;
 /// A link is also doubtful if no frame has arrived during this many heartbeats.
 const DOUBTFUL_BEATS: u32 = 3;
 /// A poor link that loses a larger share than this cannot become good.
-const CALM_LOST: u32 = WHOLE / 5 * 2;
+const CLEAN_LOST: u32 = WHOLE / 5 * 2;
 const PROBATION_FIRST: Duration = Duration::from_secs(2);
 const PROBATION_MAX: Duration = Duration::from_secs(300);
 /// A link is also good after this many probations if there are too few frames for the test of its recovery.
@@ -182,7 +182,7 @@ impl Direction {
     }
 }
 
-impl Account {
+impl QualityEstimator {
     pub(super) fn new() -> Self {
         Self {
             sent: 0,
@@ -197,7 +197,7 @@ impl Account {
             quality: Quality::Good,
             is_on_probation: false,
             poor_since: Instant::ZERO,
-            calm: None,
+            clean: None,
             probation: PROBATION_FIRST,
             good_since: None,
             lossy: None,
@@ -271,7 +271,7 @@ impl Account {
     }
 
     /// Updates the quality. Returns it if it has changed.
-    pub(super) fn judge(&mut self, now: Instant) -> Option<Quality> {
+    pub(super) fn evaluate(&mut self, now: Instant) -> Option<Quality> {
         let found = self.from.evidence.quality(LOSS_LIMIT).max(self.to.evidence.quality(LOSS_LIMIT));
         let found = found.max(self.late.quality(LATE_LIMIT));
         // The evidence varies much while it is small.
@@ -280,7 +280,7 @@ impl Account {
         let found = if doubtful { found.max(Quality::Doubtful) } else { found };
         let found = if mutant!(PoorLinksIgnored) { Quality::Good } else { found };
         let next = if self.is_on_probation {
-            self.judge_anew(now, found)
+            self.evaluate_probation(now, found)
         } else {
             if found == Quality::Poor {
                 self.begin_probation(now);
@@ -297,28 +297,29 @@ impl Account {
             Some(_) => (self.probation * 2).min(PROBATION_MAX),
             None => PROBATION_FIRST,
         };
-        (self.is_on_probation, self.poor_since, self.calm) = (true, now, None);
+        (self.is_on_probation, self.poor_since, self.clean) = (true, now, None);
         (self.from.recovery, self.to.recovery) = Default::default();
     }
 
     /// A link that was poor becomes suspect when there is no evidence against it. It becomes good when that lasted for
     /// the whole probation, and its frames show that it has recovered.
-    fn judge_anew(&mut self, now: Instant, found: Quality) -> Quality {
+    fn evaluate_probation(&mut self, now: Instant, found: Quality) -> Quality {
         if found >= Quality::Suspect {
             // The evidence restarts at zero. Otherwise, what was collected in a long period of losses would delay the
             // recovery.
             (self.from.evidence, self.to.evidence, self.late) = Default::default();
         }
-        let calm = found < Quality::Suspect && !self.overdue && self.from.lost.max(self.to.lost) < CALM_LOST;
-        if !calm {
-            self.calm = None;
+        let clean =
+            found < Quality::Suspect && !self.overdue && self.from.lost.max(self.to.lost) < CLEAN_LOST;
+        if !clean {
+            self.clean = None;
             return Quality::Poor;
         }
         let has_recovered = self.from.recovery.0.min(self.to.recovery.0) >= RECOVERY_LIMIT;
         // With many nodes and links, few frames go over each of them.
         let unsure = (self.probation * PROBATIONS_UNSURE).min(PROBATION_MAX);
         let probation = if has_recovered { self.probation } else { unsure };
-        if now.since(*self.calm.get_or_insert(now)) < probation {
+        if now.since(*self.clean.get_or_insert(now)) < probation {
             return Quality::Suspect;
         }
         (self.is_on_probation, self.good_since) = (false, Some(now));
@@ -326,7 +327,7 @@ impl Account {
     }
 
     /// `Some(true)` when losses have been high for [`LOSSY_FOR`], `Some(false)` when they have been over for that long.
-    pub(super) fn judge_losses(&mut self, now: Instant) -> Option<bool> {
+    pub(super) fn evaluate_losses(&mut self, now: Instant) -> Option<bool> {
         let most = self.from.lost.max(self.to.lost);
         let turns = if self.reported_lossy { most < LOSSY_OVER } else { most >= LOSSY };
         if !turns {
@@ -357,11 +358,11 @@ impl Account {
     }
 
     /// The link has lost several frames in a row while another link to the peer has lost none: it is poor.
-    pub(super) fn condemn(&mut self, now: Instant) -> Option<Quality> {
+    pub(super) fn mark_poor(&mut self, now: Instant) -> Option<Quality> {
         if !self.is_on_probation {
             self.begin_probation(now);
         }
-        self.calm = None;
+        self.clean = None;
         (self.from.recovery, self.to.recovery) = Default::default();
         (std::mem::replace(&mut self.quality, Quality::Poor) != Quality::Poor).then_some(Quality::Poor)
     }
@@ -384,23 +385,23 @@ impl Account {
 
 impl Links {
     /// Updates the quality of a link, and logs and reports changes.
-    pub(super) fn judge_link(&mut self, now: Instant, index: usize, at: usize) {
+    pub(super) fn evaluate_link(&mut self, now: Instant, index: usize, at: usize) {
         let peer = &mut self.peers[index];
         let (node, has_others) = (peer.node, peer.connected() > 1);
         let link = &mut peer.links[at];
-        let account = &mut link.account;
-        let was_poor = account.is_on_probation;
-        let (judged, losses) = (account.judge(now), account.judge_losses(now));
-        if judged.is_none() && losses.is_none() {
+        let estimator = &mut link.estimator;
+        let was_poor = estimator.is_on_probation;
+        let (changed, losses) = (estimator.evaluate(now), estimator.evaluate_losses(now));
+        if changed.is_none() && losses.is_none() {
             return;
         }
-        let (lost_from, lost_to) = (account.lost_from(), account.lost_to());
+        let (lost_from, lost_to) = (estimator.lost_from(), estimator.lost_to());
         let rtt = link.contact.as_ref().and_then(|contact| contact.rtt);
         let rtt_ms = rtt.map_or(0, |rtt| rtt.smoothed.as_millis());
         let id = link.id;
         link.watch(now);
         // The quality of a peer's only link is reported as an event.
-        match judged {
+        match changed {
             Some(Quality::Poor) if has_others => tracing::warn!(
                 %node, link = %id, lost_from, lost_to, rtt_ms,
                 "link {id} is poor: {lost_from} % of packets from node {node} and {lost_to} % of packets to it are \
@@ -415,7 +416,7 @@ impl Links {
             let percent = is_lossy.then_some([lost_from, lost_to]);
             self.events.push_back(LinkEvent::Losses { node, link: id, percent });
         }
-        self.choose(now, index);
+        self.select_links(now, index);
     }
 }
 
@@ -427,16 +428,16 @@ mod tests {
 
     /// Two nodes' accounts of each other, and a random generator.
     struct Pair {
-        one: Account,
-        other: Account,
+        one: QualityEstimator,
+        other: QualityEstimator,
         now: Instant,
         random: u64,
     }
 
     impl Pair {
         fn new(seed: u64) -> Self {
-            let account = || Account::new();
-            Self { one: account(), other: account(), now: Instant::ZERO, random: seed | 1 }
+            let estimator = || QualityEstimator::new();
+            Self { one: estimator(), other: estimator(), now: Instant::ZERO, random: seed | 1 }
         }
 
         fn chance(&mut self, percent: u64) -> bool {
@@ -460,7 +461,7 @@ mod tests {
                     self.one.on_frame(back);
                 }
                 let before = self.one.is_on_probation;
-                if let Some(quality) = self.one.judge(self.now)
+                if let Some(quality) = self.one.evaluate(self.now)
                     && self.one.is_on_probation != before
                 {
                     return Some((self.now.since(start), quality));
@@ -526,7 +527,7 @@ mod tests {
         for lost in [0, 15, 0] {
             for _ in 0..1_200 {
                 pair.run(0, lost, STEP);
-                lines.extend(pair.one.judge_losses(pair.now));
+                lines.extend(pair.one.evaluate_losses(pair.now));
             }
         }
         assert_eq!(lines, [true, false]);
@@ -534,31 +535,31 @@ mod tests {
 
     #[test]
     fn answers_that_are_always_late_make_a_link_poor_and_a_pause_does_not() {
-        let mut account = Account::new();
-        let beats = |account: &mut Account, count, overdue| {
+        let mut estimator = QualityEstimator::new();
+        let beats = |estimator: &mut QualityEstimator, count, overdue| {
             for _ in 0..count {
-                account.on_beat(overdue, 10);
-                account.silent_beats = 0;
+                estimator.on_beat(overdue, 10);
+                estimator.silent_beats = 0;
             }
-            account.judge(Instant::ZERO);
-            account.quality()
+            estimator.evaluate(Instant::ZERO);
+            estimator.quality()
         };
-        assert_eq!(beats(&mut account, 6, true), Quality::Doubtful, "a pause of a second");
-        assert_eq!(beats(&mut account, 100, false), Quality::Good);
-        assert_eq!(beats(&mut account, 14, true), Quality::Suspect);
-        assert_eq!(beats(&mut account, 1, true), Quality::Poor);
+        assert_eq!(beats(&mut estimator, 6, true), Quality::Doubtful, "a pause of a second");
+        assert_eq!(beats(&mut estimator, 100, false), Quality::Good);
+        assert_eq!(beats(&mut estimator, 14, true), Quality::Suspect);
+        assert_eq!(beats(&mut estimator, 1, true), Quality::Poor);
     }
 
     #[test]
     fn frames_that_overtake_each_other_are_not_lost() {
-        let (mut one, mut other) = (Account::new(), Account::new());
+        let (mut one, mut other) = (QualityEstimator::new(), QualityEstimator::new());
         for _ in 0..1_000 {
             let [first, second] = [one.number(), one.number()];
             other.on_frame(second);
             other.on_frame(first);
             one.on_frame(other.number());
         }
-        assert_eq!((other.quality(), one.judge(Instant::ZERO)), (Quality::Good, None));
+        assert_eq!((other.quality(), one.evaluate(Instant::ZERO)), (Quality::Good, None));
         assert_eq!((other.from.evidence.0, other.lost_from(), one.lost_to()), (0, 0, 0));
     }
 }

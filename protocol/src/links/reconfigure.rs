@@ -35,15 +35,15 @@ impl Links {
                     self.end_session(now, index, DownCause::Reconfigured);
                     // If the node is added again, its links begin as good ones.
                     if std::mem::take(&mut self.peers[index].quality) != Quality::Good {
-                        self.events.push_back(LinkEvent::Judged { node, quality: Quality::Good });
+                        self.events.push_back(LinkEvent::QualityChanged { node, quality: Quality::Good });
                     }
                 }
             }
         }
         self.peers.retain(|peer| settings.peers.iter().any(|listed| listed.node == peer.node));
         for peer in settings.peers.iter().filter(|peer| peer.node != self.me.node) {
-            if let Err(place) = self.peers.binary_search_by_key(&peer.node, |known| known.node) {
-                self.peers.insert(place, Peer::new(peer, self.challenges.next, now));
+            if let Err(position) = self.peers.binary_search_by_key(&peer.node, |known| known.node) {
+                self.peers.insert(position, Peer::new(peer, self.challenges.next, now));
             }
         }
         self.heartbeat = settings.heartbeat;
@@ -83,14 +83,14 @@ impl Links {
         let links = &mut self.peers[index].links;
         links.retain(|link| addresses.on(link.id).is_some());
         for (link, address) in addresses.iter() {
-            if let Err(place) = links.binary_search_by_key(&link, |known| known.id) {
-                links.insert(place, Link::new(LinkAddress { link, address }, now));
+            if let Err(position) = links.binary_search_by_key(&link, |known| known.id) {
+                links.insert(position, Link::new(LinkAddress { link, address }, now));
             }
         }
         if self.peers[index].session.is_none() {
             self.peers[index].floor = self.challenges.next;
         }
-        self.choose(now, index);
+        self.select_links(now, index);
     }
 
     /// A link goes on at another address. The session still proves who the peer is. If the peer does not answer there,
@@ -103,7 +103,7 @@ impl Links {
         };
         let before = contact.path.mtu();
         contact.path = Path::new(address, self.netmtu, now);
-        (link.address, link.beat, link.calm_beat) = (address, now, now);
+        (link.address, link.beat, link.suppressed_beat) = (address, now, now);
         link.watch(now);
         self.note_path(index, at, before);
     }

@@ -15,8 +15,8 @@ impl Links {
     /// Sends a frame to the next member of the ring, which hands it on. Returns `false` if there is no such member.
     pub(super) fn send_relayed(&mut self, frame: &[u8]) -> bool {
         let Some(next) = self.next_member() else { return false };
-        let place = self.batch.buffer().lay_out_relayed(frame);
-        self.queue_for(next, Routing::Usual, &place);
+        let range = self.batch.buffer().lay_out_relayed(frame);
+        self.queue_for(next, Routing::Usual, &range);
         true
     }
 
@@ -39,7 +39,7 @@ impl Links {
             return Err(DatagramError::UnlistedSource { node, source_address: source.address });
         };
         let next = self.next_member().filter(|next| *next != index && class == Class::Frame);
-        let place = next.map(|_| self.batch.buffer().copy(&sealed));
+        let range = next.map(|_| self.batch.buffer().copy(&sealed));
         let session = self.peers[index].session.as_mut().filter(|session| session.member().boot == boot);
         let opened = match session {
             Some(session) if class == Class::Frame => {
@@ -51,9 +51,9 @@ impl Links {
             }
             _ => Err(DatagramError::Unproven { node }),
         };
-        match (next, place) {
-            (Some(next), Some(place)) if opened.is_ok() => self.queue_for(next, Routing::Usual, &place),
-            (_, Some(place)) => self.batch.buffer().take_back(&place),
+        match (next, range) {
+            (Some(next), Some(range)) if opened.is_ok() => self.queue_for(next, Routing::Usual, &range),
+            (_, Some(range)) => self.batch.buffer().take_back(&range),
             _ => {}
         }
         if opened.is_ok() {

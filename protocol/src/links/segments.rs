@@ -14,7 +14,7 @@ impl Links {
     /// `path_bytes`.
     ///
     /// The frame is dropped and counted if no peer has a proven session, or if it is larger than a train.
-    pub fn send_train(&mut self, frame: &[u8], path_bytes: usize) {
+    pub fn send_segmented(&mut self, frame: &[u8], path_bytes: usize) {
         let segments = segmented::segments(frame.len(), path_bytes);
         if path_bytes > self.frame_bytes_max || segments > segmented::segments_max(path_bytes) {
             self.stats.too_large += 1;
@@ -24,8 +24,8 @@ impl Links {
         if self.refused || self.batch.peers().is_empty() {
             return self.stats.unreachable += 1;
         }
-        let place = self.lay_out(Class::Frame, None, frame);
-        for segment in self.batch.buffer().cut(&place, path_bytes + OVERHEAD_BYTES) {
+        let range = self.lay_out(Class::Frame, None, frame);
+        for segment in self.batch.buffer().cut(&range, path_bytes + OVERHEAD_BYTES) {
             self.queue(Recipients::All, &segment);
         }
     }
@@ -51,12 +51,12 @@ impl Links {
         }
         let at = sender.link_at(source).filter(|_| !header.relayed);
         let at = at.ok_or(DatagramError::UnlistedSource { node, source_address: source.address })?;
-        let segments = match self.peers[index].links[at].train.take(segment, whole) {
+        let segments = match self.peers[index].links[at].reassembly.take(segment, whole) {
             Arrival::Complete { segments } => segments,
             Arrival::Taken => return Ok(None),
             // This follows from a loss, so it is no error.
             Arrival::Ignored => {
-                self.stats.dropped.broken_train = self.stats.dropped.broken_train.wrapping_add(1);
+                self.stats.dropped.stray_segment = self.stats.dropped.stray_segment.wrapping_add(1);
                 return Ok(None);
             }
         };

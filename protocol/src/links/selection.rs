@@ -33,7 +33,7 @@ use crate::{identity::NodeId, time::Instant};
 
 /// How a link has proved itself.
 #[derive(Debug, Default)]
-pub(super) struct Standing {
+pub(super) struct Stability {
     /// Since when the link is connected and good.
     good_since: Option<Instant>,
     /// How long it must be good before it replaces another one.
@@ -46,7 +46,7 @@ const WAIT_MAX: Duration = Duration::from_secs(300);
 /// After this many waits without a failure, a link starts again with the first wait.
 const FORGIVEN_WAITS: u32 = 10;
 
-impl Standing {
+impl Stability {
     /// Records whether the link is connected and good.
     fn record(&mut self, now: Instant, is_good: bool) {
         match (self.good_since, is_good) {
@@ -69,7 +69,7 @@ impl Standing {
 
 /// A comparison of the links to one peer.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Trial {
+pub(super) struct PathProbe {
     /// The first challenge of the trial.
     first: Challenge,
     /// Time of the next pings, or of the end.
@@ -83,66 +83,68 @@ const ROUND: Duration = Duration::from_millis(20);
 /// If several links to a peer are connected, all must be poor for this long before the peer counts as badly connected.
 const ALL_POOR_MIN: Duration = Duration::from_secs(1);
 /// Minimum time between two trials that had a result. It is longer with very many links, like that between two pings.
-const TRIAL_AGAIN: Duration = Duration::from_secs(1);
+const PATH_PROBE_AGAIN: Duration = Duration::from_secs(1);
 
 impl Links {
     /// Compares the links to a peer, because a frame from it was lost.
     pub fn compare(&mut self, now: Instant, node: NodeId) {
         if let Some(index) = self.peer_index(node) {
-            self.begin_trial(now, index);
+            self.start_path_probe(now, index);
         }
     }
 
     /// Compares the links to a peer, because a frame was probably lost there.
-    pub(super) fn begin_trial(&mut self, now: Instant, index: usize) {
+    pub(super) fn start_path_probe(&mut self, now: Instant, index: usize) {
         let peer = &mut self.peers[index];
         peer.links.iter_mut().for_each(|link| link.watch(now));
-        if peer.connected() >= 2 && peer.trial.is_none() && peer.trial_after <= now {
-            peer.trial = Some(Trial { first: self.challenges.next, due: now, rounds_left: ROUNDS });
-            self.settle_trial(now, index);
+        if peer.connected() >= 2 && peer.path_probe.is_none() && peer.path_probe_after <= now {
+            peer.path_probe = Some(PathProbe { first: self.challenges.next, due: now, rounds_left: ROUNDS });
+            self.settle_path_probe(now, index);
         }
         self.hasten(index);
     }
 
     /// Sends the next pings of a trial, or ends it.
-    pub(super) fn settle_trial(&mut self, now: Instant, index: usize) {
+    pub(super) fn settle_path_probe(&mut self, now: Instant, index: usize) {
         let peer = &mut self.peers[index];
         let patience = peer.patience();
-        let Some(trial) = peer.trial.as_mut().filter(|trial| trial.due <= now) else { return };
-        let first = trial.first;
+        let Some(path_probe) = peer.path_probe.as_mut().filter(|path_probe| path_probe.due <= now) else {
+            return;
+        };
+        let first = path_probe.first;
         let has_echoed = |link: &Link| link.contact.as_ref().map(|contact| contact.has_echoed(first));
         let (mut answered, mut silent) = (Vec::new(), Vec::new());
-        for (place, link) in peer.links.iter().enumerate() {
+        for (position, link) in peer.links.iter().enumerate() {
             match has_echoed(link) {
-                Some(true) => answered.push(place),
-                Some(false) => silent.push(place),
+                Some(true) => answered.push(position),
+                Some(false) => silent.push(position),
                 None => {}
             }
         }
-        if trial.rounds_left > 0 && !silent.is_empty() {
-            trial.rounds_left -= 1;
-            trial.due = now + if trial.rounds_left > 0 { ROUND } else { ROUND.max(patience) };
+        if path_probe.rounds_left > 0 && !silent.is_empty() {
+            path_probe.rounds_left -= 1;
+            path_probe.due = now + if path_probe.rounds_left > 0 { ROUND } else { ROUND.max(patience) };
             silent.into_iter().for_each(|link| self.ping(now, index, link, LinkFrame::BYTES));
             return;
         }
-        peer.trial = None;
+        peer.path_probe = None;
         if answered.is_empty() {
             // The peer itself does not answer: that says nothing about its links.
             return;
         }
-        let again = TRIAL_AGAIN.max(self.ping_waits().watched);
+        let again = PATH_PROBE_AGAIN.max(self.ping_waits().watched);
         let peer = &mut self.peers[index];
-        peer.trial_after = now + again;
-        for &place in &silent {
-            let (node, link) = (peer.node, &mut peer.links[place]);
-            link.account.condemn(now);
+        peer.path_probe_after = now + again;
+        for &position in &silent {
+            let (node, link) = (peer.node, &mut peer.links[position]);
+            link.estimator.mark_poor(now);
             tracing::warn!(
                 %node, link = %link.id, address = %link.address,
                 "link {} to node {node} does not answer, and another link does: frames avoid it; check its \
                  interfaces, cables and switch ports", link.id
             );
         }
-        self.choose(now, index);
+        self.select_links(now, index);
         if !silent.is_empty() {
             // The peer may get nothing over these links either. The pings name them.
             answered.into_iter().for_each(|link| self.ping(now, index, link, LinkFrame::BYTES));
@@ -150,12 +152,12 @@ impl Links {
     }
 
     /// Chooses the links for frames to a peer, and reports what has changed.
-    pub(super) fn choose(&mut self, now: Instant, index: usize) {
+    pub(super) fn select_links(&mut self, now: Instant, index: usize) {
         let (mode, priorities) = (self.mode, &self.priorities);
         let peer = &mut self.peers[index];
         for link in &mut peer.links {
             let is_good = link.contact.is_some() && trouble(link) == Trouble::None;
-            link.standing.record(now, is_good);
+            link.stability.record(now, is_good);
         }
         let chosen = match mode {
             LinkMode::Passive => best(now, &peer.links, priorities),
@@ -163,10 +165,10 @@ impl Links {
         };
         let least = peer.links.iter().filter(|link| link.contact.is_some()).map(trouble).min();
         let mut changed = false;
-        for (place, link) in peer.links.iter_mut().enumerate() {
+        for (position, link) in peer.links.iter_mut().enumerate() {
             let in_use = link.contact.is_some()
                 && match mode {
-                    LinkMode::Passive => chosen == Some(place),
+                    LinkMode::Passive => chosen == Some(position),
                     LinkMode::Active => true,
                     LinkMode::RoundRobin => Some(trouble(link)) == least,
                 };
@@ -199,7 +201,7 @@ impl Links {
         let peer = &mut self.peers[index];
         let any = peer.is_connected();
         let links = peer.links.iter().filter(|link| link.contact.is_some() || !any);
-        let Some(mut quality) = links.map(|link| link.account.quality()).min() else { return };
+        let Some(mut quality) = links.map(|link| link.estimator.quality()).min() else { return };
         if quality != Quality::Poor {
             peer.all_poor_since = None;
         } else if peer.connected() > 1 {
@@ -210,7 +212,7 @@ impl Links {
             }
         }
         if std::mem::replace(&mut peer.quality, quality) != quality {
-            self.events.push_back(LinkEvent::Judged { node: peer.node, quality });
+            self.events.push_back(LinkEvent::QualityChanged { node: peer.node, quality });
         }
     }
 
@@ -249,10 +251,10 @@ pub(super) fn carriers(
     turn: usize,
     used: usize,
 ) -> impl Iterator<Item = bool> + use<'_> {
-    let mut place = 0;
+    let mut position = 0;
     peer.links.iter().map(move |link| {
-        let its_turn = mode != LinkMode::RoundRobin || place == turn % used.max(1);
-        place += usize::from(link.in_use);
+        let its_turn = mode != LinkMode::RoundRobin || position == turn % used.max(1);
+        position += usize::from(link.in_use);
         link.in_use && its_turn
     })
 }
@@ -270,9 +272,9 @@ enum Trouble {
 }
 
 fn trouble(link: &Link) -> Trouble {
-    match link.account.quality() {
+    match link.estimator.quality() {
         _ if link.is_avoided => Trouble::Poor,
-        Quality::Good if !link.account.is_lossy() => Trouble::None,
+        Quality::Good if !link.estimator.is_lossy() => Trouble::None,
         Quality::Good | Quality::Doubtful => Trouble::Doubtful,
         Quality::Suspect => Trouble::Suspect,
         Quality::Poor => Trouble::Poor,
@@ -283,13 +285,15 @@ fn trouble(link: &Link) -> Trouble {
 /// good for long enough.
 fn best(now: Instant, links: &[Link], priorities: &[u8]) -> Option<usize> {
     let priority = |link: &Link| priorities.get(usize::from(link.id.get())).copied().unwrap_or_default();
-    let rank = |place: &usize| (Reverse(trouble(&links[*place])), priority(&links[*place]), Reverse(*place));
-    let connected = (0..links.len()).filter(|place| links[*place].contact.is_some());
+    let rank = |position: &usize| {
+        (Reverse(trouble(&links[*position])), priority(&links[*position]), Reverse(*position))
+    };
+    let connected = (0..links.len()).filter(|position| links[*position].contact.is_some());
     let current = links.iter().position(|link| link.in_use && link.contact.is_some());
     let Some(current) = current else { return connected.max_by_key(rank) };
-    let better = |place: &usize| {
-        let is_steady = links[*place].standing.is_steady(now);
-        trouble(&links[*place]) < trouble(&links[current]) || rank(place) > rank(&current) && is_steady
+    let better = |position: &usize| {
+        let is_steady = links[*position].stability.is_steady(now);
+        trouble(&links[*position]) < trouble(&links[current]) || rank(position) > rank(&current) && is_steady
     };
     connected.filter(better).max_by_key(rank).or(Some(current))
 }

@@ -88,7 +88,7 @@ pub struct Drops {
     /// Authentic, but with an echo of a challenge that has expired.
     pub stale: u64,
     /// Segments of a train that came out of turn: an earlier one was lost, or they were overtaken or duplicated. No error reports them.
-    pub broken_train: u64,
+    pub stray_segment: u64,
 }
 
 impl Drops {
@@ -139,7 +139,7 @@ impl Drops {
             forged,
             link_frame,
             stale,
-            broken_train,
+            stray_segment,
         } = *self;
         [
             too_short,
@@ -158,7 +158,7 @@ impl Drops {
             forged,
             link_frame,
             stale,
-            broken_train,
+            stray_segment,
         ]
         .into_iter()
         .fold(0, u64::wrapping_add)

@@ -37,7 +37,7 @@ pub struct TokenVisit<'a> {
     /// The time of the visit.
     pub at: Instant,
     /// How long the token may have rested since, or may still rest, at this node or at another one.
-    pub rest: Duration,
+    pub hold: Duration,
     /// The member whose pause was announced, if there is one. Its silence ends no session. If it is this node, the silence of the
     /// others ends none: after the pause, the network may be late.
     pub awaited: Option<NodeId>,
@@ -54,11 +54,11 @@ pub(super) struct Rotation {
     /// The last time at which all members lived.
     last_visit: Instant,
     /// How long the token may have rested since, or may still rest.
-    rest: Duration,
+    hold: Duration,
     /// The time between the last two visits.
     interval: Duration,
     /// The token is not overdue.
-    pub(super) is_calm: bool,
+    pub(super) is_suppressed: bool,
     /// The member whose pause was announced.
     awaited: Option<NodeId>,
     /// The last time at which a test of the path MTU to all members was due because of repeated frames.
@@ -75,9 +75,9 @@ const OVERDUE_MAX: Duration = Duration::from_millis(400);
 const OVERDUE_SLACK: Duration = Duration::from_millis(20);
 
 /// Time between two pings to calm peers, whatever their number.
-const CALM_SPACING: Duration = Duration::from_millis(500);
+const SUPPRESSED_SPACING: Duration = Duration::from_millis(500);
 /// Minimum time between two pings over one calm link.
-const CALM_MIN: Duration = Duration::from_secs(1);
+const SUPPRESSED_MIN: Duration = Duration::from_secs(1);
 
 /// Minimum time between two tests of all path MTUs because of repeated frames.
 const SIZES_TESTED_EVERY: Duration = Duration::from_secs(1);
@@ -95,7 +95,7 @@ pub(super) struct PingWaits {
     /// The peer is calm, and the link is watched.
     pub(super) watched: Duration,
     /// The peer is calm.
-    pub(super) calm: Duration,
+    pub(super) suppressed: Duration,
 }
 
 impl Rotation {
@@ -104,9 +104,9 @@ impl Rotation {
             ring: None,
             successor: None,
             last_visit: Instant::ZERO,
-            rest: Duration::ZERO,
+            hold: Duration::ZERO,
             interval: OVERDUE_MAX,
-            is_calm: false,
+            is_suppressed: false,
             awaited: None,
             sizes_due_at: Instant::ZERO,
             are_sizes_due: false,
@@ -120,7 +120,7 @@ impl Rotation {
 
     /// The time at which the token is overdue.
     pub(super) fn overdue(&self) -> Instant {
-        if self.is_calm { self.last_visit + self.patience() } else { Instant::NEVER }
+        if self.is_suppressed { self.last_visit + self.patience() } else { Instant::NEVER }
     }
 
     /// How long the token may be absent.
@@ -130,7 +130,7 @@ impl Rotation {
 
     /// Until this time, the token is a sign that the peer lives: the peer has passed it on, or it may rest.
     pub(super) fn vouches(&self, peer: &Peer) -> Instant {
-        if peer.in_ring { self.last_visit + self.rest } else { Instant::ZERO }
+        if peer.in_ring { self.last_visit + self.hold } else { Instant::ZERO }
     }
 }
 
@@ -140,7 +140,7 @@ impl Links {
     pub fn handle_rotation(&mut self, now: Instant, visit: Option<TokenVisit<'_>>) {
         let Some(visit) = visit else {
             if self.rotation.ring.take().is_some() {
-                (self.rotation.is_calm, self.rotation.successor) = (false, None);
+                (self.rotation.is_suppressed, self.rotation.successor) = (false, None);
                 self.peers.iter_mut().for_each(|peer| peer.in_ring = false);
                 self.await_member(now, None);
                 self.schedule();
@@ -167,9 +167,9 @@ impl Links {
             self.rotation.interval = visit.at.since(self.rotation.last_visit);
             self.rotation.last_visit = visit.at;
         }
-        self.rotation.rest = visit.rest;
-        let is_calm = now < visit.at + self.rotation.patience();
-        if std::mem::replace(&mut self.rotation.is_calm, is_calm) && !is_calm {
+        self.rotation.hold = visit.hold;
+        let is_suppressed = now < visit.at + self.rotation.patience();
+        if std::mem::replace(&mut self.rotation.is_suppressed, is_suppressed) && !is_suppressed {
             // The members' next pings are due earlier now.
             self.schedule();
         }
@@ -211,23 +211,23 @@ impl Links {
     }
 
     /// If the token is overdue, all members must show that they live.
-    pub(super) fn end_calm(&mut self, now: Instant) {
+    pub(super) fn end_suppression(&mut self, now: Instant) {
         if self.rotation.overdue() <= now {
-            self.rotation.is_calm = false;
+            self.rotation.is_suppressed = false;
         }
     }
 
     /// The time between two pings over one link at present.
     pub(super) fn ping_waits(&self) -> PingWaits {
-        let calm = self.rotation.is_calm;
+        let suppressed = self.rotation.is_suppressed;
         let peers = self.peers.iter().filter(|peer| peer.session.is_some());
-        let others = peers.filter(|peer| !(calm && peer.in_ring)).count();
+        let others = peers.filter(|peer| !(suppressed && peer.in_ring)).count();
         let links: usize = self.peers.iter().map(Peer::connected).sum();
         let [others, links] = [others, links].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
         PingWaits {
             usual: self.heartbeat.max(CROWD_SPACING * others),
             watched: self.heartbeat.max(CROWD_SPACING * links),
-            calm: CALM_MIN.max(CALM_SPACING * links),
+            suppressed: SUPPRESSED_MIN.max(SUPPRESSED_SPACING * links),
         }
     }
 }

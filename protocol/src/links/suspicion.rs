@@ -22,7 +22,7 @@ use crate::{
 
 /// A link over which the peer was reported unreachable.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Doubt {
+pub(super) struct Suspicion {
     /// The link is disconnected at this time unless an authentic datagram arrives first.
     pub(super) until: Instant,
     /// Time of the next ping.
@@ -66,20 +66,20 @@ impl Links {
             peer.unreachable = member.map(|member| (member.boot, now));
         }
         let Some(contact) = &mut peer.links[at].contact else { return };
-        if contact.doubt.is_some() {
+        if contact.suspicion.is_some() {
             return;
         }
         let patience = PATIENCE_MIN.max(contact.answer_max() * PATIENCE_ANSWERS);
         let wait = patience / ASKS;
         // Forged messages can cause pings, but only at this limited rate. No genuine message is discarded, because
         // machines send few of them.
-        let ask_at = contact.doubt_after.max(now);
-        contact.doubt_after = ask_at + wait;
-        contact.doubt = Some(Doubt { until: ask_at + patience, ask_at, wait });
-        self.settle_doubt(now, index, at);
+        let ask_at = contact.suspicion_after.max(now);
+        contact.suspicion_after = ask_at + wait;
+        contact.suspicion = Some(Suspicion { until: ask_at + patience, ask_at, wait });
+        self.settle_suspicion(now, index, at);
         if let Some(member) = member.filter(|_| ask_at == now) {
             self.ask_everywhere(now, index);
-            self.tell_doubt(now, member);
+            self.report_suspicion(now, member);
         }
         self.schedule();
     }
@@ -110,29 +110,29 @@ impl Links {
     }
 
     /// Pings a doubted peer if that is due.
-    pub(super) fn settle_doubt(&mut self, now: Instant, index: usize, link: usize) {
+    pub(super) fn settle_suspicion(&mut self, now: Instant, index: usize, link: usize) {
         let contact = self.peers[index].links[link].contact.as_mut();
-        let Some(doubt) = contact.and_then(|contact| contact.doubt.as_mut()) else { return };
-        if doubt.ask_at <= now {
-            doubt.ask_at = now + doubt.wait;
+        let Some(suspicion) = contact.and_then(|contact| contact.suspicion.as_mut()) else { return };
+        if suspicion.ask_at <= now {
+            suspicion.ask_at = now + suspicion.wait;
             self.ping(now, index, link, LinkFrame::BYTES);
         }
     }
 
     /// Informs all other peers that this node doubts `member`.
-    fn tell_doubt(&mut self, now: Instant, member: Member) {
+    fn report_suspicion(&mut self, now: Instant, member: Member) {
         if self.batch.peers().len() < 2 {
             return;
         }
         let challenge = self.challenges.issue(now, false);
         let (versions, tally) = (self.versions, Tally::default());
-        let frame = LinkFrame { kind: Kind::Doubt(member), avoided: 0, versions, challenge, tally };
+        let frame = LinkFrame { kind: Kind::Suspicion(member), avoided: 0, versions, challenge, tally };
         self.post(Class::Link, None, Recipients::All, &frame.encode());
     }
 
     /// Another node doubts `member`: asks it, too. Its machine will then report to this node whether the port is
     /// unreachable.
-    pub(super) fn on_doubt(&mut self, now: Instant, member: Member) {
+    pub(super) fn on_suspicion(&mut self, now: Instant, member: Member) {
         let Some(index) = self.peer_index(member.node) else { return };
         if self.peers[index].session.as_ref().is_some_and(|session| session.member() == member) {
             self.ask_everywhere(now, index);
@@ -144,8 +144,8 @@ impl Links {
     fn ask_everywhere(&mut self, now: Instant, index: usize) {
         for link in 0..self.peers[index].links.len() {
             let Some(contact) = &mut self.peers[index].links[link].contact else { continue };
-            if contact.doubt.is_none() && contact.doubt_after <= now {
-                contact.doubt_after = now + PATIENCE_MIN / ASKS;
+            if contact.suspicion.is_none() && contact.suspicion_after <= now {
+                contact.suspicion_after = now + PATIENCE_MIN / ASKS;
                 self.peers[index].links[link].watch(now);
                 self.ping(now, index, link, LinkFrame::BYTES);
             }

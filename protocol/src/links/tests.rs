@@ -109,7 +109,7 @@ impl Host {
         while let Some(event) = self.links.poll_event() {
             match event {
                 LinkEvent::Path { member, frame_bytes } => self.paths.push((member, frame_bytes)),
-                LinkEvent::Judged { .. }
+                LinkEvent::QualityChanged { .. }
                 | LinkEvent::Link { .. }
                 | LinkEvent::Losses { .. }
                 | LinkEvent::PathMtu { .. } => {}
@@ -179,7 +179,7 @@ impl World {
         let (at, members) = (self.now, self.hosts.iter().map(|host| host.member).collect::<Vec<_>>());
         let ring = crate::RingId { seq: crate::RingSeq(4), rep: node(1), nonce: 1 };
         let repeated_at = Instant::ZERO;
-        let visit = TokenVisit { ring, members: &members, at, rest: ms(180), awaited, repeated_at };
+        let visit = TokenVisit { ring, members: &members, at, hold: ms(180), awaited, repeated_at };
         self.hosts.iter_mut().for_each(|host| host.links.handle_rotation(at, Some(visit)));
     }
 

@@ -311,7 +311,7 @@ impl Common {
         if frame.len() <= path_bytes {
             return self.send_over(routing, Destination::All, frame);
         }
-        self.outputs.push_back(Output::SendTrain { frame, path_bytes });
+        self.outputs.push_back(Output::SendSegmented { frame, path_bytes });
     }
 
     /// Sends a frame of any size, in fragments if it is larger than the path carries.

@@ -24,7 +24,7 @@ pub fn settings(node: u32, peers: usize) -> RingSettings {
         window_size: 50,
         max_messages: 17,
         accelerated: true,
-        trains_after: None,
+        segmentation_after: None,
         seqno_unchanged_const: 1,
         frame_bytes_max: 1400,
         message_bytes_max: 1 << 20,
@@ -71,7 +71,7 @@ pub fn ring_seq(ring: &Ring) -> RingSeq {
 
 /// Whether the node still keeps the token that it passed on, to retransmit it.
 pub fn retransmits_token(ring: &Ring) -> bool {
-    matches!(&ring.state, State::Operational(operational) if operational.keeper.retains())
+    matches!(&ring.state, State::Operational(operational) if operational.retransmitter.retains())
 }
 
 /// Sets an idle ring to the state after `base` frames that were all delivered and freed.

@@ -70,7 +70,7 @@ pub enum Output {
         frame: Bytes,
     },
     /// Seal the plain frame, and send it to all as a [train](crate::crypto::segmented).
-    SendTrain {
+    SendSegmented {
         /// The plain frame.
         frame: Bytes,
         /// The largest frame that one datagram carries to all members, in bytes.

@@ -69,7 +69,7 @@ pub(super) fn lacks_nothing(token: &Token) -> bool {
 /// have shown. The `aru` that has just come back is no proof: see [`stable_after_rotation`].
 ///
 /// Broken by: HeldDespiteRequests.
-pub(super) fn may_rest(token: &Token, stable: Seq) -> bool {
+pub(super) fn may_hold(token: &Token, stable: Seq) -> bool {
     lacks_nothing(token) && stable >= token.seq || mutant!(HeldDespiteRequests)
 }
 

@@ -47,8 +47,8 @@ pub struct RingSettings {
     /// members of the ring offer it.
     pub accelerated: bool,
     /// A node sends [trains](crate::crypto::segmented) after so many frames without a loss in the ring, usually
-    /// [`TRAINS_AFTER`](Self::TRAINS_AFTER). `None`: it does not offer them, and so no member of its ring sends any.
-    pub trains_after: Option<u32>,
+    /// [`SEGMENTATION_AFTER`](Self::SEGMENTATION_AFTER). `None`: it does not offer them, and so no member of its ring sends any.
+    pub segmentation_after: Option<u32>,
     /// Idle rotations before the token rests, at least one.
     pub seqno_unchanged_const: u32,
     /// Largest frame in one datagram in bytes, even if the paths carry larger ones (`Ring::handle_path`).
@@ -67,7 +67,7 @@ const CROWD: usize = 16;
 
 impl RingSettings {
     /// A network that loses one datagram in a hundred hardly ever carries so many without a loss.
-    pub const TRAINS_AFTER: u32 = 512;
+    pub const SEGMENTATION_AFTER: u32 = 512;
 
     /// These settings with the pace of a cluster of this size. Otherwise a ring of 64 nodes would need more CPU time
     /// for joins than one machine has.
@@ -82,7 +82,7 @@ impl RingSettings {
     /// The terms that this node offers for a new ring.
     pub(crate) fn terms(&self) -> Terms {
         let accelerated = if self.accelerated { Terms::ACCELERATED } else { 0 };
-        let trains = if self.trains_after.is_some() { Terms::TRAINS } else { 0 };
-        Terms { features: accelerated | trains, window: self.window_size }
+        let segmentation = if self.segmentation_after.is_some() { Terms::SEGMENTATION } else { 0 };
+        Terms { features: accelerated | segmentation, window: self.window_size }
     }
 }

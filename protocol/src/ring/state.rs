@@ -12,7 +12,7 @@ pub(super) use self::{commit::Commit, gather::Gather, operational::Operational, 
 use super::{
     cause::{GatherCause, Step},
     common::Common,
-    retransmit::token_retransmitter::{self, TokenKeeper},
+    retransmit::token_retransmitter::{self, TokenRetransmitter},
     rules,
     timers::Timer,
 };
@@ -47,9 +47,11 @@ impl State {
     }
 
     pub(super) fn on_token_ack(&mut self, common: &mut Common, from: Member, ack: TokenAck) {
-        let Some(keeper) = self.any_token() else { return };
-        if ack.ring == keeper.ring() && rules::may_acknowledge_token(from.node, keeper.successor()) {
-            keeper.on_acknowledged(common, ack.token_seq);
+        let Some(retransmitter) = self.any_token() else { return };
+        if ack.ring == retransmitter.ring()
+            && rules::may_acknowledge_token(from.node, retransmitter.successor())
+        {
+            retransmitter.on_acknowledged(common, ack.token_seq);
         }
     }
 
@@ -151,18 +153,18 @@ impl State {
     }
 
     /// The regular token's keeper, in states in which that token goes round.
-    pub(super) fn regular_token(&mut self) -> Option<&mut TokenKeeper> {
+    pub(super) fn regular_token(&mut self) -> Option<&mut TokenRetransmitter> {
         match self {
-            Self::Operational(operational) => Some(&mut operational.keeper),
-            Self::Recovery(recovery) => Some(&mut recovery.keeper),
+            Self::Operational(operational) => Some(&mut operational.retransmitter),
+            Self::Recovery(recovery) => Some(&mut recovery.retransmitter),
             _ => None,
         }
     }
 
     /// The keeper of the token that goes round, be it the regular or the commit token.
-    fn any_token(&mut self) -> Option<&mut TokenKeeper> {
+    fn any_token(&mut self) -> Option<&mut TokenRetransmitter> {
         match self {
-            Self::Commit(commit) => Some(&mut commit.keeper),
+            Self::Commit(commit) => Some(&mut commit.retransmitter),
             state => state.regular_token(),
         }
     }

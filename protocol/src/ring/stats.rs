@@ -42,7 +42,7 @@ pub struct RingStats {
     /// Time between two tokens, smoothed.
     pub token_interval: Duration,
     /// How long a token stays at this node, smoothed.
-    pub token_stay: Duration,
+    pub token_held: Duration,
     /// Frames that wait here when the token arrives, smoothed, in sixteenths of a frame.
     pub backlog_sixteenths: u32,
 }
@@ -120,7 +120,7 @@ impl RingStats {
 
     pub(crate) fn on_token_passed(&mut self, now: Instant) {
         if let Some(came) = self.token_at {
-            self.token_stay = smooth(self.token_stay, now.since(came));
+            self.token_held = smooth(self.token_held, now.since(came));
         }
     }
 

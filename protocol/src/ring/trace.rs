@@ -12,7 +12,7 @@ pub enum TraceEvent {
     /// A state was entered.
     Entered(Phase),
     /// This node has given a place to a frame of its own.
-    Numbered {
+    Sequenced {
         /// The ring that orders the frame.
         ring: RingId,
         /// The frame's place.
@@ -20,7 +20,7 @@ pub enum TraceEvent {
         /// The guarantee that its messages have.
         guarantee: Guarantee,
     },
-    /// This node has received a frame and holds it. Its own frames are held from [`Self::Numbered`] on.
+    /// This node has received a frame and holds it. Its own frames are held from [`Self::Sequenced`] on.
     Held {
         /// The ring that orders the frame.
         ring: RingId,

@@ -97,7 +97,7 @@ impl Terms {
     pub const ACCELERATED: u32 = 1;
 
     /// A frame may travel as a [train](crate::crypto::segmented). Members without this feature would drop its datagrams.
-    pub const TRAINS: u32 = 2;
+    pub const SEGMENTATION: u32 = 2;
 
     /// The terms that both members support.
     #[must_use]
@@ -110,9 +110,9 @@ impl Terms {
         self.features & Self::ACCELERATED != 0
     }
 
-    /// Whether [`Self::TRAINS`] is offered.
-    pub const fn trains(self) -> bool {
-        self.features & Self::TRAINS != 0
+    /// Whether [`Self::SEGMENTATION`] is offered.
+    pub const fn segmentation(self) -> bool {
+        self.features & Self::SEGMENTATION != 0
     }
 }
 
@@ -122,9 +122,9 @@ pub struct Held(Vec<u8>);
 
 impl Held {
     /// Maximum number of places in the set.
-    pub const PLACES_MAX: u64 = HELD_BYTES_MAX as u64 * 8;
+    pub const SPAN_MAX: u64 = HELD_BYTES_MAX as u64 * 8;
 
-    /// Adds the place `aru + 1 + offset`. Places beyond [`Self::PLACES_MAX`] are left out.
+    /// Adds the place `aru + 1 + offset`. Places beyond [`Self::SPAN_MAX`] are left out.
     pub fn insert(&mut self, offset: u64) {
         let Some(offset) = usize::try_from(offset).ok().filter(|&o| o < HELD_BYTES_MAX * 8) else { return };
         if self.0.len() <= offset / 8 {

@@ -11,24 +11,24 @@ pub struct Marks(pub u128);
 
 impl Marks {
     /// Whether the place is marked. Places from [`MEMBERS_MAX`] on are never marked.
-    pub const fn contains(self, place: usize) -> bool {
-        place < MEMBERS_MAX && self.0 >> place & 1 == 1
+    pub const fn contains(self, index: usize) -> bool {
+        index < MEMBERS_MAX && self.0 >> index & 1 == 1
     }
 
     /// Marks a place. Places from [`MEMBERS_MAX`] on are ignored.
-    pub const fn insert(&mut self, place: usize) {
-        if place < MEMBERS_MAX {
-            self.0 |= 1 << place;
+    pub const fn insert(&mut self, index: usize) {
+        if index < MEMBERS_MAX {
+            self.0 |= 1 << index;
         }
     }
 
     /// The marked places, ascending.
-    pub fn places(self) -> impl Iterator<Item = usize> {
+    pub fn indices(self) -> impl Iterator<Item = usize> {
         let mut left = self.0;
         std::iter::from_fn(move || {
-            let place = left.trailing_zeros();
+            let index = left.trailing_zeros();
             left &= left.checked_sub(1)?;
-            Some(place as usize)
+            Some(index as usize)
         })
     }
 
@@ -124,15 +124,15 @@ pub struct ReachRow {
 impl ReachTable {
     /// The members that `marks` selects.
     pub fn marked(&self, marks: Marks) -> impl Iterator<Item = Member> {
-        marks.places().map_while(|place| self.members.get(place).copied())
+        marks.indices().map_while(|index| self.members.get(index).copied())
     }
 
     /// Marks those of `members` that are in the list.
     pub fn marks(&self, members: impl IntoIterator<Item = Member>) -> Marks {
         let mut marks = Marks::default();
         for member in members {
-            if let Ok(place) = self.members.binary_search(&member) {
-                marks.insert(place);
+            if let Ok(index) = self.members.binary_search(&member) {
+                marks.insert(index);
             }
         }
         marks

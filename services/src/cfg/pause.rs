@@ -9,7 +9,7 @@
 //!
 //! The wait ends when the member is back after a pause, when the time is over, or with the ring: see
 //! [`protocol::ring::Ring::expect_pause`]. The members wait only if nobody else can have quorum meanwhile
-//! ([`votes::Assembly::stands_without`]). One announcement counts at a time, the last one.
+//! ([`votes::VoteState::stands_without`]). One announcement counts at a time, the last one.
 
 use std::time::Duration;
 

@@ -97,7 +97,7 @@ impl Reporter {
                 Some(percent) => NodeEvent::Losses { node, link, percent },
                 None => NodeEvent::LossesOver(node, link),
             }),
-            LinkEvent::Judged { node, quality: Quality::Poor } => {
+            LinkEvent::QualityChanged { node, quality: Quality::Poor } => {
                 let best = to(node).min_by_key(|status| {
                     (!status.is_connected, status.lost_from_percent + status.lost_to_percent)
                 });
@@ -106,7 +106,7 @@ impl Reporter {
                 });
                 self.poor.insert(node).then_some(NodeEvent::PeerPoor { node, percent, rtt })
             }
-            LinkEvent::Judged { node, quality: Quality::Good } => {
+            LinkEvent::QualityChanged { node, quality: Quality::Good } => {
                 self.poor.remove(&node).then_some(NodeEvent::PeerGood(node))
             }
             LinkEvent::DuplicateNode { incumbent, source, .. } => {
@@ -119,8 +119,8 @@ impl Reporter {
             LinkEvent::KeyAdopted => {
                 Some(NodeEvent::KeyChanged { fingerprint: links.cluster_key(), is_adopted: true })
             }
-            LinkEvent::Copied => Some(NodeEvent::Copied),
-            LinkEvent::Judged { .. } | LinkEvent::Path { .. } | LinkEvent::Refused { .. } => None,
+            LinkEvent::Cloned => Some(NodeEvent::Copied),
+            LinkEvent::QualityChanged { .. } | LinkEvent::Path { .. } | LinkEvent::Refused { .. } => None,
         }
     }
 

@@ -41,7 +41,7 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         window_size: 50,
         max_messages: 17,
         accelerated: true,
-        trains_after: Some(RingSettings::TRAINS_AFTER),
+        segmentation_after: Some(RingSettings::SEGMENTATION_AFTER),
         seqno_unchanged_const: 30,
         frame_bytes_max: links.frame_bytes_max(),
         message_bytes_max: MESSAGE_BYTES_MAX,

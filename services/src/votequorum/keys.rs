@@ -8,7 +8,7 @@ use crate::cmap::{Map, keys::QUORUM_PENDING};
 impl Votequorum {
     /// Why a verdict is not announced yet; empty if it is.
     fn pending(&self) -> String {
-        if self.quorate.is_none() && self.node.assembly().is_some() {
+        if self.quorate.is_none() && self.node.vote_state().is_some() {
             return "a change of votes is not confirmed by all members yet".to_owned();
         }
         if !self.lease.is_delayed() {
@@ -57,8 +57,8 @@ impl Votequorum {
             map.set(DEVICE_MASTER, u8::from(self.device.state().master_wins));
         }
         map.set(QUORATE, u8::from(self.view.is_some()));
-        if let Some(assembly) = self.node.assembly() {
-            let verdict = assembly.verdict();
+        if let Some(vote_state) = self.node.vote_state() {
+            let verdict = vote_state.verdict();
             map.set(REASON, verdict.reason.to_string().as_str());
             map.set(MISSING, verdict.quorum.saturating_sub(verdict.total));
         }

@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use protocol::{Instant, mutant};
-use votes::{Change, Node, StoredVotes, VoteHistory};
+use votes::{Change, NodeVotes, StoredVotes, VoteHistory};
 
 use super::{Votequorum, device::LocalDevice, message::Ordered};
 use crate::{
@@ -68,7 +68,7 @@ impl Votequorum {
         self.record.unreadable = history == VoteHistory::Unreadable;
         let mut settings = self.node.settings().clone();
         settings.wait_for_all &= !mutant!(RestartForgetsToWait);
-        self.node = Node::new(settings, history);
+        self.node = NodeVotes::new(settings, history);
         self.device = LocalDevice::new(self.node.settings().device.as_ref());
     }
 
@@ -112,7 +112,7 @@ impl Votequorum {
     }
 
     fn announce_stored(&mut self, out: &mut Outbox) {
-        let elected = self.node.assembly().and_then(votes::Assembly::elected);
+        let elected = self.node.vote_state().and_then(votes::VoteState::elected);
         let Some(number) = elected.filter(|_| self.record.stored == self.record.number) else { return };
         if self.configuration.current && self.record.announced != Some(number) {
             self.record.announced = Some(number);

@@ -188,9 +188,9 @@ impl Votequorum {
             None if nodeid == self.this.get() => (NodeState::Dead, self.node.own()),
             None => return None,
         };
-        let verdict = match self.node.assembly() {
-            Some(assembly) => assembly.verdict(),
-            None => Verdict { total: 0, ..votes::judge(std::slice::from_ref(vote_report)) },
+        let verdict = match self.node.vote_state() {
+            Some(vote_state) => vote_state.verdict(),
+            None => Verdict { total: 0, ..votes::evaluate(std::slice::from_ref(vote_report)) },
         };
         let device = match state {
             NodeState::Dead => Device::default(),

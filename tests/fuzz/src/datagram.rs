@@ -10,7 +10,7 @@ use protocol::{
         Class, ClusterKey, ClusterSecret, Header, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer,
         Sealed, Sealer,
         replay::{ReplayError, ReplayWindow},
-        segmented::{self, Arrival, Reassembly, Segment},
+        segmented::{self, Arrival, SegmentBuffer, Segment},
     },
 };
 
@@ -101,7 +101,7 @@ fn trains(input: &mut Input<'_>) {
         places.extend(batch.cut(&place, 100));
     }
     sealer.seal(Salt(5), &mut batch);
-    let (mut reassembly, mut whole) = (Reassembly::default(), Vec::new());
+    let (mut reassembly, mut whole) = (SegmentBuffer::default(), Vec::new());
     while !input.is_empty() {
         let (which, fault) = (usize::from(input.u8()), input.u8());
         let mut arrived = batch.bytes()[places[which % places.len()].clone()].to_vec();

@@ -55,8 +55,8 @@ fn stream(world: &mut World, bytes: usize) -> Cost {
 #[test]
 fn a_stream_on_a_good_network_needs_few_frames_and_no_more_datagrams() {
     for (nodes, bytes) in [(3, 1_000), (3, 8_192), (3, 1_000_000), (4, 100_000)] {
-        let [single, trains] = [u32::MAX, RingSettings::TRAINS_AFTER].map(|trains_after| {
-            let mut world = ring(seed!(), nodes, Options { trains_after, ..Options::default() });
+        let [single, trains] = [u32::MAX, RingSettings::SEGMENTATION_AFTER].map(|segmentation_after| {
+            let mut world = ring(seed!(), nodes, Options { segmentation_after, ..Options::default() });
             let cost = stream(&mut world, bytes);
             world.finish();
             cost
@@ -70,10 +70,11 @@ fn a_stream_on_a_good_network_needs_few_frames_and_no_more_datagrams() {
 fn where_the_wire_is_the_limit_trains_are_no_slower() {
     // Five members relay their frames, and trains would make that an eighth slower.
     for nodes in [2, 4, 5] {
-        let [single, trains] = [u32::MAX, RingSettings::TRAINS_AFTER].map(|trains_after| {
+        let [single, trains] = [u32::MAX, RingSettings::SEGMENTATION_AFTER].map(|segmentation_after| {
             let (delay, jitter) = (Duration::from_micros(50), Duration::from_micros(5));
             let quality = Quality { delay, jitter, ..Quality::default() };
-            let mut world = ring(seed!(), nodes, Options { trains_after, quality, ..Options::default() });
+            let mut world =
+                ring(seed!(), nodes, Options { segmentation_after, quality, ..Options::default() });
             // 1 Gb/s
             world.network().set_byte_time(Duration::from_nanos(8));
             let time: Duration = (0..3).map(|_| stream(&mut world, 100_000).time).sum();
@@ -96,8 +97,8 @@ fn a_network_that_loses_or_reorders_is_about_as_fast_as_without_trains() {
         Quality { flip: 10, duplicate: 100, ..good },
     ];
     for quality in bad {
-        let [single, trains] = [u32::MAX, RingSettings::TRAINS_AFTER].map(|trains_after| {
-            let mut world = ring(seed!(), 3, Options { trains_after, ..Options::default() });
+        let [single, trains] = [u32::MAX, RingSettings::SEGMENTATION_AFTER].map(|segmentation_after| {
+            let mut world = ring(seed!(), 3, Options { segmentation_after, ..Options::default() });
             // The faults begin while trains are in use.
             stream(&mut world, 100_000);
             let told = world.rings_told();
@@ -134,7 +135,7 @@ fn a_ring_with_a_member_of_an_older_release_has_no_trains() {
 #[test]
 fn trains_that_a_crashed_sender_has_left_with_one_member_are_recovered() {
     for (nodes, after_us) in [(3, 700), (3, 2_000), (4, 1_500), (4, 4_000)] {
-        let mut world = ring(seed!(), nodes, Options { trains_after: 0, ..Options::default() });
+        let mut world = ring(seed!(), nodes, Options { segmentation_after: 0, ..Options::default() });
         world.cut_one_way("a", "c");
         world.sends("a", 20, 100_000, Guarantee::Agreed);
         world.sends("b", 20, 30_000, Guarantee::Safe);

@@ -122,7 +122,8 @@ impl Plan {
         let deaf = deaf(&mut rng, nodes);
         options.quorum = quorum(seed);
         // Few runs send enough without a loss for the daemon's number. The generator is separate, see `quorum`.
-        options.trains_after = *Rng::new(seed ^ 0x7472_6169_6e00).pick(&[0, 8, options.trains_after]);
+        options.segmentation_after =
+            *Rng::new(seed ^ 0x7472_6169_6e00).pick(&[0, 8, options.segmentation_after]);
         options.crash_notifiers = seed.is_multiple_of(3);
         let (mut degraded, mut degraded_for) = (None, Duration::ZERO);
         if case.degraded && seed % 4 == 1 {
@@ -304,7 +305,7 @@ fn options(rng: &mut Rng) -> Options {
         trace_datagrams: false,
         accelerated: rng.chance(800),
         // `Plan::new` lets some clusters begin sooner.
-        trains_after: RingSettings::TRAINS_AFTER,
+        segmentation_after: RingSettings::SEGMENTATION_AFTER,
     }
 }
 

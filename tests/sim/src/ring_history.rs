@@ -181,7 +181,9 @@ impl RingHistory {
         let Some(&who) = self.current.get(&node) else { return };
         match record {
             TraceEvent::Entered(phase) => self.entered(who, phase),
-            TraceEvent::Numbered { ring, seq, guarantee } => self.numbered(who, step, ring, seq.0, guarantee),
+            TraceEvent::Sequenced { ring, seq, guarantee } => {
+                self.numbered(who, step, ring, seq.0, guarantee)
+            }
             TraceEvent::Held { ring, seq } => {
                 let ring = self.ring(ring);
                 self.rings[ring].holdings.entry(who).or_default().insert(seq.0);

@@ -105,7 +105,7 @@ pub struct Options {
     /// The token may overtake frames (Accelerated Ring).
     pub accelerated: bool,
     /// After so many frames without a loss, nodes send trains.
-    pub trains_after: u32,
+    pub segmentation_after: u32,
     /// Rotations without new frames before the token rests.
     pub idle_rotations: u32,
     /// The largest deviation of a clock's rate, in parts per million.
@@ -144,7 +144,7 @@ impl Default for Options {
             window_size: 50,
             max_messages: 17,
             accelerated: true,
-            trains_after: protocol::ring::RingSettings::TRAINS_AFTER,
+            segmentation_after: protocol::ring::RingSettings::SEGMENTATION_AFTER,
             idle_rotations: 1,
             drift: 100,
             groups: vec!["alpha"],

@@ -1,4 +1,4 @@
-//! Calculates quorum for the present or an assumed set of nodes, with the same code as the daemon ([`votes::judge`]).
+//! Calculates quorum for the present or an assumed set of nodes, with the same code as the daemon ([`votes::evaluate`]).
 //!
 //! Each node's vote report is built from the data of this node. Unknown data is assumed, and each [`Assumption`] is
 //! printed.
@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use corosync_client::votequorum::InfoFlags;
-use votes::{Device, Verdict, VoteReport, Voter, VoterSet, judge};
+use votes::{Device, Verdict, VoteReport, Voter, VoterSet, evaluate};
 
 use super::{
     WhatIf,
@@ -139,12 +139,12 @@ pub(crate) fn explain(snapshot: &Snapshot) -> Result<Explanation, Failure> {
         return Ok(Explanation { verdict: None, missing, sufficient: Vec::new(), device_suffices: false });
     };
     let polling = Polling::new(snapshot, votes)?;
-    let verdict = judge(&polling.vote_reports(&snapshot.members, None));
+    let verdict = evaluate(&polling.vote_reports(&snapshot.members, None));
     let mut sufficient = Vec::new();
     if !verdict.is_quorate() {
         let would_do = |node: &u32| {
             let members: Vec<u32> = snapshot.members.iter().copied().chain([*node]).collect();
-            judge(&polling.vote_reports(&members, None)).is_quorate()
+            evaluate(&polling.vote_reports(&members, None)).is_quorate()
         };
         sufficient.extend(missing.iter().copied().filter(would_do));
     }
@@ -152,7 +152,7 @@ pub(crate) fn explain(snapshot: &Snapshot) -> Result<Explanation, Failure> {
     let device_suffices = !verdict.is_quorate()
         && votes.device_model.is_some()
         && !casts
-        && judge(&polling.vote_reports(&snapshot.members, Some(true))).is_quorate();
+        && evaluate(&polling.vote_reports(&snapshot.members, Some(true))).is_quorate();
     Ok(Explanation { verdict: Some(verdict), missing, sufficient, device_suffices })
 }
 
@@ -174,7 +174,7 @@ pub(crate) fn what_if(snapshot: &Snapshot, change: &Change) -> Result<Outcome, F
     }
     let lost: Vec<u32> = change.lost.iter().copied().collect();
     let part = |members: Vec<u32>, device| {
-        let verdict = judge(&polling.vote_reports(&members, device));
+        let verdict = evaluate(&polling.vote_reports(&members, device));
         Part { members, verdict }
     };
     // The device votes for only one partition: if it votes for the remaining nodes, it does not vote for the lost

@@ -11,7 +11,7 @@ fn a_reload_takes_a_majority_of_the_old_and_the_new_until_all_know() {
     let verdict = apply(&mut [&mut a, &mut b, &mut c], 1, &change).expect("it is taken");
     assert_eq!(verdict.reason, Reason::Majority);
     agree(&mut [&mut a, &mut b, &mut c]);
-    assert_eq!(a.assembly().expect("assembled").verdict().quorum, 3);
+    assert_eq!(a.vote_state().expect("assembled").verdict().quorum, 3);
     assert!(!assemble(&mut [&mut a, &mut b]).is_quorate());
 
     // A node that was down during the reload, and still has the old file, does not bring the old votes back.
@@ -45,12 +45,12 @@ fn a_node_finds_again_what_it_remembers_unless_its_file_has_changed() {
     assemble(&mut [&mut a, &mut b, &mut c]);
     apply(&mut [&mut a, &mut b, &mut c], 1, &Change::Expected(5)).expect("it is taken");
     let votes = a.stored_votes(Duration::ZERO);
-    let again = Node::new(settings(&options), VoteHistory::Stored(votes.clone()));
+    let again = NodeVotes::new(settings(&options), VoteHistory::Stored(votes.clone()));
     assert_eq!((again.own().voter_set.expected, again.own().voter_set.number), (5, 1));
-    let other = Node::new(settings(&self::options(4)), VoteHistory::Stored(votes.clone()));
+    let other = NodeVotes::new(settings(&self::options(4)), VoteHistory::Stored(votes.clone()));
     assert_eq!((other.own().voter_set.expected, other.own().voter_set.number), (4, 1));
     let tracking = Options { expected_votes_tracking: true, ..self::options(4) };
-    let tracking = Node::new(settings(&tracking), VoteHistory::Stored(votes));
+    let tracking = NodeVotes::new(settings(&tracking), VoteHistory::Stored(votes));
     assert_eq!(tracking.own().voter_set.expected, 5, "the start uses at least the highest value so far");
 }
 
@@ -63,7 +63,7 @@ fn one_of_two_nodes_keeps_quorum_when_the_other_is_taken_from_the_list() {
     let change = a.reconfigure(settings(&options(1)));
     assert!(apply(&mut [&mut a], 1, &change).expect("it is taken").is_quorate());
     agree(&mut [&mut a]);
-    let verdict = a.assembly().expect("assembled").verdict();
+    let verdict = a.vote_state().expect("assembled").verdict();
     assert_eq!((verdict.reason, verdict.expected), (Reason::Majority, 1));
 
     // The rule ended with that voter set.
@@ -74,20 +74,20 @@ fn one_of_two_nodes_keeps_quorum_when_the_other_is_taken_from_the_list() {
 }
 
 /// These nodes start again with a new file. A reload has read it before, and waits until removed nodes have stopped.
-fn start_again(nodes: &mut [&mut Node], new: &Options) {
+fn start_again(nodes: &mut [&mut NodeVotes], new: &Options) {
     for node in nodes {
         let settings = file(new, node.own().node);
         node.postpone(&settings.voter_set);
-        **node = Node::new(settings, VoteHistory::Stored(node.stored_votes(Duration::ZERO)));
+        **node = NodeVotes::new(settings, VoteHistory::Stored(node.stored_votes(Duration::ZERO)));
     }
 }
 
 /// The reload that is due now is applied on all members.
-fn reload(nodes: &mut [&mut Node], new: &Options) {
+fn reload(nodes: &mut [&mut NodeVotes], new: &Options) {
     assert!(nodes.iter_mut().any(|node| node.take_due_reload()), "no node knows that a reload is due");
-    for place in 0..nodes.len() {
-        let node = nodes[place].own().node;
-        let change = nodes[place].reconfigure(file(new, node));
+    for position in 0..nodes.len() {
+        let node = nodes[position].own().node;
+        let change = nodes[position].reconfigure(file(new, node));
         apply(nodes, node, &change).expect("it is taken");
     }
     agree(nodes);
@@ -133,7 +133,7 @@ fn all_nodes_that_stay_have_quorum_whatever_else_is_configured() {
         start_again(&mut [&mut c, &mut d, &mut e], &new);
         assemble(&mut [&mut c, &mut d, &mut e]);
         reload(&mut [&mut c, &mut d, &mut e], &new);
-        assert!(c.assembly().expect("assembled").verdict().is_quorate(), "{old:?}");
+        assert!(c.vote_state().expect("assembled").verdict().is_quorate(), "{old:?}");
     }
 }
 
@@ -145,7 +145,7 @@ fn two_of_three_nodes_stay_and_become_a_pair() {
     start_again(&mut [&mut b, &mut c], &new);
     assemble(&mut [&mut b, &mut c]);
     reload(&mut [&mut b, &mut c], &new);
-    assert!(b.assembly().expect("assembled").verdict().is_quorate());
+    assert!(b.vote_state().expect("assembled").verdict().is_quorate());
     assert_eq!(assemble(&mut [&mut b]).reason, Reason::TwoNode);
 }
 
@@ -248,7 +248,7 @@ fn a_postponed_file_may_get_other_rules_before_it_is_applied() {
     let changed = without_first(1, &old);
     b.postpone(&file(&changed, 2).voter_set);
     let again = Options { tie_breaker: None, ..changed };
-    b = Node::new(file(&again, 2), VoteHistory::Stored(b.stored_votes(Duration::ZERO)));
+    b = NodeVotes::new(file(&again, 2), VoteHistory::Stored(b.stored_votes(Duration::ZERO)));
     assert_eq!(assemble(&mut [&mut a]).reason, Reason::TieWon { holder: 1 });
     assert_eq!(assemble(&mut [&mut b]).reason, Reason::TieLost { holder: Some(1) });
 }
@@ -263,7 +263,7 @@ fn a_rule_that_is_changed_by_restarts_counts_when_all_files_have_it() {
             for number in order {
                 let node = if number == 1 { &mut a } else { &mut b };
                 let votes = node.stored_votes(Duration::ZERO);
-                *node = Node::new(file(new, number), VoteHistory::Stored(votes));
+                *node = NodeVotes::new(file(new, number), VoteHistory::Stored(votes));
                 assemble(&mut [&mut a, &mut b]);
                 agree(&mut [&mut a, &mut b]);
             }
@@ -304,7 +304,7 @@ fn waiting_for_all_does_not_wait_for_nodes_that_were_removed() {
     for (node, change) in [(3, c.reconfigure(file(&new, 3))), (4, d.reconfigure(file(&new, 4)))] {
         apply(&mut [&mut c, &mut d, &mut e], node, &change).expect("it is taken");
     }
-    assert!(c.assembly().expect("assembled").verdict().is_quorate());
+    assert!(c.vote_state().expect("assembled").verdict().is_quorate());
 }
 
 #[test]
@@ -314,7 +314,7 @@ fn a_file_that_was_put_back_counts() {
     assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
     a.postpone(&file(&without_first(2, &old), 3).voter_set);
     let votes = a.stored_votes(Duration::ZERO);
-    let mut again = Node::new(file(&old, 1), VoteHistory::Stored(votes));
+    let mut again = NodeVotes::new(file(&old, 1), VoteHistory::Stored(votes));
     assemble(&mut [&mut again]);
     assert!(!again.take_due_reload());
     assert_eq!(again.own().voter_set.total(), 5);

@@ -9,8 +9,8 @@ use std::{
 };
 
 use votes::{
-    Assembly, Change, Device, Effectiveness, Node, Options, Postponed, Settings, StoredVotes, VoteHistory,
-    VoteReport, Voter, VoterSet,
+    Change, Device, Effectiveness, NodeVotes, Options, Postponed, Settings, StoredVotes, VoteHistory,
+    VoteReport, VoteState, Voter, VoterSet,
 };
 
 use crate::{Careless, Cluster, Fast};
@@ -19,7 +19,7 @@ use crate::{Careless, Cluster, Fast};
 #[derive(Clone)]
 pub(crate) enum Place {
     /// The node is a member of a partition.
-    In(Rc<Assembly>),
+    In(Rc<VoteState>),
     /// The node is in no partition, and has this vote report.
     Out(Rc<VoteReport>),
 }
@@ -102,7 +102,7 @@ impl World {
     }
 
     /// All partitions, each once.
-    pub(crate) fn parts(&self) -> impl Iterator<Item = &Rc<Assembly>> {
+    pub(crate) fn parts(&self) -> impl Iterator<Item = &Rc<VoteState>> {
         self.places.iter().zip(1..).filter_map(|(place, node)| match place {
             Place::In(part) if part.members()[0].node == node => Some(part),
             _ => None,
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    fn proposal(&self, cluster: &Cluster, part: &Assembly, shrink: bool) -> Option<Change> {
+    fn proposal(&self, cluster: &Cluster, part: &VoteState, shrink: bool) -> Option<Change> {
         let proposer = part.proposer()?;
         let settings = settings(cluster, self.files[proposer as usize - 1], proposer);
         let next = if shrink {
@@ -188,7 +188,7 @@ impl World {
     }
 
     /// The voter set without absent nodes that a postponed file lacks.
-    fn removal(&self, cluster: &Cluster, part: &Assembly) -> Option<VoterSet> {
+    fn removal(&self, cluster: &Cluster, part: &VoteState) -> Option<VoterSet> {
         let mut members = part.members().iter().map(|vote_report| vote_report.node);
         let (file, node) = members.find_map(|node| Some((self.postponed[node as usize - 1]?, node)))?;
         let removed = part.removed(&settings(cluster, file, node).voter_set);
@@ -265,7 +265,7 @@ impl World {
                 {
                     Place::In(Rc::clone(old))
                 }
-                _ => Place::In(Rc::new(Assembly::new(
+                _ => Place::In(Rc::new(VoteState::new(
                     part.iter().map(|node| self.vote_report(*node)).collect(),
                 ))),
             };
@@ -293,7 +293,7 @@ impl World {
     /// Delivers a change to all members of a partition.
     fn change(&mut self, cluster: &Cluster, first: u32, sender: u32, change: &Change) {
         let Place::In(part) = self.place(first).clone() else { return };
-        let mut next = Assembly::clone(&part);
+        let mut next = VoteState::clone(&part);
         let _ = next.apply(sender, change, Effectiveness::Certain);
         if cluster.careless != Careless::Waits && next.elected().is_some() {
             next.members().iter().for_each(|vote_report| self.store(vote_report));
@@ -307,7 +307,7 @@ impl World {
         let Some(change) = self.proposal(cluster, &part, shrink) else { return };
         let Some((certain, pending)) = broken else { return self.change(cluster, first, first, &change) };
         let after = |effectiveness| {
-            let mut next = Assembly::clone(&part);
+            let mut next = VoteState::clone(&part);
             let _ = next.apply(first, &change, effectiveness);
             next
         };
@@ -331,7 +331,7 @@ impl World {
     }
 
     /// The next file, and the members that it lists. These are none if it lists all members, or less than half of them.
-    fn staying(&self, cluster: &Cluster, part: &Assembly) -> (usize, Vec<u32>) {
+    fn staying(&self, cluster: &Cluster, part: &VoteState) -> (usize, Vec<u32>) {
         let members: Vec<u32> = part.members().iter().map(|vote_report| vote_report.node).collect();
         let file = 1 + members.iter().map(|node| self.files[*node as usize - 1]).max().unwrap_or(0);
         let is_listed = |node: &u32| {
@@ -368,7 +368,7 @@ impl World {
         }
         // Each node has only applied its own change.
         for node in hit() {
-            let mut next = Assembly::clone(&part);
+            let mut next = VoteState::clone(&part);
             let _ = next.apply(node, &change(node), Effectiveness::Certain);
             let mut vote_report = next.member(node).expect("a member").clone();
             vote_report.quorate = part.member(node).expect("a member").quorate;
@@ -379,7 +379,7 @@ impl World {
     }
 
     fn vote(&mut self, cluster: &Cluster, first: u32) {
-        let parts: Vec<Rc<Assembly>> = self.parts().cloned().collect();
+        let parts: Vec<Rc<VoteState>> = self.parts().cloned().collect();
         // The device withdraws its vote before it votes for another partition.
         let (mine, others): (Vec<_>, Vec<_>) =
             parts.into_iter().partition(|part| part.members()[0].node == first);
@@ -397,7 +397,7 @@ impl World {
 }
 
 /// Delivers the reports of all members that they have stored the agreed voter set.
-fn settled(mut part: Assembly) -> Assembly {
+fn settled(mut part: VoteState) -> VoteState {
     let members: Vec<u32> = part.members().iter().map(|vote_report| vote_report.node).collect();
     for node in members {
         if let Some(number) = part.elected() {
@@ -434,5 +434,5 @@ fn settings(cluster: &Cluster, file: usize, node: u32) -> Settings {
 }
 
 fn fresh(cluster: &Cluster, node: u32, file: usize, history: VoteHistory) -> VoteReport {
-    Node::new(settings(cluster, file, node), history).vote_report()
+    NodeVotes::new(settings(cluster, file, node), history).vote_report()
 }

@@ -20,7 +20,7 @@ fn train(name: u8, bytes: usize, piece_bytes: usize) -> (Vec<u8>, Vec<Vec<u8>>) 
 
 /// The datagrams that result if these segments arrive.
 fn reassembled<'a>(segments: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<Vec<u8>> {
-    let (mut reassembly, mut whole) = (Reassembly::default(), Vec::new());
+    let (mut reassembly, mut whole) = (SegmentBuffer::default(), Vec::new());
     let take = |datagram: &Vec<u8>| {
         let segment = Segment::parse(datagram).unwrap().expect("a segment");
         let arrival = reassembly.take(&segment, &mut whole);
@@ -38,7 +38,7 @@ fn segments_are_these_bytes() {
 }
 
 #[test]
-fn a_train_of_any_length_is_put_together_as_it_was_sealed() {
+fn a_segmented_frame_of_any_length_is_put_together_as_it_was_sealed() {
     for bytes in 21..=20 * SEGMENTS_MAX {
         let (whole, segments) = train(1, bytes, 20);
         assert_eq!(reassembled(&segments), [whole], "{bytes} bytes");
@@ -49,15 +49,15 @@ fn a_train_of_any_length_is_put_together_as_it_was_sealed() {
 fn a_frame_needs_as_many_datagrams_as_the_ring_expects() {
     for (frame, count) in [(1, 1), (1_420, 1), (1_421, 2), (2_856, 2), (2_857, 3), (22_960, 16)] {
         let mut buffer = SealBuffer::default();
-        let place = buffer.lay_out(Class::Frame, None, &vec![0; frame]);
-        assert_eq!((buffer.cut(&place, 1_472).count(), segments(frame, 1_420)), (count, count), "{frame}");
+        let range = buffer.lay_out(Class::Frame, None, &vec![0; frame]);
+        assert_eq!((buffer.cut(&range, 1_472).count(), segments(frame, 1_420)), (count, count), "{frame}");
         assert!(frame <= frame_bytes(count, 1_420));
     }
     assert_eq!([496, 1_420, 8_920, 20_000, 65_000].map(segments_max), [16, 16, 3, 1, 1]);
 }
 
 #[test]
-fn a_lost_or_overtaken_segment_costs_its_own_train_and_no_other() {
+fn a_lost_or_overtaken_segment_costs_its_own_segmented_frame_and_no_other() {
     let ((_, first), (whole, second)) = (train(1, 70, 20), train(2, 70, 20));
     for order in [&[1, 2, 3][..], &[0, 2, 3], &[0, 1, 2], &[0, 2, 1, 3], &[3, 2, 1, 0]] {
         let arriving = order.iter().map(|&index| &first[index]).chain(&second);
@@ -66,7 +66,7 @@ fn a_lost_or_overtaken_segment_costs_its_own_train_and_no_other() {
 }
 
 #[test]
-fn duplicates_and_late_segments_of_another_train_do_no_harm() {
+fn duplicates_and_late_segments_of_another_segmented_frame_do_no_harm() {
     let ((_, old), (whole, new)) = (train(1, 50, 20), train(2, 50, 20));
     let arriving = [&new[0], &old[1], &new[1], &new[0], &new[1], &old[2], &new[2], &new[2]];
     assert_eq!(reassembled(arriving), [whole]);

@@ -44,15 +44,15 @@ impl FairQueue {
     }
 
     /// Bytes of one program's messages.
-    pub(super) fn bytes_of(&self, program: u64) -> usize {
-        self.queues.get(&program).map_or(0, |queue| queue.bytes)
+    pub(super) fn bytes_of(&self, client: u64) -> usize {
+        self.queues.get(&client).map_or(0, |queue| queue.bytes)
     }
 
-    pub(super) fn push(&mut self, program: u64, message: Queued) {
+    pub(super) fn push(&mut self, client: u64, message: Queued) {
         self.bytes += message.len();
-        let queue = self.queues.entry(program).or_insert_with(|| self.spare.pop().unwrap_or_default());
+        let queue = self.queues.entry(client).or_insert_with(|| self.spare.pop().unwrap_or_default());
         if queue.messages.is_empty() {
-            self.turns.push_back(program);
+            self.turns.push_back(client);
         }
         queue.push(message);
     }
@@ -60,42 +60,42 @@ impl FairQueue {
     /// The queue whose first message is sent next, and how many bytes its entry may have. `room`: bytes in an empty frame of one
     /// datagram. That is the limit while other programs have turns, also in a larger frame. There must be a message.
     pub(super) fn choose(&mut self, room: usize) -> (&mut Queue, usize) {
-        let program = loop {
-            let program = *self.turns.front().expect("the program that may send a large message has turns");
-            let entry_bytes = WHOLE_HEAD_BYTES + self.queues.get(&program).map_or(0, Queue::left);
+        let client = loop {
+            let client = *self.turns.front().expect("the program that may send a large message has turns");
+            let entry_bytes = WHOLE_HEAD_BYTES + self.queues.get(&client).map_or(0, Queue::left);
             if self.turn_bytes > 0 && self.turn_bytes + entry_bytes > room {
                 self.turns.rotate_left(1);
                 self.turn_bytes = 0;
-            } else if entry_bytes <= room || self.may_split(program) {
-                break program;
+            } else if entry_bytes <= room || self.may_split(client) {
+                break client;
             } else {
                 self.turns.pop_front();
             }
         };
-        let queue = self.queues.get_mut(&program).expect("a program has turns while it has messages");
+        let queue = self.queues.get_mut(&client).expect("a program has turns while it has messages");
         (queue, if self.turns.len() > 1 { room } else { usize::MAX })
     }
 
     /// Whether this program may send its large message now. If not, it has its place behind others.
-    fn may_split(&mut self, program: u64) -> bool {
-        if self.large.front() != Some(&program) {
-            self.large.push_back(program);
+    fn may_split(&mut self, client: u64) -> bool {
+        if self.large.front() != Some(&client) {
+            self.large.push_back(client);
         }
-        self.large.front() == Some(&program)
+        self.large.front() == Some(&client)
     }
 
     /// The next bytes of the chosen message were numbered.
     pub(super) fn advance(&mut self, bytes: usize) {
         self.turn_bytes += WHOLE_HEAD_BYTES + bytes;
-        let Some(&program) = self.turns.front() else { return };
-        let Some(queue) = self.queues.get_mut(&program) else { return };
+        let Some(&client) = self.turns.front() else { return };
+        let Some(queue) = self.queues.get_mut(&client) else { return };
         let before = queue.bytes;
         if !queue.advance(bytes) {
             return;
         }
         self.bytes -= before - queue.bytes;
         let is_empty = queue.messages.is_empty();
-        if self.large.front() == Some(&program) {
+        if self.large.front() == Some(&client) {
             self.large.pop_front();
             // The next one of them has turns again.
             self.turns.extend(self.large.front());
@@ -103,7 +103,7 @@ impl FairQueue {
         if is_empty {
             self.turns.pop_front();
             self.turn_bytes = 0;
-            if let Some(queue) = self.queues.remove(&program)
+            if let Some(queue) = self.queues.remove(&client)
                 && self.spare.len() < SPARE_MAX
                 && queue.messages.capacity() <= SPARE_MESSAGES_MAX
             {
@@ -114,7 +114,7 @@ impl FairQueue {
 
     /// The configuration has changed: a message that is half sent starts again.
     pub(super) fn restart(&mut self) {
-        if let Some(queue) = self.large.front().and_then(|program| self.queues.get_mut(program)) {
+        if let Some(queue) = self.large.front().and_then(|client| self.queues.get_mut(client)) {
             queue.offset = 0;
         }
     }

@@ -71,7 +71,7 @@ fn a_node_that_is_set_back_while_its_peers_hear_it_ends_at_once() {
     let mut world = busy(ms(700));
     set_back(&mut world, busy(ms(300)));
     world.run(ms(200));
-    assert_eq!(world.host(1).take_events(), [LinkEvent::Copied]);
+    assert_eq!(world.host(1).take_events(), [LinkEvent::Cloned]);
     assert_eq!(world.host(1).links.poll_timeout(), None, "it sends nothing more");
     for boot in [2, 3] {
         assert_eq!(world.host(boot).take_events(), [], "the others go on");
@@ -91,7 +91,7 @@ fn a_node_that_is_set_back_after_it_was_lost_learns_it_from_its_first_peer() {
     world.hosts.push(other);
     set_back(&mut world, snapshot);
     world.run(ms(1_500));
-    assert!(world.host(1).take_events().contains(&LinkEvent::Copied));
+    assert!(world.host(1).take_events().contains(&LinkEvent::Cloned));
     for boot in [2, 3] {
         assert_eq!(world.host(boot).take_events(), [down(member(1, 1), DownCause::Silent)]);
         assert_eq!(world.host(boot).session_of(1), None);
@@ -99,18 +99,18 @@ fn a_node_that_is_set_back_after_it_was_lost_learns_it_from_its_first_peer() {
 }
 
 #[test]
-fn a_node_that_was_only_paused_is_no_copy() {
+fn a_node_that_was_only_paused_is_no_clone() {
     let mut world = busy(ms(300));
     let paused = world.kill(1);
     world.run(ms(3_000));
     world.hosts.push(paused);
     world.run(ms(2_000));
-    assert!(!world.host(1).take_events().contains(&LinkEvent::Copied));
+    assert!(!world.host(1).take_events().contains(&LinkEvent::Cloned));
     assert_eq!(world.host(2).session_of(1), Some(BootId(1)));
 }
 
 #[test]
-fn recordings_do_not_make_a_node_believe_that_it_is_a_copy() {
+fn recordings_do_not_make_a_node_believe_that_it_is_a_clone() {
     let mut world = busy(ms(300));
     let recorded = world.captured.clone();
     world.host(1).mute = true;
@@ -122,6 +122,6 @@ fn recordings_do_not_make_a_node_believe_that_it_is_a_copy() {
     }
     world.run(ms(1_000));
     for boot in 1..=3 {
-        assert!(!world.host(boot).take_events().contains(&LinkEvent::Copied));
+        assert!(!world.host(boot).take_events().contains(&LinkEvent::Cloned));
     }
 }

@@ -257,7 +257,7 @@ fn any_link_frame() -> impl Strategy<Value = LinkFrame> {
             2 => Kind::Pong(echo),
             3 => Kind::Probe(echo),
             4 => Kind::Refused(echo),
-            _ => Kind::Doubt(Member { node: node(2), boot: echo.session }),
+            _ => Kind::Suspicion(Member { node: node(2), boot: echo.session }),
         },
         avoided,
         versions: Versions::OURS,

@@ -215,7 +215,7 @@ impl World {
     /// A node has stored a key that another node has distributed.
     fn offer(&mut self, boot: u64, key: u8) {
         let (now, settings) = (self.now, self.settings_of(boot, key));
-        self.host(boot).links.offer_key(now, &settings);
+        self.host(boot).links.propose_key(now, &settings);
     }
 
     /// The keys with which the nodes seal, each with the number of nodes that have changed to it without a reload.

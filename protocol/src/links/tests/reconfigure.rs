@@ -12,7 +12,7 @@ fn with_peers(id: u32, peers: &[(u32, SocketAddr)]) -> LinkSettings {
 }
 
 #[test]
-fn a_peer_that_goes_is_down_at_once_and_a_stranger_from_then_on() {
+fn a_peer_that_goes_is_down_at_once_and_an_unknown_sender_from_then_on() {
     let mut world = World::together(3);
     let now = world.now;
     let alone = with_peers(1, &[(2, home(2))]);
@@ -44,7 +44,7 @@ fn a_peer_that_comes_is_greeted_at_once() {
 }
 
 #[test]
-fn a_peer_that_moves_is_heard_at_its_new_place_only() {
+fn a_peer_that_moves_is_heard_at_its_new_address_only() {
     let mut world = World::together(2);
     let elsewhere = home(22);
     let now = world.now;
@@ -93,5 +93,8 @@ fn a_peer_with_poor_links_that_is_removed_begins_anew_when_it_is_added_again() {
     links.peers[1].quality = Quality::Poor;
     links.reconfigure(now, &with_peers(1, &[(2, home(2))]));
     let events: Vec<LinkEvent> = std::iter::from_fn(|| links.poll_event()).collect();
-    assert!(events.contains(&LinkEvent::Judged { node: node(3), quality: Quality::Good }), "{events:?}");
+    assert!(
+        events.contains(&LinkEvent::QualityChanged { node: node(3), quality: Quality::Good }),
+        "{events:?}"
+    );
 }

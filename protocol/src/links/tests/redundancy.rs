@@ -182,7 +182,7 @@ fn links_are_added_moved_and_removed_while_the_session_lasts() {
 }
 
 #[test]
-fn a_calm_ring_needs_few_packets_and_a_dead_member_is_found_in_time() {
+fn a_ring_with_suppressed_heartbeats_needs_few_packets_and_a_dead_member_is_found_in_time() {
     for nodes in [3, 8, 32] {
         let mut world = World::new();
         for id in 1..=nodes {
@@ -208,7 +208,7 @@ fn a_calm_ring_needs_few_packets_and_a_dead_member_is_found_in_time() {
 }
 
 #[test]
-fn a_member_that_stands_still_after_the_tokens_rest_has_as_much_time_as_in_a_busy_ring() {
+fn a_member_that_pauses_after_the_token_hold_has_as_much_time_as_in_a_busy_ring() {
     let mut world = World::together(3);
     world.run(ms(5_000));
     (0..40).for_each(|_| world.rotate());
@@ -223,7 +223,8 @@ fn a_member_that_stands_still_after_the_tokens_rest_has_as_much_time_as_in_a_bus
 }
 
 #[test]
-fn a_pair_whose_link_fails_in_a_calm_ring_changes_to_another_one_when_a_frame_is_missed() {
+fn a_pair_whose_link_fails_in_a_ring_with_suppressed_heartbeats_changes_to_another_one_when_a_frame_is_missed()
+ {
     // Node 1 sends only messages to node 3, and node 3 gets them from node 2.
     for cuts in [vec![(home(1), home(3))], vec![(home(1), home(3)), (home(3), home(1))]] {
         let mut world = doubled(8, |_| {});
@@ -265,7 +266,7 @@ fn nodes_with_many_links_send_few_pings_also_while_frames_of_all_others_are_lost
 }
 
 #[test]
-fn pings_that_cross_after_a_calm_time_end_no_session() {
+fn pings_that_cross_after_a_suppression_end_no_session() {
     // All nodes ping all others at the same moment. Each ping echoes a challenge from before the calm time.
     let mut world = World::together(8);
     world.run(ms(5_000));

@@ -13,7 +13,7 @@ fn frame() -> Vec<u8> {
 /// The datagrams to node 2, if node 1 sends [`frame`].
 fn segments(world: &mut World) -> Vec<Vec<u8>> {
     let links = &mut world.host(1).links;
-    links.send_train(&frame(), PATH_BYTES);
+    links.send_segmented(&frame(), PATH_BYTES);
     let packets = outgoing(links, home(1)).into_iter().filter(|packet| packet.to == home(2));
     packets.map(|packet| packet.bytes).collect()
 }
@@ -28,10 +28,10 @@ fn receive(world: &mut World, from: u32, datagrams: &[Vec<u8>]) -> (Vec<Vec<u8>>
 }
 
 #[test]
-fn a_train_reaches_all_peers_in_datagrams_of_the_size_of_the_path() {
+fn a_segmented_frame_reaches_all_peers_in_datagrams_of_the_size_of_the_path() {
     let mut world = World::together(3);
     world.weather.size_max = PATH_BYTES + OVERHEAD_BYTES;
-    world.host(1).links.send_train(&frame(), PATH_BYTES);
+    world.host(1).links.send_segmented(&frame(), PATH_BYTES);
     world.run(ms(10));
     for id in [2, 3] {
         assert_eq!(world.host(id).frames, [(member(1, 1), frame())], "node {id}");
@@ -39,7 +39,7 @@ fn a_train_reaches_all_peers_in_datagrams_of_the_size_of_the_path() {
 }
 
 #[test]
-fn both_ends_count_the_datagrams_of_a_train() {
+fn both_ends_count_the_datagrams_of_a_segmented_frame() {
     let mut world = World::together(2);
     let datagrams = segments(&mut world);
     receive(&mut world, 1, &datagrams);
@@ -54,11 +54,11 @@ fn segments_behind_a_lost_one_are_counted_and_cause_no_error() {
     let mut datagrams = segments(&mut world);
     datagrams.remove(1);
     assert_eq!(receive(&mut world, 1, &datagrams), (vec![], vec![]));
-    assert_eq!(world.host(2).links.stats().dropped, Drops { broken_train: 2, ..Drops::default() });
+    assert_eq!(world.host(2).links.stats().dropped, Drops { stray_segment: 2, ..Drops::default() });
 }
 
 #[test]
-fn no_bit_of_a_train_can_be_changed_and_the_next_train_arrives() {
+fn no_bit_of_a_segmented_frame_can_be_changed_and_the_next_segmented_frame_arrives() {
     let mut world = World::together(3);
     for (index, at) in (0..4).flat_map(|index| (0..Header::BYTES).chain([40, 300]).map(move |at| (index, at)))
     {
@@ -73,7 +73,7 @@ fn no_bit_of_a_train_can_be_changed_and_the_next_train_arrives() {
 }
 
 #[test]
-fn a_train_opens_once_and_a_spoiled_one_does_not_use_up_its_number() {
+fn a_segmented_frame_opens_once_and_a_spoiled_one_does_not_use_up_its_number() {
     let mut world = World::together(2);
     let genuine = segments(&mut world);
     let mut forged = genuine.clone();
@@ -88,7 +88,7 @@ fn a_train_opens_once_and_a_spoiled_one_does_not_use_up_its_number() {
 }
 
 #[test]
-fn segments_from_another_address_or_session_do_not_disturb_a_train() {
+fn segments_from_another_address_or_session_do_not_disturb_a_segmented_frame() {
     let mut world = World::together(3);
     let (genuine, other) = (segments(&mut world), segments(&mut world));
     receive(&mut world, 1, &genuine[..2]);
@@ -112,9 +112,9 @@ fn a_report_of_the_network_may_quote_a_segment() {
 }
 
 #[test]
-fn a_frame_that_is_too_large_for_a_train_is_counted_and_not_sent() {
+fn a_frame_that_is_too_large_for_a_segmented_frame_is_counted_and_not_sent() {
     let mut world = World::together(2);
     let links = &mut world.host(1).links;
-    links.send_train(&[0; 9_000], PATH_BYTES);
+    links.send_segmented(&[0; 9_000], PATH_BYTES);
     assert_eq!((links.stats().too_large, outgoing(links, home(1))), (1, vec![]));
 }

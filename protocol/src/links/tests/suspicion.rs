@@ -113,10 +113,10 @@ fn a_far_peer_has_longer_to_show_that_it_is_there() {
 #[test]
 fn a_node_that_was_paused_reports_no_live_peer_as_down() {
     // Nodes 1 and 2 are up. Node 1 is paused for three seconds; datagrams sent to it in that time are lost.
-    for doubted in [false, true] {
+    for suspected in [false, true] {
         let mut world = World::together(2);
         let quoted = quoted(&mut world);
-        if doubted {
+        if suspected {
             hint(&mut world, &quoted);
         }
         world.now += ms(3_000);

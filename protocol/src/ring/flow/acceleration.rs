@@ -61,14 +61,14 @@ impl Acceleration {
         }
         self.followed.add(last, frames);
         self.sent = self.sent.saturating_add(follow);
-        self.judge(window, count);
+        self.adapt(window, count);
         frames as usize
     }
 
     /// Adapts the window. It shrinks by a quarter if too many frames were requested again, and grows by one frame if
     /// almost none were.
-    fn judge(&mut self, window: u32, count: u32) {
-        if self.sent < JUDGED_FRAMES {
+    fn adapt(&mut self, window: u32, count: u32) {
+        if self.sent < SAMPLE_FRAMES {
             return;
         }
         let permille = u64::from(self.asked) * 1000 / u64::from(self.sent);
@@ -93,7 +93,7 @@ const WINDOW_FIRST: u32 = 16;
 /// With a window of zero, no frame would follow the token, and the window could never grow again.
 const WINDOW_MIN: u32 = 1;
 /// The window is adapted after this many frames.
-const JUDGED_FRAMES: u32 = 128;
+const SAMPLE_FRAMES: u32 = 128;
 /// If more frames in 1,000 are requested again, the window shrinks.
 const ASKED_PERMILLE_MAX: u64 = 20;
 /// If fewer frames in 1,000 are requested again, the window grows.
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn trains_count_like_their_datagrams_and_are_not_divided() {
+    fn segmented_frames_count_like_their_datagrams_and_are_not_divided() {
         let follow = |batch: &[u32]| Acceleration::new(true, 256).split(Seq(40), batch.iter().copied());
         assert_eq!(
             [follow(&[16, 16, 16]), follow(&[16, 10, 6]), follow(&[16, 16, 1]), follow(&[3])],

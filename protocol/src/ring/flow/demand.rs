@@ -17,7 +17,7 @@ pub(crate) struct Demand {
     first_at: Instant,
     last_at: Instant,
     /// The program that has queued the last message. `None`: it was the node's own.
-    program: Option<u64>,
+    client: Option<u64>,
     /// Messages in a row that have left alone.
     singles: u32,
     bursts: Bursts,
@@ -35,7 +35,7 @@ impl Demand {
             queued: 0,
             first_at: now,
             last_at: now,
-            program: None,
+            client: None,
             singles: 0,
             bursts: Bursts::default(),
             streams_until: now,
@@ -46,16 +46,16 @@ impl Demand {
     }
 
     /// A message was queued: of this program, or of the node itself.
-    pub(crate) fn on_queued(&mut self, now: Instant, program: Option<u64>) {
+    pub(crate) fn on_queued(&mut self, now: Instant, client: Option<u64>) {
         if self.queued == 0 {
             self.first_at = now;
         } else {
             self.expect_more(now);
         }
-        if program.zip(self.program).is_some_and(|(program, before)| program != before) {
+        if client.zip(self.client).is_some_and(|(client, before)| client != before) {
             self.neighbour_until = self.last_at + RIVAL_REMEMBERED;
         }
-        (self.queued, self.last_at, self.program) = (self.queued.saturating_add(1), now, program);
+        (self.queued, self.last_at, self.client) = (self.queued.saturating_add(1), now, client);
     }
 
     /// More messages will follow soon.
@@ -65,7 +65,7 @@ impl Demand {
     }
 
     /// Frames of this weight were numbered.
-    pub(crate) fn on_numbered(&mut self, now: Instant, frames: u32) {
+    pub(crate) fn on_sequenced(&mut self, now: Instant, frames: u32) {
         let (queued, was_lull) = (std::mem::take(&mut self.queued), now >= self.last_at + LULL);
         match queued {
             0 => {}
@@ -78,7 +78,7 @@ impl Demand {
 
     /// A message has left alone. Streams begin like that, too, so large ones must do it several times.
     fn on_single(&mut self, now: Instant, frames: u32) {
-        if self.program.is_none() {
+        if self.client.is_none() {
             return;
         }
         self.singles = self.singles.saturating_add(1);

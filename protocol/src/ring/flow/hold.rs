@@ -63,9 +63,9 @@ pub(crate) struct Visit {
     /// A program on another node is interactive, see [`Token::haste`](crate::wire::Token::haste).
     pub(crate) is_hasty: bool,
     /// This node numbers no frames before.
-    pub(crate) numbers_from: Instant,
+    pub(crate) sequences_from: Instant,
     /// When this node numbered the first frame in it.
-    pub(crate) numbered_at: Option<Instant>,
+    pub(crate) sequenced_at: Option<Instant>,
     /// When the token goes round to show whether these frames have arrived.
     pub(crate) proof_at: Option<Instant>,
     /// This node has numbered a batch, and may number more in this visit.
@@ -78,8 +78,8 @@ impl Visit {
             came_at: now,
             others_send: false,
             is_hasty: false,
-            numbers_from: now,
-            numbered_at: None,
+            sequences_from: now,
+            sequenced_at: None,
             proof_at: None,
             has_more: false,
         }
@@ -93,7 +93,7 @@ pub(crate) struct Situation {
     /// When the token came.
     pub(crate) came_at: Instant,
     /// Messages that wait here are numbered at this time.
-    pub(crate) numbers_from: Instant,
+    pub(crate) sequences_from: Instant,
     /// This node has sent a batch, and may send another one.
     pub(crate) has_more: bool,
     /// An interactive program here will soon send again, and the other members only collect streams.
@@ -107,14 +107,14 @@ pub(crate) struct Situation {
     /// No frame was numbered for so many rotations that the token may rest.
     pub(crate) is_idle: bool,
     /// The longest stay.
-    pub(crate) rest: Duration,
+    pub(crate) hold: Duration,
 }
 
 impl Situation {
     /// When the token is passed on: at once, if the time is not in the future.
     pub(crate) fn passes_at(&self) -> Instant {
-        if self.now < self.numbers_from {
-            return self.numbers_from;
+        if self.now < self.sequences_from {
+            return self.sequences_from;
         }
         if self.has_more {
             return self.now + NEXT_TURN;
@@ -125,10 +125,10 @@ impl Situation {
         if self.is_needed || !self.is_home {
             return self.now;
         }
-        let rested = self.came_at + self.rest;
+        let hold_end = self.came_at + self.hold;
         match self.proof_at {
-            Some(at) => rested.min(at),
-            None if self.is_idle => rested,
+            Some(at) => hold_end.min(at),
+            None if self.is_idle => hold_end,
             None => self.now,
         }
     }
@@ -164,18 +164,18 @@ mod tests {
     const QUIET: Situation = Situation {
         now: Instant::from_nanos(1_000_000_000),
         came_at: Instant::from_nanos(1_000_000_000),
-        numbers_from: Instant::from_nanos(1_000_000_000),
+        sequences_from: Instant::from_nanos(1_000_000_000),
         has_more: false,
         lingers: false,
         is_needed: false,
         is_home: true,
         proof_at: None,
         is_idle: true,
-        rest: Duration::from_millis(180),
+        hold: Duration::from_millis(180),
     };
 
     #[test]
-    fn a_token_that_no_member_needs_rests_where_the_last_frame_was_numbered() {
+    fn a_token_that_no_member_needs_is_held_where_the_last_frame_was_sequenced() {
         assert_eq!(QUIET.passes_at(), at(1_180));
         for moving in [
             Situation { is_home: false, ..QUIET },
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn no_stay_is_longer_than_a_rest() {
+    fn no_visit_is_longer_than_the_hold_time() {
         let sent = Situation { proof_at: Some(at(1_020)), is_idle: false, ..QUIET };
         assert_eq!(sent.passes_at(), at(1_020));
         assert_eq!(Situation { came_at: at(821), ..sent }.passes_at(), at(1_001));
@@ -220,8 +220,8 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_wait_are_numbered_before_the_token_goes_on() {
-        let early = Situation { numbers_from: at(1_001), is_needed: true, is_home: false, ..QUIET };
+    fn messages_that_wait_are_sequenced_before_the_token_goes_on() {
+        let early = Situation { sequences_from: at(1_001), is_needed: true, is_home: false, ..QUIET };
         assert_eq!(early.passes_at(), at(1_001));
     }
 }

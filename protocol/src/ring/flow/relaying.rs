@@ -32,7 +32,7 @@ const MEMBERS_MIN: usize = 5;
 /// Smaller batches are sent directly, because they arrive sooner that way.
 const BATCH_MIN: usize = 4;
 /// Relayed frames between two judgements.
-const JUDGED_FRAMES: u32 = 256;
+const SAMPLE_FRAMES: u32 = 256;
 /// If more requests come for 1,000 relayed frames, they are sent directly for a while. One lost frame causes one request.
 const REQUESTED_PERMILLE_MAX: u64 = 30;
 /// The first period without relaying, in visits, and the longest one.
@@ -74,7 +74,7 @@ impl Relaying {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
         self.recent.add(last, count);
         self.sent = self.sent.saturating_add(count);
-        if self.sent >= JUDGED_FRAMES {
+        if self.sent >= SAMPLE_FRAMES {
             let permille = u64::from(self.requested) * 1_000 / u64::from(self.sent);
             if permille > REQUESTED_PERMILLE_MAX {
                 self.direct = self.pause;

@@ -8,8 +8,8 @@ use crate::wire::{Seq, Token};
 
 /// The choice of one node on one ring. Amounts are in flow control's units.
 #[derive(Debug)]
-pub(crate) struct Trains {
-    /// [`RingSettings::trains_after`](crate::ring::RingSettings::trains_after), if this ring can have trains.
+pub(crate) struct Segmentation {
+    /// [`RingSettings::segmentation_after`](crate::ring::RingSettings::segmentation_after), if this ring can have trains.
     least: Option<u32>,
     /// Frames that this node has numbered since the last loss.
     lossless: u32,
@@ -19,18 +19,18 @@ pub(crate) struct Trains {
     overdue: Seq,
 }
 
-impl Trains {
+impl Segmentation {
     pub(crate) fn new(least: Option<u32>) -> Self {
         Self { least, lossless: 0, needed: least.unwrap_or(0), overdue: Seq(0) }
     }
 
     /// Whether the next frame may be a train.
-    pub(crate) fn are_allowed(&self) -> bool {
+    pub(crate) fn is_allowed(&self) -> bool {
         self.least.is_some() && self.lossless >= self.needed
     }
 
     /// This node has numbered frames of this weight.
-    pub(crate) fn on_numbered(&mut self, frames: u32) {
+    pub(crate) fn on_sequenced(&mut self, frames: u32) {
         self.lossless = self.lossless.saturating_add(frames);
     }
 
@@ -64,36 +64,36 @@ mod tests {
     };
 
     /// The token comes with this `aru`, after this node has passed it on with the place `passed`.
-    fn visit(trains: &mut Trains, passed: u64, aru: u64) {
+    fn visit(trains: &mut Segmentation, passed: u64, aru: u64) {
         let ring = RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 };
         trains.on_token(&Token { seq: Seq(passed), aru: Seq(aru), ..Token::first(ring) }, Seq(passed));
     }
 
     /// How many frames are numbered until trains begin.
-    fn wait(trains: &mut Trains) -> usize {
-        let single = || (!trains.are_allowed()).then(|| trains.on_numbered(1));
+    fn wait(trains: &mut Segmentation) -> usize {
+        let single = || (!trains.is_allowed()).then(|| trains.on_sequenced(1));
         std::iter::from_fn(single).count()
     }
 
     #[test]
     fn frames_that_the_token_has_overtaken_are_no_loss() {
-        let mut trains = Trains::new(Some(10));
+        let mut trains = Segmentation::new(Some(10));
         assert_eq!(wait(&mut trains), 10);
         for (passed, aru) in [(10, 0), (20, 10), (30, 20)] {
             visit(&mut trains, passed, aru);
         }
-        assert!(trains.are_allowed());
+        assert!(trains.is_allowed());
         visit(&mut trains, 40, 29);
-        assert!(!trains.are_allowed(), "a member lacks a frame although no request has come here");
+        assert!(!trains.is_allowed(), "a member lacks a frame although no request has come here");
     }
 
     #[test]
     fn each_failed_attempt_doubles_the_wait_and_a_long_one_ends_that() {
-        let mut trains = Trains::new(Some(10));
+        let mut trains = Segmentation::new(Some(10));
         visit(&mut trains, 1, 0);
         for (lasts, next_wait) in [(0, 20), (WORTHWHILE - 1, 40), (5, 80), (WORTHWHILE, 10)] {
             wait(&mut trains);
-            trains.on_numbered(lasts);
+            trains.on_sequenced(lasts);
             // One loss shows in several visits.
             (0..3).for_each(|_| visit(&mut trains, 1, 0));
             assert_eq!(wait(&mut trains), next_wait);
@@ -101,9 +101,9 @@ mod tests {
     }
 
     #[test]
-    fn a_ring_with_a_member_that_cannot_receive_trains_has_none() {
-        let mut trains = Trains::new(None);
-        trains.on_numbered(u32::MAX);
-        assert!(!trains.are_allowed());
+    fn a_ring_with_a_member_that_cannot_receive_segmented_frames_has_none() {
+        let mut trains = Segmentation::new(None);
+        trains.on_sequenced(u32::MAX);
+        assert!(!trains.is_allowed());
     }
 }

@@ -1,7 +1,7 @@
 //! Flow control: how many frames a node may send in one visit of the token.
 
 use crate::{
-    ring::order::sort_queue::PLACES_MAX,
+    ring::order::sort_queue::SPAN_MAX,
     wire::{Seq, Token},
 };
 
@@ -28,7 +28,7 @@ impl FlowLimits {
     ///   ring needs one rotation more to find out which frames are stable.
     pub(crate) fn new(window: u32, members: usize, max_messages: u32) -> Self {
         let least = u32::try_from(members).unwrap_or(u32::MAX).saturating_mul(2);
-        let most = u32::try_from(PLACES_MAX / 8).unwrap_or(u32::MAX);
+        let most = u32::try_from(SPAN_MAX / 8).unwrap_or(u32::MAX);
         Self { window_size: window.min(most).max(least), max_messages }
     }
 }
@@ -48,7 +48,7 @@ impl Flow {
     pub(crate) fn allowance(&self, token: &Token, stable: Seq, backlog: u32, limits: FlowLimits) -> u32 {
         let FlowLimits { window_size, max_messages } = limits;
         let unstable = token.seq.since(stable);
-        let store_room = PLACES_MAX / 2;
+        let store_room = SPAN_MAX / 2;
         if unstable.saturating_add(u64::from(window_size)) > store_room {
             return 0;
         }
@@ -150,8 +150,8 @@ mod tests {
     fn a_ring_that_waits_for_a_slow_member_sends_nothing() {
         let flow = Flow::default();
         let mut token = token(0, 0);
-        token.seq = Seq(PLACES_MAX);
+        token.seq = Seq(SPAN_MAX);
         assert_eq!(flow.allowance(&token, Seq(0), 10, LIMITS), 0);
-        assert_eq!(flow.allowance(&token, Seq(PLACES_MAX), 10, LIMITS), 17);
+        assert_eq!(flow.allowance(&token, Seq(SPAN_MAX), 10, LIMITS), 17);
     }
 }

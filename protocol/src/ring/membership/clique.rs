@@ -29,12 +29,12 @@ pub(crate) struct Graph {
 /// The quality of a ring. A membership change is worth its cost only if it leads to a higher rank.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Rank {
-    standing: Standing,
+    quorum: QuorumRank,
     members: u32,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-enum Standing {
+enum QuorumRank {
     NoQuorum,
     Quorum,
     /// No link is poor, and the members have quorum without the quorum device: its vote may go to another partition.
@@ -45,24 +45,24 @@ impl Graph {
     /// One doubtful link says little, and not which of its ends is at fault. But if all links of a node are doubtful, the
     /// node is at fault, and its links count as poor. It takes at least two.
     pub(crate) fn distrust_common_ends(&mut self) {
-        let all = (0..self.links.len()).fold(0, |all, place| all | bit(place));
-        let is_at_fault = |place: &usize| {
-            let linked = row(&self.links, *place) & all;
-            let bad = row(&self.doubtful, *place) | row(&self.poor, *place);
+        let all = (0..self.links.len()).fold(0, |all, index| all | bit(index));
+        let is_at_fault = |index: &usize| {
+            let linked = row(&self.links, *index) & all;
+            let bad = row(&self.doubtful, *index) | row(&self.poor, *index);
             linked.count_ones() >= 2 && linked & !bad == 0
         };
         let at_fault: Vec<usize> = (0..self.links.len()).filter(is_at_fault).collect();
-        for place in at_fault {
-            let doubtful = row(&self.doubtful, place);
-            self.poor[place] |= doubtful;
-            Marks(doubtful).places().for_each(|other| self.poor[other] |= bit(place));
+        for index in at_fault {
+            let doubtful = row(&self.doubtful, index);
+            self.poor[index] |= doubtful;
+            Marks(doubtful).indices().for_each(|other| self.poor[other] |= bit(index));
         }
     }
 
     /// The clique that contains `me`, as bits. The best clique of all nodes comes first, then the best clique of the
     /// remaining nodes, and so on.
     pub(crate) fn group_of(&self, me: usize) -> u128 {
-        let mut left = (0..self.links.len()).fold(0, |all, place| all | bit(place));
+        let mut left = (0..self.links.len()).fold(0, |all, index| all | bit(index));
         loop {
             let group = self.best(left);
             if group == 0 || group & bit(me) != 0 {
@@ -74,20 +74,20 @@ impl Graph {
 
     /// The rank of a ring of the nodes in `group`, which are bits.
     pub(crate) fn rank(&self, group: u128) -> Rank {
-        let poor = Marks(group).places().any(|place| row(&self.poor, place) & group != 0);
-        let standing = if !poor && self.has_quorum(group, false) {
-            Standing::QuorumOnGoodLinks
+        let poor = Marks(group).indices().any(|index| row(&self.poor, index) & group != 0);
+        let quorum = if !poor && self.has_quorum(group, false) {
+            QuorumRank::QuorumOnGoodLinks
         } else if self.has_quorum(group, true) {
-            Standing::Quorum
+            QuorumRank::Quorum
         } else {
-            Standing::NoQuorum
+            QuorumRank::NoQuorum
         };
-        Rank { standing, members: group.count_ones() }
+        Rank { quorum, members: group.count_ones() }
     }
 
     fn best(&self, among: u128) -> u128 {
         let good: Vec<u128> =
-            self.links.iter().enumerate().map(|(place, links)| links & !row(&self.poor, place)).collect();
+            self.links.iter().enumerate().map(|(index, links)| links & !row(&self.poor, index)).collect();
         let group = Search::new(self, &good, false).run(among);
         if self.has_quorum(group, false) {
             return group;
@@ -96,7 +96,7 @@ impl Graph {
     }
 
     fn has_quorum(&self, group: u128, with_device: bool) -> bool {
-        let stakes = Marks(group).places().filter_map(|place| self.stakes.get(place).copied());
+        let stakes = Marks(group).indices().filter_map(|index| self.stakes.get(index).copied());
         has_quorum(stakes, with_device)
     }
 }
@@ -135,8 +135,8 @@ impl<'a> Search<'a> {
 
     fn run(mut self, among: u128) -> u128 {
         // Nodes that are linked to all others are in every maximal clique.
-        let in_all = |place: &usize| row(self.links, *place) & among == among & !bit(*place);
-        let core = Marks(among).places().filter(in_all).fold(0, |core, place| core | bit(place));
+        let in_all = |index: &usize| row(self.links, *index) & among == among & !bit(*index);
+        let core = Marks(among).indices().filter(in_all).fold(0, |core, index| core | bit(index));
         self.consider(core | self.without_the_weakest(among & !core));
         self.extend(core, among & !core, 0);
         self.best.map_or(0, |(_, group)| group)
@@ -151,23 +151,23 @@ impl<'a> Search<'a> {
             }
             return;
         }
-        let links_into = |place: &usize| (row(self.links, *place) & open).count_ones();
-        let pivot = Marks(open | done).places().max_by_key(links_into).unwrap_or_default();
-        for place in Marks(open & !row(self.links, pivot)).places() {
+        let links_into = |index: &usize| (row(self.links, *index) & open).count_ones();
+        let pivot = Marks(open | done).indices().max_by_key(links_into).unwrap_or_default();
+        for index in Marks(open & !row(self.links, pivot)).indices() {
             let Some(steps_left) = self.steps_left.checked_sub(1) else { return };
             self.steps_left = steps_left;
-            let links = row(self.links, place);
-            self.extend(group | bit(place), open & links, done & links);
-            open &= !bit(place);
-            done |= bit(place);
+            let links = row(self.links, index);
+            self.extend(group | bit(index), open & links, done & links);
+            open &= !bit(index);
+            done |= bit(index);
         }
     }
 
     fn consider(&mut self, group: u128) {
         let graph = self.graph;
         let doubts =
-            Marks(group).places().map(|place| (row(&graph.doubtful, place) & group).count_ones()).sum();
-        let votes = Marks(group).places().filter_map(|place| graph.stakes.get(place));
+            Marks(group).indices().map(|index| (row(&graph.doubtful, index) & group).count_ones()).sum();
+        let votes = Marks(group).indices().filter_map(|index| graph.stakes.get(index));
         let votes = votes.fold(0_u32, |sum, stake| sum.saturating_add(stake.votes.into()));
         let quorum = graph.has_quorum(group, self.with_device);
         let score = (quorum, group.count_ones(), std::cmp::Reverse(doubts), votes, group.reverse_bits());
@@ -180,25 +180,25 @@ impl<'a> Search<'a> {
     /// last one goes first. This finds a good clique at once, in case the search runs out of steps.
     fn without_the_weakest(&self, among: u128) -> u128 {
         let mut group = among;
-        let links_in = |place: usize, group: u128| (row(self.links, place) & group).count_ones();
-        while let Some((links, std::cmp::Reverse(place))) =
-            Marks(group).places().map(|place| (links_in(place, group), std::cmp::Reverse(place))).min()
+        let links_in = |index: usize, group: u128| (row(self.links, index) & group).count_ones();
+        while let Some((links, std::cmp::Reverse(index))) =
+            Marks(group).indices().map(|index| (links_in(index, group), std::cmp::Reverse(index))).min()
         {
             if links + 1 >= group.count_ones() {
                 break;
             }
-            group &= !bit(place);
+            group &= !bit(index);
         }
         group
     }
 }
 
-fn row(rows: &[u128], place: usize) -> u128 {
-    rows.get(place).map_or(0, |row| row & !bit(place))
+fn row(rows: &[u128], index: usize) -> u128 {
+    rows.get(index).map_or(0, |row| row & !bit(index))
 }
 
-fn bit(place: usize) -> u128 {
-    u32::try_from(place).ok().and_then(|place| 1_u128.checked_shl(place)).unwrap_or(0)
+fn bit(index: usize) -> u128 {
+    u32::try_from(index).ok().and_then(|index| 1_u128.checked_shl(index)).unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -301,7 +301,7 @@ mod tests {
     }
 
     fn is_clique(graph: &Graph, group: u128) -> bool {
-        Marks(group).places().all(|place| group & !bit(place) & !graph.links[place] == 0)
+        Marks(group).indices().all(|index| group & !bit(index) & !graph.links[index] == 0)
     }
 
     #[test]

@@ -329,8 +329,8 @@ impl Reach {
     /// is left out.
     pub(crate) fn table(&self, members: Vec<Member>) -> ReachTable {
         let mut table = ReachTable { members, rows: Vec::new() };
-        for (place, member) in table.members.iter().enumerate() {
-            let Ok(owner) = u8::try_from(place) else { break };
+        for (index, member) in table.members.iter().enumerate() {
+            let Ok(owner) = u8::try_from(index) else { break };
             if *member == self.me {
                 let reaches = table.marks(self.peers().filter(|peer| self.reaches(*peer)));
                 let poor = table.marks(self.own_marks(Mark::Poor));
@@ -352,20 +352,20 @@ impl Reach {
     /// The members that should form a ring with this node. `members`: the candidates, ascending, this node among them.
     pub(crate) fn group(&mut self, members: &[Member]) -> Vec<Member> {
         let Grouped { members, group, .. } = self.grouped(members);
-        group.places().filter_map(|place| members.get(place).copied()).collect()
+        group.indices().filter_map(|index| members.get(index).copied()).collect()
     }
 
     /// The result of [`group`](Self::group) if that is a better ring than `ring`; otherwise `ring`. `members` contains
     /// `ring`.
     pub(crate) fn group_if_better(&mut self, members: &[Member], ring: &[Member]) -> Vec<Member> {
         let Grouped { members, graph, group } = self.grouped(members);
-        let places = ring.iter().filter_map(|member| members.binary_search(member).ok());
-        let today = places.fold(Marks::default(), |mut marks, place| {
-            marks.insert(place);
+        let indices = ring.iter().filter_map(|member| members.binary_search(member).ok());
+        let today = indices.fold(Marks::default(), |mut marks, index| {
+            marks.insert(index);
             marks
         });
         if graph.rank(group.0) > graph.rank(today.0) {
-            return group.places().filter_map(|place| members.get(place).copied()).collect();
+            return group.indices().filter_map(|index| members.get(index).copied()).collect();
         }
         ring.to_vec()
     }
@@ -408,11 +408,11 @@ impl Reach {
     /// For each of `members`, the members to which it has such a link, as either end reports it.
     fn marked(&self, members: &[Member], kind: Mark) -> Vec<u128> {
         let mut marked = vec![0; members.len()];
-        for (place, &owner) in members.iter().enumerate() {
+        for (index, &owner) in members.iter().enumerate() {
             let mut mark = |other: Member| {
                 if let Ok(other) = members.binary_search(&other) {
-                    marked[place] |= 1_u128 << other;
-                    marked[other] |= 1_u128 << place;
+                    marked[index] |= 1_u128 << other;
+                    marked[other] |= 1_u128 << index;
                 }
             };
             if owner == self.me {
@@ -430,7 +430,7 @@ impl Reach {
     fn claims(&self, owner: Member, members: &[Member]) -> u128 {
         let others = members.iter().enumerate().filter(|(_, member)| member.node != owner.node);
         let bits = |claimed: &mut dyn FnMut(Member) -> bool| {
-            others.fold(0, |row, (place, &member)| row | u128::from(claimed(member)) << place)
+            others.fold(0, |row, (index, &member)| row | u128::from(claimed(member)) << index)
         };
         match self.rows.get(&owner) {
             _ if owner == self.me => bits(&mut |member| self.reaches(member)),

@@ -35,11 +35,11 @@ impl Parts {
             .begun
             .iter()
             .rposition(|begun| begun.from == from && begun.id == part.id && begun.parts.len() == count);
-        let place = known.unwrap_or_else(|| {
+        let position = known.unwrap_or_else(|| {
             self.begun.push_back(Begun { from, id: part.id, parts: vec![None; count], bytes: 0 });
             self.begun.len() - 1
         });
-        let begun = self.begun.get_mut(place)?;
+        let begun = self.begun.get_mut(position)?;
         let piece = begun.parts.get_mut(usize::from(part.index))?;
         if piece.is_none() {
             *piece = Some(Bytes::copy_from_slice(part.bytes));
@@ -52,7 +52,7 @@ impl Parts {
             }
             return None;
         }
-        let Begun { parts, bytes, .. } = self.begun.remove(place)?;
+        let Begun { parts, bytes, .. } = self.begun.remove(position)?;
         self.bytes -= bytes;
         let mut frame = BytesMut::with_capacity(bytes);
         parts.iter().flatten().for_each(|data| frame.extend_from_slice(data));
@@ -125,13 +125,13 @@ mod tests {
     fn frames_that_differ_anywhere_have_different_digests() {
         let frame: Vec<u8> = (0..1_000).map(|i| (i % 7) as u8).collect();
         let mut seen = std::collections::BTreeSet::from([digest(&frame)]);
-        for place in 0..frame.len() {
+        for position in 0..frame.len() {
             for bit in 0..8 {
                 let mut other = frame.clone();
-                other[place] ^= 1 << bit;
+                other[position] ^= 1 << bit;
                 assert!(seen.insert(digest(&other)));
             }
-            assert!(seen.insert(digest(&frame[..place])));
+            assert!(seen.insert(digest(&frame[..position])));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{installed::Installed, sort_queue::PLACES_MAX};
+use super::{installed::Installed, sort_queue::SPAN_MAX};
 use crate::{
     identity::{Member, NodeId},
     ring::rules,
@@ -36,7 +36,7 @@ impl Plan {
         let (stable, delivered) = (most(|report| report.stable), most(|report| report.delivered));
         let united = reports.iter().flat_map(|report| &report.obligations).copied().collect();
         // No correct member is further ahead than the queues reach.
-        let reach = Seq(installed.queue.released().0.saturating_add(PLACES_MAX));
+        let reach = Seq(installed.queue.released().0.saturating_add(SPAN_MAX));
         Self {
             high: most(|report| report.high_seen).min(reach),
             proven: rules::proven_stable(installed.stable, stable.max(delivered)),

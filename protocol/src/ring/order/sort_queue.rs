@@ -11,7 +11,7 @@ use crate::{
 
 /// Most places between the oldest frame kept and the newest. What lies beyond is dropped, and senders
 /// stop well before it.
-pub(crate) const PLACES_MAX: u64 = Held::PLACES_MAX;
+pub(crate) const SPAN_MAX: u64 = Held::SPAN_MAX;
 
 /// A frame in its place.
 #[derive(Clone, Debug)]
@@ -42,7 +42,7 @@ impl SortQueue {
 
     fn index(&self, seq: Seq) -> Option<usize> {
         let offset = seq.0.checked_sub(self.released.0)?.checked_sub(1)?;
-        usize::try_from(offset).ok().filter(|_| offset < PLACES_MAX)
+        usize::try_from(offset).ok().filter(|_| offset < SPAN_MAX)
     }
 
     pub(crate) fn get(&self, seq: Seq) -> Option<&Slot> {
@@ -139,8 +139,8 @@ mod tests {
     #[test]
     fn a_full_queue_holds_nothing_above_aru() {
         let mut queue = SortQueue::default();
-        assert!((1..=PLACES_MAX).all(|seq| put(&mut queue, seq)));
-        assert_eq!((queue.aru(), queue.held()), (Seq(PLACES_MAX), Held::default()));
+        assert!((1..=SPAN_MAX).all(|seq| put(&mut queue, seq)));
+        assert_eq!((queue.aru(), queue.held()), (Seq(SPAN_MAX), Held::default()));
     }
 
     #[test]
@@ -158,9 +158,9 @@ mod tests {
     #[test]
     fn a_frame_too_far_ahead_takes_no_memory() {
         let mut queue = SortQueue::default();
-        assert!(!put(&mut queue, PLACES_MAX + 1));
+        assert!(!put(&mut queue, SPAN_MAX + 1));
         assert!(!put(&mut queue, u64::MAX));
         assert!(queue.slots.is_empty());
-        assert!(put(&mut queue, PLACES_MAX));
+        assert!(put(&mut queue, SPAN_MAX));
     }
 }

@@ -4,7 +4,7 @@ use crate::{
     links::{Destination, Routing},
     ring::{
         common::{Common, FRAME_BYTES_LEAST},
-        order::sort_queue::PLACES_MAX,
+        order::sort_queue::SPAN_MAX,
         rules,
     },
     ring_id::RingId,
@@ -23,7 +23,7 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
     let mut served = 0;
     let before = std::mem::take(&mut common.served);
     // Each place at most once. Only a faulty member sends ranges that overlap without end.
-    let mut places = PLACES_MAX;
+    let mut budget = SPAN_MAX;
     let asked = std::mem::take(&mut token.rtr);
     for range in asked {
         if range.ring != ring {
@@ -33,10 +33,10 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
             continue;
         }
         for seq in clipped(common, range) {
-            if places == 0 {
+            if budget == 0 {
                 return served;
             }
-            places -= 1;
+            budget -= 1;
             let frame = match common.installed.queue.get(seq) {
                 Some(slot) if served < most => Some(slot.frame.clone()),
                 _ => None,
@@ -69,14 +69,14 @@ fn clipped(common: &Common, range: RetransmitRange) -> impl Iterator<Item = Seq>
     let queue = &common.installed.queue;
     let first = range.first.0.max(queue.released().0.saturating_add(1));
     let last = range.first.0.saturating_add(u64::from(range.count)).saturating_sub(1);
-    let last = last.min(queue.released().0.saturating_add(PLACES_MAX));
+    let last = last.min(queue.released().0.saturating_add(SPAN_MAX));
     (first..=last).map(Seq)
 }
 
 /// Requests the frames that are missing here, up to the place `limit`.
 pub(crate) fn add(common: &Common, token: &mut Token, limit: Seq) {
     let queue = &common.installed.queue;
-    let last = limit.min(token.seq).0.min(queue.released().0.saturating_add(PLACES_MAX));
+    let last = limit.min(token.seq).0.min(queue.released().0.saturating_add(SPAN_MAX));
     let missing = (queue.aru().0 + 1..=last).map(Seq).filter(|&seq| queue.get(seq).is_none());
     add_all(token, common.installed.ring, missing);
 }
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbouring_places_share_a_range_and_nothing_is_asked_for_twice() {
+    fn neighbouring_sequence_numbers_share_a_range_and_nothing_is_asked_for_twice() {
         let mut token = Token::first(ring());
         add_all(&mut token, ring(), [2, 3, 4, 9].map(Seq).into_iter());
         add_all(&mut token, ring(), [3, 4, 5, 9].map(Seq).into_iter());

@@ -25,7 +25,7 @@ use crate::{
 /// wait follows the measured rotation: so a busy ring repairs a lost token within milliseconds, without an
 /// acknowledgement for each token.
 #[derive(Debug)]
-pub(crate) struct TokenKeeper {
+pub(crate) struct TokenRetransmitter {
     ring: RingId,
     successor: NodeId,
     predecessor: NodeId,
@@ -44,7 +44,7 @@ pub(crate) struct TokenKeeper {
     retained: Option<Retained>,
     /// The last token that was sent twice, and the time of the last loss before it. The acknowledgement may come after the
     /// next token.
-    doubted: Option<(u64, Option<Instant>)>,
+    sent_twice: Option<(u64, Option<Instant>)>,
 }
 
 #[derive(Debug)]
@@ -83,7 +83,7 @@ struct Rotation {
     min: Option<Duration>,
 }
 
-impl TokenKeeper {
+impl TokenRetransmitter {
     /// `members` ascending, with `me` among them.
     pub(crate) fn new(ring: RingId, members: &[Member], me: Member) -> Self {
         let after = members.iter().find(|member| member.node > me.node).or(members.first());
@@ -98,7 +98,7 @@ impl TokenKeeper {
             is_late: false,
             lost_at: None,
             retained: None,
-            doubted: None,
+            sent_twice: None,
         }
     }
 
@@ -223,7 +223,7 @@ impl TokenKeeper {
 
     /// The successor has got the token twice. If it was sent only twice, the first one was late, and none was lost.
     pub(crate) fn on_acknowledged(&mut self, common: &mut Common, hop: u64) {
-        if let Some((_, lost_before)) = self.doubted.take_if(|(doubted, _)| *doubted == hop) {
+        if let Some((_, lost_before)) = self.sent_twice.take_if(|(sent_twice, _)| *sent_twice == hop) {
             self.lost_at = lost_before;
         }
         self.settle(common, hop);
@@ -270,7 +270,7 @@ impl TokenKeeper {
         let is_needed = retained.pace == Pace::Busy;
         retained.sent_at = common.now;
         retained.copies = retained.copies.saturating_add(1);
-        self.doubted = (retained.copies == 2).then_some((retained.hop, retained.lost_before));
+        self.sent_twice = (retained.copies == 2).then_some((retained.hop, retained.lost_before));
         let is_quick = is_needed && retained.copies <= COPIES_QUICK;
         let most = if is_quick { RESEND_WAIT_MAX * 2 } else { common.settings.token_retransmit };
         retained.wait = (retained.wait * 2).min(most).min(common.settings.token_retransmit);

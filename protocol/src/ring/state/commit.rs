@@ -17,7 +17,7 @@ use crate::{
     ring::{
         cause::{GatherCause, Step},
         common::Common,
-        retransmit::token_retransmitter::TokenKeeper,
+        retransmit::token_retransmitter::TokenRetransmitter,
         rules,
         timers::Timer,
     },
@@ -28,7 +28,7 @@ use crate::{
 /// From the acceptance of a commit token to its second visit (Amir et al. 1995, section 4.3).
 #[derive(Debug)]
 pub(crate) struct Commit {
-    pub(crate) keeper: TokenKeeper,
+    pub(crate) retransmitter: TokenRetransmitter,
     members: Vec<Member>,
     /// The token, until the ring sequence is on stable storage or the disk is overdue.
     waiting: Option<CommitToken>,
@@ -43,9 +43,9 @@ impl Commit {
         common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
         common.ring_seq = common.ring_seq.max(token.ring.seq);
         common.store(token.ring.seq);
-        let mut keeper = TokenKeeper::new(token.ring, &members, common.me);
-        keeper.accept(common, u64::from(token.hop));
-        let mut commit = Self { keeper, members, waiting: Some(token) };
+        let mut retransmitter = TokenRetransmitter::new(token.ring, &members, common.me);
+        retransmitter.accept(common, u64::from(token.hop));
+        let mut commit = Self { retransmitter, members, waiting: Some(token) };
         commit.on_storage(common);
         commit
     }
@@ -55,7 +55,7 @@ impl Commit {
         if self.waiting.is_none() {
             return;
         }
-        let seq = self.keeper.ring().seq;
+        let seq = self.retransmitter.ring().seq;
         let until = common.storage.waits_until(seq).filter(|_| rules::waits_for_storage());
         if let Some(until) = until.filter(|&until| until > common.now) {
             common.timers.arm(Timer::Storage, until);
@@ -72,7 +72,7 @@ impl Commit {
         if let Some(entry) = token.entries.iter_mut().find(|entry| entry.member == common.me) {
             entry.report = Some(common.installed.report(common.settings.terms()));
         }
-        pass(common, &mut self.keeper, &mut token);
+        pass(common, &mut self.retransmitter, &mut token);
     }
 
     /// This node proposes the ring and cannot store its sequence: it takes one that its next incarnation will not
@@ -81,17 +81,18 @@ impl Commit {
         token.ring.seq = RingSeq(token.ring.seq.0.saturating_add(u64::from(common.random())));
         common.ring_seq = token.ring.seq;
         common.store(token.ring.seq);
-        self.keeper = TokenKeeper::new(token.ring, &self.members, common.me);
+        self.retransmitter = TokenRetransmitter::new(token.ring, &self.members, common.me);
     }
 
     pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: CommitToken) -> Step {
-        let ours = token.ring == self.keeper.ring() && token.members().eq(self.members.iter().copied());
+        let ours =
+            token.ring == self.retransmitter.ring() && token.members().eq(self.members.iter().copied());
         let complete = token.entries.iter().all(|entry| entry.report.is_some());
         // Before this node's own report has left, no genuine token can contain it.
         if !ours || self.waiting.is_some() || !complete {
             return Step::Stay;
         }
-        if !self.keeper.accept(common, u64::from(token.hop)) {
+        if !self.retransmitter.accept(common, u64::from(token.hop)) {
             return Step::Stay;
         }
         Step::Recovery(token)
@@ -107,7 +108,7 @@ impl Commit {
     pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::CommitTokenLost),
-            Timer::TokenRetransmit => self.keeper.resend(common),
+            Timer::TokenRetransmit => self.retransmitter.resend(common),
             Timer::Storage => self.on_storage(common),
             _ => {}
         }
@@ -116,7 +117,7 @@ impl Commit {
 
     /// A member that is in a newer ring, or in another one, will never install this ring.
     pub(crate) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
-        if self.has(from) && self.keeper.is_overtaken_by(notice.ring) {
+        if self.has(from) && self.retransmitter.is_overtaken_by(notice.ring) {
             return Step::gather(GatherCause::MergeDetected(from.node));
         }
         Step::Stay
@@ -124,7 +125,7 @@ impl Commit {
 
     /// A join counts if its sender has chosen other members, or has given up this ring.
     pub(crate) fn on_join(&self, from: Member, join: &Join) -> Step {
-        let gave_up = join.ring_seq >= self.keeper.ring().seq;
+        let gave_up = join.ring_seq >= self.retransmitter.ring().seq;
         let dissents = !join.reach.marked(join.chosen).eq(self.members.iter().copied());
         match self.members.contains(&from) {
             true if dissents => Step::gather(GatherCause::Join(from.node)),
@@ -139,9 +140,9 @@ impl Commit {
 }
 
 /// Passes a commit token on.
-pub(crate) fn pass(common: &mut Common, keeper: &mut TokenKeeper, token: &mut CommitToken) {
+pub(crate) fn pass(common: &mut Common, retransmitter: &mut TokenRetransmitter, token: &mut CommitToken) {
     token.hop = token.hop.saturating_add(1);
     let mut frame = bytes::BytesMut::new();
     token.encode(&mut frame);
-    keeper.pass(common, u64::from(token.hop), frame.freeze());
+    retransmitter.pass(common, u64::from(token.hop), frame.freeze());
 }

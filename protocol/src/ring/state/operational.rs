@@ -20,14 +20,14 @@ use crate::{
             demand::Demand,
             hold::{CONVERSING, Proof, STREAM_MESSAGES, Situation, Visit, batch_frames, proof_at},
             relaying::Relaying,
-            segmentation::Trains,
+            segmentation::Segmentation,
             window::{Flow, FlowLimits, URGENT_MAX},
         },
-        order::sort_queue::PLACES_MAX,
+        order::sort_queue::SPAN_MAX,
         output::Output,
         retransmit::{
             request_list,
-            token_retransmitter::{LOSSES_REMEMBERED, Pace, TokenKeeper},
+            token_retransmitter::{LOSSES_REMEMBERED, Pace, TokenRetransmitter},
         },
         rules,
         timers::Timer,
@@ -40,14 +40,14 @@ use crate::{
 /// An installed ring (Amir et al. 1995, section 3).
 #[derive(Debug)]
 pub(crate) struct Operational {
-    pub(crate) keeper: TokenKeeper,
+    pub(crate) retransmitter: TokenRetransmitter,
     /// Nodes outside the ring.
     pub(crate) merge: Merge,
     pub(crate) demand: Demand,
     flow: Flow,
     acceleration: Acceleration,
     relaying: Relaying,
-    trains: Trains,
+    segmentation: Segmentation,
     /// Frames that were numbered and are not sent yet; they leave when the work on the token is done.
     batch: Vec<Bytes>,
     /// `token.aru` as it was passed on at the previous visit.
@@ -69,7 +69,7 @@ pub(crate) struct Operational {
     /// The present visit of the token, or the last one.
     visit: Visit,
     /// When this node numbered frames last.
-    numbered_at: Instant,
+    sequenced_at: Instant,
     /// When a token last came that showed that a member lacked frames.
     missed_at: Option<Instant>,
     /// When this node passed the token on. `None` before the first time: other members may still have to install the ring.
@@ -95,7 +95,7 @@ pub(crate) struct Operational {
 }
 
 impl Operational {
-    pub(crate) fn new(common: &mut Common, keeper: TokenKeeper) -> Self {
+    pub(crate) fn new(common: &mut Common, retransmitter: TokenRetransmitter) -> Self {
         common.timers.clear();
         common.measure_paths();
         let now = common.now;
@@ -109,9 +109,9 @@ impl Operational {
         };
         let relaying = Relaying::new(installed.members.len());
         // A member could hand a train on only after its last segment, and the token would wait for that at each hop.
-        let has_trains = installed.terms.trains() && !relaying.is_possible();
+        let may_segment = installed.terms.segmentation() && !relaying.is_possible();
         Self {
-            keeper,
+            retransmitter,
             merge: Merge::new(common),
             demand: Demand::new(now),
             flow: Flow::default(),
@@ -121,7 +121,7 @@ impl Operational {
                 common.settings.max_messages,
             ),
             relaying,
-            trains: Trains::new(common.settings.trains_after.filter(|_| has_trains)),
+            segmentation: Segmentation::new(common.settings.segmentation_after.filter(|_| may_segment)),
             batch: Vec::new(),
             aru_prev: Seq(0),
             seq_prev: Seq(0),
@@ -132,7 +132,7 @@ impl Operational {
             idle_visits: 0,
             heard: 0,
             visit: Visit::at(now),
-            numbered_at: Instant::ZERO,
+            sequenced_at: Instant::ZERO,
             missed_at: None,
             passed_at: None,
             comes_back: false,
@@ -165,14 +165,14 @@ impl Operational {
         }
         self.acceleration.on_requests(token.ring, &token);
         self.relaying.on_requests(token.ring, &token);
-        self.trains.on_token(&token, self.seq_prev);
+        self.segmentation.on_token(&token, self.seq_prev);
         (self.cancels, self.defers_cancel, self.has_asked_all, self.comes_back) = (0, false, false, false);
         let (others_send, is_hasty) = (token.seq > self.seq_prev, token.haste > 0);
         if is_hasty {
             self.demand.on_haste(common.now);
         }
         self.visit = Visit { others_send, is_hasty, ..Visit::at(common.now) };
-        self.visit.numbers_from = self.numbers_from(common, &token);
+        self.visit.sequences_from = self.sequences_from(common, &token);
         let sent = self.send(common, &mut token);
         self.missed_to = rules::requested_up_to(self.seq_prev, token.seq);
         request_list::add(common, &mut token, self.missed_to);
@@ -180,26 +180,26 @@ impl Operational {
         common.note_visit(&token);
 
         let is_idle =
-            sent == 0 && token.seq == self.seq_prev && rules::may_rest(&token, common.installed.stable);
+            sent == 0 && token.seq == self.seq_prev && rules::may_hold(&token, common.installed.stable);
         if is_idle && self.passed_at.is_some() {
             self.idle_visits = self.idle_visits.saturating_add(1);
         } else {
             self.idle_visits = 0;
         }
-        self.pass_or_stay(common, token);
+        self.pass_or_hold(common, token);
         self.settle(common);
     }
 
     /// When this node numbers the messages that wait here. If its programs stream, it collects some: as long as more come, and
     /// for a bounded time. It does not if another member is known to wait for the token.
-    fn numbers_from(&self, common: &Common, token: &Token) -> Instant {
+    fn sequences_from(&self, common: &Common, token: &Token) -> Instant {
         let lacks = !rules::lacks_nothing(token) || common.installed.queue.aru() < token.seq;
         let is_urgent = lacks
             || self.waits_for_stability(common)
             || self.flow.others_wait(token)
             || self.is_requested()
             || self.visit.has_more;
-        let since = if self.visit.others_send { self.passed_at } else { Some(self.numbered_at) };
+        let since = if self.visit.others_send { self.passed_at } else { Some(self.sequenced_at) };
         since.filter(|_| !is_urgent).map_or(common.now, |since| self.due(common, since, u32::MAX))
     }
 
@@ -214,11 +214,15 @@ impl Operational {
 
     /// Most frames that are numbered in one go, in flow control's units.
     fn batch_max(&self, common: &Common) -> u32 {
-        if self.demand.has_rivals(common.now) { batch_frames(self.keeper.rotation_min()) } else { u32::MAX }
+        if self.demand.has_rivals(common.now) {
+            batch_frames(self.retransmitter.rotation_min())
+        } else {
+            u32::MAX
+        }
     }
 
     /// The work on the token is done. It goes on, or stays until the timer expires.
-    fn pass_or_stay(&mut self, common: &mut Common, token: Token) {
+    fn pass_or_hold(&mut self, common: &mut Common, token: Token) {
         if alone(common) {
             self.seq_prev = token.seq;
             // It has no one to send them to.
@@ -237,22 +241,22 @@ impl Operational {
     }
 
     fn situation(&self, common: &Common, token: &Token) -> Situation {
-        let Visit { came_at, others_send, numbers_from, proof_at, has_more, .. } = self.visit;
+        let Visit { came_at, others_send, sequences_from, proof_at, has_more, .. } = self.visit;
         let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
         let is_conversing =
-            self.demand.is_interactive(common.now) && common.now.since(self.numbered_at) < CONVERSING;
+            self.demand.is_interactive(common.now) && common.now.since(self.sequenced_at) < CONVERSING;
         let is_pressing = lacks || common.packer.has_sendable() || self.is_requested();
         Situation {
             now: common.now,
             came_at,
-            numbers_from,
+            sequences_from,
             has_more: has_more && common.packer.has_sendable() && !self.is_requested(),
             lingers: is_conversing && self.heard >= STREAM_MESSAGES && !is_pressing && token.backlog == 0,
             is_needed: is_pressing || others_send,
             is_home: self.last == (token.seq, common.me.node),
             proof_at,
             is_idle: self.idle_visits >= common.settings.seqno_unchanged_const,
-            rest: common.settings.token_hold,
+            hold: common.settings.token_hold,
         }
     }
 
@@ -276,7 +280,7 @@ impl Operational {
         let again_max = Flow::again_max(allowance, backlog, limits);
         let again = request_list::serve(common, token, common.installed.ring, again_max);
         let fresh_max = Flow::fresh_max(allowance, again);
-        let fresh = self.number(common, token, fresh_max, URGENT_MAX);
+        let fresh = self.sequence(common, token, fresh_max, URGENT_MAX);
         self.flow.settle(token, again + fresh, self::backlog(common, limits));
         again + fresh
     }
@@ -288,7 +292,7 @@ impl Operational {
         let allowance = self.flow.allowance(token, common.installed.stable, backlog, limits);
         let sent = self.flow.sent();
         let (fresh_max, urgent_max) = (allowance.saturating_sub(sent), URGENT_MAX.saturating_sub(sent));
-        let fresh = self.number(common, token, fresh_max, urgent_max);
+        let fresh = self.sequence(common, token, fresh_max, urgent_max);
         self.flow.settle(token, sent + fresh, self::backlog(common, limits));
         update_aru(common, token);
     }
@@ -297,8 +301,8 @@ impl Operational {
     ///
     /// This may be only a batch, and the token stays for the next one. If another member has more messages than it may send, all
     /// frames are numbered at once, so that the token can overtake them. An interactive program counts more than that.
-    fn number(&mut self, common: &mut Common, token: &mut Token, fresh_max: u32, urgent_max: u32) -> u32 {
-        if common.now < self.visit.numbers_from {
+    fn sequence(&mut self, common: &mut Common, token: &mut Token, fresh_max: u32, urgent_max: u32) -> u32 {
+        if common.now < self.visit.sequences_from {
             return 0;
         }
         let is_next_batch = self.visit.has_more;
@@ -310,25 +314,27 @@ impl Operational {
         let mut fresh = 0;
         while fresh < batch_max || (fresh < urgent_max && common.packer.has_urgent()) {
             let before = self.batch.last().map_or(0, Bytes::len);
-            let train_max = if self.trains.are_allowed() { batch_max.saturating_sub(fresh) } else { 0 };
-            let Some(frame) = number_next(common, token, before, common.datagrams_within(train_max)) else {
+            let segmented_max =
+                if self.segmentation.is_allowed() { batch_max.saturating_sub(fresh) } else { 0 };
+            let Some(frame) = sequence_next(common, token, before, common.datagrams_within(segmented_max))
+            else {
                 break;
             };
             fresh += common.fresh_weight(&frame);
             self.batch.push(frame);
         }
-        self.trains.on_numbered(fresh);
-        self.demand.on_numbered(common.now, fresh);
+        self.segmentation.on_sequenced(fresh);
+        self.demand.on_sequenced(common.now, fresh);
         self.visit.has_more = batch_max <= fresh && fresh < fresh_max;
         if fresh > 0 {
             let now = common.now;
-            let first = *self.visit.numbered_at.get_or_insert(now);
+            let first = *self.visit.sequenced_at.get_or_insert(now);
             if !is_next_batch {
-                let interval = now.since(self.numbered_at);
+                let interval = now.since(self.sequenced_at);
                 self.visit.proof_at =
                     Some(proof_at(first, now, interval, self.proof(common, fresh < fresh_max)));
             }
-            self.numbered_at = now;
+            self.sequenced_at = now;
             self.last = (token.seq, common.me.node);
         }
         fresh
@@ -342,8 +348,8 @@ impl Operational {
         } else if common.has_spare_links {
             Proof::Rotation
         } else {
-            let rest_end = self.visit.came_at + common.settings.token_hold;
-            Proof::NextFrame { until: if may_send { rest_end } else { common.now } }
+            let hold_end = self.visit.came_at + common.settings.token_hold;
+            Proof::NextFrame { until: if may_send { hold_end } else { common.now } }
         }
     }
 
@@ -368,11 +374,11 @@ impl Operational {
         let mut batch = self.batch.drain(..);
         batch.by_ref().take(precede).for_each(|frame| common.send_fresh(routing, frame));
         let frame = common.build(|out| token.encode(out));
-        self.keeper.pass_ordered(common, pace, token.token_seq, token.seq, frame);
+        self.retransmitter.pass_ordered(common, pace, token.token_seq, token.seq, frame);
         batch.for_each(|frame| common.send_fresh(routing, frame));
-        if common.packer.has_sendable() && self.visit.numbered_at.is_none() {
+        if common.packer.has_sendable() && self.visit.sequenced_at.is_none() {
             // After a visit without frames, the token may rest at another member.
-            common.timers.arm(Timer::TokenHold, common.now + self.keeper.patience());
+            common.timers.arm(Timer::TokenHold, common.now + self.retransmitter.patience());
         }
     }
 
@@ -395,7 +401,7 @@ impl Operational {
         // No message waits for a token here, so none has to wait for others.
         self.demand = Demand::new(common.now);
         let Some(token) = &mut self.held else { return };
-        while number_next(common, token, 0, 1).is_some() {
+        while sequence_next(common, token, 0, 1).is_some() {
             common.installed.stable = common.installed.queue.aru();
             self.seq_prev = token.seq;
             self.aru_prev = token.seq;
@@ -407,8 +413,8 @@ impl Operational {
     }
 
     /// A message was queued: of this program, or of the node itself.
-    pub(crate) fn on_multicast(&mut self, common: &mut Common, program: Option<u64>) {
-        self.demand.on_queued(common.now, program);
+    pub(crate) fn on_multicast(&mut self, common: &mut Common, client: Option<u64>) {
+        self.demand.on_queued(common.now, client);
         if !common.packer.has_sendable() {
             return;
         }
@@ -417,8 +423,8 @@ impl Operational {
         }
         if let Some(token) = &self.held {
             // More messages may follow at once. They leave together, when all inputs of this moment are handled.
-            self.visit.numbers_from = self.numbers_from(common, token);
-            common.timers.arm(Timer::TokenHold, self.visit.numbers_from);
+            self.visit.sequences_from = self.sequences_from(common, token);
+            common.timers.arm(Timer::TokenHold, self.visit.sequences_from);
         } else if self.defers_cancel {
             self.cancel_hold(common);
         } else if !common.timers.is_armed(Timer::TokenHold) {
@@ -427,13 +433,13 @@ impl Operational {
     }
 
     /// The token's stay is over, or messages have come, or another member requests the token.
-    fn end_stay(&mut self, common: &mut Common) {
+    fn end_hold(&mut self, common: &mut Common) {
         let Some(mut token) = self.held.take() else { return };
         if common.packer.has_sendable() {
             self.idle_visits = 0;
             self.send_more(common, &mut token);
         }
-        self.pass_or_stay(common, token);
+        self.pass_or_hold(common, token);
         self.settle(common);
     }
 
@@ -448,9 +454,9 @@ impl Operational {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::TokenLost),
             Timer::MergeDetect => return self.merge.on_timeout(common),
-            Timer::TokenRetransmit => self.keeper.resend(common),
+            Timer::TokenRetransmit => self.retransmitter.resend(common),
             Timer::RollCall => self.call_again(common),
-            Timer::TokenHold if self.held.is_some() => self.end_stay(common),
+            Timer::TokenHold if self.held.is_some() => self.end_hold(common),
             // The hold-cancel brought no token.
             Timer::TokenHold if common.packer.has_sendable() && rules::may_request_token(self.cancels) => {
                 self.cancel_hold(common)
@@ -462,7 +468,7 @@ impl Operational {
 
     pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
         let (seq, sender) = (regular.head.seq, regular.head.sender);
-        self.keeper.settle_by_frame(common, seq);
+        self.retransmitter.settle_by_frame(common, seq);
         let was_missed = seq <= self.missed_to && !common.installed.queue.has(seq);
         common.take_regular(regular);
         if was_missed && common.installed.queue.has(seq) {
@@ -576,7 +582,7 @@ impl Operational {
     }
 
     /// How long the token may have rested since it came here last, or may still rest.
-    pub(crate) fn rest(&self, common: &Common) -> Duration {
+    pub(crate) fn hold(&self, common: &Common) -> Duration {
         // A member that has requested the token, or has sent since, may keep it while it sends steadily.
         let is_taken = self.is_requested() || self.last.1 != common.me.node;
         let passed_at = self.passed_at.filter(|_| self.comes_back && !is_taken);
@@ -593,14 +599,14 @@ impl Operational {
 
 /// Gives the next place to the next frame and keeps the frame; the caller sends it. `None` if nothing may be sent, or
 /// if the queue here is full. `before` and `datagrams`: see [`Common::next_frame`].
-fn number_next(common: &mut Common, token: &mut Token, before: usize, datagrams: usize) -> Option<Bytes> {
+fn sequence_next(common: &mut Common, token: &mut Token, before: usize, datagrams: usize) -> Option<Bytes> {
     let seq = token.seq.next();
-    if seq.since(common.installed.queue.released()) > PLACES_MAX || !common.packer.has_sendable() {
+    if seq.since(common.installed.queue.released()) > SPAN_MAX || !common.packer.has_sendable() {
         return None;
     }
     let (head, frame) = common.next_frame(seq, before, datagrams)?;
     let (ring, guarantee) = (head.ring, head.guarantee);
-    common.trace.note(|| TraceEvent::Numbered { ring, seq, guarantee });
+    common.trace.note(|| TraceEvent::Sequenced { ring, seq, guarantee });
     common.stats.sent.count(FrameKind::Regular);
     token.seq = seq;
     common.installed.high_seen = common.installed.high_seen.max(seq);

@@ -10,7 +10,7 @@ use crate::{
         common::Common,
         order::{installed::Installed, recovery_plan::Plan, sort_queue::SortQueue},
         output::{Configuration, Guarantee},
-        retransmit::{request_list, token_retransmitter::TokenKeeper},
+        retransmit::{request_list, token_retransmitter::TokenRetransmitter},
         rules,
         timers::Timer,
         trace::{Point, TraceEvent},
@@ -27,7 +27,7 @@ const STALL_TOKENS: u32 = 4;
 /// token carries the requests for them. So a later attempt can use what this one has brought, if this one fails.
 #[derive(Debug)]
 pub(crate) struct Recovery {
-    pub(crate) keeper: TokenKeeper,
+    pub(crate) retransmitter: TokenRetransmitter,
     members: Vec<Member>,
     plan: Plan,
     /// Window size and other terms of the new ring.
@@ -41,7 +41,11 @@ pub(crate) struct Recovery {
 }
 
 impl Recovery {
-    pub(crate) fn new(common: &mut Common, mut keeper: TokenKeeper, mut token: CommitToken) -> Self {
+    pub(crate) fn new(
+        common: &mut Common,
+        mut retransmitter: TokenRetransmitter,
+        mut token: CommitToken,
+    ) -> Self {
         common.timers.disarm(Timer::Join);
         common.timers.disarm(Timer::Consensus);
         common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
@@ -58,20 +62,20 @@ impl Recovery {
         if plan.needs(&common.installed).next().is_some() {
             common.trace.meet(Point::RecoveryLacks);
         }
-        commit::pass(common, &mut keeper, &mut token);
-        Self { keeper, members, plan, terms, early: SortQueue::default(), started: false, lacking: 0 }
+        commit::pass(common, &mut retransmitter, &mut token);
+        Self { retransmitter, members, plan, terms, early: SortQueue::default(), started: false, lacking: 0 }
     }
 
     /// The commit token has come back to the representative after its second rotation: all members are in Recovery, and
     /// the regular token starts.
     pub(crate) fn on_commit_token(&mut self, common: &mut Common, token: &CommitToken) -> Step {
-        let ours = token.ring == self.keeper.ring() && token.ring.rep == common.me.node;
-        let mut is_new = || self.keeper.accept(common, u64::from(token.hop));
+        let ours = token.ring == self.retransmitter.ring() && token.ring.rep == common.me.node;
+        let mut is_new = || self.retransmitter.accept(common, u64::from(token.hop));
         if !ours || !rules::may_start_token(self.started, &mut is_new) {
             return Step::Stay;
         }
         self.started = true;
-        let first = Token { token_seq: self.keeper.accepted(), ..Token::first(token.ring) };
+        let first = Token { token_seq: self.retransmitter.accepted(), ..Token::first(token.ring) };
         self.visit(common, first)
     }
 
@@ -96,7 +100,7 @@ impl Recovery {
         }
         token.token_seq = token.token_seq.saturating_add(1);
         let frame = common.build(|out| token.encode(out));
-        self.keeper.pass(common, token.token_seq, frame);
+        self.retransmitter.pass(common, token.token_seq, frame);
         Step::Stay
     }
 
@@ -113,7 +117,7 @@ impl Recovery {
     }
 
     pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
-        if regular.head.ring == self.keeper.ring() {
+        if regular.head.ring == self.retransmitter.ring() {
             let sender = regular.head.sender;
             if self.members.iter().any(|member| member.node == sender) && self.early.wants(regular.head.seq) {
                 let (ring, seq) = (regular.head.ring, regular.head.seq);
@@ -128,7 +132,7 @@ impl Recovery {
     }
 
     pub(crate) fn on_join(&self, from: Member, join: &Join) -> Step {
-        if self.members.contains(&from) && join.ring_seq >= self.keeper.ring().seq {
+        if self.members.contains(&from) && join.ring_seq >= self.retransmitter.ring().seq {
             Step::gather(GatherCause::Join(from.node))
         } else {
             Step::Stay
@@ -138,7 +142,7 @@ impl Recovery {
     pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::RecoveryTokenLost),
-            Timer::TokenRetransmit => self.keeper.resend(common),
+            Timer::TokenRetransmit => self.retransmitter.resend(common),
             Timer::RecoveryStall => return self.on_stall(common),
             _ => {}
         }
@@ -147,7 +151,7 @@ impl Recovery {
 
     /// A member that is in a newer ring, or in another one, will never install this ring.
     pub(crate) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
-        if self.has(from) && self.keeper.is_overtaken_by(notice.ring) {
+        if self.has(from) && self.retransmitter.is_overtaken_by(notice.ring) {
             return Step::gather(GatherCause::MergeDetected(from.node));
         }
         Step::Stay
@@ -167,9 +171,9 @@ impl Recovery {
 
     /// Ends the old configuration and installs the new one. The plan alone decides what is delivered in the old regular
     /// and what in the transitional configuration (Moser et al. 1994).
-    pub(crate) fn install(self, common: &mut Common) -> TokenKeeper {
-        let Self { keeper, members, plan, terms, early, .. } = self;
-        let ring = keeper.ring();
+    pub(crate) fn install(self, common: &mut Common) -> TokenRetransmitter {
+        let Self { retransmitter, members, plan, terms, early, .. } = self;
+        let ring = retransmitter.ring();
         let old = common.installed.ring;
         let mut seq = common.installed.delivered.next();
         while seq <= plan.high && !plan.ends_regular(seq, common.is_safe(seq)) {
@@ -212,7 +216,7 @@ impl Recovery {
         common.served.clear();
         common.installed = Installed { queue: early, ..Installed::new(ring, members.clone(), terms) };
         common.configure(Configuration::Regular { ring, members });
-        keeper
+        retransmitter
     }
 }
 

@@ -113,7 +113,7 @@ impl Figures {
         self.value("stats.srp", "time_since_token_last_received", u64::from(since_token));
         self.value("stats.srp", "continuous_gather", stats.gathers_in_a_row);
         self.value("stats.srp", "mtt_rx_token", milliseconds(stats.token_interval));
-        self.value("stats.srp", "avg_token_workload", milliseconds(stats.token_stay));
+        self.value("stats.srp", "avg_token_workload", milliseconds(stats.token_held));
         self.value("stats.srp", "avg_backlog_calc", stats.backlog_sixteenths / 16);
         self.value("stats.srp", "firewall_enabled_or_nic_failure", 0u8);
         let (room, queued) = node.ring.queue_frames();

@@ -315,7 +315,7 @@ impl Node {
         let boot_with = Boot { id: boot, seed: life * 3 + id, ring_seq: RingSeq(0) };
         let mut settings = settings(index as u32 + 1, 3);
         // This network reads each datagram as a frame.
-        settings.ring.trains_after = None;
+        settings.ring.segmentation_after = None;
         let executive = Executive::new(settings, boot_with, now);
         Self { executive, boot, client: None, silent: false, storing: Vec::new(), over: false }
     }
@@ -336,7 +336,7 @@ impl Node {
             epoch: 0,
             addressed: false,
             relayed: false,
-            stamp: 0,
+            mac: 0,
             sender: node(u8::try_from(index).expect("three nodes")),
             session: self.boot,
             number: 0,

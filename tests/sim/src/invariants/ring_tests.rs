@@ -47,7 +47,7 @@ impl Rings {
     }
 
     fn numbers(&mut self, node: usize, seq: u64, guarantee: Guarantee) {
-        self.note(node, TraceEvent::Numbered { ring: ring(4), seq: Seq(seq), guarantee });
+        self.note(node, TraceEvent::Sequenced { ring: ring(4), seq: Seq(seq), guarantee });
     }
 
     fn holds(&mut self, nodes: &[usize], seq: u64) {

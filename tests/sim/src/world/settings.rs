@@ -124,7 +124,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         window_size: options.window_size,
         max_messages: options.max_messages,
         accelerated: options.accelerated && release.accelerated,
-        trains_after: release.accelerated.then_some(options.trains_after),
+        segmentation_after: release.accelerated.then_some(options.segmentation_after),
         seqno_unchanged_const: options.idle_rotations,
         frame_bytes_max: links.frame_bytes_max(),
         message_bytes_max: options.queue.message,

@@ -16,7 +16,7 @@ impl Operational {
     /// A message waits, and the token is elsewhere.
     pub(super) fn want_token(&mut self, common: &mut Common) {
         // It comes back at once if this node numbered the last frame, or other ones in the last visit.
-        if self.last.1 == common.me.node || self.visit.numbered_at.is_some() {
+        if self.last.1 == common.me.node || self.visit.sequenced_at.is_some() {
             self.await_token(common);
         } else {
             self.cancel_hold(common);
@@ -25,18 +25,18 @@ impl Operational {
 
     /// A message waits for a token that should be on its way back. If another member may keep it, this node soon requests it.
     pub(super) fn await_token(&self, common: &mut Common) {
-        let (is_overtaken, has_sent) = (self.last.1 != common.me.node, self.visit.numbered_at.is_some());
+        let (is_overtaken, has_sent) = (self.last.1 != common.me.node, self.visit.sequenced_at.is_some());
         // If several nodes stream, a request would only keep the others from collecting messages.
         let is_kept = if self.demand.is_streaming(common.now) {
             is_overtaken && !has_sent
         } else {
             !self.has_hastened && (is_overtaken || self.visit.others_send)
         };
-        let wait = match u32::try_from(self.keeper.members()) {
+        let wait = match u32::try_from(self.retransmitter.members()) {
             Ok(members) if is_kept && (u64::from(members) <= REQUESTED_MAX || !has_sent) => {
                 HOP_USUAL * members
             }
-            _ => self.keeper.patience(),
+            _ => self.retransmitter.patience(),
         };
         common.timers.arm_earlier(Timer::TokenHold, common.now + wait);
     }
@@ -52,14 +52,15 @@ impl Operational {
         let (seq, node) = self.last;
         let is_known = seq == common.installed.high_seen
             && node != common.me.node
-            && (common.now.since(self.turned_at) >= TURN_REMEMBERED || self.keeper.members() > REQUESTED_MAX);
+            && (common.now.since(self.turned_at) >= TURN_REMEMBERED
+                || self.retransmitter.members() > REQUESTED_MAX);
         let to = if is_known && self.cancels == 0 { Destination::Node(node) } else { Destination::All };
         if self.cancels == 0 {
             common.send(to, frame);
         } else {
             // A link may have failed, or the token is lost.
             common.send_over(Routing::Redundant, to, frame);
-            self.keeper.on_missed(common);
+            self.retransmitter.on_missed(common);
         }
         self.cancels = self.cancels.saturating_add(1);
         self.has_asked_all |= to == Destination::All;
@@ -68,7 +69,7 @@ impl Operational {
             // The token is at a member that stands still, and comes as soon as that one is back.
             hold
         } else {
-            self.keeper.patience().saturating_mul(self.cancels).min(hold / CANCEL_AGAIN_DIVISOR)
+            self.retransmitter.patience().saturating_mul(self.cancels).min(hold / CANCEL_AGAIN_DIVISOR)
         };
         common.timers.arm(Timer::TokenHold, common.now + wait);
     }
@@ -86,7 +87,7 @@ impl Operational {
 
     /// A hold-cancel for the next visit.
     fn request(&self, common: &mut Common) -> Bytes {
-        let notice = HoldCancel { ring: common.installed.ring, token_seq: self.keeper.accepted() };
+        let notice = HoldCancel { ring: common.installed.ring, token_seq: self.retransmitter.accepted() };
         common.build(|out| notice.encode(out))
     }
 
@@ -95,33 +96,35 @@ impl Operational {
         {
             return;
         }
-        let newest = self.keeper.accepted().saturating_add(self.keeper.members().saturating_sub(1));
+        let newest =
+            self.retransmitter.accepted().saturating_add(self.retransmitter.members().saturating_sub(1));
         self.requested = self.requested.max(notice.token_seq.min(newest));
         if self.held.is_none() {
             // It may be on its way, or lost.
-            return self.keeper.on_missed(common);
+            return self.retransmitter.on_missed(common);
         }
         if self.is_requested() {
-            self.visit.numbers_from = common.now;
+            self.visit.sequences_from = common.now;
         }
-        if common.now >= self.visit.numbers_from && rules::honours_hold_cancel() {
-            self.end_stay(common);
+        if common.now >= self.visit.sequences_from && rules::honours_hold_cancel() {
+            self.end_hold(common);
         }
     }
 
     /// Whether another member has requested the token, also by haste, and has not been visited since.
     pub(super) fn is_requested(&self) -> bool {
-        self.visit.is_hasty || self.requested.saturating_add(self.keeper.members()) > self.keeper.accepted()
+        self.visit.is_hasty
+            || self.requested.saturating_add(self.retransmitter.members()) > self.retransmitter.accepted()
     }
 
     /// Sets the token's haste if a program here is interactive, and counts it down otherwise. Haste must not keep a token moving that
     /// has no other reason to come back.
     pub(super) fn hasten(&mut self, common: &Common, token: &mut Token) {
         // If the token has overtaken frames, the program may still wait for its message of the visit before.
-        let is_between = self.numbered_at >= common.visits.previous && self.flow.others_wait(token);
-        let returns = self.comes_back || self.visit.numbered_at.is_some() || is_between;
+        let is_between = self.sequenced_at >= common.visits.previous && self.flow.others_wait(token);
+        let returns = self.comes_back || self.visit.sequenced_at.is_some() || is_between;
         self.has_hastened = returns && self.demand.is_interactive(common.now);
-        let others = u8::try_from(self.keeper.members() - 1).unwrap_or(u8::MAX);
+        let others = u8::try_from(self.retransmitter.members() - 1).unwrap_or(u8::MAX);
         token.haste = if self.has_hastened { others } else { token.haste.min(others).saturating_sub(1) };
     }
 }

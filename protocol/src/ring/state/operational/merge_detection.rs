@@ -32,7 +32,7 @@ const ANNOUNCEMENTS: u32 = 3;
 /// in together.
 const SPACING_JOINS: u32 = 4;
 /// Time from a ring's installation to a merge with a node whose link is doubtful.
-const DOUBT: Duration = Duration::from_secs(3);
+const DOUBTFUL_WAIT: Duration = Duration::from_secs(3);
 /// Join intervals without a change before two rings merge.
 const STABLE_JOINS: u32 = 3;
 /// Join intervals after which they merge even if there are still changes.
@@ -81,14 +81,14 @@ impl Merge {
             announced: Instant::ZERO,
             announcements_left: 0,
         };
-        if merge.strangers(common).next().is_some() {
+        if merge.foreign_nodes(common).next().is_some() {
             merge.announce_soon(common);
         }
         merge
     }
 
     /// Peers that are up and not in the ring. An earlier incarnation of a member is none.
-    fn strangers(&self, common: &Common) -> impl Iterator<Item = Member> {
+    fn foreign_nodes(&self, common: &Common) -> impl Iterator<Item = Member> {
         common.reach.peers().filter(|peer| !common.installed.has_node(peer.node))
     }
 
@@ -143,7 +143,7 @@ impl Merge {
     pub(crate) fn on_timeout(&mut self, common: &mut Common) -> Step {
         let step = self.consider(common);
         let has_news = self.announcements_left > 0
-            || self.strangers(common).next().is_some()
+            || self.foreign_nodes(common).next().is_some()
             || self.chosen != common.installed.members;
         if matches!(step, Step::Stay) && has_news {
             self.announce(common);
@@ -175,9 +175,9 @@ impl Merge {
         if !self.chosen.iter().all(agrees) {
             return Step::Stay;
         }
-        let stranger = self.chosen.iter().find(|m| !common.installed.has_member(**m));
+        let foreign = self.chosen.iter().find(|m| !common.installed.has_member(**m));
         let left_out = common.installed.members.iter().find(|m| self.chosen.binary_search(m).is_err());
-        let merge = stranger.map(|stranger| GatherCause::MergeDetected(stranger.node));
+        let merge = foreign.map(|foreign| GatherCause::MergeDetected(foreign.node));
         let cause = merge.or(left_out.map(|left_out| GatherCause::PoorLink(left_out.node)));
         cause.map_or(Step::Stay, Step::gather)
     }
@@ -188,7 +188,7 @@ impl Merge {
         let ring = &common.installed.members;
         let old = common.now - common.settings.merge * NOTICE_INTERVALS;
         self.notices.retain(|_, notice| notice.at >= old);
-        let heard: Vec<_> = self.strangers(common).filter(|m| self.notices.contains_key(m)).collect();
+        let heard: Vec<_> = self.foreign_nodes(common).filter(|m| self.notices.contains_key(m)).collect();
         let poor = common.reach.has_poor_links(ring);
         if heard.is_empty() && !poor || common.is_waiting {
             self.met = None;
@@ -214,31 +214,31 @@ impl Merge {
         (ring.clone(), None)
     }
 
-    /// The time from which this node would merge with `stranger`. A ring comes as a whole or not at all, so this is the
+    /// The time from which this node would merge with `foreign`. A ring comes as a whole or not at all, so this is the
     /// latest time of all its members that are up: to take in some of them now would cost another change for the rest.
-    fn damped_until(&self, common: &Common, stranger: Member) -> Instant {
-        let members = self.notices.get(&stranger).map_or(&[][..], |notice| &notice.members);
+    fn damped_until(&self, common: &Common, foreign: Member) -> Instant {
+        let members = self.notices.get(&foreign).map_or(&[][..], |notice| &notice.members);
         let up = |member: &Member| {
             common.reach.up_since(*member).is_some() && !common.installed.has_member(*member)
         };
         // A node with a doubtful link may have broken the last ring. After this time the link is good, or poor.
-        let doubt = |member: Member| match common.reach.is_doubtful(member.node) {
-            true => self.installed + DOUBT,
+        let wait = |member: Member| match common.reach.is_doubtful(member.node) {
+            true => self.installed + DOUBTFUL_WAIT,
             false => Instant::ZERO,
         };
-        let until = |member| common.damping.until(member, &common.reach).max(doubt(member));
-        members.iter().copied().filter(up).map(until).fold(until(stranger), Instant::max)
+        let until = |member| common.damping.until(member, &common.reach).max(wait(member));
+        members.iter().copied().filter(up).map(until).fold(until(foreign), Instant::max)
     }
 
-    /// The time from which a merge with `strangers` may start.
-    fn opens(&self, common: &Common, met: Instant, strangers: &[Member]) -> Instant {
+    /// The time from which a merge with `foreign_nodes` may start.
+    fn opens(&self, common: &Common, met: Instant, foreign_nodes: &[Member]) -> Instant {
         let joins = |count| common.settings.join * count;
         let spaced = self.installed + joins(SPACING_JOINS);
         let gathering = |m: &Member| self.notices.get(m).is_some_and(|notice| notice.ring.is_none());
         if !rules::waits_before_merge() {
             return Instant::ZERO;
         }
-        if !strangers.is_empty() && strangers.iter().all(gathering) {
+        if !foreign_nodes.is_empty() && foreign_nodes.iter().all(gathering) {
             // They have no ring to lose.
             return spaced;
         }
