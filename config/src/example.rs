@@ -35,7 +35,7 @@ fn write_section(out: &mut String, section: &Section) {
     for key in section.keys.iter().filter(|key| key.support == Support::Now) {
         out.push('\n');
         comment(out, &format!("{} {}", key.doc, facts(key)));
-        // Must be active in the example: without a provider, both halves of a split cluster would run services.
+        // Must be active in the example: without a provider, a network partition would cause split brain.
         let protects = section.path == "quorum" && key.name == "provider";
         let identifies = nodes && matches!(key.name, "nodeid" | "ring0_addr");
         let off = if protects || identifies { "" } else { "#" };
@@ -85,7 +85,7 @@ pub(crate) fn facts(key: &Key) -> String {
         Fallback::Required(_) => "Required: without it, the section has no effect.".to_owned(),
         Fallback::Default(value) => format!("Default: {value}."),
         Fallback::Derived(how, _) => format!("Default: {how}."),
-        Fallback::Absent(meaning, _) => format!("Without it: {meaning}."),
+        Fallback::Absent(meaning, _) => format!("If unset: {meaning}."),
     };
     format!("{values} {fallback}")
 }

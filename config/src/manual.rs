@@ -143,7 +143,7 @@ impl Page {
 
     /// Appends the names of corosync.conf(5) that have no effect.
     fn without_effect(&mut self) {
-        self.raw(".SH WITHOUT EFFECT");
+        self.raw(".SH IGNORED KEYS");
         self.text(
             "The following names of corosync.conf(5) are accepted but have no effect. The daemon logs a note with \
              the reason. Clients can read their values with cmap.",

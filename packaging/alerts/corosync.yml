@@ -8,24 +8,24 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "corosync on {{ $labels.instance }} does not answer"
-          action: "Run `systemctl status corosync` there. `corosyncctl history` on another node shows what it has seen."
+          summary: "corosync on {{ $labels.instance }} is not responding"
+          action: "Run `systemctl status corosync` there. `corosyncctl history` on another node shows the likely cause."
 
       - alert: CorosyncNoQuorum
         expr: corosync_quorate == 0
         for: 10s
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no quorum: its services stand still"
-          action: "Run `corosyncctl history`: its first lines name the cause. `corosyncctl quorum explain` says what is missing."
+          summary: "{{ $labels.instance }} has lost quorum and cannot run services"
+          action: "Run `corosyncctl history` to see the cause. `corosyncctl quorum explain` shows which votes are missing."
 
       - alert: CorosyncQuorumAtRisk
         expr: corosync_quorate == 1 and corosync_votes_present - 1 < corosync_votes_needed
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "one more lost vote ends quorum on {{ $labels.instance }}"
-          action: "Bring the missing nodes back. `corosyncctl status` names them."
+          summary: "{{ $labels.instance }} will lose quorum if one more vote is lost"
+          action: "Bring the missing nodes back. `corosyncctl status` lists them."
 
       - alert: CorosyncNodeMissing
         expr: corosync_ring_member == 0
@@ -33,7 +33,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "node {{ $labels.node }} is not in the ring of {{ $labels.instance }}"
-          action: "Run `corosyncctl history`: its first lines name the cause."
+          action: "Run `corosyncctl history` to see the cause."
 
       - alert: CorosyncLinkDown
         expr: corosync_link_up == 0 and on (instance, node) corosync_peer_up == 1
@@ -41,37 +41,37 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "link {{ $labels.link }} from {{ $labels.instance }} to node {{ $labels.node }} is down"
-          action: "Another link carries the ring. Check interfaces, cables and switch ports of this network."
+          action: "Traffic has failed over to another link. Check interfaces, cables and switch ports of this network."
 
       - alert: CorosyncLinkLosesPackets
         expr: corosync_link_received_loss_ratio > 0.05 or corosync_link_sent_loss_ratio > 0.05
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "link {{ $labels.link }} between {{ $labels.instance }} and node {{ $labels.node }} loses packets"
-          action: "Check interfaces, cables, switch ports and socket buffers on the way."
+          summary: "packet loss on link {{ $labels.link }} between {{ $labels.instance }} and node {{ $labels.node }}"
+          action: "Check interfaces, cables, switch ports and socket buffers along the path."
 
       - alert: CorosyncPaused
         expr: increase(corosync_pauses_total[15m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "corosync on {{ $labels.instance }} did not run for a while"
-          action: "The machine is too busy, or was paused by its hypervisor. Without real-time priority, this happens more often."
+          summary: "corosync on {{ $labels.instance }} was paused"
+          action: "The CPU is overloaded, or the hypervisor paused the virtual machine. Without real-time priority, this happens more often."
 
       - alert: CorosyncSlowToken
         expr: corosync_token_interval_seconds > corosync_token_timeout_seconds / 2
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "the token takes more than half of its timeout to come round"
+          summary: "a token rotation takes more than half of the token timeout"
           action: "Raise totem.token on all nodes, and run `corosyncctl reload`."
 
       - alert: CorosyncUnstableRing
         expr: increase(corosync_ring_installations_total[15m]) > 6
         labels: {severity: warning}
         annotations:
-          summary: "the ring of {{ $labels.instance }} changes again and again"
-          action: "Run `corosyncctl history`: its first lines name the node that comes and goes."
+          summary: "membership is flapping on {{ $labels.instance }}"
+          action: "Run `corosyncctl history` to see which node keeps leaving."
 
       - alert: CorosyncStateDirectory
         expr: corosync_state_directory_writable == 0
@@ -86,8 +86,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} gets packets that do not fit its cluster ({{ $labels.reason }})"
-          action: "Compare key, cluster_name and cipher of all nodes. If they are equal, a stranger sends to this node."
+          summary: "{{ $labels.instance }} is dropping foreign or unauthenticated packets ({{ $labels.reason }})"
+          action: "Compare the key, cluster_name and cipher on all nodes. If they match, the sender is outside the cluster."
 
       - alert: CorosyncQuorumDevice
         expr: corosync_quorum_device_votes == 0
@@ -95,14 +95,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "the quorum device does not vote for {{ $labels.instance }}"
-          action: "Run `systemctl status corosync-qdevice` there, and check the machine with corosync-qnetd."
+          action: "Run `systemctl status corosync-qdevice` there, and check the corosync-qnetd server."
 
       - alert: CorosyncSlowMachine
         expr: rate(corosync_late_seconds_total[5m]) > 0.1
         labels: {severity: warning}
         annotations:
-          summary: "corosync on {{ $labels.instance }} gets its CPU time too late"
-          action: "Look for load on the machine and on its hypervisor."
+          summary: "corosync on {{ $labels.instance }} has high scheduling latency"
+          action: "Check CPU load on the machine and CPU steal time on its hypervisor."
 
       - alert: CorosyncNoSocket
         expr: corosync_socket_open == 0
@@ -110,7 +110,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "corosync on {{ $labels.instance }} has no socket on link {{ $labels.link }}"
-          action: "Its address is missing, or another program has its UDP port: `ip -br addr` and `ss -ulnp` show that."
+          action: "The address is not configured, or the UDP port is in use: check `ip -br addr` and `ss -ulnp`."
 
       - alert: CorosyncFault
         expr: >-
@@ -118,4 +118,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "node {{ $labels.node }}: {{ $labels.kind }}, reported by {{ $labels.instance }}"
-          action: "Run `corosyncctl history`: its first lines name the cause."
+          action: "Run `corosyncctl history` to see the cause."

@@ -1,7 +1,6 @@
-//! `corosyncctl`: shows and judges the state of the cluster, explains quorum, and changes nodes and configuration, as text or
-//! JSON.
+//! `corosyncctl`: inspects and manages the cluster. Every command can print text or JSON.
 //!
-//! It complements the tools of corosync, which are included as well.
+//! It complements corosync's own tools, which are in [`crate::compat`].
 
 mod bench;
 mod blame;
@@ -36,8 +35,7 @@ use self::{
 };
 use crate::{Failure, last_reload, local_daemon::Daemon, say};
 
-/// Shows and judges the state of the cluster, explains quorum, changes nodes and configuration, and changes from corosync and
-/// back.
+/// Inspect and manage the cluster.
 #[derive(Debug, Parser)]
 #[command(name = "corosyncctl", version, after_help = EXIT_STATUS)]
 struct Options {
@@ -54,65 +52,67 @@ struct Options {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Show the ring, its nodes and links, and quorum.
+    /// Show membership, quorum and link status.
     Status,
-    /// Judge the whole cluster, and name the command that fixes each fault.
+    /// Check cluster health and suggest fixes.
     Doctor,
-    /// Show members, links, rates and programs, refreshed until q is pressed.
+    /// Monitor nodes, links, traffic and clients in real time.
     Top(Top),
     /// Measure node-to-node latency and throughput. Stops if other clients are sending.
     Bench(Bench),
-    /// Explain quorum, or calculate it for another set of nodes.
+    /// Explain the quorum state, or simulate node failures.
     #[command(subcommand)]
     Quorum(Quorum),
-    /// Show what has happened to the cluster, from the accounts of all nodes: causes first, then all events in order.
+    /// Show recent incidents with their causes, and the merged event log of all nodes.
     History(History),
-    /// Write the history as one HTML page with a picture, for a ticket.
+    /// Export the history as a self-contained HTML page with a timeline.
     Report(Report),
-    /// Print the completions of corosyncctl for a shell.
+    /// Generate shell completions.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Reload the configuration on all nodes. All nodes apply it, or none does.
+    /// Reload the configuration files on all nodes, atomically.
     Reload,
-    /// Restart the daemons of nodes, one after the other, for example after an upgrade. Ends at the first problem.
+    /// Restart the daemons one node at a time, for example for a rolling upgrade.
     Restart(Restart),
-    /// Announce that a node will stand still, for example for a live migration: the others wait for it.
+    /// Announce a node pause, such as a live migration, so that it does not cause a failover.
     PauseExpected(PauseExpected),
-    /// Let new machines join, and remove, move or rename nodes, while the cluster runs.
+    /// Add, remove, readdress or rename nodes in a running cluster.
     #[command(subcommand)]
     Node(Node),
-    /// Change the configuration of all nodes at once. All nodes apply it, or none does.
+    /// Change the configuration on all nodes, atomically.
     #[command(subcommand)]
     Config(Config),
-    /// Replace the cluster key on all nodes, or show which key they use.
+    /// Rotate the cluster key, or show which key each node uses.
     #[command(subcommand)]
     Key(Key),
     /// Convert corosync.conf to corosync.toml, and list all differences.
     Convert(Convert),
-    /// Change all nodes from corosync to this daemon, or back, while resources go on. Needs root's ssh to all nodes.
+    /// Migrate a running cluster from corosync, or roll back, without stopping resources.
+    ///
+    /// Requires ssh access as root to all nodes.
     Takeover(Takeover),
 }
 
 #[derive(Debug, Subcommand)]
 enum Quorum {
-    /// Explain why there is quorum or not: which votes are present and missing, and the return of which node would
-    /// give quorum.
+    /// Explain why this partition is quorate or not, which votes are missing, and which node would restore quorum.
     Explain,
-    /// Show whether there would be quorum if nodes or the quorum device were lost or came back. The result covers the
-    /// remaining nodes, and the lost nodes if they still run and are only disconnected.
+    /// Simulate the loss or return of nodes or the quorum device.
+    ///
+    /// Shows quorum for the remaining nodes, and for the lost nodes in case they are only partitioned (split brain).
     WhatIf(WhatIf),
 }
 
 #[derive(Args, Debug)]
 #[group(required = true, multiple = true)]
 struct WhatIf {
-    /// Nodes that are lost, by nodeid or name.
+    /// Nodes that fail, by nodeid or name.
     #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
     lost: Vec<String>,
 
-    /// Nodes that come back, by nodeid or name.
+    /// Nodes that rejoin, by nodeid or name.
     #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
     back: Vec<String>,
 
@@ -131,11 +131,11 @@ struct Convert {
     #[arg(default_value = "/etc/corosync/corosync.conf")]
     file: PathBuf,
 
-    /// The new file. It must not exist. Default: standard output.
+    /// The output file, which must not exist. Default: standard output.
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
 
-    /// Replace the old file by comments that name the new one. Its text is kept in a file whose name ends in `.old`.
+    /// Replace the old file with a comment that points to the new one, and keep a backup as FILE.old.
     #[arg(long, requires = "output")]
     pointer: bool,
 }
@@ -145,30 +145,26 @@ struct Takeover {
     /// The package to install, if no node has it installed yet.
     package: Option<PathBuf>,
 
-    /// Only check whether all nodes can change.
+    /// Run the preflight checks only.
     #[arg(long)]
     check: bool,
 
-    /// Change back to corosync.
+    /// Roll back to corosync.
     #[arg(long)]
     back: bool,
 }
 
 const EXIT_STATUS: &str = "\
 Exit status:
-  0   success; for `status` and `quorum`: there is quorum, or there would be
-  1   failure; for `takeover`: all nodes run the same daemon as before
+  0   success; `status`, `quorum`: quorate
+  1   failure; `takeover`: all nodes still run the previous daemon
   2   invalid command line
-  3   for `status` and `quorum`: there is no quorum, or there would be none; for `node`, `config`, `restart` and
-      `pause-expected`: nothing has changed, because there is no quorum, or would be none
-  4   for `takeover`: nodes are missing, and will follow by themselves
-  6   the daemon is busy, for example because its node is in no ring
-  8   for `convert`: invalid file; for `reload`: the file of a node is invalid, and no node has changed; for `node` and
-      `config`: the change is not valid, and no node has changed; for `key rotate`:
-      a node is absent or its file is invalid, and no node has changed; for `key status`: nodes or files have different
-      keys; for `takeover`: a check has failed, and no node has changed
-  10  for `doctor`: the worst finding is a warning
-  11  for `doctor`: there is a critical finding";
+  3   `status`, `quorum`: not quorate; `node`, `config`, `restart`, `pause-expected`: refused to protect quorum
+  4   `takeover`: some nodes are unreachable and will finish on their own
+  6   the daemon is busy, for example because the node has not joined a ring
+  8   invalid configuration or failed precondition, nothing was changed; `key status`: the keys differ
+  10  `doctor`: warnings, but nothing critical
+  11  `doctor`: at least one critical finding";
 
 /// Exit status of a command that has printed its result.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -282,7 +278,7 @@ fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             Ok(Exit::Done)
         }
         Err(Error::Service(CsError::InvalidParam)) => {
-            let text = "a node has rejected its configuration: nothing has changed on any node";
+            let text = "a node rejected its configuration: nothing has changed on any node";
             tell_refusals(daemon, as_json, "reloaded", text)
         }
         Err(error) => Err(daemon.failure(&error, &error)),

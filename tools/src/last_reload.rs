@@ -1,4 +1,4 @@
-//! The result of the last reload, which the daemon keeps in its map.
+//! The result of the last reload, which the daemon publishes in cmap.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub(crate) fn listed(refusals: &BTreeMap<u32, Vec<String>>) -> String {
     lines.map(|(node, line)| format!("node {node}: {line}\n")).collect()
 }
 
-/// Running nodes that the new node list lacks: the new configuration takes effect when corosync has stopped on them.
+/// Removed nodes that are still running: the new configuration takes effect when corosync has stopped on them.
 ///
 /// # Errors
 /// Those of [`Client::get`].

@@ -1,7 +1,7 @@
 //! The command line tools, and what they have in common.
 //!
-//! Each tool is a module, and a program of its own in the target directory. They share most of their code. So packages
-//! contain `corosyncctl` alone, which has all tools, and links to it with the other names.
+//! Cargo builds one binary per tool. Because they share most of their code, packages ship only `corosyncctl`, a multi-call
+//! binary, and the other names are links to it.
 
 #![forbid(unsafe_code)]
 
@@ -23,7 +23,7 @@ use std::{
 use clap::Parser;
 use corosync_client::Error;
 
-/// Runs the tool whose name this program is called by; `corosyncctl` if that is none of them.
+/// Runs the tool that `argv[0]` names, or `corosyncctl` by default.
 pub fn main() -> ExitCode {
     let called = env::args_os().next().unwrap_or_default();
     match Path::new(&called).file_name().and_then(OsStr::to_str) {
@@ -36,7 +36,7 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// An error that ends a tool.
+/// A fatal error.
 #[derive(Debug)]
 pub(crate) struct Failure {
     /// Message for standard error; empty for none.
@@ -66,7 +66,7 @@ impl Failure {
 
 impl From<io::Error> for Failure {
     /// The output cannot be written. If its reader has closed the pipe, as in `corosync-cmapctl | head -1`, the tool
-    /// ends quietly.
+    /// exits quietly.
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
             return Self::with_code("", 0);
@@ -78,7 +78,7 @@ impl From<io::Error> for Failure {
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
-            Error::NotRunning(_) => Self::new(format_args!("{error}; `corosyncctl doctor` says why")),
+            Error::NotRunning(_) => Self::new(format_args!("{error}; `corosyncctl doctor` shows why")),
             error => Self::new(error),
         }
     }

@@ -1,4 +1,4 @@
-//! The daemon on this node, as the tools reach it.
+//! Connections to the local daemon.
 
 use std::{fmt::Display, io, sync::mpsc, thread, time::Duration};
 
@@ -14,7 +14,7 @@ pub(crate) struct Daemon {
     #[arg(long, global = true, value_name = "NAME")]
     instance: Option<String>,
 
-    /// How long to wait for a daemon that is busy, for example because its node is in no ring.
+    /// How long to wait for a busy daemon, for example one that has not joined a ring yet.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10)]
     timeout: u32,
 }
@@ -26,7 +26,7 @@ pub(crate) const BUSY: u8 = 6;
 const ANSWER_MIN: Duration = Duration::from_secs(1);
 
 impl Daemon {
-    /// The same daemon, but a wait for it ends after so many seconds at the latest.
+    /// The same daemon, but with the timeout capped at `seconds`.
     pub(crate) fn within(&self, seconds: u32) -> Self {
         Self { instance: self.instance.clone(), timeout: self.timeout.min(seconds) }
     }
@@ -59,7 +59,7 @@ impl Daemon {
         Ok(self.open(votequorum::Client::connect)?.with_busy_timeout(self.timeout()))
     }
 
-    /// A daemon whose process is stopped lets programs connect and never answers. So a thread waits for the answer.
+    /// A daemon whose process is stopped accepts connections but never answers, so the wait happens on a separate thread.
     fn open<C: Send + 'static>(&self, connect: fn(Option<&str>) -> Result<C, Error>) -> Result<C, Error> {
         let (sender, receiver) = mpsc::channel();
         let instance = self.instance.clone();
@@ -90,7 +90,7 @@ impl Daemon {
         let pending = self.cmap().and_then(|map| text(&map, "runtime.quorum.pending"));
         let pending = pending.ok().flatten().filter(|pending| pending.starts_with("waiting for "));
         pending.unwrap_or_else(|| {
-            "the nodes are forming a ring; `journalctl -u corosync` shows why that takes long".to_owned()
+            "the nodes are forming a ring; `journalctl -u corosync` shows why this is slow".to_owned()
         })
     }
 

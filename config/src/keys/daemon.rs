@@ -45,7 +45,7 @@ pub(super) static LOGGING: Section = Section {
             .reloads()
             .doc("Whether log lines contain the source file and line number."),
         no_effect("function_name", "log lines contain the module name"),
-        no_effect("blackbox", "there is no flight recorder"),
+        no_effect("blackbox", "there is no flight recorder; see `corosyncctl history`"),
     ],
     sections: &[&LOGGER_SUBSYS, &LOGGING_DAEMON],
     ..Section::once("logging")
@@ -75,13 +75,13 @@ static LOGGER_SUBSYS: Section = Section {
             .ours()
             .reloads()
             .doc("The log level of the subsystem; see logging.level."),
-        no_effect("to_stderr", ONE_PLACE),
-        no_effect("to_syslog", ONE_PLACE),
-        no_effect("to_logfile", ONE_PLACE),
-        no_effect("logfile", ONE_PLACE),
-        no_effect("logfile_priority", ONE_PLACE),
-        no_effect("syslog_priority", ONE_PLACE),
-        no_effect("syslog_facility", ONE_PLACE),
+        no_effect("to_stderr", SAME_DESTINATIONS),
+        no_effect("to_syslog", SAME_DESTINATIONS),
+        no_effect("to_logfile", SAME_DESTINATIONS),
+        no_effect("logfile", SAME_DESTINATIONS),
+        no_effect("logfile_priority", SAME_DESTINATIONS),
+        no_effect("syslog_priority", SAME_DESTINATIONS),
+        no_effect("syslog_facility", SAME_DESTINATIONS),
         no_effect("tags", "corosync removed trace tags in version 2"),
     ],
     ..Section::repeated("logging.logger_subsys")
@@ -91,7 +91,7 @@ static LOGGING_DAEMON: Section =
     moot("logging.logging_daemon", Support::Moot("the log level of a subsystem is set in logger_subsys"));
 
 const LEVELS: &[&str] = &["error", "warn", "info", "debug", "trace"];
-const ONE_PLACE: &str = "all subsystems log to the same places";
+const SAME_DESTINATIONS: &str = "all subsystems log to the same destinations";
 
 pub(super) static SYSTEM: Section = Section {
     doc: "The daemon process.",
@@ -101,19 +101,20 @@ pub(super) static SYSTEM: Section = Section {
              node starts like a new one. Each daemon needs its own directory.",
         ),
         integer("history_bytes", 1024 * 1024, 1024 * 1024 * 1024, Unit::Bytes).or("16777216").ours().doc(
-            "How much room the history of this node may take in the state directory. `corosyncctl history` shows it. If \
-             it is full, the oldest events are removed.",
+            "Size limit for this node's event log in the state directory, which `corosyncctl history` reads. At the limit, \
+             the oldest events are removed.",
         ),
         text("metrics_address", 64)
-            .absent("metrics are offered through a Unix socket only", "\"127.0.0.1:9664\"")
+            .absent("metrics are served on a Unix socket only", "\"127.0.0.1:9664\"")
             .ours()
             .doc(
-                "An IP address and a TCP port at which Prometheus and other programs get the metrics of this node, as \
-                 http://ADDRESS/metrics. Every machine that reaches it can read them.",
+                "The IP address and TCP port on which Prometheus metrics are served, at http://ADDRESS/metrics. There is \
+                 no authentication.",
             ),
         boolean("sched_rr").or("true").doc(
             "Whether the daemon runs with real-time scheduling (SCHED_RR with the lowest priority). Without it, \
-             the other nodes may declare a busy machine lost. If the daemon lacks the permission, it logs this and \
+             high CPU load can cause token timeouts and get the node fenced. If the daemon lacks the permission, it logs \
+             this and \
              continues with normal scheduling.",
         ),
         choice("qb_ipc_type", &["native", "shm", "socket"]).or("\"native\"").doc(

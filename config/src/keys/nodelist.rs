@@ -28,7 +28,8 @@ static NODE: Section = Section {
             .common()
             .doc(
                 "The address of the node on link 0. A host name is resolved at the start and at each reload. A link is a \
-                 network between the nodes. With two links, the failure of a network costs no node. Each two nodes need \
+                 network between the nodes. With redundant links, the cluster survives the failure of one network. Every \
+                 pair of nodes needs \
                  at least one link on which both have an address. All addresses on a link must have the same IP version.",
             ),
         link_address("ring1_addr", "\"198.51.100.1\"", "The address of the node on link 1, a second network."),
@@ -68,9 +69,9 @@ static NODE: Section = Section {
 pub(super) const VOTES_MAX: u64 = 1_000_000;
 
 pub(super) static UIDGID: Section = Section {
-    doc: "A user or group whose programs may connect to the daemon. Programs of root and of the user that runs the \
-          daemon may connect and do everything. The group haclient, to which pacemaker's daemons belong, needs no \
-          section. A section has uid, gid or both; a program needs to match only one of them. Files in the directory \
+    doc: "A user or group that may connect to the daemon. Root and the daemon's own user always have full access. The \
+     group haclient, to which pacemaker's daemons belong, needs no \
+          section. A section has uid, gid or both; a client needs to match only one of them. Files in the directory \
           uidgid.d next to this file can contain further sections: in TOML if the file name ends in .toml, otherwise \
           in the syntax of corosync.conf.",
     keys: &[
@@ -80,10 +81,10 @@ pub(super) static UIDGID: Section = Section {
             .reloads()
             .doc("The name or number of the group. Only the primary group of a process counts."),
         choice("may", &["read", "use", "manage"]).or("\"use\"").ours().reloads().doc(
-            "What the programs may do. \"read\": look at members, links, quorum, keys and statistics, for monitoring. \
+            "The access level. \"read\": query members, links, quorum, keys and statistics, for monitoring. \
              \"use\": also join groups, and send and receive messages. \"manage\": also stop nodes, reload, change \
-             votes, act as a quorum device, and write keys. If several sections match a program, the highest right \
-             counts. If a reload takes a right away, programs that have it are disconnected.",
+             votes, act as a quorum device, and write keys. If several sections match, the highest level applies. If a \
+             reload lowers the level, the affected clients are disconnected.",
         ),
     ],
     ..Section::repeated("uidgid")

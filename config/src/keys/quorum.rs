@@ -7,7 +7,8 @@ use super::{
 };
 
 pub(super) static QUORUM: Section = Section {
-    doc: "Quorum decides which partition of the cluster may run services. Without a provider, every partition \
+    doc: "Quorum prevents split brain: it decides which partition of the cluster may run services. Without a provider, \
+     every partition \
           counts as quorate. All nodes of a cluster must have the same values. See votequorum(5).",
     keys: &[
         choice("provider", &["corosync_votequorum"])
@@ -28,8 +29,8 @@ pub(super) static QUORUM: Section = Section {
                  the sum of all votes, the sum counts; allow_downscale is the exception.",
             ),
         flag("two_node").common().reloads().doc(
-            "For clusters of two nodes with one vote each: a single node is quorate. After a split both nodes are \
-             quorate, and fencing must decide which one continues. Enables wait_for_all, unless that is set \
+            "For clusters of two nodes with one vote each: a single node is quorate. In a network partition both nodes are \
+             quorate (split brain), and fencing must decide which one continues. Enables wait_for_all, unless that is set \
              explicitly.",
         ),
         boolean("wait_for_all")
@@ -93,7 +94,8 @@ const fn flag(name: &'static str) -> super::Key {
 }
 
 static DEVICE: Section = Section {
-    doc: "A quorum device: a third party that has votes. corosync-qdevice(8) connects it to the cluster. It cannot \
+    doc: "A quorum device: an external arbitrator with its own votes. corosync-qdevice(8) connects it to the cluster. It \
+     cannot \
           be combined with two_node, auto_tie_breaker, last_man_standing and allow_downscale.",
     keys: &[
         text("model", 255)

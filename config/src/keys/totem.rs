@@ -23,8 +23,8 @@ pub(super) static TOTEM: Section = Section {
             ),
         milliseconds("token", 30, 600_000).or("1000").theirs("3000").common().reloads().any_number().doc(
             "Token timeout. If the token does not arrive within this time, a node declares the ring lost and forms \
-             a new one. For each node above two, token_coefficient is added. A longer timeout tolerates slower \
-             machines and networks; a shorter one detects failed nodes sooner. corosync's default is 3000 ms.",
+             a new one. For each node above two, token_coefficient is added. A longer timeout tolerates CPU load, pauses \
+             and network latency; a shorter one gives faster failover. corosync's default is 3000 ms.",
         ),
         milliseconds("token_coefficient", 0, 60_000)
             .or("125")
@@ -60,7 +60,8 @@ pub(super) static TOTEM: Section = Section {
             .reloads()
             .any_number()
             .doc(
-                "How long the token rests at a node while the ring is idle, or while only that node sends. Must be \
+                "Token hold time: how long a node holds the token while the ring is idle, or while only that node sends. \
+                 Must be \
                  less than token_retransmit, otherwise the other nodes retransmit the token. Above 250 ms, an idle \
                  ring needs more packets, because the token no longer shows soon enough that all nodes are alive. An \
                  idle ring waits for its token this much longer than the token timeout.",
@@ -90,21 +91,21 @@ pub(super) static TOTEM: Section = Section {
             "Maximum number of frames that one node sends during one visit of the token. At most window_size.",
         ),
         boolean("accelerated_ring").or("true").ours().doc(
-            "Whether a node may pass on the token before it has sent the last frames that it has numbered. The \
+            "Whether a node may pass on the token before it has sent all the frames that it has sequenced. The \
              next node can then start earlier. The ring uses this only under load, and only if it is enabled on all \
-             members. There is no reason to turn it off but a comparison.",
+             members. Turn it off only for benchmarking.",
         ),
         integer("seqno_unchanged_const", 1, 100_000, Unit::None).or("1").theirs("30").any_number().doc(
-            "After this many rotations of the token without a new message, the token rests at the node that has sent \
-             the last one. More rotations cost CPU time and gain nothing.",
+            "After this many rotations of the token without a new message, the last sender holds the token. More rotations \
+             cost CPU time and gain nothing.",
         ),
         integer("netmtu", LinkSettings::NETMTU_MIN as u64, 65_535, Unit::Bytes)
             .or("9216")
             .theirs("65536")
             .any_number()
             .doc(
-                "The largest IP packet that a node sends. Rarely needed: each node measures the path MTU to every \
-                 other node, from 576 bytes (IPv6: 1280) up to this limit, and detects changes.",
+                "The largest IP packet that a node sends. Rarely needed: each node runs path MTU discovery to every other \
+                 node, from 576 bytes (IPv6: 1280) up to this limit, and detects changes.",
             ),
         choice("crypto_cipher", &["aes256", "aes192", "aes128", "none"])
             .or("\"aes256\"")
@@ -143,10 +144,9 @@ pub(super) static TOTEM: Section = Section {
                  another one.",
             ),
         choice("link_mode", &["passive", "active", "rr"]).or("\"passive\"").reloads().doc(
-            "Which links carry the packets between two nodes that are connected by several. \"passive\": the one with the \
-             best quality; if several are as good, the one with the highest knet_link_priority, and then the lowest \
-             number. \"active\": all, each with a copy of every packet. \"rr\": one after the other. Each node chooses for \
-             each other node.",
+            "How traffic uses redundant links. \"passive\": the link with the best quality, with failover to the others; \
+             ties go to the highest knet_link_priority, then to the lowest link number. \"active\": every packet is sent \
+             on all links. \"rr\": round robin. Each node selects links separately for each peer.",
         ),
         milliseconds("heartbeat", millis(LinkSettings::HEARTBEAT_MIN), millis(LinkSettings::HEARTBEAT_MAX))
             .or("100")
@@ -168,17 +168,17 @@ pub(super) static TOTEM: Section = Section {
              prefer the first one.",
         ),
         integer("config_version", 0, i64::MAX as u64, Unit::None).or("0").map(MapType::U64).reloads().doc(
-            "The version of this file. Each change by corosyncctl(8) raises it. A node that was absent gets the file of \
-             the others if theirs has a higher version.",
+            "The version of this file. Each change by corosyncctl(8) raises it. A node that rejoins with a lower version \
+             receives the newer file from the cluster.",
         ),
         text("cluster_uuid", 255)
             .absent("no identifier", "\"4d6ad5fb14e24b0a8e5c1d3f7a9b2c6e\"")
             .reloads()
-            .doc("An identifier that pcs(8) writes. Other programs can read it in the map."),
+            .doc("An identifier that pcs(8) writes. Clients can read it from cmap."),
         dscp("ip_dscp").map(MapType::U8).or("0").reloads().doc(
             "The differentiated services code point of all packets (RFC 2474), for networks that give some traffic \
              priority: a number, or one of the names \"cs0\" to \"cs7\", \"af11\" to \"af43\" and \"ef\". With 0, packets \
-             have no mark.",
+             are not marked.",
         ),
         boolean("clear_node_high_bit").or("false").reloads_for_others().doc(
             "Whether the highest bit of a nodeid that is computed from an IPv4 address is cleared. No effect on nodes \
@@ -186,7 +186,7 @@ pub(super) static TOTEM: Section = Section {
         ),
         no_effect("transport", "the only transport is unicast UDP"),
         no_effect("secauth", "packets are encrypted by default; see crypto_cipher and crypto_hash"),
-        no_effect("crypto_model", "there is only one cryptographic library"),
+        no_effect("crypto_model", "the cryptographic library cannot be selected"),
         refused(
             "key",
             "all users can read the key here; write it into a file with mode 0400 and name that file in keyfile",

@@ -1,4 +1,4 @@
-//! `corosync-cfgtool` as a program of its own.
+//! `corosync-cfgtool` as a separate binary.
 
 use std::process::ExitCode;
 

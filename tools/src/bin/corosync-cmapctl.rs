@@ -1,4 +1,4 @@
-//! `corosync-cmapctl` as a program of its own.
+//! `corosync-cmapctl` as a separate binary.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `corosync-cpgtool` as a program of its own.
+//! `corosync-cpgtool` as a separate binary.
 
 use std::process::ExitCode;
 

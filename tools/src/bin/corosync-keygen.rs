@@ -1,4 +1,4 @@
-//! `corosync-keygen` as a program of its own.
+//! `corosync-keygen` as a separate binary.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `corosync-quorumtool` as a program of its own.
+//! `corosync-quorumtool` as a separate binary.
 
 use std::process::ExitCode;
 

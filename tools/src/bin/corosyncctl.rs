@@ -1,4 +1,4 @@
-//! All tools in one program. It acts as the one whose name it is called by.
+//! The multi-call binary: it runs the tool that it is invoked as.
 
 use std::process::ExitCode;
 

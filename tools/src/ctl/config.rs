@@ -32,57 +32,57 @@ pub(crate) enum Config {
     Set {
         /// The key with its section, as in corosync.toml(5).
         key: String,
-        /// The value, without quotation marks of the file.
+        /// The value, without TOML quoting.
         value: String,
         #[command(flatten)]
-        part: Part,
+        force: Force,
     },
-    /// Remove a key from the configuration files of all nodes, so that it has its default.
+    /// Remove a key on all nodes, restoring its default.
     Unset {
         /// The key with its section.
         key: String,
         #[command(flatten)]
-        part: Part,
+        force: Force,
     },
-    /// Edit the configuration file with $EDITOR, bring it to all nodes, and apply it.
+    /// Edit the configuration file in $EDITOR, then distribute and apply it.
     Edit {
         #[command(flatten)]
-        part: Part,
+        force: Force,
     },
 }
 
-/// What to do in a part of the cluster that has no quorum.
+/// The `--force` option of commands that need quorum.
 #[derive(Args, Clone, Copy, Debug)]
-pub(crate) struct Part {
-    /// Change the configuration although there is no quorum. Only safe if the missing nodes are certainly off.
-    #[arg(long)]
-    pub(crate) force: bool,
+pub(crate) struct Force {
+    /// Apply the change without quorum. Only safe if the missing nodes are known to be powered off.
+    #[arg(id = "force", long = "force")]
+    pub(crate) is_set: bool,
 }
 
-impl Part {
-    /// Whether this part of the cluster may change the configuration.
+impl Force {
+    /// Checks that this partition may change the configuration.
     fn check(self, daemon: &Daemon) -> Result<(), Failure> {
-        if self.force || daemon.quorum()?.quorate()? {
+        if self.is_set || daemon.quorum()?.quorate()? {
             return Ok(());
         }
         Err(Failure::with_code(
-            "there is no quorum here, and the missing nodes may be changed differently meanwhile: nothing has changed. If \
-             they are certainly off, repeat the command with --force",
+            "this partition has no quorum, and the missing nodes could make a conflicting change: nothing has changed. If \
+             they are known to be powered off, retry with --force",
             Exit::NotQuorate as u8,
         ))
     }
 }
 
-/// How long the daemon may take to put a new file into its place.
-const PLACE_MAX: Duration = Duration::from_secs(3);
+/// How long the daemon may take to install a new file.
+const INSTALL_MAX: Duration = Duration::from_secs(3);
 
 /// How long a removed node may take to leave.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let (mut file, part) = match config {
-        Config::Edit { part } => return edit(daemon, *part, as_json),
-        Config::Set { part, .. } | Config::Unset { part, .. } => (File::read(daemon)?, *part),
+    let (mut file, force) = match config {
+        Config::Edit { force } => return edit(daemon, *force, as_json),
+        Config::Set { force, .. } | Config::Unset { force, .. } => (File::read(daemon)?, *force),
     };
     let changed = match config {
         Config::Set { key, value, .. } => file.text.set(key, value),
@@ -90,7 +90,7 @@ pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exi
         Config::Edit { .. } => Ok(()),
     };
     changed.map_err(refused)?;
-    match file.distribute(daemon, part, as_json)? {
+    match file.distribute(daemon, force, as_json)? {
         Some(exit) => Ok(exit),
         None => report(daemon, as_json, "all nodes use the new configuration"),
     }
@@ -121,7 +121,7 @@ impl File {
     pub(super) fn read(daemon: &Daemon) -> Result<Self, Failure> {
         let map = daemon.cmap()?;
         let path = text(&map, "runtime.config.file")?.map(PathBuf::from).ok_or_else(|| {
-            Failure::new("the daemon does not say which file it reads: restart it, so that it has the version of this tool")
+            Failure::new("the daemon does not report its configuration file: restart it, so that its version matches this tool")
         })?;
         let version = match map.get("totem.config_version") {
             Ok(cmap::Value::U64(version)) => version,
@@ -129,7 +129,7 @@ impl File {
             Err(error) => return Err(error.into()),
         };
         // After a change, the daemon uses the new text a moment before it is in the file.
-        let (node, until) = (daemon.cfg()?.local_get()?, Instant::now() + PLACE_MAX);
+        let (node, until) = (daemon.cfg()?.local_get()?, Instant::now() + INSTALL_MAX);
         let running = nodes(&map)?;
         loop {
             let text = config::text_of(&path)
@@ -142,8 +142,9 @@ impl File {
                 // A change of this text would take back later ones on all nodes, and remove nodes that it lacks.
                 return Err(Failure::with_code(
                     format_args!(
-                        "{} has config_version {}, but the cluster uses version {version}: an older file has replaced it, and nothing \
-                         has changed. Copy the file of another node to this one. If all nodes have the older file and shall use it, \
+                        "{} has config_version {}, but the cluster uses version {version}: the file is outdated, and \
+                         nothing has changed. Copy the file from another node. To revert to the older file, put it on all \
+                         nodes and \
                          run `corosyncctl reload`",
                         path.display(),
                         text.version()
@@ -155,27 +156,27 @@ impl File {
         }
     }
 
-    /// The place of a node in the list, by its name or number, and its number.
+    /// The index of a node in the list, by its name or number, and its number.
     pub(super) fn find(&self, name: &str) -> Result<(usize, Option<u32>), Failure> {
         let nodes = self.text.nodes();
         let number = |node: &ListedNode| self.number(node);
         let by_name = nodes.iter().position(|node| node.name.as_deref() == Some(name));
         let by_number =
             || nodes.iter().position(|node| number(node).is_some_and(|nodeid| nodeid.to_string() == name));
-        let place = by_name
+        let index = by_name
             .or_else(by_number)
             .ok_or_else(|| Failure::new(format_args!("there is no node {name:?} in the configuration")))?;
-        Ok((place, nodes.get(place).and_then(number)))
+        Ok((index, nodes.get(index).and_then(number)))
     }
 
-    /// The place of a node that gets another name or address. If the file leaves out its number, the number goes into it:
+    /// The index of a node that gets another name or address. If the file leaves out its number, the number goes into it:
     /// otherwise the node would not recognise itself in the new list.
     pub(super) fn numbered(&mut self, name: &str) -> Result<usize, Failure> {
-        let (place, nodeid) = self.find(name)?;
-        if let (Some(nodeid), None) = (nodeid, self.text.nodes()[place].nodeid) {
-            self.text.change_node(place, "nodeid", Some(&nodeid.to_string())).map_err(refused)?;
+        let (index, nodeid) = self.find(name)?;
+        if let (Some(nodeid), None) = (nodeid, self.text.nodes()[index].nodeid) {
+            self.text.change_node(index, "nodeid", Some(&nodeid.to_string())).map_err(refused)?;
         }
-        Ok(place)
+        Ok(index)
     }
 
     /// The number of a node. If the file leaves it out, the daemon has computed it from the address.
@@ -203,7 +204,8 @@ impl File {
             if Instant::now() >= until {
                 return Err(Failure::with_code(
                     format_args!(
-                        "{} lacks {}, which still runs, so this change would remove it, too: nothing has changed. Stop corosync \
+                        "{} does not list {}, which is still running, so this change would also remove it: nothing has \
+                         changed. Stop corosync \
                          there first, or put the node back into the file",
                         self.path.display(),
                         snapshot.label(*nodeid)
@@ -228,28 +230,29 @@ impl File {
         let Some(nodeid) = self.running.keys().copied().find(is_removed) else { return Ok(()) };
         Err(Failure::with_code(
             format_args!(
-                "the new text lacks {}, which runs: nothing has changed. `corosyncctl node remove {nodeid}` takes it out of the \
-                 cluster; a nodeid cannot change while the node runs",
+                "the edited file does not list {}, which is running: nothing has changed. `corosyncctl node remove \
+                 {nodeid}` removes it from the cluster; a nodeid cannot change while the node runs",
                 snapshot.label(nodeid)
             ),
             Exit::Config as u8,
         ))
     }
 
-    /// Checks the changed text here and brings it to all nodes. `None`: they use it. Otherwise nothing has changed, and
+    /// Checks the changed text here and distributes it to all nodes. `None`: they use it. Otherwise nothing has changed, and
     /// the reasons are printed.
     pub(super) fn distribute(
         &mut self,
         daemon: &Daemon,
-        part: Part,
+        force: Force,
         as_json: bool,
     ) -> Result<Option<Exit>, Failure> {
         if self.text == self.before {
-            let text = "the configuration says that already: nothing has changed. If it is not in use yet: `corosyncctl reload`";
+            let text =
+                "the file already has these settings: nothing has changed. To apply it: `corosyncctl reload`";
             print(as_json, &json!({ "applied": false, "message": text }), &format!("{text}\n"))?;
             return Ok(Some(Exit::Done));
         }
-        part.check(daemon)?;
+        force.check(daemon)?;
         self.check_members(daemon)?;
         self.text.raise_version(self.version).map_err(refused)?;
         if let Some(exit) = self.check(&self.text, as_json)? {
@@ -258,7 +261,7 @@ impl File {
         match daemon.cfg()?.replace_config(self.text.as_str()) {
             Ok(()) => Ok(None),
             Err(Error::Service(CsError::InvalidParam)) => {
-                let text = "the nodes refuse the new configuration: nothing has changed on any node";
+                let text = "the new configuration was rejected: nothing has changed on any node";
                 tell_refusals(daemon, as_json, "applied", text).map(Some)
             }
             Err(Error::Service(CsError::Busy)) => {
@@ -319,12 +322,12 @@ pub(super) fn report(daemon: &Daemon, as_json: bool, text: &str) -> Result<Exit,
     Ok(Exit::Done)
 }
 
-/// Lets the administrator edit a copy of the file, and brings it to all nodes. The copy stays if the nodes do not take
+/// Lets the administrator edit a copy of the file, and distributes it to all nodes. The copy stays if the nodes do not take
 /// it.
-fn edit(daemon: &Daemon, part: Part, as_json: bool) -> Result<Exit, Failure> {
+fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     // Otherwise the administrator would type for nothing.
-    part.check(daemon)?;
+    force.check(daemon)?;
     let name = file.path.file_name().and_then(OsStr::to_str).unwrap_or("corosync.toml");
     let draft = file.path.with_file_name(format!("edit.{name}"));
     let shown = draft.display();
@@ -333,8 +336,7 @@ fn edit(daemon: &Daemon, part: Part, as_json: bool) -> Result<Exit, Failure> {
         OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft).map_err(|error| {
             if error.kind() == io::ErrorKind::AlreadyExists {
                 return Failure::new(format_args!(
-                    "{shown} has the text of an earlier edit, or of one that goes on: move it away, repeat the command, and copy \
-                     from it what you need"
+                    "{shown} exists from an earlier or concurrent edit: move it away and try again"
                 ));
             }
             failed(error)
@@ -347,9 +349,9 @@ fn edit(daemon: &Daemon, part: Part, as_json: bool) -> Result<Exit, Failure> {
         let exit = match ConfigText::new(&edited, &file.path) {
             Ok(text) => {
                 file.text = text;
-                let kept = |_: &Failure| say(&format!("your text is in {shown}"));
+                let kept = |_: &Failure| say(&format!("your changes are saved in {shown}"));
                 match file.check_kept(daemon) {
-                    Ok(()) => file.distribute(daemon, part, as_json).inspect_err(kept)?,
+                    Ok(()) => file.distribute(daemon, force, as_json).inspect_err(kept)?,
                     Err(failure) => {
                         failure.tell();
                         Some(Exit::Config)
@@ -367,7 +369,7 @@ fn edit(daemon: &Daemon, part: Part, as_json: bool) -> Result<Exit, Failure> {
     };
     match exit {
         None | Some(Exit::Done) => fs::remove_file(&draft).map_err(failed)?,
-        Some(_) => say(&format!("your text is in {shown}")),
+        Some(_) => say(&format!("your changes are saved in {shown}")),
     }
     match exit {
         None => report(daemon, as_json, "all nodes use the new configuration"),
@@ -385,7 +387,7 @@ fn run_editor(draft: &Path) -> Result<(), Failure> {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {
             let _ = fs::remove_file(draft);
-            Err(Failure::new(format_args!("the editor has failed ({status}): nothing has changed")))
+            Err(Failure::new(format_args!("the editor failed ({status}): nothing has changed")))
         }
         Err(error) => Err(Failure::new(format_args!("cannot run an editor: {error}; set $EDITOR"))),
     }

@@ -43,7 +43,7 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
         }
     }
     if as_json {
-        let mut value = account_json(&conversion);
+        let mut value = changes_json(&conversion);
         if let Some(kept) = kept {
             value["kept"] = kept.into();
         }
@@ -64,7 +64,7 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
         }
     }
     if let Some(kept) = kept {
-        writeln!(io::stderr(), "{name} has only comments now; the old text is in {kept}")?;
+        writeln!(io::stderr(), "{name} now contains only comments; the original is saved as {kept}")?;
     }
     Ok(Exit::Done)
 }
@@ -96,12 +96,12 @@ fn leave_pointer(old: &Path, new: &Path) -> io::Result<PathBuf> {
         if error.kind() != io::ErrorKind::AlreadyExists {
             return error;
         }
-        io::Error::other(format!("{} has an earlier text; move that file away", kept.display()))
+        io::Error::other(format!("{} already exists; move that file away", kept.display()))
     })?;
     Ok(kept)
 }
 
-fn account_json(conversion: &Conversion) -> Value {
+fn changes_json(conversion: &Conversion) -> Value {
     let changes: Vec<Value> = conversion.changes.iter().map(change_json).collect();
     json!({ "changes": changes })
 }

@@ -1,7 +1,7 @@
-//! `corosyncctl doctor`: judges the whole cluster, and names the command that fixes each fault.
+//! `corosyncctl doctor`: checks cluster health and suggests fixes.
 //!
-//! All members report facts about themselves ([`facts`]), and pure functions decide what follows from them ([`checks`]). If no
-//! daemon runs on this node, only the reasons for that are searched ([`local`]).
+//! Each member reports its own state ([`facts`]), and pure functions derive findings from the reports ([`checks`]). If the
+//! local daemon is not running, the command only looks for the reason ([`local`]).
 
 mod checks;
 mod cluster_facts;
@@ -33,7 +33,7 @@ const ANSWER_SECONDS: u32 = 2;
 struct Diagnosis {
     /// `None`: no daemon runs on this node.
     cluster: Option<Cluster>,
-    /// The worst first.
+    /// Most severe first.
     findings: Vec<Finding>,
 }
 
@@ -58,7 +58,7 @@ impl Diagnosis {
             Err(error) => return Err(error.into()),
         };
         let answer = pacemaker::ask();
-        let mut cluster = Cluster::survey(daemon, &cfg)?;
+        let mut cluster = Cluster::collect(daemon, &cfg)?;
         let wait = until.saturating_duration_since(Instant::now());
         cluster.pacemaker = pacemaker::finish(&answer, wait);
         let findings = checks::findings(&cluster);
@@ -80,13 +80,14 @@ impl Diagnosis {
             let nodes: Vec<String> = finding.nodes.iter().map(|&node| self.label(node)).collect();
             let concerned = if nodes.is_empty() { String::new() } else { format!("{}: ", nodes.join(", ")) };
             let _ = writeln!(out, "{:<9} {concerned}{}", finding.level.name(), finding.text);
-            let _ = writeln!(out, "{:<9} -> {}{}", "", self.place(finding), finding.remedy);
+            let _ = writeln!(out, "{:<9} -> {}{}", "", self.run_on(finding), finding.remedy);
         }
         if !self.findings.is_empty() {
             out.push('\n');
         }
         let Some(cluster) = &self.cluster else {
-            let _ = writeln!(out, "The other nodes are not judged: run `corosyncctl doctor` on one of them.");
+            let _ =
+                writeln!(out, "The other nodes were not checked: run `corosyncctl doctor` on one of them.");
             return out;
         };
         let (reported, all) = (cluster.facts().count(), cluster.nodes.len());
@@ -94,12 +95,12 @@ impl Diagnosis {
         if let Some((key, age)) = cluster.key() {
             let _ = write!(out, " Cluster key {key}, changed {} ago.", words(Duration::from_secs(age)));
         }
-        out.push_str(if self.findings.is_empty() { " Nothing is wrong.\n" } else { "\n" });
+        out.push_str(if self.findings.is_empty() { " No problems found.\n" } else { "\n" });
         out
     }
 
     /// Where to run the command of a finding. Empty: here.
-    fn place(&self, finding: &Finding) -> String {
+    fn run_on(&self, finding: &Finding) -> String {
         let own = self.cluster.as_ref().map(|cluster| cluster.own);
         match finding.nodes.iter().collect::<Vec<_>>()[..] {
             _ if !finding.is_local => String::new(),

@@ -1,6 +1,6 @@
-//! `corosyncctl history`: what has happened to the cluster, from the accounts of all nodes.
+//! `corosyncctl history`: incidents and events, merged from the event logs of all nodes.
 //!
-//! The daemon on this node collects them. If it does not run, this node's own account is read from its state directory.
+//! The local daemon collects the logs. If it is not running, only this node's log is read, from the state directory.
 
 mod explain;
 mod faults;
@@ -28,12 +28,12 @@ pub(super) struct History {
 /// Which part of the history is shown, and from where.
 #[derive(Args, Debug)]
 pub(super) struct Period {
-    /// Show what has happened since then: `today`, `yesterday`, `30m`, `12h`, `7d`, or a local time such as
+    /// Show events since this time: `today`, `yesterday`, `30m`, `12h`, `7d`, or a local time such as
     /// `2026-11-20 02:00`.
     #[arg(long, value_name = "TIME", default_value = "yesterday", value_parser = since)]
     since: Timestamp,
 
-    /// The state directory of this node, for a daemon that does not run.
+    /// The state directory to read if the daemon is not running.
     #[arg(long, value_name = "DIRECTORY", default_value = "/var/lib/corosync")]
     state_dir: PathBuf,
 }
@@ -44,7 +44,7 @@ pub(super) struct Period {
 pub(super) struct Row {
     /// Milliseconds since 1970.
     pub(super) time: i64,
-    /// The node to which it has happened.
+    /// The node that recorded it.
     pub(super) on: u32,
     /// The ring that was installed last, for example `1.4c`.
     pub(super) ring: Option<String>,
@@ -99,8 +99,8 @@ impl Names {
     pub(super) fn complete(&self, text: &str) -> String {
         let text = printable(text);
         let (mut out, mut rest) = (String::new(), text.as_str());
-        while let Some(place) = rest.find(NODE) {
-            let (before, after) = rest.split_at(place + NODE.len());
+        while let Some(offset) = rest.find(NODE) {
+            let (before, after) = rest.split_at(offset + NODE.len());
             let digits = after.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(after.len());
             let (number, later) = after.split_at(digits);
             out += before;
@@ -118,29 +118,29 @@ impl Names {
 /// What precedes the number of a node in a sentence.
 const NODE: &str = "node ";
 
-/// What has happened to the cluster.
+/// The merged history of the cluster.
 #[derive(Debug)]
-pub(super) struct Chronicle {
+pub(super) struct Timeline {
     pub(super) since: Timestamp,
     pub(super) names: Names,
-    /// The latest first.
+    /// Newest first.
     pub(super) incidents: Vec<Incident>,
     /// In order.
     pub(super) rows: Vec<Row>,
-    /// Why accounts are missing, in sentences.
+    /// Why event logs are missing, in sentences.
     pub(super) notes: Vec<String>,
 }
 
-impl Chronicle {
-    /// Gets the accounts of all nodes and makes one of them.
+impl Timeline {
+    /// Fetches and merges the event logs of all nodes.
     pub(super) fn take(period: &Period, daemon: &Daemon) -> Result<Self, Failure> {
-        let accounts = fetch::accounts(period.since.as_millisecond(), &period.state_dir, daemon.instance())?;
+        let logs = fetch::logs(period.since.as_millisecond(), &period.state_dir, daemon.instance())?;
         // Without a daemon, nodes have only numbers.
         let nodes = daemon.cmap().ok().and_then(|map| node_list::nodes(&map).ok()).unwrap_or_default();
         let named = nodes.into_iter().filter_map(|(node, settings)| Some((node, settings.name?)));
         let names = Names(named.collect());
-        let mut notes = accounts.notes(&names);
-        let (rows, clocks) = merge::merge(accounts.rows);
+        let mut notes = logs.notes(&names);
+        let (rows, clocks) = merge::merge(logs.rows);
         notes.extend(clocks.into_iter().map(|(node, ahead)| {
             let (by, way) = (duration(ahead.abs()), if ahead > 0 { "ahead" } else { "behind" });
             format!("The clock of {} was {by} {way}. Its times are corrected here.", names.label(node))
@@ -153,9 +153,9 @@ impl Chronicle {
         let since = shown(self.since.as_millisecond(), "%Y-%m-%d %H:%M");
         // Writing to a string cannot fail.
         let _ = match self.incidents.len() {
-            0 => writeln!(out, "No incident since {since}."),
+            0 => writeln!(out, "No incidents since {since}."),
             1 => writeln!(out, "One incident since {since}:"),
-            count => writeln!(out, "{count} incidents since {since}, the latest first:"),
+            count => writeln!(out, "{count} incidents since {since}, newest first:"),
         };
         for incident in self.incidents.iter().take(INCIDENTS_SHOWN) {
             let _ = writeln!(out, "\n{}  {}", shown(incident.time, "%Y-%m-%d %H:%M:%S"), incident.text);
@@ -164,7 +164,7 @@ impl Chronicle {
             }
         }
         if let Some(more) = self.incidents.len().checked_sub(INCIDENTS_SHOWN).filter(|more| *more > 0) {
-            let _ = writeln!(out, "\n... and {more} earlier ones; --json shows them, too.");
+            let _ = writeln!(out, "\n... and {more} older ones; use --json to see all.");
         }
         let notes: String = self.notes.iter().map(|note| format!("\n{note}")).collect();
         if !notes.is_empty() {
@@ -215,8 +215,8 @@ const INCIDENTS_SHOWN: usize = 20;
 const SAME_MS: i64 = 2_000;
 
 pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let chronicle = Chronicle::take(&history.period, daemon)?;
-    print(as_json, &chronicle.json(), &chronicle.text())?;
+    let timeline = Timeline::take(&history.period, daemon)?;
+    print(as_json, &timeline.json(), &timeline.text())?;
     Ok(Exit::Done)
 }
 
@@ -244,7 +244,7 @@ pub(super) fn duration(milliseconds: i64) -> String {
     }
 }
 
-/// Texts come from other machines, and must not send commands to the terminal.
+/// Removes control characters: the text comes from other nodes and must not inject terminal escapes.
 pub(super) fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
 }
@@ -252,7 +252,7 @@ pub(super) fn printable(text: &str) -> String {
 /// Parses the option `--since`.
 fn since(text: &str) -> Result<Timestamp, String> {
     since_at(text, &ZonedDateTime::now()).ok_or_else(|| {
-        "write today, yesterday, a time span such as 30m, 12h or 7d, or a time such as 2026-11-20 02:00"
+        "expected today, yesterday, a time span such as 30m, 12h or 7d, or a time such as 2026-11-20 02:00"
             .to_owned()
     })
 }

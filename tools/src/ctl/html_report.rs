@@ -1,6 +1,6 @@
-//! `corosyncctl report`: the history as one page for a ticket, with a picture: nodes as rows, and time along.
+//! `corosyncctl report`: the history as an HTML page, with a timeline that has one row per node.
 //!
-//! The page needs no other file and no network. It has the numbers and names of the nodes, and the sentences of
+//! The page is self-contained. It includes node ids and names and the text of
 //! `corosyncctl history`, but no keys.
 
 use std::{collections::BTreeSet, fmt::Write, fs, path::PathBuf};
@@ -10,14 +10,14 @@ use serde_json::json;
 
 use super::{
     Exit,
-    history::{Chronicle, Period, Row, printable, shown},
+    history::{Period, Row, Timeline, printable, shown},
     print,
 };
 use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(super) struct Report {
-    /// The new page. An existing file is replaced.
+    /// The HTML file to write. An existing file is replaced.
     file: PathBuf,
 
     #[command(flatten)]
@@ -46,26 +46,26 @@ struct Bar {
 }
 
 pub(super) fn run(report: &Report, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let chronicle = Chronicle::take(&report.period, daemon)?;
+    let timeline = Timeline::take(&report.period, daemon)?;
     let file = report.file.display();
-    fs::write(&report.file, page(&chronicle))
+    fs::write(&report.file, page(&timeline))
         .map_err(|error| Failure::new(format_args!("cannot write {file}: {error}")))?;
-    let text = format!("{file} has {} incidents\n", chronicle.incidents.len());
-    print(as_json, &json!({ "file": report.file, "incidents": chronicle.incidents }), &text)?;
+    let text = format!("wrote {file} with {} incidents\n", timeline.incidents.len());
+    print(as_json, &json!({ "file": report.file, "incidents": timeline.incidents }), &text)?;
     Ok(Exit::Done)
 }
 
-fn page(chronicle: &Chronicle) -> String {
-    let since = shown(chronicle.since.as_millisecond(), "%Y-%m-%d %H:%M");
+fn page(timeline: &Timeline) -> String {
+    let since = shown(timeline.since.as_millisecond(), "%Y-%m-%d %H:%M");
     let mut page = format!(
-        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>Cluster since {since}</title>\n\
-         <style>{}</style></head><body>\n<h1>What has happened to the cluster since {since}</h1>\n<main><section>\n",
+        "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\"><title>Cluster history since {since}</title>\n\
+         <style>{}</style></head><body>\n<h1>Cluster history since {since}</h1>\n<main><section>\n",
         include_str!("html_report/page.css")
     );
-    picture(chronicle, &mut page);
-    page += "</section><section>\n<h2>Incidents, the latest first</h2>\n";
+    picture(timeline, &mut page);
+    page += "</section><section>\n<h2>Incidents, newest first</h2>\n";
     // Writing to a string cannot fail.
-    for incident in &chronicle.incidents {
+    for incident in &timeline.incidents {
         let time = shown(incident.time, "%Y-%m-%d %H:%M:%S");
         let _ = writeln!(
             page,
@@ -78,15 +78,15 @@ fn page(chronicle: &Chronicle) -> String {
         }
         page += "</div>\n";
     }
-    if chronicle.incidents.is_empty() {
+    if timeline.incidents.is_empty() {
         page += "<p>None.</p>\n";
     }
-    for note in &chronicle.notes {
+    for note in &timeline.notes {
         let _ = writeln!(page, "<p>{}</p>", escaped(note));
     }
-    page += "<h2>All events in order</h2>\n<div class=\"events\"><table>\n";
-    for row in &chronicle.rows {
-        let (time, node) = (shown(row.time, "%m-%d %H:%M:%S%.3f"), chronicle.names.label(row.on));
+    page += "<h2>Event log</h2>\n<div class=\"events\"><table>\n";
+    for row in &timeline.rows {
+        let (time, node) = (shown(row.time, "%m-%d %H:%M:%S%.3f"), timeline.names.label(row.on));
         let _ = writeln!(
             page,
             "<tr><td>{time}</td><td>{}</td><td>{}</td></tr>",
@@ -100,8 +100,8 @@ fn page(chronicle: &Chronicle) -> String {
     page
 }
 
-fn picture(chronicle: &Chronicle, page: &mut String) {
-    let rows = &chronicle.rows;
+fn picture(timeline: &Timeline, page: &mut String) {
+    let rows = &timeline.rows;
     let (Some(first), Some(last)) = (rows.first(), rows.last()) else {
         // The script needs a picture.
         *page +=
@@ -126,7 +126,7 @@ fn picture(chronicle: &Chronicle, page: &mut String) {
             draw(&bar, begin, end, page);
         }
         let _ =
-            writeln!(page, "<text x=\"4\" y=\"{}\">{}</text>", y + 15, escaped(&chronicle.names.label(node)));
+            writeln!(page, "<text x=\"4\" y=\"{}\">{}</text>", y + 15, escaped(&timeline.names.label(node)));
     }
     for tick in 0..TICKS {
         let part = f64::from(tick) / f64::from(TICKS);
@@ -140,10 +140,10 @@ fn picture(chronicle: &Chronicle, page: &mut String) {
         );
     }
     *page += "</svg>\n<p><button data-zoom=\"0.5\">+</button> <button data-zoom=\"2\">&minus;</button> \
-              <button id=\"all\">all</button> Turn the wheel to zoom, and drag to move.</p>\n\
+              <button id=\"all\">all</button> Scroll to zoom, drag to pan.</p>\n\
               <p class=\"legend\">Each ring has a colour. Below it: <span class=\"quorum\" style=\"background:#2a9d4a\">\
               </span>quorum <span style=\"background:#d62828\"></span>no quorum, or a warning <span \
-              style=\"background:#f39c12\"></span>stood still <span style=\"background:#1d6fd1\"></span>started</p>\n";
+              style=\"background:#f39c12\"></span>paused <span style=\"background:#1d6fd1\"></span>started</p>\n";
 }
 
 fn draw(bar: &Bar, begin: i64, end: i64, page: &mut String) {
@@ -236,12 +236,12 @@ fn spans<'a>(
     spans
 }
 
-/// The rings that others have formed with a node whose own account is missing.
+/// The rings that others have formed with a node whose own event log is missing.
 fn seen_rings(node: u32, lane: usize, rows: &[Row], end: i64) -> Vec<Bar> {
     let mut bars: Vec<Bar> = Vec::new();
     let mut open: Option<&Row> = None;
     let mut close = |from: &Row, to: i64| {
-        let title = format!("as the others have seen it: {}", from.text);
+        let title = format!("as seen by other nodes: {}", from.text);
         bars.push(Bar { lane, from: from.time, to, class: "seen", colour: Some(colour(from)), title });
     };
     for row in rows.iter().filter(|row| row.kind == "ring") {
@@ -267,7 +267,7 @@ fn colour(row: &Row) -> String {
     format!("hsl({} 55% 60%)", number % 1_000 * 34 % 360)
 }
 
-/// The text for HTML. It comes from other machines.
+/// Escapes text from other nodes for HTML.
 fn escaped(text: &str) -> String {
     printable(text).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
@@ -285,7 +285,7 @@ mod tests {
         bars.iter().filter(|bar| bar.class == class).map(|bar| (bar.from, bar.to)).collect()
     }
 
-    fn account() -> Vec<Row> {
+    fn log() -> Vec<Row> {
         vec![
             row(1, 100, "ring", &[1, 2, 3], &[]),
             row(2, 100, "ring", &[1, 2, 3], &[]),
@@ -298,7 +298,7 @@ mod tests {
 
     #[test]
     fn a_ring_lasts_until_the_next_one_or_until_the_node_was_lost() {
-        let rows = account();
+        let rows = log();
         let bars = bars(2, 1, &rows, 1_000);
         assert_eq!(spans_of(&bars, "ring"), [(100, 500), (950, 1_000)]);
         assert_eq!(spans_of(&bars, "quorum"), [(110, 500)]);
@@ -307,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_node_without_an_account_is_drawn_as_the_others_have_seen_it() {
-        let rows = account();
+        let rows = log();
         assert_eq!(spans_of(&bars(3, 2, &rows, 1_000), "seen"), [(100, 500), (500, 950), (950, 1_000)]);
     }
 

@@ -17,16 +17,15 @@ use crate::{Failure, local_daemon::Daemon, node_list::text};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Key {
-    /// Replace the cluster key on all nodes while they run. All nodes change to the new key, or none does.
+    /// Rotate the cluster key on all nodes, atomically and without downtime.
     ///
-    /// This node's kernel supplies the new key. The other nodes get it through the cluster, encrypted with the present key,
-    /// and write it to their key files. The nodes also read their configuration files, as in `reload`.
+    /// The new key is generated on this node and sent through the cluster, encrypted with the current key. Each node writes
+    /// it to its key file and reloads its configuration.
     ///
-    /// An attacker who has the present key and can read the packets of the network learns the new key, too. If this is
-    /// possible, copy a new key file to all nodes by ssh instead, and run `corosyncctl reload`.
+    /// An attacker who has the current key and can capture cluster traffic also learns the new key. If the key may be
+    /// compromised, copy a new key file to all nodes over ssh instead, and run `corosyncctl reload`.
     Rotate {
-        /// Go on although configured nodes are absent. They keep the old key, and stay outside until you copy the key file to
-        /// them.
+        /// Rotate even if some nodes are down. They cannot rejoin until you copy the key file to them.
         #[arg(long)]
         force: bool,
     },
@@ -57,7 +56,7 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
             return Ok(Exit::Done);
         }
         Err(Error::Service(CsError::InvalidParam)) => {
-            let text = "the cluster key is not replaced: all nodes keep the present one";
+            let text = "the cluster key was not rotated: all nodes keep the current key";
             return tell_refusals(daemon, as_json, "rotated", text);
         }
         Err(Error::Service(CsError::NotSupported)) => {
@@ -115,13 +114,13 @@ impl Status {
         let mut problems = Vec::new();
         if self.keys.values().any(|key| key != own) {
             problems.push(
-                "The nodes use different keys, and will lose each other at the next start: run `corosyncctl key rotate`."
+                "The nodes use different keys, and cannot reconnect after a restart: run `corosyncctl key rotate`."
                     .to_owned(),
             );
         }
         if self.file.key.as_ref().is_ok_and(|key| key != own) {
             problems.push(format!(
-                "{} has another key than the one in use: copy it to all nodes and run `corosyncctl reload`, or copy the \
+                "{} differs from the key in use: copy it to all nodes and run `corosyncctl reload`, or copy the \
                  file of another node to this one.",
                 self.file.path.display()
             ));
@@ -131,7 +130,7 @@ impl Status {
 
     fn text(&self) -> String {
         let Some(own) = self.own() else {
-            return "The cluster has no key, or this node is in no ring yet.\n".to_owned();
+            return "The cluster has no key, or this node is not in a ring yet.\n".to_owned();
         };
         let mut out = format!("Key in use: {own}\n");
         let age = self.file.age.map(|age| format!(", changed {} ago", words(age))).unwrap_or_default();

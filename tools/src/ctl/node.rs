@@ -1,4 +1,4 @@
-//! `corosyncctl node`: lets machines join, and removes, moves and renames nodes while the cluster runs.
+//! `corosyncctl node`: adds, removes, readdresses and renames nodes in a running cluster.
 
 use std::{
     collections::BTreeSet,
@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use super::{
     Exit,
-    config::{File, Part, refused, report},
+    config::{File, Force, refused, report},
     print,
     snapshot::Snapshot,
     what_if::{self, Change},
@@ -26,11 +26,11 @@ use crate::{Failure, local_daemon::Daemon, node_list, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
-    /// Let a new machine join. Prints the command to run there.
+    /// Add a node: print a one-time join command to run on the new machine.
     ///
-    /// The command works once. The machine gets the configuration and the cluster key from this node, over the TCP port
-    /// with the number of the cluster's UDP port. Until then, nothing changes in the cluster. If NAME is a configured
-    /// node that is absent, the new machine takes its place. Repeat the command to renew an invitation.
+    /// The new machine fetches the configuration and the cluster key from this node over TCP, on the same port number as the
+    /// cluster's UDP port. The cluster does not change until then. If NAME is a configured node that is absent, the new
+    /// machine replaces it. Repeat the command to renew an invitation.
     Add {
         /// The name of the new node, usually its host name.
         name: String,
@@ -41,19 +41,19 @@ pub(crate) enum Node {
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = seconds)]
         valid: u32,
     },
-    /// Withdraw an invitation of `node add` that was not used yet.
+    /// Revoke an unused invitation from `node add`.
     Revoke {
         /// The name of the node.
         name: String,
     },
-    /// Remove a node from the cluster. If it runs, its daemon stops.
+    /// Remove a node from the cluster. Its daemon stops.
     Remove {
         /// The name of the node, or its nodeid.
         name: String,
         #[command(flatten)]
-        part: Part,
+        force: Force,
     },
-    /// Give a node other addresses. The machine must have them already.
+    /// Change a node's addresses. They must already be configured on its interfaces.
     Move {
         /// The name of the node, or its nodeid.
         name: String,
@@ -61,16 +61,16 @@ pub(crate) enum Node {
         #[arg(value_name = "ADDRESS", required = true)]
         addresses: Vec<String>,
         #[command(flatten)]
-        part: Part,
+        force: Force,
     },
-    /// Give a node another name.
+    /// Rename a node.
     Rename {
         /// The name of the node, or its nodeid.
         name: String,
         /// The new name.
         new_name: String,
         #[command(flatten)]
-        part: Part,
+        force: Force,
     },
 }
 
@@ -81,30 +81,30 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
     match node {
         Node::Add { name, addresses, valid } => add(daemon, name, addresses, *valid, as_json),
         Node::Revoke { name } => revoke(daemon, name, as_json),
-        Node::Remove { name, part } => remove(daemon, name, *part, as_json),
-        Node::Move { name, addresses, part } => {
+        Node::Remove { name, force } => remove(daemon, name, *force, as_json),
+        Node::Move { name, addresses, force } => {
             let mut file = File::read(daemon)?;
-            let place = file.numbered(name)?;
-            file.text.move_node(place, addresses).map_err(refused)?;
+            let index = file.numbered(name)?;
+            file.text.move_node(index, addresses).map_err(refused)?;
             finish(
                 file,
                 daemon,
-                *part,
+                *force,
                 as_json,
-                &format!("{name} has the address {}", addresses.join(" and ")),
+                &format!("{name} now has the address {}", addresses.join(" and ")),
             )
         }
-        Node::Rename { name, new_name, part } => {
+        Node::Rename { name, new_name, force } => {
             let mut file = File::read(daemon)?;
-            let place = file.numbered(name)?;
-            file.text.change_node(place, "name", Some(new_name)).map_err(refused)?;
-            finish(file, daemon, *part, as_json, &format!("{name} has the name {new_name}"))
+            let index = file.numbered(name)?;
+            file.text.change_node(index, "name", Some(new_name)).map_err(refused)?;
+            finish(file, daemon, *force, as_json, &format!("{name} was renamed to {new_name}"))
         }
     }
 }
 
-fn finish(mut file: File, daemon: &Daemon, part: Part, as_json: bool, done: &str) -> Result<Exit, Failure> {
-    match file.distribute(daemon, part, as_json)? {
+fn finish(mut file: File, daemon: &Daemon, force: Force, as_json: bool, done: &str) -> Result<Exit, Failure> {
+    match file.distribute(daemon, force, as_json)? {
         Some(exit) => Ok(exit),
         None => report(daemon, as_json, done),
     }
@@ -122,10 +122,10 @@ fn add(
     if let Some((_, Some(nodeid))) = known
         && Snapshot::take(daemon)?.is_here(nodeid)
     {
-        return Err(Failure::new(format_args!("{name} is a member of the cluster already")));
+        return Err(Failure::new(format_args!("{name} is already a member of the cluster")));
     }
     if !addresses.is_empty()
-        && let Some(exit) = rehearse(&file, known.map(|(place, _)| place), name, addresses, as_json)?
+        && let Some(exit) = dry_run(&file, known.map(|(index, _)| index), name, addresses, as_json)?
     {
         return Ok(exit);
     }
@@ -152,8 +152,8 @@ fn add(
     // Scripts and `ssh` need the command alone.
     if !as_json {
         say(&format!(
-            "Run this command as root on {name}, where corosync is installed. It works once, within {}, and needs TCP port {} of this \
-             node:",
+            "Run this command as root on {name}, where corosync is installed. It can be used once, expires in {}, and \
+             connects to TCP port {} on this node:",
             words(seconds),
             ports.join(" or ")
         ));
@@ -163,16 +163,16 @@ fn add(
 }
 
 /// Checks whether the nodes would accept these addresses, before the administrator goes to the new machine.
-fn rehearse(
+fn dry_run(
     file: &File,
-    place: Option<usize>,
+    index: Option<usize>,
     name: &str,
     addresses: &[String],
     as_json: bool,
 ) -> Result<Option<Exit>, Failure> {
     let mut text = file.text.clone();
-    match place {
-        Some(place) => text.move_node(place, addresses),
+    match index {
+        Some(index) => text.move_node(index, addresses),
         None => text.add_node(&ListedNode {
             nodeid: Some(
                 text.nodes().iter().filter_map(|node| node.nodeid).max().unwrap_or(0).saturating_add(1),
@@ -194,7 +194,7 @@ fn revoke(daemon: &Daemon, name: &str, as_json: bool) -> Result<Exit, Failure> {
         addresses: String::new(),
     };
     invite(daemon, &invitation)?;
-    let text = format!("the invitation for {name} is not valid any more");
+    let text = format!("the invitation for {name} was revoked");
     print(as_json, &json!({ "revoked": true, "message": text }), &format!("{text}\n"))?;
     Ok(Exit::Done)
 }
@@ -203,22 +203,22 @@ fn invite(daemon: &Daemon, invitation: &Invitation) -> Result<(), Failure> {
     let name = &invitation.name;
     daemon.cfg()?.invite(invitation).map_err(|error| match error {
         Error::Service(CsError::NotExist) => Failure::new(format_args!(
-            "this node has no open invitation for {name}: it was used, has expired, or is one of another node"
+            "this node has no open invitation for {name}: it was used, has expired, or was issued by another node"
         )),
-        Error::Service(CsError::InvalidParam) => Failure::new(format_args!("{name:?} cannot be the name of a node")),
+        Error::Service(CsError::InvalidParam) => Failure::new(format_args!("{name:?} is not a valid node name")),
         Error::Service(CsError::Busy) => Failure::new("too many invitations are open: revoke one"),
-        Error::Service(CsError::Access) => Failure::new("only root may let machines join"),
+        Error::Service(CsError::Access) => Failure::new("only root may add nodes"),
         Error::Service(CsError::FailedOperation) => Failure::new(
-            "the daemon cannot listen for the new machine; `journalctl -u corosync` says why. Often another program uses the TCP \
-             port with the number of the cluster's UDP port",
+            "the daemon cannot listen for the new machine; `journalctl -u corosync` shows why. Check whether another \
+             process is using the TCP port with the same number as the cluster's UDP port",
         ),
         error => daemon.failure(&error, &error),
     })
 }
 
-fn remove(daemon: &Daemon, name: &str, part: Part, as_json: bool) -> Result<Exit, Failure> {
+fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
-    let (place, nodeid) = file.find(name)?;
+    let (index, nodeid) = file.find(name)?;
     let snapshot = Snapshot::take(daemon)?;
     let member = nodeid.filter(|nodeid| snapshot.is_here(*nodeid));
     if let Some(nodeid) = member {
@@ -231,7 +231,7 @@ fn remove(daemon: &Daemon, name: &str, part: Part, as_json: bool) -> Result<Exit
         let keeps_quorum = snapshot.votes.is_none()
             || !snapshot.quorate
             || what_if::what_if(&snapshot, &change)?.rest.verdict.is_quorate();
-        if !keeps_quorum && !part.force {
+        if !keeps_quorum && !force.is_set {
             return Err(Failure::with_code(
                 format_args!(
                     "without {name}, the other nodes have no quorum: nothing has changed. Start the missing nodes first, or with two \
@@ -241,23 +241,23 @@ fn remove(daemon: &Daemon, name: &str, part: Part, as_json: bool) -> Result<Exit
             ));
         }
     }
-    file.text.remove_node(place).map_err(refused)?;
-    if let Some(exit) = file.distribute(daemon, part, as_json)? {
+    file.text.remove_node(index).map_err(refused)?;
+    if let Some(exit) = file.distribute(daemon, force, as_json)? {
         return Ok(exit);
     }
     if let Some(nodeid) = member.filter(|nodeid| *nodeid != snapshot.node) {
         wait_until_gone(daemon, nodeid)?;
     }
     if !as_json {
-        say("The machine still has the cluster key. `corosyncctl key rotate` makes it worthless.");
+        say("The removed node still has the cluster key. Run `corosyncctl key rotate` to invalidate it.");
     }
     if member == Some(snapshot.node) {
         // The daemon here is stopping, and answers nothing more.
-        let text = "this node is removed from the cluster";
+        let text = "this node was removed from the cluster";
         print(as_json, &json!({ "applied": true, "message": text }), &format!("{text}\n"))?;
         return Ok(Exit::Done);
     }
-    report(daemon, as_json, &format!("{name} is removed from the cluster"))
+    report(daemon, as_json, &format!("{name} was removed from the cluster"))
 }
 
 /// Waits until this node's daemon does not list the node any more.
@@ -266,7 +266,8 @@ fn wait_until_gone(daemon: &Daemon, nodeid: u32) -> Result<(), Failure> {
     while node_list::nodes(&daemon.cmap()?)?.contains_key(&nodeid) {
         if Instant::now() >= until {
             return Err(Failure::new(format_args!(
-                "node {nodeid} still runs: the new list applies when its daemon has stopped; `corosyncctl status` shows this"
+                "node {nodeid} is still running: the new list applies when its daemon has stopped; `corosyncctl status` \
+                 shows this"
             )));
         }
         thread::sleep(Duration::from_millis(20));

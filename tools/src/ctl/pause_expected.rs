@@ -1,4 +1,4 @@
-//! `corosyncctl pause-expected`: announces that a node will stand still, so that the others wait for it.
+//! `corosyncctl pause-expected`: announces that a node will be paused, so that the others wait for it.
 
 use clap::Args;
 use corosync_client::{CsError, Error, cfg::PAUSE_SECONDS_MAX};
@@ -9,11 +9,11 @@ use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(crate) struct PauseExpected {
-    /// The node that will stand still, by name or nodeid. Default: this node.
+    /// The node that will be paused, by name or nodeid. Default: this node.
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
 
-    /// How long the others wait for it at most, for example 30s; not longer than 10m. With 0s, they no longer wait.
+    /// How long the other nodes wait, for example 30s. At most 10m; 0s cancels the announcement.
     #[arg(long = "for", value_name = "TIME", value_parser = seconds)]
     seconds: u32,
 }
@@ -25,8 +25,8 @@ pub(super) fn run(pause: &PauseExpected, daemon: &Daemon, as_json: bool) -> Resu
     let label = snapshot.label(nodeid);
     daemon.cfg()?.expect_pause(nodeid, seconds).map_err(|error| refusal(daemon, &label, &error))?;
     let text = match seconds {
-        0 => format!("the others no longer wait for {label}"),
-        _ => format!("the pause may begin: the others wait for {label} for {seconds} s at most"),
+        0 => format!("pause cancelled: the other nodes no longer wait for {label}"),
+        _ => format!("ready to pause: the other nodes will wait up to {seconds} s for {label}"),
     };
     let json = json!({ "nodeid": nodeid, "seconds": seconds, "message": text });
     print(as_json, &json, &format!("{text}\n"))?;
@@ -37,13 +37,14 @@ fn refusal(daemon: &Daemon, label: &str, error: &Error) -> Failure {
     let why = match error {
         Error::Service(CsError::FailedOperation) => {
             let text = format!(
-                "the others will not wait for {label}: without it, they have no majority of all votes. A pause costs what \
-                 the loss of the node costs"
+                "the others will not wait for {label}: without it, they have no majority of all votes. A pause will be \
+                 treated as a node failure"
             );
             return Failure::with_code(text, Exit::NotQuorate as u8);
         }
         Error::Service(CsError::Busy) => {
-            "they wait for another node, which `corosyncctl status` shows, or another program announces a pause just now"
+            "the cluster is already waiting for another node (see `corosyncctl status`), or another client is announcing a \
+             pause"
         }
         Error::Service(CsError::NotExist) => "it is not in the ring, or there is no announcement to revoke",
         Error::Service(CsError::InvalidParam) => "the daemon is too old for this command",
@@ -56,7 +57,7 @@ fn refusal(daemon: &Daemon, label: &str, error: &Error) -> Failure {
 fn seconds(text: &str) -> Result<u32, String> {
     let seconds = if text == "0s" { 0 } else { node::seconds(text)? };
     if seconds > PAUSE_SECONDS_MAX {
-        return Err(format!("the others wait for {} minutes at most", PAUSE_SECONDS_MAX / 60));
+        return Err(format!("the maximum is {} minutes", PAUSE_SECONDS_MAX / 60));
     }
     Ok(seconds)
 }

@@ -1,8 +1,8 @@
-//! `corosyncctl restart`: restarts the daemons of nodes, one after the other, so that the cluster goes on.
+//! `corosyncctl restart`: a rolling restart, one node at a time, so that the cluster keeps running.
 //!
 //! Before each step, all nodes must be in one ring, and the others must have quorum without the next one. After it, all must be
-//! in one ring again, with quorum and synchronised. Otherwise the command ends, and says what to do. The nodes themselves make
-//! sure that no two of them restart at once.
+//! in one ring again, with quorum and synchronised. Otherwise the command stops and says what to do. The nodes themselves
+//! make sure that no two of them restart at once.
 
 use std::{
     collections::BTreeSet,
@@ -24,7 +24,7 @@ use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(crate) struct Restart {
-    /// Restart all nodes of the ring, this one last.
+    /// Restart all members, this node last.
     #[arg(long, conflicts_with = "nodes")]
     rolling: bool,
 
@@ -40,7 +40,7 @@ const BACK_MAX: Duration = Duration::from_secs(60);
 const REPORT_MAX: Duration = Duration::from_secs(5);
 
 /// How often to look for a node or its report.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long to wait for an answer while this node's own daemon may be restarting, in seconds.
 const ANSWER_SECONDS: u32 = 2;
@@ -57,12 +57,12 @@ pub(super) fn run(restart: &Restart, daemon: &Daemon, as_json: bool) -> Result<E
     let snapshot = Snapshot::take(daemon)?;
     let order = order(&snapshot, &restart.nodes)?;
     let mut restarted: Vec<Value> = Vec::new();
-    for (place, &node) in order.iter().enumerate() {
+    for (index, &node) in order.iter().enumerate() {
         let began = Instant::now();
         let target =
-            begin(daemon, &snapshot.members, node).map_err(|failure| with_rest(failure, &order[place..]))?;
+            begin(daemon, &snapshot.members, node).map_err(|failure| with_rest(failure, &order[index..]))?;
         let version = wait(daemon, &snapshot.members, &target)
-            .map_err(|failure| with_rest(failure, &order[place + 1..]))?;
+            .map_err(|failure| with_rest(failure, &order[index + 1..]))?;
         let seconds = began.elapsed().as_secs_f64();
         if !as_json {
             writeln!(io::stdout(), "{} is back after {seconds:.1} s, with version {version}", target.label)?;
@@ -95,15 +95,15 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
     let (cfg, map) = (daemon.cfg()?, daemon.cmap()?);
     if let Some(awaited) = snapshot::awaited(&map)? {
         return Err(Failure::new(format_args!(
-            "a pause of {} was announced, and a restart would end the wait for it: wait until it is back. If it will not pause, run \
+            "a pause of {} was announced, and a restart would cancel it: wait until it is back. If it will not pause, run \
              `corosyncctl pause-expected --node {awaited} --for 0s`",
             snapshot.label(awaited)
         )));
     }
     if let Some(obstacle) = obstacle(&cfg, &map, node)? {
         return Err(Failure::new(format_args!(
-            "{label} does not restart, because it would not come back into the ring: {obstacle}. Correct that first. If only the \
-             release that is installed now accepts the file, run `systemctl restart corosync` there"
+            "cannot restart {label}, because it could not rejoin: {obstacle}. Fix that first. If only the newly installed \
+             release accepts the file, run `systemctl restart corosync` there"
         )));
     }
     // The node's report can take seconds, in which another member may be lost.
@@ -113,7 +113,7 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
     cfg.restart_node(node).map_err(|error| refusal(daemon, &label, &error))?;
     // This node's daemon answers until it leaves.
     while is_own && cfg.local_get().is_ok() {
-        thread::sleep(LOOK_INTERVAL);
+        thread::sleep(POLL_INTERVAL);
     }
     Ok(Target { node, label, joins })
 }
@@ -125,15 +125,15 @@ fn check(daemon: &Daemon, members: &[u32], node: u32) -> Result<Snapshot, Failur
     let no_quorum = |text: String| Failure::with_code(text, Exit::NotQuorate as u8);
     if let Some(missing) = members.iter().find(|member| !snapshot.is_here(**member)) {
         let missing = snapshot.label(*missing);
-        return Err(Failure::new(format_args!("{missing} is not in the ring any more: bring it back first")));
+        return Err(Failure::new(format_args!("{missing} is no longer in the ring: bring it back first")));
     }
     if !snapshot.quorate {
-        return Err(no_quorum("there is no quorum: `corosyncctl quorum explain` says why".to_owned()));
+        return Err(no_quorum("there is no quorum: `corosyncctl quorum explain` shows why".to_owned()));
     }
     let change = Change { lost: BTreeSet::from([node]), ..Change::default() };
     if snapshot.votes.is_some() && !what_if::what_if(&snapshot, &change)?.rest.verdict.is_quorate() {
         return Err(no_quorum(format!(
-            "without {label}, the other nodes have no quorum: start the missing nodes first. If programs may stop, run \
+            "without {label}, the other nodes have no quorum: start the missing nodes first. If downtime is acceptable, run \
              `systemctl restart corosync` there instead"
         )));
     }
@@ -150,27 +150,27 @@ fn obstacle(cfg: &cfg::Client, map: &cmap::Client, node: u32) -> Result<Option<S
         if (report.is_some() && found.is_none()) || Instant::now() >= until {
             return Ok(found);
         }
-        thread::sleep(LOOK_INTERVAL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
 fn refusal(daemon: &Daemon, label: &str, error: &Error) -> Failure {
     let why = match error {
         Error::Service(CsError::Busy) => {
-            "programs on it want to be asked before it stops, as pacemaker does. Move its resources away, and run `systemctl \
+            "a client such as pacemaker must approve its shutdown. Move its resources away, and run `systemctl \
              restart corosync` there"
         }
         Error::Service(CsError::NotSupported) => {
             "no service manager would start its daemon again. Restart the daemon there"
         }
-        Error::Service(CsError::Exist) => "another node restarts at this moment. Wait until it is back",
+        Error::Service(CsError::Exist) => "another node is restarting. Wait until it is back",
         Error::Service(CsError::NotExist) => "it has left the ring",
         Error::Service(CsError::Timeout | CsError::InvalidParam) => {
             "its release may be too old for this command. Run `systemctl restart corosync` there"
         }
         error => return daemon.failure(error, error),
     };
-    Failure::new(format_args!("{label} does not restart: {why}"))
+    Failure::new(format_args!("cannot restart {label}: {why}"))
 }
 
 /// Waits until the node is back. Returns its version.
@@ -183,13 +183,14 @@ fn wait(daemon: &Daemon, members: &[u32], target: &Target) -> Result<String, Fai
         }
         if Instant::now() >= until {
             return Err(Failure::new(format_args!(
-                "after {} s, {} is not in one ring with all others and with quorum: run `systemctl start corosync` there, and see \
+                "after {} s, {} has not rejoined a quorate ring with all other nodes: run `systemctl start corosync` \
+                 there, and see \
                  `corosyncctl doctor`",
                 BACK_MAX.as_secs(),
                 target.label
             )));
         }
-        thread::sleep(LOOK_INTERVAL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -214,12 +215,12 @@ fn joins(map: &cmap::Client, node: u32) -> Result<Option<u32>, Error> {
     snapshot::number(map, &format!("runtime.members.{node}.join_count"))
 }
 
-/// Adds how to go on with the nodes that are left.
+/// Appends the command that resumes with the remaining nodes.
 fn with_rest(failure: Failure, rest: &[u32]) -> Failure {
     if rest.is_empty() {
         return failure;
     }
     let rest: Vec<String> = rest.iter().map(u32::to_string).collect();
-    let go_on = format!("Then go on with the nodes that are left: corosyncctl restart {}", rest.join(" "));
-    Failure { message: format!("{}.\n{go_on}", failure.message), ..failure }
+    let resume = format!("Then continue with the remaining nodes: corosyncctl restart {}", rest.join(" "));
+    Failure { message: format!("{}.\n{resume}", failure.message), ..failure }
 }

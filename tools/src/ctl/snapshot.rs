@@ -38,7 +38,7 @@ pub(crate) struct Snapshot {
     pub(crate) file: Option<String>,
     /// Keys whose new values take effect only when this node restarts.
     pub(crate) restart_needed: Vec<String>,
-    /// Running nodes that the new node list lacks.
+    /// Nodes that were removed from the node list but are still running.
     pub(crate) waits_for: Vec<u32>,
 }
 
@@ -50,11 +50,11 @@ pub(crate) struct Node {
     pub(crate) votes: u32,
     /// The links from this node. For this node itself, its own addresses.
     pub(crate) links: Vec<Link>,
-    /// Why this node refuses all packets of a node that is there: their releases do not fit together.
+    /// Why this node refuses a reachable node: their releases are incompatible.
     pub(crate) refused: Option<String>,
-    /// Why this node drops packets of a node that is not connected, for example because its key is another one.
+    /// Why this node drops packets of a node that is not connected, for example because it has a different key.
     pub(crate) rejected: Option<String>,
-    /// A pause of the node was announced: the others wait for it for so many seconds at most.
+    /// The longest time that the others will wait, if a pause of the node was announced.
     pub(crate) pause_seconds: Option<u32>,
 }
 

@@ -42,8 +42,7 @@ pub(crate) fn status(snapshot: &Snapshot) -> String {
         let this = if is_local { ", this node" } else { "" };
         let _ = writeln!(out, "  {:<28} {state}{this}", snapshot.label(*number));
         if let Some(seconds) = node.pause_seconds {
-            let _ =
-                writeln!(out, "    a pause was announced: the others wait for it for {seconds} s at most");
+            let _ = writeln!(out, "    pause announced: the other nodes wait up to {seconds} s");
         }
         if let Some(refused) = &node.refused {
             let _ = writeln!(out, "    refused: {}; upgrade the older of the two", refused.escape_debug());
@@ -60,11 +59,11 @@ pub(crate) fn status(snapshot: &Snapshot) -> String {
     out
 }
 
-/// Why a reload has not taken effect yet. `nodes`: the running nodes that the new node list lacks, at least one.
+/// Why a reload has not taken effect yet. `nodes`: the removed nodes that are still running, at least one.
 pub(crate) fn waits_for(nodes: &[u32]) -> String {
     let nodes: Vec<String> = nodes.iter().map(u32::to_string).collect();
     format!(
-        "the new node list takes effect when corosync has stopped on the nodes that it lacks: {}",
+        "the new node list takes effect when corosync has stopped on the removed nodes: {}",
         nodes.join(", ")
     )
 }
@@ -152,12 +151,11 @@ pub(crate) fn what_if(snapshot: &Snapshot, outcome: &Outcome) -> String {
     part(&mut out, snapshot, "Remaining nodes", &outcome.rest);
     if let Some(lost) = &outcome.lost {
         out.push('\n');
-        part(&mut out, snapshot, "Lost nodes, if they still run and are only disconnected", lost);
+        part(&mut out, snapshot, "Lost nodes, if they are only partitioned", lost);
         if outcome.rest.verdict.is_quorate() && lost.verdict.is_quorate() {
             let _ = writeln!(
                 out,
-                "\nBoth partitions would have quorum: only fencing prevents them from running \
-                                   the same services."
+                "\nBoth partitions would have quorum (split brain): only fencing prevents them from running the same services."
             );
         }
     }
@@ -225,13 +223,13 @@ fn whose_return(snapshot: &Snapshot, explanation: &Explanation) -> String {
         enough.push("the vote of the quorum device".to_owned());
     }
     if !enough.is_empty() {
-        return format!("Any one of these would give quorum: {}.", enough.join(", or "));
+        return format!("Any one of these would restore quorum: {}.", enough.join(", or "));
     }
     let missing: Vec<String> = explanation.missing.iter().map(|node| snapshot.label(*node)).collect();
     if missing.is_empty() {
         return "No configured node is missing.".to_owned();
     }
-    format!("The return of a single node would not be enough. Missing: {}.", missing.join(", "))
+    format!("No single node would restore quorum. Missing: {}.", missing.join(", "))
 }
 
 fn part(out: &mut String, snapshot: &Snapshot, title: &str, part: &Part) {
@@ -288,7 +286,7 @@ fn plural(votes: u32) -> String {
 fn quorate(snapshot: &Snapshot) -> &'static str {
     match (&snapshot.votes, snapshot.quorate) {
         (None, true) => "yes (no quorum provider)",
-        (None, false) => "no (in no ring yet)",
+        (None, false) => "no (not in a ring yet)",
         (Some(_), true) => "yes",
         (Some(_), false) => "no",
     }
@@ -308,9 +306,9 @@ fn device(votes: &Votes) -> String {
 
 fn device_state(votes: &Votes) -> &'static str {
     if !votes.has(InfoFlags::QDEVICE_REGISTERED) {
-        "not registered: corosync-qdevice does not run on this node"
+        "not registered: corosync-qdevice is not running on this node"
     } else if !votes.has(InfoFlags::QDEVICE_ALIVE) {
-        "does not respond"
+        "not responding"
     } else if votes.has(InfoFlags::QDEVICE_CAST_VOTE) {
         "votes"
     } else {
@@ -333,7 +331,7 @@ fn link_state(link: &Link) -> String {
     parts.extend(link.state_seconds.map(|seconds| format!("for {}", duration(seconds))));
     let (from, to) = (link.lost_from_percent, link.lost_to_percent);
     if link.is_connected && (from > 0 || to > 0) {
-        parts.push(format!("{from} % of packets from it and {to} % of packets to it are lost"));
+        parts.push(format!("packet loss {from} % in, {to} % out"));
     }
     if let Some(quality) = link.quality.as_deref().filter(|quality| *quality != "good") {
         parts.push(format!("quality {}", quality.escape_debug()));

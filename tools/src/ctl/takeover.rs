@@ -1,8 +1,8 @@
-//! `corosyncctl takeover`: changes all nodes from corosync to this project's daemon, or back, while resources go on.
+//! `corosyncctl takeover`: migrates all nodes from corosync to this daemon, or rolls back, without stopping resources.
 //!
-//! A shell script does the work on each node, because nodes with corosync have no program of this project. This program
-//! gives it the commands in order, and judges the answers. If this program ends too early, the nodes arrive at one daemon
-//! by themselves; the script describes how.
+//! A shell script does the work on each node, because nodes that run corosync have none of our binaries. This command sends
+//! the script one step at a time and evaluates the replies. If the command is interrupted, the nodes converge on one daemon
+//! on their own; the script describes how.
 
 mod progress;
 mod remote;
@@ -14,7 +14,7 @@ use std::{
 };
 
 use self::{
-    progress::Report,
+    progress::Progress,
     remote::{Answer, End, Node},
 };
 use super::{Exit, Takeover};
@@ -22,13 +22,13 @@ use crate::Failure;
 
 /// How long all nodes may take to confirm that the cluster is whole, before the first daemon stops.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
-/// How long pacemaker may take to start on all nodes, once they are in one ring. After that it goes on without the attributes
-/// that are not restored yet.
+/// How long pacemaker may take to start on all nodes, once they are in one ring. After that the takeover continues without
+/// the attributes that are not restored yet.
 const PACEMAKER_MAX: Duration = Duration::from_secs(20);
-/// The same on the way back. After that, the nodes have to find together by themselves.
+/// The same on the way back. After that, the nodes have to converge on their own.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 /// How often the nodes are asked for their state.
-const LOOK_PERIOD: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One of the two daemons. They have the same unit, and their packages have the same name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -78,22 +78,22 @@ impl fmt::Display for Daemon {
 /// Changes all nodes, or only checks whether they can change.
 pub(crate) fn run(options: &Takeover, as_json: bool) -> Result<Exit, Failure> {
     if !rustix::process::geteuid().is_root() {
-        return Err(Failure::new("only root can change the daemon"));
+        return Err(Failure::new("only root can run a takeover"));
     }
     let target = if options.back { Daemon::Old } else { Daemon::New };
-    let mut cluster = Cluster::connect(Report::new(as_json))?;
+    let mut cluster = Cluster::connect(Progress::new(as_json))?;
     let Outcome { exit, word, text } = cluster.lead(target, options)?;
-    let Cluster { nodes, report } = cluster;
+    let Cluster { nodes, progress } = cluster;
     // This waits until the script has ended on all nodes. After a check, it leaves nothing behind.
     drop(nodes);
-    report.finish(word, &text);
+    progress.finish(word, &text);
     Ok(exit)
 }
 
-/// How it has ended.
+/// The result of a takeover.
 struct Outcome {
     exit: Exit,
-    /// For programs.
+    /// For scripts.
     word: &'static str,
     /// For people.
     text: String,
@@ -108,17 +108,18 @@ impl Outcome {
 /// All nodes of the cluster, this one first.
 struct Cluster {
     nodes: Vec<Node>,
-    report: Report,
+    progress: Progress,
 }
 
 impl Cluster {
     /// Connects to all nodes that the daemon on this node has in its list.
-    fn connect(report: Report) -> Result<Self, Failure> {
+    fn connect(progress: Progress) -> Result<Self, Failure> {
         let cannot_run = |error: io::Error| Failure::new(format_args!("cannot run sh or ssh: {error}"));
         let mut here = Node::connect("", "this node", None).map_err(cannot_run)?;
         let answer = here.ask("nodes");
         if answer.end != End::Done || answer.lines.is_empty() {
-            let advice = "corosync does not run on this node; start it, or use a node that is in the cluster";
+            let advice =
+                "corosync is not running on this node; start it, or use a node that is in the cluster";
             return Err(Failure::new(answer.lines.last().map_or(advice, String::as_str)));
         }
         let (mut here, mut nodes) = (Some(here), Vec::new());
@@ -132,7 +133,7 @@ impl Cluster {
                 None => Node::connect(id, name, Some(host)).map_err(cannot_run)?,
             });
         }
-        Ok(Self { nodes, report })
+        Ok(Self { nodes, progress })
     }
 
     /// All steps in order.
@@ -140,19 +141,23 @@ impl Cluster {
         let states = self.ask("state");
         if let Some(names) = self.lost() {
             let text =
-                format!("no connection to {names}; \"ssh root@NODE\" must work from here without a question");
+                format!("no connection to {names}; \"ssh root@NODE\" must work from here without a prompt");
             return Err(Failure::new(text));
         }
         let members: BTreeSet<&str> = self.nodes.iter().map(|node| node.id.as_str()).collect();
         if states.iter().flat_map(|state| &state.lines).all(|state| has_joined(state, target, &members)) {
-            return Ok(Outcome::new(Exit::Done, "unchanged", format!("all nodes run {target} already")));
+            return Ok(Outcome::new(Exit::Done, "unchanged", format!("all nodes already run {target}")));
         }
         self.distribute_packages(options)?;
         if !self.check(target) {
-            return Ok(Outcome::new(Exit::Config, "refused", "nothing has been changed; correct this first"));
+            return Ok(Outcome::new(
+                Exit::Config,
+                "refused",
+                "nothing was changed; fix these problems first",
+            ));
         }
         if options.check {
-            return Ok(Outcome::new(Exit::Done, "possible", format!("all nodes can change to {target}")));
+            return Ok(Outcome::new(Exit::Done, "possible", format!("all nodes can migrate to {target}")));
         }
         let is_prepared = self.prepare(target);
         let has_changed = is_prepared && self.change(target);
@@ -160,13 +165,14 @@ impl Cluster {
         // Before the first daemon stops, there is no way back to go, and the supervision need not wait for one.
         let is_settled = has_changed || !is_prepared || self.go_back(daemon);
         if !is_settled || !self.end(daemon) {
-            let text = "the nodes end this by themselves: all will run the same daemon within some minutes";
+            let text =
+                "the nodes will finish on their own: all will run the same daemon within a few minutes";
             return Ok(Outcome::new(Exit::Unfinished, "unfinished", text));
         }
         let missing =
             self.lost().map_or_else(String::new, |names| format!("; {names} will follow when back"));
         Ok(if !has_changed {
-            let text = format!("the change has failed: all nodes run {daemon}, as before{missing}");
+            let text = format!("the migration failed: all nodes run {daemon}, as before{missing}");
             Outcome::new(Exit::Failed, "back", text)
         } else if missing.is_empty() {
             Outcome::new(Exit::Done, "changed", format!("all nodes run {daemon}"))
@@ -200,13 +206,13 @@ impl Cluster {
                     "no node has the package of {daemon}; {advice}: corosyncctl takeover FILE"
                 )));
             };
-            let needy: Vec<usize> = (0..stocks.len()).filter(|&place| !has_it(&stocks[place])).collect();
+            let needy: Vec<usize> = (0..stocks.len()).filter(|&index| !has_it(&stocks[index])).collect();
             if needy.is_empty() {
                 continue;
             }
             let package = self.nodes[source].ask(&format!("send {word}")).lines.concat();
-            for place in needy {
-                let node = &mut self.nodes[place];
+            for index in needy {
+                let node = &mut self.nodes[index];
                 let answer = node.send(&format!("receive {word} {}", package.len()), &package);
                 if answer.end != End::Done {
                     let (name, reason) = (&node.name, answer.lines.join("; "));
@@ -224,7 +230,7 @@ impl Cluster {
         let mut is_possible = answers.iter().all(|answer| answer.end == End::Done);
         for finding in findings(&checks) {
             is_possible &= !finding.is_fault;
-            self.report.step(&finding.nodes, &finding.text);
+            self.progress.step(&finding.nodes, &finding.text);
         }
         is_possible
     }
@@ -240,7 +246,7 @@ impl Cluster {
             && self.order_one("confirm")
     }
 
-    /// Whether all nodes that live have changed.
+    /// Whether all live nodes have changed.
     fn change(&mut self, target: Daemon) -> bool {
         let before = target.other();
         // A node on which this fails is missing in the ring.
@@ -251,7 +257,7 @@ impl Cluster {
         self.gather(target, target.formation_max())
     }
 
-    /// Whether all nodes that live have gone back.
+    /// Whether all live nodes have gone back.
     fn go_back(&mut self, daemon: Daemon) -> bool {
         self.order(&format!("swap {}", daemon.word()), &format!("back to {daemon}"));
         self.gather(daemon, RETURN_MAX)
@@ -266,7 +272,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all nodes that live are members of one ring with quorum, and then for pacemaker.
+    /// Waits until all live nodes are members of one ring with quorum, and then for pacemaker.
     fn gather(&mut self, daemon: Daemon, limit: Duration) -> bool {
         let begin = Instant::now();
         loop {
@@ -280,14 +286,14 @@ impl Cluster {
             let (nodes, text) = if is_whole && (is_ready || begin.elapsed() >= limit + PACEMAKER_MAX) {
                 (names(&alive, |_| true), "in one ring, with quorum")
             } else if !failed.is_empty() {
-                (failed, "the daemon has failed; \"journalctl -u corosync\" there shows why")
+                (failed, "the daemon failed; \"journalctl -u corosync\" there shows why")
             } else if !is_whole && begin.elapsed() >= limit {
                 (missing, "not in a ring with all other nodes, or without quorum")
             } else {
-                thread::sleep(LOOK_PERIOD);
+                thread::sleep(POLL_INTERVAL);
                 continue;
             };
-            self.report.step(&nodes, text);
+            self.progress.step(&nodes, text);
             return is_whole;
         }
     }
@@ -302,8 +308,8 @@ impl Cluster {
         });
         for ((node, was_lost), answer) in self.nodes.iter().zip(were_lost).zip(&answers) {
             if node.is_lost && !was_lost {
-                let reason = answer.lines.last().map_or("the connection has ended", String::as_str);
-                self.report.step(&[node.name.as_str()], reason);
+                let reason = answer.lines.last().map_or("the connection was closed", String::as_str);
+                self.progress.step(&[node.name.as_str()], reason);
             }
         }
         answers
@@ -316,12 +322,12 @@ impl Cluster {
         for (node, answer) in self.nodes.iter().zip(&answers) {
             match answer.end {
                 End::Done => done.push(node.name.as_str()),
-                End::Failed => self.report.step(&[node.name.as_str()], &answer.lines.join("; ")),
+                End::Failed => self.progress.step(&[node.name.as_str()], &answer.lines.join("; ")),
                 End::Lost => {}
             }
         }
         if !done.is_empty() {
-            self.report.step(&done, text);
+            self.progress.step(&done, text);
         }
         done.len() == self.nodes.len()
     }
@@ -331,7 +337,7 @@ impl Cluster {
         while let Some(node) = self.nodes.iter_mut().find(|node| !node.is_lost) {
             let answer = node.ask(command);
             for line in &answer.lines {
-                self.report.step(&[node.name.as_str()], line);
+                self.progress.step(&[node.name.as_str()], line);
             }
             match answer.end {
                 End::Done => return true,
@@ -376,7 +382,7 @@ struct Finding<'a> {
     text: String,
 }
 
-/// Judges what the script has printed on each node: "fault TEXT", "note TEXT", or "same FILE DIGEST".
+/// Evaluates what the script has printed on each node: "fault TEXT", "note TEXT", or "same FILE DIGEST".
 fn findings<'a>(checks: &[(&'a str, &'a Answer)]) -> Vec<Finding<'a>> {
     let mut said: BTreeMap<&str, Vec<&'a str>> = BTreeMap::new();
     for &(node, answer) in checks {

@@ -1,5 +1,4 @@
-//! `corosyncctl top`: the members with their links, what each node sends, and the programs of this node. Refreshed until `q`
-//! is pressed.
+//! `corosyncctl top`: a live view of members, links, traffic and local clients.
 
 mod sample;
 mod screen;
@@ -20,18 +19,20 @@ use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
 pub(crate) struct Top {
-    /// Print one table, and end. This is the default if the output is not a terminal.
+    /// Print one sample and exit. This is the default if the output is not a terminal.
     #[arg(long)]
     once: bool,
 
-    /// Time between two refreshes, over which rates are measured.
+    /// Refresh interval, over which rates are averaged.
     #[arg(long, value_name = "SECONDS", default_value = "1", value_parser = interval)]
     interval: Duration,
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
     let seconds = text.parse::<f64>().ok().filter(|seconds| (0.1..=3_600.0).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or_else(|| "a number of seconds from 0.1 to 3600".to_owned())
+    seconds
+        .map(Duration::from_secs_f64)
+        .ok_or_else(|| "expected a number of seconds from 0.1 to 3600".to_owned())
 }
 
 pub(super) fn run(top: &Top, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {

@@ -50,7 +50,7 @@ fn a_status_names_ring_votes_and_links() {
         "    link 1 10.78.0.1           no socket: the address is missing or in use; see the log",
         "  node 2 \"beta\"                member",
         "    link 0 10.77.0.2           connected, in use, mtu 1446, 0.2 ms, for 2 h",
-        "    link 1 10.78.0.2           connected, mtu 1446, 12 % of packets from it and 0 % of packets to it are lost, \
+        "    link 1 10.78.0.2           connected, mtu 1446, packet loss 12 % in, 0 % out, \
          quality poor",
         "  node 3 \"gamma\"               not in the ring",
         "    its packets are dropped: the node has another cluster key",
@@ -79,10 +79,10 @@ fn a_diagnosis_names_the_nodes_and_what_to_run() {
     }
     let (code, text, said) = outcome(&run(&mut daemon, &["doctor"]));
     assert_eq!((code, said.as_str()), (11, ""), "{text}");
-    let first = "critical  node 2 \"beta\": it cannot write to its state directory /state: No space left on device\n          \
+    let first = "critical  node 2 \"beta\": cannot write to the state directory /state: No space left on device\n          \
                  -> on node 2 \"beta\": df -h /state;";
     assert!(text.starts_with(first), "{text}");
-    assert!(text.contains("warning   node 3 \"gamma\": it is not in the ring"), "{text}");
+    assert!(text.contains("warning   node 3 \"gamma\": not in the ring"), "{text}");
     assert!(text.ends_with("\n2 of 3 nodes have reported.\n"), "{text}");
 
     let (code, value) = json(&mut daemon, &["doctor"]);
@@ -107,12 +107,12 @@ fn one_table_shows_the_members_and_the_programs() {
         "node 1 \"alpha\"  -     -          this node      -        0 %   0 B",
         "node 2 \"beta\"   0     10.77.0.2  connected      -        0 %   0 B",
         "node 3 \"gamma\"  1     10.78.0.3  not connected  -        0 %   0 B",
-        "attrd    4711  cpg      0           0         3",
+        "attrd   4711  cpg      0           0         3",
     ] {
         assert!(text.lines().any(|found| found == line), "{line}\n{text}");
     }
     let (_, value) = json(&mut daemon, &["top", "--interval", "0.1"]);
-    assert_eq!((&value["members"], &value["programs"][0]["pid"]), (&json!([1, 2]), &json!(4711)));
+    assert_eq!((&value["members"], &value["clients"][0]["pid"]), (&json!([1, 2]), &json!(4711)));
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn without_a_daemon_the_diagnosis_says_how_to_start_it() {
     let (code, text, _) = outcome(&tool.wait_with_output().expect("our child"));
     assert_eq!(code, 11);
     assert!(
-        text.starts_with("critical  the daemon does not run on this node\n          -> systemctl start"),
+        text.starts_with("critical  the daemon is not running on this node\n          -> systemctl start"),
         "{text}"
     );
 }
@@ -148,7 +148,7 @@ fn what_would_be_is_told_for_both_parts() {
     let (code, text, _) = outcome(&run(&mut daemon, &["quorum", "what-if", "--lost", "beta"]));
     assert_eq!(code, 3);
     assert!(text.starts_with("Remaining nodes: node 1 \"alpha\"\n  Quorate: no\n"), "{text}");
-    assert!(text.contains("only disconnected: node 2 \"beta\"\n"), "{text}");
+    assert!(text.contains("only partitioned: node 2 \"beta\"\n"), "{text}");
     assert!(text.contains("\nAssumptions:\n- everything is lost at the same time"), "{text}");
     let (code, value) = json(&mut daemon, &["quorum", "what-if", "--lost", "1", "--back", "gamma"]);
     assert_eq!(code, 0);
@@ -191,7 +191,7 @@ fn a_reload_ends_as_the_cluster_says() {
     daemon.map.insert("config.reload_waits_for".to_owned(), "2, 3".into());
     for command in ["reload", "status"] {
         let (_, text, _) = outcome(&run(&mut daemon, &[command]));
-        assert!(text.contains("has stopped on the nodes that it lacks: 2, 3"), "{text}");
+        assert!(text.contains("has stopped on the removed nodes: 2, 3"), "{text}");
         let (_, value) = json(&mut daemon, &[command]);
         assert_eq!(value["waits_for"], json!([2, 3]), "{command}");
     }
@@ -201,7 +201,7 @@ fn a_reload_ends_as_the_cluster_says() {
     assert_eq!((code, &value["reloaded"]), (8, &json!(false)));
     assert_eq!(value["refused_by"], json!({ "2": ["f:1:2: no", "f:3:4: nor this"] }));
     let (code, said, _) = outcome(&run(&mut daemon, &["reload"]));
-    let expected = "node 2: f:1:2: no\nnode 2: f:3:4: nor this\na node has rejected its configuration: nothing has \
+    let expected = "node 2: f:1:2: no\nnode 2: f:3:4: nor this\na node rejected its configuration: nothing has \
                     changed on any node\n";
     assert_eq!((code, said.as_str()), (8, expected));
     daemon.answer = CsError::TryAgain;
@@ -280,7 +280,7 @@ fn the_old_file_can_become_a_pointer_to_the_new_one() {
     };
     let (code, _, said) = run(&["-o", &new, "--pointer"]);
     assert_eq!(code, 0, "{said}");
-    assert!(said.contains(&format!("the old text is in {kept}")), "{said}");
+    assert!(said.contains(&format!("the original is saved as {kept}")), "{said}");
     assert_eq!(fs::read_to_string(&kept).expect("it is kept"), text);
     let pointer = fs::read_to_string(&old).expect("it is still there");
     assert!(pointer.contains(&new) && pointer.lines().all(|line| line.starts_with('#')), "{pointer}");
@@ -288,7 +288,7 @@ fn the_old_file_can_become_a_pointer_to_the_new_one() {
     // The name for the old text is taken now, and no file is lost.
     let (code, _, said) = run(&["-o", &path("second.toml"), "--pointer"]);
     assert_eq!(code, 1);
-    assert!(said.contains(&format!("{kept} has an earlier text; move that file away")), "{said}");
+    assert!(said.contains(&format!("{kept} already exists; move that file away")), "{said}");
     assert_eq!(fs::read_to_string(&kept).expect("it is kept"), text);
     for half_done in ["corosync.conf.pointer", "second.toml"] {
         assert!(!fs::exists(path(half_done)).expect("the directory is ours"), "{half_done}");
@@ -330,7 +330,7 @@ fn a_key_is_set_with_a_new_version_and_the_rest_stays() {
 
     let (code, said, _) = outcome(&run(&mut daemon, &["config", "set", "totem.token", "1000"]));
     assert_eq!(code, 0);
-    assert!(said.starts_with("the configuration says that already: nothing has changed."), "{said}");
+    assert!(said.starts_with("the file already has these settings: nothing has changed."), "{said}");
     for (arguments, status, wanted) in [
         (["set", "totem.tokn", "1"].as_slice(), 8, "did you mean totem.token?"),
         (&["set", "totem.token", "soon"], 8, "token must be a whole number of milliseconds"),
@@ -353,7 +353,7 @@ fn a_new_machine_gets_one_line_and_scripts_get_nothing_else() {
     let (code, line, said) = outcome(&run(&mut daemon, &["node", "add", "delta", "--valid", "10m"]));
     assert_eq!(code, 0, "{said}");
     assert!(line.starts_with("corosync join ") && line.lines().count() == 1, "{line}");
-    assert!(said.contains("within 10 minutes") && said.contains("TCP port 5405"), "{said}");
+    assert!(said.contains("expires in 10 minutes") && said.contains("TCP port 5405"), "{said}");
     let Some(Request::Cfg(cfg::Request::Invite(invitation))) = daemon.commands.last() else {
         panic!("{line}")
     };

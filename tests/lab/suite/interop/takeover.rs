@@ -47,7 +47,7 @@ fn a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on() -> Outc
     // The other nodes get the package from this one.
     nodes.run(1, "dpkg --install /opt/ours.deb");
     let report = nodes.run(1, "corosyncctl takeover --check");
-    assert!(report.ends_with("all nodes can change to the new daemon"), "{report}");
+    assert!(report.ends_with("all nodes can migrate to the new daemon"), "{report}");
     for number in [2, 3] {
         nodes.run(number, IS_UNTOUCHED);
     }
@@ -95,7 +95,7 @@ fn all_nodes_go_back_if_the_new_daemon_does_not_start_on_one() -> Outcome {
         nodes.command(1, "corosyncctl takeover").output().expect("run nsenter, a part of util-linux");
     let report = String::from_utf8_lossy(&output.stdout);
     assert_eq!(output.status.code(), Some(1), "{report}");
-    assert!(report.ends_with("the change has failed: all nodes run corosync, as before\n"), "{report}");
+    assert!(report.ends_with("the migration failed: all nodes run corosync, as before\n"), "{report}");
     nodes.wait(2, IS_SUPERVISED);
     assert_eq!(daemons(&nodes), ["corosync"; 3]);
     assert_eq!(nodes.run(2, PROCESS), process, "the resource must go on");

@@ -108,7 +108,7 @@ fn the_members_and_what_they_send_are_shown() {
     let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--once", "--interval", "0.5"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(text.starts_with("cluster test: 3 of 3 nodes, "), "{text}");
-    for line in ["node 1 \"node1\"", "node 2 \"node2\"", "node 3 \"node3\"", "PROGRAM"] {
+    for line in ["node 1 \"node1\"", "node 2 \"node2\"", "node 3 \"node3\"", "CLIENT"] {
         assert!(text.contains(line), "{line}: {text}");
     }
     let (code, view) = parse(&cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--json"]));

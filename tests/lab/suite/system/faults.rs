@@ -107,7 +107,7 @@ fn the_first_lines_of_the_history_name_cause_and_node_of_each_fault_and_a_metric
 fn network(trial: &mut Trial) {
     let link = Fault {
         name: "one of two links is cut",
-        words: &["ink 0 of node 2 (node2) has failed"],
+        words: &["ink 0 of node 2 (node2) failed"],
         sample: (1, "corosync_link_up{node=\"2\",link=\"0\"}"),
     };
     trial.play(&link, |cluster| cluster.network().set_interface(0, 2, false));
@@ -115,7 +115,7 @@ fn network(trial: &mut Trial) {
 
     let narrow = Fault {
         name: "a path carries smaller packets",
-        words: &["of node 3 (node3) carries only smaller packets"],
+        words: &["of node 3 (node3) has a smaller path MTU"],
         sample: (1, "corosync_last_event_timestamp_seconds{kind=\"path_mtu\",node=\"3\",cause=\"path_mtu\"}"),
     };
     // An idle ring has no large packets that could be lost.
@@ -180,7 +180,7 @@ fn network(trial: &mut Trial) {
 fn machines(trial: &mut Trial) {
     let pause = Fault {
         name: "a machine is paused",
-        words: &["ode 3 (node3) did not run for"],
+        words: &["ode 3 (node3) was paused for"],
         sample: (3, "corosync_pauses_total"),
     };
     trial.play(&pause, |cluster| {
@@ -192,7 +192,7 @@ fn machines(trial: &mut Trial) {
 
     let overdue = Fault {
         name: "a pause is longer than announced",
-        words: &["ode 3 (node3) did not run for", "beyond the announced time"],
+        words: &["ode 3 (node3) was paused for", "longer than announced"],
         sample: (1, "corosync_events_total{kind=\"pause_over\"}"),
     };
     trial.play(&overdue, |cluster| {
@@ -207,7 +207,7 @@ fn machines(trial: &mut Trial) {
 
     let killed = Fault {
         name: "a daemon is killed",
-        words: &["orosync on node 2 (node2) has ended"],
+        words: &["orosync on node 2 (node2) crashed"],
         sample: (1, "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"crashed\"}"),
     };
     trial.play(&killed, |cluster| {
@@ -215,11 +215,11 @@ fn machines(trial: &mut Trial) {
     });
     trial.cluster.start_node(2);
     trial.wait_whole(NODES);
-    wait_told(&trial.cluster, &["orosync on node 2 (node2) has ended without notice"]);
+    wait_told(&trial.cluster, &["orosync on node 2 (node2) crashed or was killed"]);
 
     let gone = Fault {
         name: "a machine loses its power",
-        words: &["othing was received from node 3 (node3)", "its power had failed"],
+        words: &["othing was received from node 3 (node3)", "power failure"],
         sample: (1, "corosync_ring_member{node=\"3\"}"),
     };
     trial.play(&gone, |cluster| {
@@ -373,7 +373,10 @@ fn partition(trial: &mut Trial) {
         (1..=3).for_each(|number| wait_metric(cluster, number, "corosync_ring_members 1"));
     });
     trial.heal(3);
-    wait_told(&trial.cluster, &["o packets passed between node 1 (node1) and", "the network was split"]);
+    wait_told(
+        &trial.cluster,
+        &["o packets passed between node 1 (node1) and", "the network was partitioned"],
+    );
 }
 
 /// Lets a daemon run for a tenth of the time, until it has noticed that.

@@ -16,10 +16,10 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 const BUSY: [&str; 6] = [
     "corosync was delayed for",
     "was not scheduled for",
-    "did not run for",
     "oken rotation takes",
-    "is slow, and so is the token",
-    "is so bad that the ring avoids it",
+    "was paused for",
+    "has high latency, which slows the token",
+    "is degraded, so the ring avoids it",
 ];
 
 /// The history without the incidents that a busy machine has added.
@@ -80,7 +80,7 @@ pub(crate) fn is_told(cluster: &Cluster, words: &[&str]) -> Result<String, Strin
     let found = eventually(HANG, || {
         text = history(cluster, 1);
         // Incidents follow the first line. What has followed from one is indented.
-        let incidents = text.lines().skip(1).take_while(|line| !line.starts_with("These are the accounts"));
+        let incidents = text.lines().skip(1).take_while(|line| !line.starts_with("Event logs from"));
         let mut firsts = incidents.filter(|line| !line.is_empty() && !line.starts_with(' '));
         let is_meant = |line: &str| words.iter().all(|word| line.contains(word));
         let is_other = |line: &str| !BUSY.iter().any(|word| line.contains(word));
@@ -130,7 +130,7 @@ fn a_history_is_there_without_its_daemon_and_a_page_shows_it() {
     let output = cluster.run_on(1, &tool, [Path::new("history"), Path::new("--state-dir"), &state]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
-        text.contains("Corosync does not run here") && text.contains("new ring of nodes 1, 2 and 3"),
+        text.contains("Corosync is not running here") && text.contains("new ring of nodes 1, 2 and 3"),
         "{text}"
     );
 }

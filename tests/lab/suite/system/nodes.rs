@@ -209,7 +209,7 @@ fn a_change_is_made_neither_from_an_older_file_nor_without_quorum() {
     cluster.node(1).edit_config(|_| older);
     let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.join", "60"]);
     assert_eq!(code, Some(8), "{said}");
-    assert!(said.contains("an older file has replaced it"), "{said}");
+    assert!(said.contains("the file is outdated"), "{said}");
     let text = read(&cluster, 2);
     assert!(text.contains("token: 1500\n") && !text.contains("join: 60"), "{text}");
 

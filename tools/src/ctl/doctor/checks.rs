@@ -1,4 +1,4 @@
-//! Judgements: facts about the cluster go in, findings come out. Nothing here asks or waits.
+//! Health checks: pure functions from the collected facts to findings.
 
 mod config_drift;
 mod hosts;
@@ -11,20 +11,20 @@ use super::{cluster_facts::Cluster, finding::Finding};
 
 /// All findings, the worst first.
 pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
-    let judgements: [fn(&Cluster) -> Vec<Finding>; 10] = [
-        membership::judge,
-        membership::judge_quorum,
-        membership::judge_pacemaker,
-        config_drift::judge,
-        config_drift::judge_keys,
-        config_drift::judge_versions,
-        network::judge,
-        hosts::judge,
-        hosts::judge_clocks,
-        hosts::judge_timeouts,
+    let checks: [fn(&Cluster) -> Vec<Finding>; 10] = [
+        membership::check,
+        membership::check_quorum,
+        membership::check_pacemaker,
+        config_drift::check,
+        config_drift::check_keys,
+        config_drift::check_versions,
+        network::check,
+        hosts::check,
+        hosts::check_clocks,
+        hosts::check_timeouts,
     ];
     let mut findings = Vec::<Finding>::new();
-    for finding in judgements.iter().flat_map(|judge| judge(cluster)) {
+    for finding in checks.iter().flat_map(|check| check(cluster)) {
         // Faults that many nodes have in common are listed once.
         let left = findings.iter_mut().try_fold(finding, |finding, known| known.merge(finding));
         findings.extend(left);
@@ -44,7 +44,7 @@ fn list(items: impl IntoIterator<Item = String>) -> String {
 
 /// The nodes whose value differs from that of most nodes. If several values are equally frequent, the one of the lowest node
 /// counts.
-fn odd_ones<'a, T: Eq + 'a>(values: impl IntoIterator<Item = (u32, &'a T)>) -> Vec<u32> {
+fn outliers<'a, T: Eq + 'a>(values: impl IntoIterator<Item = (u32, &'a T)>) -> Vec<u32> {
     let values: Vec<(u32, &T)> = values.into_iter().collect();
     let count = |value: &T| values.iter().filter(|(_, other)| *other == value).count();
     // Of several maxima, the last one is returned.

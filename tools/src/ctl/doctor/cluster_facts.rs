@@ -35,11 +35,11 @@ pub(super) struct Node {
     pub(super) is_member: bool,
     /// Whether a link to it is connected.
     pub(super) is_reachable: bool,
-    /// Why this node refuses its packets, although it is there.
+    /// Why this node refuses it although it is reachable.
     pub(super) refused: Option<String>,
     /// Why this node drops its packets, although it is not connected.
     pub(super) rejected: Option<String>,
-    /// A pause of it was announced: the others wait for it for so many seconds at most.
+    /// The longest time that the others will wait, if a pause of the node was announced.
     pub(super) pause_seconds: Option<u32>,
     /// What it has reported about itself.
     pub(super) facts: Option<Facts>,
@@ -60,7 +60,7 @@ pub(super) struct Quorum {
 
 impl Cluster {
     /// Asks all members. Takes two seconds at most, unless the daemon is busy.
-    pub(super) fn survey(daemon: &Daemon, cfg: &cfg::Client) -> Result<Self, Failure> {
+    pub(super) fn collect(daemon: &Daemon, cfg: &cfg::Client) -> Result<Self, Failure> {
         let map = daemon.cmap()?;
         let mut reports = reports(cfg, &map)?;
         let mut snapshot = Snapshot::take(daemon)?;

@@ -18,7 +18,7 @@ pub(crate) struct Facts {
     pub(super) no_socket: Vec<u32>,
     /// The largest path MTU in bytes, by link.
     pub(super) mtu: BTreeMap<u32, u64>,
-    /// Links that are not in perfect order.
+    /// Links that are down or degraded.
     pub(super) links: Vec<Link>,
     pub(super) real_time: Option<RealTime>,
     pub(super) is_locked: Option<bool>,
@@ -49,22 +49,22 @@ pub(crate) struct Facts {
 /// The sections of the configuration that have a hash each.
 pub(super) const SECTIONS: [&str; 3] = ["nodelist", "totem", "quorum"];
 
-/// The beginning of what a reload would change if the key file has another key than the one in use.
+/// The beginning of what a reload would change if the key file differs from the key in use.
 pub(super) const KEY_CHANGE: &str = "totem.keyfile ";
 
-/// The last time at which a daemon did not run although it had to.
+/// The most recent scheduling pause of a daemon.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Pause {
     pub(super) ms: u64,
     pub(super) seconds_ago: u64,
 }
 
-/// Whether a daemon runs before all programs with normal scheduling.
+/// Whether a daemon has real-time scheduling priority.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum RealTime {
     Yes,
     No,
-    /// The configuration does not want it.
+    /// Disabled in the configuration.
     Off,
 }
 
@@ -97,7 +97,7 @@ impl Facts {
             return Some(format!("its configuration file cannot be used: {error}"));
         }
         let has_other_key = self.changes.iter().any(|change| change.starts_with(KEY_CHANGE));
-        has_other_key.then(|| "its key file has another key than the one in use".to_owned())
+        has_other_key.then(|| "its key file differs from the key in use".to_owned())
     }
 
     fn add(&mut self, name: &str, value: &str) {
@@ -200,6 +200,6 @@ mod tests {
         let error = obstacle("error f:1:2: no\nerror f:3:4: nor this\n");
         assert_eq!(error.as_deref(), Some("its configuration file cannot be used: f:1:2: no"));
         let key = obstacle("change totem.keyfile changes from the key in use to another key\n");
-        assert!(key.is_some_and(|key| key.contains("another key")));
+        assert!(key.is_some_and(|key| key.contains("differs from the key in use")));
     }
 }

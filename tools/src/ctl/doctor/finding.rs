@@ -1,15 +1,15 @@
-//! A fault or a danger, with the command that fixes it.
+//! A problem or risk, with a suggested fix.
 
 use std::collections::BTreeSet;
 
-/// How bad it is. The worst level determines the exit status.
+/// Severity. The highest level determines the exit status.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Level {
     /// Nothing is wrong, but something could be better.
     Note,
-    /// A fault that the cluster tolerates now, or that will cost a node later.
+    /// A fault that the cluster tolerates now, or that will cause a node failure later.
     Warning,
-    /// The cluster or a node does not do its work, or will not start again.
+    /// The cluster or a node is out of service, or will fail to restart.
     Critical,
 }
 
@@ -23,11 +23,11 @@ impl Level {
     }
 }
 
-/// The result of one judgement.
+/// The result of one check.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Finding {
     pub(super) level: Level,
-    /// Names the kind of the finding for programs.
+    /// A stable identifier for scripts.
     pub(super) code: &'static str,
     /// The nodes that it concerns. Empty: the whole cluster.
     pub(super) nodes: BTreeSet<u32>,
@@ -60,7 +60,7 @@ impl Finding {
         Self { nodes: BTreeSet::from([node]), is_local: true, ..self }
     }
 
-    /// Takes over the node of another finding if the two differ in nothing else. Otherwise the other one is returned.
+    /// Merges a finding that differs only in its node. Returns `other` if it cannot be merged.
     pub(super) fn merge(&mut self, other: Self) -> Option<Self> {
         let is_same = (self.level, &self.text, &self.remedy) == (other.level, &other.text, &other.remedy);
         if !(is_same && self.is_local && other.is_local) {

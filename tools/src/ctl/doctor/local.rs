@@ -1,4 +1,4 @@
-//! Why no daemon answers on this node.
+//! Finds out why the local daemon does not respond.
 
 use std::{
     path::Path,
@@ -19,7 +19,7 @@ const DIRECTORY: &str = "/etc/corosync";
 /// How long to check the file. Name servers may not answer.
 const CHECK_MAX: Duration = Duration::from_secs(1);
 
-/// Most faults that are listed.
+/// Maximum number of configuration errors to list.
 const FAULTS_MAX: usize = 4;
 
 /// `error`: why this node's daemon cannot be asked.
@@ -34,19 +34,16 @@ pub(super) fn findings(daemon: &Daemon, error: &Error) -> Vec<Finding> {
         Err(_) => (Vec::new(), true),
     };
     let (text, remedy) = match error {
-        // It answers programs when it knows which node of the list it is.
+        // The daemon accepts clients only after it has identified itself in the node list.
         Error::NotRunning(_) if may_wait => (
-            "the daemon waits for a name server or an address of this machine, or does not run".to_owned(),
-            "systemctl status corosync shows which; if it does not run: systemctl start corosync",
+            "the daemon is not running, or is waiting for DNS or for a local address".to_owned(),
+            "systemctl status corosync shows which; if it is not running: systemctl start corosync",
         ),
         Error::NotRunning(_) => (
-            "the daemon does not run on this node".to_owned(),
-            "systemctl start corosync; journalctl -u corosync -n 30 says why it has ended",
+            "the daemon is not running on this node".to_owned(),
+            "systemctl start corosync; journalctl -u corosync -n 30 shows why it exited",
         ),
-        error => (
-            error.to_string(),
-            "journalctl -u corosync -n 30; if it stands still: systemctl restart corosync",
-        ),
+        error => (error.to_string(), "journalctl -u corosync -n 30; if it hangs: systemctl restart corosync"),
     };
     findings.push(Finding::new(Critical, "no_daemon", text, remedy));
     findings
@@ -65,13 +62,13 @@ fn faults(problems: &Diagnostics) -> Vec<Finding> {
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error).take(FAULTS_MAX);
     let finding = |error: &Diagnostic| {
         if problems.may_pass() {
-            let text = format!("something is missing that may come later: {error}");
+            let text = format!("a name or address is not available yet: {error}");
             let remedy =
-                "provide the name or the address, or correct the file: the daemon tries again each second";
+                "provide the name or the address, or correct the file: the daemon retries every second";
             return Finding::new(Critical, "waits", text, remedy);
         }
-        let text = format!("the configuration of this node is not valid: {error}");
-        let remedy = "corosync -t names the line: correct it, then: systemctl start corosync";
+        let text = format!("invalid configuration on this node: {error}");
+        let remedy = "corosync -t shows the line: fix it, then: systemctl start corosync";
         Finding::new(Critical, "bad_file", text, remedy)
     };
     errors.map(finding).collect()

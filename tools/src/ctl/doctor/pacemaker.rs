@@ -38,10 +38,10 @@ pub(super) struct PacemakerNode {
 /// Where Debian and Red Hat install it.
 const CRM_MON: &str = "/usr/sbin/crm_mon";
 
-/// Most bytes of its report.
+/// Size limit for its output.
 const REPORT_BYTES_MAX: u64 = 16 << 20;
 
-/// Starts to ask pacemaker, in the background. [`finish`] returns the answer.
+/// Queries pacemaker in the background. [`finish`] returns the answer.
 pub(super) fn ask() -> Receiver<Option<Pacemaker>> {
     let (sender, receiver) = mpsc::channel();
     thread::spawn(move || sender.send(run()));

@@ -1,4 +1,4 @@
-//! Why a node was lost: what it says itself, and what the others have seen.
+//! Why a node was lost: from its own event log, or from those of the other nodes.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ pub(super) struct Loss {
     /// When the first and the last node have lost it.
     pub(super) start: i64,
     pub(super) end: i64,
-    /// The nodes that went on without it.
+    /// The nodes that continued without it.
     pub(super) by: BTreeSet<u32>,
     /// When it was in a ring with them again.
     pub(super) back: Option<i64>,
@@ -44,7 +44,7 @@ impl Loss {
         time >= self.start - AFTER_MS && self.back.is_none_or(|back| time <= back + CLOCKS_MS)
     }
 
-    /// The cause in the node's own account, from that time or from its return.
+    /// The cause in the node's own event log, from that time or from its return.
     pub(super) fn own_cause(&self, rows: &[Row], names: &Names) -> Option<Cause> {
         let node = names.label(self.node);
         let own = || rows.iter().filter(move |row| row.on == self.node);
@@ -60,21 +60,20 @@ impl Loss {
         if let Some(row) = own().find(is_meanwhile) {
             let lasted = duration(row.lasted_ms.unwrap_or_default());
             let text = if self.was_awaited(rows) {
-                format!("{node} did not run for {lasted}, beyond the announced time.")
+                format!("{node} was paused for {lasted}, longer than announced.")
             } else {
-                format!("{node} did not run for {lasted}: its machine was paused, or too busy.")
+                format!("{node} was paused for {lasted}: its host was suspended or overloaded.")
             };
             return Some(("paused", text));
         }
         let next = own().find(|row| row.time > self.start)?;
         match (next.kind.as_str(), next.cause()) {
             ("started", "crash") => {
-                let text =
-                    format!("corosync on {node} has ended without notice: it has crashed or was killed.");
+                let text = format!("corosync on {node} crashed or was killed.");
                 Some(("crash", text))
             }
             ("started", "machine_restart") => {
-                let text = format!("the machine of {node} was restarted, or has lost its power.");
+                let text = format!("{node} rebooted or lost power.");
                 Some(("machine_restart", text))
             }
             _ => None,
@@ -105,13 +104,10 @@ impl Loss {
         let bad_link = |kind: &str| {
             let row = about().find(|row| row.kind == kind);
             let text = row.map(|row| names.complete(&row.text)).unwrap_or_default();
-            ("poor_link", format!("the connection of {node} was bad: {text}."))
+            ("poor_link", format!("the link to {node} was degraded: {text}."))
         };
         if is_down("base_size_lost") {
-            (
-                "base_size_lost",
-                format!("only small packets passed to and from {node}: check the MTU on the path."),
-            )
+            ("base_size_lost", format!("only small packets passed to and from {node}: check the path MTU."))
         } else if is_down("restarted") {
             ("restarted", format!("corosync on {node} was restarted."))
         } else if about().any(|row| row.kind == "address_taken") {
@@ -120,9 +116,9 @@ impl Loss {
             );
             ("address_taken", text)
         } else if is_down("crashed") {
-            ("crash", format!("corosync on {node} has ended without notice: it has crashed or was killed."))
+            ("crash", format!("corosync on {node} crashed or was killed."))
         } else if is_down("unreachable") {
-            ("unreachable", format!("corosync on {node} has ended; its machine still answers."))
+            ("unreachable", format!("corosync on {node} exited; its host still responds."))
         } else if has("losses") {
             bad_link("losses")
         } else if is_down("one_way") {
@@ -132,12 +128,11 @@ impl Loss {
         } else if has("peer_poor") {
             bad_link("peer_poor")
         } else if own().next().is_some() {
-            let text = format!("{node} was cut off: it ran, but no packets passed between it and {others}.");
+            let text =
+                format!("{node} was cut off: it was running, but no packets passed between it and {others}.");
             ("cut_off", text)
         } else {
-            let text = format!(
-                "nothing was received from {node}: its network, its machine or its power had failed."
-            );
+            let text = format!("nothing was received from {node}: a network, host or power failure.");
             ("silent", text)
         }
     }
@@ -157,19 +152,17 @@ impl Loss {
     }
 }
 
-/// The cause of a daemon that has ended in order.
+/// The cause of a clean exit of the daemon.
 fn stopped(cause: &str, node: &str) -> Cause {
     match cause {
-        "killed" => ("killed", format!("{node} was killed by a program (corosync-cfgtool -k).")),
-        "duplicate_node" => {
-            ("duplicate_node", format!("{node} has ended: another live node uses its number."))
-        }
+        "killed" => ("killed", format!("{node} was killed by a client (corosync-cfgtool -k).")),
+        "duplicate_node" => ("duplicate_node", format!("{node} exited: another live node uses its nodeid.")),
         "restart" => ("stopped", format!("{node} was restarted by corosyncctl restart.")),
-        "copied" => ("copied", format!("{node} had to start again: its memory was set back to a snapshot.")),
+        "copied" => ("copied", format!("{node} had to restart: it was restored from a snapshot.")),
         "port_taken" => {
-            ("port_taken", format!("corosync on {node} has ended: another program has its UDP port."))
+            ("port_taken", format!("corosync on {node} exited: another process is using its UDP port."))
         }
-        "failed" => ("failed", format!("corosync on {node} has failed: see its log.")),
+        "failed" => ("failed", format!("corosync on {node} failed: see its log.")),
         _ => ("stopped", format!("{node} was stopped.")),
     }
 }

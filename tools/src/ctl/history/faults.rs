@@ -1,4 +1,4 @@
-//! Faults that have cost no node its place in the ring.
+//! Incidents that did not change the membership.
 
 use std::collections::BTreeSet;
 
@@ -62,9 +62,9 @@ pub(super) fn add(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut 
             continue;
         }
         for (nodes, _) in blame::ends(link.pairs.clone()) {
-            let place = if nodes.len() == 1 { "of" } else { "between" };
-            let place = format!("{place} {}", names.list(&nodes));
-            incidents.push(link.incident(nodes, &place, rows, names));
+            let location = if nodes.len() == 1 { "of" } else { "between" };
+            let location = format!("{location} {}", names.list(&nodes));
+            incidents.push(link.incident(nodes, &location, rows, names));
         }
     }
 }
@@ -115,21 +115,21 @@ fn bad_links<'a>(rows: &'a [Row], losses: &[Loss]) -> Vec<BadLink<'a>> {
 /// What is wrong with the network or the link. `None`: this kind of event is about something else.
 fn what(kind: &str) -> Option<&'static str> {
     Some(match kind {
-        "link_down" => "has failed; the ring goes on over another one",
+        "link_down" => "failed; traffic moved to another link",
         "losses" => "loses packets",
-        "path_mtu" => "carries only smaller packets than before",
-        "peer_poor" => "is so bad that the ring avoids it",
-        "slow_token" => "is slow, and so is the token",
+        "path_mtu" => "has a smaller path MTU than before",
+        "peer_poor" => "is degraded, so the ring avoids it",
+        "slow_token" => "has high latency, which slows the token",
         _ => return None,
     })
 }
 
 impl BadLink<'_> {
-    /// `place`: the words for the nodes at which the fault is.
-    fn incident(&self, nodes: BTreeSet<u32>, place: &str, rows: &[Row], names: &Names) -> Incident {
+    /// `location` names the nodes at which the fault is.
+    fn incident(&self, nodes: BTreeSet<u32>, location: &str, rows: &[Row], names: &Names) -> Incident {
         let kind = &self.row.kind;
         let network = self.row.link.map_or("the network".to_owned(), |link| format!("link {link}"));
-        let text = format!("{network} {place} {}.", what(kind).unwrap_or_default());
+        let text = format!("{network} {location} {}.", what(kind).unwrap_or_default());
         // The report of another node says more about a node than its own one.
         let is_report = |row: &&Row| {
             let is_same = (&row.kind, row.link) == (kind, self.row.link);

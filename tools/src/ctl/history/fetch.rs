@@ -1,4 +1,4 @@
-//! Gets the accounts of the nodes: from the daemon, or from this node's files.
+//! Gets the event logs of the nodes: from the daemon, or from this node's files.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,14 +20,14 @@ use serde::Deserialize;
 use super::{Names, Row, shown};
 use crate::Failure;
 
-/// The accounts of some nodes.
+/// The event logs of some nodes.
 #[derive(Debug, Default)]
-pub(super) struct Accounts {
+pub(super) struct EventLogs {
     /// The rows of each node in its own order.
     pub(super) rows: Vec<Row>,
     /// Members that have not answered.
     missing: Vec<u32>,
-    /// The daemon has stopped before it had all accounts.
+    /// The daemon has stopped before it had all event logs.
     is_cut: bool,
     /// These are this node's files, because its daemon does not run.
     is_offline: bool,
@@ -35,7 +35,7 @@ pub(super) struct Accounts {
     begins: BTreeMap<u32, i64>,
 }
 
-/// The kind of the row that precedes an account without its earlier events.
+/// The kind of the row that precedes an event log without its earlier events.
 const CUT: &str = "cut";
 
 /// The last line of an answer.
@@ -52,20 +52,20 @@ const ANSWER_MAX: Duration = Duration::from_secs(20);
 const ANSWER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Gets all rows from this time on, in milliseconds since 1970.
-pub(super) fn accounts(since: i64, state_dir: &Path, instance: Option<&str>) -> Result<Accounts, Failure> {
+pub(super) fn logs(since: i64, state_dir: &Path, instance: Option<&str>) -> Result<EventLogs, Failure> {
     match ask(since, instance) {
         Ok(answer) => parse(&answer).map_err(Failure::new),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             let directory = state_dir.join("history");
             let (text, is_whole) = read(&directory).map_err(|error| {
                 let directory = directory.display();
-                Failure::new(format_args!("corosync does not run, and {directory} cannot be read: {error}"))
+                Failure::new(format_args!("corosync is not running, and {directory} cannot be read: {error}"))
             })?;
             let mut rows: Vec<Row> = rows(&text).collect();
             let first = rows.first().filter(|first| !is_whole && first.time > since);
             let begins = first.map(|first| (first.on, first.time)).into_iter().collect();
             rows.retain(|row| row.time >= since);
-            Ok(Accounts { rows, is_offline: true, begins, ..Accounts::default() })
+            Ok(EventLogs { rows, is_offline: true, begins, ..EventLogs::default() })
         }
         Err(error) => Err(Failure::new(format_args!("cannot get the history from the daemon: {error}"))),
     }
@@ -74,10 +74,10 @@ pub(super) fn accounts(since: i64, state_dir: &Path, instance: Option<&str>) -> 
 fn ask(since: i64, instance: Option<&str>) -> io::Result<Vec<u8>> {
     let name = instance.map(|instance| format!("{instance}-")).unwrap_or_default() + "corosync-observe";
     let mut stream = UnixStream::connect_addr(&SocketAddr::from_abstract_name(&name)?)?;
-    // Any program can take the name while the daemon does not run.
+    // Any process can bind the name while the daemon is not running.
     let uid = getsockopt(&stream, PeerCredentials)?.uid();
     if uid != 0 && uid != geteuid().as_raw() {
-        return Err(io::Error::other(format!("@{name} is held by a program of user {uid}: end it")));
+        return Err(io::Error::other(format!("@{name} is held by a process of user {uid}: stop it")));
     }
     stream.set_read_timeout(Some(ANSWER_MAX))?;
     let sent = write!(stream, "GET /history?since={} HTTP/1.1\r\nHost: localhost\r\n\r\n", since.max(0));
@@ -91,10 +91,10 @@ fn ask(since: i64, instance: Option<&str>) -> io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-/// The accounts in an answer, or the reason why it has none.
-fn parse(answer: &[u8]) -> Result<Accounts, String> {
+/// The event logs in an answer, or the reason why it has none.
+fn parse(answer: &[u8]) -> Result<EventLogs, String> {
     let text = String::from_utf8_lossy(answer);
-    let (head, body) = text.split_once("\r\n\r\n").ok_or("the daemon has not answered")?;
+    let (head, body) = text.split_once("\r\n\r\n").ok_or("the daemon did not respond")?;
     if head.split(' ').nth(1) != Some("200") {
         return Err(format!("the daemon refuses to show the history: {}", super::printable(body.trim_end())));
     }
@@ -103,7 +103,7 @@ fn parse(answer: &[u8]) -> Result<Accounts, String> {
     let missing = end.and_then(|end| end.missing).unwrap_or_default();
     let (cuts, rows): (Vec<Row>, Vec<Row>) = rows(body).partition(|row| row.kind == CUT);
     let begins = cuts.iter().map(|row| (row.on, row.time)).collect();
-    Ok(Accounts { rows, missing, is_cut, is_offline: false, begins })
+    Ok(EventLogs { rows, missing, is_cut, is_offline: false, begins })
 }
 
 /// The rows in a text. What is no row is left out, for example the end that a crash has cut.
@@ -126,38 +126,36 @@ fn read(directory: &Path) -> io::Result<(String, bool)> {
     Ok((text, is_whole))
 }
 
-impl Accounts {
+impl EventLogs {
     /// What the reader must know about them.
     pub(super) fn notes(&self, names: &Names) -> Vec<String> {
         let told: BTreeSet<u32> = self.rows.iter().map(|row| row.on).collect();
         let mut notes = Vec::new();
         if self.is_offline {
-            notes.push("Corosync does not run here: this is the account of this node alone.".to_owned());
+            notes.push("Corosync is not running here: showing this node's event log only.".to_owned());
         } else {
-            notes.push(format!("These are the accounts of {}.", names.list(&told)));
+            notes.push(format!("Event logs from {}.", names.list(&told)));
         }
         if !self.missing.is_empty() {
-            notes.push(format!("There was no answer from {}.", names.list(&self.missing)));
+            notes.push(format!("No response from {}.", names.list(&self.missing)));
         }
         for (&node, &time) in &self.begins {
             let (node, time) = (names.label(node), shown(time, "%Y-%m-%d %H:%M"));
             notes.push(format!(
-                "Events of {node} before {time} are not here, because they are too many. `corosyncctl history` on that node may go \
+                "Events of {node} before {time} are omitted because of the size limit. `corosyncctl history` on that node \
+                 may go \
                  back further; system.history_bytes limits what it keeps."
             ));
         }
         if self.is_cut {
-            notes
-                .push("Accounts of other nodes may be missing: the daemon has stopped too early.".to_owned());
+            notes.push("Event logs of other nodes may be missing: the response was cut short.".to_owned());
         }
         let known: BTreeSet<u32> = names.0.keys().copied().collect();
         let outside: Vec<u32> =
             known.difference(&told).copied().filter(|node| !self.missing.contains(node)).collect();
         if !self.is_offline && !outside.is_empty() {
             let outside = names.list(&outside);
-            notes.push(format!(
-                "What the others have seen of {outside} is here, too; its own account is not."
-            ));
+            notes.push(format!("No event log from {outside}: showing only what the other nodes observed."));
         }
         notes
     }
@@ -174,12 +172,12 @@ mod tests {
             {\"time\":4,\"on\":2,\"kind\":\"cut\",\"text\":\"too many\"}\n\
             {\"time\":6,\"on\":2,\"ki\n\
             {\"is_complete\":true,\"missing\":[3]}\n";
-        let accounts = parse(answer.as_bytes()).expect("an answer");
-        assert_eq!(accounts.rows.len(), 1);
+        let logs = parse(answer.as_bytes()).expect("an answer");
+        assert_eq!(logs.rows.len(), 1);
         assert!(
-            accounts.notes(&Names::default()).iter().any(|note| note.starts_with("Events of node 2 before "))
+            logs.notes(&Names::default()).iter().any(|note| note.starts_with("Events of node 2 before "))
         );
-        assert_eq!((accounts.rows[0].on, accounts.missing, accounts.is_cut), (1, vec![3], false));
+        assert_eq!((logs.rows[0].on, logs.missing, logs.is_cut), (1, vec![3], false));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Finds the incidents in the account of a cluster: the cause, the node, and what followed.
+//! Finds the incidents in the merged event log: the cause, the node, and what followed.
 
 use std::{
     cmp::Reverse,
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::{Names, Row, duration, explain::Loss, faults, printable};
 
-/// An incident of the cluster.
+/// A failure with its cause and effects.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub(in super::super) struct Incident {
     /// When it began, in milliseconds since 1970.
@@ -30,7 +30,7 @@ const TOGETHER_MS: i64 = 5_000;
 /// A loss of quorum follows its cause within this time.
 const QUORUM_MS: i64 = 30_000;
 
-/// All incidents, the latest first.
+/// All incidents, newest first.
 pub(super) fn incidents(rows: &[Row], names: &Names) -> Vec<Incident> {
     let losses = losses(rows);
     let mut incidents: Vec<Incident> = Vec::new();
@@ -75,14 +75,14 @@ fn losses(rows: &[Row]) -> Vec<Loss> {
     losses
 }
 
-/// Whether the loss only mirrors others: a node that is cut off or stood still has lost all others, too. So each node that reports
-/// this loss was lost itself at that time, with more weight.
+/// Whether the loss only mirrors others: a node that is cut off or paused has lost all others, too. So each node that
+/// reports this loss was lost itself at that time, with more weight.
 fn is_echo(loss: &Loss, all: &[Loss], rows: &[Row], names: &Names) -> bool {
     let has_cause = |loss: &Loss| loss.own_cause(rows, names).is_some();
     let is_heavier = |other: &Loss| {
         let (own, others) = (weight(loss, all), weight(other, all));
-        // Of nodes that have lost each other alike, the one that stood still or has ended is the cause. If there is none, the
-        // highest number speaks for all.
+        // Of nodes that have lost each other alike, the one that was paused or has exited is the cause. If there is none,
+        // the highest number speaks for all.
         others > own || others == own && !has_cause(loss) && (has_cause(other) || other.node > loss.node)
     };
     let is_lost =
@@ -109,23 +109,24 @@ fn add_loss(loss: &Loss, all: &[Loss], rows: &[Row], names: &Names, incidents: &
         if is_split(&parts) {
             nodes = parts.concat();
             let parts: Vec<String> = parts.iter().map(|part| names.list(part)).collect();
-            let text = format!("no packets passed between {}: the network was split.", parts.join(" and "));
+            let text =
+                format!("no packets passed between {}: the network was partitioned.", parts.join(" and "));
             return ("split", text);
         }
         if let Some((node, others)) = alone(loss, all, rows).filter(|_| cause == "silent") {
             (subject, nodes) = (node, vec![node]);
             let (node, others) = (names.label(node), names.list(&others));
-            let text = format!("{node} received nothing from {others}: probably its own network had failed.");
+            let text = format!("{node} received nothing from {others}: its own network probably failed.");
             return ("isolated", text);
         }
         (cause, text)
     });
     let (node, text) = (capital(&names.label(subject)), capital(&text));
     let effect = match loss.back.map(|back| duration(back - loss.start)) {
-        Some(time) if cause == "split" => format!("They were apart for {time}."),
-        None if cause == "split" => "They have not come together so far.".to_owned(),
+        Some(time) if cause == "split" => format!("The partition lasted {time}."),
+        None if cause == "split" => "The partition has not healed yet.".to_owned(),
         Some(time) => format!("{node} was out of the ring for {time}."),
-        None => format!("{node} has not come back so far."),
+        None => format!("{node} has not rejoined yet."),
     };
     let is_known = |known: &&mut Incident| {
         let is_near = known.cause == cause && (known.time - loss.start).abs() <= TOGETHER_MS;
@@ -150,7 +151,7 @@ fn add_loss(loss: &Loss, all: &[Loss], rows: &[Row], names: &Names, incidents: &
     }
 }
 
-/// The rings into which the nodes have fallen apart at a loss, as far as their accounts tell.
+/// The rings into which the nodes have fallen apart at a loss, as far as their event logs tell.
 fn parts(loss: &Loss, rows: &[Row]) -> Vec<Vec<u32>> {
     let is_part = |row: &&Row| row.kind == "ring" && !row.nodes.is_empty() && loss.is_near(row.time);
     // The last ring of each node counts: it takes some steps until all have noticed everything.
@@ -165,7 +166,7 @@ fn is_split(parts: &[Vec<u32>]) -> bool {
     parts.len() > 2 || parts.len() == 2 && parts.iter().all(|part| part.len() * 2 <= nodes)
 }
 
-/// The node that has lost all others at once, and these others, if only its own account tells that.
+/// The node that has lost all others at once, and these others, if only its own event log tells that.
 fn alone(loss: &Loss, all: &[Loss], rows: &[Row]) -> Option<(u32, Vec<u32>)> {
     let node = loss.by.first().copied().filter(|_| loss.by.len() == 1)?;
     let is_alone = |row: &Row| row.kind == "ring" && row.members == [node] && loss.is_near(row.time);
@@ -180,7 +181,7 @@ fn alone(loss: &Loss, all: &[Loss], rows: &[Row]) -> Option<(u32, Vec<u32>)> {
     (others.len() > 1 && rows.iter().any(is_alone)).then_some((node, others))
 }
 
-/// Adds which nodes had no quorum, and for how long, to what has caused it. `incidents`: the latest first.
+/// Adds which nodes had no quorum, and for how long, to what has caused it. `incidents`: newest first.
 fn add_quorum(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut Vec<Incident>) {
     // Other incidents often follow, because the machines have more to do then. They have not ended quorum.
     let has_cost_votes = |known: &Incident| {
@@ -205,7 +206,7 @@ fn add_quorum(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut Vec<
             |known: &Incident| (known.time - TOGETHER_MS..=known.time + QUORUM_MS).contains(&row.time);
         let cause = incidents.iter().position(|known| is_near(known) && has_cost_votes(known));
         let cause = cause.or_else(|| incidents.iter().position(is_near));
-        if let Some(known) = cause.and_then(|place| incidents.get_mut(place)) {
+        if let Some(known) = cause.and_then(|index| incidents.get_mut(index)) {
             known.effects.push(effect);
         } else {
             let (time, nodes, cause) = (row.time, vec![row.on], row.cause().to_owned());
@@ -214,7 +215,7 @@ fn add_quorum(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut Vec<
     }
 }
 
-/// The text with a capital at its beginning.
+/// Capitalises the first letter.
 pub(super) fn capital(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())

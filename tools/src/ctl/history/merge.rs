@@ -1,47 +1,46 @@
-//! Makes one account of those of several nodes.
+//! Merges the event logs of several nodes.
 //!
-//! Clocks can disagree. But all members of a ring deliver the same messages in the same order, so what happens at one place in
-//! this order happens to all of them at about the same moment. Such places show how far a clock is off, and its times are
-//! corrected by that.
+//! Clocks can disagree. But all members of a ring deliver the same messages in the same order, so an event at one position
+//! in that order happens on all of them at about the same time. Such anchors show a node's clock offset, and its timestamps
+//! are corrected accordingly.
 
 use std::collections::BTreeMap;
 
 use super::Row;
 
-/// A place in the total order at which the same thing happens to all members.
-type Place = (String, u64, String);
+/// A position in the total order at which the same thing happens to all members.
+type Position = (String, u64, String);
 
-/// Differences below this come from the ring itself: its members reach a place one after the other.
+/// Differences below this come from the ring itself: its members reach a position one after the other.
 const TRUST_MS: i64 = 1_000;
 
-/// The kinds of events that have such a place.
+/// The kinds of events that have such a position.
 const COMMON: [&str; 3] = ["ring", "reloaded", "reload_refused"];
 
 /// Orders the rows of all nodes. Each node's rows must be in its own order. Also returns the clocks that were off, with the
 /// milliseconds by which they were ahead at the end.
 pub(super) fn merge(rows: Vec<Row>) -> (Vec<Row>, Vec<(u32, i64)>) {
-    let mut accounts: BTreeMap<u32, Vec<Row>> = BTreeMap::new();
+    let mut logs: BTreeMap<u32, Vec<Row>> = BTreeMap::new();
     for row in rows {
-        accounts.entry(row.on).or_default().push(row);
+        logs.entry(row.on).or_default().push(row);
     }
-    let mut anchors: BTreeMap<Place, i64> = BTreeMap::new();
+    let mut anchors: BTreeMap<Position, i64> = BTreeMap::new();
     let (mut merged, mut off) = (Vec::new(), Vec::new());
-    let mut next = reference(&accounts);
-    while let Some((node, mut account)) = next.and_then(|node| accounts.remove_entry(&node)) {
-        let ahead = correct(&mut account, &anchors);
+    let mut next = reference(&logs);
+    while let Some((node, mut log)) = next.and_then(|node| logs.remove_entry(&node)) {
+        let ahead = correct(&mut log, &anchors);
         off.extend((ahead != 0).then_some((node, ahead)));
-        for row in &account {
-            if let Some(place) = place(row) {
-                anchors.entry(place).or_insert(row.time);
+        for row in &log {
+            if let Some(position) = position(row) {
+                anchors.entry(position).or_insert(row.time);
             }
         }
-        merged.extend(account);
-        // The next account needs a place in common with one of those that are corrected. If none has one, clocks are all
-        // there is.
-        let is_linked =
-            |account: &[Row]| account.iter().filter_map(place).any(|at| anchors.contains_key(&at));
-        let linked = accounts.iter().find(|(_, account)| is_linked(account));
-        next = linked.or_else(|| accounts.first_key_value()).map(|(node, _)| *node);
+        merged.extend(log);
+        // The next event log needs a position in common with one of those that are corrected. If none has one, clocks are
+        // all there is.
+        let is_linked = |log: &[Row]| log.iter().filter_map(position).any(|at| anchors.contains_key(&at));
+        let linked = logs.iter().find(|(_, log)| is_linked(log));
+        next = linked.or_else(|| logs.first_key_value()).map(|(node, _)| *node);
     }
     // The sort is stable, so rows of one node with the same time keep their order.
     merged.sort_by_key(|row| row.time);
@@ -50,32 +49,31 @@ pub(super) fn merge(rows: Vec<Row>) -> (Vec<Row>, Vec<(u32, i64)>) {
 }
 
 /// The node whose clock agrees with most of the others.
-fn reference(accounts: &BTreeMap<u32, Vec<Row>>) -> Option<u32> {
-    let places: BTreeMap<u32, BTreeMap<Place, i64>> = accounts
+fn reference(logs: &BTreeMap<u32, Vec<Row>>) -> Option<u32> {
+    let positions: BTreeMap<u32, BTreeMap<Position, i64>> = logs
         .iter()
-        .map(|(node, account)| {
-            (*node, account.iter().filter_map(|row| Some((place(row)?, row.time))).collect())
-        })
+        .map(|(node, log)| (*node, log.iter().filter_map(|row| Some((position(row)?, row.time))).collect()))
         .collect();
-    let agrees = |own: &BTreeMap<Place, i64>, other: &BTreeMap<Place, i64>| {
-        let common = own.iter().rev().find_map(|(place, time)| Some(other.get(place)? - time));
+    let agrees = |own: &BTreeMap<Position, i64>, other: &BTreeMap<Position, i64>| {
+        let common = own.iter().rev().find_map(|(position, time)| Some(other.get(position)? - time));
         common.is_some_and(|difference| difference.abs() < TRUST_MS)
     };
-    let friends = |own: &BTreeMap<Place, i64>| places.values().filter(|other| agrees(own, other)).count();
+    let friends =
+        |own: &BTreeMap<Position, i64>| positions.values().filter(|other| agrees(own, other)).count();
     // Of equal ones, the lowest number.
-    places.iter().rev().max_by_key(|(_, own)| friends(own)).map(|(node, _)| *node)
+    positions.iter().rev().max_by_key(|(_, own)| friends(own)).map(|(node, _)| *node)
 }
 
-/// Corrects the times of an account where they disagree with the anchors. Returns by how much the last ones were ahead.
-fn correct(account: &mut [Row], anchors: &BTreeMap<Place, i64>) -> i64 {
-    let difference = |row: &Row| Some(row.time - anchors.get(&place(row)?)?);
-    let differences: Vec<Option<i64>> = account.iter().map(difference).collect();
-    // Before the first common place, its difference is the best guess, without the changes of the clock until then.
-    let until = differences.iter().position(Option::is_some).unwrap_or(account.len());
-    let moved: i64 = account.iter().take(until).filter_map(|row| row.clock_moved_ms).sum();
+/// Corrects the times of an event log where they disagree with the anchors. Returns by how much the last ones were ahead.
+fn correct(log: &mut [Row], anchors: &BTreeMap<Position, i64>) -> i64 {
+    let difference = |row: &Row| Some(row.time - anchors.get(&position(row)?)?);
+    let differences: Vec<Option<i64>> = log.iter().map(difference).collect();
+    // Before the first common position, its difference is the best guess, without the changes of the clock until then.
+    let until = differences.iter().position(Option::is_some).unwrap_or(log.len());
+    let moved: i64 = log.iter().take(until).filter_map(|row| row.clock_moved_ms).sum();
     let mut ahead = differences.get(until).copied().flatten().unwrap_or_default() - moved;
     let mut latest = i64::MIN;
-    for (row, difference) in account.iter_mut().zip(differences) {
+    for (row, difference) in log.iter_mut().zip(differences) {
         ahead = difference.unwrap_or(ahead + row.clock_moved_ms.unwrap_or_default());
         if ahead.abs() >= TRUST_MS {
             row.time -= ahead;
@@ -87,7 +85,7 @@ fn correct(account: &mut [Row], anchors: &BTreeMap<Place, i64>) -> i64 {
     if ahead.abs() >= TRUST_MS { ahead } else { 0 }
 }
 
-fn place(row: &Row) -> Option<Place> {
+fn position(row: &Row) -> Option<Position> {
     let is_common = COMMON.contains(&row.kind.as_str());
     is_common.then(|| Some((row.ring.clone()?, row.message, row.kind.clone()))).flatten()
 }
@@ -108,12 +106,12 @@ mod tests {
     #[test]
     fn a_clock_that_is_an_hour_ahead_is_corrected_by_the_rings() {
         const HOUR: i64 = 3_600_000;
-        let account = |node, ahead| {
+        let log = |node, ahead| {
             vec![row(node, 1_000 + ahead, "1.4", 0, "ring"), row(node, 9_000 + ahead, "1.8", 0, "ring")]
         };
-        let mut rows = account(1, 0);
-        rows.extend(account(2, 20));
-        let mut third = account(3, HOUR);
+        let mut rows = log(1, 0);
+        rows.extend(log(2, 20));
+        let mut third = log(3, HOUR);
         third.insert(1, row(3, 5_000 + HOUR, "1.4", 7, "paused"));
         rows.extend(third);
         let (merged, off) = merge(rows);

@@ -1,4 +1,4 @@
-// Zooms the picture: each shape has its time in data-from and data-to, and gets its place from the time that is shown.
+// Zooms the picture: each shape has its time in data-from and data-to, and is positioned within the visible time range.
 "use strict";
 const picture = document.getElementById("picture");
 const shapes = [...picture.querySelectorAll("[data-from]")];

@@ -10,7 +10,7 @@ set -u
 umask 022
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive PATH=/usr/sbin:/usr/bin:/sbin:/bin
 
-place=/var/lib/corosync/takeover
+workdir=/var/lib/corosync/takeover
 kept=/var/lib/corosync/old.deb
 lease=/run/corosync-takeover
 unit=/etc/systemd/system/corosync-takeover.service
@@ -48,7 +48,7 @@ uptime() { read -r seconds _ </proc/uptime && echo "${seconds%.*}"; }
 # Makes a package of the installed files. Files in /etc belong to the administrator, except for those of this project's
 # package: its AppArmor profile, and the setting that keeps needrestart from restarting the daemon.
 pack() {
-    tree=$place/tree own=$place/tree/DEBIAN/conffiles
+    tree=$workdir/tree own=$workdir/tree/DEBIAN/conffiles
     rm -rf "$tree"
     mkdir -p "$tree/DEBIAN"
     dpkg-query --status corosync |
@@ -74,23 +74,23 @@ pack() {
             esac
         fi
     done | tar --create --no-recursion --files-from - 2>/dev/null | tar --extract --directory "$tree"
-    dpkg-deb --build -Zgzip -z1 "$tree" "$place/part" >/dev/null && mv "$place/part" "$place/$1.deb"
+    dpkg-deb --build -Zgzip -z1 "$tree" "$workdir/part" >/dev/null && mv "$workdir/part" "$workdir/$1.deb"
     rm -rf "$tree"
 }
 
 # Prints the kinds of packages that this node has. Both are needed, also for the way back from a failure.
 packages() {
     kind=$(installed)
-    [ -z "$kind" ] || [ -e "$place/$kind.deb" ] || pack "$kind"
-    [ -e "$place/old.deb" ] || [ ! -e "$kept" ] || cp "$kept" "$place/old.deb"
-    for kind in old new; do [ ! -e "$place/$kind.deb" ] || echo "$kind"; done
+    [ -z "$kind" ] || [ -e "$workdir/$kind.deb" ] || pack "$kind"
+    [ -e "$workdir/old.deb" ] || [ ! -e "$kept" ] || cp "$kept" "$workdir/old.deb"
+    for kind in old new; do [ ! -e "$workdir/$kind.deb" ] || echo "$kind"; done
 }
 
 # Takes a package from a file of this node.
 take() {
     version=$(dpkg-deb --field "$1" Version) || return 1
     [ "$(dpkg-deb --field "$1" Package)" = corosync ] || { echo "$1 is not a package of corosync"; return 1; }
-    cp "$1" "$place/$(kind_of "$version").deb"
+    cp "$1" "$workdir/$(kind_of "$version").deb"
 }
 
 # Installs a package, and leaves the running daemon alone.
@@ -100,14 +100,14 @@ install() {
     systemctl mask --runtime --quiet corosync
     tries=30
     # Without triggers, such as a new index of all manual pages: the cluster may be waiting.
-    until dpkg --install --no-triggers --force-downgrade --force-confold "$place/$1.deb" >"$place/log" 2>&1 </dev/null; do
+    until dpkg --install --no-triggers --force-downgrade --force-confold "$workdir/$1.deb" >"$workdir/log" 2>&1 </dev/null; do
         tries=$((tries - 1))
         # Another program may be installing packages.
-        if ! grep -q ' lock' "$place/log" || [ $tries -eq 0 ]; then break; fi
+        if ! grep -q ' lock' "$workdir/log" || [ $tries -eq 0 ]; then break; fi
         sleep 1
     done
     systemctl unmask --runtime --quiet corosync
-    [ "$(installed)" = "$1" ] || { tail -n 5 "$place/log"; return 1; }
+    [ "$(installed)" = "$1" ] || { tail -n 5 "$workdir/log"; return 1; }
 }
 
 # ---- Checks ----
@@ -116,20 +116,20 @@ install() {
 # ("same NAME VALUE"). `check KIND NODES`: whether this node can change to a daemon, in a cluster of so many nodes.
 check() {
     if [ -z "$(running)" ]; then
-        echo "fault corosync does not run"
+        echo "fault corosync is not running"
     elif ! is_quorate || [ "$(members | wc -l)" -ne "$2" ]; then
         echo "fault not all nodes are members of a quorate cluster, but only: $(members | xargs)"
-    elif has_pacemaker && ! wait_calm 10; then
+    elif has_pacemaker && ! wait_idle 10; then
         echo "fault pacemaker is busy, or does not run on all nodes; see crm_mon"
     fi
     # With these settings, both daemons could have quorum.
     case $(quorum | grep '^Flags:') in
-        *AllowDownscale*) echo "fault quorum.allow_downscale must be off during the change" ;;
+        *AllowDownscale*) echo "fault quorum.allow_downscale must be off during the migration" ;;
         *WaitForAll*) ;;
-        *2Node*) echo "fault quorum.wait_for_all must not be off during the change, because there are two nodes" ;;
+        *2Node*) echo "fault quorum.wait_for_all must be on during the migration, because there are two nodes" ;;
     esac
     if [ -n "$(ls /sys/kernel/dlm 2>/dev/null)" ]; then
-        echo "fault dlm holds locks, which end with corosync; stop what uses them: $(ls -x /sys/kernel/dlm)"
+        echo "fault dlm has active lockspaces, which cannot survive a corosync restart; stop their users: $(ls -x /sys/kernel/dlm)"
     fi
     for directory in /var/lib /usr; do
         free=$(df --output=avail --block-size=1M "$directory" | tail -n 1)
@@ -143,11 +143,11 @@ check() {
     file=/etc/corosync/corosync.toml
     if [ "$1" = new ]; then
         [ ! -e $file ] || echo "same $file exists"
-        echo "same corosync_*.deb $(dpkg-deb --field "$place/new.deb" Version)"
+        echo "same corosync_*.deb $(dpkg-deb --field "$workdir/new.deb" Version)"
     elif [ -e $file ]; then
         echo "note corosync reads corosync.conf: what was changed in $file has to be changed there, too"
     fi
-    plan=$(apt-get --simulate --allow-downgrades install "$place/$1.deb" 2>&1) ||
+    plan=$(apt-get --simulate --allow-downgrades install "$workdir/$1.deb" 2>&1) ||
         echo "$plan" | sed -n 's/^ .*Depends: /fault the package needs /p; s/^E: /fault apt: /p'
     echo "$plan" | sed -n 's/^Remv \([^ ]*\).*/fault the package would remove \1/p'
     check_configuration "$1"
@@ -167,22 +167,22 @@ common_settings() {
 
 # With the options of the unit, as the daemon will read it. corosync writes nothing of use about a valid file.
 check_configuration() {
-    mkdir -p "$place/tree"
-    dpkg-deb --fsys-tarfile "$place/$1.deb" | tar --extract --directory "$place/tree" ./usr/sbin/corosync
+    mkdir -p "$workdir/tree"
+    dpkg-deb --fsys-tarfile "$workdir/$1.deb" | tar --extract --directory "$workdir/tree" ./usr/sbin/corosync
     # shellcheck source=/dev/null disable=SC2086 # The options are several words.
     if report=$(
         set -a
         if [ -r /etc/default/corosync ]; then . /etc/default/corosync; fi
-        "$place/tree/usr/sbin/corosync" -t ${COROSYNC_OPTIONS:-} 2>&1
+        "$workdir/tree/usr/sbin/corosync" -t ${COROSYNC_OPTIONS:-} 2>&1
     ); then word=note; else word=fault; fi
-    rm -rf "$place/tree"
+    rm -rf "$workdir/tree"
     if [ $word = fault ] || [ "$1" = new ]; then echo "$report" | sed -n "s/^..*/$word &/p"; fi
 }
 
 # ---- From one daemon to the other ----
 
 # Stops the daemon and all services that need it, and starts the other daemon with the same services. If that one runs
-# already, it goes on.
+# already, it keeps running.
 swap() {
     if [ "$(running)" = "$1" ]; then
         install "$1"
@@ -190,7 +190,7 @@ swap() {
     fi
     keep_attributes
     systemctl stop corosync
-    [ ! -e "$place/attributes.kept" ] || mv "$place/attributes.kept" "$place/attributes"
+    [ ! -e "$workdir/attributes.kept" ] || mv "$workdir/attributes.kept" "$workdir/attributes"
     install "$1"
     status=$?
     # Each daemon would take the other one's number of the ring for its own.
@@ -206,26 +206,26 @@ swap() {
 # Pacemaker forgets a node's attributes when it stops there: failures of resources, and scores that agents have set.
 # Without them, it might move resources as soon as the maintenance ends.
 keep_attributes() {
-    has_pacemaker && [ ! -e "$place/attributes" ] || return 0
+    has_pacemaker && [ ! -e "$workdir/attributes" ] || return 0
     timeout 10 cibadmin --query --local --xpath "//node_state[@uname='$(crm_node --name)']/transient_attributes" |
         sed -n 's/.*<nvpair id="[^"]*" name="\([^"]*\)" value="\([^"]*\)".*/\1 \2/p' |
-        grep -v -e '^#' -e '^shutdown ' -e '^terminate ' >"$place/attributes.kept"
+        grep -v -e '^#' -e '^shutdown ' -e '^terminate ' >"$workdir/attributes.kept"
 }
 
 # Restores them as soon as this node has joined pacemaker's cluster again, which would remove earlier ones. Fails until then.
 restore_attributes() {
-    [ -e "$place/attributes" ] || return 0
+    [ -e "$workdir/attributes" ] || return 0
     name=$(timeout 2 crm_node --name 2>/dev/null) && [ -n "$name" ] || return 1
     timeout 2 cibadmin --query --local --xpath "//node_state[@uname='$name'][@join='member']" --node-path 2>/dev/null |
         grep -q node_state || return 1
     # `state` and `follow` may do this at the same time.
-    values=$(cat "$place/attributes" 2>/dev/null)
+    values=$(cat "$workdir/attributes" 2>/dev/null)
     while read -r name value; do
         [ -z "$name" ] || timeout 2 attrd_updater --name "$name" --update "$value" || return 1
     done <<-END
 	$values
 	END
-    rm -f "$place/attributes"
+    rm -f "$workdir/attributes"
 }
 
 # ---- Pacemaker and Proxmox' HA manager: one node acts for all ----
@@ -239,8 +239,8 @@ set_to() {
     timeout 10 crm_attribute --name "$@" >/dev/null || { echo "pacemaker has not changed its setting $1"; return 1; }
 }
 
-# Whether pacemaker runs on all members and has nothing to do. `is_calm SECONDS`: how long to wait for the answer.
-is_calm() {
+# Whether pacemaker runs on all members and has nothing to do. `is_idle SECONDS`: how long to wait for the answer.
+is_idle() {
     joined=$(timeout 10 cibadmin --query --local --xpath "//node_state[@join='member']" --node-path 2>/dev/null | wc -l)
     [ "$joined" -ge "$(members | wc -l)" ] || return 1
     # This question is never answered if the node that leads pacemaker has just died.
@@ -248,17 +248,17 @@ is_calm() {
         timeout 2 crmadmin --status "${leader%% *}" 2>/dev/null | grep -q S_IDLE
 }
 
-wait_calm() {
+wait_idle() {
     begun=$(uptime) waited=0
     # A slow machine gets more time for its answer, and the others lose none.
-    until is_calm $((1 + waited / 5)); do
+    until is_idle $((1 + waited / 5)); do
         waited=$(($(uptime) - begun))
         [ $waited -lt "$1" ] || { echo "pacemaker is still busy after $1 s"; return 1; }
         sleep 0.2
     done
 }
 
-# Resources go on without supervision. The cluster's own configuration keeps the previous settings, so each node can
+# Resources keep running unmanaged. The cluster's own configuration keeps the previous settings, so each node can
 # restore them.
 maintain() {
     if command -v ha-manager >/dev/null; then disarm || return 1; fi
@@ -267,8 +267,8 @@ maintain() {
         { echo "pacemaker does not answer"; return 1; }
     if [ -z "$before" ]; then set_to corosync-takeover "$mode/$delay" || return 1; fi
     # After a start, pacemaker waits so long for other nodes.
-    set_to dc-deadtime 1s && wait_calm 30 && set_to maintenance-mode true || return 1
-    wait_calm 30 && echo "pacemaker is in maintenance mode: resources go on without supervision"
+    set_to dc-deadtime 1s && wait_idle 30 && set_to maintenance-mode true || return 1
+    wait_idle 30 && echo "pacemaker is in maintenance mode: resources keep running unmanaged"
 }
 
 # Whether the daemon may stop now. If `corosyncctl takeover` pauses for some seconds, the nodes end the maintenance by
@@ -297,13 +297,13 @@ supervise() {
             return 1
             ;;
     esac
-    wait_calm 30 || return 1
+    wait_idle 30 || return 1
     # This one first, and alone: each change delays what pacemaker does next.
     set_to maintenance-mode "${before%/*}" || return 1
-    wait_calm 30
+    wait_idle 30
     # The last one, because nothing is restored without it.
     set_to dc-deadtime "${before#*/}" && set_to corosync-takeover '' || return 1
-    echo "pacemaker has its previous settings again, and supervises the resources"
+    echo "pacemaker's settings are restored, and it manages the resources again"
 }
 
 # A file that Proxmox copies to all nodes.
@@ -318,13 +318,13 @@ disarm() {
         [ "$(uptime)" -lt $end ] || { echo "the HA manager is still armed after 60 s"; return 1; }
         sleep 1
     done
-    echo "the HA manager is disarmed: guests go on without supervision"
+    echo "the HA manager is disarmed: guests keep running unmanaged"
 }
 
 # ---- The beginning and the end ----
 
 begin() {
-    if [ ! -e "$place/plan" ]; then
+    if [ ! -e "$workdir/plan" ]; then
         services=
         for service in $(systemctl show --property RequiredBy --property BoundBy --property ConsistsOf --value corosync); do
             # Some, such as sbd, start with corosync and never on request.
@@ -334,20 +334,20 @@ begin() {
             fi
         done
         state=$(corosync-cmapctl -g system.state_dir 2>/dev/null | sed -n 's/.* = //p')
-        printf 'services="%s"\nstate="%s"\nnodes=%s\n' "$services" "${state:-/var/lib/corosync}" "$1" >"$place/part"
-        mv "$place/part" "$place/plan"
+        printf 'services="%s"\nstate="%s"\nnodes=%s\n' "$services" "${state:-/var/lib/corosync}" "$1" >"$workdir/part"
+        mv "$workdir/part" "$workdir/plan"
     fi
     # A node that restarts in the middle may find the other daemon's number of the ring.
-    sed -n 's/^state="\(.*\)"/r! \1\/ringid_*/p' "$place/plan" >"$at_boot"
+    sed -n 's/^state="\(.*\)"/r! \1\/ringid_*/p' "$workdir/plan" >"$at_boot"
     cat >"$unit" <<-END
 	[Unit]
-	Description=Change between corosync and another daemon
+	Description=Finish or roll back a corosync takeover
 	Documentation=man:corosyncctl(8)
 	After=corosync.service pacemaker.service
-	ConditionPathExists=$place/plan
+	ConditionPathExists=$workdir/plan
 
 	[Service]
-	ExecStart=/bin/sh $place/agent follow
+	ExecStart=/bin/sh $workdir/agent follow
 
 	[Install]
 	WantedBy=multi-user.target
@@ -363,12 +363,12 @@ finish() {
     [ "${kind:-$1}" = "$1" ] || { echo "the $kind daemon runs"; return 1; }
     install "$1" || return 1
     dpkg --triggers-only --pending >/dev/null 2>&1
-    if [ "$1" = new ]; then mv "$place/old.deb" "$kept"; else rm -f "$kept"; fi
+    if [ "$1" = new ]; then mv "$workdir/old.deb" "$kept"; else rm -f "$kept"; fi
     # If this node loses its power from here on, the next boot removes the rest.
-    printf 'R! %s\nr! %s\nr! %s\nr! %s\n' "$place" "$wanted" "$unit" "$at_boot" >"$at_boot"
+    printf 'R! %s\nr! %s\nr! %s\nr! %s\n' "$workdir" "$wanted" "$unit" "$at_boot" >"$at_boot"
     systemctl disable --quiet corosync-takeover
     # The service ends when its plan is gone.
-    rm -rf "$unit" "$place"
+    rm -rf "$unit" "$workdir"
     rm -f "$at_boot"
     systemctl daemon-reload
 }
@@ -390,8 +390,8 @@ attend() {
     renew
     # Ctrl-C ends `corosyncctl`, and then this connection.
     trap '' HUP INT
-    mkdir -p "$place"
-    mv "$0" "$place/agent"
+    mkdir -p "$workdir"
+    mv "$0" "$workdir/agent"
     while read -r line; do
         renew
         # shellcheck disable=SC2086 # A line has several words.
@@ -399,15 +399,15 @@ attend() {
             '') ;;
             receive*)
                 set -- $line
-                head -c "$3" | base64 --decode >"$place/part" && mv "$place/part" "$place/$2.deb"
+                head -c "$3" | base64 --decode >"$workdir/part" && mv "$workdir/part" "$workdir/$2.deb"
                 echo "= $?"
                 ;;
-            *) { sh "$place/agent" $line 2>&1; echo "= $?"; } & ;;
+            *) { sh "$workdir/agent" $line 2>&1; echo "= $?"; } & ;;
         esac
     done
     # Nothing stays behind after a check.
-    if [ ! -e "$place/plan" ] && grep -q " $$\$" "$lease"; then
-        rm -rf "$place"
+    if [ ! -e "$workdir/plan" ] && grep -q " $$\$" "$lease"; then
+        rm -rf "$workdir"
         rm "$lease"
     fi
 }
@@ -415,7 +415,7 @@ attend() {
 follow() {
     # Seconds since boot: when this node was led for the last time, and since when it has had quorum, or none.
     led=$(uptime) quorate='' alone='' patience=15 process=''
-    while [ -e "$place/plan" ]; do
+    while [ -e "$workdir/plan" ]; do
         sleep 0.5
         restore_attributes
         now=$(uptime)
@@ -466,21 +466,21 @@ exclusively() {
 # What `begin` has found here: the services that need the daemon, the directory with its state, and the number of nodes.
 services='' state='' nodes=0
 # shellcheck source=/dev/null
-if [ -e "$place/plan" ]; then . "$place/plan"; fi
+if [ -e "$workdir/plan" ]; then . "$workdir/plan"; fi
 command=$1
 shift
 case $command in
     begin | install | swap | maintain | supervise | finish)
-        # What has begun goes on if the connection is lost.
+        # A step that has started continues if the connection is lost.
         trap '' HUP INT PIPE TERM
         exclusively "$command" "$@"
         ;;
     attend | follow | packages | take | check | confirm) "$command" "$@" ;;
-    send) base64 --wrap 0 "$place/$1.deb" && echo ;;
+    send) base64 --wrap 0 "$workdir/$1.deb" && echo ;;
     # Nodeid, name and host of each node, this one first.
     nodes)
         if ! command -v dpkg >/dev/null; then
-            echo "this needs dpkg; migrating-from-corosync.md describes the change by hand"
+            echo "this needs dpkg; migrating-from-corosync.md describes the manual migration"
             exit 1
         fi
         own=$(quorum | sed -n 's/^Node ID: *//p')

@@ -1,4 +1,4 @@
-//! Shows the steps of a takeover: as lines while it goes on, or as one JSON document at the end.
+//! Shows the steps of a takeover: line by line while it runs, or as one JSON document at the end.
 
 use std::{
     io::{self, Write as _},
@@ -9,7 +9,7 @@ use serde_json::json;
 
 /// The steps so far.
 #[derive(Debug)]
-pub(super) struct Report {
+pub(super) struct Progress {
     as_json: bool,
     start: Instant,
     steps: Vec<Step>,
@@ -22,7 +22,7 @@ struct Step {
     text: String,
 }
 
-impl Report {
+impl Progress {
     pub(super) fn new(as_json: bool) -> Self {
         Self { as_json, start: Instant::now(), steps: Vec::new() }
     }
@@ -31,15 +31,14 @@ impl Report {
     pub(super) fn step(&mut self, nodes: &[&str], text: &str) {
         let after = self.start.elapsed();
         if !self.as_json {
-            // The takeover goes on, also if its reader has gone.
+            // The takeover must continue even if stdout is closed.
             let _ = writeln!(io::stdout(), "{:6.1} s  {}: {text}", after.as_secs_f64(), nodes.join(", "));
         }
         let nodes = nodes.iter().map(ToString::to_string).collect();
         self.steps.push(Step { after, nodes, text: text.to_owned() });
     }
 
-    /// Shows the outcome: a word for programs, and a sentence. The exit status has it, too, so a reader that has gone is
-    /// no failure.
+    /// Shows the outcome: a code for scripts, and a sentence. The exit status also reports it, so write errors are ignored.
     pub(super) fn finish(self, outcome: &str, text: &str) {
         if !self.as_json {
             let _ = writeln!(io::stdout(), "{text}");

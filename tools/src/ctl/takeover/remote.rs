@@ -8,13 +8,13 @@ use std::{
     time::Duration,
 };
 
-/// What runs on each node. Its comments describe how the nodes go on when this program ends too early.
+/// What runs on each node. Its comments describe how the nodes recover if this command is interrupted.
 const AGENT: &str = include_str!("agent.sh");
 
-/// How often each node is told that this program still runs. The script waits for four seconds.
+/// How often each node is told that this command is still running. The script waits for four seconds.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 
-/// Without questions, because there is one connection for each node, and with an end if the node dies.
+/// No prompts, because all nodes are connected at once; keepalives detect a dead node.
 const SSH: [&str; 9] = [
     "-oBatchMode=yes",
     "-oConnectTimeout=5",
@@ -55,7 +55,7 @@ pub(super) struct Answer {
 pub(super) enum End {
     Done,
     Failed,
-    /// The connection has ended. The command may go on.
+    /// The connection has ended. The command may still be running.
     Lost,
 }
 
@@ -262,7 +262,7 @@ END
             assert!(output.status.success(), "{output:?}");
             String::from_utf8_lossy(&output.stdout).into_owned()
         };
-        let disarmed = "the HA manager is disarmed: guests go on without supervision\nfencing disarmed\n";
+        let disarmed = "the HA manager is disarmed: guests keep running unmanaged\nfencing disarmed\n";
         assert_eq!(said("echo 'fencing armed' >state; disarm && test -e armed && cat state"), disarmed);
         let armed = "the HA manager is armed again\nfencing armed\n";
         assert_eq!(said("supervise && ! test -e armed && cat state"), armed);

@@ -24,8 +24,8 @@ pub(crate) struct Sample {
     /// Bytes of ring frames from and to the node, by link.
     pub(crate) links: BTreeMap<LinkKey, Bytes>,
     pub(crate) ring: RingCounters,
-    /// Connections of programs, by the beginning of their keys.
-    pub(crate) programs: BTreeMap<String, Program>,
+    /// Connections of clients, by the beginning of their keys.
+    pub(crate) clients: BTreeMap<String, Client>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -44,9 +44,9 @@ pub(crate) struct RingCounters {
     pub(crate) resent: u64,
 }
 
-/// A connection of a program on this node.
+/// A connection of a client on this node.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(crate) struct Program {
+pub(crate) struct Client {
     pub(crate) name: String,
     pub(crate) pid: u32,
     /// The service, for example `cpg`.
@@ -82,8 +82,8 @@ impl Sample {
             };
             links.insert((node, link.number), bytes);
         }
-        let programs = programs(&figures.entries("stats.ipcs.service")?, &services);
-        Ok(Self { at: Instant::now(), snapshot, links, ring, programs })
+        let clients = clients(&figures.entries("stats.ipcs.service")?, &services);
+        Ok(Self { at: Instant::now(), snapshot, links, ring, clients })
     }
 
     /// The growth of a counter in a second. A counter that was reset counts from 0.
@@ -121,29 +121,26 @@ fn services(map: &cmap::Client) -> Result<BTreeMap<String, String>, Error> {
 }
 
 /// Collects connections from keys such as `stats.ipcs.service2.4711.0x7f.requests`.
-fn programs(
-    entries: &[(cmap::Key, Value)],
-    services: &BTreeMap<String, String>,
-) -> BTreeMap<String, Program> {
-    let mut programs = BTreeMap::<String, Program>::new();
+fn clients(entries: &[(cmap::Key, Value)], services: &BTreeMap<String, String>) -> BTreeMap<String, Client> {
+    let mut clients = BTreeMap::<String, Client>::new();
     for (key, value) in entries {
         let Some((connection, field)) = key.as_str().rsplit_once('.') else { continue };
         let parts: Vec<&str> = connection.split('.').collect();
         let [_, _, service, pid, _] = parts[..] else { continue };
-        let program = programs.entry(connection.to_owned()).or_default();
+        let client = clients.entry(connection.to_owned()).or_default();
         let service = service.trim_start_matches("service");
-        program.service = services.get(service).map_or(service, String::as_str).to_owned();
-        program.pid = pid.parse().unwrap_or(0);
+        client.service = services.get(service).map_or(service, String::as_str).to_owned();
+        client.pid = pid.parse().unwrap_or(0);
         match field {
-            "procname" => program.name = value.as_str().unwrap_or_default().to_owned(),
-            "requests" => program.requests = number(value),
-            "dispatched" => program.events = number(value),
-            "queued" => program.unread = number(value),
+            "procname" => client.name = value.as_str().unwrap_or_default().to_owned(),
+            "requests" => client.requests = number(value),
+            "dispatched" => client.events = number(value),
+            "queued" => client.unread = number(value),
             _ => {}
         }
     }
-    programs.retain(|_, program| program.pid != std::process::id());
-    programs
+    clients.retain(|_, client| client.pid != std::process::id());
+    clients
 }
 
 #[cfg(test)]
@@ -151,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_program_is_what_the_keys_of_its_connection_say() {
+    fn a_client_is_what_the_keys_of_its_connection_say() {
         let entry = |name: &str, value: Value| {
             (cmap::Key::new(format!("stats.ipcs.service2.4711.0x7f.{name}")).expect("a key"), value)
         };
@@ -163,7 +160,7 @@ mod tests {
             entry("overload", Value::U64(1)),
         ];
         let services = BTreeMap::from([("2".to_owned(), "cpg".to_owned())]);
-        let expected = Program {
+        let expected = Client {
             name: "attrd".to_owned(),
             pid: 4711,
             service: "cpg".to_owned(),
@@ -171,7 +168,7 @@ mod tests {
             events: 900,
             unread: 3,
         };
-        assert_eq!(programs(&entries, &services).into_values().collect::<Vec<_>>(), [expected]);
+        assert_eq!(clients(&entries, &services).into_values().collect::<Vec<_>>(), [expected]);
     }
 
     #[test]

@@ -14,7 +14,7 @@ use ratatui::{
 use super::view::{self, View};
 use crate::Failure;
 
-/// Shows the next view after each interval, until the user ends it. A failure, such as a daemon that restarts, is shown and
+/// Shows the next view after each interval, until the user quits. A failure, such as a daemon that restarts, is shown and
 /// the next view is tried again.
 pub(super) fn run(
     interval: Duration,
@@ -68,11 +68,11 @@ fn draw(frame: &mut Frame<'_>, shown: &Result<View, Failure>) {
     let view = match shown {
         Ok(view) => view,
         Err(failure) => {
-            let text = format!("{}\n\nTrying again. Press q to end.", failure.message);
+            let text = format!("{}\n\nRetrying. Press q to quit.", failure.message);
             return frame.render_widget(Paragraph::new(text), frame.area());
         }
     };
-    let (nodes, programs) = (view.nodes(), view.programs());
+    let (nodes, clients) = (view.nodes(), view.clients());
     let rows =
         |table: &view::Table| Constraint::Length(u16::try_from(table.rows.len() + 2).unwrap_or(u16::MAX));
     let head = Constraint::Length(u16::try_from(view.summary.len() + 1).unwrap_or(u16::MAX));
@@ -81,8 +81,8 @@ fn draw(frame: &mut Frame<'_>, shown: &Result<View, Failure>) {
     let summary: Vec<Line<'_>> = view.summary.iter().map(|line| Line::from(line.as_str())).collect();
     frame.render_widget(Paragraph::new(summary), head);
     frame.render_widget(widget(&nodes), middle);
-    frame.render_widget(widget(&programs), rest);
-    frame.render_widget(Line::from("q: end").dim(), foot);
+    frame.render_widget(widget(&clients), rest);
+    frame.render_widget(Line::from("q: quit").dim(), foot);
 }
 
 fn widget(table: &view::Table) -> Table<'_> {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     super::snapshot::{self, Snapshot},
-    sample::{Bytes, Program, Sample},
+    sample::{Bytes, Client, Sample},
 };
 
 /// The state of the cluster, with rates per second.
@@ -17,7 +17,7 @@ pub(super) struct View {
     resent: f64,
     snapshot: Snapshot,
     links: Vec<LinkRow>,
-    programs: Vec<ProgramRow>,
+    clients: Vec<ClientRow>,
 }
 
 /// A link to another node, or this node itself.
@@ -34,8 +34,8 @@ struct LinkRow {
 }
 
 #[derive(Clone, Debug)]
-struct ProgramRow {
-    program: Program,
+struct ClientRow {
+    client: Client,
     requests: f64,
     events: f64,
 }
@@ -47,8 +47,8 @@ pub(super) struct Table {
     pub(super) rows: Vec<Vec<String>>,
 }
 
-/// Most programs in a table: those with the most traffic.
-const PROGRAMS_MAX: usize = 40;
+/// Maximum number of clients shown; the busiest come first.
+const CLIENTS_MAX: usize = 40;
 
 impl View {
     pub(super) fn new(before: &Sample, now: &Sample) -> Self {
@@ -60,31 +60,31 @@ impl View {
             rate(earlier.frames, ring.frames),
             rate(earlier.resent, ring.resent),
         ];
-        let programs = now.programs.iter().map(|(connection, program)| {
+        let clients = now.clients.iter().map(|(connection, client)| {
             // A new connection has no rate yet.
-            let known = before.programs.get(connection).unwrap_or(program);
-            ProgramRow {
-                requests: rate(known.requests, program.requests),
-                events: rate(known.events, program.events),
-                program: program.clone(),
+            let known = before.clients.get(connection).unwrap_or(client);
+            ClientRow {
+                requests: rate(known.requests, client.requests),
+                events: rate(known.events, client.events),
+                client: client.clone(),
             }
         });
-        let mut programs: Vec<ProgramRow> = programs.collect();
-        programs.sort_by(|one, other| {
-            let traffic = |row: &ProgramRow| row.requests + row.events;
-            traffic(other).total_cmp(&traffic(one)).then(one.program.pid.cmp(&other.program.pid))
+        let mut clients: Vec<ClientRow> = clients.collect();
+        clients.sort_by(|one, other| {
+            let traffic = |row: &ClientRow| row.requests + row.events;
+            traffic(other).total_cmp(&traffic(one)).then(one.client.pid.cmp(&other.client.pid))
         });
-        programs.truncate(PROGRAMS_MAX);
+        clients.truncate(CLIENTS_MAX);
         Self {
             summary: vec![
                 members(&now.snapshot),
-                format!("token {tokens:.0}/s, frames sent here {frames:.0}/s, sent again {resent:.0}/s"),
+                format!("token {tokens:.0}/s, frames sent {frames:.0}/s, retransmitted {resent:.0}/s"),
             ],
             tokens,
             frames,
             resent,
             links: links(before, now),
-            programs,
+            clients,
             snapshot: now.snapshot.clone(),
         }
     }
@@ -111,31 +111,31 @@ impl View {
             ]
         };
         Table {
-            heading: vec!["NODE", "LINK", "ADDRESS", "STATE", "LATENCY", "LOST", "SENDS/S"],
+            heading: vec!["NODE", "LINK", "ADDRESS", "STATE", "LATENCY", "LOSS", "SENT/S"],
             rows: self.links.iter().map(row).collect(),
         }
     }
 
-    /// The programs of this node.
-    pub(super) fn programs(&self) -> Table {
-        let row = |row: &ProgramRow| {
+    /// The clients of this node.
+    pub(super) fn clients(&self) -> Table {
+        let row = |row: &ClientRow| {
             vec![
-                row.program.name.escape_debug().to_string(),
-                row.program.pid.to_string(),
-                row.program.service.clone(),
+                row.client.name.escape_debug().to_string(),
+                row.client.pid.to_string(),
+                row.client.service.clone(),
                 format!("{:.0}", row.requests),
                 format!("{:.0}", row.events),
-                row.program.unread.to_string(),
+                row.client.unread.to_string(),
             ]
         };
         Table {
-            heading: vec!["PROGRAM", "PID", "SERVICE", "REQUESTS/S", "EVENTS/S", "UNREAD"],
-            rows: self.programs.iter().map(row).collect(),
+            heading: vec!["CLIENT", "PID", "SERVICE", "REQUESTS/S", "EVENTS/S", "UNREAD"],
+            rows: self.clients.iter().map(row).collect(),
         }
     }
 
     pub(super) fn text(&self) -> String {
-        format!("{}\n\n{}\n{}", self.summary.join("\n"), self.nodes().text(), self.programs().text())
+        format!("{}\n\n{}\n{}", self.summary.join("\n"), self.nodes().text(), self.clients().text())
     }
 
     pub(super) fn json(&self) -> Value {
@@ -151,14 +151,14 @@ impl View {
                 "sent_bytes_per_second": row.sends,
             })
         };
-        let program = |row: &ProgramRow| {
+        let client = |row: &ClientRow| {
             json!({
-                "name": row.program.name,
-                "pid": row.program.pid,
-                "service": row.program.service,
+                "name": row.client.name,
+                "pid": row.client.pid,
+                "service": row.client.service,
                 "requests_per_second": row.requests,
                 "events_per_second": row.events,
-                "unread_events": row.program.unread,
+                "unread_events": row.client.unread,
             })
         };
         json!({
@@ -166,9 +166,9 @@ impl View {
             "members": self.snapshot.members,
             "tokens_per_second": self.tokens,
             "frames_per_second": self.frames,
-            "resent_per_second": self.resent,
+            "retransmitted_per_second": self.resent,
             "links": self.links.iter().map(link).collect::<Vec<Value>>(),
-            "programs": self.programs.iter().map(program).collect::<Vec<Value>>(),
+            "clients": self.clients.iter().map(client).collect::<Vec<Value>>(),
         })
     }
 

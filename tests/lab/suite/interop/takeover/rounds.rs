@@ -153,7 +153,7 @@ const STEPS: [&str; 7] = [
     "in one ring",
     "has been stopped",
     "in one ring",
-    "supervises the resources",
+    "manages the resources again",
 ];
 
 /// Writes a line whenever pacemaker begins or ends to supervise the resource. 105 means that there is no such setting.

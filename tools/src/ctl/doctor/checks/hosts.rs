@@ -1,4 +1,4 @@
-//! The machine of each node: disk, scheduling, clock, and whether the token timeout fits what was measured.
+//! Checks each host: disk, scheduling, clock, and whether the token timeout fits what was measured.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use super::super::{
     },
 };
 
-/// The state directory needs a few kilobytes, and other programs write to the same disk.
+/// The state directory needs a few kilobytes, and other processes write to the same disk.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
 /// A store that takes longer than this delays the start of a ring now and then.
@@ -21,11 +21,11 @@ const WRITE_MAX: Duration = Duration::from_millis(200);
 /// Clocks that differ by more make logs hard to compare. The ring does not depend on them.
 const CLOCK_MS_MAX: u64 = 1_000;
 
-/// Older pauses are history.
+/// Older pauses are ignored.
 const PAUSE_AGE_MAX_S: u64 = 86_400;
 
 /// Disk, scheduling and memory.
-pub(super) fn judge(cluster: &Cluster) -> Vec<Finding> {
+pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     cluster
         .facts()
         .flat_map(|(node, facts)| {
@@ -38,22 +38,27 @@ fn state(facts: &Facts) -> Option<Finding> {
     let directory = facts.state_dir.as_deref().unwrap_or("/var/lib/corosync");
     let disk = format!("df -h {directory}; free space or repair the disk, a restart is not needed");
     if facts.late.iter().any(|what| what == "state_dir") {
-        let text = "the disk of its state directory does not answer";
-        let remedy = "dmesg | tail -n 30 names the disk: repair it, a restart is not needed";
+        let text = "the disk with the state directory is not responding";
+        let remedy = "dmesg | tail -n 30 shows the disk: repair it, a restart is not needed";
         return Some(Finding::new(Critical, "state_dir", text, remedy));
     }
     if let Some(error) = &facts.state_error {
-        let text = format!("it cannot write to its state directory {directory}: {error}");
+        let text = format!("cannot write to the state directory {directory}: {error}");
         return Some(Finding::new(Critical, "state_dir", text, disk));
     }
     if let Some(free) = facts.state_free.filter(|free| *free < FREE_BYTES_MIN) {
-        let text = format!("only {} kB are free for its state directory {directory}", free / 1_000);
+        let text = format!("only {} kB free in the state directory {directory}", free / 1_000);
         return Some(Finding::new(Warning, "state_dir_space", text, disk));
     }
     let took = Duration::from_micros(facts.state_write_us?);
     (took > WRITE_MAX).then(|| {
-        let text = format!("it took {} ms to store a small file in {directory}", took.as_millis());
-        Finding::new(Warning, "state_dir_slow", text, "iostat -x 1 3; give the state directory a faster disk")
+        let text = format!("slow disk: it took {} ms to write a small file in {directory}", took.as_millis());
+        Finding::new(
+            Warning,
+            "state_dir_slow",
+            text,
+            "iostat -x 1 3; move the state directory to a faster disk",
+        )
     })
 }
 
@@ -61,7 +66,8 @@ fn process(facts: &Facts) -> Vec<Finding> {
     let mut findings = Vec::new();
     match facts.real_time {
         Some(RealTime::No) => {
-            let text = "the daemon runs without real-time priority: load on the machine can cost it its place in the ring";
+            let text = "the daemon runs without real-time priority: high CPU load can cause token timeouts and get the \
+             node fenced";
             let remedy = "systemctl restart corosync; a container needs the capability CAP_SYS_NICE";
             findings.push(Finding::new(Warning, "no_real_time", text, remedy));
         }
@@ -74,13 +80,13 @@ fn process(facts: &Facts) -> Vec<Finding> {
         Some(RealTime::Yes) | None => {}
     }
     if facts.is_locked == Some(false) {
-        let text = "the memory of the daemon is not locked: it may wait for the swap space, and the cluster key may get there";
+        let text =
+            "the daemon's memory is not locked: swapping can stall it and can write the cluster key to disk";
         let remedy = "systemctl restart corosync; a container needs an unlimited RLIMIT_MEMLOCK";
         findings.push(Finding::new(Warning, "not_locked", text, remedy));
     }
     if facts.late.iter().any(|what| what == "file") {
-        let text =
-            "it could not check its configuration file in time: a disk or a name server does not answer";
+        let text = "the configuration check timed out: a disk or DNS server is not responding";
         let remedy = "corosync -t shows what it waits for; use addresses instead of names";
         findings.push(Finding::new(Warning, "file_unchecked", text, remedy));
     }
@@ -88,7 +94,7 @@ fn process(facts: &Facts) -> Vec<Finding> {
 }
 
 /// Clocks. All nodes have read theirs at nearly the same moment.
-pub(super) fn judge_clocks(cluster: &Cluster) -> Vec<Finding> {
+pub(super) fn check_clocks(cluster: &Cluster) -> Vec<Finding> {
     const SYNCHRONISE: &str = "timedatectl set-ntp true; chronyc makestep";
     let clocks: Vec<(u32, u64)> =
         cluster.facts().filter_map(|(node, facts)| Some((node, facts.clock_ms?))).collect();
@@ -113,7 +119,7 @@ pub(super) fn judge_clocks(cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// The token timeout against latencies and pauses.
-pub(super) fn judge_timeouts(cluster: &Cluster) -> Vec<Finding> {
+pub(super) fn check_timeouts(cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
     let members = cluster.members().count() as u64;
     let token_ms = cluster.facts().filter_map(|(_, facts)| facts.token_ms).min();
@@ -123,8 +129,8 @@ pub(super) fn judge_timeouts(cluster: &Cluster) -> Vec<Finding> {
         let rotation_ms = members * rtt_us / 2_000;
         if rotation_ms * 4 > token_ms {
             let text = format!(
-                "the token needs about {rotation_ms} ms to come round, and a token timeout of {token_ms} ms leaves too \
-                 little time for lost packets"
+                "a token rotation takes about {rotation_ms} ms, so the token timeout of {token_ms} ms leaves too little \
+                 time for retransmissions"
             );
             let remedy = set_token(rotation_ms * 8);
             findings.push(Finding::new(Warning, "token_timeout", text, remedy));
@@ -137,15 +143,15 @@ pub(super) fn judge_timeouts(cluster: &Cluster) -> Vec<Finding> {
         }
         let ago = words(Duration::from_secs(pause.seconds_ago));
         let text = format!(
-            "the daemon stood still for {} ms, {ago} ago; after {token_ms} ms, the others go on without it",
+            "the daemon was paused for {} ms, {ago} ago; a pause above the token timeout ({token_ms} ms) removes it from \
+             the ring",
             pause.ms
         );
-        let search =
-            "look for load, snapshots and migrations at that time: journalctl -u corosync -g 'not scheduled'";
+        let search = "look for CPU load, snapshots and live migrations at that time: journalctl -u corosync -g 'not scheduled'";
         findings.push(if pause.ms < token_ms {
             Finding::new(Note, "pause", text, search).at(node)
         } else {
-            let remedy = format!("{search}; if they must be survived: {}", set_token(pause.ms * 3 / 2));
+            let remedy = format!("{search}; to tolerate such pauses: {}", set_token(pause.ms * 3 / 2));
             Finding::new(Warning, "pause", text, remedy).at(node)
         });
     }

@@ -1,4 +1,4 @@
-//! Who is missing, whether there is quorum, and what pacemaker thinks of the nodes.
+//! Checks membership, quorum, and pacemaker's view of the nodes.
 
 use super::{
     super::{
@@ -12,42 +12,43 @@ use super::{
 };
 
 /// What to do if the cause is only in the log and in the history.
-const LOG: &str = "corosyncctl history names the cause; if it does not: journalctl -u corosync -n 30";
+const LOG: &str = "corosyncctl history shows the cause; otherwise: journalctl -u corosync -n 30";
 
 /// Nodes that are absent, or do not report.
-pub(super) fn judge(cluster: &Cluster) -> Vec<Finding> {
+pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     if let Some(what) = &cluster.quorum.waits_for {
         let remedy = if what.contains("UDP port") {
-            "ss -ulnp shows the program that has taken the port: end it"
+            "ss -ulnp shows the process that is using the port: stop it"
         } else if what.contains("address") {
             "ip -br addr; bring the interface with this address up, a restart is not needed"
         } else {
             LOG
         };
-        let text = format!("it is in no ring: {what}");
+        let text = format!("not in a ring: {what}");
         return vec![Finding::new(Critical, "outside", text, remedy).at(cluster.own)];
     }
     let mut findings = Vec::new();
     for (&node, state) in cluster.nodes.iter().filter(|(_, state)| !state.is_member) {
         if let Some(refused) = &state.refused {
-            let text = format!("its release does not fit to that of this node: {refused}");
+            let text = format!("its release is incompatible with this node's: {refused}");
             let remedy = "install the same release of corosync on both, and restart the one that was changed";
             findings.push(Finding::new(Warning, "other_version", text, remedy).about([node]));
             continue;
         }
         if let Some(rejected) = &state.rejected {
-            let text = format!("it is not in the ring, because its packets are dropped: {rejected}");
-            let remedy = "make the key file and the totem section like those of the others, then: systemctl restart corosync";
+            let text = format!("not in the ring because its packets are dropped: {rejected}");
+            let remedy =
+                "copy the key file and the totem section from another node, then: systemctl restart corosync";
             findings.push(Finding::new(Warning, "rejected", text, remedy).at(node));
             continue;
         }
         let (text, remedy) = if state.is_reachable {
-            ("it is not in the ring, although a link to it is connected", LOG)
+            ("not in the ring, although a link is connected", LOG)
         } else {
             (
-                "it is not in the ring, and no link to it is connected",
-                "systemctl start corosync; if it runs already, check the network and let the UDP ports pass that `ss -ulnp` \
-                 shows for corosync",
+                "not in the ring, and unreachable on all links",
+                "systemctl start corosync; if it is already running, check the network and open the UDP ports that `ss \
+                 -ulnp` shows for corosync in the firewall",
             )
         };
         findings.push(Finding::new(Warning, "absent", text, remedy).at(node));
@@ -56,7 +57,7 @@ pub(super) fn judge(cluster: &Cluster) -> Vec<Finding> {
     let awaited = cluster.nodes.iter().find_map(|(node, state)| Some((*node, state.pause_seconds?)));
     if let Some((node, seconds)) = awaited.filter(|_| is_silent) {
         let text = format!(
-            "its pause was announced, and it stands still: messages and reports of all nodes wait for it, for {seconds} s at most"
+            "paused as announced: messages and reports from all nodes are delayed for up to {seconds} s"
         );
         findings.push(
             Finding::new(Note, "awaited", text, "wait until it is back; then: corosyncctl doctor")
@@ -65,20 +66,20 @@ pub(super) fn judge(cluster: &Cluster) -> Vec<Finding> {
         return findings;
     }
     if cluster.facts().next().is_none() {
-        let text = "no daemon reports about itself: files, clocks, disks and the links between other nodes are not judged";
+        let text = "no node sent a health report: files, clocks, disks and the links between other nodes were not checked";
         let remedy =
-            "install this release on all nodes, then on one after the other: systemctl restart corosync";
+            "install this release on all nodes, then on one node at a time: systemctl restart corosync";
         findings.push(Finding::new(Note, "no_reports", text, remedy));
         return findings;
     }
     let silent = cluster.nodes.iter().filter(|(_, state)| state.is_member && state.facts.is_none());
     findings.extend(silent.map(|(&node, _)| {
-        let text = "it did not report about itself in time: it is busy, or its version is older";
+        let text = "no health report received in time: the node is busy or runs an older version";
         Finding::new(
             Warning,
             "silent",
             text,
-            "systemctl status corosync; if it stands still: systemctl restart corosync",
+            "systemctl status corosync; if it hangs: systemctl restart corosync",
         )
         .at(node)
     }));
@@ -86,18 +87,18 @@ pub(super) fn judge(cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// Quorum now, and after one more failure.
-pub(super) fn judge_quorum(cluster: &Cluster) -> Vec<Finding> {
+pub(super) fn check_quorum(cluster: &Cluster) -> Vec<Finding> {
     let quorum = &cluster.quorum;
     if quorum.waits_for.is_some() {
         return Vec::new();
     }
     if !quorum.is_quorate {
-        let reason = quorum.reason.as_deref().unwrap_or("this node is in no ring yet");
+        let reason = quorum.reason.as_deref().unwrap_or("this node is not in a ring yet");
         let text = format!("there is no quorum: {reason}");
         return vec![Finding::new(Critical, "no_quorum", text, "corosyncctl quorum explain")];
     }
     if !quorum.has_provider && cluster.nodes.len() > 1 {
-        let text = "no quorum provider is configured: if the network splits, every part goes on";
+        let text = "no quorum provider is configured: a network partition would cause split brain";
         let remedy = "set quorum.provider = \"corosync_votequorum\" in the files; then stop all nodes, and on all: systemctl start corosync";
         return vec![Finding::new(Warning, "no_provider", text, remedy)];
     }
@@ -112,11 +113,11 @@ pub(super) fn judge_quorum(cluster: &Cluster) -> Vec<Finding> {
     let absent = cluster.nodes.iter().filter(|(_, node)| !node.is_member);
     let absent: Vec<u32> = absent.map(|(node, _)| *node).collect();
     vec![if absent.is_empty() {
-        let text = format!("the loss of {lost} would end quorum");
+        let text = format!("quorum would be lost if {lost} failed");
         let remedy = "corosyncctl node add NAME, or add a quorum device: corosync-qdevice(8)";
         Finding::new(Note, "fragile_quorum", text, remedy)
     } else {
-        let text = format!("one more failure can end quorum: the loss of {lost}");
+        let text = format!("no redundancy left: quorum would be lost if {lost} failed");
         let absent = list(absent.iter().map(|&node| cluster.label(node)));
         let remedy = format!("bring back {absent}: systemctl start corosync");
         Finding::new(Warning, "fragile_quorum", text, remedy)
@@ -124,18 +125,18 @@ pub(super) fn judge_quorum(cluster: &Cluster) -> Vec<Finding> {
 }
 
 /// Where pacemaker and the ring disagree, and what keeps pacemaker from its work.
-pub(super) fn judge_pacemaker(cluster: &Cluster) -> Vec<Finding> {
+pub(super) fn check_pacemaker(cluster: &Cluster) -> Vec<Finding> {
     let Some(pacemaker) = &cluster.pacemaker else { return Vec::new() };
     let mut findings = Vec::new();
     for (&node, state) in &pacemaker.nodes {
         if state.is_unclean {
-            let text = "pacemaker waits until it is fenced, and does not recover its resources before that";
+            let text = "unclean: pacemaker will not fail over its resources until it is fenced";
             findings.push(
                 Finding::new(Critical, "unclean", text, "stonith_admin --history '*' --verbose")
                     .about([node]),
             );
         } else if !state.is_online && cluster.members().any(|member| member == node) {
-            let text = "it is in the ring, but pacemaker does not run there";
+            let text = "in the ring, but pacemaker is not running there";
             findings
                 .push(Finding::new(Warning, "without_pacemaker", text, "systemctl start pacemaker").at(node));
         } else if state.is_set_aside {
@@ -157,21 +158,21 @@ pub(super) fn judge_pacemaker(cluster: &Cluster) -> Vec<Finding> {
             !pacemaker.fences,
             Warning,
             "no_fencing",
-            "pacemaker fences no nodes: one that has failed may still write to shared data",
+            "fencing (STONITH) is disabled: a failed node may still write to shared data",
             "configure a fence device, then: crm_attribute --name stonith-enabled --update true",
         ),
         (
             pacemaker.is_in_maintenance,
             Note,
             "maintenance",
-            "pacemaker leaves all resources alone: it is in maintenance mode",
+            "pacemaker is in maintenance mode and does not manage resources",
             "crm_attribute --name maintenance-mode --update false",
         ),
         (
             pacemaker.failures > 0,
             Warning,
             "failed_actions",
-            "actions of pacemaker have failed; crm_mon -1 lists them",
+            "pacemaker has failed resource actions; crm_mon -1 lists them",
             "crm_resource --cleanup",
         ),
     ];

@@ -10,7 +10,7 @@ use super::super::{
     finding::{Finding, Level::Warning},
 };
 
-/// A share of lost packets in percent from which on the log has a line, too.
+/// Packet loss in percent above which the daemon also logs a warning.
 const LOST_PERCENT_MAX: u64 = 5;
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -25,14 +25,13 @@ enum Fault {
 /// Connections with the extent of the fault.
 type Pairs = BTreeMap<Pair, u64>;
 
-/// Links that are down, lose packets or carry less than others.
-pub(super) fn judge(cluster: &Cluster) -> Vec<Finding> {
+/// Links that are down, lose packets or have a smaller MTU than others.
+pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (node, facts) in cluster.facts() {
         for link in &facts.no_socket {
-            let text = format!(
-                "it has no socket on link {link}: its address is missing there, or its port is in use"
-            );
+            let text =
+                format!("no socket on link {link}: the address is not configured, or the port is in use");
             findings.push(Finding::new(Warning, "no_socket", text, "ip -br addr; ss -ulnp").at(node));
         }
     }
@@ -94,7 +93,7 @@ impl Fault {
 
     /// `nodes`: one node, a pair, or none for a link as a whole.
     fn finding(self, link: u32, extent: u64, nodes: &BTreeSet<u32>) -> Finding {
-        let place = match nodes.len() {
+        let subject = match nodes.len() {
             0 => format!("link {link} between all nodes"),
             1 => format!("link {link} to several nodes"),
             _ => format!("link {link} between them"),
@@ -102,23 +101,24 @@ impl Fault {
         let (code, text, remedy) = match self {
             Self::Down => (
                 "link_down",
-                format!("{place} is down"),
+                format!("{subject} is down"),
                 "ip -br link; if an interface is down: ip link set DEVICE up",
             ),
-            Self::Loses if extent == 0 => {
-                ("link_late", format!("{place} answers late"), "ip -s link; check load and switch ports")
-            }
+            Self::Loses if extent == 0 => (
+                "link_late",
+                format!("{subject} has high latency"),
+                "ip -s link; check load and switch ports",
+            ),
             Self::Loses => {
-                let text = format!("{place} loses up to {extent} % of the packets");
+                let text = format!("{subject} has up to {extent} % packet loss");
                 ("link_loses", text, "ip -s link; check cables and switch ports")
             }
             Self::Narrow => {
-                let text =
-                    format!("{place} carries packets of {extent} bytes at most, and larger ones elsewhere");
+                let text = format!("{subject} has a path MTU of {extent} bytes, lower than elsewhere");
                 (
                     "path_mtu",
                     text,
-                    "ip link set DEVICE mtu SIZE: all interfaces, tunnels and switch ports need the same",
+                    "ip link set DEVICE mtu SIZE: all interfaces, tunnels and switch ports need the same MTU",
                 )
             }
         };

@@ -1,4 +1,4 @@
-//! Accounts of faults, as daemons write them, and what is made of them.
+//! EventLogs of faults, as daemons write them, and what is made of them.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn ring(on: u32, time: i64, members: &[u32], lost: &[u32], cause: &str) -> Row {
     Row { members: members.to_vec(), ..row(on, time, "ring", lost, cause) }
 }
 
-/// The incidents as nodes and cause, the latest first.
+/// The incidents as nodes and cause, newest first.
 fn told(mut rows: Vec<Row>) -> Vec<(Vec<u32>, String)> {
     rows.sort_by_key(|row| row.time);
     let incidents = incidents(&rows, &Names::default());
@@ -63,7 +63,7 @@ fn a_node_that_ran_meanwhile_was_cut_off_and_the_others_are_not_accused() {
     let incidents = incidents(&rows, &Names::default());
     assert_eq!(
         incidents[0].text,
-        "Node 3 was cut off: it ran, but no packets passed between it and nodes 1 and 2."
+        "Node 3 was cut off: it was running, but no packets passed between it and nodes 1 and 2."
     );
     assert_eq!(
         incidents[0].effects,
@@ -141,7 +141,7 @@ fn a_pause_beyond_the_announced_time_is_the_cause() {
     ]);
     rows.extend(back(21_000));
     assert_eq!(told(rows.clone()), one(3, "paused"));
-    assert_eq!(sentence(rows), "Node 3 did not run for 14 s, beyond the announced time.");
+    assert_eq!(sentence(rows), "Node 3 was paused for 14 s, longer than announced.");
 }
 
 /// Node 3 is alone from 11.5 s on, and has lost the others for this reason.
@@ -190,7 +190,7 @@ fn a_network_that_falls_into_many_parts_is_one_incident() {
     assert_eq!(told(rows.clone()), [(vec![1, 2, 3], "split".to_owned())]);
     assert_eq!(
         sentence(rows),
-        "No packets passed between node 1 and node 2 and node 3: the network was split."
+        "No packets passed between node 1 and node 2 and node 3: the network was partitioned."
     );
 }
 
@@ -217,7 +217,7 @@ fn faults_that_follow_each_other_within_seconds_are_told_apart() {
     let told = |rows| told(rows).into_iter().map(|(nodes, cause)| (nodes[0], cause)).collect::<Vec<_>>();
     let cut_off = |node| (node, "cut_off".to_owned());
     assert_eq!(told(rows.clone()), [cut_off(3), cut_off(2), cut_off(3)]);
-    // Without its account, a node is not accused of what it has seen, and accuses no other.
+    // Without its event log, a node is not accused of what it has seen, and accuses no other.
     let without_2 = told(rows.into_iter().filter(|row| row.on != 2).collect());
     assert_eq!(without_2.iter().map(|(node, _)| *node).collect::<Vec<_>>(), [3, 2, 3]);
 }
@@ -233,7 +233,7 @@ fn a_node_that_loses_packets_does_not_explain_the_loss_of_its_neighbour() {
 fn a_link_is_named_with_the_node_at_its_bad_end() {
     let on_link =
         |on, about| Row { link: Some(1), ..row(on, 1_000 + i64::from(on), "link_down", &[about], "") };
-    let failed = "has failed; the ring goes on over another one.";
+    let failed = "failed; traffic moved to another link.";
     let cases = [
         (vec![on_link(1, 3), on_link(2, 3), on_link(3, 1)], "Link 1 of node 3"),
         (vec![on_link(1, 3)], "Link 1 between nodes 1 and 3"),
@@ -295,6 +295,6 @@ fn what_follows_a_loss_of_quorum_has_not_caused_it() {
     let incidents = incidents(&rows, &Names::default());
     let effects = |place: usize| (incidents[place].cause.as_str(), incidents[place].effects.join(" "));
     assert_eq!(effects(0), ("program", String::new()));
-    let expected = "Node 3 has not come back so far. Node 1 has had no quorum since then: why.";
+    let expected = "Node 3 has not rejoined yet. Node 1 has had no quorum since then: why.";
     assert_eq!(effects(1), ("silent", expected.to_owned()));
 }
