@@ -1,6 +1,6 @@
 //! Turns the values of a file into a configuration, and checks the rules that involve several keys.
 //!
-//! Rules that report two places are checked here. Settings with their own check ([`LinkSettings::check`]) are checked
+//! Rules that report two locations are checked here. Settings with their own check ([`LinkSettings::check`]) are checked
 //! by that as well, which catches everything else. Several rules come from `corosync.conf(5)`.
 
 use std::{
@@ -177,7 +177,7 @@ fn below(
         None => usual,
         Some(place) => {
             let message =
-                format!("{}, but must be less than {limit}: {} ms counts", given.statement(), usual.value);
+                format!("{}, but must be less than {limit}: using {} ms", given.statement(), usual.value);
             report.note(place, message);
             usual
         }
@@ -235,7 +235,7 @@ impl Window {
             max_messages
         } else {
             if let Some(place) = max_messages.place() {
-                report.note(place, format!("{}, but at most {window_size} counts", max_messages.statement()));
+                report.note(place, format!("{}, but is limited to {window_size}", max_messages.statement()));
             }
             max_messages.derived(window_size.value, "at most window_size".to_owned(), &[&window_size])
         };
@@ -333,7 +333,9 @@ fn key(
             if is_local && !PROTECTION.iter().any(|key| totem.has(key)) {
                 report.warning(
                     place,
-                    format!("packets have no protection: there is no key file; {ONLY_LOCAL}"),
+                    format!(
+                        "packets are neither encrypted nor authenticated: there is no key file; {ONLY_LOCAL}"
+                    ),
                 );
                 return Some(None);
             }
@@ -359,7 +361,7 @@ const PROTECTION: [&str; 3] = ["crypto_cipher", "crypto_hash", "keyfile"];
 const ONLY_LOCAL: &str = "this is allowed because all nodes have loopback addresses; before you add another machine, \
                           create a key with corosync-keygen and copy it to all nodes";
 
-/// A cluster without protection must ask for it in as many words, unless no packet leaves the machine.
+/// A cluster without protection must opt in explicitly, unless no packet leaves the machine.
 fn unprotected(
     place: &Place,
     cleartext: &Setting<bool>,
@@ -368,11 +370,12 @@ fn unprotected(
 ) -> Option<Protection> {
     if cleartext.value {
         let message =
-            "the cluster has no protection: any machine that can send packets to a node can join it";
+            "cluster traffic is not authenticated: any machine that can send packets to a node can join it";
         report.warning(cleartext.place().unwrap_or(place), message);
     } else if is_local {
-        let message =
-            format!("packets have no protection; {ONLY_LOCAL}, and remove crypto_cipher and crypto_hash");
+        let message = format!(
+            "packets are neither encrypted nor authenticated; {ONLY_LOCAL}, and remove crypto_cipher and crypto_hash"
+        );
         report.warning(place, message);
     } else {
         let message = "crypto_cipher and crypto_hash are \"none\": any machine in the network could join the \

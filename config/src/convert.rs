@@ -101,13 +101,13 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     Ok(Conversion { text: written(&document, file_name), changes })
 }
 
-/// A text for the old file after its conversion: comments that say which file counts. `kept` is the name that the old
+/// A text for the old file after its conversion: comments that say which file is in use. `kept` is the name that the old
 /// file has now.
 pub fn pointer(new: &Path, kept: &Path) -> String {
     let name = |path: &Path| path.to_string_lossy().replace(char::is_control, "");
     format!(
-        "# The daemon reads {} instead of this file.\n# The configuration that was here is kept in {}.\n# Programs that \
-         write corosync.conf do not change the cluster: edit the other file.\n",
+        "# The daemon reads {} instead of this file.\n# The configuration that was here is kept in {}.\n# Changes to \
+         corosync.conf have no effect: edit the other file.\n",
         name(new),
         name(kept)
     )
@@ -164,7 +164,7 @@ fn is_for_others(section: Option<&Section>, name: &str) -> bool {
 /// The change of a supported key; `None` if it is copied unchanged.
 fn changed(key: &Key, renamed: bool, path: &str, before: &str) -> Option<Fate> {
     let Some(value) = crate::value::convert(key, Scalar::Text(before)).ok()?.value else {
-        return Some(Fate::Dropped("the value stands for the default"));
+        return Some(Fate::Dropped("the value selects the default"));
     };
     let after = toml_value(key, &value);
     if renamed {
@@ -200,7 +200,7 @@ pub(crate) fn defaults_note(document: &Document) -> Option<String> {
     let listed: Vec<String> = listed.collect();
     (!listed.is_empty()).then(|| {
         format!(
-            "the file leaves out keys whose defaults differ from corosync's (in parentheses): {}",
+            "the file omits keys whose defaults differ from corosync's (in parentheses): {}",
             listed.join(", ")
         )
     })

@@ -32,8 +32,8 @@ pub(crate) struct Change {
     to: String,
 }
 
-/// A change that no reload can make: nodes with the old and the new value would not form one cluster, or the node's
-/// programs would not find it.
+/// A change that no reload can make: nodes with the old and the new value would not form one cluster, or the node's clients
+/// could not connect.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{change}, but a reload cannot change it: {remedy}")]
 pub struct Refusal {
@@ -520,8 +520,8 @@ ring0_addr = "10.0.0.2"
         let refusals = good(BASE).reload(with_totem("cluster_name = \"two\"")).expect_err("another cluster");
         assert_eq!(
             refusals[0].to_string(),
-            "totem.cluster_name changes from nothing to two, but a reload cannot change it: write it into the \
-             files of all nodes, stop all of them, and then start them; or keep the old value"
+            "totem.cluster_name changes from nothing to two, but a reload cannot change it: change it on all nodes and \
+             restart the whole cluster (stop all nodes, then start them); or keep the old value"
         );
     }
 

@@ -30,7 +30,7 @@ pub enum Severity {
     Note,
 }
 
-/// One problem at one place. Prints as `file:line:column: message`, one line.
+/// One problem at one location. Prints as `file:line:column: message`, one line.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Diagnostic {
     /// Position in the file.
@@ -100,7 +100,7 @@ pub(crate) struct Report {
     list: Vec<Diagnostic>,
     broken_lines: BTreeSet<(Arc<str>, usize)>,
     errors: usize,
-    /// Number of errors that may pass.
+    /// Number of transient errors.
     passing: usize,
     left_out: usize,
 }
@@ -118,7 +118,7 @@ impl Report {
         }
     }
 
-    /// Adds an error that may pass: it depends on the network of this machine, which may not be up yet.
+    /// Adds a transient error: it depends on the network of this machine, which may not be up yet.
     pub(crate) fn passing_error(&mut self, place: &Place, message: impl Into<String>) {
         self.passing += 1;
         self.error(place, message);

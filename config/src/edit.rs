@@ -1,8 +1,8 @@
 //! Changes single keys and nodes in the text of a configuration file. Comments, order and layout stay.
 //!
-//! A change is made at the places of the affected parts (`edit/outline.rs`). Then the daemon's parser reads the new text. If
-//! it finds any other difference, the change is refused. So an unusual layout leads to an error, and never to a wrong
-//! file.
+//! A change is made at the byte offsets of the affected parts (`edit/outline.rs`). Then the daemon's parser reads the new
+//! text. If it finds any other difference, the change is refused. So an unusual layout leads to an error, and never to a
+//! wrong file.
 
 mod outline;
 #[cfg(test)]
@@ -50,7 +50,7 @@ pub struct ListedNode {
     pub votes: u32,
 }
 
-/// Why a text cannot be changed. It is as it was.
+/// Why a text cannot be changed. It is left unchanged.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum EditError {
     /// The text has syntax errors.
@@ -65,17 +65,17 @@ pub enum EditError {
         hint: String,
     },
     /// The section of the key can occur more than once.
-    #[error("there can be several sections {0}: change the one that you mean with `corosyncctl config edit`")]
+    #[error("there can be several sections {0}: edit the right one with `corosyncctl config edit`")]
     Repeated(String),
     /// The key does not accept the value.
     #[error("{0}")]
     Value(String),
-    /// The text has a layout in which the place of the change is not clear.
+    /// The text has a layout that makes the edit ambiguous.
     #[error("the file has {0} in a form that only `corosyncctl config edit` can change")]
     Layout(String),
 }
 
-/// A key with its value: the full name, the place of its section among those of the same name, and the value as text.
+/// A key with its value: the full name, the index of its section among those of the same name, and the value as text.
 type Statement = (String, usize, String);
 
 const NODE: &str = "nodelist.node";
@@ -110,7 +110,7 @@ impl ConfigText {
     /// The value of a key whose section occurs once. `None` if the file does not have it.
     pub fn get(&self, key: &str) -> Option<String> {
         let statements = self.statements(&self.text).unwrap_or_default();
-        // In corosync.conf, the last one counts.
+        // In corosync.conf, the last one wins.
         let found = statements.into_iter().rfind(|(name, place, _)| name == key && *place == 0);
         found.map(|(.., value)| value)
     }
@@ -223,7 +223,7 @@ impl ConfigText {
         })
     }
 
-    /// Adds a node behind all others, and its votes to `quorum.expected_votes` if the file has that key.
+    /// Appends a node, and its votes to `quorum.expected_votes` if the file has that key.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -252,7 +252,7 @@ impl ConfigText {
         self.change_expected(i64::from(node.votes))
     }
 
-    /// Removes the node at this place of the list, and its votes from `quorum.expected_votes` if the file has that key.
+    /// Removes the node at this index of the list, and its votes from `quorum.expected_votes` if the file has that key.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -285,7 +285,7 @@ impl ConfigText {
         self.change_expected(-i64::from(votes))
     }
 
-    /// Gives a key of the node at this place of the list a value, or removes the key.
+    /// Gives a key of the node at this index of the list a value, or removes the key.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -295,8 +295,8 @@ impl ConfigText {
         self.put(NODE, place, name, written.as_deref())
     }
 
-    /// The links for `count` addresses of the node at this place, or of a new node: those that the node has, then those of the
-    /// other nodes, then further ones. Links that are in use come first, each kind ascending.
+    /// The links for `count` addresses of the node at this index, or of a new node: those that the node has, then those of
+    /// the other nodes, then further ones. Links that are in use come first, each kind ascending.
     pub fn links(&self, place: Option<usize>, count: usize) -> Vec<u8> {
         let nodes = self.nodes();
         let own = place.and_then(|place| nodes.get(place)).into_iter();
@@ -315,7 +315,7 @@ impl ConfigText {
         links
     }
 
-    /// Changes the addresses of the node at this place of the list, in the order of its links. Other links stay.
+    /// Changes the addresses of the node at this index of the list, in the order of its links. Other links stay.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -334,7 +334,7 @@ impl ConfigText {
         self.set(EXPECTED_VOTES, &expected.saturating_add(votes).max(1).to_string())
     }
 
-    /// Puts `name = written` into the section at this place, or removes the key.
+    /// Puts `name = written` into the section at this index, or removes the key.
     fn put(&mut self, path: &str, place: usize, name: &str, written: Option<&str>) -> Result<(), EditError> {
         let full_name = if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
         let unclear = || EditError::Layout(full_name.clone());
@@ -519,7 +519,7 @@ fn conf_value(key: &Key, value: &Value) -> String {
     }
 }
 
-/// Collects the keys of a section and of those in it. The section has this path, and this place among those of its
+/// Collects the keys of a section and of those in it. The section has this path, and this index among those of its
 /// name. `counts`: how many sections that can occur more than once were found so far.
 fn flatten(
     table: &Table<'_>,

@@ -33,10 +33,10 @@ pub(crate) fn of(document: &Document, config: &Config) -> Vec<(String, TypedValu
     entries.map.into_iter().collect()
 }
 
-/// The keys that a reload has left as they were, separated by commas.
+/// The keys that a reload has left unchanged, separated by commas.
 const RESTART_NEEDED: &str = "config.restart_needed";
 
-/// The entries after a reload that has left these keys as they were: `new` has the values of the file, and `running`
+/// The entries after a reload that has left these keys unchanged: `new` has the values of the file, and `running`
 /// those in use.
 pub(crate) fn after_reload(
     new: Vec<(String, TypedValue)>,

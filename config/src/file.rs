@@ -164,7 +164,7 @@ impl Reader<'_> {
         self.document.sections.entry(section.path).or_default().push(found);
     }
 
-    /// Reports a key that is defined a second time. The last value counts, as in corosync.
+    /// Reports a key that is defined a second time. The last value wins, as in corosync.
     fn again(&mut self, item: &Item<'_>, found: &Found, entry: &Entry) {
         let name = item.name.as_ref();
         let Some(before) = found.value(name) else { return };
@@ -174,8 +174,9 @@ impl Reader<'_> {
                     .note(&item.place, format!("`{name}` is already defined above, with the same value"));
             }
             Entry::Valid { .. } => {
-                let message =
-                    format!("`{name}` is already defined above, with another value: this one counts");
+                let message = format!(
+                    "`{name}` is already defined above, with a different value: this one takes precedence"
+                );
                 self.report.warning(&item.place, message);
             }
             Entry::Invalid => {}
@@ -281,8 +282,10 @@ impl Reader<'_> {
         }
         if let Some(other) = found.others.iter().position(|other| other.name == name) {
             let other = found.others.remove(other);
-            let message =
-                format!("`{name}` is already defined on line {}: this value counts", other.place.line);
+            let message = format!(
+                "`{name}` is already defined on line {}: this value takes precedence",
+                other.place.line
+            );
             self.report.warning(&item.place, message);
         }
         match &item.content {

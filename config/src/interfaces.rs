@@ -36,7 +36,8 @@ impl Interfaces {
             let place = number.place().unwrap_or(&section.place).clone();
             if let Some(earlier) = interfaces.places.insert(link, place.clone()) {
                 let line = earlier.line;
-                let message = format!("link {link} already has a section on line {line}: this one counts");
+                let message =
+                    format!("link {link} already has a section on line {line}: this one takes precedence");
                 report.warning(&place, message);
             }
             let index = usize::from(link.get());

@@ -1,9 +1,9 @@
 //! Reads and replaces the file with the cluster's shared key.
 //!
 //! When a new key is distributed (`corosyncctl key rotate`), each node first stores it beside the key file, in the file
-//! [`offered`], encrypted with the present key. When all nodes have it, the key file is replaced, and that file is removed. No
-//! copy of the former key remains. If a change was refused or interrupted, the file stays until the next change. Without the
-//! present key, it is of no use.
+//! [`offered`], encrypted with the current key. When all nodes have it, the key file is replaced, and that file is removed.
+//! No copy of the former key remains. If a change was refused or interrupted, the file stays until the next change. Without
+//! the current key, it is of no use.
 
 use std::{
     ffi::OsString,
@@ -52,7 +52,7 @@ pub enum KeyFileError {
         mode: u32,
     },
     /// Its owner is neither root nor the user that runs the daemon.
-    #[error("it belongs to user {uid}, but must belong to root or to the user that runs this program")]
+    #[error("it belongs to user {uid}, but must belong to root or to the user that runs this process")]
     ForeignOwner {
         /// User id of the owner.
         uid: u32,
@@ -162,7 +162,7 @@ pub fn stored(path: &Path) -> Option<Vec<u8>> {
     Some(wrapped)
 }
 
-/// Puts the key in use into the key file `path`. At any time, the file is whole: it has the old key or the new one.
+/// Puts the key in use into the key file `path`. The replacement is atomic.
 ///
 /// # Errors
 /// If it cannot be replaced.
@@ -186,7 +186,7 @@ fn has(path: &Path, key: &ClusterKey) -> bool {
 /// The permissions of a key file.
 const KEY_MODE: u32 = 0o400;
 
-/// Replaces a file as a whole, on stable storage. It gets these permissions.
+/// Replaces a file atomically and durably. It gets these permissions.
 pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = with_ending(path, ".tmp");
     match fs::remove_file(&temporary) {
@@ -195,21 +195,21 @@ pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     }
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o400).open(&temporary)?;
     file.write_all(bytes)?;
-    // The daemon's umask does not count.
+    // Override the daemon's umask.
     file.set_permissions(fs::Permissions::from_mode(mode))?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
     sync_directory(path)
 }
 
-/// The path with this text behind it.
+/// Appends a suffix to a path.
 pub(crate) fn with_ending(path: &Path, ending: &str) -> PathBuf {
     let mut name = OsString::from(path);
     name.push(ending);
     name.into()
 }
 
-/// Puts the names in the directory of `path` on stable storage.
+/// Syncs the directory that contains `path`.
 pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()

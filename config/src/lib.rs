@@ -89,7 +89,7 @@ pub fn text_of(path: &Path) -> io::Result<String> {
 }
 
 /// Reads and checks a configuration file for a reload. If the daemon has found the file by itself, this differs from [`load`]
-/// in two cases. A `corosync.conf` that was changed after the `corosync.toml` that counts is an error: otherwise, the
+/// in two cases. A `corosync.conf` that was changed after the `corosync.toml` in use is an error: otherwise, the
 /// program that has changed it would believe that the cluster has the change. So is a [`successor`].
 ///
 /// # Errors
@@ -122,18 +122,18 @@ pub fn successor(path: &Path, choice: FileChoice) -> Option<Diagnostics> {
     let mut report = Report::default();
     report.error(
         &start_of(&next),
-        "the daemon still uses corosync.conf, and reads this file from its next start on: nothing changes until then; \
-         restart one node after the other, or remove this file",
+        "the daemon still uses corosync.conf, and switches to this file at its next restart: nothing changes until then; \
+         restart the nodes one at a time, or remove this file",
     );
     Some(Diagnostics::from(report))
 }
 
 const OTHER_FILE: &str = "this file was changed after corosync.toml, but only corosync.toml is read";
-const WHAT_TO_DO: &str = "make the change in corosync.toml, which `corosyncctl convert` can write anew, or remove one \
+const WHAT_TO_DO: &str = "make the change in corosync.toml, which `corosyncctl convert` can regenerate, or remove one \
                           of the two files";
 
 /// The `corosync.conf` beside this `corosync.toml`, if it was changed later. A file that has only comments is ignored:
-/// `corosyncctl convert` leaves one that names the file that counts.
+/// `corosyncctl convert` leaves one that names the file in use.
 fn newer_conf(path: &Path) -> Option<PathBuf> {
     if path.file_name()? != NATIVE {
         return None;
@@ -149,7 +149,7 @@ fn start_of(path: &Path) -> Place {
 }
 
 /// The warning about a file that all users may write.
-const EXPOSED: &str = "all users may change this file, and give themselves any right: chmod o-w";
+const EXPOSED: &str = "this file is world-writable, so any user can grant themselves access: chmod o-w";
 
 /// The version of corosync whose files and interfaces this project has.
 pub const COROSYNC_VERSION: &str = "3.1.10";

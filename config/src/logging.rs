@@ -41,7 +41,7 @@ fn level(section: &Found, report: &mut Report) -> Option<LogLevel> {
         && debug.value != (level.value == "debug" || level.value == "trace")
     {
         let message = format!(
-            "level is \"{}\", but debug is {} on line {}: level counts",
+            "level is \"{}\", but debug is {} on line {}: level takes precedence",
             level.value, debug.value, debug_place.line
         );
         report.warning(level_place, message);
@@ -108,7 +108,7 @@ fn subsystems(document: &Document, report: &mut Report) -> BTreeMap<Subsystem, L
         let Some(place) = name.place() else { continue };
         if let Some(line) = lines.insert(name.value.clone(), place.line) {
             let message = format!(
-                "subsys {} is already defined on line {line}: this section counts",
+                "subsys {} is already defined on line {line}: this section takes precedence",
                 quoted(&name.value)
             );
             report.warning(place, message);

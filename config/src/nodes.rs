@@ -1,5 +1,5 @@
-//! Checks the node list: numbers, names and addresses must be unique, and each two nodes need a common link. Determines
-//! which node of the list is this one.
+//! Checks the node list: numbers, names and addresses must be unique, and every pair of nodes needs a common link.
+//! Determines which node of the list is this one.
 
 use std::{
     collections::BTreeMap,
@@ -123,7 +123,7 @@ fn gaps(sections: &[Found], interfaces: &Interfaces, report: &mut Report) {
             }
         } else if let Some(node) = first {
             let message = format!(
-                "only {have} of {} nodes have a `{address}`: the others are not reached over link {link}",
+                "only {have} of {} nodes have a `{address}`: the others are unreachable on link {link}",
                 sections.len()
             );
             report.warning(&node.place, message);
@@ -242,7 +242,7 @@ impl List {
         let text = section.text(keys.address);
         let place = text.place()?.clone();
         let not_one = |text: &Setting<String>| {
-            format!("{} {} is not the address of a single machine", text.name, quoted(&text.value))
+            format!("{} {} is not a unicast address", text.name, quoted(&text.value))
         };
         let address = resolver.resolve(&text, keys.link, report)?;
         let ip = address.ip();
@@ -312,7 +312,10 @@ impl List {
         let number = address.map_or(0, |address| u32::from(address) & mask);
         let place = &first.place;
         let Some(node) = NodeId::new(number) else {
-            report.error(place, format!("{label} has no `nodeid`, and its address gives none: add one"));
+            report.error(
+                place,
+                format!("{label} has no `nodeid`, and none can be derived from its address: add one"),
+            );
             return None;
         };
         let what = format!("nodeid {node}, computed from the address,");
@@ -506,8 +509,8 @@ fn loopback(nodes: &[Node], report: &mut Report) {
     for home in homes().filter(|home| is_loopback(home)) {
         if homes().any(|other| other.link == home.link && !is_loopback(other)) {
             let message = format!(
-                "{} is the address {} of this machine alone, and the other nodes cannot reach it: correct /etc/hosts, or write \
-                 the node's address in the network",
+                "{} is the loopback address {}, which the other nodes cannot reach: fix /etc/hosts, or use the node's \
+                 network address",
                 quoted(&home.text),
                 home.address.ip()
             );
@@ -516,7 +519,7 @@ fn loopback(nodes: &[Node], report: &mut Report) {
     }
 }
 
-/// Each two nodes need a link that both have.
+/// Every pair of nodes needs a common link.
 fn all_linked(nodes: &[Node], report: &mut Report) {
     for (index, node) in nodes.iter().enumerate() {
         let has = |link: LinkId| node.homes.iter().any(|home| home.link == link);

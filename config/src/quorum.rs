@@ -204,7 +204,7 @@ impl Checker<'_> {
         };
         if let Some(place) = setting.place() {
             let message = format!(
-                "expected_votes is {expected}, but all votes together are {total}, which counts: {why}"
+                "expected_votes is {expected}, but the sum of all votes, {total}, is used instead: {why}"
             );
             self.report.warning(place, message);
         }

@@ -1,4 +1,4 @@
-//! Replaces the configuration file as a whole. At any time, it has the old text or the new one.
+//! Replaces the configuration file atomically.
 //!
 //! | file                | has                                                                             |
 //! |---------------------|---------------------------------------------------------------------------------|
@@ -41,13 +41,13 @@ pub fn store(path: &Path, text: &str) -> io::Result<()> {
 /// Puts the stored text into the file, and keeps the last one beside it.
 ///
 /// # Errors
-/// If the file cannot be replaced. It is as it was.
+/// If the file cannot be replaced. It is left unchanged.
 pub fn install(path: &Path) -> io::Result<()> {
     let _changes = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
     let path = target(path);
     keep(&path)?;
     fs::rename(with_ending(&path, ".new"), &path)?;
-    // A failure of this is none of the installation: another attempt would find nothing to put in place. If the machine
+    // This failure does not fail the installation, because a retry would find nothing left to install. If the machine
     // crashes now, this node may have the old text again, and then gets the new one from the others.
     let _ = sync_directory(&path);
     Ok(())
@@ -56,7 +56,7 @@ pub fn install(path: &Path) -> io::Result<()> {
 /// Writes this text into the file, and keeps the last one beside it. The file need not exist.
 ///
 /// # Errors
-/// If the file cannot be replaced. It is as it was.
+/// If the file cannot be replaced. It is left unchanged.
 pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     let _changes = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
     let path = target(path);
@@ -68,12 +68,12 @@ pub fn replace(path: &Path, text: &str) -> io::Result<()> {
 /// with it, and [`is_vacant`] is true for it.
 ///
 /// # Errors
-/// If the file cannot be replaced. It is as it was.
+/// If the file cannot be replaced. It is left unchanged.
 pub fn retire(path: &Path, cluster_name: &str) -> io::Result<()> {
     let plain = |text: &str| text.replace(char::is_control, "");
     let note = format!(
         "# This node was removed from the cluster {:?}. Its last configuration is in {}.\n# `corosyncctl node add`, on a node \
-         of the cluster, makes it a node again.\n",
+         of the cluster, adds it back.\n",
         plain(cluster_name),
         plain(&old(path).to_string_lossy())
     );
@@ -97,7 +97,7 @@ fn mode(path: &Path) -> u32 {
     fs::metadata(path).map_or(MODE, |metadata| metadata.permissions().mode() & 0o777)
 }
 
-/// Gives the present file a second name.
+/// Hard-links the current file to its backup name.
 fn keep(path: &Path) -> io::Result<()> {
     let old = old(path);
     match fs::remove_file(&old) {
@@ -106,7 +106,7 @@ fn keep(path: &Path) -> io::Result<()> {
     }
     match fs::hard_link(path, &old) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        // Some file systems have no second names.
+        // Some file systems have no hard links.
         Err(_) => fs::copy(path, &old).map(drop),
         Ok(()) => Ok(()),
     }

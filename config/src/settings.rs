@@ -32,7 +32,7 @@ pub struct Config {
     pub observe: ObserveSettings,
     /// `totem.keyfile`: the file with the cluster key. It need not exist if the cluster has no key.
     pub key_file: PathBuf,
-    /// `totem.ip_dscp`: the differentiated services code point of all packets, 0 to 63. With 0, they have no mark.
+    /// `totem.ip_dscp`: the differentiated services code point of all packets, 0 to 63. With 0, they are not marked.
     pub ip_dscp: u8,
     /// Warnings and notes, sorted by position in the file.
     pub warnings: Vec<Diagnostic>,
@@ -43,8 +43,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Whether every partition of a split cluster would run services: there are several nodes and no quorum provider.
-    pub fn goes_on_in_parts(&self) -> bool {
+    /// Whether a network partition would cause split brain: there are several nodes and no quorum provider.
+    pub fn risks_split_brain(&self) -> bool {
         self.quorum.is_none() && self.cluster.nodes.len() > 1
     }
 
@@ -73,7 +73,7 @@ pub enum FileChoice {
     /// It is the one that [`find`](crate::find) returns. After its next start, the daemon may find the other one.
     #[default]
     Found,
-    /// An option or a variable of the environment names it. The next start reads it again.
+    /// An option or an environment variable names it. The next start reads it again.
     Named,
 }
 
@@ -184,10 +184,10 @@ pub struct IpcSettings {
     pub transport: IpcTransport,
     /// `system.ipc_instance`: prefix of the socket names, for several daemons on one machine.
     pub instance: Option<String>,
-    /// Users whose programs may connect, in addition to root, with their rights. If several sections name a user, the
-    /// highest right counts.
+    /// Users that may connect in addition to root, with their access levels. If several sections name a user, the highest
+    /// applies.
     pub uids: BTreeMap<u32, Right>,
-    /// Groups whose programs may connect, in the same way.
+    /// Groups that may connect, in the same way.
     pub gids: BTreeMap<u32, Right>,
 }
 
@@ -245,7 +245,7 @@ pub enum Subsystem {
     Cpg,
     /// `CFG`: commands to daemons.
     Cfg,
-    /// `CMAP`: the map of configuration and state.
+    /// `CMAP`: the configuration and state database.
     Cmap,
     /// `EVS`: extended virtual synchrony.
     Evs,
@@ -316,8 +316,8 @@ pub struct SystemSettings {
 /// Settings of the history and the metrics.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ObserveSettings {
-    /// `system.history_bytes`: how much room the history may take, in bytes.
+    /// `system.history_bytes`: the size limit of the event log, in bytes.
     pub history_bytes: u64,
-    /// `system.metrics_address`: where metrics are offered over TCP.
+    /// `system.metrics_address`: where metrics are served over TCP.
     pub metrics_address: Option<SocketAddr>,
 }

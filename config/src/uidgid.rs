@@ -1,5 +1,5 @@
 //! The directory `uidgid.d` next to the configuration file. Packages install further `[[uidgid]]` sections there, for
-//! programs that need access to the daemon.
+//! clients that need access to the daemon.
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 

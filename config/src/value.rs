@@ -113,7 +113,7 @@ fn lenient(key: &Key, text: &str) -> Result<Meaning, String> {
         _ => {
             let meaning = lenient_without_comment(key, value.trim_end())?;
             let correction =
-                "the comment behind the value is ignored; corosync accepts only lines of comments";
+                "the comment after the value is ignored; corosync accepts only whole-line comments";
             Ok(Meaning { correction: meaning.correction.or(Some(correction.to_owned())), ..meaning })
         }
     }
@@ -123,14 +123,14 @@ fn lenient_without_comment(key: &Key, text: &str) -> Result<Meaning, String> {
     let name = key.name;
     match key.kind {
         Kind::Text { .. } | Kind::Path | Kind::Address if text.is_empty() => {
-            Ok(Meaning::missing(format!("{name} has no value, so it counts as missing")))
+            Ok(Meaning::missing(format!("{name} has no value and is ignored")))
         }
         Kind::Integer { min, max, unit } if key.any_number => {
             let Some(number) = without_unit(text, unit).parse::<u32>().ok().map(u64::from) else {
                 return from_text(key, text).map(Meaning::from);
             };
             if number == 0 && min > 0 {
-                return Ok(Meaning::missing(format!("{name} is 0, which stands for the default")));
+                return Ok(Meaning::missing(format!("{name} is 0, which selects the default")));
             }
             if number > max {
                 let correction = format!("{name} is reduced from {number} to {max}{}", unit.suffix());
@@ -147,7 +147,7 @@ fn lenient_without_comment(key: &Key, text: &str) -> Result<Meaning, String> {
     }
 }
 
-/// A number of milliseconds may have its unit behind it.
+/// A number of milliseconds may be followed by its unit.
 fn without_unit(text: &str, unit: Unit) -> &str {
     match unit {
         Unit::Milliseconds => text.strip_suffix("ms").map_or(text, str::trim_end),
@@ -296,7 +296,7 @@ fn integer(key: &Key, value: Option<i128>, min: u64, max: u64, unit: Unit) -> Re
     {
         return Ok(value);
     }
-    let given = value.map_or_else(|| "too large a number".to_owned(), |value| value.to_string());
+    let given = value.map_or_else(|| "too large".to_owned(), |value| value.to_string());
     let unit = unit.suffix();
     if min == max {
         return Err(format!("{} is {given}, but must be {min}", key.name));
@@ -324,8 +324,7 @@ fn bounded(name: &str, text: &str, bytes_max: usize) -> Result<(), String> {
     Ok(())
 }
 
-/// Converts a user or group. An empty name is an error: if it counted as 0, it would give access to programs with
-/// root's number.
+/// Converts a user or group. An empty name is an error: if it counted as 0, it would give access to uid 0.
 fn account(key: &Key, text: &str) -> Result<Account, String> {
     let name = plain(key, text, 255)?;
     if !name.bytes().all(|byte| byte.is_ascii_digit()) {
@@ -361,7 +360,7 @@ fn kind(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => format!("the string {}", quoted(text)),
         DeValue::Integer(_) => "a number".to_owned(),
-        DeValue::Float(_) => "a number with a fraction".to_owned(),
+        DeValue::Float(_) => "a floating-point number".to_owned(),
         DeValue::Boolean(truth) => truth.to_string(),
         DeValue::Datetime(_) => "a date".to_owned(),
         DeValue::Array(_) => "a list".to_owned(),

@@ -23,7 +23,7 @@ pub(crate) fn check(file: &Path) -> Exit {
     match config::load(file) {
         Ok(config) => {
             config.warnings.iter().for_each(print);
-            if config.goes_on_in_parts() {
+            if config.risks_split_brain() {
                 tell(format_args!("{}: warning: {NO_PROVIDER}", file.display()));
             }
             Exit::Done

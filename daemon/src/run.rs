@@ -98,7 +98,7 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
             Severity::Warning | Severity::Error => warn!("{warning}"),
         }
     }
-    if config.goes_on_in_parts() {
+    if config.risks_split_brain() {
         warn!("{NO_PROVIDER}");
     }
     let exit = start(file, config, launch, &log, signals).unwrap_or_else(|failed| failed.exit(launch));

@@ -1,4 +1,4 @@
-//! The places of sections, keys and values in a text. The text has no syntax errors.
+//! The byte offsets of sections, keys and values in a text. The text has no syntax errors.
 
 use std::ops::Range;
 
@@ -50,7 +50,7 @@ impl Part {
         }
     }
 
-    /// The key with this name. If there are several, the last one counts.
+    /// The key with this name. If there are several, the last one wins.
     pub(super) fn entry(&self, name: &str) -> Option<&Entry> {
         self.entries.iter().rfind(|entry| entry.name == name)
     }
@@ -65,7 +65,7 @@ impl Part {
         }
     }
 
-    /// Adds a key. Later ones go behind it.
+    /// Adds a key. Later ones follow it.
     fn add(&mut self, text: &str, name: &str, value: Range<usize>) {
         let lines = lines_of(text, &value);
         if self.entries.is_empty() {

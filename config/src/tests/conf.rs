@@ -106,14 +106,16 @@ fn faults_have_the_same_words_as_in_the_other_syntax_at_their_place() {
         [
             "c:14:2: warning: unknown key `tokn` has no effect; did you mean `token`?",
             "c:15:10: token must be a whole number of milliseconds, not \"1x\"",
-            "c:16:9: note: join is 0, which stands for the default",
+            "c:16:9: note: join is 0, which selects the default",
             "c:19:13: to_stderr must be \"yes\" or \"no\", not \"maybe\"",
             "c:21:1: warning: unknown section `quorun` has no effect; did you mean `quorum`?",
         ]
     );
     assert_eq!(
         said("totem {\n token: 5000\n token: 6000\n}\n"),
-        ["c:15:2: warning: `token` is already defined above, with another value: this one counts"]
+        [
+            "c:15:2: warning: `token` is already defined above, with a different value: this one takes precedence"
+        ]
     );
     assert_eq!(said("totem: 5\n"), ["c:13:1: `totem` is a section: write totem {"]);
     assert_eq!(said("totem {\n token {\n }\n}\n"), ["c:14:2: `totem.token` is a key, not a section"]);
@@ -133,7 +135,7 @@ fn faults_have_the_same_words_as_in_the_other_syntax_at_their_place() {
     );
     assert_eq!(
         said("totem {\n token: 99999999999999999999999999999999999999999\n}\n"),
-        ["c:14:9: token is too large a number, but must be between 30 and 600000 ms"]
+        ["c:14:9: token is too large, but must be between 30 and 600000 ms"]
     );
     assert_eq!(said("uidgid {\n uid:\n}\n"), ["c:14:6: uid must not be empty"]);
     assert_eq!(
@@ -160,7 +162,7 @@ fn every_line_of_broken_syntax_is_reported_and_the_rest_is_read_all_the_same() {
             "c:17:2: missing key name before `:`",
             "c:18:2: warning: unknown section `more` has no effect",
             "c:18:9: unexpected text after `{`",
-            "c:20:9: note: merge is 0, which stands for the default",
+            "c:20:9: note: merge is 0, which selects the default",
             "c:22:1: section `end` is not closed: missing `}`",
             "c:22:1: warning: unknown section `end` has no effect",
         ]
@@ -233,7 +235,7 @@ fn without_any_protection_a_file_has_to_say_so() {
     );
     assert!(
         said(&format!("{none} insecure_cleartext: yes\n}}\n"))[0]
-            .contains("warning: the cluster has no protection")
+            .contains("warning: cluster traffic is not authenticated")
     );
     let weaker = "totem {\n crypto_cipher: aes128\n crypto_hash: sha1\n}\n";
     assert_eq!(said(weaker), ["c:14:17: note: crypto_cipher aes128 is treated as aes256 (AES-256-GCM)"]);
@@ -276,10 +278,10 @@ fn a_value_is_understood_where_its_meaning_is_clear() {
     assert_eq!(
         notes,
         [
-            "c:14:9: note: the comment behind the value is ignored; corosync accepts only lines of comments",
+            "c:14:9: note: the comment after the value is ignored; corosync accepts only whole-line comments",
             "c:16:13: note: consensus is reduced from 99999999 to 720000 ms",
-            "c:17:10: note: netmtu is 0, which stands for the default",
-            "c:18:15: note: cluster_name has no value, so it counts as missing",
+            "c:17:10: note: netmtu is 0, which selects the default",
+            "c:18:15: note: cluster_name has no value and is ignored",
             "c:19:11: note: keyfile: only whole lines are comments, so `#` is part of the value",
             "c:24:25: note: auto_tie_breaker_node must be \"lowest\", \"highest\" or nodeids, not \"first\": the node with the \
              lowest nodeid decides",
@@ -330,7 +332,7 @@ fn nodes_without_a_number_get_it_from_their_address() {
 fn what_a_file_leaves_to_other_defaults_is_said_once() {
     let first = |text: &str| as_conf(text).expect("good").warnings.first().map(ToString::to_string);
     let note = first(CONF_NODES).expect("there is a note");
-    assert!(note.starts_with("c.conf:1:1: note: the file leaves out keys whose defaults differ"), "{note}");
+    assert!(note.starts_with("c.conf:1:1: note: the file omits keys whose defaults differ"), "{note}");
     for part in
         ["totem.token 1000 (3000)", "totem.token_coefficient 125 (650)", "logging.to_syslog false (true)"]
     {

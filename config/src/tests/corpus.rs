@@ -54,7 +54,7 @@ fn numbers_out_of_range_are_refused_not_wrapped() {
         ("4294967295", "4294967295"),
         ("4294968296", "4294968296"),
         ("18446744073709551615", "18446744073709551615"),
-        ("0xffffffffffffffffffffffffffffffffffff", "too large a number"),
+        ("0xffffffffffffffffffffffffffffffffffff", "too large"),
     ] {
         let found = problems(&format!("[totem]\ntoken = {given}\n"));
         assert_eq!(found, [format!("c:10:9: token is {said}, but must be between 30 and 600000 ms")]);
@@ -66,7 +66,7 @@ fn numbers_out_of_range_are_refused_not_wrapped() {
     );
     assert_eq!(
         problems("[totem]\ntoken = 1000.0\n"),
-        ["c:10:9: token must be a whole number of milliseconds, not a number with a fraction"]
+        ["c:10:9: token must be a whole number of milliseconds, not a floating-point number"]
     );
     assert_eq!(
         problems("[totem]\ntoken = \"1000\"\n"),
@@ -229,7 +229,10 @@ fn an_error_is_not_crowded_out_by_notes() {
 fn of_two_sections_for_a_link_the_second_one_counts() {
     let text =
         "[[totem.interface]]\nmcastport = 5500\n[[totem.interface]]\nlinknumber = 0\nmcastport = 5501\n";
-    assert_eq!(warnings(text), ["c:12:14: warning: link 0 already has a section on line 9: this one counts"]);
+    assert_eq!(
+        warnings(text),
+        ["c:12:14: warning: link 0 already has a section on line 9: this one takes precedence"]
+    );
     assert_eq!(good(text).cluster.local.addresses.first().expect("an address").port(), 5501);
 }
 
@@ -246,15 +249,13 @@ fn timers_that_contradict_each_other_are_corrected_and_name_both_places() {
     assert_eq!(
         warnings("[totem]\nhold = 300\n"),
         [
-            "c:10:8: note: hold is 300 ms, but must be less than token_retransmit (238 ms: computed from token): 180 \
-             ms counts"
+            "c:10:8: note: hold is 300 ms, but must be less than token_retransmit (238 ms: computed from token): using 180 ms"
         ]
     );
     assert_eq!(
         warnings("[totem]\ntoken_retransmit = 1000\n"),
         [
-            "c:10:20: note: token_retransmit is 1000 ms, but must be less than token (1000 ms by default): 238 ms \
-             counts"
+            "c:10:20: note: token_retransmit is 1000 ms, but must be less than token (1000 ms by default): using 238 ms"
         ]
     );
     assert_eq!(
@@ -263,7 +264,7 @@ fn timers_that_contradict_each_other_are_corrected_and_name_both_places() {
     );
     assert_eq!(
         warnings("[totem]\nmax_messages = 60\nwindow_size = 50\n"),
-        ["c:10:16: note: max_messages is 60 frames, but at most window_size (50 frames, line 11) counts"]
+        ["c:10:16: note: max_messages is 60 frames, but is limited to window_size (50 frames, line 11)"]
     );
 }
 
@@ -329,10 +330,7 @@ fn addresses_are_those_of_one_machine_each_and_of_one_kind() {
     let with =
         |address: &str| problems(&format!("[[nodelist.node]]\nnodeid = 3\nring0_addr = \"{address}\"\n"));
     for address in ["0.0.0.0", "::", "224.0.0.1", "ff02::1", "255.255.255.255"] {
-        assert_eq!(
-            with(address),
-            [format!("c:11:14: ring0_addr \"{address}\" is not the address of a single machine")]
-        );
+        assert_eq!(with(address), [format!("c:11:14: ring0_addr \"{address}\" is not a unicast address")]);
     }
     assert_eq!(with("gamma"), ["c:11:14: ring0_addr \"gamma\" cannot be resolved: no such host"]);
     assert_eq!(with(""), ["c:11:14: ring0_addr must not be empty"]);
@@ -411,7 +409,7 @@ fn level_counts_more_than_debug() {
     let text = "[logging]\ndebug = true\nlevel = \"warn\"\n";
     assert_eq!(
         warnings(text),
-        ["c:11:9: warning: level is \"warn\", but debug is true on line 10: level counts"]
+        ["c:11:9: warning: level is \"warn\", but debug is true on line 10: level takes precedence"]
     );
     assert_eq!(good(text).logging.level, LogLevel::Warn);
 }
@@ -445,7 +443,7 @@ fn a_log_file_is_named_and_parts_of_the_daemon_are_named_once() {
         warnings(
             "[[logging.logger_subsys]]\nsubsys = \"CPG\"\n[[logging.logger_subsys]]\nsubsys = \"CPG\"\n"
         ),
-        ["c:12:10: warning: subsys \"CPG\" is already defined on line 10: this section counts"]
+        ["c:12:10: warning: subsys \"CPG\" is already defined on line 10: this section takes precedence"]
     );
     assert_eq!(
         warnings("[[logging.logger_subsys]]\ndebug = true\n"),

@@ -107,7 +107,7 @@ fn protection_is_weakened_only_in_as_many_words() {
     assert!(matches!(clear.executive.links.protection, Protection::Cleartext));
     assert_eq!(
         clear.warnings[0].to_string(),
-        "c:12:22: warning: the cluster has no protection: any machine that can send packets to a node can join it"
+        "c:12:22: warning: cluster traffic is not authenticated: any machine that can send packets to a node can join it"
     );
     let useless = good("[totem]\ninsecure_cleartext = true\n");
     assert!(matches!(useless.executive.links.protection, Protection::Aes256Gcm(_)));

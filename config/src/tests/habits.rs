@@ -90,7 +90,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
         "totem { version: 2 }; @1; quorum { provider: corosync_votequorum; expected_votes: 0; two_node: 0; device { votes: 1; \
          model: net; net { tls: on; host: qnetd; port: 5403; algorithm: ffsplit; tie_breaker: lowest } } }",
         Starts(&[
-            "expected_votes is 0, which stands for the default",
+            "expected_votes is 0, which selects the default",
             "no vote as long as only one node has one",
         ]),
     ),
@@ -203,7 +203,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
     (
         "a home page about Proxmox VE: comments behind values",
         "totem { version: 2; token: 10000   # was 3000; consensus: 12000 # 1.2 * token }; @2",
-        Starts(&["the comment behind the value is ignored", "the comment behind the value is ignored"]),
+        Starts(&["the comment after the value is ignored", "the comment after the value is ignored"]),
     ),
     (
         "a home page about Proxmox VE: a slip of the pen",
@@ -380,7 +380,8 @@ fn files_that_start_have_the_same_settings_after_a_conversion() {
 }
 
 /// What a node says that runs without protection.
-const ALLOWED: &str = "packets have no protection; this is allowed because all nodes have loopback addresses; before you \
+const ALLOWED: &str = "packets are neither encrypted nor authenticated; this is allowed because all nodes have loopback \
+ addresses; before you \
                        add another machine, create a key with corosync-keygen and copy it to all nodes, and remove \
                        crypto_cipher";
 
@@ -401,7 +402,7 @@ fn the_file_of_a_new_installation_starts_without_a_key() {
         "no wish",
         &loopback,
         &text(&silent),
-        &Starts(&["packets have no protection: there is no key file"]),
+        &Starts(&["packets are neither encrypted nor authenticated: there is no key file"]),
     );
     // A file that asks for protection gets it, or an error.
     let wish = debian.replace("crypto_cipher: none; crypto_hash: none", "crypto_cipher: aes256");

@@ -54,7 +54,7 @@ fn a_link_may_connect_only_some_nodes_and_each_two_need_one() {
     let notes: Vec<String> = config.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(
         notes,
-        ["c:6:1: warning: only 1 of 2 nodes have a `ring1_addr`: the others are not reached over link 1"]
+        ["c:6:1: warning: only 1 of 2 nodes have a `ring1_addr`: the others are unreachable on link 1"]
     );
     let apart = lines(parse(&nodes("ring0_addr = \"192.0.2.1\"", "ring1_addr = \"198.51.100.2\"")));
     let error = "node \"beta\" and node \"alpha\" (line 1) have no link in common: both need an address with the same key, \
@@ -72,8 +72,7 @@ fn a_host_name_that_stands_for_this_machine_alone_is_a_warning() {
     let config = read(&nodes("ring0_addr = \"127.0.1.1\"", "ring0_addr = \"192.0.2.2\""));
     let notes: Vec<String> = config.warnings.iter().map(ToString::to_string).collect();
     assert_eq!(notes.len(), 1, "{notes:?}");
-    let expected =
-        "c:4:14: warning: \"127.0.1.1\" is the address 127.0.1.1 of this machine alone, and the other nodes";
+    let expected = "c:4:14: warning: \"127.0.1.1\" is the loopback address 127.0.1.1, which the other nodes";
     assert!(notes[0].starts_with(expected), "{notes:?}");
     let local = read(&nodes("ring0_addr = \"127.0.1.1\"", "ring0_addr = \"127.0.1.2\""));
     assert_eq!(local.warnings, vec![]);
@@ -118,7 +117,7 @@ fn a_node_behind_a_router_binds_to_another_address() {
     );
     assert_eq!(
         wrong("ring0_bind = \"224.0.0.1\""),
-        ["c:5:14: ring0_bind \"224.0.0.1\" is not the address of a single machine"]
+        ["c:5:14: ring0_bind \"224.0.0.1\" is not a unicast address"]
     );
 }
 

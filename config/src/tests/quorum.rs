@@ -193,7 +193,7 @@ fn expected_votes_that_trail_the_list_count_as_the_sum() {
     assert_eq!(
         said_of(&nodes(&[1; 4], "expected_votes = 2\n")),
         [
-            "c:19:18: warning: expected_votes is 2, but all votes together are 4, which counts: with fewer, two \
+            "c:19:18: warning: expected_votes is 2, but the sum of all votes, 4, is used instead: with fewer, two \
              partitions could both have quorum"
         ]
     );
