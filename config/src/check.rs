@@ -3,6 +3,11 @@
 //! Rules that report two locations are checked here. Settings with their own check ([`LinkSettings::check`]) are checked
 //! by that as well, which catches everything else. Several rules come from `corosync.conf(5)`.
 
+mod interfaces;
+mod logging;
+mod nodelist;
+mod quorum;
+
 use std::{
     collections::BTreeMap,
     io,
@@ -18,19 +23,20 @@ use protocol::{
 };
 use services::executive::{Accounts, ExecutiveSettings, Right};
 
+use self::interfaces::{Interfaces, link_mode};
 use crate::{
+    cmap_entries,
     diagnostic::{Place, Report, quoted},
-    entries,
-    file::Document,
-    host::Host,
-    interfaces::{Interfaces, link_mode},
+    host_lookup::Host,
     keyfile::KeyFileError,
-    logging, nodes, quorum,
-    setting::{Found, Setting},
+    parser::{
+        document::Document,
+        scalar::Account,
+        setting::{Found, Setting},
+    },
     settings::{
         ClusterSettings, Config, FileChoice, IpcSettings, IpcTransport, ObserveSettings, SystemSettings,
     },
-    value::Account,
 };
 
 /// Maximum backlog of messages that wait for the token, in bytes.
@@ -57,7 +63,7 @@ pub(crate) fn check(
     let timers = Timers::check(&totem, document.repeated("nodelist.node").len(), report);
     let window = Window::check(&totem, report);
     let interfaces = Interfaces::read(document, report);
-    let cluster = nodes::check(document, &interfaces, host, report);
+    let cluster = nodelist::check(document, &interfaces, host, report);
     let is_local = cluster.as_ref().is_some_and(is_local);
     let protection = protection(&totem, is_local, directory, host, report);
     let ipc = ipc(document, uidgid_files, host, report);
@@ -102,7 +108,7 @@ pub(crate) fn check(
         at_restart: Vec::new(),
         entries: Vec::new(),
     };
-    config.entries = entries::of(document, &config);
+    config.entries = cmap_entries::of(document, &config);
     Some(config)
 }
 
@@ -209,7 +215,7 @@ fn default(section: &Found, name: &'static str) -> Setting<u64> {
 /// The token timeout in use: `token` plus `token_coefficient` for each node above two.
 fn effective_token(totem: &Found, nodes: usize) -> Setting<u64> {
     let (token, coefficient) = (totem.integer("token"), totem.integer("token_coefficient"));
-    let above_two = u64::try_from(nodes.min(nodes::NODES_MAX)).unwrap_or(0).saturating_sub(2);
+    let above_two = u64::try_from(nodes.min(nodelist::NODES_MAX)).unwrap_or(0).saturating_sub(2);
     if above_two == 0 || coefficient.value == 0 {
         return token;
     }

@@ -6,13 +6,15 @@
 use std::{collections::BTreeMap, fmt, fmt::Write, path::Path};
 
 use crate::{
-    conf,
     diagnostic::{Diagnostics, Place, Report, quoted},
-    file::Document,
     keys::{self, Key, Kind, Section, Shape, Support},
-    setting::Found,
-    tree::{Content, Dialect, Scalar, Table},
-    value::{Account, Value},
+    parser::{
+        conf_syntax,
+        document::Document,
+        scalar::{Account, Value},
+        setting::Found,
+        tree::{Content, Dialect, Scalar, Table},
+    },
 };
 
 /// The result of a conversion.
@@ -88,7 +90,7 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     if report.has_errors() {
         return Err(Diagnostics::from(report));
     }
-    let parsed = conf::parse(text, file_name, &mut report);
+    let parsed = conf_syntax::parse(text, file_name, &mut report);
     let mut old = OldFile::default();
     old.table(&parsed.tree, Some(&keys::ROOT), "", None);
     let mut changes = old.changes;
@@ -163,7 +165,7 @@ fn is_for_others(section: Option<&Section>, name: &str) -> bool {
 
 /// The change of a supported key; `None` if it is copied unchanged.
 fn changed(key: &Key, renamed: bool, path: &str, before: &str) -> Option<Fate> {
-    let Some(value) = crate::value::convert(key, Scalar::Text(before)).ok()?.value else {
+    let Some(value) = crate::parser::scalar::convert(key, Scalar::Text(before)).ok()?.value else {
         return Some(Fate::Dropped("the value selects the default"));
     };
     let after = toml_value(key, &value);

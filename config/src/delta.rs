@@ -10,7 +10,7 @@ use protocol::{
 use services::executive::Right;
 
 use crate::{
-    entries,
+    cmap_entries,
     keys::{self, Reloadable, STOP_THIS},
     settings::{Config, LogLevel, NodeSettings, QuorumSettings},
 };
@@ -76,7 +76,7 @@ impl Config {
         next.choice = self.choice;
         next.keep_until_restart(self);
         let keys: Vec<&str> = at_restart.iter().map(|change| change.key).collect();
-        next.entries = entries::after_reload(next.entries, &self.entries, &keys);
+        next.entries = cmap_entries::after_reload(next.entries, &self.entries, &keys);
         let is_new = |change: &&Change| !self.at_restart.contains(change);
         let delta = Delta { applied, at_restart: at_restart.iter().filter(is_new).cloned().collect() };
         next.at_restart = at_restart;

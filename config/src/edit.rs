@@ -18,15 +18,18 @@ use toml::de::DeValue;
 
 use self::outline::Part;
 use crate::{
-    Config, conf,
+    Config,
     convert::{toml_name, toml_text, toml_value},
     diagnostic::{Diagnostics, Report, quoted},
-    file::{FILE_BYTES_MAX, similar},
     keys::{self, Key, MapType, Section, Shape},
-    native,
+    parser::{
+        conf_syntax,
+        document::{FILE_BYTES_MAX, similar},
+        scalar::{Account, Value, free_text, from_text},
+        toml_syntax,
+        tree::{Content, Dialect, Scalar, Table},
+    },
     settings::NodeSettings,
-    tree::{Content, Dialect, Scalar, Table},
-    value::{Account, Value, free_text, from_text},
 };
 
 /// The text of a configuration file, in one of the two syntaxes.
@@ -401,11 +404,11 @@ impl ConfigText {
         let mut statements = Vec::new();
         match self.dialect {
             Dialect::Toml => {
-                let parsed = native::Parsed::new(text, &self.file_name, &mut report);
+                let parsed = toml_syntax::Parsed::new(text, &self.file_name, &mut report);
                 flatten(&parsed.tree(), ("", 0), &mut BTreeMap::new(), &mut statements);
             }
             Dialect::Conf => {
-                let parsed = conf::parse(text, &self.file_name, &mut report);
+                let parsed = conf_syntax::parse(text, &self.file_name, &mut report);
                 flatten(&parsed.tree, ("", 0), &mut BTreeMap::new(), &mut statements);
             }
         }

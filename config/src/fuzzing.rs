@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     Config, Diagnostics,
-    host::Host,
+    host_lookup::Host,
     keyfile::{KeyFile, KeyFileError},
     parse_on,
 };

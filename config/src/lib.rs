@@ -7,35 +7,24 @@
 #![forbid(unsafe_code)]
 
 mod check;
-mod conf;
+mod cmap_entries;
 pub mod convert;
 mod delta;
 pub mod diagnostic;
 pub mod edit;
-mod entries;
 pub mod example;
-mod file;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod host;
-mod interfaces;
+mod host_lookup;
 pub mod invitation;
 pub mod keyfile;
 pub mod keys;
-mod lines;
-mod logging;
 pub mod manual;
-mod native;
-mod nodes;
-mod quorum;
+mod parser;
 pub mod replace;
-mod setting;
 mod settings;
 #[cfg(test)]
 mod tests;
-mod tree;
-mod uidgid;
-mod value;
 
 use std::{
     io::{self, Read},
@@ -52,9 +41,13 @@ pub use settings::{
 };
 
 use diagnostic::Report;
-use file::{Document, FILE_BYTES_MAX};
-use host::{Host, ThisHost};
-use tree::Dialect;
+use host_lookup::{Host, ThisHost};
+use parser::{
+    conf_syntax,
+    document::{Document, FILE_BYTES_MAX},
+    tree::Dialect,
+    uidgid,
+};
 
 /// Reads and checks a configuration file for the start of a node. The syntax is determined by its name, `.toml` or
 /// `.conf`. For any other name, the first line that is neither empty nor a comment determines it.
@@ -141,7 +134,7 @@ fn newer_conf(path: &Path) -> Option<PathBuf> {
     let conf = path.with_file_name(CONF);
     let changed = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
     let is_newer = changed(&conf)? > changed(path)?;
-    (is_newer && !conf::is_only_comments(&read_text(&conf).ok()?)).then_some(conf)
+    (is_newer && !conf_syntax::is_only_comments(&read_text(&conf).ok()?)).then_some(conf)
 }
 
 fn start_of(path: &Path) -> Place {

@@ -83,7 +83,7 @@ pub fn retire(path: &Path, cluster_name: &str) -> io::Result<()> {
 /// Whether a directory has no configuration, or only comments in its place.
 pub fn is_vacant(directory: &Path) -> bool {
     [NATIVE, crate::CONF].into_iter().all(|name| match crate::read_text(&directory.join(name)) {
-        Ok(text) => crate::conf::is_only_comments(&text),
+        Ok(text) => crate::parser::conf_syntax::is_only_comments(&text),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
     })
 }

@@ -1,16 +1,16 @@
 //! Tests of the whole crate: configuration texts in, settings or messages out.
 
+mod cmap_entries;
 mod conf;
 mod convert;
 mod corpus;
-mod entries;
 mod fuzz;
 mod generated;
 mod good;
-mod habits;
 mod links;
 mod quorum;
-mod table;
+mod real_world;
+mod reloadable;
 
 use std::{
     io,
@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 use crate::{
     Config, Diagnostics,
-    host::Host,
+    host_lookup::Host,
     keyfile::{KeyFile, KeyFileError},
     parse_on,
 };

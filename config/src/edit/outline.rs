@@ -7,7 +7,7 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-use crate::{conf, tree::Dialect};
+use crate::parser::{conf_syntax, tree::Dialect};
 
 /// One occurrence of a section.
 #[derive(Debug)]
@@ -153,7 +153,7 @@ pub(super) fn of_conf(text: &str) -> Vec<Part> {
             open.push(inner);
         } else {
             let end = lines.start + line.trim_end().len();
-            let name = conf::usual_name(&section.path, name, rest);
+            let name = conf_syntax::usual_name(&section.path, name, rest);
             section.add(text, name, end - rest.len()..end);
         }
     }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::{CONF_NODES, NODES, as_conf, assert_same, parse};
-use crate::{convert, example::example, file::FILE_BYTES_MAX, keys};
+use crate::{convert, example::example, keys, parser::document::FILE_BYTES_MAX};
 
 /// Parses a text. An error must have at least one message.
 fn survives(text: &str) {

@@ -12,8 +12,10 @@ use votes::{Caution, Contradiction, DeviceOptions, Options, Voter};
 
 use crate::{
     diagnostic::{Place, Report},
-    file::Document,
-    setting::{Found, Setting},
+    parser::{
+        document::Document,
+        setting::{Found, Setting},
+    },
     settings::{ClusterSettings, DeviceSettings, QuorumSettings, TieBreaker},
 };
 

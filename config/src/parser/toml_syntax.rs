@@ -7,12 +7,14 @@ use toml::{
     de::{DeTable, DeValue},
 };
 
-use crate::{
-    conf,
-    diagnostic::Report,
-    keys::{ROOT, Shape},
+use super::{
+    conf_syntax,
     lines::Lines,
     tree::{Content, Item, Scalar, Table},
+};
+use crate::{
+    diagnostic::Report,
+    keys::{ROOT, Shape},
 };
 
 /// A parsed file.
@@ -105,7 +107,7 @@ fn report_syntax(lines: &Lines<'_>, problems: &[toml::de::Error], report: &mut R
             let line = lines.line(start.line).trim();
             let excerpt = lines.text.get(span.clone()).map(str::trim).filter(|text| !text.is_empty());
             match (excerpt, problem.message()) {
-                _ if conf::looks_like_it(line) => {
+                _ if conf_syntax::looks_like_it(line) => {
                     "this is the syntax of corosync.conf; corosync.toml uses `[section]` and `key = value`".to_owned()
                 }
                 (Some(_), "duplicate key") if is_one_of_several(line) => {

@@ -2,12 +2,11 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use super::absolute;
 use crate::{
-    check::absolute,
     diagnostic::{Report, quoted},
-    file::Document,
     keys::FACILITIES,
-    setting::Found,
+    parser::{document::Document, setting::Found},
     settings::{LogLevel, LoggingSettings, Subsystem, Timestamp},
 };
 

@@ -3,11 +3,10 @@
 
 use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
+use super::{document::Document, tree::Dialect};
 use crate::{
     diagnostic::{Place, Report},
-    file::Document,
     keys, read_text,
-    tree::Dialect,
 };
 
 /// Maximum number of files in the directory.

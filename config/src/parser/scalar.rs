@@ -2,10 +2,10 @@
 
 use toml::de::{DeInteger, DeValue};
 
+use super::tree::Scalar;
 use crate::{
     diagnostic::quoted,
     keys::{Key, Kind, MapType, Unit},
-    tree::Scalar,
 };
 
 /// A valid value of the file.

@@ -1,18 +1,20 @@
 //! Converts the parsed tree of a file to typed values, and checks names, types and ranges with the table of keys.
 //!
-//! Used for both `corosync.toml` ([`native`]) and `corosync.conf` ([`conf`]). Rules that involve several keys or this
+//! Used for both `corosync.toml` ([`toml_syntax`]) and `corosync.conf` ([`conf_syntax`]). Rules that involve several keys or this
 //! machine are in [`crate::check`].
 
 use std::{collections::BTreeMap, path::Path};
 
+use super::{
+    conf_syntax,
+    scalar::{Meaning, convert, free_text},
+    setting::{Entry, Found, Other},
+    toml_syntax,
+    tree::{Content, Dialect, Item, Scalar, Table},
+};
 use crate::{
-    conf,
     diagnostic::{Place, Report, quoted},
     keys::{self, Fallback, Key, Section, Shape, Support},
-    native,
-    setting::{Entry, Found, Other},
-    tree::{Content, Dialect, Item, Scalar, Table},
-    value::{Meaning, convert, free_text},
 };
 
 /// Maximum file size in bytes. A list of 128 nodes needs about ten thousand. The worst invalid file of this size is
@@ -25,7 +27,7 @@ impl Dialect {
         match path.extension().and_then(|extension| extension.to_str()) {
             Some("toml") => Self::Toml,
             Some("conf") => Self::Conf,
-            _ if conf::is_text_of_it(text) => Self::Conf,
+            _ if conf_syntax::is_text_of_it(text) => Self::Conf,
             _ => Self::Toml,
         }
     }
@@ -34,11 +36,11 @@ impl Dialect {
 /// The error message for a file that has the other syntax.
 fn other_syntax(dialect: Dialect, text: &str) -> Option<&'static str> {
     match dialect {
-        Dialect::Toml if conf::is_text_of_it(text) => Some(
+        Dialect::Toml if conf_syntax::is_text_of_it(text) => Some(
             "this file has the syntax of corosync.conf: rename it to end in .conf, or convert it with `corosyncctl \
              convert`",
         ),
-        Dialect::Conf if native::is_text_of_it(text) => {
+        Dialect::Conf if toml_syntax::is_text_of_it(text) => {
             Some("this file has the syntax of corosync.toml: rename it to end in .toml")
         }
         _ => None,
@@ -74,11 +76,11 @@ impl Document {
         }
         match dialect {
             Dialect::Toml => {
-                let parsed = native::Parsed::new(text, file, report);
+                let parsed = toml_syntax::Parsed::new(text, file, report);
                 Self::of(&parsed.tree(), parsed.complete, dialect, root, report)
             }
             Dialect::Conf => {
-                let parsed = conf::parse(text, file, report);
+                let parsed = conf_syntax::parse(text, file, report);
                 Self::of(&parsed.tree, parsed.complete, dialect, root, report)
             }
         }

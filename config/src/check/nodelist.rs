@@ -8,14 +8,16 @@ use std::{
 
 use protocol::{NodeId, links::LinkId};
 
+use super::interfaces::Interfaces;
 use crate::{
     diagnostic::{Place, Report, quoted},
-    file::Document,
-    host::Host,
-    interfaces::Interfaces,
-    setting::{Found, Setting},
+    host_lookup::Host,
+    parser::{
+        document::Document,
+        setting::{Found, Setting},
+        tree::Dialect,
+    },
     settings::{ClusterSettings, NodeSettings},
-    tree::Dialect,
 };
 
 /// Maximum number of nodes in a cluster.

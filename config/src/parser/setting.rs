@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use super::scalar::{Account, Value};
 use crate::{
     diagnostic::Place,
     keys::{Fallback, Key, Kind, Section, Unit},
-    value::{Account, Value},
 };
 
 /// One occurrence of a section in a file.

@@ -1,5 +1,5 @@
 //! A parsed file, before names are interpreted: nested sections, names and values, each with its position. Both file
-//! formats have this form. [`crate::file`] interprets the names.
+//! formats have this form. [`crate::parser::document`] interprets the names.
 
 use std::borrow::Cow;
 

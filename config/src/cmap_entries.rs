@@ -10,11 +10,13 @@ use services::executive::Right;
 
 use crate::{
     Config, LogLevel,
-    file::Document,
     keys::{self, Key, MapType, Shape, Support},
-    setting::Found,
+    parser::{
+        document::Document,
+        scalar::{Account, Value},
+        setting::Found,
+    },
     settings::TypedValue,
-    value::{Account, Value},
 };
 
 /// All cmap entries of a configuration, sorted by name.

@@ -6,10 +6,8 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use crate::{
-    diagnostic::{Place, Report, quoted},
-    tree::{Content, Item, Scalar, Table},
-};
+use super::tree::{Content, Item, Scalar, Table};
+use crate::diagnostic::{Place, Report, quoted};
 
 /// Maximum nesting depth of sections. Valid files need three levels.
 const DEPTH_MAX: usize = 8;

@@ -6,7 +6,7 @@ use protocol::links::{LinkId, LinkMode, LinkSettings};
 
 use crate::{
     diagnostic::{Place, Report},
-    file::Document,
+    parser::document::Document,
 };
 
 /// Ports and priorities of all links, whether they exist or not.

@@ -1,0 +1,10 @@
+//! From text to typed values: the two syntaxes produce one [`tree`], and [`document`] types it with the table of keys.
+
+pub(crate) mod conf_syntax;
+pub(crate) mod document;
+mod lines;
+pub(crate) mod scalar;
+pub(crate) mod setting;
+pub(crate) mod toml_syntax;
+pub(crate) mod tree;
+pub(crate) mod uidgid;
