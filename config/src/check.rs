@@ -32,6 +32,7 @@ use crate::{
     parser::{
         document::Document,
         scalar::Account,
+        scalar::absolute,
         setting::{Found, Setting},
     },
     settings::{
@@ -391,12 +392,6 @@ fn unprotected(
         return None;
     }
     Some(Protection::Cleartext)
-}
-
-/// Makes a relative file name absolute, starting at `directory`.
-pub(crate) fn absolute(directory: &Path, path: &str) -> PathBuf {
-    let path = directory.join(path);
-    std::path::absolute(&path).unwrap_or(path)
 }
 
 /// Returns `None` only for values out of range, which the table of keys has already excluded.

@@ -12,24 +12,15 @@ use services::executive::Right;
 use crate::{
     cmap_entries,
     keys::{self, Reloadable, STOP_THIS},
-    settings::{Config, LogLevel, NodeSettings, QuorumSettings},
+    settings::{Config, KeyChange, LogLevel, NodeSettings, QuorumSettings},
 };
 
 /// The changes by a reload.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Delta {
-    applied: Vec<Change>,
+    applied: Vec<KeyChange>,
     /// Changes that take effect at a restart, without those of earlier reloads.
-    at_restart: Vec<Change>,
-}
-
-/// A key with its old and new value.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Change {
-    /// Full name, for example `totem.token`, or the name of a section as a whole.
-    key: &'static str,
-    from: String,
-    to: String,
+    at_restart: Vec<KeyChange>,
 }
 
 /// A change that no reload can make: nodes with the old and the new value would not form one cluster, or the node's clients
@@ -37,7 +28,7 @@ pub(crate) struct Change {
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error("{change}, but a reload cannot change it: {remedy}")]
 pub struct Refusal {
-    change: Change,
+    change: KeyChange,
     /// What to do instead.
     remedy: &'static str,
 }
@@ -49,59 +40,43 @@ impl Refusal {
     }
 }
 
-impl Config {
-    /// The configuration that the node uses after a reload of `file`, and the changes.
-    ///
-    /// Some keys change only when the node restarts. They keep their values in use, so that the next reload is compared
-    /// with what runs. [`Self::cmap_entries`] has their names as `config.restart_needed`.
-    ///
-    /// # Errors
-    /// All changes that no reload can make. In this case no change may be applied.
-    pub fn reload(&self, file: Self) -> Result<(Self, Delta), Vec<Refusal>> {
-        let (mut applied, mut at_restart, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
-        for change in Comparison::between(self, &file).changes {
-            // A section has no entry of its own. A reload can change it as a whole.
-            match keys::find(change.key).map_or(Reloadable::Always, |key| key.reload) {
-                Reloadable::Always => applied.push(change),
-                Reloadable::AtRestart => at_restart.push(change),
-                // Changes of other nodes have the name of the section.
-                Reloadable::ForOthers => refusals.push(Refusal { change, remedy: STOP_THIS }),
-                Reloadable::Never(remedy) => refusals.push(Refusal { change, remedy }),
-            }
+/// The configuration that the node uses after a reload of `file`, and the changes.
+///
+/// Some keys change only when the node restarts. They keep their values in use, so that the next reload is compared
+/// with what runs. [`Config::cmap_entries`] has their names as `config.restart_needed`.
+///
+/// # Errors
+/// All changes that no reload can make. In this case no change may be applied.
+pub fn reload(running: &Config, file: Config) -> Result<(Config, Delta), Vec<Refusal>> {
+    let (mut applied, mut at_restart, mut refusals) = (Vec::new(), Vec::new(), Vec::new());
+    for change in Comparison::between(running, &file).changes {
+        // A section has no entry of its own. A reload can change it as a whole.
+        match keys::find(change.key).map_or(Reloadable::Always, |key| key.reload) {
+            Reloadable::Always => applied.push(change),
+            Reloadable::AtRestart => at_restart.push(change),
+            // Changes of other nodes have the name of the section.
+            Reloadable::ForOthers => refusals.push(Refusal { change, remedy: STOP_THIS }),
+            Reloadable::Never(remedy) => refusals.push(Refusal { change, remedy }),
         }
-        if !refusals.is_empty() {
-            return Err(refusals);
-        }
-        let mut next = file;
-        next.choice = self.choice;
-        next.keep_until_restart(self);
-        let keys: Vec<&str> = at_restart.iter().map(|change| change.key).collect();
-        next.entries = cmap_entries::after_reload(next.entries, &self.entries, &keys);
-        let is_new = |change: &&Change| !self.at_restart.contains(change);
-        let delta = Delta { applied, at_restart: at_restart.iter().filter(is_new).cloned().collect() };
-        next.at_restart = at_restart;
-        Ok((next, delta))
     }
-
-    /// Takes over the values of `running` for all keys that change only when the node restarts.
-    fn keep_until_restart(&mut self, running: &Self) {
-        let (was, is) = (&running.executive, &mut self.executive);
-        is.links.netmtu = was.links.netmtu;
-        is.ring.frame_bytes_max = was.ring.frame_bytes_max;
-        is.ring.window_size = was.ring.window_size;
-        is.ring.max_messages = was.ring.max_messages;
-        is.ring.accelerated = was.ring.accelerated;
-        is.ring.seqno_unchanged_const = was.ring.seqno_unchanged_const;
-        self.ipc.transport = running.ipc.transport;
-        self.system.clone_from(&running.system);
-        self.observe.clone_from(&running.observe);
+    if !refusals.is_empty() {
+        return Err(refusals);
     }
+    let mut next = file;
+    next.choice = running.choice;
+    next.keep_until_restart(running);
+    let keys: Vec<&str> = at_restart.iter().map(|change| change.key).collect();
+    next.entries = cmap_entries::after_reload(next.entries, &running.entries, &keys);
+    let is_new = |change: &&KeyChange| !running.at_restart.contains(change);
+    let delta = Delta { applied, at_restart: at_restart.iter().filter(is_new).cloned().collect() };
+    next.at_restart = at_restart;
+    Ok((next, delta))
 }
 
 impl Delta {
     /// The changes that the reload applies, one line for each.
     pub fn lines(&self) -> Vec<String> {
-        self.applied.iter().map(Change::to_string).collect()
+        self.applied.iter().map(KeyChange::to_string).collect()
     }
 
     /// The changes that take effect when the node restarts, one line for each. A change is named only by the first
@@ -111,16 +86,9 @@ impl Delta {
     }
 }
 
-impl fmt::Display for Change {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, from, to } = self;
-        write!(f, "{key} changes from {from} to {to}")
-    }
-}
-
 /// Collects differences.
 struct Comparison {
-    changes: Vec<Change>,
+    changes: Vec<KeyChange>,
 }
 
 impl Comparison {
@@ -265,9 +233,7 @@ impl Comparison {
         self.text("uidgid.uid", &rights(&running.ipc.uids), &rights(&new.ipc.uids));
         self.text("uidgid.gid", &rights(&running.ipc.gids), &rights(&new.ipc.gids));
     }
-}
 
-impl Comparison {
     fn value(&mut self, key: &'static str, from: impl fmt::Display, to: impl fmt::Display) {
         self.text(key, &from.to_string(), &to.to_string());
     }
@@ -286,7 +252,7 @@ impl Comparison {
     fn push(&mut self, key: &'static str, from: String, to: String) {
         let is_section = || keys::ROOT.all().iter().any(|section| section.path == key);
         debug_assert!(keys::find(key).is_some() || is_section(), "{key} is not in the table of keys");
-        self.changes.push(Change { key, from, to });
+        self.changes.push(KeyChange { key, from, to });
     }
 }
 
@@ -355,7 +321,7 @@ ring0_addr = "10.0.0.2"
 
     /// The changes of a reload, or the keys that it refuses.
     fn reload(change: impl FnOnce(String) -> String) -> Result<Vec<String>, Vec<&'static str>> {
-        match good(BASE).reload(good(&change(BASE.to_owned()))) {
+        match reload(&good(BASE), good(&change(BASE.to_owned()))) {
             Ok((_, delta)) => {
                 assert_eq!(delta.at_restart(), [""; 0]);
                 Ok(delta.lines())
@@ -430,8 +396,8 @@ ring0_addr = "10.0.0.2"
                  10.0.0.2:5405 and 10.1.0.2:5406 (link 1) with votes 1",
             ]
         );
-        let (next, _) = good(BASE).reload(good(&second(BASE.to_owned()))).expect("a link more");
-        let (next, delta) = next.reload(good(BASE)).expect("a link less");
+        let (next, _) = reload(&good(BASE), good(&second(BASE.to_owned()))).expect("a link more");
+        let (next, delta) = reload(&next, good(BASE)).expect("a link less");
         assert_eq!((delta.lines().len(), next.cluster.local.bound.iter().count()), (2, 1));
 
         let own = reload(|text| text.replace("10.0.0.1\"", "10.0.0.11\"")).expect("another address");
@@ -483,11 +449,11 @@ ring0_addr = "10.0.0.2"
     fn votes_change_and_the_provider_does_not() {
         let quorum = |more: &str| BASE.to_owned() + "[quorum]\nprovider = \"corosync_votequorum\"\n" + more;
         let running = good(&quorum(""));
-        let (_, delta) = running.reload(good(&quorum("two_node = true\n"))).expect("votes can change");
+        let (_, delta) = reload(&running, good(&quorum("two_node = true\n"))).expect("votes can change");
         let expected =
             ["quorum.two_node changes from false to true", "quorum.wait_for_all changes from false to true"];
         assert_eq!(delta.lines(), expected);
-        let refused = good(BASE).reload(running).expect_err("nodes would judge quorum differently");
+        let refused = reload(&good(BASE), running).expect_err("nodes would judge quorum differently");
         assert_eq!(refused[0].key(), "quorum.provider");
     }
 
@@ -499,10 +465,10 @@ ring0_addr = "10.0.0.2"
             config.executive.links.protection = Protection::Aes256Gcm(key);
             config
         };
-        let (next, delta) = protected(1).reload(protected(2)).expect("the key can change");
+        let (next, delta) = reload(&protected(1), protected(2)).expect("the key can change");
         assert_eq!(delta.lines(), ["totem.keyfile changes from the key in use to another key"]);
         assert_eq!(secret(&next.executive.links.protection), [2; 32]);
-        let refused = good(BASE).reload(protected(1)).expect_err("nodes would not understand each other");
+        let refused = reload(&good(BASE), protected(1)).expect_err("nodes would not understand each other");
         assert_eq!(refused[0].key(), "totem.crypto_cipher");
     }
 
@@ -517,7 +483,8 @@ ring0_addr = "10.0.0.2"
 
     #[test]
     fn a_refusal_names_the_key_and_both_values_and_what_to_do() {
-        let refusals = good(BASE).reload(with_totem("cluster_name = \"two\"")).expect_err("another cluster");
+        let refusals =
+            reload(&good(BASE), with_totem("cluster_name = \"two\"")).expect_err("another cluster");
         assert_eq!(
             refusals[0].to_string(),
             "totem.cluster_name changes from nothing to two, but a reload cannot change it: change it on all nodes and \
@@ -528,7 +495,7 @@ ring0_addr = "10.0.0.2"
     #[test]
     fn what_needs_a_restart_keeps_its_value_and_holds_nothing_else_up() {
         let lines = "token = 2000\nwindow_size = 50\nmax_messages = 17\nnetmtu = 1400";
-        let (next, delta) = good(BASE).reload(with_totem(lines)).expect("no node is cut off");
+        let (next, delta) = reload(&good(BASE), with_totem(lines)).expect("no node is cut off");
         assert_eq!(delta.lines()[0], "totem.token changes from 1000 ms to 2000 ms");
         assert_eq!(
             delta.at_restart(),
@@ -549,13 +516,14 @@ ring0_addr = "10.0.0.2"
 
     #[test]
     fn a_restart_that_is_needed_is_told_once_and_until_the_file_has_the_old_value() {
-        let (first, _) = good(BASE).reload(with_totem("window_size = 300")).expect("no node is cut off");
-        let (second, delta) = first.reload(with_totem("window_size = 300\ntoken = 2000")).expect("the same");
+        let (first, _) = reload(&good(BASE), with_totem("window_size = 300")).expect("no node is cut off");
+        let (second, delta) =
+            reload(&first, with_totem("window_size = 300\ntoken = 2000")).expect("the same");
         assert_eq!(delta.at_restart(), [""; 0]);
         assert!(entry(&second, "config.restart_needed").is_some());
-        let (_, delta) = second.reload(with_totem("window_size = 400")).expect("another value");
+        let (_, delta) = reload(&second, with_totem("window_size = 400")).expect("another value");
         assert_eq!(delta.at_restart(), ["totem.window_size changes from 512 to 400 when this node restarts"]);
-        let (third, delta) = second.reload(good(BASE)).expect("the old value");
+        let (third, delta) = reload(&second, good(BASE)).expect("the old value");
         assert_eq!(delta.at_restart(), [""; 0]);
         assert_eq!(entry(&third, "config.restart_needed"), None);
     }
@@ -565,10 +533,10 @@ ring0_addr = "10.0.0.2"
         let (lines, later) =
             ("window_size = 300\nnetmtu = 1400", "window_size = 300\nnetmtu = 1400\ntoken = 2000");
         let restarted = with_totem(lines);
-        let (waits, _) = good(BASE).reload(with_totem(lines)).expect("no node is cut off");
+        let (waits, _) = reload(&good(BASE), with_totem(lines)).expect("no node is cut off");
         let digest = |config: &Config| config.executive.common_digest();
         assert_eq!(digest(&restarted), digest(&waits));
-        let [one, other] = [restarted, waits].map(|node| node.reload(with_totem(later)).expect("a time").0);
+        let [one, other] = [restarted, waits].map(|node| reload(&node, with_totem(later)).expect("a time").0);
         assert_eq!(digest(&one), digest(&other));
     }
 }

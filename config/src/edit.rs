@@ -24,7 +24,7 @@ use crate::{
     keys::{self, Key, MapType, Section, Shape},
     parser::{
         conf_syntax,
-        document::{FILE_BYTES_MAX, similar},
+        document::{FILE_BYTES_MAX, dialect_of, similar},
         scalar::{Account, Value, free_text, from_text},
         toml_syntax,
         tree::{Content, Dialect, Scalar, Table},
@@ -99,7 +99,7 @@ impl ConfigText {
         if !text.is_empty() && !text.ends_with('\n') {
             text.push('\n');
         }
-        let dialect = Dialect::of(file, &text);
+        let dialect = dialect_of(file, &text);
         let this = Self { text, dialect, file_name: file.to_string_lossy().into_owned() };
         this.statements(&this.text).map_err(EditError::Syntax)?;
         Ok(this)

@@ -20,8 +20,6 @@ use protocol::{
 };
 use zeroize::Zeroizing;
 
-use crate::Config;
-
 /// Minimum length of a key, in bytes.
 pub const KEY_BYTES_MIN: usize = LinkSettings::KEY_BYTES_MIN;
 /// Maximum length of a key, in bytes.
@@ -222,18 +220,6 @@ pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
 pub fn fingerprint(path: &Path, cluster_name: &str) -> Result<Fingerprint, KeyFileError> {
     let protection = Protection::Aes256Gcm(read(path)?.key);
     Ok(ClusterSecret::new(&protection, cluster_name).fingerprint())
-}
-
-impl Config {
-    /// Uses this cluster key in place of the one in the key file. Without effect if the cluster has no key.
-    pub fn set_key(&mut self, key: ClusterKey) {
-        let protection = &mut self.executive.links.protection;
-        *protection = match protection {
-            Protection::Aes256Gcm(_) => Protection::Aes256Gcm(key),
-            Protection::HmacSha256(_) => Protection::HmacSha256(key),
-            Protection::Cleartext => Protection::Cleartext,
-        };
-    }
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-pub use delta::{Delta, Refusal};
+pub use delta::{Delta, Refusal, reload};
 pub use diagnostic::{Diagnostic, Diagnostics, Place, Severity};
 pub use settings::{
     ClusterSettings, Config, DeviceSettings, FileChoice, IpcSettings, IpcTransport, LogLevel,
@@ -44,7 +44,7 @@ use diagnostic::Report;
 use host_lookup::{Host, ThisHost};
 use parser::{
     conf_syntax,
-    document::{Document, FILE_BYTES_MAX},
+    document::{Document, FILE_BYTES_MAX, dialect_of},
     tree::Dialect,
     uidgid,
 };
@@ -185,7 +185,7 @@ pub fn parse(text: &str, file_name: &str, directory: &Path) -> Result<Config, Di
 
 fn parse_on(host: &dyn Host, text: &str, file_name: &str, directory: &Path) -> Result<Config, Diagnostics> {
     let mut report = Report::default();
-    let dialect = Dialect::of(Path::new(file_name), text);
+    let dialect = dialect_of(Path::new(file_name), text);
     let document = Document::read(text, dialect, file_name, &keys::ROOT, &mut report);
     let uidgid_files = uidgid::read_directory(&directory.join("uidgid.d"), &mut report);
     let config = check::check(&document, &uidgid_files, directory, host, &mut report);
@@ -226,7 +226,7 @@ fn read_text(path: &Path) -> io::Result<String> {
     String::from_utf8(bytes).or_else(|error| {
         let offset = error.utf8_error().valid_up_to();
         let text = text_in_any_set(error.as_bytes());
-        match Dialect::of(path, &text) {
+        match dialect_of(path, &text) {
             Dialect::Conf => Ok(text),
             Dialect::Toml => Err(invalid(format!("it is not UTF-8 text: byte {} is wrong", offset + 1))),
         }

@@ -1,11 +1,15 @@
 //! The result of a valid configuration file: settings for each part of a node.
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
-use protocol::{NodeId, links::Addresses};
+use protocol::{
+    NodeId,
+    links::Addresses,
+    seal::{ClusterKey, Protection},
+};
 use services::executive::{ExecutiveSettings, Right};
 
-use crate::{delta::Change, diagnostic::Diagnostic};
+use crate::diagnostic::Diagnostic;
 
 /// A complete, valid configuration.
 #[derive(Clone, Debug)]
@@ -37,7 +41,7 @@ pub struct Config {
     /// Warnings and notes, sorted by position in the file.
     pub warnings: Vec<Diagnostic>,
     /// Differences between the file and the values in use, since a reload: they take effect when the node restarts.
-    pub(crate) at_restart: Vec<Change>,
+    pub(crate) at_restart: Vec<KeyChange>,
     /// See [`Config::cmap_entries`].
     pub(crate) entries: Vec<(String, TypedValue)>,
 }
@@ -64,6 +68,46 @@ impl Config {
     /// `config.restart_needed` names the keys whose values in the file take effect only when the node restarts.
     pub fn cmap_entries(&self) -> impl Iterator<Item = (&str, &TypedValue)> {
         self.entries.iter().map(|(name, value)| (name.as_str(), value))
+    }
+
+    /// Uses this cluster key in place of the one in the key file. Without effect if the cluster has no key.
+    pub fn set_key(&mut self, key: ClusterKey) {
+        let protection = &mut self.executive.links.protection;
+        *protection = match protection {
+            Protection::Aes256Gcm(_) => Protection::Aes256Gcm(key),
+            Protection::HmacSha256(_) => Protection::HmacSha256(key),
+            Protection::Cleartext => Protection::Cleartext,
+        };
+    }
+
+    /// Takes over the values of `running` for all keys that change only when the node restarts.
+    pub(crate) fn keep_until_restart(&mut self, running: &Self) {
+        let (was, is) = (&running.executive, &mut self.executive);
+        is.links.netmtu = was.links.netmtu;
+        is.ring.frame_bytes_max = was.ring.frame_bytes_max;
+        is.ring.window_size = was.ring.window_size;
+        is.ring.max_messages = was.ring.max_messages;
+        is.ring.accelerated = was.ring.accelerated;
+        is.ring.seqno_unchanged_const = was.ring.seqno_unchanged_const;
+        self.ipc.transport = running.ipc.transport;
+        self.system.clone_from(&running.system);
+        self.observe.clone_from(&running.observe);
+    }
+}
+
+/// A key with its old and new value.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) struct KeyChange {
+    /// Full name, for example `totem.token`, or the name of a section as a whole.
+    pub(crate) key: &'static str,
+    pub(crate) from: String,
+    pub(crate) to: String,
+}
+
+impl fmt::Display for KeyChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { key, from, to } = self;
+        write!(f, "{key} changes from {from} to {to}")
     }
 }
 

@@ -358,7 +358,7 @@ fn read(file: &Path, choice: FileChoice) -> Result<Config, Checked> {
 pub(crate) fn judge(running: &Config, config: Config) -> Found {
     let file = config.file.clone();
     let of_file = |problem: String| format!("{}: {problem}", file.display());
-    match running.reload(config) {
+    match config::reload(running, config) {
         Ok((config, delta)) => {
             let missing: Vec<String> = unavailable(running, &config).map(of_file).collect();
             if missing.is_empty() {

@@ -2,11 +2,10 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use super::absolute;
 use crate::{
     diagnostic::{Report, quoted},
     keys::FACILITIES,
-    parser::{document::Document, setting::Found},
+    parser::{document::Document, scalar::absolute, setting::Found},
     settings::{LogLevel, LoggingSettings, Subsystem, Timestamp},
 };
 

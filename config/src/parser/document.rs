@@ -21,15 +21,13 @@ use crate::{
 /// rejected in about 90 ms.
 pub(crate) const FILE_BYTES_MAX: usize = 1 << 18;
 
-impl Dialect {
-    /// Determines the syntax of a file: by its name if that ends in `.toml` or `.conf`, otherwise by its text.
-    pub(crate) fn of(path: &Path, text: &str) -> Self {
-        match path.extension().and_then(|extension| extension.to_str()) {
-            Some("toml") => Self::Toml,
-            Some("conf") => Self::Conf,
-            _ if conf_syntax::is_text_of_it(text) => Self::Conf,
-            _ => Self::Toml,
-        }
+/// Determines the syntax of a file: by its name if that ends in `.toml` or `.conf`, otherwise by its text.
+pub(crate) fn dialect_of(path: &Path, text: &str) -> Dialect {
+    match path.extension().and_then(|extension| extension.to_str()) {
+        Some("toml") => Dialect::Toml,
+        Some("conf") => Dialect::Conf,
+        _ if conf_syntax::is_text_of_it(text) => Dialect::Conf,
+        _ => Dialect::Toml,
     }
 }
 

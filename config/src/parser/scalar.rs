@@ -1,5 +1,7 @@
 //! Converts a single value of the file to the type that the table of keys requires, and checks its range.
 
+use std::path::{Path, PathBuf};
+
 use toml::de::{DeInteger, DeValue};
 
 use super::tree::Scalar;
@@ -58,6 +60,12 @@ pub(crate) fn convert(key: &Key, scalar: Scalar<'_>) -> Result<Meaning, String> 
         Scalar::Typed(value) => typed(key, value).map(Meaning::from),
         Scalar::Text(text) => lenient(key, text),
     }
+}
+
+/// Makes a relative file name absolute, starting at `directory`.
+pub(crate) fn absolute(directory: &Path, path: &str) -> PathBuf {
+    let path = directory.join(path);
+    std::path::absolute(&path).unwrap_or(path)
 }
 
 /// Converts a typed value of `corosync.toml`.

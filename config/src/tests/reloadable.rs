@@ -100,7 +100,7 @@ fn a_reload_compares_the_keys_that_must_be_the_same_on_all_nodes() {
 fn a_reload_changes_the_keys_that_the_table_says() {
     for (name, key, one, other) in pairs() {
         let in_use = format!("{} {}", settings(&one), one.ip_dscp);
-        match (key.reload, one.reload(other)) {
+        match (key.reload, crate::reload(&one, other)) {
             // The two configurations never differ in this node's own entry.
             (Reloadable::Always | Reloadable::ForOthers, Ok((_, delta))) => {
                 assert_eq!(delta.at_restart(), [""; 0], "{name}");
