@@ -437,7 +437,7 @@ unsafe fn pieces<'a>(iovec: *const IoVec, entries: c_uint) -> Result<Vec<&'a [u8
     Ok(pieces)
 }
 
-/// Most groups that a connection can join. A longer list is refused before it is read.
+/// Maximum number of groups that a connection can join. A longer list is refused before it is read.
 const GROUPS_MAX: usize = 1024;
 
 // The values of `cs_dispatch_flags_t`.

@@ -1,7 +1,7 @@
 //! libevs: extended virtual synchrony for C programs.
 //!
 //! The library provides the functions of `corosync/evs.h`, as described in the manual pages of this directory. `ffi` is
-//! the interface to C and contains all `unsafe` code. `table` holds the open handles, `instance` is one connection, and
+//! the interface to C and contains all `unsafe` code. `handles` holds the open handles, `instance` is one connection, and
 //! `outcome` converts errors to `cs_error_t`.
 //!
 //! A panic is a bug of this library. The call then returns `CS_ERR_LIBRARY`; the panic never reaches the caller's

@@ -5,7 +5,7 @@ final.
 
 No crash may revoke a receipt. So when may a teller print it?
 
-- Not when the transfer is **sent**: it may never get a place in the order.
+- Not when the transfer is **sent**: it may never be sequenced.
 - Not when it is delivered as **agreed**: this node may be the only one that holds it, and may fail.
 - When it is delivered as **safe**, every node of the ring holds it. There is one exception: the ring has just broken up, and
   the remaining nodes receive the transfer as one of its last messages. cpg does not mark such a message, but a membership
@@ -33,7 +33,7 @@ from corosync import cmap, cpg
 
 Message = dict[str, Any]
 Member = tuple[int, int]
-"""Node number and process id."""
+"""Node id and process id."""
 
 
 class Teller:

@@ -3,9 +3,9 @@
     python lock.py [NAME]        then: lock | unlock | quit
 
 - **One queue.** Requests are messages. All members receive them in the same order, so they agree on the first one, which
-  takes the lock. A process that ends, or whose node is lost, leaves the group and the queue.
+  takes the lock. A process that exits, or whose node is lost, leaves the group and the queue.
 - **Quorum.** If the network is partitioned, only the quorate side may take the lock. A holder on the other side loses it.
-- **Tokens.** A holder may learn too late that it has lost the lock: it was paused, or its last write is still on its way. So
+- **Fencing tokens.** A holder may learn too late that it has lost the lock: it was paused, or its last write is still on its way. So
   the protected resource should refuse a write if it has already seen a higher token. Tokens always increase: their upper part
   is the ring's sequence number, and the side that continues has a newer ring than the other one.
 
@@ -29,7 +29,7 @@ from corosync import cpg, quorum
 
 Message = dict[str, Any] | str
 Member = tuple[int, int]
-"""Node number and process id."""
+"""Node id and process id."""
 
 
 class Lock:

@@ -4,11 +4,11 @@
 
 The replicas stay equal because of three rules:
 
-- **One order.** A write is a message. All members apply the same writes in the same order, without further questions.
-- **State transfer.** A membership change has the same place in the order for all members that receive it. Members that
+- **One order.** A write is a message. All members apply the same writes in the same order, with no further coordination.
+- **State transfer.** A membership change has the same position in the total order for all members that receive it. Members that
   continue together have equal maps, so one of them, the lowest, sends its map to new members. After a partition, each side
   does this for the other.
-- **Concurrent writes** on two sides of a partition have stamps. All members compare them and keep the same write.
+- **Concurrent writes** on two sides of a partition have logical timestamps. All members compare them and keep the same write.
 
 A membership change in cpg has no id, and a message may be delivered after a later change than the one it refers to. So each
 member sends a greeting with a number after each change. All numbers together identify the membership.
@@ -30,7 +30,7 @@ from corosync import cpg
 
 Message = dict[str, Any]
 Member = tuple[int, int]
-"""Node number and process id."""
+"""Node id and process id."""
 
 
 class Replica:
@@ -47,7 +47,7 @@ class Replica:
         """The last write to each key. A deleted key has the value ``None``."""
         self.greeted = 0
         self.counter = 0
-        """The counter in the stamp of this member's last write, which may not be delivered yet."""
+        """The counter in the timestamp of this member's last write, which may not be delivered yet."""
 
     def handle(self, event: cpg.Event) -> Message | None:
         """Handles an event. Returns the message to send, if there is one."""
@@ -107,7 +107,7 @@ class Replica:
 
 
 def stamp(entry: dict[str, Any]) -> tuple[int, list[int]]:
-    """Higher than the stamps of all writes that the writer had received or sent. If two counters are equal, the higher writer
+    """Higher than the timestamps of all writes that the writer had received or sent. If two counters are equal, the higher writer
     wins."""
     return entry["stamp"]["counter"], list(entry["stamp"]["writer"])
 

@@ -98,7 +98,7 @@ impl Call {
         call
     }
 
-    /// Goes on with the call. Returns what the task must yield to its event loop.
+    /// Resumes the call. Returns what the task must yield to its event loop.
     fn __next__(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         let task = Arc::new(TaskWaker::default());
         match self.poll(py, &Waker::from(Arc::clone(&task)))? {

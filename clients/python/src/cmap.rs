@@ -1,4 +1,4 @@
-//! The map of keys and values.
+//! The cmap service.
 
 use corosync_client::{
     CsError, Error,
@@ -20,7 +20,7 @@ use crate::{
 #[pyclass(frozen, extends = Connection, module = "corosync._native")]
 pub(crate) struct Cmap(Calls<AsyncClient>);
 
-/// Identifies a tracking.
+/// Identifies a key watch.
 #[pyclass(frozen, module = "corosync.cmap")]
 pub(crate) struct Tracker(cmap::Tracker);
 
@@ -77,7 +77,7 @@ impl Cmap {
     }
 }
 
-/// A value for the map. Without a kind, the type of the Python value determines it.
+/// A cmap value. Without a kind, the type of the Python value determines it.
 fn read(value: &Bound<'_, PyAny>, kind: Option<&str>) -> PyResult<Value> {
     let kind = match kind {
         Some(name) => Kind::ALL
@@ -165,5 +165,5 @@ impl ToPython for Event {
     }
 }
 
-/// The encoding of texts, whose bytes the map does not restrict. Bytes that are not UTF-8 survive a read and a write.
+/// The encoding of texts, whose bytes cmap does not restrict. Bytes that are not UTF-8 survive a read and a write.
 const TEXT: (&str, &str) = ("utf-8", "surrogateescape");

@@ -1,4 +1,4 @@
-//! Values on their way to and from Python.
+//! Conversion of values to and from Python.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl ToPython for RingId {
     }
 }
 
-/// A tuple of node numbers.
+/// A tuple of node ids.
 pub(crate) fn nodes<'py>(py: Python<'py>, nodes: &[u32]) -> PyResult<Bound<'py, PyTuple>> {
     PyTuple::new(py, nodes)
 }

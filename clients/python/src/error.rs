@@ -1,4 +1,4 @@
-//! Errors on their way to Python.
+//! Conversion of errors to Python exceptions.
 
 use corosync_client::{CsError, Error};
 use pyo3::{exceptions::PyStopAsyncIteration, prelude::*, sync::PyOnceLock, types::PyType};

@@ -7,7 +7,7 @@ use tokio::runtime::{Builder, Handle};
 
 use crate::wakers::lock;
 
-/// The runtime. The first call starts it, and it runs until the process ends.
+/// The runtime. The first call starts it, and it runs until the process exits.
 ///
 /// A forked child has none of its parent's threads, so it gets a runtime of its own. The mutex is locked only by threads that
 /// hold the interpreter, as the one that forks does. So it is never locked in a new child.
@@ -21,7 +21,7 @@ pub(crate) fn handle(_py: Python<'_>) -> io::Result<Handle> {
     let runtime =
         Builder::new_multi_thread().worker_threads(1).thread_name("corosync").enable_all().build()?;
     let handle = runtime.handle().clone();
-    // Dropping it would wait for calls that still run when the program ends.
+    // Dropping it would wait for calls that still run when the process exits.
     mem::forget(runtime);
     *known = Some((process, handle.clone()));
     Ok(handle)

@@ -22,7 +22,7 @@ use rustix::{
     io::Errno,
 };
 
-/// A descriptor that is readable after it has rung. As a waker, it wakes the thread in [`Self::wait`].
+/// An eventfd that becomes readable when it is signalled. As a waker, it wakes the thread in [`Self::wait`].
 pub(crate) struct Bell(OwnedFd);
 
 impl Bell {
@@ -36,11 +36,11 @@ impl Bell {
     }
 
     fn silence(&self) {
-        // It fails only if the bell has not rung.
+        // It fails only if it was not signalled.
         let _: Result<usize, Errno> = rustix::io::read(&self.0, &mut [0; 8]);
     }
 
-    /// Waits until the bell rings, the time is over, or a signal arrives.
+    /// Waits until it is signalled, the timeout expires, or a signal arrives.
     pub(crate) fn wait(&self, timeout: Option<Duration>) -> io::Result<()> {
         let timeout = timeout.map(Timespec::try_from).transpose().map_err(|_| Errno::INVAL)?;
         match poll(&mut [PollFd::new(&self.0, PollFlags::IN)], timeout.as_ref()) {
@@ -96,13 +96,13 @@ pub(crate) struct TaskWaker(Mutex<Sleep>);
 #[derive(Default)]
 struct Sleep {
     is_over: bool,
-    /// The bell of the task's loop, and the `asyncio.Future` for which the task waits.
+    /// The waker of the task's loop, and the `asyncio.Future` for which the task waits.
     task: Option<(Arc<Woken>, Py<PyAny>)>,
 }
 
 impl TaskWaker {
-    /// Returns what the task must yield to its event loop: a future that ends when the call can go on. `None` lets other
-    /// tasks run and then goes on.
+    /// Returns what the task must yield to its event loop: a future that ends when the call can continue. `None` yields to
+    /// other tasks and then continues.
     pub(crate) fn sleep(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         static PREPARE: PyOnceLock<Py<PyFunction>> = PyOnceLock::new();
         let prepared = PREPARE.import(py, "corosync._asyncio", "prepare_sleep")?.call0()?;

@@ -7,7 +7,7 @@
 //!
 //! No crash may revoke a receipt. So when may a teller print it?
 //!
-//! - Not when the transfer is **sent**: it may never get a place in the order.
+//! - Not when the transfer is **sent**: it may never be sequenced.
 //! - Not when it is delivered as **Agreed**: this node may be the only one that holds it, and may fail.
 //! - When it is delivered as **Safe**, every node of the ring holds it. There is one exception: the ring has just
 //!   broken up, and the remaining nodes receive the transfer as one of its last messages. cpg does not mark such a
@@ -30,7 +30,7 @@ use corosync_client::{
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-/// Node number and process id.
+/// Node id and process id.
 type Member = (u32, u32);
 
 #[derive(Deserialize, Serialize)]

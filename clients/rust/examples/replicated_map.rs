@@ -6,12 +6,13 @@
 //!
 //! The replicas stay equal because of three rules:
 //!
-//! - **One order.** A write is a message. All members apply the same writes in the same order, without further
-//!   questions.
-//! - **State transfer.** A membership change has the same place in the order for all members that receive it. Members
+//! - **One order.** A write is a message. All members apply the same writes in the same order, with no further coordination.
+//! - **State transfer.** A membership change has the same position in the total order for all members that receive it.
+//!   Members
 //!   that continue together have equal maps, so one of them, the lowest, sends its map to new members. After a
 //!   partition, each side does this for the other.
-//! - **Concurrent writes** on two sides of a partition have stamps. All members compare them and keep the same write.
+//! - **Concurrent writes** on two sides of a partition have logical timestamps. All members compare them and keep the same
+//!   write.
 //!
 //! A membership change in cpg has no id, and a message may be delivered after a later change than the one it refers to.
 //! So each member sends a greeting with a number after each change. All numbers together identify the membership.
@@ -26,7 +27,7 @@ use corosync_client::{
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-/// Node number and process id.
+/// Node id and process id.
 type Member = (u32, u32);
 
 #[derive(Deserialize, Serialize)]
@@ -44,7 +45,7 @@ struct Entry {
     stamp: Stamp,
 }
 
-/// Higher than the stamps of all writes that the writer had received or sent. If two counters are equal, the higher
+/// Higher than the timestamps of all writes that the writer had received or sent. If two counters are equal, the higher
 /// writer wins.
 #[derive(Clone, Copy, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 struct Stamp {
@@ -64,7 +65,7 @@ struct Replica {
     covered: BTreeSet<Member>,
     entries: BTreeMap<String, Entry>,
     greeted: u64,
-    /// The counter in the stamp of this member's last write, which may not be delivered yet.
+    /// The counter in the timestamp of this member's last write, which may not be delivered yet.
     counter: u64,
 }
 

@@ -1,4 +1,4 @@
-//! The daemons: node numbers and addresses, links, reload, shutdown.
+//! Daemon control: node ids and addresses, link status, reload and shutdown.
 //!
 //! # Example
 //!
@@ -29,13 +29,13 @@ clients! {
 }
 
 calls! {
-    /// The number of the local node.
+    /// The id of the local node.
     fn local_get() -> u32 = Ask::new(Request::LocalGet, |reply| match reply {
         Reply::LocalGet { nodeid } => Some(Ok(nodeid)),
         _ => None,
     });
 
-    /// The addresses of a node, one for each link. 0 stands for the local node.
+    /// The addresses of a node, one for each link. 0 means the local node.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: the local configuration does not contain this node.
@@ -56,14 +56,14 @@ calls! {
         _ => None,
     });
 
-    /// Ends the daemon of a node at once. `reason` is written to its log, at most 255 bytes.
+    /// Kills the daemon of a node. `reason` is written to its log, at most 255 bytes.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: the node is not a member of the cluster now.
     fn kill_node(nodeid: u32, reason: &str) -> ()
         = Ask::new(Request::KillNode { nodeid, reason: reason.to_owned() }, |reply| command(reply, Command::KillNode));
 
-    /// Requests that the local daemon leaves the cluster and ends. Waits for the decision.
+    /// Asks the local daemon to leave the cluster and exit. Waits for the decision.
     ///
     /// # Errors
     /// [`CsError::Busy`]: a client objected or did not answer within five seconds; pacemaker objects while it runs.
@@ -79,11 +79,11 @@ calls! {
     /// [`CsError::Busy`]: this connection already waits for a reload. [`CsError::Timeout`]: the ring did not deliver the request.
     fn reload() -> () = Ask::new(Request::ReloadConfig, |reply| command(reply, Command::ReloadConfig));
 
-    /// Changes the cluster key on all nodes. Waits for the result. If it fails, all nodes keep the present key. The nodes also
-    /// read their configuration files, as in a [reload](Self::reload).
+    /// Rotates the cluster key on all nodes. Waits for the result. If it fails, all nodes keep the current key. The nodes
+    /// also read their configuration files, as in a [reload](Self::reload).
     ///
-    /// `allows_absent`: configured nodes may be absent. They keep the old key, and stay outside until the key file is copied
-    /// to them.
+    /// `allows_absent`: configured nodes may be absent. They keep the old key, and cannot rejoin until the key file is
+    /// copied to them.
     ///
     /// # Errors
     /// [`CsError::InvalidParam`]: a node is absent, or a configuration file is not valid; the logs say which.
@@ -91,37 +91,38 @@ calls! {
     fn rotate_key(allows_absent: bool) -> ()
         = Ask::new(Request::RotateKey { allows_absent }, |reply| command(reply, Command::RotateKey));
 
-    /// Requests that all members report facts about themselves: versions, clocks, disks, losses and the like. Waits for them,
-    /// for two seconds at most. The map then has one text for each member that has answered, `runtime.facts.NODEID`. If
-    /// the node is in no ring, it reports alone.
+    /// Collects a health report from each member: version, clock, disk, packet loss and so on. Waits for up to two seconds.
+    /// cmap then has a key `runtime.facts.NODEID` for each member that answered. A node that is not in a ring reports only
+    /// itself.
     ///
     /// # Errors
     /// [`CsError::InvalidParam`]: the daemon has no such request.
     fn inspect() -> () = Ask::new(Request::Inspect, |reply| command(reply, Command::Inspect));
 
-    /// Restarts the daemon of a member: it leaves the ring in order, and the service manager of its machine starts it again.
+    /// Restarts the daemon of a member: it leaves the ring cleanly, and the service manager of its machine starts it again.
     /// Waits until the member has agreed, not until it is back. Only one member restarts at a time.
     ///
     /// # Errors
-    /// [`CsError::Busy`]: programs on that node want to be asked before it stops, as pacemaker does.
+    /// [`CsError::Busy`]: a client on that node, such as pacemaker, must approve its shutdown.
     /// [`CsError::NotSupported`]: no service manager would start it again. [`CsError::Exist`]: another restart is under way.
-    /// [`CsError::NotExist`]: the node is no member. [`CsError::Timeout`]: it has not answered.
+    /// [`CsError::NotExist`]: the node is not a member. [`CsError::Timeout`]: it has not answered.
     fn restart_node(nodeid: u32) -> () = Ask::new(Request::RestartNode { nodeid }, |reply| command(reply, Command::RestartNode));
 
-    /// Announces that a member will stand still, for example because its virtual machine moves to another host. The other
-    /// members then wait for it for so many seconds at most: the membership stays, and they keep quorum. The pause may begin
-    /// when this call returns. With 0 seconds, they no longer wait. Only one member is waited for at a time.
+    /// Announces that a member will be paused, for example for a live migration. The other members wait up to `seconds` for
+    /// it and keep membership and quorum. The pause can start when this call returns. 0 cancels the announcement. Only one
+    /// pause can be announced at a time.
     ///
     /// # Errors
     /// [`CsError::FailedOperation`]: without the node, the others have no majority, so they will not wait.
-    /// [`CsError::Busy`]: they wait for another node. [`CsError::NotExist`]: the node is no member, or there is nothing to
-    /// revoke. [`CsError::InvalidParam`]: more than ten minutes. [`CsError::Timeout`]: the ring did not deliver the request.
+    /// [`CsError::Busy`]: they wait for another node. [`CsError::NotExist`]: the node is not a member, or there is nothing
+    /// to revoke. [`CsError::InvalidParam`]: more than ten minutes. [`CsError::Timeout`]: the ring did not deliver the
+    /// request.
     fn expect_pause(nodeid: u32, seconds: u32) -> ()
         = Ask::new(Request::ExpectPause { nodeid, seconds }, |reply| command(reply, Command::ExpectPause));
 
-    /// Replaces the configuration files of all nodes by this text, and applies it. Waits for the result. If it fails,
-    /// all files stay as they are. `totem.config_version` must be higher in the new text than in the present one. Only
-    /// programs of root may do this.
+    /// Replaces the configuration files of all nodes with this text, and applies it. Waits for the result. If it fails,
+    /// all files stay as they are. `totem.config_version` must be higher in the new text than in the current one. Requires
+    /// root.
     ///
     /// # Errors
     /// [`CsError::InvalidParam`]: a node cannot use the text; the logs and the keys `config.reload_error.*` say why.
@@ -130,8 +131,7 @@ calls! {
         = Ask::new(Request::ReplaceConfig { text: Bytes::copy_from_slice(text.as_bytes()) },
             |reply| command(reply, Command::ReplaceConfig));
 
-    /// Lets a new machine join through the local node, or revokes an earlier invitation for the same name. Only
-    /// programs of root may do this.
+    /// Lets a new machine join through the local node, or revokes an earlier invitation for the same name. Requires root.
     ///
     /// # Errors
     /// [`CsError::FailedOperation`]: the daemon cannot listen for the machine; the log says why. [`CsError::NotExist`]:

@@ -1,4 +1,4 @@
-//! The cmap: configuration, state of the daemon, and statistics, as typed values with dotted keys.
+//! cmap: configuration, state of the daemon, and statistics, as typed values with dotted keys.
 //!
 //! # Example
 //!
@@ -32,7 +32,7 @@ clients! {
     /// in [`CsError::NameTooLong`].
 }
 
-/// Identifies a tracking of this client.
+/// Identifies a key watch of this client.
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Tracker(u64);
 
@@ -89,7 +89,7 @@ calls! {
     /// the call, so the result is not a consistent snapshot.
     fn entries(prefix: &str) -> Vec<(Key, Value)> = Entries::new(prefix);
 
-    /// Starts to send changes of a key, which need not exist. With [`track::PREFIX`], changes of all keys with this
+    /// Subscribes to changes of a key, which need not exist. With [`track::PREFIX`], changes of all keys with this
     /// prefix are sent. `kinds` are bits of [`track`]. Each event carries `instance`. The client also receives its own
     /// changes.
     ///
@@ -102,10 +102,10 @@ calls! {
             _ => None,
         });
 
-    /// Ends a tracking. Events that were sent before may still arrive.
+    /// Stops tracking a key. Events already sent may still arrive.
     ///
     /// # Errors
-    /// [`CsError::BadHandle`]: there is no such tracking.
+    /// [`CsError::BadHandle`]: the handle is unknown.
     fn untrack(tracker: Tracker) -> () = Ask::new(Request::TrackDelete { handle: tracker.0 }, |reply| match reply {
         Reply::TrackDelete(instance) => Some(instance.map(drop)),
         _ => None,

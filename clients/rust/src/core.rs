@@ -166,7 +166,7 @@ impl<P: Protocol> Core<P> {
     /// Waits for the next event. `None`: no event came within the timeout.
     pub(crate) fn next_event(&self, timeout: Option<Duration>) -> Result<Option<P::Event>, Error> {
         self.check_process()?;
-        // A time that the clock cannot count is as good as no limit.
+        // A deadline that overflows the clock means no timeout.
         let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         let _reader = Reader::new(&self.readers);
         loop {
@@ -262,7 +262,7 @@ struct BusyLimit {
 }
 
 impl BusyLimit {
-    /// Returns `CS_ERR_TRY_AGAIN` if the time is over. Call it before each pause.
+    /// Returns `CS_ERR_TRY_AGAIN` after the timeout. Call it before each pause.
     fn check(&mut self) -> Result<(), Error> {
         let busy_since = *self.busy_since.get_or_insert_with(Instant::now);
         if self.timeout.is_some_and(|timeout| busy_since.elapsed() >= timeout) {
@@ -295,7 +295,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Most bytes of parked events.
+/// Size limit for parked events, in bytes.
 const PARKED_BYTES_MAX: usize = 64 << 20;
 /// Interval for checking whether the queue has room. The daemon does not signal this.
 const PAUSE: Duration = Duration::from_micros(500);

@@ -92,11 +92,11 @@ calls! {
     /// [`CsError::NotExist`]: this client is in no group.
     fn leave(group: GroupName) -> () = leave(group);
 
-    /// The members of any group; empty if the group does not exist. This snapshot has no place in the order of
-    /// messages, so members should use the events instead.
+    /// The members of any group; empty if the group does not exist. This snapshot is not ordered relative to messages, so
+    /// members should use the events instead.
     fn membership_get(group: GroupName) -> Vec<Address> = membership_get(group);
 
-    /// The number of the local node.
+    /// The id of the local node.
     fn local_get() -> u32 = local_get();
 
     /// A snapshot of all groups or of their members. `group` is used only with [`IterationKind::OneGroup`].
@@ -109,11 +109,11 @@ calls! {
 
 impl Client {
     /// Sends a message to the group, and waits while flow control does not allow it. The size is limited to 4 GiB.
-    /// Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers assemble.
+    /// Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers reassemble.
     ///
-    /// Success means that the daemon has accepted the message. It has its place in the order when it comes back as an
-    /// event. If the daemon ends before that, the result is unknown. A client without a group gets an error only if the
-    /// message is sent in fragments.
+    /// Success means that the daemon has accepted the message. It has been sequenced once it comes back as an event. If the
+    /// daemon exits before that, the result is unknown. A client without a group gets an error only if the message is sent
+    /// in fragments.
     ///
     /// # Errors
     /// [`Error::Unread`]. [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB. [`CsError::NotExist`]: a
@@ -154,11 +154,11 @@ impl Client {
 #[cfg(feature = "async")]
 impl AsyncClient {
     /// Sends a message to the group, and waits while flow control does not allow it. The size is limited to 4 GiB.
-    /// Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers assemble.
+    /// Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers reassemble.
     ///
-    /// Success means that the daemon has accepted the message. It has its place in the order when it comes back as an
-    /// event. If the daemon ends before that, the result is unknown. A client without a group gets an error only if the
-    /// message is sent in fragments. If the future is dropped, a message without fragments was not sent.
+    /// Success means that the daemon has accepted the message. It has been sequenced once it comes back as an event. If the
+    /// daemon exits before that, the result is unknown. A client without a group gets an error only if the message is sent
+    /// in fragments. If the future is dropped, a message without fragments was not sent.
     ///
     /// # Errors
     /// [`Error::Disconnected`]. [`Error::TooBig`]: more than 4 GiB. [`CsError::NotExist`]: a fragmented message of a

@@ -21,14 +21,14 @@ pub enum Error {
     /// Start the daemon, or wait for it with [`reconnect`](crate::reconnect).
     #[error("no daemon listens on @{0}")]
     NotRunning(String),
-    /// Another user's program listens on the daemon's socket. It can do so only while the daemon is stopped.
+    /// Another user's process is listening on the daemon's socket. It can do so only while the daemon is stopped.
     ///
-    /// Nothing was sent to it. The error names the program: an administrator must end it, and start the daemon.
+    /// Nothing was sent to it. The error names the process: an administrator must stop it and start the daemon.
     #[error(transparent)]
     Impostor(Impostor),
     /// The daemon runs, but its node has not joined a ring yet.
     ///
-    /// Wait with [`reconnect`](crate::reconnect). It takes some hundred milliseconds after a start.
+    /// Wait with [`reconnect`](crate::reconnect). This takes a few hundred milliseconds after a start.
     #[error("the daemon is not ready yet")]
     NotReady,
     /// The daemon refused the connection.
@@ -38,7 +38,7 @@ pub enum Error {
     /// its log.
     #[error("the daemon refused the connection: {0}")]
     Refused(io::Error),
-    /// The daemon has ended, or has disconnected this client because it did not read its events.
+    /// The daemon has exited, or has disconnected this client because it did not read its events.
     ///
     /// Everything that belongs to this connection has ended: group memberships, trackers, iterations. Connect again,
     /// and treat earlier data as outdated: [`reconnect`](crate::reconnect).
@@ -74,7 +74,7 @@ pub enum Error {
         /// Largest size for this call in bytes.
         max: usize,
     },
-    /// The daemon sent invalid data. The versions do not match, or another program writes to the shared memory.
+    /// The daemon sent invalid data. The versions do not match, or another process writes to the shared memory.
     ///
     /// Close this connection, and please report a bug.
     #[error("the daemon sent invalid data: {0}")]

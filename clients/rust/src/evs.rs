@@ -1,5 +1,5 @@
 //! Extended virtual synchrony, a service closer to the ring than cpg. It offers messages to groups without membership.
-//! It also reports every configuration of the ring, transitional and regular, at its place among the messages.
+//! It also reports every configuration of the ring, transitional and regular, in order with the messages.
 //!
 //! A group is only an address here: a join is local to this client and is not announced. Configurations list nodes, not
 //! processes.
@@ -39,7 +39,7 @@ clients! {
 /// The local node and the members of its latest configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Membership {
-    /// Number of the local node.
+    /// Id of the local node.
     pub local: u32,
     /// Nodes of the configuration, ascending.
     pub members: Vec<u32>,
@@ -86,8 +86,8 @@ calls! {
             message: message.into(),
         })?;
 
-    /// The nodes of the latest configuration, transitional or regular. This snapshot has no place in the order of
-    /// messages; use the events if the order matters.
+    /// The nodes of the latest configuration, transitional or regular. This snapshot is not ordered relative to messages;
+    /// use the events if the order matters.
     fn membership() -> Membership = Ask::new(Request::MembershipGet, |reply| match reply {
         Reply::MembershipGet { local, members } => Some(Ok(Membership { local, members })),
         _ => None,

@@ -1,5 +1,4 @@
-//! Client library for programs that take part in a cluster. It gives access to closed process groups with totally
-//! ordered messages, to quorum and votes, to the configuration map, and to the daemon itself.
+//! A client library for corosync: closed process groups with totally ordered messaging, quorum, cmap, and daemon control.
 //!
 //! The library connects to the local daemon through shared memory and uses corosync's own client protocol. So the same
 //! program works with this project's daemon and with corosync 3.
@@ -20,7 +19,7 @@
 //!
 //! # Behaviour of calls
 //!
-//! - **Calls wait.** Where corosync's C libraries return `CS_ERR_TRY_AGAIN`, these calls wait and try again. This
+//! - **Calls wait.** Where corosync's C libraries return `CS_ERR_TRY_AGAIN`, these calls wait and retry. This
 //!   happens while the membership changes, while the daemon's queues are full, and while this client has too many
 //!   unread events. `with_busy_timeout` limits it for a client for threads.
 //! - **An error is final** for its call. [`Error`] describes how to react to each kind; each call lists its codes.
@@ -33,8 +32,8 @@
 //! # Agreed and Safe
 //!
 //! With both guarantees, all members of a group receive the same messages in the same order. An
-//! [`Agreed`](Guarantee::Agreed) message is delivered as soon as its place in the order is known. If a node fails right
-//! after the delivery, it may have been the only node that held the message.
+//! [`Agreed`](Guarantee::Agreed) message is delivered as soon as it is sequenced and all earlier messages are delivered. If
+//! a node fails right after the delivery, it may have been the only node that held the message.
 //!
 //! A [`Safe`](Guarantee::Safe) message is delivered when every node of the ring holds it, about one token rotation
 //! later. A program that receives it knows that all surviving nodes will deliver it too. (corosync's own daemon

@@ -25,7 +25,7 @@ pub use ipc::message::{
     quorum::{QuorumType, TrackFlags},
 };
 
-/// Events for a client that tracks.
+/// Events delivered while tracking.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Event {
     /// Sent when quorum or the members change. Also sent once at the start, if the flags request the current state.
@@ -69,10 +69,10 @@ calls! {
         _ => None,
     });
 
-    /// Starts to send quorum and member events. `flags` select the current state, all changes, or both.
+    /// Subscribes to quorum and membership events. `flags` select the current state, all changes, or both.
     ///
     /// # Errors
-    /// [`CsError::Exist`]: this client tracks already. The current state is still sent, if `flags` request it.
+    /// [`CsError::Exist`]: this client is already tracking. The current state is still sent, if `flags` request it.
     fn track_start(flags: TrackFlags) -> () = TrackStart::new(flags);
 
     /// Stops the events.

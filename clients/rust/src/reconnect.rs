@@ -1,6 +1,6 @@
 //! Connecting again after a connection has ended.
 //!
-//! A connection ends when the daemon ends. The next connection starts without state: the process is in no group, tracks
+//! A connection ends when the daemon exits. The next connection starts without state: the process is in no group, tracks
 //! nothing, and has missed the events in between. So the library does not restore connections by itself. Instead, a
 //! program puts its whole setup into one closure, from connecting to joining groups. This is a *session*; [`Backoff`]
 //! runs the closure until it succeeds.
@@ -34,9 +34,9 @@ use std::time::{Duration, Instant};
 
 use crate::Error;
 
-/// Pauses between attempts to open a session, and the total time.
+/// Exponential backoff between attempts to open a session, with an optional timeout.
 ///
-/// Pauses start at 10 ms and double up to one second. So a client connects soon after the daemon starts, and causes
+/// Delays start at 10 ms and double up to one second. So a client connects soon after the daemon starts, and causes
 /// little load while the daemon is down.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Backoff {
@@ -58,7 +58,7 @@ impl Backoff {
         Self { limit: Some(time), longest: Duration::from_millis(100), ..Self::default() }
     }
 
-    /// Sets the longest pause between two attempts.
+    /// Sets the maximum delay between two attempts.
     #[must_use]
     pub fn longest_pause(mut self, longest: Duration) -> Self {
         self.longest = longest;
@@ -68,7 +68,7 @@ impl Backoff {
     /// Runs `open` until it succeeds. It is repeated while the daemon is not running, is not ready, or disconnects.
     ///
     /// # Errors
-    /// Errors of `open` that are not [transient](Error::is_transient). When the time is over, any error of the last
+    /// Errors of `open` that are not [transient](Error::is_transient). On timeout, any error of the last
     /// attempt.
     pub fn run<T>(self, mut open: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
         let mut pauses = Pauses::new(self);
@@ -114,7 +114,7 @@ struct Pauses {
 
 impl Pauses {
     fn new(backoff: Backoff) -> Self {
-        // A time that the clock cannot count is as good as no limit.
+        // A deadline that overflows the clock means no timeout.
         let deadline = backoff.limit.and_then(|limit| Instant::now().checked_add(limit));
         Self { next: backoff.first.min(backoff.longest), longest: backoff.longest, deadline }
     }

@@ -30,7 +30,7 @@ macro_rules! clients {
             ///
             /// # Errors
             /// As [`Self::connect`]. [`NotRunning`](crate::Error::NotRunning) and [`NotReady`](crate::Error::NotReady)
-            /// are returned only when the time is over.
+            /// are returned only after the timeout.
             pub fn connect_within(
                 instance: Option<&str>,
                 time: std::time::Duration,
@@ -38,11 +38,11 @@ macro_rules! clients {
                 crate::reconnect::Backoff::within(time).run(|| Self::connect(instance))
             }
 
-            /// Limits how long a call waits for a service that is busy, for example because the node is in no ring.
+            /// Limits how long a call waits for a service that is busy, for example because the node is not in a ring.
             /// The service then refuses requests, or flow control stops them. Without this, the call waits without
             /// limit.
             ///
-            /// When the time is over, the call fails with [`CsError::TryAgain`](crate::CsError::TryAgain). The
+            /// On timeout, the call fails with [`CsError::TryAgain`](crate::CsError::TryAgain). The
             /// connection can be used again. The time starts anew with each request that the service accepts: a large
             /// message has many. A reply that takes long, such as that to a reload, is not limited.
             #[must_use]

@@ -29,7 +29,7 @@ clients! {
 }
 
 calls! {
-    /// The votes and state of a node, and the cluster's votes as that node counts them. 0 stands for the local node.
+    /// The votes and state of a node, and the cluster's votes as that node counts them. 0 means the local node.
     ///
     /// # Errors
     /// [`CsError::NotExist`]: the node has never been a member.
@@ -45,18 +45,18 @@ calls! {
     /// expected votes.
     fn set_expected(expected_votes: u32) -> () = Ask::new(Request::SetExpected { expected_votes }, status);
 
-    /// Sets the votes of a node, until its next restart. 0 stands for the local node.
+    /// Sets the votes of a node, until its next restart. 0 means the local node.
     ///
     /// # Errors
     /// [`CsError::NotExist`] or [`CsError::NameNotFound`]: the node has never been a member. [`CsError::InvalidParam`]:
     /// the quorum would exceed the present votes.
     fn set_votes(nodeid: u32, votes: u32) -> () = Ask::new(Request::SetVotes { nodeid, votes }, status);
 
-    /// Starts to send events for quorum, members and expected votes. `flags` select the current state, all changes, or
+    /// Subscribes to events for quorum, members and expected votes. `flags` select the current state, all changes, or
     /// both. Each event carries `context`.
     ///
     /// # Errors
-    /// [`CsError::Exist`]: this client tracks already, and keeps its earlier context. The current state is still sent,
+    /// [`CsError::Exist`]: this client is already tracking, and keeps its earlier context. The current state is still sent,
     /// if `flags` request it.
     fn track_start(context: u64, flags: TrackFlags) -> ()
         = Ask::new(Request::TrackStart { context, flags }, status);
@@ -64,7 +64,7 @@ calls! {
     /// Stops the events.
     ///
     /// # Errors
-    /// [`CsError::NotExist`]: this client does not track.
+    /// [`CsError::NotExist`]: this client is not tracking.
     fn track_stop() -> () = Ask::new(Request::TrackStop, status);
 
     /// Registers a quorum device on this node. Waits until all nodes have recorded it.

@@ -217,7 +217,7 @@ fn clear(daemon: &Daemon, cmap: &Client, which: &str) -> Result<u8, Failure> {
     put(daemon, cmap, &format!("stats.clear.{which}"), Value::U32(1)).map(|()| 0)
 }
 
-/// Processes a file line by line. After a failed request it continues with the next line. An invalid line ends it.
+/// Processes a file line by line. After a failed request it continues with the next line. An invalid line stops processing.
 fn load(daemon: &Daemon, cmap: &Client, file: impl BufRead) -> Result<u8, Failure> {
     let mut code = 0;
     for line in file.lines() {

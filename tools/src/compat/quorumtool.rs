@@ -221,7 +221,7 @@ fn forget_device(daemon: &Daemon, services: &Services) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// Prints a report at the start and after each change, until the daemon ends.
+/// Prints a report at the start and after each change, until the daemon exits.
 fn monitor(services: &Services, out: &mut Printer<'_>) -> Result<u8, Failure> {
     let quorum = services.quorum();
     quorum.track_start(quorum::TrackFlags::CHANGES).map_err(|error| {

@@ -88,7 +88,7 @@ typedef enum {
 	EVS_TYPE_SAFE       /* also waits until every member of the configuration has it */
 } evs_guarantee_t;
 
-/* A group. All 32 bytes count, so initialise them all. */
+/* A group. All 32 bytes are significant, so initialise them all. */
 struct evs_group {
 	char key[32];
 };
@@ -107,7 +107,7 @@ struct evs_ring_id {
 	unsigned long long seq; /* increases with every new ring */
 };
 
-/* Most bytes of a message, and most groups in one call that joins or sends. */
+/* Maximum message size in bytes, and maximum number of groups in one call that joins or sends. */
 #define EVS_MESSAGE_SIZE_MAX (1048576 - 2048)
 #define EVS_GROUPS_MAX 50
 

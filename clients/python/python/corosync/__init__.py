@@ -1,4 +1,4 @@
-"""Client library for programs that take part in a corosync cluster.
+"""A client library for corosync: process groups, quorum and cmap.
 
     from corosync import cpg
 
@@ -31,7 +31,7 @@ Waiting
     ``wait(timeout)`` limits that. A call that was given up may still be carried out.
 
 Events
-    A program must read its events. Otherwise the daemon first delays its messages, and finally disconnects it.
+    A client must read its events. Otherwise the daemon first delays its messages, and finally disconnects it.
 
 Errors
     `Error` has the code of corosync's C libraries. `Disconnected` means that a new connection can help.

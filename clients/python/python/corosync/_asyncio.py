@@ -11,7 +11,7 @@ _bells: WeakKeyDictionary[asyncio.AbstractEventLoop, LoopBell] = WeakKeyDictiona
 
 
 def prepare_sleep() -> tuple[LoopBell, asyncio.Future[None]]:
-    """The bell of the running loop, and a future for a task of this loop. The bell ends the future."""
+    """The waker of the running loop, and a future that it completes for a task of this loop."""
     loop = asyncio.get_running_loop()
     bell = _bells.get(loop)
     if bell is None:

@@ -67,9 +67,9 @@ class Error(Exception):
 
 
 class Disconnected(Error):
-    """There is no connection to the daemon: it is not running, not ready, or has ended.
+    """There is no connection to the daemon: it is not running, not ready, or has exited.
 
-    The daemon also disconnects a program that does not read its events. Everything that belongs to the connection has
+    The daemon also disconnects a client that does not read its events. Everything that belongs to the connection has
     ended, such as memberships of groups. Open the client again, and treat earlier data as outdated::
 
         client = cpg.Client(within=math.inf)
@@ -95,7 +95,7 @@ class Connection(Generic[Event]):
 
     It is open in a ``with`` or ``async with`` block, and may be opened again afterwards. Loops over it return its events:
     ``async for`` in tasks, ``for`` in threads. They end when the client is closed, and raise `Disconnected` when the
-    daemon has ended.
+    daemon has exited.
     """
 
     def __init__(self, native: _native.Connection[Event]) -> None:

@@ -1,4 +1,4 @@
-"""The map: configuration, state of the daemon, and statistics, as typed values with dotted keys."""
+"""cmap: configuration, state of the daemon, and statistics, as typed values with dotted keys."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Value: TypeAlias = int | float | str | bytes
 """Texts that are not UTF-8 are decoded with ``surrogateescape``."""
 
 Kind: TypeAlias = Literal["i8", "u8", "i16", "u16", "i32", "u32", "i64", "u64", "flt", "dbl", "str", "bin"]
-"""A type of the map, as ``corosync-cmapctl`` names it."""
+"""A cmap value type, as ``corosync-cmapctl`` names it."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,5 +97,5 @@ class Client(Connection[Event]):
         return self._cmap.track(name, prefix)
 
     def untrack(self, tracker: Tracker) -> Call[None]:
-        """Ends a tracking. Events that were sent before may still arrive."""
+        """Stops tracking a key. Events already sent may still arrive."""
         return self._cmap.untrack(tracker)

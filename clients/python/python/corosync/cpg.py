@@ -37,7 +37,7 @@ class Reason(IntEnum):
     NODE_UP = 4
     """The process's node has joined the ring."""
     PROCESS_DOWN = 5
-    """The process has ended, or has closed its connection."""
+    """The process has exited, or has closed its connection."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,19 +106,19 @@ class Client(Connection[Event]):
     def multicast(self, message: bytes, *, safe: bool = False) -> Call[None]:
         """Sends a message of up to 4 GiB to the group.
 
-        All members get it at the same place in the order. With ``safe``, they get it when every node of the ring holds
+        All members get it at the same position in the total order. With ``safe``, they get it when every node of the ring holds
         it: then it survives any crash.
 
-        The call ends when the daemon has accepted the message. The message has its place in the order when it comes
-        back as an event. If the daemon ends before that, the result is unknown. A message above 1,047,552 bytes is
-        sent in fragments, which the receivers assemble.
+        The call ends when the daemon has accepted the message. The message has been sequenced once it comes
+        back as an event. If the daemon exits before that, the result is unknown. A message above 1,047,552 bytes is
+        sent in fragments, which the receivers reassemble.
 
         `ErrorCode.NOT_EXIST`: a message in fragments from a client in no group. Smaller ones are dropped.
         """
         return self._cpg.multicast(message, safe)
 
     def members(self, group: bytes) -> Call[tuple[Member, ...]]:
-        """The members of any group. Members of the group should use its events, which have a place in the order."""
+        """The members of any group. Members of the group should use its events, which are ordered with the messages."""
         return self._cpg.members(group)
 
     def groups(self) -> Call[dict[bytes, tuple[Member, ...]]]:
@@ -126,5 +126,5 @@ class Client(Connection[Event]):
         return self._cpg.groups()
 
     def local_node(self) -> Call[int]:
-        """The number of this node."""
+        """The id of this node."""
         return self._cpg.local_node()

@@ -1,7 +1,6 @@
 """Extended virtual synchrony, a service closer to the ring than `cpg`.
 
-A group is only an address here: joins are not announced. Configurations list nodes, not processes, and come at their exact
-places among the messages. corosync 3 has no such service.
+A group is only an address here: joins are not announced. Configurations list nodes, not processes, and are delivered in order with the messages. corosync 3 has no such service.
 """
 
 from __future__ import annotations
@@ -88,5 +87,5 @@ class Client(Connection[Event]):
         return self._evs.multicast(message, groups, safe)
 
     def membership(self) -> Call[Membership]:
-        """The latest configuration. Use the events if its place among the messages matters."""
+        """The latest configuration. Use the events if ordering relative to messages matters."""
         return self._evs.membership()

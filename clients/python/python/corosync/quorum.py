@@ -58,7 +58,7 @@ class Client(Connection[Event]):
     def track(self) -> Call[None]:
         """Requests events: the current state at once, and then all changes.
 
-        `ErrorCode.EXIST`: this client tracks already.
+        `ErrorCode.EXIST`: this client is already tracking.
         """
         return self._quorum.track()
 

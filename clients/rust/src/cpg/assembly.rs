@@ -1,4 +1,4 @@
-//! Assembles large messages from their fragments.
+//! Reassembles large messages from their fragments.
 
 use std::collections::BTreeMap;
 

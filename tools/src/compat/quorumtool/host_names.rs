@@ -43,7 +43,7 @@ impl HostNames {
     }
 }
 
-/// Starts a look-up. It has a process of its own, because nothing ends the library call while a name server is silent.
+/// Starts a lookup in a child process, because the library call cannot be cancelled if DNS does not respond.
 fn start(address: &str) -> Option<Child> {
     address.parse::<IpAddr>().ok()?;
     let mut command = Command::new("getent");
@@ -51,7 +51,7 @@ fn start(address: &str) -> Option<Child> {
     command.spawn().ok()
 }
 
-/// Ends a look-up and returns the name that it has found.
+/// Finishes a lookup and returns the name, if one was found.
 fn name(mut process: Child) -> Option<String> {
     // This fails if the process has ended by itself.
     let _ = process.kill();
