@@ -4,16 +4,16 @@
 //! reload can change are all derived from this table. Rules that involve several keys are in `check`.
 
 mod build;
+mod logging_system;
 mod nodelist;
-mod process;
 mod quorum;
 mod totem;
 
-pub(crate) use self::process::FACILITIES;
+pub(crate) use self::logging_system::FACILITIES;
 use self::{
     build::{moot, no_effect},
+    logging_system::{LOGGING, SYSTEM},
     nodelist::{NODELIST, UIDGID},
-    process::{LOGGING, SYSTEM},
     quorum::QUORUM,
     totem::TOTEM,
 };

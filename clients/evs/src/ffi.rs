@@ -20,8 +20,8 @@ use ipc::message::{
 };
 
 use crate::{
+    handles::HandleTable,
     instance::{Instance, Next, Patience},
-    table::Table,
 };
 
 /// `evs_ring_id`. The field `kind` uses the padding of corosync's structure.
@@ -81,11 +81,11 @@ static TABLE: AtomicPtr<Chained> = AtomicPtr::new(ptr::null_mut());
 /// A table, and the table of the parent process that it replaced after a fork. The parent's locks may be held by
 /// threads that do not exist here, so the old table is never used again.
 struct Chained {
-    table: Table<Bound>,
+    table: HandleTable<Bound>,
     _of_parent: *const Chained,
 }
 
-fn table() -> &'static Table<Bound> {
+fn table() -> &'static HandleTable<Bound> {
     let process = process::id();
     loop {
         let current = TABLE.load(Ordering::Acquire);
@@ -94,7 +94,8 @@ fn table() -> &'static Table<Bound> {
         if let Some(chained) = latest.filter(|chained| chained.table.process() == process) {
             return &chained.table;
         }
-        let fresh = Box::into_raw(Box::new(Chained { table: Table::new(process), _of_parent: current }));
+        let fresh =
+            Box::into_raw(Box::new(Chained { table: HandleTable::new(process), _of_parent: current }));
         if TABLE.compare_exchange(current, fresh, Ordering::AcqRel, Ordering::Acquire).is_err() {
             // SAFETY: created just above, and not shared with any other thread.
             drop(unsafe { Box::from_raw(fresh) });

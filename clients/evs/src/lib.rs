@@ -11,9 +11,9 @@
 
 #[expect(
     unsafe_code,
-    reason = "pointers that C programs hand in, and the table that lives as long as the process"
+    reason = "pointers that C programs pass in, and the table that lives as long as the process"
 )]
 mod ffi;
+mod handles;
 mod instance;
 mod outcome;
-mod table;

@@ -17,10 +17,10 @@ use pyo3::{
 };
 
 use crate::{
-    convert::{ToPython, duration},
+    conversions::{ToPython, duration},
     error::Fault,
     runtime,
-    wakers::{Bell, TaskWaker, lock},
+    wakers::{Notifier, TaskWaker, lock},
 };
 
 /// Makes the value of a call, once the interpreter can be used.
@@ -78,8 +78,8 @@ impl Call {
     #[pyo3(signature = (timeout=None))]
     fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
         let deadline = timeout.map(duration).transpose()?.flatten().map(|timeout| Instant::now() + timeout);
-        let bell = Arc::new(Bell::new()?);
-        let waker = Waker::from(Arc::clone(&bell));
+        let notifier = Arc::new(Notifier::new()?);
+        let waker = Waker::from(Arc::clone(&notifier));
         loop {
             if let Poll::Ready(answer) = self.poll(py, &waker)? {
                 return Ok(answer);
@@ -88,7 +88,7 @@ impl Call {
             if left == Some(Duration::ZERO) {
                 return Err(PyTimeoutError::new_err("no answer in time"));
             }
-            py.detach(|| bell.wait(left))?;
+            py.detach(|| notifier.wait(left))?;
             // Ctrl-C ends the wait.
             py.check_signals()?;
         }

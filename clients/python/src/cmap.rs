@@ -14,7 +14,7 @@ use pyo3::{
 use crate::{
     call::Call,
     connection::{self, Calls, Connection},
-    convert::{ToPython, instance},
+    conversions::{ToPython, instance},
 };
 
 #[pyclass(frozen, extends = Connection, module = "corosync._native")]

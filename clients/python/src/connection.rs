@@ -17,7 +17,7 @@ use tokio::{select, sync::Semaphore, task::yield_now};
 
 use crate::{
     call::Call,
-    convert::{ToPython, duration},
+    conversions::{ToPython, duration},
     error::Fault,
     wakers::lock,
 };

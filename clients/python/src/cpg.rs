@@ -16,7 +16,7 @@ use pyo3::{
 use crate::{
     call::Call,
     connection::{self, Calls, Connection},
-    convert::{ToPython, instance, nodes},
+    conversions::{ToPython, instance, nodes},
 };
 
 #[pyclass(frozen, extends = Connection, module = "corosync._native")]

@@ -7,7 +7,7 @@ use pyo3::{exceptions::PyValueError, prelude::*, pybacked::PyBackedBytes, types:
 use crate::{
     call::Call,
     connection::{self, Calls, Connection},
-    convert::{ToPython, instance, nodes},
+    conversions::{ToPython, instance, nodes},
     cpg::guarantee,
 };
 

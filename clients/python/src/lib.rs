@@ -6,7 +6,7 @@
 mod call;
 mod cmap;
 mod connection;
-mod convert;
+mod conversions;
 mod cpg;
 mod error;
 mod evs;
@@ -24,6 +24,6 @@ mod _native {
         cpg::Cpg,
         evs::Evs,
         quorum::Quorum,
-        wakers::LoopBell,
+        wakers::LoopNotifier,
     };
 }

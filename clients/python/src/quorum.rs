@@ -6,7 +6,7 @@ use pyo3::prelude::*;
 use crate::{
     call::Call,
     connection::{self, Calls, Connection},
-    convert::{ToPython, instance, nodes},
+    conversions::{ToPython, instance, nodes},
 };
 
 #[pyclass(frozen, extends = Connection, module = "corosync._native")]

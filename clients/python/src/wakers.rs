@@ -23,19 +23,19 @@ use rustix::{
 };
 
 /// An eventfd that becomes readable when it is signalled. As a waker, it wakes the thread in [`Self::wait`].
-pub(crate) struct Bell(OwnedFd);
+pub(crate) struct Notifier(OwnedFd);
 
-impl Bell {
+impl Notifier {
     pub(crate) fn new() -> io::Result<Self> {
         Ok(Self(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?))
     }
 
-    fn ring(&self) {
+    fn notify(&self) {
         // It fails only if the counter is at its end. Then the descriptor is readable anyway.
         let _: Result<usize, Errno> = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
     }
 
-    fn silence(&self) {
+    fn reset(&self) {
         // It fails only if it was not signalled.
         let _: Result<usize, Errno> = rustix::io::read(&self.0, &mut [0; 8]);
     }
@@ -44,7 +44,7 @@ impl Bell {
     pub(crate) fn wait(&self, timeout: Option<Duration>) -> io::Result<()> {
         let timeout = timeout.map(Timespec::try_from).transpose().map_err(|_| Errno::INVAL)?;
         match poll(&mut [PollFd::new(&self.0, PollFlags::IN)], timeout.as_ref()) {
-            Ok(_) => self.silence(),
+            Ok(_) => self.reset(),
             Err(Errno::INTR) => {}
             Err(errno) => return Err(errno.into()),
         }
@@ -52,38 +52,38 @@ impl Bell {
     }
 }
 
-impl Wake for Bell {
+impl Wake for Notifier {
     fn wake(self: Arc<Self>) {
-        self.ring();
+        self.notify();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.ring();
+        self.notify();
     }
 }
 
 /// Wakes the tasks of one event loop, which watches the descriptor and calls `answer`.
 #[pyclass(frozen, module = "corosync._native")]
-pub(crate) struct LoopBell(Arc<Woken>);
+pub(crate) struct LoopNotifier(Arc<Woken>);
 
 struct Woken {
-    bell: Bell,
+    notifier: Notifier,
     tasks: Mutex<Vec<Weak<TaskWaker>>>,
 }
 
 #[pymethods]
-impl LoopBell {
+impl LoopNotifier {
     #[new]
     fn new() -> io::Result<Self> {
-        Ok(Self(Arc::new(Woken { bell: Bell::new()?, tasks: Mutex::default() })))
+        Ok(Self(Arc::new(Woken { notifier: Notifier::new()?, tasks: Mutex::default() })))
     }
 
     fn fileno(&self) -> RawFd {
-        self.0.bell.0.as_raw_fd()
+        self.0.notifier.0.as_raw_fd()
     }
 
     fn answer(&self, py: Python<'_>) -> PyResult<()> {
-        self.0.bell.silence();
+        self.0.notifier.reset();
         let tasks = std::mem::take(&mut *lock(&self.0.tasks));
         tasks.iter().filter_map(Weak::upgrade).try_for_each(|task| task.go_on(py))
     }
@@ -106,14 +106,14 @@ impl TaskWaker {
     pub(crate) fn sleep(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         static PREPARE: PyOnceLock<Py<PyFunction>> = PyOnceLock::new();
         let prepared = PREPARE.import(py, "corosync._asyncio", "prepare_sleep")?.call0()?;
-        let (bell, future): (Bound<'_, LoopBell>, Bound<'_, PyAny>) = prepared.extract()?;
+        let (notifier, future): (Bound<'_, LoopNotifier>, Bound<'_, PyAny>) = prepared.extract()?;
         // An awaited future yields itself, and marks itself as awaited.
         let yielded = PyIterator::from_object(&future)?.next().transpose()?;
         let mut sleep = lock(&self.0);
         if sleep.is_over {
             return Ok(py.None());
         }
-        sleep.task = Some((Arc::clone(&bell.get().0), future.unbind()));
+        sleep.task = Some((Arc::clone(&notifier.get().0), future.unbind()));
         Ok(yielded.map_or_else(|| py.None(), Bound::unbind))
     }
 
@@ -139,7 +139,7 @@ impl Wake for TaskWaker {
         }
         if let Some((woken, _)) = &sleep.task {
             lock(&woken.tasks).push(Arc::downgrade(self));
-            woken.bell.ring();
+            woken.notifier.notify();
         }
     }
 }

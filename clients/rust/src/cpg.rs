@@ -7,8 +7,8 @@
 #![cfg_attr(feature = "async", doc = include_str!("../examples/cpg.rs"))]
 #![cfg_attr(feature = "async", doc = "```")]
 
-mod assembly;
 mod dialogues;
+mod reassembly;
 
 use bytes::Bytes;
 use ipc::{
@@ -21,8 +21,8 @@ use crate::{
     dialogue::{Ask, Protocol, done},
     service::{calls, clients},
 };
-use assembly::Assembly;
 use dialogues::{Fragments, Iterate};
+use reassembly::Reassembly;
 
 pub use ipc::message::{
     RingId,
@@ -192,7 +192,7 @@ impl Protocol for Cpg {
     type Request = Request;
     type Reply = message::cpg::Reply;
     type Event = Event;
-    type DecoderState = Assembly;
+    type DecoderState = Reassembly;
 
     fn decode_reply(
         request: &Self::Request,
@@ -205,7 +205,7 @@ impl Protocol for Cpg {
         })
     }
 
-    fn decode_event(memory: &mut Assembly, bytes: Bytes) -> Result<Option<Event>, MessageError> {
+    fn decode_event(memory: &mut Reassembly, bytes: Bytes) -> Result<Option<Event>, MessageError> {
         match message::Event::decode(Service::Cpg, bytes)? {
             message::Event::Cpg(event) => Ok(memory.handle(event)),
             _ => Ok(None),

@@ -78,7 +78,7 @@ pub enum Error {
     ///
     /// Close this connection, and please report a bug.
     #[error("the daemon sent invalid data: {0}")]
-    Nonsense(Nonsense),
+    InvalidData(InvalidData),
     /// A system call failed, usually because the process has no free file descriptors.
     #[error(transparent)]
     System(#[from] io::Error),
@@ -87,10 +87,10 @@ pub enum Error {
 /// Describes the invalid data.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-pub struct Nonsense(#[from] NonsenseKind);
+pub struct InvalidData(#[from] InvalidDataKind);
 
 #[derive(Debug, thiserror::Error)]
-enum NonsenseKind {
+enum InvalidDataKind {
     #[error(transparent)]
     Message(#[from] MessageError),
     #[error(transparent)]
@@ -126,7 +126,7 @@ impl From<CsError> for Error {
 
 impl From<MessageError> for Error {
     fn from(error: MessageError) -> Self {
-        Self::Nonsense(Nonsense(error.into()))
+        Self::InvalidData(InvalidData(error.into()))
     }
 }
 
@@ -141,7 +141,7 @@ impl From<ConnectionError> for Error {
             ConnectionError::TooBig { bytes, max } => Self::TooBig { bytes, max },
             ConnectionError::System(error) => Self::System(error),
             error @ (ConnectionError::Message(_) | ConnectionError::Ring(_)) => {
-                Self::Nonsense(Nonsense(NonsenseKind::Connection(error)))
+                Self::InvalidData(InvalidData(InvalidDataKind::Connection(error)))
             }
         }
     }

@@ -69,7 +69,7 @@ pub mod reconnect;
 mod service;
 pub mod votequorum;
 
-pub use error::{Error, Nonsense};
+pub use error::{Error, InvalidData};
 pub use ipc::{client::Impostor, message::CsError};
 
 /// When a message is delivered. The order of messages is the same with both guarantees.

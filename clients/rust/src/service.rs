@@ -56,7 +56,7 @@ macro_rules! clients {
             ///
             /// # Errors
             /// [`Error::Disconnected`](crate::Error::Disconnected): the connection has ended and all its events are
-            /// read. [`Error::Nonsense`](crate::Error::Nonsense).
+            /// read. [`Error::InvalidData`](crate::Error::InvalidData).
             pub fn dispatch(
                 &self,
                 timeout: Option<std::time::Duration>,

@@ -106,7 +106,7 @@ fn connect(daemon: &Daemon) -> Result<Client, Failure> {
 }
 
 /// Returns the nodeid of this node, the name of the transport, and the state of all nodes including this one.
-fn survey(daemon: &Daemon) -> Result<(u32, String, Vec<Node>), Failure> {
+fn query_nodes(daemon: &Daemon) -> Result<(u32, String, Vec<Node>), Failure> {
     let cfg = connect(daemon)?;
     let cmap = daemon.cmap().map_err(|error| {
         Failure::new(format_args!("Could not initialize corosync cmap API error {}", error.code() as i32))
@@ -137,7 +137,7 @@ fn survey(daemon: &Daemon) -> Result<(u32, String, Vec<Node>), Failure> {
 }
 
 fn status(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
-    let (local, transport, nodes) = survey(daemon)?;
+    let (local, transport, nodes) = query_nodes(daemon)?;
     let filter = LinkFilter::new(options.interface.as_deref());
     let mut out = io::BufWriter::new(io::stdout().lock());
     if options.json {
@@ -152,7 +152,7 @@ fn status(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
 }
 
 fn brief(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
-    let (local, transport, nodes) = survey(daemon)?;
+    let (local, transport, nodes) = query_nodes(daemon)?;
     let filter = LinkFilter::new(options.interface.as_deref());
     let mut out = io::BufWriter::new(io::stdout().lock());
     if options.json {
@@ -167,7 +167,7 @@ fn brief(daemon: &Daemon, options: &Options) -> Result<u8, Failure> {
 }
 
 fn show_nodes(daemon: &Daemon, json: bool) -> Result<u8, Failure> {
-    let (local, transport, nodes) = survey(daemon)?;
+    let (local, transport, nodes) = query_nodes(daemon)?;
     let mut out = io::BufWriter::new(io::stdout().lock());
     if json {
         let nodes = link_status::json_nodes(&nodes);

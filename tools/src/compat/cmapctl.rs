@@ -2,7 +2,7 @@
 //!
 //! Options, output and exit codes are those of corosync's tool.
 
-mod batch;
+mod batch_file;
 mod show;
 mod track;
 mod typed_value;
@@ -222,11 +222,11 @@ fn load(daemon: &Daemon, cmap: &Client, file: impl BufRead) -> Result<u8, Failur
     let mut code = 0;
     for line in file.lines() {
         let line = line.map_err(|error| Failure::new(format_args!("Couldn't read the file: {error}")))?;
-        let result = match batch::parse(&line)? {
-            batch::Line::Nothing => Ok(()),
-            batch::Line::Set { key, value } => put(daemon, cmap, key, value),
-            batch::Line::Delete { key } => delete(cmap, key),
-            batch::Line::DeletePrefix { prefix } => delete_prefix(cmap, prefix),
+        let result = match batch_file::parse(&line)? {
+            batch_file::Line::Nothing => Ok(()),
+            batch_file::Line::Set { key, value } => put(daemon, cmap, key, value),
+            batch_file::Line::Delete { key } => delete(cmap, key),
+            batch_file::Line::DeletePrefix { prefix } => delete_prefix(cmap, prefix),
         };
         if let Err(failure) = result {
             failure.tell();

@@ -2,11 +2,11 @@
 //!
 //! The local daemon collects the logs. If it is not running, only this node's log is read, from the state directory.
 
+mod degradations;
 mod explain;
-mod faults;
 mod fetch;
 mod incidents;
-mod merge;
+mod merge_logs;
 
 use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
 
@@ -140,7 +140,7 @@ impl Timeline {
         let named = nodes.into_iter().filter_map(|(node, settings)| Some((node, settings.name?)));
         let names = Names(named.collect());
         let mut notes = logs.notes(&names);
-        let (rows, clocks) = merge::merge(logs.rows);
+        let (rows, clocks) = merge_logs::merge(logs.rows);
         notes.extend(clocks.into_iter().map(|(node, ahead)| {
             let (by, way) = (duration(ahead.abs()), if ahead > 0 { "ahead" } else { "behind" });
             format!("The clock of {} was {by} {way}. Its times are corrected here.", names.label(node))

@@ -5,16 +5,16 @@ from __future__ import annotations
 import asyncio
 from weakref import WeakKeyDictionary
 
-from ._native import LoopBell
+from ._native import LoopNotifier
 
-_bells: WeakKeyDictionary[asyncio.AbstractEventLoop, LoopBell] = WeakKeyDictionary()
+_notifiers: WeakKeyDictionary[asyncio.AbstractEventLoop, LoopNotifier] = WeakKeyDictionary()
 
 
-def prepare_sleep() -> tuple[LoopBell, asyncio.Future[None]]:
+def prepare_sleep() -> tuple[LoopNotifier, asyncio.Future[None]]:
     """The waker of the running loop, and a future that it completes for a task of this loop."""
     loop = asyncio.get_running_loop()
-    bell = _bells.get(loop)
-    if bell is None:
-        bell = _bells[loop] = LoopBell()
-        loop.add_reader(bell.fileno(), bell.answer)
-    return bell, loop.create_future()
+    notifier = _notifiers.get(loop)
+    if notifier is None:
+        notifier = _notifiers[loop] = LoopNotifier()
+        loop.add_reader(notifier.fileno(), notifier.answer)
+    return notifier, loop.create_future()

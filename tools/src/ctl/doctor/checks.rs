@@ -1,9 +1,9 @@
 //! Health checks: pure functions from the collected facts to findings.
 
 mod config_drift;
-mod hosts;
-mod membership;
-mod network;
+mod host_health;
+mod link_health;
+mod ring_health;
 #[cfg(test)]
 mod tests;
 
@@ -12,16 +12,16 @@ use super::{cluster_facts::Cluster, finding::Finding};
 /// All findings, the worst first.
 pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
     let checks: [fn(&Cluster) -> Vec<Finding>; 10] = [
-        membership::check,
-        membership::check_quorum,
-        membership::check_pacemaker,
+        ring_health::check,
+        ring_health::check_quorum,
+        ring_health::check_pacemaker,
         config_drift::check,
         config_drift::check_keys,
         config_drift::check_versions,
-        network::check,
-        hosts::check,
-        hosts::check_clocks,
-        hosts::check_timeouts,
+        link_health::check,
+        host_health::check,
+        host_health::check_clocks,
+        host_health::check_timeouts,
     ];
     let mut findings = Vec::<Finding>::new();
     for finding in checks.iter().flat_map(|check| check(cluster)) {

@@ -7,7 +7,7 @@ use std::{
 
 use serde::Serialize;
 
-use super::{Names, Row, duration, explain::Loss, faults, printable};
+use super::{Names, Row, degradations, duration, explain::Loss, printable};
 
 /// A failure with its cause and effects.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
@@ -37,7 +37,7 @@ pub(super) fn incidents(rows: &[Row], names: &Names) -> Vec<Incident> {
     for loss in losses.iter().filter(|loss| !is_echo(loss, &losses, rows, names)) {
         add_loss(loss, &losses, rows, names, &mut incidents);
     }
-    faults::add(rows, names, &losses, &mut incidents);
+    degradations::add(rows, names, &losses, &mut incidents);
     incidents.sort_by_key(|incident| Reverse(incident.time));
     add_quorum(rows, names, &losses, &mut incidents);
     incidents.sort_by_key(|incident| Reverse(incident.time));

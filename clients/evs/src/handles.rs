@@ -10,7 +10,7 @@ use std::{
 
 /// The handles of one process and their values.
 #[derive(Debug)]
-pub(crate) struct Table<T> {
+pub(crate) struct HandleTable<T> {
     process: u32,
     handles: RwLock<Handles<T>>,
 }
@@ -21,7 +21,7 @@ struct Handles<T> {
     living: BTreeMap<u64, Arc<T>>,
 }
 
-impl<T> Table<T> {
+impl<T> HandleTable<T> {
     /// An empty table for the process with this id.
     pub(crate) fn new(process: u32) -> Self {
         Self { process, handles: RwLock::new(Handles { latest: 0, living: BTreeMap::new() }) }
@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn a_handle_is_never_given_twice() {
-        let table = Table::new(7);
+        let table = HandleTable::new(7);
         let first = table.insert("first").expect("there is room");
         assert_eq!(table.find(first).as_deref(), Some(&"first"));
         assert_eq!(table.remove(first).as_deref(), Some(&"first"));
@@ -70,7 +70,7 @@ mod tests {
 
     #[test]
     fn another_process_gives_other_handles() {
-        let (parent, child) = (Table::new(7), Table::new(8));
+        let (parent, child) = (HandleTable::new(7), HandleTable::new(8));
         let handle = parent.insert(()).expect("there is room");
         assert_ne!(child.insert(()), Some(handle));
         assert!(child.find(handle).is_none());
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn zero_and_other_numbers_are_no_handles() {
-        let table = Table::new(7);
+        let table = HandleTable::new(7);
         table.insert(()).expect("there is room");
         for number in [0, 1, u64::MAX] {
             assert!(table.find(number).is_none());

@@ -9,7 +9,7 @@ use super::Event;
 
 /// Incomplete messages, by node and process id of the sender.
 #[derive(Debug, Default)]
-pub(crate) struct Assembly {
+pub(crate) struct Reassembly {
     messages: BTreeMap<(u32, u32), Message>,
 }
 
@@ -20,7 +20,7 @@ struct Message {
     data: Vec<u8>,
 }
 
-impl Assembly {
+impl Reassembly {
     /// Stores fragments. Returns complete messages and all other events.
     pub(super) fn handle(&mut self, event: cpg::Event) -> Option<Event> {
         match event {
@@ -69,22 +69,22 @@ mod tests {
 
     #[test]
     fn a_message_is_whole_or_not_there() {
-        let mut assembly = Assembly::default();
-        assert_eq!(assembly.add(SENDER, 5, Fragment::Last, b"late"), None);
-        assert_eq!(assembly.add(SENDER, 5, Fragment::First, b"ab"), None);
+        let mut reassembly = Reassembly::default();
+        assert_eq!(reassembly.add(SENDER, 5, Fragment::Last, b"late"), None);
+        assert_eq!(reassembly.add(SENDER, 5, Fragment::First, b"ab"), None);
         // The sender was interrupted and starts again.
-        assert_eq!(assembly.add(SENDER, 5, Fragment::First, b"ab"), None);
-        assert_eq!(assembly.add((2, 9), 9, Fragment::First, b"xy"), None);
-        assert_eq!(assembly.add(SENDER, 5, Fragment::Continued, b"cd"), None);
-        assert_eq!(assembly.add(SENDER, 5, Fragment::Last, b"e").as_deref(), Some(&b"abcde"[..]));
-        assert_eq!(assembly.add((2, 9), 9, Fragment::Last, b"z"), None);
+        assert_eq!(reassembly.add(SENDER, 5, Fragment::First, b"ab"), None);
+        assert_eq!(reassembly.add((2, 9), 9, Fragment::First, b"xy"), None);
+        assert_eq!(reassembly.add(SENDER, 5, Fragment::Continued, b"cd"), None);
+        assert_eq!(reassembly.add(SENDER, 5, Fragment::Last, b"e").as_deref(), Some(&b"abcde"[..]));
+        assert_eq!(reassembly.add((2, 9), 9, Fragment::Last, b"z"), None);
     }
 
     #[test]
     fn more_than_was_announced_is_dropped() {
-        let mut assembly = Assembly::default();
-        assert_eq!(assembly.add(SENDER, 3, Fragment::First, b"ab"), None);
-        assert_eq!(assembly.add(SENDER, 3, Fragment::Continued, b"cd"), None);
-        assert_eq!(assembly.add(SENDER, 3, Fragment::Last, b""), None);
+        let mut reassembly = Reassembly::default();
+        assert_eq!(reassembly.add(SENDER, 3, Fragment::First, b"ab"), None);
+        assert_eq!(reassembly.add(SENDER, 3, Fragment::Continued, b"cd"), None);
+        assert_eq!(reassembly.add(SENDER, 3, Fragment::Last, b""), None);
     }
 }
