@@ -21,17 +21,27 @@ mod what_if;
 
 use std::{
     io::{self, Write},
-    path::PathBuf,
     process::ExitCode,
 };
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Parser, Subcommand};
 use corosync_client::{CsError, Error};
 use serde_json::{Value, json};
 
 use self::{
-    bench::Bench, config::Config, history::History, html_report::Report, key::Key, node::Node,
-    pause_expected::PauseExpected, restart::Restart, snapshot::Snapshot, top::Top, what_if::Change,
+    bench::Bench,
+    config::Config,
+    convert::Convert,
+    history::History,
+    html_report::Report,
+    key::Key,
+    node::Node,
+    pause_expected::PauseExpected,
+    restart::Restart,
+    snapshot::Snapshot,
+    takeover::Takeover,
+    top::Top,
+    what_if::{Change, WhatIf},
 };
 use crate::{Failure, last_reload, local_daemon::Daemon, say};
 
@@ -103,55 +113,6 @@ enum Quorum {
     ///
     /// Shows quorum for the remaining nodes, and for the lost nodes in case they are only partitioned (split brain).
     WhatIf(WhatIf),
-}
-
-#[derive(Args, Debug)]
-#[group(required = true, multiple = true)]
-struct WhatIf {
-    /// Nodes that fail, by nodeid or name.
-    #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
-    lost: Vec<String>,
-
-    /// Nodes that rejoin, by nodeid or name.
-    #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
-    back: Vec<String>,
-
-    /// The quorum device no longer votes.
-    #[arg(long)]
-    device_lost: bool,
-
-    /// The quorum device votes again.
-    #[arg(long, conflicts_with = "device_lost")]
-    device_back: bool,
-}
-
-#[derive(Args, Debug)]
-struct Convert {
-    /// The file to convert.
-    #[arg(default_value = "/etc/corosync/corosync.conf")]
-    file: PathBuf,
-
-    /// The output file, which must not exist. Default: standard output.
-    #[arg(short, long, value_name = "FILE")]
-    output: Option<PathBuf>,
-
-    /// Replace the old file with a comment that points to the new one, and keep a backup as FILE.old.
-    #[arg(long, requires = "output")]
-    pointer: bool,
-}
-
-#[derive(Args, Debug)]
-struct Takeover {
-    /// The package to install, if no node has it installed yet.
-    package: Option<PathBuf>,
-
-    /// Run the preflight checks only.
-    #[arg(long)]
-    check: bool,
-
-    /// Roll back to corosync.
-    #[arg(long)]
-    back: bool,
 }
 
 const EXIT_STATUS: &str = "\

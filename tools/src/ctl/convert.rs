@@ -6,11 +6,27 @@ use std::{
     path::{self, Path, PathBuf},
 };
 
+use clap::Args;
 use config::convert::{Change, Conversion, Fate, convert, pointer};
 use serde_json::{Value, json};
 
-use super::{Convert, Exit};
+use super::Exit;
 use crate::Failure;
+
+#[derive(Args, Debug)]
+pub(crate) struct Convert {
+    /// The file to convert.
+    #[arg(default_value = "/etc/corosync/corosync.conf")]
+    file: PathBuf,
+
+    /// The output file, which must not exist. Default: standard output.
+    #[arg(short, long, value_name = "FILE")]
+    output: Option<PathBuf>,
+
+    /// Replace the old file with a comment that points to the new one, and keep a backup as FILE.old.
+    #[arg(long, requires = "output")]
+    pointer: bool,
+}
 
 /// Converts a file. The list of differences is printed to standard error, or as JSON together with the new text.
 pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {

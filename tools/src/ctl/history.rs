@@ -15,7 +15,6 @@ use jiff::{Timestamp, ToSpan, ZonedDateTime, civil, tz::TimeZone};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-pub(super) use self::incidents::Incident;
 use super::{Exit, print};
 use crate::{Failure, local_daemon::Daemon, node_list};
 
@@ -73,6 +72,21 @@ impl Row {
     pub(super) fn cause(&self) -> &str {
         self.cause.as_deref().unwrap_or_default()
     }
+}
+
+/// A failure with its cause and effects.
+#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
+pub(super) struct Incident {
+    /// When it began, in milliseconds since 1970.
+    pub(super) time: i64,
+    /// The nodes with which it began.
+    pub(super) nodes: Vec<u32>,
+    /// The cause in one word.
+    pub(super) cause: String,
+    /// The cause in a sentence.
+    pub(super) text: String,
+    /// What followed from it, in sentences.
+    pub(super) effects: Vec<String>,
 }
 
 /// The names of nodes, as far as they are known.
@@ -247,6 +261,12 @@ pub(super) fn duration(milliseconds: i64) -> String {
 /// Removes control characters: the text comes from other nodes and must not inject terminal escapes.
 pub(super) fn printable(text: &str) -> String {
     text.replace(char::is_control, " ")
+}
+
+/// Capitalises the first letter.
+fn capital(text: &str) -> String {
+    let mut letters = text.chars();
+    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
 /// Parses the option `--since`.

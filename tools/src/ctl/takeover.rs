@@ -9,16 +9,34 @@ mod remote;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt, fs, io, thread,
+    fmt, fs, io,
+    path::PathBuf,
+    thread,
     time::{Duration, Instant},
 };
+
+use clap::Args;
 
 use self::{
     progress::Progress,
     remote::{Answer, End, Node},
 };
-use super::{Exit, Takeover};
+use super::Exit;
 use crate::Failure;
+
+#[derive(Args, Debug)]
+pub(crate) struct Takeover {
+    /// The package to install, if no node has it installed yet.
+    package: Option<PathBuf>,
+
+    /// Run the preflight checks only.
+    #[arg(long)]
+    check: bool,
+
+    /// Roll back to corosync.
+    #[arg(long)]
+    back: bool,
+}
 
 /// How long all nodes may take to confirm that the cluster is whole, before the first daemon stops.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
@@ -32,14 +50,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// One of the two daemons. They have the same unit, and their packages have the same name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Daemon {
+enum Implementation {
     /// The corosync project's.
     Old,
     /// This project's.
     New,
 }
 
-impl Daemon {
+impl Implementation {
     fn other(self) -> Self {
         match self {
             Self::Old => Self::New,
@@ -66,7 +84,7 @@ impl Daemon {
     }
 }
 
-impl fmt::Display for Daemon {
+impl fmt::Display for Implementation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Old => "corosync",
@@ -80,7 +98,7 @@ pub(crate) fn run(options: &Takeover, as_json: bool) -> Result<Exit, Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new("only root can run a takeover"));
     }
-    let target = if options.back { Daemon::Old } else { Daemon::New };
+    let target = if options.back { Implementation::Old } else { Implementation::New };
     let mut cluster = Cluster::connect(Progress::new(as_json))?;
     let Outcome { exit, word, text } = cluster.lead(target, options)?;
     let Cluster { nodes, progress } = cluster;
@@ -137,7 +155,7 @@ impl Cluster {
     }
 
     /// All steps in order.
-    fn lead(&mut self, target: Daemon, options: &Takeover) -> Result<Outcome, Failure> {
+    fn lead(&mut self, target: Implementation, options: &Takeover) -> Result<Outcome, Failure> {
         let states = self.ask("state");
         if let Some(names) = self.lost() {
             let text =
@@ -193,14 +211,14 @@ impl Cluster {
             }
         }
         let stocks = self.ask("packages");
-        for daemon in [Daemon::Old, Daemon::New] {
+        for daemon in [Implementation::Old, Implementation::New] {
             let word = daemon.word();
             let has_it = |stock: &Answer| stock.lines.iter().any(|line| line == word);
             let Some(source) = stocks.iter().position(has_it) else {
                 let advice = match daemon {
                     // All nodes have the new package installed already.
-                    Daemon::Old => "get it with \"apt download 'corosync=3.*'\" and name its file",
-                    Daemon::New => "name its file",
+                    Implementation::Old => "get it with \"apt download 'corosync=3.*'\" and name its file",
+                    Implementation::New => "name its file",
                 };
                 return Err(Failure::new(format_args!(
                     "no node has the package of {daemon}; {advice}: corosyncctl takeover FILE"
@@ -224,7 +242,7 @@ impl Cluster {
     }
 
     /// Whether all nodes can change. Reports all findings at once.
-    fn check(&mut self, target: Daemon) -> bool {
+    fn check(&mut self, target: Implementation) -> bool {
         let answers = self.ask(&format!("check {} {}", target.word(), self.nodes.len()));
         let checks: Vec<_> = self.nodes.iter().map(|node| node.name.as_str()).zip(&answers).collect();
         let mut is_possible = answers.iter().all(|answer| answer.end == End::Done);
@@ -236,7 +254,7 @@ impl Cluster {
     }
 
     /// Does all that is possible while the present daemon runs. Whether all nodes live and are ready for the change.
-    fn prepare(&mut self, target: Daemon) -> bool {
+    fn prepare(&mut self, target: Implementation) -> bool {
         let (before, word) = (target.other(), target.word());
         self.order(&format!("begin {}", self.nodes.len()), "prepared")
             && self.order(&format!("install {word}"), &format!("{target} is installed, {before} still runs"))
@@ -247,7 +265,7 @@ impl Cluster {
     }
 
     /// Whether all live nodes have changed.
-    fn change(&mut self, target: Daemon) -> bool {
+    fn change(&mut self, target: Implementation) -> bool {
         let before = target.other();
         // A node on which this fails is missing in the ring.
         self.order(
@@ -258,13 +276,13 @@ impl Cluster {
     }
 
     /// Whether all live nodes have gone back.
-    fn go_back(&mut self, daemon: Daemon) -> bool {
+    fn go_back(&mut self, daemon: Implementation) -> bool {
         self.order(&format!("swap {}", daemon.word()), &format!("back to {daemon}"));
         self.gather(daemon, RETURN_MAX)
     }
 
     /// Ends the maintenance, and tells the nodes that they stay with this daemon.
-    fn end(&mut self, daemon: Daemon) -> bool {
+    fn end(&mut self, daemon: Implementation) -> bool {
         self.order_one("supervise") && {
             // A node that is lost now ends it by itself.
             self.order(&format!("finish {}", daemon.word()), "finished");
@@ -273,7 +291,7 @@ impl Cluster {
     }
 
     /// Waits until all live nodes are members of one ring with quorum, and then for pacemaker.
-    fn gather(&mut self, daemon: Daemon, limit: Duration) -> bool {
+    fn gather(&mut self, daemon: Implementation, limit: Duration) -> bool {
         let begin = Instant::now();
         loop {
             let answers = self.ask("state");
@@ -364,7 +382,7 @@ fn names<'a>(nodes: &[(&'a Node, &Answer)], accept: impl Fn(&str) -> bool) -> Ve
 
 /// Whether a node is in one ring with all these nodes. The script prints its state in one line: that of the unit, the
 /// daemon, whether there is quorum, whether pacemaker has its attributes back, and the members.
-fn has_joined(state: &str, daemon: Daemon, nodes: &BTreeSet<&str>) -> bool {
+fn has_joined(state: &str, daemon: Implementation, nodes: &BTreeSet<&str>) -> bool {
     let words: Vec<&str> = state.split(' ').collect();
     words.starts_with(&["active", daemon.word(), "yes"]) && nodes.iter().all(|node| words[3..].contains(node))
 }
@@ -417,7 +435,7 @@ mod tests {
     #[test]
     fn a_node_has_joined_when_it_is_ready_and_sees_all_others() {
         let nodes = BTreeSet::from(["1", "2"]);
-        assert!(has_joined("active new yes yes 1 2 3", Daemon::New, &nodes));
+        assert!(has_joined("active new yes yes 1 2 3", Implementation::New, &nodes));
         for state in [
             "active old yes yes 1 2 3",
             "active new yes yes 1 3",
@@ -425,7 +443,7 @@ mod tests {
             "activating none no yes ",
             "",
         ] {
-            assert!(!has_joined(state, Daemon::New, &nodes), "{state}");
+            assert!(!has_joined(state, Implementation::New, &nodes), "{state}");
         }
         assert!(is_ready("active new yes yes 1 2 3") && !is_ready("active new yes no 1 2 3"));
     }

@@ -5,14 +5,32 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use clap::Args;
 use corosync_client::votequorum::InfoFlags;
 use votes::{Device, Verdict, VoteReport, Voter, VoterSet, evaluate};
 
-use super::{
-    WhatIf,
-    snapshot::{Snapshot, Votes},
-};
+use super::snapshot::{Snapshot, Votes};
 use crate::Failure;
+
+#[derive(Args, Debug)]
+#[group(required = true, multiple = true)]
+pub(crate) struct WhatIf {
+    /// Nodes that fail, by nodeid or name.
+    #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
+    lost: Vec<String>,
+
+    /// Nodes that rejoin, by nodeid or name.
+    #[arg(long, value_name = "NODE", value_delimiter = ',', num_args = 1..)]
+    back: Vec<String>,
+
+    /// The quorum device no longer votes.
+    #[arg(long)]
+    device_lost: bool,
+
+    /// The quorum device votes again.
+    #[arg(long, conflicts_with = "device_lost")]
+    device_back: bool,
+}
 
 /// Explains the present quorum state.
 #[derive(Clone, Debug)]

@@ -2,11 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    Names, Row,
-    explain::Loss,
-    incidents::{Incident, capital},
-};
+use super::{Incident, Names, Row, capital, explain::Loss};
 use crate::ctl::blame::{self, Pair};
 
 /// A fault between nodes, which both ends may report.

@@ -5,24 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use serde::Serialize;
-
-use super::{Names, Row, degradations, duration, explain::Loss, printable};
-
-/// A failure with its cause and effects.
-#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
-pub(in super::super) struct Incident {
-    /// When it began, in milliseconds since 1970.
-    pub(in super::super) time: i64,
-    /// The nodes with which it began.
-    pub(in super::super) nodes: Vec<u32>,
-    /// The cause in one word.
-    pub(in super::super) cause: String,
-    /// The cause in a sentence.
-    pub(in super::super) text: String,
-    /// What followed from it, in sentences.
-    pub(in super::super) effects: Vec<String>,
-}
+use super::{Incident, Names, Row, capital, degradations, duration, explain::Loss, printable};
 
 /// What happens to several nodes within this time belongs together.
 const TOGETHER_MS: i64 = 5_000;
@@ -213,12 +196,6 @@ fn add_quorum(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut Vec<
             incidents.push(Incident { time, nodes, cause, text: effect, effects: Vec::new() });
         }
     }
-}
-
-/// Capitalises the first letter.
-pub(super) fn capital(text: &str) -> String {
-    let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
 #[cfg(test)]
