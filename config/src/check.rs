@@ -26,7 +26,7 @@ use services::executive::{Accounts, ExecutiveSettings, Right};
 use self::interfaces::{Interfaces, link_mode};
 use crate::{
     cmap_entries,
-    diagnostic::{Place, Report, quoted},
+    diagnostic::{Location, Report, quoted},
     host_lookup::Host,
     keyfile::KeyFileError,
     parser::{
@@ -80,7 +80,7 @@ pub(crate) fn check(
     let (cluster, protection) = (cluster?, protection?);
     let links = links(&totem, &timers, &cluster, &interfaces, protection)?;
     if let (Err(error), false) = (links.check(), report.has_errors()) {
-        report.error(&totem.place, error.to_string());
+        report.error(&totem.location, error.to_string());
     }
     let ring = ring(&timers, &window, &links);
     let mut config = Config {
@@ -179,13 +179,13 @@ fn below(
     report: &mut Report,
 ) -> Setting<u64> {
     let is_bad = given.value >= limit.value && !limit.is_invalid();
-    match given.place().filter(|_| given.is_given() && is_bad) {
+    match given.location().filter(|_| given.is_given() && is_bad) {
         None if given.is_given() || given.is_invalid() => given,
         None => usual,
-        Some(place) => {
+        Some(location) => {
             let message =
                 format!("{}, but must be less than {limit}: using {} ms", given.statement(), usual.value);
-            report.note(place, message);
+            report.note(location, message);
             usual
         }
     }
@@ -202,15 +202,15 @@ fn at_least(
     if given.is_invalid() || given.is_given() && (given.value >= least.value || least.is_invalid()) {
         return given;
     }
-    if let Some(place) = given.place() {
-        report.note(place, format!("{} is raised to {} ms: 1.2 * {token}", given.name, least.value));
+    if let Some(location) = given.location() {
+        report.note(location, format!("{} is raised to {} ms: 1.2 * {token}", given.name, least.value));
     }
     least
 }
 
 /// The default of a key, whatever the file has.
 fn default(section: &Found, name: &'static str) -> Setting<u64> {
-    Found::new(section.place.clone(), section.section).integer(name)
+    Found::new(section.location.clone(), section.section).integer(name)
 }
 
 /// The token timeout in use: `token` plus `token_coefficient` for each node above two.
@@ -241,8 +241,9 @@ impl Window {
         let max_messages = if max_messages.value <= window_size.value || is_invalid {
             max_messages
         } else {
-            if let Some(place) = max_messages.place() {
-                report.note(place, format!("{}, but is limited to {window_size}", max_messages.statement()));
+            if let Some(location) = max_messages.location() {
+                report
+                    .note(location, format!("{}, but is limited to {window_size}", max_messages.statement()));
             }
             max_messages.derived(window_size.value, "at most window_size".to_owned(), &[&window_size])
         };
@@ -257,8 +258,8 @@ impl Window {
 
 /// Reports a violated rule at the first of the two keys that the file contains.
 fn complain(subject: &Setting<u64>, other: &Setting<u64>, message: &str, report: &mut Report) {
-    if let Some(place) = subject.place().or(other.place()) {
-        report.error(&place.clone(), message);
+    if let Some(location) = subject.location().or(other.location()) {
+        report.error(&location.clone(), message);
     } else {
         debug_assert!(false, "the defaults break a rule: {message}");
     }
@@ -283,26 +284,26 @@ fn protection(
     if cipher.is_invalid() || hash.is_invalid() || cleartext.is_invalid() {
         return None;
     }
-    let place = hash.place().or(cipher.place()).unwrap_or(&totem.place);
+    let location = hash.location().or(cipher.location()).unwrap_or(&totem.location);
     let encrypted = cipher.value != "none";
     let hashed = hash.value != "none";
     if !encrypted && !hashed {
-        return unprotected(place, &cleartext, is_local, report);
+        return unprotected(location, &cleartext, is_local, report);
     }
-    if let (Some(place), "aes128" | "aes192") = (cipher.place(), cipher.value.as_str()) {
-        report.note(place, format!("crypto_cipher {} is treated as aes256 (AES-256-GCM)", cipher.value));
+    if let (Some(location), "aes128" | "aes192") = (cipher.location(), cipher.value.as_str()) {
+        report.note(location, format!("crypto_cipher {} is treated as aes256 (AES-256-GCM)", cipher.value));
     }
-    if let (Some(place), true, false) = (hash.place(), encrypted, hashed) {
-        report.note(place, "crypto_hash \"none\" has no effect: crypto_cipher always authenticates");
+    if let (Some(location), true, false) = (hash.location(), encrypted, hashed) {
+        report.note(location, "crypto_hash \"none\" has no effect: crypto_cipher always authenticates");
     }
-    if let (Some(place), false, true) = (hash.place(), encrypted, hash.value != "sha256") {
-        report.note(place, format!("crypto_hash {} is treated as sha256", hash.value));
+    if let (Some(location), false, true) = (hash.location(), encrypted, hash.value != "sha256") {
+        report.note(location, format!("crypto_hash {} is treated as sha256", hash.value));
     }
-    if let (true, Some(place)) = (cleartext.value, cleartext.place()) {
-        report.warning(place, "insecure_cleartext has no effect: packets are protected; remove it");
+    if let (true, Some(location)) = (cleartext.value, cleartext.location()) {
+        report.warning(location, "insecure_cleartext has no effect: packets are protected; remove it");
     }
     if !encrypted {
-        report.warning(place, "packets are authenticated, but not encrypted");
+        report.warning(location, "packets are authenticated, but not encrypted");
     }
     let key = key(totem, is_local, directory, host, report)?;
     Some(match key {
@@ -324,14 +325,14 @@ fn key(
     if keyfile.is_invalid() {
         return None;
     }
-    let place = keyfile.place().unwrap_or(&totem.place);
+    let location = keyfile.location().unwrap_or(&totem.location);
     let path = absolute(directory, &keyfile.value);
     let name = quoted(&path.to_string_lossy());
     match host.key(&path) {
         Ok(file) => {
             if let Some(mode) = file.group_mode {
                 let message = format!("the key file {name} is accessible to its group (mode {mode:04o})");
-                report.warning(place, message);
+                report.warning(location, message);
             }
             Some(Some(file.key))
         }
@@ -339,7 +340,7 @@ fn key(
             // A first try on one machine works without a key.
             if is_local && !PROTECTION.iter().any(|key| totem.has(key)) {
                 report.warning(
-                    place,
+                    location,
                     format!(
                         "packets are neither encrypted nor authenticated: there is no key file; {ONLY_LOCAL}"
                     ),
@@ -347,11 +348,11 @@ fn key(
                 return Some(None);
             }
             let hint = "create one with corosync-keygen and copy it to all nodes";
-            report.error(place, format!("the key file {name} cannot be used: {error}; {hint}"));
+            report.error(location, format!("the key file {name} cannot be used: {error}; {hint}"));
             None
         }
         Err(error) => {
-            report.error(place, format!("the key file {name} cannot be used: {error}"));
+            report.error(location, format!("the key file {name} cannot be used: {error}"));
             None
         }
     }
@@ -370,7 +371,7 @@ const ONLY_LOCAL: &str = "this is allowed because all nodes have loopback addres
 
 /// A cluster without protection must opt in explicitly, unless no packet leaves the machine.
 fn unprotected(
-    place: &Place,
+    location: &Location,
     cleartext: &Setting<bool>,
     is_local: bool,
     report: &mut Report,
@@ -378,17 +379,17 @@ fn unprotected(
     if cleartext.value {
         let message =
             "cluster traffic is not authenticated: any machine that can send packets to a node can join it";
-        report.warning(cleartext.place().unwrap_or(place), message);
+        report.warning(cleartext.location().unwrap_or(location), message);
     } else if is_local {
         let message = format!(
             "packets are neither encrypted nor authenticated; {ONLY_LOCAL}, and remove crypto_cipher and crypto_hash"
         );
-        report.warning(place, message);
+        report.warning(location, message);
     } else {
         let message = "crypto_cipher and crypto_hash are \"none\": any machine in the network could join the \
                        cluster; run corosync-keygen on one node, copy /etc/corosync/authkey to the others and remove \
                        these two lines, or set insecure_cleartext to allow this";
-        report.error(place, message);
+        report.error(location, message);
         return None;
     }
     Some(Protection::Cleartext)
@@ -454,9 +455,9 @@ fn count(setting: &Setting<u64>) -> u32 {
 fn observe(system: &Found, report: &mut Report) -> ObserveSettings {
     let address = system.text("metrics_address");
     let metrics_address = address.value.parse().ok();
-    if let (Some(place), None) = (address.place(), metrics_address) {
+    if let (Some(location), None) = (address.location(), metrics_address) {
         report.error(
-            place,
+            location,
             "metrics_address must be an IP address with a port, for example \"127.0.0.1:9664\"",
         );
     }
@@ -477,13 +478,13 @@ fn ipc(
     };
     let instance = system.text("ipc_instance");
     let plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '_' || letter == '.';
-    if let (Some(place), false) = (instance.place(), instance.value.chars().all(plain)) {
-        report.error(place, "ipc_instance must consist of letters, digits, \"_\" and \".\"");
+    if let (Some(location), false) = (instance.location(), instance.value.chars().all(plain)) {
+        report.error(location, "ipc_instance must consist of letters, digits, \"_\" and \".\"");
     }
     let (mut uids, mut gids) = (BTreeMap::new(), BTreeMap::new());
     for section in [document].into_iter().chain(uidgid_files).flat_map(|file| file.repeated("uidgid")) {
         if !section.has("uid") && !section.has("gid") {
-            report.warning(&section.place, "[[uidgid]] has no effect without `uid` or `gid`");
+            report.warning(&section.location, "[[uidgid]] has no effect without `uid` or `gid`");
         }
         // An invalid right was reported.
         let right = Right::from_name(&section.text("may").value).unwrap_or(Right::Read);
@@ -509,15 +510,15 @@ fn account(
     report: &mut Report,
 ) -> Option<u32> {
     let setting = section.account(key);
-    let place: &Place = setting.place()?;
+    let location: &Location = setting.location()?;
     let name = match setting.value.as_ref()? {
         Account::Number(number) => return Some(*number),
         Account::Name(name) => name,
     };
     match look_up(name) {
         Ok(Some(number)) => return Some(number),
-        Ok(None) => report.error(place, format!("there is no {kind} {} on this machine", quoted(name))),
-        Err(error) => report.error(place, format!("cannot look up {kind} {}: {error}", quoted(name))),
+        Ok(None) => report.error(location, format!("there is no {kind} {} on this machine", quoted(name))),
+        Err(error) => report.error(location, format!("cannot look up {kind} {}: {error}", quoted(name))),
     }
     None
 }

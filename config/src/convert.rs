@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, fmt, fmt::Write, path::Path};
 
 use crate::{
-    diagnostic::{Diagnostics, Place, Report, quoted},
+    diagnostic::{Diagnostics, Location, Report, quoted},
     keys::{self, Key, Kind, Section, Shape, Support},
     parser::{
         conf_syntax,
@@ -31,7 +31,7 @@ pub struct Conversion {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Change {
     /// Position in the old file; its first line for a key that it does not have.
-    pub place: Place,
+    pub location: Location,
     /// Full name of the key, for example `totem.token`.
     pub key: String,
     /// The value in the old file, or corosync's default if the file does not have the key.
@@ -61,19 +61,19 @@ pub enum Fate {
 /// Prints one line, for example `corosync.conf:3:5: changed: logging.to_stderr: "no" becomes false`.
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { place, key, before, fate } = self;
+        let Self { location, key, before, fate } = self;
         match fate {
-            Fate::Respelt(value) => write!(f, "{place}: changed: {key}: {before} becomes {value}"),
+            Fate::Respelt(value) => write!(f, "{location}: changed: {key}: {before} becomes {value}"),
             Fate::Renamed { key: new, value } => {
-                write!(f, "{place}: changed: {key}: {before} becomes {new} = {value}")
+                write!(f, "{location}: changed: {key}: {before} becomes {new} = {value}")
             }
             Fate::Dropped(reason) => {
-                write!(f, "{place}: dropped: {key}: {before} has no effect here: {reason}")
+                write!(f, "{location}: dropped: {key}: {before} has no effect here: {reason}")
             }
             Fate::OtherDefault(value) => {
                 write!(
                     f,
-                    "{place}: default: {key} is not set: corosync's default is {before}, here it is {value}"
+                    "{location}: default: {key} is not set: corosync's default is {before}, here it is {value}"
                 )
             }
         }
@@ -95,7 +95,7 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     old.table(&parsed.tree, Some(&keys::ROOT), "", None);
     let mut changes = old.changes;
     changes.extend(other_defaults(&document).map(|(key, theirs, ours)| Change {
-        place: document.start.clone(),
+        location: document.start.clone(),
         key,
         before: theirs.to_owned(),
         fate: Fate::OtherDefault(ours.to_owned()),
@@ -149,8 +149,8 @@ impl OldFile {
                         (None, None) if is_for_others(section, &item.name) => None,
                         (None, None) => Some(Fate::Dropped("the key is unknown")),
                     };
-                    let (place, before) = (item.place.clone(), quoted(before));
-                    self.changes.extend(fate.map(|fate| Change { place, key, before, fate }));
+                    let (location, before) = (item.location.clone(), quoted(before));
+                    self.changes.extend(fate.map(|fate| Change { location, key, before, fate }));
                 }
                 Content::Scalar(Scalar::Typed(_), _) | Content::List(..) | Content::Broken => {}
             }
@@ -222,17 +222,17 @@ fn written(document: &Document, file_name: &str) -> String {
 
 fn section_written(found: &Found, out: &mut String) {
     let section = found.section;
-    let mut lines: BTreeMap<&Place, String> = BTreeMap::new();
-    for (key, place, value) in found.given() {
+    let mut lines: BTreeMap<&Location, String> = BTreeMap::new();
+    for (key, location, value) in found.given() {
         let line = format!("{} = {}", key.name, toml_value(key, value));
         let line = match reason(key.support) {
             Some(reason) => format!("# {line}  # no effect: {reason}"),
             None => line,
         };
-        lines.insert(place, line);
+        lines.insert(location, line);
     }
     for other in &found.others {
-        lines.insert(&other.place, format!("{} = {}", toml_name(&other.name), toml_text(&other.text)));
+        lines.insert(&other.location, format!("{} = {}", toml_name(&other.name), toml_text(&other.text)));
     }
     // Top-level keys need no header, nor does a section that contains only other sections.
     let says_something = !lines.is_empty() || section.shape == Shape::Repeated;

@@ -103,7 +103,7 @@ impl Comparison {
         if let (Some(was), Some(is)) = (&running.quorum, &new.quorum) {
             comparison.quorum(was, is);
         }
-        comparison.programs(running, new);
+        comparison.clients(running, new);
         comparison
     }
 
@@ -221,7 +221,7 @@ impl Comparison {
         self.text("quorum.device", &device(was), &device(is));
     }
 
-    fn programs(&mut self, running: &Config, new: &Config) {
+    fn clients(&mut self, running: &Config, new: &Config) {
         let level = |config: &Config| format!("{:?}", config.logging.level).to_lowercase();
         self.text("logging.level", &level(running), &level(new));
         let parts = |config: &Config| format!("{:?}", config.logging.subsystems);

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt, sync::Arc};
 
 /// A position in a file. Lines and columns start at one; columns count characters.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Place {
+pub struct Location {
     /// File name as given by the user.
     pub file: Arc<str>,
     /// Line number.
@@ -13,7 +13,7 @@ pub struct Place {
     pub column: usize,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}:{}", self.file, self.line, self.column)
     }
@@ -34,7 +34,7 @@ pub enum Severity {
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Diagnostic {
     /// Position in the file.
-    pub place: Place,
+    pub location: Location,
     /// Whether it is an error, a warning or a note.
     pub severity: Severity,
     /// The message, in lower case and without a full stop. Contains no control characters.
@@ -48,7 +48,7 @@ impl fmt::Display for Diagnostic {
             Severity::Warning => "warning: ",
             Severity::Note => "note: ",
         };
-        write!(f, "{}: {kind}{}", self.place, self.message)
+        write!(f, "{}: {kind}{}", self.location, self.message)
     }
 }
 
@@ -86,7 +86,7 @@ impl fmt::Display for Diagnostics {
             write!(f, "{end_of_line}{diagnostic}")?;
         }
         if let (Some(last), 1..) = (self.list.last(), self.left_out) {
-            write!(f, "\n{}: and {} more problems", last.place, self.left_out)?;
+            write!(f, "\n{}: and {} more problems", last.location, self.left_out)?;
         }
         Ok(())
     }
@@ -111,38 +111,38 @@ impl Report {
     pub(crate) const LEN_MAX: usize = 100;
 
     /// Adds an error. Ignored on a line with a syntax error, because it is probably a consequence of it.
-    pub(crate) fn error(&mut self, place: &Place, message: impl Into<String>) {
+    pub(crate) fn error(&mut self, location: &Location, message: impl Into<String>) {
         self.errors += 1;
-        if !self.broken_lines.contains(&(place.file.clone(), place.line)) {
-            self.push(place, Severity::Error, message.into());
+        if !self.broken_lines.contains(&(location.file.clone(), location.line)) {
+            self.push(location, Severity::Error, message.into());
         }
     }
 
     /// Adds a transient error: it depends on the network of this machine, which may not be up yet.
-    pub(crate) fn passing_error(&mut self, place: &Place, message: impl Into<String>) {
+    pub(crate) fn passing_error(&mut self, location: &Location, message: impl Into<String>) {
         self.passing += 1;
-        self.error(place, message);
+        self.error(location, message);
     }
 
     /// Adds a syntax error, only the first one of each line: the others are mostly consequences. `message` is called
     /// only if the error is listed.
-    pub(crate) fn syntax_error(&mut self, place: &Place, message: impl FnOnce() -> String) {
+    pub(crate) fn syntax_error(&mut self, location: &Location, message: impl FnOnce() -> String) {
         self.errors += 1;
-        if !self.broken_lines.insert((place.file.clone(), place.line)) {
+        if !self.broken_lines.insert((location.file.clone(), location.line)) {
             return;
         }
         let message = if self.is_full() { String::new() } else { message() };
-        self.push(place, Severity::Error, message);
+        self.push(location, Severity::Error, message);
     }
 
     /// Adds a warning.
-    pub(crate) fn warning(&mut self, place: &Place, message: impl Into<String>) {
-        self.push(place, Severity::Warning, message.into());
+    pub(crate) fn warning(&mut self, location: &Location, message: impl Into<String>) {
+        self.push(location, Severity::Warning, message.into());
     }
 
     /// Adds a note about something that has no effect.
-    pub(crate) fn note(&mut self, place: &Place, message: impl Into<String>) {
-        self.push(place, Severity::Note, message.into());
+    pub(crate) fn note(&mut self, location: &Location, message: impl Into<String>) {
+        self.push(location, Severity::Note, message.into());
     }
 
     /// Whether further problems are only counted.
@@ -161,7 +161,7 @@ impl Report {
         self.list
     }
 
-    fn push(&mut self, place: &Place, severity: Severity, message: String) {
+    fn push(&mut self, location: &Location, severity: Severity, message: String) {
         if self.is_full() {
             self.left_out += 1;
             // When the list is full, an error replaces a warning or note.
@@ -169,7 +169,7 @@ impl Report {
             let Some(index) = lesser.filter(|_| severity == Severity::Error) else { return };
             self.list.remove(index);
         }
-        self.list.push(Diagnostic { place: place.clone(), severity, message: printable(message) });
+        self.list.push(Diagnostic { location: location.clone(), severity, message: printable(message) });
     }
 }
 
@@ -209,16 +209,16 @@ pub(crate) fn quoted(text: &str) -> String {
 mod tests {
     use super::*;
 
-    fn place(line: usize, column: usize) -> Place {
-        Place { file: "f".into(), line, column }
+    fn location(line: usize, column: usize) -> Location {
+        Location { file: "f".into(), line, column }
     }
 
     #[test]
-    fn problems_come_out_sorted_by_place_one_a_line() {
+    fn problems_come_out_sorted_by_location_one_a_line() {
         let mut report = Report::default();
-        report.error(&place(3, 1), "c");
-        report.warning(&place(2, 7), "b");
-        report.error(&place(2, 5), "a\n\x1b[31m");
+        report.error(&location(3, 1), "c");
+        report.warning(&location(2, 7), "b");
+        report.error(&location(2, 5), "a\n\x1b[31m");
         let printed = Diagnostics::from(report).to_string();
         assert_eq!(printed, "f:2:5: a\\n\\u{1b}[31m\nf:2:7: warning: b\nf:3:1: c");
     }
@@ -226,16 +226,16 @@ mod tests {
     #[test]
     fn a_broken_line_is_reported_once() {
         let mut report = Report::default();
-        report.syntax_error(&place(1, 3), || "broken".to_owned());
-        report.syntax_error(&place(1, 9), || unreachable!("not asked for"));
-        report.error(&place(1, 3), "of the wrong type");
+        report.syntax_error(&location(1, 3), || "broken".to_owned());
+        report.syntax_error(&location(1, 9), || unreachable!("not asked for"));
+        report.error(&location(1, 3), "of the wrong type");
         assert_eq!(Diagnostics::from(report).to_string(), "f:1:3: broken");
     }
 
     #[test]
     fn warnings_alone_are_no_failure() {
         let mut report = Report::default();
-        report.warning(&place(1, 1), "look");
+        report.warning(&location(1, 1), "look");
         assert!(!report.has_errors());
         assert_eq!(report.warnings().len(), 1);
     }
@@ -244,7 +244,7 @@ mod tests {
     fn more_problems_than_the_limit_are_counted() {
         let mut report = Report::default();
         for line in 0..Report::LEN_MAX + 5 {
-            report.error(&place(line, 1), "x");
+            report.error(&location(line, 1), "x");
         }
         let problems = Diagnostics::from(report);
         assert_eq!(problems.iter().count(), Report::LEN_MAX);

@@ -114,7 +114,7 @@ impl ConfigText {
     pub fn get(&self, key: &str) -> Option<String> {
         let statements = self.statements(&self.text).unwrap_or_default();
         // In corosync.conf, the last one wins.
-        let found = statements.into_iter().rfind(|(name, place, _)| name == key && *place == 0);
+        let found = statements.into_iter().rfind(|(name, index, _)| name == key && *index == 0);
         found.map(|(.., value)| value)
     }
 
@@ -191,12 +191,12 @@ impl ConfigText {
     /// The node list, in the order of the file.
     pub fn nodes(&self) -> Vec<ListedNode> {
         let mut nodes = Vec::new();
-        for (name, place, value) in self.statements(&self.text).unwrap_or_default() {
+        for (name, index, value) in self.statements(&self.text).unwrap_or_default() {
             let Some(key) = name.strip_prefix(NODE).and_then(|rest| rest.strip_prefix('.')) else { continue };
-            if nodes.len() <= place {
-                nodes.resize(place + 1, ListedNode { votes: 1, ..ListedNode::default() });
+            if nodes.len() <= index {
+                nodes.resize(index + 1, ListedNode { votes: 1, ..ListedNode::default() });
             }
-            let node = &mut nodes[place];
+            let node = &mut nodes[index];
             match key {
                 // 0 counts as missing, as in corosync.
                 "nodeid" => node.nodeid = value.parse().ok().filter(|nodeid| *nodeid != 0),
@@ -245,12 +245,12 @@ impl ConfigText {
         let last = parts.iter().rfind(|part| part.path == NODE).filter(|part| part.end.is_some());
         let Some(last) = last else { return Err(EditError::Layout("the node list".to_owned())) };
         let block = last.like(self.dialect, "node", &lines);
-        let (at, place) = (last.lines.end, parts.iter().filter(|part| part.path == NODE).count());
+        let (at, index) = (last.lines.end, parts.iter().filter(|part| part.path == NODE).count());
         let mut text = self.text.clone();
         text.insert_str(at, &block);
         self.accept(text, "the node list", |statements| {
             let of_node = |name: &String| name.starts_with(NODE);
-            statements.retain(|(name, at, _)| !(of_node(name) && *at == place));
+            statements.retain(|(name, at, _)| !(of_node(name) && *at == index));
         })?;
         self.change_expected(i64::from(node.votes))
     }
@@ -259,13 +259,13 @@ impl ConfigText {
     ///
     /// # Errors
     /// See [`EditError`].
-    pub fn remove_node(&mut self, place: usize) -> Result<(), EditError> {
-        let votes = self.nodes().get(place).map_or(0, |node| node.votes);
+    pub fn remove_node(&mut self, index: usize) -> Result<(), EditError> {
+        let votes = self.nodes().get(index).map_or(0, |node| node.votes);
         let parts = self.parts();
-        let part = parts.iter().filter(|part| part.path == NODE).nth(place).filter(|part| part.end.is_some());
+        let part = parts.iter().filter(|part| part.path == NODE).nth(index).filter(|part| part.end.is_some());
         let Some(part) = part else { return Err(EditError::Layout("the node list".to_owned())) };
         // Comments above the first node are often about the whole list.
-        let start = if place == 0 { part.lines.start } else { self.comments_above(part.lines.start) };
+        let start = if index == 0 { part.lines.start } else { self.comments_above(part.lines.start) };
         let mut end = part.lines.end;
         let before = &self.text[..start];
         if (before.is_empty() || before.ends_with("\n\n")) && self.text[end..].starts_with('\n') {
@@ -276,8 +276,8 @@ impl ConfigText {
         let (old, mut expected) = (self.statements(&self.text).unwrap_or_default(), Vec::new());
         for (name, at, value) in old {
             match at {
-                at if !name.starts_with(NODE) || at < place => expected.push((name, at, value)),
-                at if at > place => expected.push((name, at - 1, value)),
+                at if !name.starts_with(NODE) || at < index => expected.push((name, at, value)),
+                at if at > index => expected.push((name, at - 1, value)),
                 _ => {}
             }
         }
@@ -292,17 +292,17 @@ impl ConfigText {
     ///
     /// # Errors
     /// See [`EditError`].
-    pub fn change_node(&mut self, place: usize, name: &str, value: Option<&str>) -> Result<(), EditError> {
+    pub fn change_node(&mut self, index: usize, name: &str, value: Option<&str>) -> Result<(), EditError> {
         let section = section(NODE);
         let written = value.map(|value| self.written(section, name, value)).transpose()?;
-        self.put(NODE, place, name, written.as_deref())
+        self.put(NODE, index, name, written.as_deref())
     }
 
     /// The links for `count` addresses of the node at this index, or of a new node: those that the node has, then those of
     /// the other nodes, then further ones. Links that are in use come first, each kind ascending.
-    pub fn links(&self, place: Option<usize>, count: usize) -> Vec<u8> {
+    pub fn links(&self, index: Option<usize>, count: usize) -> Vec<u8> {
         let nodes = self.nodes();
-        let own = place.and_then(|place| nodes.get(place)).into_iter();
+        let own = index.and_then(|index| nodes.get(index)).into_iter();
         let used: BTreeSet<u8> = nodes.iter().flat_map(|node| node.addresses.keys().copied()).collect();
         let mut links: Vec<u8> = Vec::new();
         for link in own.flat_map(|node| node.addresses.keys().copied()).chain(used.iter().copied()).chain(0..)
@@ -322,9 +322,9 @@ impl ConfigText {
     ///
     /// # Errors
     /// See [`EditError`].
-    pub fn move_node(&mut self, place: usize, addresses: &[String]) -> Result<(), EditError> {
-        for (link, address) in self.links(Some(place), addresses.len()).into_iter().zip(addresses) {
-            self.change_node(place, &address_key(link), Some(address))?;
+    pub fn move_node(&mut self, index: usize, addresses: &[String]) -> Result<(), EditError> {
+        for (link, address) in self.links(Some(index), addresses.len()).into_iter().zip(addresses) {
+            self.change_node(index, &address_key(link), Some(address))?;
         }
         Ok(())
     }
@@ -338,13 +338,13 @@ impl ConfigText {
     }
 
     /// Puts `name = written` into the section at this index, or removes the key.
-    fn put(&mut self, path: &str, place: usize, name: &str, written: Option<&str>) -> Result<(), EditError> {
+    fn put(&mut self, path: &str, index: usize, name: &str, written: Option<&str>) -> Result<(), EditError> {
         let full_name = if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
         let unclear = || EditError::Layout(full_name.clone());
         let parts = self.parts();
         let of_path = || parts.iter().filter(move |part| part.path == path);
         let found = if is_repeated(path) {
-            let part = of_path().nth(place).ok_or_else(unclear)?;
+            let part = of_path().nth(index).ok_or_else(unclear)?;
             part.entry(name).map(|entry| (part, entry))
         } else {
             of_path().rev().find_map(|part| Some((part, part.entry(name)?)))
@@ -358,7 +358,7 @@ impl ConfigText {
                 text.replace_range(entry.lines.clone(), "");
             }
             (None, Some(written)) => {
-                let part = if is_repeated(path) { of_path().nth(place) } else { of_path().next() };
+                let part = if is_repeated(path) { of_path().nth(index) } else { of_path().next() };
                 let line = self.line(name, written);
                 match part {
                     Some(part) => {
@@ -369,7 +369,7 @@ impl ConfigText {
                 }
             }
         }
-        let is_meant = |(other, at, _): &Statement| *other == full_name && *at == place;
+        let is_meant = |(other, at, _): &Statement| *other == full_name && *at == index;
         let is_there = self.statements(&text).is_ok_and(|statements| statements.iter().any(is_meant));
         if is_there != written.is_some() {
             return Err(unclear());
@@ -526,7 +526,7 @@ fn conf_value(key: &Key, value: &Value) -> String {
 /// name. `counts`: how many sections that can occur more than once were found so far.
 fn flatten(
     table: &Table<'_>,
-    (path, place): (&str, usize),
+    (path, index): (&str, usize),
     counts: &mut BTreeMap<String, usize>,
     statements: &mut Vec<Statement>,
 ) {
@@ -539,14 +539,14 @@ fn flatten(
         };
         for inner in &sections {
             let count = counts.entry(name.clone()).or_default();
-            let place = if is_repeated(&name) { *count } else { 0 };
+            let index = if is_repeated(&name) { *count } else { 0 };
             *count += 1;
-            flatten(inner, (&name, place), counts, statements);
+            flatten(inner, (&name, index), counts, statements);
         }
         match &item.content {
             _ if !sections.is_empty() => {}
             Content::Scalar(scalar, _) | Content::List(scalar, ..) => {
-                statements.push((name, place, said(*scalar)));
+                statements.push((name, index, said(*scalar)));
             }
             Content::Table(_) | Content::Broken => {}
         }

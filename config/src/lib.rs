@@ -33,7 +33,7 @@ use std::{
 };
 
 pub use delta::{Delta, Refusal, reload};
-pub use diagnostic::{Diagnostic, Diagnostics, Place, Severity};
+pub use diagnostic::{Diagnostic, Diagnostics, Location, Severity};
 pub use settings::{
     ClusterSettings, Config, DeviceSettings, FileChoice, IpcSettings, IpcTransport, LogLevel,
     LoggingSettings, NodeSettings, ObserveSettings, QuorumSettings, Subsystem, SystemSettings, TieBreaker,
@@ -63,12 +63,12 @@ pub fn load(path: &Path) -> Result<Config, Diagnostics> {
     let mut config = parse(&text, &file_name, path.parent().unwrap_or(Path::new(".")))?;
     if path.metadata().is_ok_and(|metadata| metadata.mode() & 0o002 != 0) {
         let warning =
-            Diagnostic { place: start_of(path), severity: Severity::Warning, message: EXPOSED.to_owned() };
+            Diagnostic { location: start_of(path), severity: Severity::Warning, message: EXPOSED.to_owned() };
         config.warnings.push(warning);
     }
     if let Some(other) = newer_conf(path) {
         let message = format!("{OTHER_FILE}; {WHAT_TO_DO}");
-        config.warnings.push(Diagnostic { place: start_of(&other), severity: Severity::Warning, message });
+        config.warnings.push(Diagnostic { location: start_of(&other), severity: Severity::Warning, message });
     }
     Ok(config)
 }
@@ -137,8 +137,8 @@ fn newer_conf(path: &Path) -> Option<PathBuf> {
     (is_newer && !conf_syntax::is_only_comments(&read_text(&conf).ok()?)).then_some(conf)
 }
 
-fn start_of(path: &Path) -> Place {
-    Place { file: path.to_string_lossy().into(), line: 1, column: 1 }
+fn start_of(path: &Path) -> Location {
+    Location { file: path.to_string_lossy().into(), line: 1, column: 1 }
 }
 
 /// The warning about a file that all users may write.

@@ -41,7 +41,7 @@ pub(crate) fn check(file: &Path) -> Exit {
 
 /// Prints one problem: on a terminal with its line, and otherwise as one line that editors understand.
 fn print(diagnostic: &Diagnostic) {
-    let source = fs::read_to_string(&*diagnostic.place.file).unwrap_or_default();
+    let source = fs::read_to_string(&*diagnostic.location.file).unwrap_or_default();
     match io::stderr().is_terminal().then(|| underlined(diagnostic, &source)).flatten() {
         Some(text) => tell(format_args!("{text}\n")),
         None => tell(diagnostic),
@@ -50,14 +50,15 @@ fn print(diagnostic: &Diagnostic) {
 
 /// The problem with its line of `source`, underlined. `None` if it has no line of its own, or the file has changed.
 fn underlined(diagnostic: &Diagnostic, source: &str) -> Option<String> {
-    let place = &diagnostic.place;
-    if (place.line, place.column) == (1, 1) {
+    let location = &diagnostic.location;
+    if (location.line, location.column) == (1, 1) {
         // It is about the whole file, not about its first word.
         return None;
     }
-    let line_start: usize = source.split_inclusive('\n').take(place.line.checked_sub(1)?).map(str::len).sum();
+    let line_start: usize =
+        source.split_inclusive('\n').take(location.line.checked_sub(1)?).map(str::len).sum();
     let line = source.get(line_start..)?.lines().next()?;
-    let column: usize = line.chars().take(place.column.saturating_sub(1)).map(char::len_utf8).sum();
+    let column: usize = line.chars().take(location.column.saturating_sub(1)).map(char::len_utf8).sum();
     let rest = line.get(column..)?;
     let length = rest.find(|next: char| next.is_whitespace() || "=:,]".contains(next)).unwrap_or(rest.len());
     let start = line_start + column;
@@ -67,29 +68,29 @@ fn underlined(diagnostic: &Diagnostic, source: &str) -> Option<String> {
         Severity::Note => Level::NOTE,
     };
     let annotation = AnnotationKind::Primary.span(start..start + length.max(1).min(rest.len()));
-    let snippet = Snippet::source(source).path(&*place.file).annotation(annotation);
+    let snippet = Snippet::source(source).path(&*location.file).annotation(annotation);
     let report = [level.primary_title(diagnostic.message.as_str()).element(snippet)];
     Some(Renderer::styled().render(&report))
 }
 
 #[cfg(test)]
 mod tests {
-    use config::Place;
+    use config::Location;
 
     use super::*;
 
     #[test]
     fn a_problem_is_shown_with_its_line_underlined() {
-        let place = Place { file: "corosync.toml".into(), line: 2, column: 1 };
+        let location = Location { file: "corosync.toml".into(), line: 2, column: 1 };
         let message = "unknown key `tokn`; did you mean `token`?".to_owned();
-        let diagnostic = Diagnostic { place, severity: Severity::Error, message };
+        let diagnostic = Diagnostic { location, severity: Severity::Error, message };
         let text = underlined(&diagnostic, "[totem]\ntokn = 1000\n").expect("there is such a line");
         for part in ["error", "did you mean `token`?", "corosync.toml", ":2:1", "tokn = 1000", "^^^^"] {
             assert!(text.contains(part), "{part}: {text}");
         }
         assert_eq!(underlined(&diagnostic, ""), None, "the file was changed meanwhile");
-        let place = Place { line: 1, ..diagnostic.place };
-        let whole = Diagnostic { place, ..diagnostic };
+        let location = Location { line: 1, ..diagnostic.location };
+        let whole = Diagnostic { location, ..diagnostic };
         assert_eq!(underlined(&whole, "[totem]\ntokn = 1000\n"), None, "it is about the whole file");
     }
 }

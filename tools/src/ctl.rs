@@ -155,7 +155,7 @@ pub fn main() -> ExitCode {
 
 fn complain(as_json: bool, message: &str) {
     if as_json {
-        // There is no other place to report an error of this output.
+        // A failed write cannot be reported anywhere.
         let _ = writeln!(io::stdout(), "{}", json!({ "error": message }));
     }
     say(&format!("corosyncctl: {message}"));

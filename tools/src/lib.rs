@@ -89,7 +89,7 @@ impl From<Error> for Failure {
 fn run<O: Parser>(act: impl FnOnce(O) -> Result<u8, Failure>) -> ExitCode {
     let result = O::try_parse().map_or_else(
         |error| {
-            // There is no other place to report an error of this output.
+            // A failed write cannot be reported anywhere.
             let _ = error.print();
             Ok(u8::from(error.use_stderr()))
         },
@@ -106,7 +106,7 @@ fn run<O: Parser>(act: impl FnOnce(O) -> Result<u8, Failure>) -> ExitCode {
 
 /// Writes a line to standard error.
 fn say(line: &str) {
-    // There is no other place to report an error of this output.
+    // A failed write cannot be reported anywhere.
     let _ = writeln!(io::stderr(), "{line}");
 }
 

@@ -50,12 +50,12 @@ pub(crate) fn text(cmap: &Client, key: &str) -> Result<Option<String>, Error> {
 
 fn collect<'a>(entries: impl Iterator<Item = (&'a str, &'a Value)>) -> Nodes {
     // Nodes by position in the list. A node without a nodeid is ignored.
-    let mut places: BTreeMap<&str, (Option<u32>, Node)> = BTreeMap::new();
+    let mut positions: BTreeMap<&str, (Option<u32>, Node)> = BTreeMap::new();
     for (key, value) in entries {
-        let Some((place, field)) = key.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.')) else {
+        let Some((position, field)) = key.strip_prefix(PREFIX).and_then(|rest| rest.split_once('.')) else {
             continue;
         };
-        let (number, node) = places.entry(place).or_default();
+        let (number, node) = positions.entry(position).or_default();
         match (field, value) {
             ("nodeid", Value::U32(nodeid)) => *number = Some(*nodeid),
             ("quorum_votes", Value::U32(votes)) => node.votes = Some(*votes),
@@ -69,7 +69,7 @@ fn collect<'a>(entries: impl Iterator<Item = (&'a str, &'a Value)>) -> Nodes {
             }
         }
     }
-    places.into_values().filter_map(|(number, node)| Some((number?, node))).collect()
+    positions.into_values().filter_map(|(number, node)| Some((number?, node))).collect()
 }
 
 const PREFIX: &str = "nodelist.node.";

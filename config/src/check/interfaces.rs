@@ -5,7 +5,7 @@ use std::{array, collections::BTreeMap};
 use protocol::links::{LinkId, LinkMode, LinkSettings};
 
 use crate::{
-    diagnostic::{Place, Report},
+    diagnostic::{Location, Report},
     parser::document::Document,
 };
 
@@ -17,7 +17,7 @@ pub(crate) struct Interfaces {
     /// The priority of each link, by number.
     pub(crate) priorities: [u8; LinkId::COUNT],
     /// Where the file has a section for a link.
-    pub(crate) places: BTreeMap<LinkId, Place>,
+    pub(crate) locations: BTreeMap<LinkId, Location>,
 }
 
 impl Interfaces {
@@ -27,18 +27,18 @@ impl Interfaces {
         let mut interfaces = Self {
             ports: array::from_fn(|link| u16::try_from(first + link as u64).unwrap_or(u16::MAX)),
             priorities: [LinkSettings::PRIORITY_DEFAULT; LinkId::COUNT],
-            places: BTreeMap::new(),
+            locations: BTreeMap::new(),
         };
         for section in document.repeated("totem.interface") {
             let number = section.integer("linknumber");
             let link = u8::try_from(number.value).ok().and_then(LinkId::new);
             let Some(link) = link.filter(|_| !number.is_invalid()) else { continue };
-            let place = number.place().unwrap_or(&section.place).clone();
-            if let Some(earlier) = interfaces.places.insert(link, place.clone()) {
+            let location = number.location().unwrap_or(&section.location).clone();
+            if let Some(earlier) = interfaces.locations.insert(link, location.clone()) {
                 let line = earlier.line;
                 let message =
                     format!("link {link} already has a section on line {line}: this one takes precedence");
-                report.warning(&place, message);
+                report.warning(&location, message);
             }
             let index = usize::from(link.get());
             if section.has("mcastport") {

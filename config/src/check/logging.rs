@@ -35,14 +35,15 @@ pub(crate) fn check(document: &Document, directory: &Path, report: &mut Report) 
 /// The level set by `level` or `debug`, if one of them is set.
 fn level(section: &Found, report: &mut Report) -> Option<LogLevel> {
     let (debug, level) = (section.boolean("debug"), section.text("level"));
-    if let (true, Some(level_place), Some(debug_place)) = (level.is_given(), level.place(), debug.place())
+    if let (true, Some(level_location), Some(debug_location)) =
+        (level.is_given(), level.location(), debug.location())
         && debug.value != (level.value == "debug" || level.value == "trace")
     {
         let message = format!(
             "level is \"{}\", but debug is {} on line {}: level takes precedence",
-            level.value, debug.value, debug_place.line
+            level.value, debug.value, debug_location.line
         );
-        report.warning(level_place, message);
+        report.warning(level_location, message);
     }
     if debug.value && !level.is_given() {
         return Some(LogLevel::Debug);
@@ -63,14 +64,14 @@ fn logfile(section: &Found, report: &mut Report) -> Option<String> {
     match (on.value, file.is_given()) {
         (true, true) => Some(file.value),
         (true, false) => {
-            if let (Some(place), false) = (on.place(), file.is_invalid()) {
-                report.warning(place, "to_logfile has no effect without `logfile`, which names the file");
+            if let (Some(location), false) = (on.location(), file.is_invalid()) {
+                report.warning(location, "to_logfile has no effect without `logfile`, which names the file");
             }
             None
         }
         (false, true) => {
-            if let (Some(place), false) = (file.place(), on.is_invalid()) {
-                report.note(place, "logfile has no effect without to_logfile");
+            if let (Some(location), false) = (file.location(), on.is_invalid()) {
+                report.note(location, "logfile has no effect without to_logfile");
             }
             None
         }
@@ -103,13 +104,13 @@ fn subsystems(document: &Document, report: &mut Report) -> BTreeMap<Subsystem, L
     let (mut levels, mut lines) = (BTreeMap::new(), BTreeMap::new());
     for section in document.repeated("logging.logger_subsys") {
         let name = section.text("subsys");
-        let Some(place) = name.place() else { continue };
-        if let Some(line) = lines.insert(name.value.clone(), place.line) {
+        let Some(location) = name.location() else { continue };
+        if let Some(line) = lines.insert(name.value.clone(), location.line) {
             let message = format!(
                 "subsys {} is already defined on line {line}: this section takes precedence",
                 quoted(&name.value)
             );
-            report.warning(place, message);
+            report.warning(location, message);
         }
         let level = level(section, report);
         match (Subsystem::from_name(&name.value), level) {
@@ -121,7 +122,7 @@ fn subsystems(document: &Document, report: &mut Report) -> BTreeMap<Subsystem, L
                     "the daemon has no subsystem {}; other programs can read this section with cmap",
                     quoted(&name.value)
                 );
-                report.note(place, message);
+                report.note(location, message);
             }
             (_, None) => {}
         }

@@ -10,7 +10,7 @@ use protocol::{NodeId, links::LinkId};
 
 use super::interfaces::Interfaces;
 use crate::{
-    diagnostic::{Place, Report, quoted},
+    diagnostic::{Location, Report, quoted},
     host_lookup::Host,
     parser::{
         document::Document,
@@ -71,7 +71,7 @@ pub(crate) fn check(
     }
     if let Some(section) = sections.get(NODES_MAX) {
         let message = format!("there are {} nodes, but a cluster has at most {NODES_MAX}", sections.len());
-        report.error(&section.place, message);
+        report.error(&section.location, message);
         return None;
     }
     gaps(sections, interfaces, report);
@@ -120,15 +120,15 @@ fn gaps(sections: &[Found], interfaces: &Interfaces, report: &mut Report) {
         let have = sections.iter().filter(|node| node.has(address)).count();
         let first = sections.iter().find(|node| !node.has(address) && Keys::any(node));
         if have == 0 {
-            if let Some(place) = interfaces.places.get(&link) {
-                report.warning(place, format!("link {link} has no effect: no node has a `{address}`"));
+            if let Some(location) = interfaces.locations.get(&link) {
+                report.warning(location, format!("link {link} has no effect: no node has a `{address}`"));
             }
         } else if let Some(node) = first {
             let message = format!(
                 "only {have} of {} nodes have a `{address}`: the others are unreachable on link {link}",
                 sections.len()
             );
-            report.warning(&node.place, message);
+            report.warning(&node.location, message);
         }
     }
 }
@@ -138,14 +138,14 @@ struct Node {
     settings: NodeSettings,
     /// How messages name it.
     label: String,
-    place: Place,
+    location: Location,
     homes: Vec<Home>,
 }
 
 /// A node's address on a link.
 struct Home {
     link: LinkId,
-    place: Place,
+    location: Location,
     text: String,
     address: SocketAddr,
     bound: SocketAddr,
@@ -175,15 +175,15 @@ impl List {
         let label = match (&name, &id) {
             (name, _) if name.is_given() => format!("node {}", quoted(&name.value)),
             (_, id) if id.is_given() => format!("node {}", id.value),
-            _ => format!("the node on line {}", section.place.line),
+            _ => format!("the node on line {}", section.location.line),
         };
-        if let (true, Some(place)) = (id.is_given(), id.place()) {
+        if let (true, Some(location)) = (id.is_given(), id.location()) {
             let what = format!("nodeid {}", id.value);
-            claim(&mut self.ids, id.value, &what, &label, place, report);
+            claim(&mut self.ids, id.value, &what, &label, location, report);
         }
-        if let Some(place) = name.place() {
+        if let Some(location) = name.location() {
             let what = format!("name {}", quoted(&name.value));
-            claim(&mut self.names, name.value.clone(), &what, &label, place, report);
+            claim(&mut self.names, name.value.clone(), &what, &label, location, report);
         }
         let Some(homes) = self.homes(section, resolver, &label, report) else { return };
         let Some(first) = homes.first() else { return };
@@ -203,7 +203,7 @@ impl List {
             bound: homes.iter().map(|home| (home.link, home.bound)).collect(),
             votes,
         };
-        self.nodes.push(Node { settings, label, place: section.place.clone(), homes });
+        self.nodes.push(Node { settings, label, location: section.location.clone(), homes });
     }
 
     /// The addresses of a node, at least one. `None` after an error was reported.
@@ -215,7 +215,7 @@ impl List {
         report: &mut Report,
     ) -> Option<Vec<Home>> {
         if !Keys::any(section) {
-            report.error(&section.place, "[[nodelist.node]] has no `ring0_addr`");
+            report.error(&section.location, "[[nodelist.node]] has no `ring0_addr`");
             return None;
         }
         let mut homes = Vec::new();
@@ -225,8 +225,8 @@ impl List {
                 let home = self.home(section, keys, resolver, label, report);
                 is_complete &= home.is_some();
                 homes.extend(home);
-            } else if let Some(place) = section.place_of(keys.bind) {
-                report.warning(place, format!("{} has no effect without `{}`", keys.bind, keys.address));
+            } else if let Some(location) = section.location_of(keys.bind) {
+                report.warning(location, format!("{} has no effect without `{}`", keys.bind, keys.address));
             }
         }
         is_complete.then_some(homes)
@@ -242,25 +242,25 @@ impl List {
         report: &mut Report,
     ) -> Option<Home> {
         let text = section.text(keys.address);
-        let place = text.place()?.clone();
+        let location = text.location()?.clone();
         let not_one = |text: &Setting<String>| {
             format!("{} {} is not a unicast address", text.name, quoted(&text.value))
         };
         let address = resolver.resolve(&text, keys.link, report)?;
         let ip = address.ip();
         if !usable(ip) {
-            report.error(&place, not_one(&text));
+            report.error(&location, not_one(&text));
             return None;
         }
         let what = match text.value == ip.to_string() {
             true => format!("{} {ip}", text.name),
             false => format!("{} {ip} ({})", text.name, quoted(&text.value)),
         };
-        if claim(&mut self.addresses, (ip, address.port()), &what, label, &place, report) {
-            self.compare_links(keys.address, ip, &what, label, &place, report);
+        if claim(&mut self.addresses, (ip, address.port()), &what, label, &location, report) {
+            self.compare_links(keys.address, ip, &what, label, &location, report);
         }
         let bind = section.text(keys.bind);
-        let bound = match bind.place() {
+        let bound = match bind.location() {
             Some(_) => resolver.resolve(&bind, keys.link, report)?,
             None if bind.is_invalid() => return None,
             None => address,
@@ -273,10 +273,10 @@ impl List {
             _ => None,
         };
         if let Some(problem) = problem {
-            report.error(bind.place().unwrap_or(&place), problem);
+            report.error(bind.location().unwrap_or(&location), problem);
             return None;
         }
-        Some(Home { link: keys.link, place, text: text.value, address, bound })
+        Some(Home { link: keys.link, location, text: text.value, address, bound })
     }
 
     /// Warns if an address is there on two links.
@@ -286,14 +286,14 @@ impl List {
         ip: IpAddr,
         what: &str,
         label: &str,
-        place: &Place,
+        location: &Location,
         report: &mut Report,
     ) {
-        let owner = Owner { label: label.to_owned(), line: place.line };
+        let owner = Owner { label: label.to_owned(), line: location.line };
         let (other, Owner { label: first, line }) = self.keys.entry(ip).or_insert((key, owner));
         if *other != key {
             let why = if first == label { "the two links fail together" } else { "one of the two is wrong" };
-            report.warning(place, format!("{what} is also the {other} of {first} (line {line}): {why}"));
+            report.warning(location, format!("{what} is also the {other} of {first} (line {line}): {why}"));
         }
     }
 
@@ -312,17 +312,17 @@ impl List {
         };
         let mask = if resolver.clear_high_bit { u32::MAX >> 1 } else { u32::MAX };
         let number = address.map_or(0, |address| u32::from(address) & mask);
-        let place = &first.place;
+        let location = &first.location;
         let Some(node) = NodeId::new(number) else {
             report.error(
-                place,
+                location,
                 format!("{label} has no `nodeid`, and none can be derived from its address: add one"),
             );
             return None;
         };
         let what = format!("nodeid {node}, computed from the address,");
-        claim(&mut self.ids, number.into(), &what, label, place, report);
-        report.note(place, format!("{label} has no `nodeid`: {node} is computed from its address"));
+        claim(&mut self.ids, number.into(), &what, label, location, report);
+        report.note(location, format!("{label} has no `nodeid`: {node} is computed from its address"));
         Some(node)
     }
 }
@@ -334,14 +334,14 @@ fn claim<K: Ord>(
     thing: K,
     what: &str,
     label: &str,
-    place: &Place,
+    location: &Location,
     report: &mut Report,
 ) -> bool {
     if let Some(owner) = owners.get(&thing) {
-        report.error(place, format!("{what} is already used by {} on line {}", owner.label, owner.line));
+        report.error(location, format!("{what} is already used by {} on line {}", owner.label, owner.line));
         return false;
     }
-    owners.insert(thing, Owner { label: label.to_owned(), line: place.line });
+    owners.insert(thing, Owner { label: label.to_owned(), line: location.line });
     true
 }
 
@@ -357,7 +357,7 @@ struct Resolver<'a> {
 impl Resolver<'_> {
     /// The address in a key, with the port of this link. `None` after an error was reported.
     fn resolve(&self, text: &Setting<String>, link: LinkId, report: &mut Report) -> Option<SocketAddr> {
-        let place = text.place()?;
+        let location = text.location()?;
         let port = self.interfaces.port(link);
         if let Ok(address) = text.value.parse::<IpAddr>() {
             return Some(SocketAddr::new(address, port));
@@ -367,12 +367,12 @@ impl Resolver<'_> {
             Ok(addresses) => {
                 let chosen = self.choose(&addresses);
                 if chosen.is_none() {
-                    report.error(place, format!("{name} has no address that ip_version allows"));
+                    report.error(location, format!("{name} has no address that ip_version allows"));
                 }
                 chosen
             }
             Err(error) => {
-                report.passing_error(place, format!("{name} cannot be resolved: {error}"));
+                report.passing_error(location, format!("{name} cannot be resolved: {error}"));
                 None
             }
         }
@@ -410,15 +410,15 @@ fn local<'n>(
     nodes: &'n [Node],
     local_nodeid: &Setting<u64>,
     host: &dyn Host,
-    start: &Place,
+    start: &Location,
     report: &mut Report,
 ) -> Option<&'n Node> {
-    if let Some(place) = local_nodeid.place() {
+    if let Some(location) = local_nodeid.location() {
         let node = nodes.iter().find(|node| u64::from(node.settings.node.get()) == local_nodeid.value);
         if node.is_none() {
             let message =
                 format!("local_nodeid is {}, but no node of the list has that nodeid", local_nodeid.value);
-            report.error(place, message);
+            report.error(location, message);
         }
         return node;
     }
@@ -496,9 +496,9 @@ fn one_family(nodes: &[Node], report: &mut Report) {
                 kind(home),
                 home.link,
                 kind(theirs),
-                theirs.place.line,
+                theirs.location.line,
             );
-            report.error(&home.place, message);
+            report.error(&home.location, message);
         }
     }
 }
@@ -516,7 +516,7 @@ fn loopback(nodes: &[Node], report: &mut Report) {
                 quoted(&home.text),
                 home.address.ip()
             );
-            report.warning(&home.place, message);
+            report.warning(&home.location, message);
         }
     }
 }
@@ -530,9 +530,9 @@ fn all_linked(nodes: &[Node], report: &mut Report) {
             let message = format!(
                 "{} and {} (line {}) have no link in common: both need an address with the same key, such as \
                  `ring0_addr`",
-                node.label, other.label, other.place.line
+                node.label, other.label, other.location.line
             );
-            report.error(&node.place, message);
+            report.error(&node.location, message);
         }
     }
 }

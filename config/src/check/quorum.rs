@@ -11,7 +11,7 @@ use protocol::NodeId;
 use votes::{Caution, Contradiction, DeviceOptions, Options, Voter};
 
 use crate::{
-    diagnostic::{Place, Report},
+    diagnostic::{Location, Report},
     parser::{
         document::Document,
         setting::{Found, Setting},
@@ -28,16 +28,16 @@ pub(crate) fn check(
     let section = document.once("quorum");
     let device = document.repeated("quorum.device").first();
     if !section.has("provider") {
-        if let Some((key, place, _)) = section.given().next() {
+        if let Some((key, location, _)) = section.given().next() {
             let message = format!(
                 "{} has no effect: without a provider every partition counts as quorate; set provider to \
                  \"corosync_votequorum\"",
                 key.name
             );
-            report.warning(place, message);
+            report.warning(location, message);
         }
         if let Some(device) = device {
-            report.warning(&device.place, "the quorum device has no effect without a quorum provider");
+            report.warning(&device.location, "the quorum device has no effect without a quorum provider");
         }
         return None;
     }
@@ -73,8 +73,8 @@ impl Checker<'_> {
             Ok(checked) => checked,
             Err(wrong) => {
                 for contradiction in wrong {
-                    let place = self.place_of_contradiction(&contradiction);
-                    self.report.error(&place, contradiction.to_string());
+                    let location = self.location_of_contradiction(&contradiction);
+                    self.report.error(&location, contradiction.to_string());
                 }
                 return None;
             }
@@ -141,9 +141,9 @@ impl Checker<'_> {
     /// Turns a feature off, because it cannot be combined with another one.
     fn turned_off(&mut self, key: &'static str, feature: &mut bool, other: &str) {
         if std::mem::take(feature)
-            && let Some(place) = self.place(key)
+            && let Some(location) = self.location(key)
         {
-            self.report.warning(&place, format!("{key} has no effect with {other}"));
+            self.report.warning(&location, format!("{key} has no effect with {other}"));
         }
     }
 
@@ -204,11 +204,11 @@ impl Checker<'_> {
         } else {
             return Some(expected);
         };
-        if let Some(place) = setting.place() {
+        if let Some(location) = setting.location() {
             let message = format!(
                 "expected_votes is {expected}, but the sum of all votes, {total}, is used instead: {why}"
             );
-            self.report.warning(place, message);
+            self.report.warning(location, message);
         }
         Some(total)
     }
@@ -222,18 +222,18 @@ impl Checker<'_> {
         match nodes.value.as_str() {
             "lowest" => Some(TieBreaker::Lowest),
             "highest" => Some(TieBreaker::Highest),
-            list => self.tie_breaker_list(list, nodes.place()?),
+            list => self.tie_breaker_list(list, nodes.location()?),
         }
     }
 
     /// The nodes of a list that can break a tie. `None` if there are none.
-    fn tie_breaker_list(&mut self, text: &str, place: &Place) -> Option<TieBreaker> {
+    fn tie_breaker_list(&mut self, text: &str, location: &Location) -> Option<TieBreaker> {
         let mut list = Vec::new();
         for number in text.split(' ').filter_map(|word| word.parse().ok()).filter_map(NodeId::new) {
             if !self.cluster.nodes.iter().any(|node| node.node == number) {
                 let message =
                     format!("auto_tie_breaker_node names nodeid {number}, but no node of the list has it");
-                self.report.warning(place, message);
+                self.report.warning(location, message);
             } else if !list.contains(&number) {
                 list.push(number);
             }
@@ -243,7 +243,7 @@ impl Checker<'_> {
         if !list.iter().any(has_votes) {
             let message =
                 "auto_tie_breaker has no effect: auto_tie_breaker_node names no node that has votes";
-            self.report.warning(place, message);
+            self.report.warning(location, message);
             return None;
         }
         Some(TieBreaker::List(list))
@@ -253,15 +253,16 @@ impl Checker<'_> {
         let (device, checked) = (self.device?, settings.device?);
         let model = device.text("model");
         if self.has_one_voter() {
-            self.report.note(&device.place, "the quorum device has no vote as long as only one node has one");
+            self.report
+                .note(&device.location, "the quorum device has no vote as long as only one node has one");
         } else if checked.votes == 0 {
             let message =
                 "the quorum device has 0 votes and no effect; remove [quorum.device] or set its votes";
-            self.report.warning(&device.place, message);
+            self.report.warning(&device.location, message);
         }
-        if let Some(place) = model.place().filter(|_| model.value == "net") {
+        if let Some(location) = model.location().filter(|_| model.value == "net") {
             let votes = count(&device.integer("votes")).unwrap_or(checked.votes);
-            self.check_net(place, votes);
+            self.check_net(location, votes);
         }
         Some(DeviceSettings {
             model: model.value,
@@ -272,19 +273,21 @@ impl Checker<'_> {
         })
     }
 
-    /// Warns about settings that corosync-qdevice rejects. `place` is the position of `model`.
-    fn check_net(&mut self, place: &Place, votes: u32) {
+    /// Warns about settings that corosync-qdevice rejects. `location` is the position of `model`.
+    fn check_net(&mut self, location: &Location, votes: u32) {
         let Some(net) = self.net.filter(|net| net.has("host")) else {
             let message = "model \"net\" has no `host` in [quorum.device.net]; corosync-qdevice does not start \
                            without it";
-            return self.report.warning(place, message);
+            return self.report.warning(location, message);
         };
         let algorithm = net.text("algorithm");
-        if let (Some(place), "ffsplit", true) = (algorithm.place(), algorithm.value.as_str(), votes != 1) {
+        if let (Some(location), "ffsplit", true) =
+            (algorithm.location(), algorithm.value.as_str(), votes != 1)
+        {
             let message = format!(
                 "algorithm ffsplit needs a device with 1 vote, but it has {votes}; corosync-qdevice does not start"
             );
-            self.report.warning(place, message);
+            self.report.warning(location, message);
         }
     }
 
@@ -294,21 +297,21 @@ impl Checker<'_> {
         let total = settings.voter_set.total() + settings.device.map_or(0, |device| device.votes);
         let majority = expected / 2 + 1;
         let remedy = format!("remove expected_votes, or set it to {total}");
-        let Some(place) = self.place("expected_votes").filter(|_| expected > total) else { return };
+        let Some(location) = self.location("expected_votes").filter(|_| expected > total) else { return };
         if majority > total {
             let message = format!(
                 "expected_votes is {expected} and quorum is {majority}, but there are only {total} votes: the \
                  cluster could never be quorate; {remedy}"
             );
-            self.report.error(&place, message);
+            self.report.error(&location, message);
         } else if settings.wait_for_all {
             let key = if options.wait_for_all.is_some() { "wait_for_all" } else { "two_node" };
-            let line = self.place(key).map_or(0, |place| place.line);
+            let line = self.location(key).map_or(0, |location| location.line);
             let message = format!(
                 "expected_votes is {expected}, but there are only {total} votes, and wait_for_all (line {line}) \
                  waits for all of them: the cluster could never be quorate; {remedy}"
             );
-            self.report.error(&place, message);
+            self.report.error(&location, message);
         }
     }
 
@@ -317,13 +320,14 @@ impl Checker<'_> {
         for (key, needs) in
             [("last_man_standing_window", "last_man_standing"), ("auto_tie_breaker_node", "auto_tie_breaker")]
         {
-            if let (Some(place), false) = (self.place(key), self.section.boolean(needs).value) {
-                self.report.note(&place, format!("{key} has no effect without {needs}"));
+            if let (Some(location), false) = (self.location(key), self.section.boolean(needs).value) {
+                self.report.note(&location, format!("{key} has no effect without {needs}"));
             }
         }
         let tracking = self.section.boolean("expected_votes_tracking");
-        if let (Some(place), true, false) = (tracking.place(), features.allow_downscale, tracking.value) {
-            self.report.note(place, "expected_votes_tracking stays on, because allow_downscale needs it");
+        if let (Some(location), true, false) = (tracking.location(), features.allow_downscale, tracking.value)
+        {
+            self.report.note(location, "expected_votes_tracking stays on, because allow_downscale needs it");
         }
     }
 
@@ -339,39 +343,39 @@ impl Checker<'_> {
             Caution::MasterBesideMajority { .. } => ("master_wins", false),
             Caution::NoVotes => ("provider", true),
         };
-        let place = self.place(key).unwrap_or_else(|| self.section.place.clone());
+        let location = self.location(key).unwrap_or_else(|| self.section.location.clone());
         if is_note {
-            self.report.note(&place, caution.to_string());
+            self.report.note(&location, caution.to_string());
         } else {
-            self.report.warning(&place, caution.to_string());
+            self.report.warning(&location, caution.to_string());
         }
     }
 
-    fn place_of_contradiction(&self, contradiction: &Contradiction) -> Place {
-        let device = || self.device.map(|device| device.place.clone());
-        let place = match contradiction {
-            Contradiction::ExpectedTooFew { .. } => self.place("expected_votes"),
+    fn location_of_contradiction(&self, contradiction: &Contradiction) -> Location {
+        let device = || self.device.map(|device| device.location.clone());
+        let location = match contradiction {
+            Contradiction::ExpectedTooFew { .. } => self.location("expected_votes"),
             Contradiction::TwoNodeAnd(key) | Contradiction::DeviceAnd(key) => self.on(key),
             Contradiction::DeviceVotesMissing(_) => device(),
-            Contradiction::DeviceVotesTooMany { .. } => self.place("expected_votes").or_else(device),
-            Contradiction::LastManStandingVotes { .. } => self.place("last_man_standing"),
+            Contradiction::DeviceVotesTooMany { .. } => self.location("expected_votes").or_else(device),
+            Contradiction::LastManStandingVotes { .. } => self.location("last_man_standing"),
             Contradiction::TieBreakerWithoutVotes => {
-                self.place("auto_tie_breaker_node").or_else(|| self.place("auto_tie_breaker"))
+                self.location("auto_tie_breaker_node").or_else(|| self.location("auto_tie_breaker"))
             }
             Contradiction::Votes(_) | Contradiction::NotListed(_) => None,
         };
-        place.unwrap_or_else(|| self.section.place.clone())
+        location.unwrap_or_else(|| self.section.location.clone())
     }
 
     /// The position of a key, if the section or that of the device has it.
-    fn place(&self, name: &str) -> Option<Place> {
+    fn location(&self, name: &str) -> Option<Location> {
         let mut given = [Some(self.section), self.device].into_iter().flatten().flat_map(Found::given);
-        given.find(|(key, ..)| key.name == name).map(|(_, place, _)| place.clone())
+        given.find(|(key, ..)| key.name == name).map(|(_, location, _)| location.clone())
     }
 
     /// The position of a boolean key, if the section has it and it is true.
-    fn on(&self, name: &'static str) -> Option<Place> {
-        self.place(name).filter(|_| self.section.boolean(name).value)
+    fn on(&self, name: &'static str) -> Option<Location> {
+        self.location(name).filter(|_| self.section.boolean(name).value)
     }
 }
 

@@ -7,7 +7,7 @@
 use std::{borrow::Cow, sync::Arc};
 
 use super::tree::{Content, Item, Scalar, Table};
-use crate::diagnostic::{Place, Report, quoted};
+use crate::diagnostic::{Location, Report, quoted};
 
 /// Maximum nesting depth of sections. Valid files need three levels.
 const DEPTH_MAX: usize = 8;
@@ -42,9 +42,13 @@ pub(crate) struct Parsed<'t> {
 /// Parses `text` and reports syntax errors.
 pub(crate) fn parse<'t>(text: &'t str, file: &str, report: &mut Report) -> Parsed<'t> {
     let file: Arc<str> = file.into();
-    let start = Place { file: file.clone(), line: 1, column: 1 };
+    let start = Location { file: file.clone(), line: 1, column: 1 };
     let mut reader = Reader {
-        open: vec![Open { name: "", path: String::new(), table: Table { place: start, items: Vec::new() } }],
+        open: vec![Open {
+            name: "",
+            path: String::new(),
+            table: Table { location: start, items: Vec::new() },
+        }],
         too_deep: 0,
         complete: true,
         report,
@@ -99,12 +103,12 @@ struct Line<'a, 't> {
 
 impl Line<'_, '_> {
     /// The position of `part`, which must be a slice of the line.
-    fn place(&self, part: &str) -> Place {
+    fn location(&self, part: &str) -> Location {
         let offset = (part.as_ptr() as usize).saturating_sub(self.text.as_ptr() as usize);
         let before = self.text.get(..offset).unwrap_or_default();
         // As for TOML: counting the characters of a single line as large as the file would take seconds.
         let column = if before.len() > 4096 { before.len() } else { before.chars().count() };
-        Place { file: self.file.clone(), line: self.number, column: column + 1 }
+        Location { file: self.file.clone(), line: self.number, column: column + 1 }
     }
 }
 
@@ -146,28 +150,28 @@ impl<'t> Reader<'_, 't> {
                 } else {
                     "expected `section {`, `key: value` or `}`"
                 };
-                self.broken(&line.place(text), message.to_owned());
+                self.broken(&line.location(text), message.to_owned());
             }
         }
     }
 
     fn begin(&mut self, line: &Line<'_, 't>, name: &'t str, rest: &str) {
-        let place = line.place(name);
+        let location = line.location(name);
         if !is_word(name) {
-            self.broken(&place, format!("{} is not a valid section name", quoted(name)));
+            self.broken(&location, format!("{} is not a valid section name", quoted(name)));
         } else if let Some(more) = rest.get(1..).map(str::trim).filter(|more| !more.is_empty()) {
-            self.broken(&line.place(more), "unexpected text after `{`".to_owned());
+            self.broken(&line.location(more), "unexpected text after `{`".to_owned());
         }
         if self.open.len() > DEPTH_MAX {
             if self.too_deep == 0 {
-                self.broken(&place, format!("sections are nested more than {DEPTH_MAX} levels deep"));
+                self.broken(&location, format!("sections are nested more than {DEPTH_MAX} levels deep"));
             }
             self.too_deep += 1;
             return;
         }
         let parent = self.open.last().map_or("", |open| open.path.as_str());
         let path = if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") };
-        self.open.push(Open { name, path, table: Table { place, items: Vec::new() } });
+        self.open.push(Open { name, path, table: Table { location, items: Vec::new() } });
     }
 
     fn close(&mut self, line: &Line<'_, 't>, text: &str) {
@@ -176,7 +180,7 @@ impl<'t> Reader<'_, 't> {
         } else if self.open.len() > 1 {
             self.pop();
         } else {
-            self.broken(&line.place(text), "unexpected `}`: no section is open".to_owned());
+            self.broken(&line.location(text), "unexpected `}`: no section is open".to_owned());
         }
     }
 
@@ -184,16 +188,16 @@ impl<'t> Reader<'_, 't> {
     fn pop(&mut self) {
         let Some(inner) = self.open.pop() else { return };
         if let Some(outer) = self.open.last_mut() {
-            let place = inner.table.place.clone();
+            let location = inner.table.location.clone();
             let (name, content) = (Cow::Borrowed(inner.name), Content::Table(inner.table));
-            outer.table.items.push(Item { name, alias: None, place, content });
+            outer.table.items.push(Item { name, alias: None, location, content });
         }
     }
 
     fn key(&mut self, line: &Line<'_, 't>, name: &'t str, rest: &'t str) {
-        let place = line.place(name);
+        let location = line.location(name);
         if name.is_empty() {
-            return self.broken(&place, "missing key name before `:`".to_owned());
+            return self.broken(&location, "missing key name before `:`".to_owned());
         }
         let value = rest.get(1..).unwrap_or_default().trim();
         if self.too_deep > 0 {
@@ -202,22 +206,22 @@ impl<'t> Reader<'_, 't> {
         let Some(open) = self.open.last_mut() else { return };
         let alias = alias(&open.path, name, value);
         let name = alias.map_or(name, |alias| alias.new_name);
-        let content = Content::Scalar(Scalar::Text(value), line.place(value));
+        let content = Content::Scalar(Scalar::Text(value), line.location(value));
         let alias = alias.map(|alias| alias.name);
-        open.table.items.push(Item { name: Cow::Borrowed(name), alias, place, content });
+        open.table.items.push(Item { name: Cow::Borrowed(name), alias, location, content });
     }
 
-    fn broken(&mut self, place: &Place, message: String) {
+    fn broken(&mut self, location: &Location, message: String) {
         self.complete = false;
-        self.report.syntax_error(place, || message);
+        self.report.syntax_error(location, || message);
     }
 
     /// Closes all sections that are still open at the end of the file, and reports an error for each.
     fn end(mut self) -> (Table<'t>, bool) {
         while self.open.len() > 1 {
             if let Some(open) = self.open.last() {
-                let (place, name) = (open.table.place.clone(), open.name);
-                self.broken(&place, format!("section `{name}` is not closed: missing `}}`"));
+                let (location, name) = (open.table.location.clone(), open.name);
+                self.broken(&location, format!("section `{name}` is not closed: missing `}}`"));
             }
             self.pop();
         }

@@ -13,7 +13,7 @@ use super::{
     tree::{Content, Dialect, Item, Scalar, Table},
 };
 use crate::{
-    diagnostic::{Place, Report, quoted},
+    diagnostic::{Location, Report, quoted},
     keys::{self, Fallback, Key, Section, Shape, Support},
 };
 
@@ -49,7 +49,7 @@ fn other_syntax(dialect: Dialect, text: &str) -> Option<&'static str> {
 #[derive(Debug)]
 pub(crate) struct Document {
     /// The first position of the file, for errors without a better one.
-    pub(crate) start: Place,
+    pub(crate) start: Location,
     /// The syntax of the file.
     pub(crate) dialect: Dialect,
     sections: BTreeMap<&'static str, Vec<Found>>,
@@ -68,9 +68,9 @@ impl Document {
     ) -> Self {
         if let Some(message) = other_syntax(dialect, text) {
             // All other errors would be consequences of this one.
-            let place = Place { file: file.into(), line: 1, column: 1 };
-            report.error(&place, message);
-            return Self::of(&Table { place, items: Vec::new() }, false, dialect, root, report);
+            let location = Location { file: file.into(), line: 1, column: 1 };
+            report.error(&location, message);
+            return Self::of(&Table { location, items: Vec::new() }, false, dialect, root, report);
         }
         match dialect {
             Dialect::Toml => {
@@ -91,7 +91,8 @@ impl Document {
         root: &'static Section,
         report: &mut Report,
     ) -> Self {
-        let mut document = Self { start: tree.place.clone(), dialect, sections: BTreeMap::new(), complete };
+        let mut document =
+            Self { start: tree.location.clone(), dialect, sections: BTreeMap::new(), complete };
         Reader { dialect, document: &mut document, report }.section(tree, root);
         document.remove_idle(report);
         document
@@ -121,7 +122,7 @@ impl Document {
                 let missing = found.section.keys.iter().filter(required).find(|key| !found.has(key.name));
                 if let Some(key) = missing {
                     let header = found.section.header();
-                    report.warning(&found.place, format!("{header} has no effect without `{}`", key.name));
+                    report.warning(&found.location, format!("{header} has no effect without `{}`", key.name));
                 }
                 missing.is_none()
             });
@@ -145,7 +146,7 @@ impl Reader<'_> {
         };
         let mut found = earlier
             .and_then(|mut list| list.pop())
-            .unwrap_or_else(|| Found::new(table.place.clone(), section));
+            .unwrap_or_else(|| Found::new(table.location.clone(), section));
         for item in &table.items {
             let name = item.name.as_ref();
             if let Some(inner) = section.section(name) {
@@ -171,13 +172,13 @@ impl Reader<'_> {
         match entry {
             Entry::Valid { value, .. } if value == before => {
                 self.report
-                    .note(&item.place, format!("`{name}` is already defined above, with the same value"));
+                    .note(&item.location, format!("`{name}` is already defined above, with the same value"));
             }
             Entry::Valid { .. } => {
                 let message = format!(
                     "`{name}` is already defined above, with a different value: this one takes precedence"
                 );
-                self.report.warning(&item.place, message);
+                self.report.warning(&item.location, message);
             }
             Entry::Invalid => {}
         }
@@ -188,14 +189,14 @@ impl Reader<'_> {
         match section.support {
             Support::Now => {}
             Support::Moot(reason) => {
-                return self.report.note(&item.place, format!("{header} has no effect here: {reason}"));
+                return self.report.note(&item.location, format!("{header} has no effect here: {reason}"));
             }
             Support::Missing(_) if is_off(&item.content) => return,
             Support::Missing(reason) => {
-                return self.report.warning(&item.place, format!("{header} has no effect here: {reason}"));
+                return self.report.warning(&item.location, format!("{header} has no effect here: {reason}"));
             }
             Support::Refused(reason) => {
-                return self.report.error(&item.place, format!("{header} is not allowed: {reason}"));
+                return self.report.error(&item.location, format!("{header} is not allowed: {reason}"));
             }
         }
         match (self.dialect, section.shape, &item.content) {
@@ -206,21 +207,21 @@ impl Reader<'_> {
                 for element in elements {
                     match element {
                         Ok(table) => self.section(table, section),
-                        Err(place) => self.misshaped(section, place),
+                        Err(location) => self.misshaped(section, location),
                     }
                 }
             }
-            _ => self.misshaped(section, &item.place),
+            _ => self.misshaped(section, &item.location),
         }
     }
 
-    fn misshaped(&mut self, section: &Section, place: &Place) {
+    fn misshaped(&mut self, section: &Section, location: &Location) {
         let header = match (self.dialect, section.shape) {
             (Dialect::Conf, _) => format!("{} {{", section.name()),
             (Dialect::Toml, Shape::Once) => format!("{} once", section.header()),
             (Dialect::Toml, Shape::Repeated) => format!("{} for each one", section.header()),
         };
-        self.report.error(place, format!("`{}` is a section: write {header}", section.name()));
+        self.report.error(location, format!("`{}` is a section: write {header}", section.name()));
     }
 
     /// Converts a value. `None` if the key counts as missing.
@@ -232,20 +233,22 @@ impl Reader<'_> {
         match key.support {
             Support::Now => {}
             Support::Moot(reason) => {
-                self.report.note(&item.place, format!("{} has no effect here: {reason}", full_name()));
+                self.report.note(&item.location, format!("{} has no effect here: {reason}", full_name()));
             }
             Support::Missing(reason) => {
-                self.report.warning(&item.place, format!("{} has no effect here: {reason}", full_name()));
+                self.report.warning(&item.location, format!("{} has no effect here: {reason}", full_name()));
             }
             Support::Refused(reason) => {
-                self.report.error(&item.place, format!("{} is not allowed: {reason}", full_name()));
+                self.report.error(&item.location, format!("{} is not allowed: {reason}", full_name()));
                 return Some(Entry::Invalid);
             }
         }
-        let (scalar, place) = match &item.content {
-            Content::Scalar(scalar, place) | Content::List(scalar, place, _) => (*scalar, place.clone()),
+        let (scalar, location) = match &item.content {
+            Content::Scalar(scalar, location) | Content::List(scalar, location, _) => {
+                (*scalar, location.clone())
+            }
             Content::Table(_) => {
-                self.report.error(&item.place, format!("{} is a key, not a section", full_name()));
+                self.report.error(&item.location, format!("{} is a key, not a section", full_name()));
                 return Some(Entry::Invalid);
             }
             Content::Broken => return Some(Entry::Invalid),
@@ -253,12 +256,12 @@ impl Reader<'_> {
         match convert(key, scalar) {
             Ok(Meaning { value, correction }) => {
                 if let Some(correction) = correction {
-                    self.report.note(&place, correction);
+                    self.report.note(&location, correction);
                 }
-                value.map(|value| Entry::Valid { place, value })
+                value.map(|value| Entry::Valid { location, value })
             }
             Err(problem) => {
-                self.report.error(&place, problem);
+                self.report.error(&location, problem);
                 Some(Entry::Invalid)
             }
         }
@@ -273,25 +276,27 @@ impl Reader<'_> {
                 "{} is not a valid cmap key: use at most {OTHER_NAME_BYTES_MAX} letters, digits and any of _-/:.",
                 quoted(name)
             );
-            return self.report.error(&item.place, message);
+            return self.report.error(&item.location, message);
         }
         if found.others.len() >= OTHERS_MAX {
             let message =
                 format!("{} has more than {OTHERS_MAX} keys for other programs", found.section.header());
-            return self.report.error(&item.place, message);
+            return self.report.error(&item.location, message);
         }
         if let Some(other) = found.others.iter().position(|other| other.name == name) {
             let other = found.others.remove(other);
             let message = format!(
                 "`{name}` is already defined on line {}: this value takes precedence",
-                other.place.line
+                other.location.line
             );
-            self.report.warning(&item.place, message);
+            self.report.warning(&item.location, message);
         }
         match &item.content {
-            Content::Scalar(scalar, place) => match free_text(name, *scalar) {
-                Ok(text) => found.others.push(Other { name: name.to_owned(), place: place.clone(), text }),
-                Err(problem) => self.report.error(place, problem),
+            Content::Scalar(scalar, location) => match free_text(name, *scalar) {
+                Ok(text) => {
+                    found.others.push(Other { name: name.to_owned(), location: location.clone(), text })
+                }
+                Err(problem) => self.report.error(location, problem),
             },
             Content::Broken => {}
             Content::Table(_) | Content::List(..) => self.unknown(item, found.section),
@@ -302,8 +307,8 @@ impl Reader<'_> {
         if self.report.is_full() {
             // It is only counted, so it needs no message.
             return match self.dialect {
-                Dialect::Conf => self.report.warning(&item.place, ""),
-                Dialect::Toml => self.report.error(&item.place, ""),
+                Dialect::Conf => self.report.warning(&item.location, ""),
+                Dialect::Toml => self.report.error(&item.location, ""),
             };
         }
         let name = item.name.as_ref();
@@ -320,8 +325,8 @@ impl Reader<'_> {
         }
         match self.dialect {
             // corosync ignores it, and a cluster that runs today must start.
-            Dialect::Conf => self.report.warning(&item.place, message),
-            Dialect::Toml => self.report.error(&item.place, message),
+            Dialect::Conf => self.report.warning(&item.location, message),
+            Dialect::Toml => self.report.error(&item.location, message),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::diagnostic::Place;
+use crate::diagnostic::Location;
 
 /// A text with the offsets of its lines.
 #[derive(Debug)]
@@ -21,13 +21,13 @@ impl<'t> Lines<'t> {
     }
 
     /// The position of the character at this offset. An offset beyond the text gives its end.
-    pub(crate) fn place(&self, offset: usize) -> Place {
+    pub(crate) fn location(&self, offset: usize) -> Location {
         let line = self.starts.partition_point(|start| *start <= offset).max(1);
         let start = self.starts.get(line - 1).copied().unwrap_or(0);
         let before = self.text.get(start..offset.min(self.text.len())).unwrap_or_default();
         // If the whole text is one line, counting its characters for each position would take seconds.
         let column = if before.len() > 4096 { before.len() } else { before.chars().count() };
-        Place { file: self.file.clone(), line, column: column + 1 }
+        Location { file: self.file.clone(), line, column: column + 1 }
     }
 
     /// The text of a line, without the line break.

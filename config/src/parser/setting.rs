@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt};
 
 use super::scalar::{Account, Value};
 use crate::{
-    diagnostic::Place,
+    diagnostic::Location,
     keys::{Fallback, Key, Kind, Section, Unit},
 };
 
@@ -12,7 +12,7 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct Found {
     /// Position of its header; the start of the file for a missing section.
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     /// Its entry in the table of keys.
     pub(crate) section: &'static Section,
     entries: BTreeMap<&'static str, Entry>,
@@ -24,7 +24,7 @@ pub(crate) struct Found {
 #[derive(Clone, Debug)]
 pub(crate) struct Other {
     pub(crate) name: String,
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     pub(crate) text: String,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Other {
 #[derive(Clone, Debug)]
 pub(crate) enum Entry {
     /// A valid value with its position.
-    Valid { place: Place, value: Value },
+    Valid { location: Location, value: Value },
     /// An invalid value. The error was reported.
     Invalid,
 }
@@ -41,11 +41,11 @@ pub(crate) enum Entry {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Source {
     /// The file contains it at this position.
-    File(Place),
+    File(Location),
     /// The default in the table of keys.
     Default,
     /// Computed from other settings: a description, and the position of the first of them that the file contains.
-    Derived(String, Option<Place>),
+    Derived(String, Option<Location>),
     /// The value in the file is invalid and was reported. Further rules ignore this setting.
     Invalid,
 }
@@ -61,10 +61,10 @@ pub(crate) struct Setting<T> {
 
 impl<T> Setting<T> {
     /// The position of the key in the file, or of the key from which it was computed.
-    pub(crate) fn place(&self) -> Option<&Place> {
+    pub(crate) fn location(&self) -> Option<&Location> {
         match &self.source {
-            Source::File(place) => Some(place),
-            Source::Derived(_, place) => place.as_ref(),
+            Source::File(location) => Some(location),
+            Source::Derived(_, location) => location.as_ref(),
             Source::Default | Source::Invalid => None,
         }
     }
@@ -84,8 +84,8 @@ impl Setting<u64> {
     /// The same setting with a value computed from `inputs`.
     pub(crate) fn derived(&self, value: u64, how: String, inputs: &[&Self]) -> Self {
         let invalid = inputs.iter().any(|input| input.is_invalid());
-        let place = inputs.iter().find_map(|input| input.place().cloned());
-        let source = if invalid { Source::Invalid } else { Source::Derived(how, place) };
+        let location = inputs.iter().find_map(|input| input.location().cloned());
+        let source = if invalid { Source::Invalid } else { Source::Derived(how, location) };
         Self { value, source, ..self.clone() }
     }
 
@@ -110,7 +110,9 @@ impl fmt::Display for Setting<u64> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let unit = self.unit.suffix();
         match &self.source {
-            Source::File(place) => write!(f, "{} ({}{unit}, line {})", self.name, self.value, place.line),
+            Source::File(location) => {
+                write!(f, "{} ({}{unit}, line {})", self.name, self.value, location.line)
+            }
             Source::Default | Source::Invalid => write!(f, "{} ({}{unit} by default)", self.name, self.value),
             Source::Derived(how, _) => write!(f, "{} ({}{unit}: {how})", self.name, self.value),
         }
@@ -119,8 +121,8 @@ impl fmt::Display for Setting<u64> {
 
 impl Found {
     /// An empty section at this position.
-    pub(crate) fn new(place: Place, section: &'static Section) -> Self {
-        Self { place, section, entries: BTreeMap::new(), others: Vec::new() }
+    pub(crate) fn new(location: Location, section: &'static Section) -> Self {
+        Self { location, section, entries: BTreeMap::new(), others: Vec::new() }
     }
 
     /// Adds a key.
@@ -180,9 +182,9 @@ impl Found {
     }
 
     /// All keys with valid values, in the order of the table.
-    pub(crate) fn given(&self) -> impl Iterator<Item = (&'static Key, &Place, &Value)> {
+    pub(crate) fn given(&self) -> impl Iterator<Item = (&'static Key, &Location, &Value)> {
         self.section.keys.iter().filter_map(|key| match self.entries.get(key.name) {
-            Some(Entry::Valid { place, value }) => Some((key, place, value)),
+            Some(Entry::Valid { location, value }) => Some((key, location, value)),
             Some(Entry::Invalid) | None => None,
         })
     }
@@ -201,9 +203,9 @@ impl Found {
     }
 
     /// The position of a key with a valid value.
-    pub(crate) fn place_of(&self, name: &str) -> Option<&Place> {
+    pub(crate) fn location_of(&self, name: &str) -> Option<&Location> {
         match self.entries.get(name) {
-            Some(Entry::Valid { place, .. }) => Some(place),
+            Some(Entry::Valid { location, .. }) => Some(location),
             _ => None,
         }
     }
@@ -226,9 +228,9 @@ impl Found {
     ) -> Setting<T> {
         let key = self.key(name);
         let (value, source) = match self.entries.get(name) {
-            Some(Entry::Valid { place, value }) => {
+            Some(Entry::Valid { location, value }) => {
                 let value = take(value).expect("a value is of the kind that the table of keys names");
-                (value, Source::File(place.clone()))
+                (value, Source::File(location.clone()))
             }
             Some(Entry::Invalid) => (zero, Source::Invalid),
             None => match key.fallback {

@@ -43,26 +43,26 @@ impl<'t> Parsed<'t> {
         let items = table.iter().map(|(name, value)| Item {
             name: Cow::Borrowed(name.get_ref().as_ref()),
             alias: None,
-            place: self.lines.place(name.span().start),
+            location: self.lines.location(name.span().start),
             content: self.content(value),
         });
-        Table { place: self.lines.place(header.start), items: items.collect() }
+        Table { location: self.lines.location(header.start), items: items.collect() }
     }
 
     fn content<'s>(&'s self, value: &'s Spanned<DeValue<'t>>) -> Content<'s> {
-        let place = self.lines.place(value.span().start);
+        let location = self.lines.location(value.span().start);
         match value.get_ref() {
             DeValue::Table(table) => Content::Table(self.section(table, value.span())),
             DeValue::Array(list) => {
                 let elements = list.iter().map(|element| match element.get_ref() {
                     DeValue::Table(table) => Ok(self.section(table, element.span())),
-                    _ => Err(self.lines.place(element.span().start)),
+                    _ => Err(self.lines.location(element.span().start)),
                 });
-                Content::List(Scalar::Typed(value.get_ref()), place, elements.collect())
+                Content::List(Scalar::Typed(value.get_ref()), location, elements.collect())
             }
             // The parser's placeholder for a value with a syntax error.
             _ if value.span().is_empty() => Content::Broken,
-            scalar => Content::Scalar(Scalar::Typed(scalar), place),
+            scalar => Content::Scalar(Scalar::Typed(scalar), location),
         }
     }
 }
@@ -91,7 +91,7 @@ fn report_syntax(lines: &Lines<'_>, problems: &[toml::de::Error], report: &mut R
     let (mut looked, mut header, mut repeated) = (0, 0, None);
     for problem in problems {
         let span = problem.span().unwrap_or(0..0);
-        let start = lines.place(span.start);
+        let start = lines.location(span.start);
         while looked < start.line {
             looked += 1;
             header = if is_header(looked) { looked } else { header };

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use toml::de::DeValue;
 
-use crate::diagnostic::Place;
+use crate::diagnostic::Location;
 
 /// The syntax of a file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -20,7 +20,7 @@ pub(crate) enum Dialect {
 #[derive(Debug)]
 pub(crate) struct Table<'t> {
     /// Position of its header.
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     /// Its entries, in the order of the file or sorted by name.
     pub(crate) items: Vec<Item<'t>>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Item<'t> {
     /// The name in the file, if that is an alias of `name`.
     pub(crate) alias: Option<&'static str>,
     /// Position of the name.
-    pub(crate) place: Place,
+    pub(crate) location: Location,
     /// The value or the subsection.
     pub(crate) content: Content<'t>,
 }
@@ -42,11 +42,11 @@ pub(crate) struct Item<'t> {
 #[derive(Debug)]
 pub(crate) enum Content<'t> {
     /// A value with its position.
-    Scalar(Scalar<'t>, Place),
+    Scalar(Scalar<'t>, Location),
     /// A subsection.
     Table(Table<'t>),
     /// A list with its position, and its elements: sections, or the positions of elements that are not sections.
-    List(Scalar<'t>, Place, Vec<Result<Table<'t>, Place>>),
+    List(Scalar<'t>, Location, Vec<Result<Table<'t>, Location>>),
     /// A value with a syntax error, which was reported.
     Broken,
 }

@@ -5,7 +5,7 @@ use std::{fs, io, os::unix::fs::MetadataExt, path::Path};
 
 use super::{document::Document, tree::Dialect};
 use crate::{
-    diagnostic::{Place, Report},
+    diagnostic::{Location, Report},
     keys, read_text,
 };
 
@@ -75,6 +75,6 @@ fn read_file(path: &Path, report: &mut Report) -> Option<Document> {
     }
 }
 
-fn start(path: &Path) -> Place {
-    Place { file: path.to_string_lossy().into(), line: 1, column: 1 }
+fn start(path: &Path) -> Location {
+    Location { file: path.to_string_lossy().into(), line: 1, column: 1 }
 }

@@ -111,7 +111,7 @@ fn users_stand_there_by_number() {
 }
 
 #[test]
-fn the_place_of_this_node_is_the_one_in_the_list() {
+fn the_location_of_this_node_is_the_one_in_the_list() {
     let text = format!("[[nodelist.node]]\nnodeid = 9\nring0_addr = \"192.0.2.9\"\n{NODES}");
     let config = super::parse(&text).unwrap_or_else(|problems| panic!("{problems}"));
     assert_eq!(get(&config, "nodelist.local_node_pos"), Some(U32(1)));

@@ -98,7 +98,7 @@ fn sections_go_on_where_they_are_there_again() {
 }
 
 #[test]
-fn faults_have_the_same_words_as_in_the_other_syntax_at_their_place() {
+fn faults_have_the_same_words_as_in_the_other_syntax_at_their_location() {
     assert_eq!(
         said(
             "totem {\n\ttokn: 5\n  token: 1x\n  join: 0\n}\nlogging {\n to_stderr: maybe\n}\nquorun {\n a: 1\n}\n"

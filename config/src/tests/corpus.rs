@@ -7,7 +7,7 @@ use super::{FakeHost, NODES, address, good, lines, on, parse, problems, warnings
 use crate::{LogLevel, parse_on};
 
 #[test]
-fn everything_is_reported_at_once_sorted_by_place() {
+fn everything_is_reported_at_once_sorted_by_location() {
     let found = problems(
         "[totem]\ntokn = 5\nconsensus = 40\njoin = 50\n[quorum]\nprovider = \"x\"\n[logging]\nto_stderr = \"yes\"\n",
     );
@@ -237,7 +237,7 @@ fn of_two_sections_for_a_link_the_second_one_counts() {
 }
 
 #[test]
-fn timers_that_contradict_each_other_are_corrected_and_name_both_places() {
+fn timers_that_contradict_each_other_are_corrected_and_name_both_locations() {
     assert_eq!(
         problems("[totem]\ntoken = 30\n"),
         ["c:10:9: join is 50 ms by default, but must be less than consensus (36 ms: 1.2 * token)"]

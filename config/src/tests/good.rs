@@ -275,7 +275,7 @@ fn a_file_that_only_switches_standard_error_off_has_a_log() {
 }
 
 #[test]
-fn a_file_that_cannot_be_read_is_a_problem_with_a_place() {
+fn a_file_that_cannot_be_read_is_a_problem_with_a_location() {
     let directory = directory();
     let path = directory.path().join("corosync.toml");
     let first_line = |path: &std::path::Path| {
@@ -299,7 +299,7 @@ fn a_file_that_cannot_be_read_is_a_problem_with_a_place() {
 }
 
 #[test]
-fn logging_has_places_with_levels_and_parts_with_levels() {
+fn logging_has_locations_with_levels_and_parts_with_levels() {
     let logging = good(
         "[logging]\nto_logfile = true\nlogfile = \"log/x.log\"\nlogfile_priority = \"warning\"\nsyslog_priority = \"crit\"\n\
          syslog_facility = \"local3\"\nfileline = true\n\

@@ -130,9 +130,9 @@ fn change_json(change: &Change) -> Value {
         Fate::OtherDefault(value) => ("default", json!({ "after": value })),
     };
     let mut value = json!({
-        "file": change.place.file.as_ref(),
-        "line": change.place.line,
-        "column": change.place.column,
+        "file": change.location.file.as_ref(),
+        "line": change.location.line,
+        "column": change.location.column,
         "key": change.key,
         "before": change.before,
         "change": what,

@@ -260,10 +260,13 @@ fn map() -> BTreeMap<String, Value> {
         ("totem.token".to_owned(), Value::U32(1000)),
         ("totem.transport".to_owned(), text("knet")),
     ]);
-    for (place, name) in ["alpha", "beta", "gamma"].into_iter().enumerate() {
-        map.insert(format!("nodelist.node.{place}.nodeid"), Value::U32(place as u32 + 1));
-        map.insert(format!("nodelist.node.{place}.name"), text(name));
-        map.insert(format!("nodelist.node.{place}.ring0_addr"), text(&format!("10.77.0.{}", place + 1)));
+    for (position, name) in ["alpha", "beta", "gamma"].into_iter().enumerate() {
+        map.insert(format!("nodelist.node.{position}.nodeid"), Value::U32(position as u32 + 1));
+        map.insert(format!("nodelist.node.{position}.name"), text(name));
+        map.insert(
+            format!("nodelist.node.{position}.ring0_addr"),
+            text(&format!("10.77.0.{}", position + 1)),
+        );
     }
     map
 }

@@ -115,13 +115,13 @@ fn files_that_differ_and_are_in_use_need_a_choice() {
 #[test]
 fn a_node_with_several_bad_links_is_named_and_a_single_bad_link_has_two_ends() {
     let lossy = |node, to| (node, format!("link {to} 0 up 0 30 1500 good"));
-    let judged = |links: &[(u32, String)]| {
+    let checked = |links: &[(u32, String)]| {
         let faults: Vec<(u32, &str)> = links.iter().map(|(node, link)| (*node, link.as_str())).collect();
         brief(&cluster(&faults))
     };
-    assert_eq!(judged(&[lossy(1, 2), lossy(3, 2), lossy(2, 1)]), [("link_loses", Warning, vec![2])]);
-    assert_eq!(judged(&[lossy(1, 3)]), [("link_loses", Warning, vec![1, 3])]);
-    assert_eq!(judged(&[lossy(1, 2), lossy(1, 3), lossy(2, 3)]), [("link_loses", Warning, vec![])]);
+    assert_eq!(checked(&[lossy(1, 2), lossy(3, 2), lossy(2, 1)]), [("link_loses", Warning, vec![2])]);
+    assert_eq!(checked(&[lossy(1, 3)]), [("link_loses", Warning, vec![1, 3])]);
+    assert_eq!(checked(&[lossy(1, 2), lossy(1, 3), lossy(2, 3)]), [("link_loses", Warning, vec![])]);
 
     let narrow = [(1, "link 2 0 up 0 0 1400 good"), (3, "link 2 0 up 0 0 1400 good"), (2, "mtu 0 1400")];
     assert_eq!(brief(&cluster(&narrow)), [("path_mtu", Warning, vec![2])]);
@@ -216,8 +216,8 @@ fn pacemaker_is_compared_with_the_ring() {
         fences: true,
         ..Pacemaker::default()
     };
-    let judged = |pacemaker: Pacemaker| brief(&Cluster { pacemaker: Some(pacemaker), ..cluster(&[]) });
-    assert_eq!(judged(good.clone()), []);
+    let checked = |pacemaker: Pacemaker| brief(&Cluster { pacemaker: Some(pacemaker), ..cluster(&[]) });
+    assert_eq!(checked(good.clone()), []);
     let mut bad = Pacemaker { has_quorum: false, fences: false, is_in_maintenance: true, ..good };
     bad.nodes.insert(2, PacemakerNode::default());
     bad.nodes.insert(3, PacemakerNode { is_unclean: true, ..PacemakerNode::default() });
@@ -228,5 +228,5 @@ fn pacemaker_is_compared_with_the_ring() {
         ("no_fencing", Warning, vec![]),
         ("maintenance", Note, vec![]),
     ];
-    assert_eq!(judged(bad), expected);
+    assert_eq!(checked(bad), expected);
 }
