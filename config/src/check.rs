@@ -31,8 +31,7 @@ use crate::{
     keyfile::KeyFileError,
     parser::{
         document::Document,
-        scalar::Account,
-        scalar::absolute,
+        scalar::{Account, absolute},
         setting::{Found, Setting},
     },
     settings::{

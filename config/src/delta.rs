@@ -321,7 +321,7 @@ ring0_addr = "10.0.0.2"
 
     /// The changes of a reload, or the keys that it refuses.
     fn reload(change: impl FnOnce(String) -> String) -> Result<Vec<String>, Vec<&'static str>> {
-        match reload(&good(BASE), good(&change(BASE.to_owned()))) {
+        match super::reload(&good(BASE), good(&change(BASE.to_owned()))) {
             Ok((_, delta)) => {
                 assert_eq!(delta.at_restart(), [""; 0]);
                 Ok(delta.lines())
@@ -396,8 +396,8 @@ ring0_addr = "10.0.0.2"
                  10.0.0.2:5405 and 10.1.0.2:5406 (link 1) with votes 1",
             ]
         );
-        let (next, _) = reload(&good(BASE), good(&second(BASE.to_owned()))).expect("a link more");
-        let (next, delta) = reload(&next, good(BASE)).expect("a link less");
+        let (next, _) = super::reload(&good(BASE), good(&second(BASE.to_owned()))).expect("a link more");
+        let (next, delta) = super::reload(&next, good(BASE)).expect("a link less");
         assert_eq!((delta.lines().len(), next.cluster.local.bound.iter().count()), (2, 1));
 
         let own = reload(|text| text.replace("10.0.0.1\"", "10.0.0.11\"")).expect("another address");
@@ -449,11 +449,12 @@ ring0_addr = "10.0.0.2"
     fn votes_change_and_the_provider_does_not() {
         let quorum = |more: &str| BASE.to_owned() + "[quorum]\nprovider = \"corosync_votequorum\"\n" + more;
         let running = good(&quorum(""));
-        let (_, delta) = reload(&running, good(&quorum("two_node = true\n"))).expect("votes can change");
+        let (_, delta) =
+            super::reload(&running, good(&quorum("two_node = true\n"))).expect("votes can change");
         let expected =
             ["quorum.two_node changes from false to true", "quorum.wait_for_all changes from false to true"];
         assert_eq!(delta.lines(), expected);
-        let refused = reload(&good(BASE), running).expect_err("nodes would judge quorum differently");
+        let refused = super::reload(&good(BASE), running).expect_err("nodes would judge quorum differently");
         assert_eq!(refused[0].key(), "quorum.provider");
     }
 
@@ -465,10 +466,11 @@ ring0_addr = "10.0.0.2"
             config.executive.links.protection = Protection::Aes256Gcm(key);
             config
         };
-        let (next, delta) = reload(&protected(1), protected(2)).expect("the key can change");
+        let (next, delta) = super::reload(&protected(1), protected(2)).expect("the key can change");
         assert_eq!(delta.lines(), ["totem.keyfile changes from the key in use to another key"]);
         assert_eq!(secret(&next.executive.links.protection), [2; 32]);
-        let refused = reload(&good(BASE), protected(1)).expect_err("nodes would not understand each other");
+        let refused =
+            super::reload(&good(BASE), protected(1)).expect_err("nodes would not understand each other");
         assert_eq!(refused[0].key(), "totem.crypto_cipher");
     }
 
@@ -484,7 +486,7 @@ ring0_addr = "10.0.0.2"
     #[test]
     fn a_refusal_names_the_key_and_both_values_and_what_to_do() {
         let refusals =
-            reload(&good(BASE), with_totem("cluster_name = \"two\"")).expect_err("another cluster");
+            super::reload(&good(BASE), with_totem("cluster_name = \"two\"")).expect_err("another cluster");
         assert_eq!(
             refusals[0].to_string(),
             "totem.cluster_name changes from nothing to two, but a reload cannot change it: change it on all nodes and \
@@ -495,7 +497,7 @@ ring0_addr = "10.0.0.2"
     #[test]
     fn what_needs_a_restart_keeps_its_value_and_holds_nothing_else_up() {
         let lines = "token = 2000\nwindow_size = 50\nmax_messages = 17\nnetmtu = 1400";
-        let (next, delta) = reload(&good(BASE), with_totem(lines)).expect("no node is cut off");
+        let (next, delta) = super::reload(&good(BASE), with_totem(lines)).expect("no node is cut off");
         assert_eq!(delta.lines()[0], "totem.token changes from 1000 ms to 2000 ms");
         assert_eq!(
             delta.at_restart(),
@@ -516,14 +518,15 @@ ring0_addr = "10.0.0.2"
 
     #[test]
     fn a_restart_that_is_needed_is_told_once_and_until_the_file_has_the_old_value() {
-        let (first, _) = reload(&good(BASE), with_totem("window_size = 300")).expect("no node is cut off");
+        let (first, _) =
+            super::reload(&good(BASE), with_totem("window_size = 300")).expect("no node is cut off");
         let (second, delta) =
-            reload(&first, with_totem("window_size = 300\ntoken = 2000")).expect("the same");
+            super::reload(&first, with_totem("window_size = 300\ntoken = 2000")).expect("the same");
         assert_eq!(delta.at_restart(), [""; 0]);
         assert!(entry(&second, "config.restart_needed").is_some());
-        let (_, delta) = reload(&second, with_totem("window_size = 400")).expect("another value");
+        let (_, delta) = super::reload(&second, with_totem("window_size = 400")).expect("another value");
         assert_eq!(delta.at_restart(), ["totem.window_size changes from 512 to 400 when this node restarts"]);
-        let (third, delta) = reload(&second, good(BASE)).expect("the old value");
+        let (third, delta) = super::reload(&second, good(BASE)).expect("the old value");
         assert_eq!(delta.at_restart(), [""; 0]);
         assert_eq!(entry(&third, "config.restart_needed"), None);
     }
@@ -533,10 +536,11 @@ ring0_addr = "10.0.0.2"
         let (lines, later) =
             ("window_size = 300\nnetmtu = 1400", "window_size = 300\nnetmtu = 1400\ntoken = 2000");
         let restarted = with_totem(lines);
-        let (waits, _) = reload(&good(BASE), with_totem(lines)).expect("no node is cut off");
+        let (waits, _) = super::reload(&good(BASE), with_totem(lines)).expect("no node is cut off");
         let digest = |config: &Config| config.executive.common_digest();
         assert_eq!(digest(&restarted), digest(&waits));
-        let [one, other] = [restarted, waits].map(|node| reload(&node, with_totem(later)).expect("a time").0);
+        let [one, other] =
+            [restarted, waits].map(|node| super::reload(&node, with_totem(later)).expect("a time").0);
         assert_eq!(digest(&one), digest(&other));
     }
 }
