@@ -5,9 +5,10 @@
 - **One queue.** Requests are messages. All members receive them in the same order, so they agree on the first one, which
   takes the lock. A process that exits, or whose node is lost, leaves the group and the queue.
 - **Quorum.** If the network is partitioned, only the quorate side may take the lock. A holder on the other side loses it.
-- **Fencing tokens.** A holder may learn too late that it has lost the lock: it was paused, or its last write is still on its way. So
-  the protected resource should refuse a write if it has already seen a higher token. Tokens always increase: their upper part
-  is the ring's sequence number, and the side that continues has a newer ring than the other one.
+- **Fencing tokens.** A holder may learn too late that it has lost the lock: it was paused, or its last write is still
+  on its way. So the protected resource should refuse a write if it has already seen a higher token. Tokens always
+  increase: their upper part is the ring's sequence number, and the side that continues has a newer ring than the
+  other one.
 
 As in `replicated_map`, members exchange greetings after each membership change. Here a greeting contains the sender's token
 and whether it wants the lock.

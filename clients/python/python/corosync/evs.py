@@ -1,6 +1,7 @@
 """Extended virtual synchrony, a service closer to the ring than `cpg`.
 
-A group is only an address here: joins are not announced. Configurations list nodes, not processes, and are delivered in order with the messages. corosync 3 has no such service.
+A group is only an address here: joins are not announced. Configurations list nodes, not processes, and are delivered
+in order with the messages. corosync 3 has no such service.
 """
 
 from __future__ import annotations

@@ -129,7 +129,7 @@ check() {
         *2Node*) echo "fault quorum.wait_for_all must be on during the migration, because there are two nodes" ;;
     esac
     if [ -n "$(ls /sys/kernel/dlm 2>/dev/null)" ]; then
-        echo "fault dlm has active lockspaces, which cannot survive a corosync restart; stop their users: $(ls -x /sys/kernel/dlm)"
+        echo "fault dlm has active lockspaces, which end with corosync; stop their users: $(ls -x /sys/kernel/dlm)"
     fi
     for directory in /var/lib /usr; do
         free=$(df --output=avail --block-size=1M "$directory" | tail -n 1)
