@@ -1,17 +1,17 @@
-//! Sealing and opening of datagrams: sessions, keys, replay windows.
+//! Encryption and authentication of datagrams (*seal* and *open*): sessions, keys, replay windows.
 //!
 //! Each incarnation of a node (its [`BootId`](crate::identity::BootId)) seals with keys of its own, derived from the
 //! cluster's key, and numbers its datagrams. So two senders, or two incarnations of one sender, never use the same key
 //! and nonce. A datagram for all nodes is sealed once. A datagram for one node opens only there, so an attacker cannot
 //! redirect one node's token to another.
 //!
-//! The memory of a virtual machine can be set back to a snapshot, or copied. Then packet numbers come again, with other
-//! frames. So the nonce contains a random [`Salt`], too. Datagrams are laid out in a [`SealBuffer`], and sealed with one
-//! salt when the batch is complete. The salt is drawn after that: a copy of the memory that contains the salt contains
-//! the same batch, and can only seal the same bytes again.
+//! The memory of a virtual machine can be rolled back to a snapshot, or cloned. Then packet numbers come again, with
+//! other frames. So the nonce contains a random [`Salt`], too. Datagrams are laid out in a [`SealBuffer`], and sealed
+//! with one salt when the batch is complete. The salt is drawn after that: a copy of the memory that contains the salt
+//! contains the same batch, and can only seal the same bytes again.
 //!
-//! The cluster's key can change while sessions last. Each session then has new keys, and its packet numbers go on. So a
-//! key and a nonce never come together twice, and the replay window stays.
+//! The cluster's key can change while sessions last. Each session then has new keys, and its packet numbers continue.
+//! So a key and a nonce never come together twice, and the replay window stays.
 //!
 //! A datagram is a [`Header`] in clear, the frame, and a tag of [`TAG_BYTES`]. This module does not handle peers,
 //! addresses or freshness; [`crate::links`] does.
@@ -191,7 +191,8 @@ impl Sealer {
         Self { secret, cipher, generation: 0, header_mac: cluster.header_mac().clone(), header }
     }
 
-    /// Seals the datagrams of `batch` that are only laid out, in their order, and cuts trains into their segments.
+    /// Seals the datagrams of `batch` that are only laid out, in their order, and cuts segmented frames into their
+    /// segments.
     ///
     /// `salt` must come from the kernel's random number generator, and must be drawn when nothing more is laid out
     /// before this call. Allocates once every 2^26 datagrams.
@@ -226,7 +227,7 @@ impl Sealer {
         *tag = self.cipher_for(header.number).seal(header.number, salt, &associated(head, to), text);
     }
 
-    /// Seals with the keys of another cluster key from now on. Packet numbers go on, so that receivers keep their
+    /// Seals with the keys of another cluster key from now on. Packet numbers continue, so that receivers keep their
     /// replay windows, and so that a return to an earlier key repeats no nonce.
     pub fn change_key(&mut self, cluster: &ClusterSecret) {
         self.secret = cluster.session(Member { node: self.header.sender, boot: self.header.session });
@@ -310,8 +311,8 @@ impl<'d> Sealed<'d> {
         self.text.len()
     }
 
-    /// Whether the header was probably made with this cluster key. Only link frames have a stamp. Without a key, it has no
-    /// meaning.
+    /// Whether the header was probably made with this cluster key. Only link frames have a header MAC. Without a key,
+    /// it has no meaning.
     pub fn has_header_mac(&self, cluster: &ClusterSecret) -> bool {
         cluster.suite() == Suite::Cleartext || cluster.header_mac().mac(&self.head) == self.header.mac
     }
@@ -342,8 +343,8 @@ struct SessionKeys {
     cluster_key: Fingerprint,
     epoch: u8,
     secret: SessionSecret,
-    /// The ciphers of two consecutive generations; the lowest bit of the generation selects the place. A number of a third one
-    /// is accepted only soon after a generation has begun. Then a cipher is derived again.
+    /// The ciphers of two consecutive generations; the lowest bit of the generation selects the slot. A number of a
+    /// third one is accepted only soon after a generation has begun. Then a cipher is derived again.
     ciphers: [Option<(u64, Cipher)>; 2],
 }
 

@@ -2,7 +2,7 @@
 
 use std::{fmt, num::NonZeroU32};
 
-/// A node's number, unique in the cluster and never zero.
+/// A node's id, unique in the cluster and never zero.
 #[derive(Clone, Copy, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct NodeId(NonZeroU32);
 
@@ -55,7 +55,7 @@ impl fmt::Display for BootId {
 /// A node in one of its incarnations. This is the unit of membership: a restarted node is a different member.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Member {
-    /// The node's configured number.
+    /// The node's configured id.
     pub node: NodeId,
     /// The incarnation; new after each restart.
     pub boot: BootId,

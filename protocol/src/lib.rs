@@ -1,4 +1,4 @@
-//! Totem single ring with extended virtual synchrony, message packing and sealing, as pure state machines.
+//! Totem single ring with extended virtual synchrony, message packing and encryption, as pure state machines.
 //!
 //! Bytes, requests and time go in; outputs come out. This crate uses no sockets, files, threads or clocks. The same
 //! inputs always give the same outputs, so the simulator can repeat a run from one seed.

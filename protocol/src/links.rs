@@ -96,7 +96,7 @@ pub enum Routing {
     /// Over all connected links, because an earlier copy was probably lost. If there is one recipient, the links to it are
     /// compared.
     Retransmitted,
-    /// To the next member of the ring, which hands it on. Only for frames to all.
+    /// To the next member of the ring, which forwards it. Only for frames to all.
     Relayed,
 }
 
@@ -155,7 +155,7 @@ pub enum LinkEvent {
         node: NodeId,
         /// The link to it.
         link: LinkId,
-        /// The share of packets from the peer and to it that are lost, in per cent. `None`: the losses have ended.
+        /// The share of packets from the peer and to it that are lost, in percent. `None`: the losses have ended.
         percent: Option<[u32; 2]>,
     },
     /// From now on, frames of this size reach the peer over all links in use; larger ones may be lost. It comes before
@@ -172,8 +172,8 @@ pub enum LinkEvent {
         /// The peer.
         node: NodeId,
     },
-    /// Another running node uses the node number of `incumbent` and is refused. Reported at most every ten seconds for
-    /// each peer.
+    /// Another running node uses the node id of `incumbent` and is refused. Reported at most every ten seconds for each
+    /// peer.
     DuplicateNode {
         /// The member that keeps the number. It may be this node itself.
         incumbent: Member,
@@ -182,8 +182,8 @@ pub enum LinkEvent {
         /// The address from which the refused node sends.
         source: SocketAddr,
     },
-    /// The memory of this node was set back or copied. It must start again as a new incarnation. Its links are dead from
-    /// now on.
+    /// The memory of this node was rolled back or cloned. It must start again as a new incarnation. Its links are dead
+    /// from now on.
     Cloned,
     /// This node seals with the key that another node has distributed. See [`Links::propose_key`].
     KeyAdopted,
@@ -224,7 +224,7 @@ pub struct Links {
     jitter: Jitter,
     batch: TransmitBatch,
     events: VecDeque<LinkEvent>,
-    /// Rate limit for datagrams from unconfigured addresses and for datagrams with this node's own number.
+    /// Rate limit for datagrams from unconfigured addresses and for datagrams with this node's own id.
     unknown_senders: Bucket,
     /// Time of the last report about a duplicate of this node.
     duplicate_reported: Option<Instant>,
@@ -286,8 +286,9 @@ impl Links {
     }
 
     /// Opens a datagram in place. `None` means that the datagram was link traffic and is already handled; an answer may
-    /// be in [`transmits`](Self::transmits). It may also have been a segment of a [train](crate::crypto::segmented) that is not complete.
-    /// A complete one is opened in `whole`: any vector, whose memory is used again.
+    /// be in [`transmits`](Self::transmits). It may also have been a segment of a [segmented
+    /// frame](crate::crypto::segmented) that is not complete. A complete one is opened in `whole`: any vector, whose
+    /// memory is used again.
     ///
     /// # Errors
     /// The reason why the datagram was dropped. It is also counted in [`stats`](Self::stats).

@@ -1,8 +1,8 @@
 //! Mutants: protocol rules that a test can break on purpose, one at a time, to check the simulator's invariants.
 //!
 //! An invariant that never fails proves nothing. So each rule named here can be switched off for the current thread.
-//! Then `tests/run mutants` shows that the simulator detects the fault.
-//! The switch is one expression at the place of the rule:
+//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is one expression at the Sequence
+//! number of the rule:
 //!
 //! ```text
 //! let stable = if mutant!(OneVisitStability) { token.aru } else { self.aru_prev.min(token.aru) };
@@ -12,7 +12,7 @@
 //! feature, the switch is a thread-local variable. It is the only exception from the rule that a node's whole state is
 //! in its value.
 
-/// Whether the rule is broken at present. The name is one of [`Mutant`](crate::mutant::Mutant)'s variants.
+/// Whether the rule is broken currently. The name is one of [`Mutant`](crate::mutant::Mutant)'s variants.
 #[macro_export]
 macro_rules! mutant {
     ($name:ident) => {
@@ -55,7 +55,8 @@ mutants! {
     /// The representative holds the token although frames are being requested (corosync 2014: 450 s until a loss was
     /// detected).
     HeldDespiteRequests,
-    /// When a gap closes, the aru moves by one place only (corosync 2011: after a long gap the aru never caught up).
+    /// When a gap closes, the aru moves by one Sequence number only (corosync 2011: after a long gap the aru never
+    /// caught up).
     AruGoesOneStep,
     /// A safe message is delivered as soon as it is received, like an agreed one (corosync to this day).
     SafeLikeAgreed,
@@ -93,14 +94,14 @@ mutants! {
     FirstTokenTwice,
     /// The commit token is forwarded before the ring's sequence is on stable storage (Amir et al. 1995, section 5).
     RingSeqNotStored,
-    /// A starting node ignores the stored ring sequence (corosync 2011, 2019: ring ids were reused).
+    /// A starting node ignores the stored ring sequence number (corosync 2011, 2019: ring ids were reused).
     RingSeqRestarts,
     /// The regular token starts although the last rotation did not find all members complete.
     CompletionNotReset,
     /// Commit tokens are accepted from any member, not only from the predecessor.
     CommitTokenFromAnyMember,
     /// All reachable nodes are chosen for the ring, although some of them do not reach each other (corosync to this
-    /// day: such rings form and break again without end).
+    /// day: such rings form and break again endlessly).
     CliqueIgnored,
     /// Two nodes count as linked if only one of them reports the link.
     OneEndMakesALink,
@@ -111,7 +112,7 @@ mutants! {
     /// Rings merge as soon as they detect each other, even while other changes are in progress (the paper, and corosync
     /// to this day: when many partitions detect each other at once, they merge two by two).
     MergeAtOnce,
-    /// A node that is lost again and again is taken in at once each time.
+    /// A node that is lost repeatedly is admitted at once each time.
     FlappingNotDamped,
 
     // Recovery and delivery.

@@ -1,4 +1,4 @@
-//! One node's place on a Totem single ring.
+//! One node's state in a Totem single ring.
 //!
 //! The protocol is that of Amir, Moser, Melliar-Smith, Agarwal and Ciarfella, "The Totem Single-Ring
 //! Ordering and Membership Protocol" (1995), with the delivery rules of "Extended Virtual Synchrony"
@@ -64,13 +64,12 @@ use crate::{
 /// Copies of a leave notice. It is not acknowledged, and a lost one costs the others a token timeout.
 const LEAVE_COPIES: u32 = 3;
 
-/// One node's place on a Totem single ring.
+/// One node's state in a Totem single ring.
 ///
-/// After each `handle_*`, `multicast`, `release_clients` or `leave`, call
-/// [`poll_output`](Self::poll_output) until it returns `None`, carrying out each output before asking
-/// for the next: a [`Configuration`] has a place among the deliveries, and a token goes out before the
-/// deliveries it allows. Then sleep until [`poll_timeout`](Self::poll_timeout). `now` never goes
-/// backwards. A call that returns an error has changed nothing.
+/// After each `handle_*`, `multicast`, `release_clients` or `leave`, call [`poll_output`](Self::poll_output) until it
+/// returns `None`, carrying out each output before asking for the next: a [`Configuration`] has a position among the
+/// deliveries, and a token goes out before the deliveries it allows. Then sleep until
+/// [`poll_timeout`](Self::poll_timeout). `now` never goes backwards. A call that returns an error has changed nothing.
 #[derive(Debug)]
 pub struct Ring {
     common: Common,
@@ -90,14 +89,14 @@ impl Ring {
     }
 
     /// A node that cannot take part in a ring yet, because its address or its stored state is missing. It stays outside
-    /// until [`start`](Self::start). Hand in no frames and no peers before that.
+    /// until [`start`](Self::start). Submit no frames and no peers before that.
     pub fn outside(settings: RingSettings, boot: Boot, now: Instant) -> Self {
         let common = Common::new(settings.paced(), boot, now);
         Self { common, state: State::Listen, pending: None, parts: Parts::default() }
     }
 
-    /// Starts a node that was [`outside`](Self::outside). `stored`: the highest ring sequence on stable storage. It
-    /// replaces that of [`Boot`].
+    /// Starts a node that was [`outside`](Self::outside). `stored`: the highest ring sequence number on stable storage.
+    /// It replaces that of [`Boot`].
     pub fn start(&mut self, now: Instant, stored: RingSeq) {
         self.common.now = now;
         self.common.resume(stored);
@@ -173,7 +172,7 @@ impl Ring {
     }
 
     /// The links report the quality of the path to a node. A ring leaves out a member with poor links if the others
-    /// have quorum without it. It takes the member in again when the links are good.
+    /// have quorum without it. It readmits the member when the links are good.
     pub fn handle_quality(&mut self, now: Instant, node: NodeId, quality: Quality) {
         self.common.now = now;
         let member = self.common.reach.peers().find(|peer| peer.node == node);
@@ -199,8 +198,8 @@ impl Ring {
         self.common.on_path(member.node, Some(frame_bytes));
     }
 
-    /// Whether a peer can be reached over a link that is not in use. Then the token goes round sooner after a frame, so that a
-    /// failure of the link in use is found sooner.
+    /// Whether a peer can be reached over a link that is not in use. Then the token circulates sooner after a frame, so
+    /// that a failure of the link in use is found sooner.
     pub fn handle_spare_links(&mut self, has_spare_links: bool) {
         self.common.has_spare_links = has_spare_links;
     }
@@ -242,17 +241,17 @@ impl Ring {
             ..unchanged
         };
         if self.is_operational() {
-            // The token may rest at another member for longer than the former timeout.
+            // The token may be held at another member for longer than the former timeout.
             let until = self.common.now + self.common.absence_max();
             self.common.timers.postpone(Timer::TokenLoss, until);
         }
     }
 
     /// This node did not run for longer than the token timeout. Meanwhile the other members have lost the token and
-    /// gone on without this node. So it leaves the old ring, and ignores a token of that ring that still waits in the
+    /// continued without this node. So it leaves the old ring, and ignores a token of that ring that still waits in the
     /// socket.
     ///
-    /// If the pause was announced, the others have probably waited. Then it goes on in the ring.
+    /// If the pause was announced, the others have probably waited. Then it continues in the ring.
     pub fn handle_pause(&mut self, now: Instant) {
         self.common.now = now;
         let with_others = self.common.installed.members.len() > 1;
@@ -271,8 +270,8 @@ impl Ring {
         self.pump();
     }
 
-    /// A member of this ring will stand still. The others wait for it for `lasts`, and keep the ring meanwhile; with zero,
-    /// they no longer do. All members call this at the same place of the total order.
+    /// A member of this ring will be paused. The others wait for it for `lasts`, and keep the ring meanwhile; with
+    /// zero, they no longer do. All members call this at the same position in the total order.
     ///
     /// The ring cannot know whether this is safe: without the member, the others must have quorum.
     pub fn expect_pause(&mut self, now: Instant, ring: RingId, member: Member, lasts: Duration) {
@@ -293,7 +292,7 @@ impl Ring {
         }
     }
 
-    /// Forms the ring again, because an administrator or a program has requested it.
+    /// Forms the ring again, because an administrator or a client has requested it.
     pub fn gather(&mut self, now: Instant) {
         self.common.now = now;
         let step = match &self.state {
@@ -304,7 +303,7 @@ impl Ring {
         self.pump();
     }
 
-    /// Queues a message; `head` and `body` are delivered as one. `client` is any number for the program that sends a
+    /// Queues a message; `head` and `body` are delivered as one. `client` is any number for the client that sends a
     /// message of [`Class::Client`]; other messages have none.
     ///
     /// # Errors
@@ -334,12 +333,12 @@ impl Ring {
         self.common.packer.control_bytes()
     }
 
-    /// Bytes of messages of [`Class::Client`] that one program has sent and that wait for the token.
+    /// Bytes of messages of [`Class::Client`] that one client has sent and that wait for the token.
     pub fn queued_by(&self, client: u64) -> usize {
         self.common.packer.queued_by(client)
     }
 
-    /// The sync of the installed configuration is complete: messages of all classes may be numbered.
+    /// The sync of the installed configuration is complete: messages of all classes may be sequenced.
     pub fn release_clients(&mut self, now: Instant) {
         self.common.now = now;
         self.common.packer.release();
@@ -497,7 +496,7 @@ impl Ring {
         {
             return;
         }
-        // Both copies of a token may have come while this node stood still.
+        // Both copies of a token may have come while this node was paused.
         let waits = self.pending.as_ref().is_some_and(|pending| pending.token_seq >= token.token_seq);
         let is_new = token.token_seq > retransmitter.accepted() && !waits;
         if is_new {

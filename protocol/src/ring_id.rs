@@ -29,7 +29,7 @@ impl fmt::Display for RingSeq {
     }
 }
 
-/// Representative and ring sequence: identifies one regular configuration, permanently.
+/// Representative and ring sequence number: identifies one regular configuration, permanently.
 ///
 /// The nonce is random for each attempt to form a ring. It keeps ids distinct even if a node lost its stored sequence,
 /// for example because its disk was rolled back to a snapshot. Users see only `rep` and `seq`.

@@ -45,18 +45,18 @@ pub const VERSION: u8 = 1;
 /// Maximum number of members in a ring, a join or a commit token.
 pub const MEMBERS_MAX: usize = 128;
 
-/// A place in one ring's total order, counted from 1. 0 is the place before the first frame.
+/// A Sequence number in one ring's total order, counted from 1. 0 is the Sequence number before the first frame.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Seq(pub u64);
 
 impl Seq {
-    /// The place after this one.
+    /// The Sequence number after this one.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// The number of places after `earlier`, up to and including this one; zero if there are none.
+    /// The number of Sequence numbers after `earlier`, up to and including this one; zero if there are none.
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -82,7 +82,7 @@ pub enum FrameKind {
     CommitToken = 3,
     /// [`MergeDetect`]: announces an installed ring.
     MergeDetect = 4,
-    /// [`HoldCancel`]: requests a token that rests.
+    /// [`HoldCancel`]: requests a held token.
     HoldCancel = 5,
     /// [`Leave`]: the sender leaves the ring.
     Leave = 6,
@@ -169,7 +169,7 @@ pub enum FrameError {
         /// Maximum number of entries.
         max: usize,
     },
-    /// The frame contains node number 0, which no node has.
+    /// The frame contains node id 0, which no node has.
     #[error("{kind} names node 0")]
     NodeZero {
         /// The kind in the frame's head.
@@ -204,7 +204,7 @@ pub enum Frame<'a> {
     CommitToken(CommitToken),
     /// The announcement of an installed ring.
     MergeDetect(MergeDetect),
-    /// A request for a token that rests, because a member has messages to send.
+    /// A request for a held token, because a member has messages to send.
     HoldCancel(HoldCancel),
     /// The sender is leaving the ring.
     Leave(Leave),

@@ -1,7 +1,7 @@
-//! Limits on what other nodes or programs can cause: log lines, and CPU time ([`Share`]).
+//! Rate limits for what other nodes or clients can cause: log lines, and CPU time ([`Share`]).
 //!
 //! At most one line a second is written for each kind, with the number of suppressed ones. If the cause persists, the
-//! interval grows to about a minute: a node with a wrong key, for example, causes the same line without end.
+//! interval grows to about a minute: a node with a wrong key, for example, causes the same line endlessly.
 
 #![forbid(unsafe_code)]
 

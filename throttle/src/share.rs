@@ -1,10 +1,10 @@
-//! A limit on the CPU time that others can cost.
+//! A limit on the CPU time that others can consume.
 
 use std::time::Duration;
 
 use crate::Reading;
 
-/// Limits work that others can cause without end, for example to refuse connections.
+/// Limits work that others can cause endlessly, for example to refuse connections.
 ///
 /// The work may use 1/[`PART`](Self::PART) of a CPU, and [`BURST`](Self::BURST) at once after a pause. Measure the
 /// CPU time of its thread, so that other load on the machine does not count.
@@ -18,7 +18,7 @@ pub struct Share<T> {
 impl<T: Reading> Share<T> {
     /// The divisor of the share.
     pub const PART: u32 = 16;
-    /// CPU time that may be used without a rest.
+    /// CPU time that may be used in one burst.
     pub const BURST: Duration = Duration::from_millis(25);
 
     /// Nothing was used yet.
@@ -26,7 +26,7 @@ impl<T: Reading> Share<T> {
         Self { debt: Duration::ZERO, last: now }
     }
 
-    /// The work has used this CPU time. Returns how long it must rest now; zero if it may go on.
+    /// The work has used this CPU time. Returns how long it must pause now; zero if it may continue.
     #[must_use = "the work must rest"]
     pub fn spend(&mut self, now: T, used: Duration) -> Duration {
         let made_up = now.since(self.last) / Self::PART;

@@ -1,11 +1,12 @@
 //! Quorum calculation.
 //!
-//! This crate is pure arithmetic. [`evaluate`] computes a [`Verdict`] with its reason from the vote reports of the members that
-//! are present. [`VoteState`] is the state that the members of one configuration agree on. [`NodeVotes`] is the state that
-//! one node keeps from one configuration to the next. None of them handles rings, messages or clients. The service
-//! votequorum collects the vote reports. A program can also build vote reports itself, to compute the result of a planned change.
+//! This crate is pure arithmetic. [`evaluate`] computes a [`Verdict`] with its reason from the vote reports of the
+//! members that are present. [`VoteState`] is the state that the members of one configuration agree on. [`NodeVotes`]
+//! is the state that one node keeps from one configuration to the next. None of them handles rings, messages or
+//! clients. The service votequorum collects the vote reports. A client can also build vote reports itself, to compute
+//! the result of a planned change.
 //!
-//! Two partitions of a cluster that cannot communicate must never both have quorum. With a fixed number of votes, a
+//! To prevent split brain, two partitions of a cluster must never both have quorum. With a fixed number of votes, a
 //! majority ensures that. Most features change the number of votes; the additional rules for them are described at
 //! [`VoterSet`].
 

@@ -54,8 +54,8 @@ pub struct StoredVotes {
     pub lease: Duration,
 }
 
-/// A changed configuration file that all nodes have accepted, but that lacks nodes which still run. It is applied when they
-/// have stopped. Until then the votes of before stay in force, also on nodes that start again with this file.
+/// A changed configuration file that all nodes have accepted, but that lacks nodes which still run. It is applied when
+/// they have stopped. Until then the previous votes stay in force, also on nodes that start again with this file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Postponed {
     /// The voter set of the file.
@@ -209,7 +209,7 @@ impl NodeVotes {
         verdict
     }
 
-    /// Checks whether a change would be accepted at present.
+    /// Checks whether a change would be accepted currently.
     ///
     /// # Errors
     /// The reason why it would be refused.
@@ -218,7 +218,7 @@ impl NodeVotes {
         self.vote_state.as_ref().ok_or(Refusal::NoVoteReports)?.check(change, tracked)
     }
 
-    /// Applies a change of `sender` at its place in the total order, and computes the verdict again.
+    /// Applies a change of `sender` at its position in the total order, and computes the verdict again.
     ///
     /// # Errors
     /// The change is refused here, and at all other members, too.
@@ -306,8 +306,8 @@ impl NodeVotes {
         self.as_proposer()?.successor(&self.gone, floor, &self.listed).map(Change::Elect)
     }
 
-    /// The voter set without those nodes that a postponed file lacks and that are absent. Otherwise half of a cluster could not be
-    /// removed one by one. Each member that knows the file proposes the same.
+    /// The voter set without those nodes that a postponed file lacks and that are absent. Otherwise half of a cluster
+    /// could not be removed one by one. Each member that knows the file proposes the same.
     pub fn removal(&self) -> Option<Change> {
         let (vote_state, postponed) = (self.vote_state.as_ref()?, self.postponed.as_ref()?);
         let removed = vote_state.removed(&postponed.listed);
@@ -329,7 +329,7 @@ impl NodeVotes {
         self.settings.last_man_standing.and_then(|_| vote_state.shrunk()).map(Change::Elect)
     }
 
-    /// The assembly, if this node is the one that proposes voter sets.
+    /// The vote state, if this node is the one that proposes voter sets.
     fn as_proposer(&self) -> Option<&VoteState> {
         self.vote_state.as_ref().filter(|vote_state| vote_state.proposer() == Some(self.settings.node))
     }

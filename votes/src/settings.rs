@@ -7,7 +7,7 @@ use crate::{TieBreaker, Voter, VoterSet, VotesError};
 /// The options of the section `quorum` and of the node list.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Options {
-    /// The number of this node.
+    /// The id of this node.
     pub node: u32,
     /// All listed nodes, including this one, with their `quorum_votes` (1 by default).
     pub nodes: Vec<Voter>,
@@ -51,7 +51,7 @@ pub struct DeviceOptions {
 /// The checked settings of a node.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Settings {
-    /// The number of this node.
+    /// The id of this node.
     pub node: u32,
     /// The voter set of the configuration file. Its number is 0.
     pub voter_set: Arc<VoterSet>,

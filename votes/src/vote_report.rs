@@ -7,7 +7,7 @@ use crate::VoterSet;
 /// One member's contribution to the verdict. The verdict depends on the members' vote reports and on nothing else.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct VoteReport {
-    /// The node's number.
+    /// The node's id.
     pub node: u32,
     /// The node's votes. They are used when it joins a voter set that does not contain it yet.
     pub votes: u32,

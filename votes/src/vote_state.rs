@@ -9,8 +9,8 @@ use crate::{
 
 /// A change of votes within a configuration.
 ///
-/// Changes are sent in the total order, because all members must reach the same verdict. A change that creates an
-/// voter set is sent as a safe message. So no member uses the voter set before all members have received it.
+/// Changes are sent in the total order, because all members must reach the same verdict. A change that creates a voter
+/// set is sent as a safe message. So no member uses the voter set before all members have received it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Change {
     /// The state of the sender's quorum device has changed.
@@ -162,9 +162,9 @@ impl VoteState {
         self.members.iter().find(|vote_report| !vote_report.leaving).map(|vote_report| vote_report.node)
     }
 
-    /// Whether the other members can wait for this one, and keep quorum meanwhile. No other nodes may be able to have it at
-    /// the same time, be it with this member, with a tie-breaker or with a quorum device. So the others need more than half
-    /// of all votes, in each voter set that may be in force.
+    /// Whether the other members can wait for this one, and keep quorum meanwhile. No other nodes may be able to have
+    /// it at the same time, whether with this member, with a tie-breaker or with a quorum device. So the others need
+    /// more than half of all votes, in each voter set that may be in force.
     ///
     /// With `two_node`, each node has quorum without the other one in any case.
     pub fn stands_without(&self, node: u32) -> bool {
@@ -197,7 +197,7 @@ impl VoteState {
         voters.filter(|node| listed.votes(*node).is_none() && self.member(*node).is_none()).collect()
     }
 
-    /// Checks whether a change would be accepted at present. `tracked` is the minimum of expected votes.
+    /// Checks whether a change would be accepted currently. `tracked` is the minimum of expected votes.
     ///
     /// # Errors
     /// The reason why it would be refused.
@@ -209,7 +209,7 @@ impl VoteState {
         }
     }
 
-    /// Applies a change of `sender` at its place in the total order, and computes the verdict again.
+    /// Applies a change of `sender` at its position in the total order, and computes the verdict again.
     ///
     /// # Errors
     /// The change is refused here, and at all other members, too.
@@ -335,7 +335,7 @@ impl VoteState {
     /// Adopts the next voter set.
     ///
     /// All members have received it, but it stays pending until all have stored it. Otherwise members could crash now
-    /// and restart without it, and form a majority of the old voter set. Without quorum only an operator can make an
+    /// and restart without it, and form a majority of the old voter set. Without quorum only an operator can make a
     /// voter set; it takes effect at once, because there is no quorum to protect.
     fn elect(&mut self, next: VoterSet, effectiveness: Effectiveness) -> Result<(), Refusal> {
         let next = Arc::new(next);

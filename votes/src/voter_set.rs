@@ -5,7 +5,7 @@ use std::sync::Arc;
 /// A node and its votes.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Voter {
-    /// The node's number.
+    /// The node's id.
     pub node: u32,
     /// The node's votes; 0 for a node that does not take part in quorum.
     pub votes: u32,
@@ -17,9 +17,9 @@ pub struct Voter {
 /// one.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum TieBreaker {
-    /// The node with the lowest number that has votes.
+    /// The node with the lowest sequence that has votes.
     Lowest,
-    /// The node with the highest number that has votes.
+    /// The node with the highest sequence that has votes.
     Highest,
     /// The first of these nodes that has votes.
     List(Arc<[u32]>),

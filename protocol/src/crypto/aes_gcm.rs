@@ -37,8 +37,8 @@ pub(super) trait Aead {
 
 /// One key with its initialisation vector. The nonce is the vector XOR the lower half of the packet number and the salt.
 ///
-/// The number alone makes the nonce unique while the sender's memory is its own: one key serves fewer than 2^32 numbers.
-/// If that memory is set back or copied, numbers come again, and the salt makes the difference.
+/// The number alone makes the nonce unique while the sender's memory is its own: one key serves fewer than 2^32
+/// numbers. If that memory is rolled back or cloned, numbers come again, and the salt makes the difference.
 pub(super) struct AesGcmCipher {
     cipher: Aes256Gcm,
     iv: Zeroizing<[u8; 12]>,

@@ -10,7 +10,7 @@ use crate::identity::NodeId;
 pub struct SealBuffer {
     pub(super) bytes: Vec<u8>,
     pub(super) drafts: Vec<Draft>,
-    /// Datagrams that are cut when they are sealed: the place of all their segments, and the bytes of one.
+    /// Datagrams that are cut when they are sealed: the range of all their segments, and the bytes of one.
     pub(super) to_segment: Vec<(Range<usize>, usize)>,
 }
 
@@ -35,7 +35,7 @@ impl SealBuffer {
         range
     }
 
-    /// The same for a frame that each member of the ring hands on to the next one.
+    /// The same for a frame that each member of the ring forwards to the next one.
     pub fn lay_out_relayed(&mut self, frame: &[u8]) -> Range<usize> {
         let range = self.append(frame);
         let (start, len) = (range.start, range.len());
@@ -60,8 +60,9 @@ impl SealBuffer {
         start..self.bytes.len()
     }
 
-    /// Makes a [train](super::segmented) of the datagram at `range`, which was appended last. Returns the ranges of its segments. Each has
-    /// `datagram_bytes`, or the last one less. A datagram that is not larger stays as it is.
+    /// Makes a [segmented frame](super::segmented) of the datagram at `range`, which was appended last. Returns the
+    /// ranges of its segments. Each has `datagram_bytes`, or the last one less. A datagram that is not larger stays as
+    /// it is.
     pub fn cut(
         &mut self,
         range: &Range<usize>,

@@ -84,9 +84,9 @@ pub struct Salt(pub u64);
 /// | 2..4    | cluster tag | derived from the cluster's name; a filter, not a secret    |
 /// | 4       | epoch       | derived from the cluster key; selects it during a change   |
 /// | 5       | flags       | 0x01: for one node only; the tag covers its number, too    |
-/// |         |             | 0x02: to be handed on along the ring, see `links/relay.rs` |
-/// |         |             | 0x04: only in the segments of a [train](super::segmented)      |
-/// | 6..8    | stamp       | of a link frame: see `crypto/header_mac.rs`; otherwise zero       |
+/// |         |             | 0x02: to be forwarded along the ring, see `links/relay.rs` |
+/// |         |             | 0x04: only in the segments of a [segmented frame](super::segmented)      |
+/// | 6..8    | header MAC       | of a link frame: see `crypto/header_mac.rs`; otherwise zero       |
 /// | 8..12   | sender      | [`NodeId`], not zero                                       |
 /// | 12..20  | session     | the sender's [`BootId`]                                    |
 /// | 20..28  | number      | counts the sender's datagrams                              |
@@ -103,7 +103,7 @@ pub struct Header {
     pub epoch: u8,
     /// Whether only one node can open the datagram.
     pub addressed: bool,
-    /// Whether each member of the ring hands the datagram on to the next one.
+    /// Whether each member of the ring forwards the datagram to the next one.
     pub relayed: bool,
     /// Shows that a holder of the cluster key has made this header. Only link frames have one.
     pub mac: u16,
@@ -150,7 +150,7 @@ pub enum HeaderError {
     /// The sender's number is zero, which no node has.
     #[error("the sender is node 0")]
     NoSender,
-    /// The datagram is marked as a segment of a train, and cannot be one.
+    /// The datagram is marked as a segment of a segmented frame, and cannot be one.
     #[error("no train has a segment {index} of {count} with {bytes} bytes")]
     Segment {
         /// The number of the segment, from 0.

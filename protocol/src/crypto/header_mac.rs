@@ -1,11 +1,12 @@
-//! Stamps: a cheap sign that a node with the cluster key has made a header.
+//! The header MAC: a cheap check that a node with the cluster key has made a header.
 //!
 //! To open a datagram of an unknown session, a node derives keys, which takes microseconds. So it does that only for a
-//! limited number of datagrams, and a flood of forged ones would leave none for a node that starts. A stamp is checked in
-//! a small fraction of that time, and only one forged header of 65,536 passes. A stamp proves nothing else: the tag
-//! decides whether a datagram is accepted.
+//! limited number of datagrams, and a flood of forged ones would leave none for a node that starts. A header MAC is
+//! checked in a small fraction of that time, and only one forged header of 65,536 passes. A header MAC proves nothing
+//! else: the tag decides whether a datagram is accepted.
 //!
-//! A stamp is the beginning of a CBC-MAC with AES-128 over two blocks. Without a fixed length, that would not be safe.
+//! A header MAC is the beginning of a CBC-MAC with AES-128 over two blocks. Without a fixed length, that would not be
+//! safe.
 //!
 //! ```text
 //! block 1 = version and suite u8 | class u8 | epoch u8 | flags u8 | sender u32 | session u64
@@ -19,7 +20,7 @@ use aes_gcm::{
 
 use super::Header;
 
-/// Makes and checks the stamps of one cluster key. The cluster key cannot be derived from it.
+/// Makes and checks the header MACs of one cluster key. The cluster key cannot be derived from it.
 #[derive(Clone)]
 pub(super) struct HeaderMac(Box<Aes128Enc>);
 
@@ -28,7 +29,7 @@ impl HeaderMac {
         Self(Box::new(Aes128Enc::new(key.into())))
     }
 
-    /// The stamp of an encoded header. The header's own stamp does not matter.
+    /// The header MAC of an encoded header. The header's own header MAC does not matter.
     pub(super) fn mac(&self, head: &[u8; Header::BYTES]) -> u16 {
         let mut bytes = [0; 16];
         bytes[..2].copy_from_slice(&head[..2]);

@@ -93,7 +93,7 @@ impl ClusterSecret {
         self.fingerprint.0.to_be_bytes()[0]
     }
 
-    /// Makes stamps with this key.
+    /// Makes header MACs with this key.
     pub(super) const fn header_mac(&self) -> &HeaderMac {
         &self.header_mac
     }
@@ -105,8 +105,8 @@ impl ClusterSecret {
 
     /// Encrypts another cluster key with this one. `nonce` must be random.
     ///
-    /// A key needs protection of its own on its way to the other nodes: with the suite HMAC-SHA256 frames are not encrypted, and frames stay in memory for a
-    /// while. Anyone with the current key can decrypt it.
+    /// A key needs protection of its own on its way to the other nodes: with the suite HMAC-SHA256 frames are not
+    /// encrypted, and frames stay in memory for a while. Anyone with the current key can decrypt it.
     ///
     /// | bytes | field       | note                                                             |
     /// |--------|-------------|------------------------------------------------------------------|

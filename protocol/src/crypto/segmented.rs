@@ -1,7 +1,8 @@
-//! Trains: a frame that is sealed once, and travels in several datagrams.
+//! Segmented frames: a frame is sealed once, and travels in several datagrams.
 //!
-//! Much of the work on a frame does not depend on its size: to begin and to finish the cipher, to decode, to keep and to deliver
-//! it. The segments of a train share that work. The ring decides when a frame is so large, see `ring/flow/segmentation.rs`.
+//! Much of the work on a frame does not depend on its size: to begin and to finish the cipher, to decode, to keep and
+//! to deliver it. The segments of a segmented frame share that work. The ring decides when a frame is so large, see
+//! `ring/flow/segmentation.rs`.
 //!
 //! ```text
 //!   sealed      | header | text ........................................ | tag |
@@ -16,12 +17,12 @@
 //! | 6     | index | of the segment, from 0                 |
 //! | 7     | count | of segments, from 2 to [`SEGMENTS_MAX`] |
 //!
-//! A segment has no tag of its own. Its bytes are only copied, until the whole is opened like any other datagram. So a forged
-//! segment can spoil a train, but it cannot change a frame.
+//! A segment has no tag of its own. Its bytes are only copied, until the whole is opened like any other datagram. So a
+//! forged segment can spoil a segmented frame, but it cannot change a frame.
 
 use super::{Header, HeaderError, OVERHEAD_BYTES, TAG_BYTES};
 
-/// One datagram of a train. Nothing in it is authenticated.
+/// One datagram of a segmented frame. Nothing in it is authenticated.
 #[derive(Clone, Copy, Debug)]
 pub struct Segment<'d> {
     /// The header of the whole, as it was sealed.
@@ -59,18 +60,18 @@ pub fn sealed_head(head: &[u8; Header::BYTES]) -> [u8; Header::BYTES] {
     head
 }
 
-/// The train that is arriving over one link. Segments must come in their order. Otherwise the train is lost, and the ring
-/// retransmits its frame. It holds at most [`FRAME_BYTES_MAX`] bytes, with header and tag.
+/// The segmented frame that is arriving over one link. Segments must come in their order. Otherwise the segmented frame
+/// is lost, and the ring retransmits its frame. It holds at most [`FRAME_BYTES_MAX`] bytes, with header and tag.
 #[derive(Debug, Default)]
 pub struct SegmentBuffer {
-    /// The header, and the pieces so far. Empty between two trains.
+    /// The header, and the pieces so far. Empty between two segmented frames.
     bytes: Vec<u8>,
     /// The index of the next segment.
     next: u8,
     shape: Shape,
 }
 
-/// How a train was cut.
+/// How a segmented frame was cut.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 struct Shape {
     segments: usize,
@@ -81,13 +82,13 @@ struct Shape {
 /// What a segment has done.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Arrival {
-    /// It does not continue the train, and begins no other one.
+    /// It does not continue the segmented frame, and begins no other one.
     Ignored,
     /// More segments must follow.
     Taken,
     /// It was the last one.
     Complete {
-        /// The number of datagrams that the train had.
+        /// The number of datagrams that the segmented frame had.
         segments: usize,
     },
 }
@@ -129,17 +130,18 @@ pub const fn segments(frame_bytes: usize, path_bytes: usize) -> usize {
     (frame_bytes + TAG_BYTES).div_ceil(path_bytes + TAG_BYTES)
 }
 
-/// Bytes of the frame that fills so many datagrams, at least one.
+/// Bytes of the frame that fills this many datagrams, at least one.
 pub const fn frame_bytes(segments: usize, path_bytes: usize) -> usize {
     segments * (path_bytes + TAG_BYTES) - TAG_BYTES
 }
 
-/// The number of datagrams in the longest train on such a path. With 1, the datagrams are too large for trains.
+/// The number of datagrams in the longest segmented frame on such a path. With 1, the datagrams are too large for
+/// segmented frames.
 pub fn segments_max(path_bytes: usize) -> usize {
     ((FRAME_BYTES_MAX + TAG_BYTES) / (path_bytes + TAG_BYTES)).clamp(1, SEGMENTS_MAX)
 }
 
-/// Cuts a sealed datagram into segments, in place. It lies at the start of `bytes`, which has the length of all segments.
+/// Cuts a sealed datagram into segments, in place. It is at the start of `bytes`, which has the length of all segments.
 pub(super) fn cut(bytes: &mut [u8], datagram_bytes: usize) {
     let mut head = *bytes.first_chunk::<{ Header::BYTES }>().expect("a sealed datagram has a header");
     let count = bytes.len().div_ceil(datagram_bytes);
@@ -156,13 +158,13 @@ pub(super) fn cut(bytes: &mut [u8], datagram_bytes: usize) {
     }
 }
 
-/// Most datagrams of a train. With more, little work is left to share, and one loss costs more.
+/// Most datagrams of a segmented frame. With more, little work is left to share, and one loss costs more.
 pub const SEGMENTS_MAX: usize = 16;
 
-/// Most bytes of a frame in a train. It stays in a CPU's first cache while it is reassembled and opened.
+/// Most bytes of a frame in a segmented frame. It stays in a CPU's first cache while it is reassembled and opened.
 pub const FRAME_BYTES_MAX: usize = 27 * 1024;
 
-/// Places in the header. Index and count are where link frames have their stamp.
+/// Offsets in the header. Index and count are where link frames have their header MAC.
 const FLAGS: usize = 5;
 const INDEX: usize = 6;
 const COUNT: usize = 7;

@@ -105,7 +105,7 @@ fn datagrams_are_these_bytes() {
 
     let mut cleartext = Sealer::new(&cluster(&Protection::Cleartext), sender());
     let datagram = cleartext.seal_alone(SALT, Class::Link, None, HELLO);
-    // The stamp of a link frame is there without a key, too, but then everybody can make it.
+    // The header MAC of a link frame is there without a key, too, but then everybody can make it.
     let header = "2000474b0000aa1d000000030123456789abcdef0000000000000000f0e0d0c0b0a09080";
     assert_eq!(datagram[..36], hex(header));
     assert_eq!(&datagram[36..47], HELLO);
@@ -271,7 +271,7 @@ fn generations_change_under_loss_and_reordering() {
         }
         // A datagram from before the boundary still opens long after it.
         assert_eq!(pair.open(&datagrams[0]).unwrap(), HELLO);
-        // The generation after the next one uses the place of the first one.
+        // The generation after the next one uses the slot of the first one.
         for generation in 2..5 {
             let number = generation * boundary + 1;
             pair.opener = Opener { window: ReplayWindow::after(number - 1), ..pair.opener };
@@ -450,7 +450,7 @@ fn a_key_changes_between_laying_out_and_sealing() {
     assert_eq!(Sealed::parse(&mut datagram).unwrap().open_once(&secrets[1], node(9)).unwrap(), HELLO);
 }
 
-/// Two datagrams with one number, as a node and its copy seal them.
+/// Two datagrams with one number, as a node and its clone seal them.
 fn twins(salts: [u64; 2], frames: [&[u8]; 2]) -> [Vec<u8>; 2] {
     let cluster = cluster(&suites()[0]);
     let mut twins = [0, 1].map(|_| Sealer::new(&cluster, sender()));
@@ -468,7 +468,7 @@ fn a_memory_that_is_set_back_uses_no_nonce_twice() {
     };
     assert!(shown(twins([1, 2], [&known, &secret])) < 8);
     assert_eq!(shown(twins([1, 1], [&known, &secret])), 64, "this is what the salt prevents");
-    // A copy that already has the salt has the whole batch, and seals the same bytes again.
+    // A clone that already has the salt has the whole batch, and seals the same bytes again.
     let [one, other] = twins([1, 1], [&secret, &secret]);
     assert_eq!(one, other);
 }

@@ -1,7 +1,7 @@
 //! Reassembles fragmented messages.
 //!
-//! Fragments are copied together. But a long message in large frames is delivered in pieces, which stay where they have arrived. It
-//! is too long for a CPU's cache, so a copy would cost about as much as to open its frames.
+//! Fragments are copied together. But a long message in large frames is delivered in pieces, which stay where they have
+//! arrived. It is too long for a CPU's cache, so a copy would cost about as much as to open its frames.
 
 use std::collections::BTreeMap;
 
@@ -66,7 +66,7 @@ impl Assembler {
         Self { begun: BTreeMap::new(), message_bytes_max, pool: BytesMut::new() }
     }
 
-    /// Adds the next fragment, whose `bytes` lie in `frame`. Returns the message if this was the last one.
+    /// Adds the next fragment, whose `bytes` are in `frame`. Returns the message if this was the last one.
     pub fn push(
         &mut self,
         sender: NodeId,
@@ -99,7 +99,7 @@ impl Assembler {
         self.begun.remove(&key).map(|whole| whole.body.finish())
     }
 
-    /// An empty buffer with room for so many bytes.
+    /// An empty buffer with room for this many bytes.
     fn allocate(&mut self, bytes: usize) -> BytesMut {
         let chunk_bytes = CHUNK_BYTES.min(self.message_bytes_max);
         if bytes > chunk_bytes / 4 {
@@ -198,8 +198,8 @@ mod tests {
         assembler.push(sender, piece, &Bytes::from_static(bytes), bytes).map(Assembled::joined)
     }
 
-    /// Sends one message in fragments: bytes of each one, and of its frame. Returns the lengths of the pieces that are delivered, and
-    /// how many frames these keep.
+    /// Sends one message in fragments: bytes of each one, and of its frame. Returns the lengths of the pieces that are
+    /// delivered, and how many frames these keep.
     fn pieces(fragments: &[(usize, usize)]) -> (Vec<usize>, usize) {
         let message: Vec<u8> =
             (0..fragments.iter().map(|(len, _)| len).sum()).map(|at: usize| (at % 251) as u8).collect();

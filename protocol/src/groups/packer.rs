@@ -1,15 +1,15 @@
 //! The backlog of messages that wait for the token, and how they are packed into frames.
 //!
 //! Packing happens when the token is here, and takes all messages that wait. No message is ever delayed to fill a
-//! frame. A message that fits a datagram is never split. A larger message may be split over several frames, and counts as sent
-//! when its last fragment was numbered. If the configuration ends before that, the whole message is sent again in the
-//! next one. So a message always belongs to exactly one configuration.
+//! frame. A message that fits a datagram is never split. A larger message may be split over several frames, and counts
+//! as sent when its last fragment was sequenced. If the configuration ends before that, the whole message is sent again
+//! in the next one. So a message always belongs to exactly one configuration.
 //!
 //! Messages of the sync and control messages go before clients' messages, even before the rest of one that is half
 //! sent. So fragments of two messages can alternate. Their numbers contain the [`Lane`] to which they belong.
 //!
-//! Clients' messages wait in one queue for each program ([`FairQueue`]). So a small message waits for a datagram of each
-//! other program, and not for all that these have queued.
+//! Clients' messages wait in one queue for each client ([`FairQueue`]). So a small message waits for a datagram of each
+//! other client, and not for all that these have queued.
 
 mod fair;
 
@@ -27,16 +27,16 @@ use crate::{
 /// The minimum size of a first fragment in bytes. If less room is left, the message starts in the next frame.
 pub(super) const PIECE_BYTES_MIN: usize = 256;
 
-/// Which messages the next visit of the token numbers first.
+/// Which messages the next visit of the token sequences first.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Class {
-    /// Messages of the sync barrier: numbered as soon as a configuration is installed.
+    /// Messages of the sync barrier: sequenced as soon as a configuration is installed.
     Sync,
     /// Changes of votes, joins and leaves of groups, commands to daemons. Held back from a configuration's installation
-    /// until [`Ring::release_clients`](crate::ring::Ring::release_clients), then numbered before clients' messages. Each
-    /// visit of the token has room for them.
+    /// until [`Ring::release_clients`](crate::ring::Ring::release_clients), then sequenced before clients' messages.
+    /// Each visit of the token has room for them.
     Control,
-    /// Messages of clients. Held back like control messages. Each program's messages keep their order, and programs take
+    /// Messages of clients. Held back like control messages. Each client's messages keep their order, and clients take
     /// turns.
     Client,
 }
@@ -67,13 +67,13 @@ pub struct Packer {
     message_bytes_max: usize,
 }
 
-/// Messages that are numbered in the order in which they were queued.
+/// Messages that are sequenced in the order in which they were queued.
 #[derive(Debug, Default)]
 struct Queue {
     messages: VecDeque<Queued>,
     /// Bytes of all queued messages.
     bytes: usize,
-    /// Number of bytes of the first message that are already numbered.
+    /// Number of bytes of the first message that are already sequenced.
     offset: usize,
     /// The number of the last message that was split.
     split: u32,
@@ -85,12 +85,12 @@ impl Queue {
         self.messages.push_back(message);
     }
 
-    /// Bytes of the first message that are not numbered yet.
+    /// Bytes of the first message that are not sequenced yet.
     fn left(&self) -> usize {
         self.messages.front().map_or(0, Queued::len) - self.offset
     }
 
-    /// The next bytes of the first message were numbered. Returns whether the message is complete; then it is removed.
+    /// The next bytes of the first message were sequenced. Returns whether the message is complete; then it is removed.
     fn advance(&mut self, bytes: usize) -> bool {
         if bytes < self.left() {
             self.offset += bytes;
@@ -151,7 +151,7 @@ impl Packer {
     }
 
     /// Queues a message that consists of `head` and `body`. Neither is copied yet. Messages of one class keep their
-    /// order, but clients' messages only those of one `client`, which is any number that names it.
+    /// order, but clients' messages only those of one `client`, which is any sequence that names it.
     ///
     /// # Errors
     /// [`QueueFull`] if the message does not fit; then it is not queued. Sync and control messages are always
@@ -183,7 +183,7 @@ impl Packer {
         self.sync.bytes + self.control.bytes + self.clients.bytes()
     }
 
-    /// Bytes of the waiting clients' messages of one program. A message counts until its last byte is numbered.
+    /// Bytes of the waiting clients' messages of one client. A message counts until its last byte is sequenced.
     pub fn queued_by(&self, client: u64) -> usize {
         self.clients.bytes_of(client)
     }
@@ -220,8 +220,8 @@ impl Packer {
 
     /// Appends entries of at most `room` bytes to `out`. `None` if no message may be sent.
     ///
-    /// `room` must be the room in an empty frame, and `whole_max` that in a frame of one datagram. It must be enough for a fragment.
-    /// Only a message that needs more is ever split.
+    /// `room` must be the room in an empty frame, and `whole_max` that in a frame of one datagram. It must be enough
+    /// for a fragment. Only a message that needs more is ever split.
     pub fn fill(&mut self, out: &mut BytesMut, room: usize, whole_max: usize) -> Option<Packed> {
         let mut room = room;
         let mut packed: Option<Packed> = None;
@@ -271,7 +271,7 @@ impl Packer {
         packed
     }
 
-    /// The next bytes of this class were numbered.
+    /// The next bytes of this class were sequenced.
     fn advance(&mut self, class: Class, bytes: usize) {
         match class {
             Class::Sync => {
@@ -433,7 +433,7 @@ mod tests {
         assert_eq!((packer.queued_by(0), packer.queued_bytes()), (0, 0));
     }
 
-    /// Queues a client's message of one program. The tests recognise it by `name`.
+    /// Queues a client's message of one client. The tests recognise it by `name`.
     fn send(packer: &mut Packer, client: u64, name: u8, len: usize) {
         let message = vec![name; len].into();
         packer.push(Class::Client, client, Guarantee::Agreed, message, Bytes::new()).unwrap();
@@ -458,7 +458,7 @@ mod tests {
         send(&mut packer, 3, b's', 10);
         assert_eq!(received(&mut packer, &mut assembler), [], "another one");
         assert_eq!(received(&mut packer, &mut assembler), [(b's', 10)]);
-        // Large messages come one after the other, and each program's messages in their order.
+        // Large messages come one after the other, and each client's messages in their order.
         let rest = received_in_the_end(&mut packer, &mut assembler);
         assert_eq!(rest, [(b'a', 5000), (b'b', 10), (b'x', 5000)]);
         assert_eq!(packer.queued_bytes(), 0);

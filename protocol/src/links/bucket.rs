@@ -47,15 +47,15 @@ impl Bucket {
 
 /// Limits the attempts to open datagrams of one peer's unproven sessions on one link. Each attempt costs a key derivation.
 ///
-/// Forged datagrams get no attempt, because they lack a stamp. But an attacker can repeat recorded ones. So sessions are
-/// divided into groups with a bucket each: recordings of earlier sessions hardly ever use up the attempts of a new one.
-/// What was opened once costs nothing when it comes again.
+/// Forged datagrams get no attempt, because they lack a header MAC. But an attacker can repeat recorded ones. So
+/// sessions are divided into groups with a bucket each: recordings of earlier sessions almost never use up the attempts
+/// of a new one. What was opened once costs nothing when it comes again.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempts {
     groups: [Group; GROUPS],
     /// The last proven session that has ended, and the highest packet number that it has used.
     past: Option<(BootId, u64)>,
-    /// For numbers that `past` has used. They are repeated by an attacker, or by a copy of that incarnation.
+    /// For numbers that `past` has used. They are repeated by an attacker, or by a clone of that incarnation.
     repeats: Bucket,
 }
 
@@ -146,7 +146,7 @@ impl Opened {
     }
 }
 
-/// The place of a session's group. Sessions have random numbers.
+/// The index of a session's group. Sessions have random numbers.
 const fn group_of(session: BootId) -> usize {
     (session.0 % GROUPS as u64) as usize
 }

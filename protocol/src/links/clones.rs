@@ -1,24 +1,24 @@
-//! Copies: a virtual machine was set back to a snapshot with its memory, or was cloned while it ran.
+//! Clone detection: a virtual machine was rolled back to a snapshot with its memory, or was cloned while it ran.
 //!
-//! A copy goes on as an incarnation that has lived further, or still lives elsewhere. Its packets are sealed safely (see
-//! [`crate::crypto`]). But it uses packet numbers again, its ring has ended, and the others have seen what it has not. So it
-//! must end, and start as a new incarnation.
+//! A clone continues an incarnation that has already run further, or that still runs elsewhere. Its packets are sealed
+//! safely (see [`crate::crypto`]). But it uses packet numbers again, its ring has ended, and the others have seen what
+//! it has not. So it must exit, and restart as a new incarnation.
 //!
 //! ```text
-//!   A, set back                       B
+//!   A, restored                       B
 //!     | ping -------------------------> |    a number that A has used before: dropped
-//!     | <-- ping(echo of A's challenge) |    A has not issued this challenge yet: A ends
+//!     | <-- ping(echo of A's challenge) |    A has not issued this challenge yet: A exits
 //!
-//!   A, set back after B has lost it   B
+//!   A, restored after B has lost it   B
 //!     | ping -------------------------> |    a number that A has used, perhaps a replay
 //!     | <-------------- pong(b, echo) - |
-//!     | pong(echo of b) --------------> |    A lives, and uses its numbers again
-//!     | <---------- pong(echo of NEVER) |    A has not issued this challenge: A ends
+//!     | pong(echo of b) --------------> |    A is alive, and uses its numbers again
+//!     | <---------- pong(echo of NEVER) |    A has not issued this challenge: A exits
 //! ```
 //!
-//! No attacker without the key can cause either case: an echo of a challenge that this incarnation has not issued exists
-//! only if a copy has issued it, and `NEVER` follows only after a fresh echo. In a cluster without a key, any machine
-//! could, so there is no such check.
+//! No attacker without the key can cause either case: an echo of a challenge that this incarnation has not issued
+//! exists only if a clone has issued it, and `NEVER` follows only after a fresh echo. In a cluster without a key, any
+//! machine could, so there is no such check.
 
 use std::collections::VecDeque;
 
@@ -30,11 +30,11 @@ use super::{
 };
 use crate::{crypto::replay::ReplayError, time::Instant};
 
-/// No node issues this challenge. Its echo tells a node that it is a copy.
+/// No node issues this challenge. Its echo tells a node that it is a clone.
 const NEVER: Challenge = Challenge(u64::MAX);
 
-/// The challenges that were issued last. The clock may go on while the memory is set back. So a challenge of a copy is not
-/// always above all that were issued.
+/// The challenges that were issued last. The clock may continue while the memory is rolled back. So a challenge of a
+/// clone is not always above all that were issued.
 #[derive(Debug, Default)]
 pub(super) struct Issued(VecDeque<Challenge>);
 
@@ -50,14 +50,14 @@ impl Issued {
         self.0.push_back(challenge);
     }
 
-    /// Whether another copy has issued this challenge. Of very old ones, that is not known.
+    /// Whether another clone has issued this challenge. Of very old ones, that is not known.
     fn lacks(&self, challenge: Challenge) -> bool {
         self.0.front().is_none_or(|oldest| *oldest <= challenge) && self.0.binary_search(&challenge).is_err()
     }
 }
 
 impl Links {
-    /// Ends this node's links if `echo`, from an authentic frame, shows that another copy of this incarnation exists.
+    /// Ends this node's links if `echo`, from an authentic frame, shows that another clone of this incarnation exists.
     pub(super) fn detect_clone(&mut self, echo: Option<Echo>) {
         let is_foreign =
             |echo: Echo| echo.session == self.me.boot && self.challenges.issued.lacks(echo.challenge);
@@ -67,8 +67,8 @@ impl Links {
         }
     }
 
-    /// Checks that an authentic datagram of an unproven session does not use the numbers of a session that has ended. It
-    /// came over link `at`. `proof`: its sender is alive. It then learns that it is a copy.
+    /// Checks that an authentic datagram of an unproven session does not use the numbers of a session that has ended.
+    /// It came over link `at`. `proof`: its sender is alive. It then learns that it is a clone.
     pub(super) fn check_numbers(
         &mut self,
         now: Instant,

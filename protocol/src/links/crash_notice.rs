@@ -1,7 +1,7 @@
 //! The crash notice: a datagram that tells the peers that a daemon has crashed.
 //!
-//! A dead daemon cannot send it. So it is sealed in advance, and a crash notifier process keeps it. That process has no key. It
-//! sends the notice when the daemon ends without having withdrawn it.
+//! A dead daemon cannot send it. So it is sealed in advance, and the crash notifier keeps it. That process has no key.
+//! It sends the notice when the daemon exits without having withdrawn it.
 //!
 //! ```text
 //!   daemon                      crash notifier                  peers
@@ -10,9 +10,9 @@
 //!                                  | notice, three times --> |   the session ends: DownCause::Crashed
 //! ```
 //!
-//! A notice ends one session of one incarnation, and only once. So a recorded one, or one of an earlier incarnation, has no
-//! effect. If a machine was copied while it ran, the death of the copy ends the sessions of the original, too. They begin
-//! again with the next hello. So a notice must not decide more than that: quorum leases do not end by it.
+//! A notice ends one session of one incarnation, and only once. So a recorded one, or one of an earlier incarnation,
+//! has no effect. If a machine was cloned while it ran, the death of the clone ends the sessions of the original, too.
+//! They begin again with the next hello. So a notice must not decide more than that: quorum leases do not end by it.
 //!
 //! The daemon's port must be free for the next daemon. So a notice comes from another port, and its sender's address does
 //! not matter. It is sealed long before it is sent, so its packet number is not compared with the replay window.
@@ -46,7 +46,7 @@ impl Links {
         self.notice_due && !self.refused
     }
 
-    /// Seals a crash notice. Nothing may send it while this node lives. `salt`: as for [`seal`](Self::seal).
+    /// Seals a crash notice. Nothing may send it while this node is running. `salt`: as for [`seal`](Self::seal).
     pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
         self.notice_due = false;
         let (versions, challenge, tally) = (self.versions, Challenge::default(), Tally::default());

@@ -46,17 +46,16 @@ pub enum Kind {
     Ping(Echo),
     /// The answer to a hello, a ping or a probe.
     Pong(Echo),
-    /// A request to prove that the recipient is alive. It answers a hello whose sender uses the node number of another
+    /// A request to prove that the recipient is alive. It answers a hello whose sender uses the node id of another
     /// proven incarnation. Requires an answer, and does not mean that the sender was accepted.
     Probe(Echo),
-    /// The recipient's node number is in use by another running node. Only the incarnation that the frame echoes obeys
-    /// it.
+    /// The recipient's node id is in use by another running node. Only the incarnation that the frame echoes obeys it.
     Refused(Echo),
     /// The machine of this member has reported to the sender that its port is closed. The recipient should ask the
     /// member, too. Needs no answer.
     Suspicion(Member),
-    /// The sender's daemon has crashed. Its crash notifier process sends this; see [`CrashNotice`](super::CrashNotice). Needs no
-    /// answer.
+    /// The sender's daemon has crashed. Its crash notifier sends this; see [`CrashNotice`](super::CrashNotice). Needs
+    /// no answer.
     Crashed,
 }
 
@@ -67,13 +66,13 @@ pub enum Kind {
 ///
 /// | bytes | field          | note                                                      |
 /// |--------|----------------|-----------------------------------------------------------|
-/// | 0      | kind           | 1 hello, 2 ping, 3 pong, 4 probe, 5 refused, 6 doubt, 7 crashed |
+/// | 0      | kind           | 1 hello, 2 ping, 3 pong, 4 probe, 5 refused, 6 suspicion, 7 crashed |
 /// | 1      | avoided        | [`avoided`](Self::avoided), one bit for each link         |
 /// | 2      | oldest         | the oldest version that the sender speaks, see [`Versions`] |
 /// | 3      | newest         | the newest one                                            |
 /// | 4..12  | challenge      | the sender's, to be echoed                                |
-/// | 12..20 | echo session   | [`Echo::session`]; zero in a hello and a crash notice; the doubted incarnation |
-/// | 20..28 | echo challenge | [`Echo::challenge`]; zero in a hello and a crash notice; the doubted node |
+/// | 12..20 | echo session   | [`Echo::session`]; zero in a hello and a crash notice; the suspected incarnation |
+/// | 20..28 | echo challenge | [`Echo::challenge`]; zero in a hello and a crash notice; the suspected node |
 /// | 28..40 | tally          | [`Tally`]: sent, seen, received                           |
 /// | 40..   | padding        | zeros; tests whether a datagram of this size passes       |
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -106,7 +105,7 @@ pub enum LinkFrameError {
         /// The code in the first byte.
         kind: u8,
     },
-    /// A hello has an echo, or the doubted node is none.
+    /// A hello has an echo, or the suspected node is none.
     #[error("reserved bytes of a link frame are set")]
     Reserved,
 }
@@ -115,7 +114,7 @@ impl LinkFrame {
     /// Length in bytes without padding.
     pub const BYTES: usize = 40;
 
-    /// The echo; `None` for a hello, a doubt and a crash notice.
+    /// The echo; `None` for a hello, a suspicion and a crash notice.
     pub const fn echo(&self) -> Option<Echo> {
         match self.kind {
             Kind::Hello | Kind::Suspicion(_) | Kind::Crashed => None,

@@ -8,8 +8,8 @@
 //! 3. *Is the proven incarnation alive, too?* It is if it echoes a challenge that was issued after the new one
 //!    appeared. Then two nodes use the same node id. The proven one stays; the new one receives a refusal and stops.
 //!
-//! An attacker without the key can delay or repeat datagrams, but cannot produce an echo. So it can neither take a
-//! node's place nor cause a node to be refused.
+//! An attacker without the key can delay or repeat datagrams, but cannot produce an echo. So it can neither replace a
+//! node nor cause a node to be refused.
 
 use std::time::Duration;
 
@@ -207,7 +207,7 @@ impl Links {
         dropped
     }
 
-    /// Handles a datagram with this node's own number. Of two nodes with one number, the one that has peers stays.
+    /// Handles a datagram with this node's own id. Of two nodes with one id, the one that has peers stays.
     pub(super) fn on_own_node_id(
         &mut self,
         now: Instant,

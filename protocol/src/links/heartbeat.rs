@@ -299,7 +299,7 @@ impl Jitter {
         Self { state: seed }
     }
 
-    /// `wait`, randomly changed by at most ten per cent.
+    /// `wait`, randomly changed by at most ten percent.
     pub(super) fn around(&mut self, wait: Duration) -> Duration {
         let thousandths = 900 + u32::try_from(self.next() % 201).unwrap_or(100);
         wait * thousandths / 1_000

@@ -9,16 +9,17 @@
 //!     | key, seals with present    | still accepts the former   | the new key
 //! ```
 //!
-//! All nodes apply a reload at one place in the order of messages, but each one at its own time. A node reports that
-//! its file is good only after it accepts the file's key. So each member can always open what the others seal, and
+//! All nodes apply a reload at the same position in the order of messages, but each one at its own time. A node reports
+//! that its file is good only after it accepts the file's key. So each member can always open what the others seal, and
 //! sessions last.
 //!
 //! If a reload is refused, the next key is dropped after a minute, too. If it is interrupted, a node that was lost at
 //! that moment may have applied it. If that node comes back in time, both keys stay until the next reload.
 //!
-//! The next key comes from the key files, or a node has distributed it (*offered*). An offered key is stored on each node
-//! before the reload is applied. So a node that missed the decision, because it was restarted or cut off at that moment,
-//! still has the key. It changes to it as soon as a peer uses it, because that peer knows that the reload was applied.
+//! The next key comes from the key files, or a node has distributed it (*proposed*). A proposed key is stored on each
+//! node before the reload is applied. So a node that missed the decision, because it was restarted or cut off at that
+//! moment, still has the key. It changes to it as soon as a peer uses it, because that peer knows that the reload was
+//! applied.
 //!
 //! The former key is dropped when all peers are heard under the new one. If one is missing, it is dropped after a minute.
 //! After that, its datagrams are still recognised, so that the log can tell a node that was off from an attacker.
@@ -42,7 +43,7 @@ pub(super) struct Keyring {
     former: Vec<KeySign>,
 }
 
-/// A cluster key that a node accepts besides its present one.
+/// A cluster key that a node accepts besides its current one.
 #[derive(Debug)]
 struct SecondKey {
     secret: ClusterSecret,
@@ -61,8 +62,8 @@ enum Role {
     Former,
 }
 
-/// A second key is accepted for this long, and longer only while a peer seals with it, or if it was offered. A reload takes
-/// ten seconds at most. The rest is time to recognise nodes that were off during the change.
+/// A second key is accepted for this long, and longer only while a peer seals with it, or if it was proposed. A reload
+/// takes ten seconds at most. The rest is time to recognise nodes that were off during the change.
 const SECOND_KEY_TIME: Duration = Duration::from_secs(60);
 
 /// This long after a change, all members have changed, too.
@@ -100,7 +101,7 @@ impl Keyring {
         &self.present
     }
 
-    /// The accepted key that a header selects. It is the present one if both have the same epoch.
+    /// The accepted key that a header selects. It is the current one if both have the same epoch.
     pub(super) fn of_epoch(&self, epoch: u8) -> Option<&ClusterSecret> {
         if self.present.epoch() == epoch {
             return Some(&self.present);
@@ -132,13 +133,13 @@ impl Keyring {
             return false;
         }
         let known = self.second.as_ref().filter(|second| second.is_next(key)).map(|second| second.role);
-        // The check of a reload accepts an offered key again. It stays an offered one.
+        // The check of a reload accepts a proposed key again. It stays a proposed one.
         let role = known.filter(|known| *known == Role::Proposed).unwrap_or(role);
         self.second = Some(SecondKey { secret: next, role, since: now });
         known.is_none()
     }
 
-    /// Makes the next key the present one. Returns `false` if `key` is not the next key.
+    /// Makes the next key the current one. Returns `false` if `key` is not the next key.
     fn change_to(&mut self, now: Instant, key: Fingerprint) -> bool {
         let Some(second) = self.second.as_mut().filter(|second| second.is_next(key)) else { return false };
         if self.former.len() == SIGNS_MAX {
@@ -169,7 +170,7 @@ impl Links {
         self.keyring.present().fingerprint()
     }
 
-    /// Accepts the cluster key of `settings` in addition to the present one.
+    /// Accepts the cluster key of `settings` in addition to the current one.
     ///
     /// Call this when a reload has found the settings good, and before the other nodes learn of that. After all nodes
     /// have done so, [`reconfigure`](Self::reconfigure) changes the key without a lost datagram.
@@ -211,7 +212,7 @@ impl Links {
         is_next
     }
 
-    /// Changes to an offered key if a peer uses it.
+    /// Changes to a proposed key if a peer uses it.
     fn adopt_key(&mut self, now: Instant, used: Fingerprint) {
         let proposed = self.keyring.second.as_ref().filter(|second| second.role == Role::Proposed);
         if proposed.is_some_and(|second| second.secret.fingerprint() == used) && self.seal_with(now, used) {
@@ -246,8 +247,8 @@ impl Links {
     }
 
     /// Reports a peer that still seals with the former key, once after each change. It was off during the change, or
-    /// not in the ring. It cannot open this node's answers, so it gets no session. If it is this node that has missed the
-    /// change and the peer uses the offered key, this node changes to it.
+    /// not in the ring. It cannot open this node's answers, so it gets no session. If it is this node that has missed
+    /// the change and the peer uses the proposed key, this node changes to it.
     pub(super) fn note_former_key(&mut self, now: Instant, index: usize, claim: &Claim) {
         self.adopt_key(now, claim.cluster_key);
         let Some(SecondKey { secret, role: Role::Former, since }) = &self.keyring.second else { return };

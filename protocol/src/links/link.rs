@@ -23,7 +23,7 @@ pub(super) struct Link {
     pub(super) contact: Option<Contact>,
     /// Time of the next hello or ping.
     pub(super) beat: Instant,
-    /// Time of the next ping while the peer is calm.
+    /// Time of the next ping while heartbeats to the peer are suppressed.
     pub(super) suppressed_beat: Instant,
     /// Wait after the next hello.
     pub(super) hello_wait: Duration,
@@ -86,7 +86,7 @@ impl Link {
         self.id == source.link && self.address.ip() == address.ip() && self.address.port() == address.port()
     }
 
-    /// Time of the next hello or ping. `suppressed`: the token shows that the peer lives.
+    /// Time of the next hello or ping. `suppressed`: the token shows that the peer is alive.
     pub(super) fn next_beat(&self, suppressed: bool) -> Instant {
         let is_quiet = self.contact.as_ref().is_some_and(Contact::is_quiet);
         if suppressed && is_quiet { self.suppressed_beat } else { self.beat }
@@ -200,7 +200,8 @@ pub(super) struct Contact {
     pub(super) suspicion: Option<Suspicion>,
     /// Earliest time at which the next such report causes pings.
     pub(super) suspicion_after: Instant,
-    /// Until then, the link is watched: pings follow each other more closely, even if the peer is calm.
+    /// Until then, the link is watched: pings follow each other more closely, even if heartbeats to the peer are
+    /// suppressed.
     pub(super) watched_until: Instant,
     /// Round-trip time; `None` before the first measurement.
     pub(super) rtt: Option<Rtt>,
@@ -241,7 +242,7 @@ impl Contact {
         }
     }
 
-    /// Records a ping. `vouched`: until this time, the rotation of the token has shown that the peer lives.
+    /// Records a ping. `vouched`: until this time, the rotation of the token has shown that the peer is alive.
     pub(super) fn ask(&mut self, challenge: Challenge, vouched: Instant, limits: &PeerTimeouts) {
         // If the last sign is old because this node has not asked, the peer has most of the timeout to answer.
         let asked = challenge.issued();
@@ -384,7 +385,7 @@ impl PeerTimeouts {
         }
     }
 
-    /// The limits for a peer that may be silent. A report that its daemon has ended counts nevertheless.
+    /// The limits for a peer that may be silent. A report that its daemon has exited counts nevertheless.
     pub(super) fn without_silence(&self) -> Self {
         Self { silence: FOREVER, echo: FOREVER, base: FOREVER, ..*self }
     }

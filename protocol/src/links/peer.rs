@@ -31,7 +31,7 @@ pub(super) struct Peer {
     pub(super) floor: Challenge,
     /// The incarnation that was last reported as unreachable, and when, unless it has echoed a later challenge.
     pub(super) unreachable: Option<(BootId, Instant)>,
-    /// The peer belongs to the ring whose token goes round.
+    /// The peer belongs to the ring whose token circulates.
     pub(super) in_ring: bool,
     /// The peer may be silent, because its pause was announced, or that of this node.
     pub(super) is_awaited: bool,
@@ -101,7 +101,7 @@ impl Peer {
     }
 
     /// The earliest time at which this peer needs a call of [`Links::handle_timeout`](super::Links::handle_timeout).
-    /// `suppressed`: the token goes round.
+    /// `suppressed`: the token circulates.
     pub(super) fn deadline(&self, limits: &PeerTimeouts, suppressed: bool) -> Instant {
         let (suppressed, limits) = (suppressed && self.in_ring, self.limits(limits));
         let links = self.links.iter().map(|link| {
@@ -115,7 +115,7 @@ impl Peer {
         links.min().unwrap_or(Instant::NEVER).min(contest).min(path_probe)
     }
 
-    /// The limits that apply to this peer at present.
+    /// The limits that apply to this peer currently.
     pub(super) fn limits(&self, usual: &PeerTimeouts) -> PeerTimeouts {
         if self.is_awaited { usual.without_silence() } else { *usual }
     }
@@ -151,7 +151,7 @@ pub enum DownCause {
     OneWay,
     /// The peer's machine reported "port unreachable", and the peer answered none of the pings that followed.
     Unreachable,
-    /// The peer's daemon has ended without leaving the ring: see [`CrashNotice`](super::CrashNotice).
+    /// The peer's daemon has exited without leaving the ring: see [`CrashNotice`](super::CrashNotice).
     Crashed,
     /// Smaller datagrams pass in both directions, but for seconds none of the base size did. The cause is an MTU or a
     /// firewall on the path.

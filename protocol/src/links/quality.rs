@@ -6,12 +6,12 @@
 //!
 //! Two hypotheses are tested against each other: "more than every second frame is lost" against "fewer than every third
 //! one", and "every fifth answer is late" against "one in twenty". The evidence is the sum of each frame's
-//! log-likelihood ratio, never below zero (Page 1954, "Continuous inspection schemes"). A path that loses most
-//! of its frames is detected within seconds, and one that loses three of ten hardly ever.
+//! log-likelihood ratio, never below zero (Page 1954, "Continuous inspection schemes"). A path that loses most of its
+//! frames is detected within seconds, and one that loses three of ten almost never.
 //!
 //! A poor link is good again after a period without evidence: two seconds, doubled after each relapse, up to five
-//! minutes. By then, a second test must have decided for "every fourth frame is lost" against "two of five". Otherwise a link
-//! between these shares would change its quality again and again, and its node would enter and leave the ring.
+//! minutes. By then, a second test must have decided for "every fourth frame is lost" against "two of five". Otherwise
+//! a link between these shares would change its quality repeatedly, and its node would enter and leave the ring.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub enum Quality {
     Poor,
 }
 
-/// The account of the link to one peer. It outlives sessions.
+/// Estimates the quality of the link to one peer. It outlives sessions.
 #[derive(Debug)]
 pub(super) struct QualityEstimator {
     /// Number of the last numbered frame that was sent to the peer.
@@ -103,7 +103,7 @@ const LOSS_WEIGHT: u32 = 619;
 /// for a lost one.
 const CAME_RECOVERS: u32 = 223;
 const LOST_RELAPSES: u32 = 470;
-/// Evidence from which on a link has recovered: 27 frames without a loss.
+/// Evidence at which a link has recovered: 27 frames without a loss.
 const RECOVERY_LIMIT: u32 = 6_000;
 
 /// Answers that are overdue for one and a half peer timeouts make a link poor. (If the link is cut completely, the
@@ -111,7 +111,7 @@ const RECOVERY_LIMIT: u32 = 6_000;
 /// / 0.8) to ln(0.2 / 0.05).
 const LATE_HALF_TIMEOUTS: u32 = 3;
 const PROMPT_SHARE: u32 = 8;
-/// Evidence from which on a link is poor. At half of it the link is suspect, at a quarter doubtful.
+/// Evidence at which a link is poor. At half of it the link is suspect, at a quarter doubtful.
 const LOSS_LIMIT: u32 = 10_000;
 const LATE_LIMIT: u32 = 60_000;
 
@@ -130,8 +130,7 @@ const PROBATIONS_UNSURE: u32 = 5;
 const FORGIVEN_PROBATIONS: u32 = 4;
 const FORGIVEN_MIN: Duration = Duration::from_secs(60);
 
-/// Losses from which on a warning is logged, and those below which they count as over. Either must last for
-/// [`LOSSY_FOR`].
+/// Losses at which a warning is logged, and those below which they count as over. Either must last for [`LOSSY_FOR`].
 const LOSSY: u32 = WHOLE / 20;
 const LOSSY_OVER: u32 = WHOLE / 50;
 const LOSSY_FOR: Duration = Duration::from_secs(5);
@@ -372,12 +371,12 @@ impl QualityEstimator {
         self.is_on_probation.then_some(self.poor_since)
     }
 
-    /// The share of frames from the peer that are lost, in per cent.
+    /// The share of frames from the peer that are lost, in percent.
     pub(super) fn lost_from(&self) -> u32 {
         self.from.percent()
     }
 
-    /// The share of frames to the peer that are lost, in per cent.
+    /// The share of frames to the peer that are lost, in percent.
     pub(super) fn lost_to(&self) -> u32 {
         self.to.percent()
     }
@@ -447,7 +446,7 @@ mod tests {
             (self.random >> 33) % 100 < percent
         }
 
-        /// Sends twenty frames a second in each direction, and loses `to` and `from` per cent of them. Stops when `one`
+        /// Sends twenty frames a second in each direction, and loses `to` and `from` percent of them. Stops when `one`
         /// finds the link poor or good again. Returns the time that this took, and the new quality.
         fn run(&mut self, to: u64, from: u64, most: Duration) -> Option<(Duration, Quality)> {
             let start = self.now;

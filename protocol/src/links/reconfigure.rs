@@ -78,7 +78,7 @@ impl Links {
                 Some(_) => {}
             }
         }
-        // A contest knows its link by its place in the list. The peer's next hello begins another one.
+        // A contest knows its link by its index in the list. The peer's next hello begins another one.
         self.peers[index].contest = None;
         let links = &mut self.peers[index].links;
         links.retain(|link| addresses.on(link.id).is_some());
@@ -93,8 +93,8 @@ impl Links {
         self.select_links(now, index);
     }
 
-    /// A link goes on at another address. The session still proves who the peer is. If the peer does not answer there,
-    /// the link goes down like any other. The new path may carry less, so its MTU is searched for again.
+    /// A link continues at another address. The session still proves who the peer is. If the peer does not answer
+    /// there, the link goes down like any other. The new path may carry less, so its MTU is searched for again.
     fn move_link(&mut self, now: Instant, index: usize, at: usize, address: SocketAddr) {
         let link = &mut self.peers[index].links[at];
         let Some(contact) = &mut link.contact else {

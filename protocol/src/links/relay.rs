@@ -1,18 +1,18 @@
-//! Relayed datagrams: each member of the ring hands them on to the next one.
+//! Relayed datagrams: each member of the ring forwards them to the next one.
 //!
 //! ```text
 //!   1 sends          2, 3, 4 ...               the last member
 //!     | seals once --> | opens, hands on --> ... | opens; the next member is the sender: it stops here
 //! ```
 //!
-//! The datagram goes on as it is, with the sender's seal. Only a datagram that has been opened is handed on, and each node
-//! opens it once. So a datagram cannot go round in circles, and a sender without the key causes no traffic.
+//! The datagram continues as it is, with the sender's seal. Only a datagram that has been opened is forwarded, and each
+//! node opens it once. So a datagram cannot go round in circles, and a sender without the key causes no traffic.
 
 use super::{Class, DatagramError, Header, LinkAddress, Links, Opened, Routing, Sealed};
 use crate::crypto::OpenError;
 
 impl Links {
-    /// Sends a frame to the next member of the ring, which hands it on. Returns `false` if there is no such member.
+    /// Sends a frame to the next member of the ring, which forwards it. Returns `false` if there is no such member.
     pub(super) fn send_relayed(&mut self, frame: &[u8]) -> bool {
         let Some(next) = self.next_member() else { return false };
         let range = self.batch.buffer().lay_out_relayed(frame);
@@ -20,13 +20,13 @@ impl Links {
         true
     }
 
-    /// The place of the next member of the ring among the peers, if it is up.
+    /// The index of the next member of the ring among the peers, if it is up.
     fn next_member(&self) -> Option<usize> {
         let index = self.peer_index(self.rotation.successor()?)?;
         self.peers[index].session.is_some().then_some(index)
     }
 
-    /// Opens a relayed datagram of peer `index`, and hands it on. It comes from the address of any peer.
+    /// Opens a relayed datagram of peer `index`, and forwards it. It comes from the address of any peer.
     pub(super) fn on_relayed<'d>(
         &mut self,
         source: LinkAddress,

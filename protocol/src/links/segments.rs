@@ -1,4 +1,4 @@
-//! Frames that travel in several datagrams. `crypto/segmented.rs` has their format.
+//! Sending and receiving segmented frames. `crypto/segmented.rs` has their format.
 
 use super::{Class, DatagramError, Header, LinkAddress, Links, Opened, Recipients};
 use crate::{
@@ -10,10 +10,10 @@ use crate::{
 };
 
 impl Links {
-    /// Adds a frame for all peers to the batch, as a train over the links in use. Each datagram is as large as one with a frame of
-    /// `path_bytes`.
+    /// Adds a frame for all peers to the batch, as a segmented frame over the links in use. Each datagram is as large
+    /// as one with a frame of `path_bytes`.
     ///
-    /// The frame is dropped and counted if no peer has a proven session, or if it is larger than a train.
+    /// The frame is dropped and counted if no peer has a proven session, or if it is larger than a segmented frame.
     pub fn send_segmented(&mut self, frame: &[u8], path_bytes: usize) {
         let segments = segmented::segments(frame.len(), path_bytes);
         if path_bytes > self.frame_bytes_max || segments > segmented::segments_max(path_bytes) {
@@ -30,8 +30,8 @@ impl Links {
         }
     }
 
-    /// Takes a segment, and opens the train in `whole` if it is complete. Memory is used only for a configured link, and only for the
-    /// present session of a peer. Trains are never relayed.
+    /// Takes a segment, and opens the segmented frame in `whole` if it is complete. Memory is used only for a
+    /// configured link, and only for the present session of a peer. Segmented frames are never relayed.
     pub(super) fn on_segment<'d>(
         &mut self,
         now: Instant,

@@ -1,11 +1,11 @@
-//! Which links carry the frames to a peer.
+//! Link selection: which links carry the frames to a peer.
 //!
 //! Each node chooses for itself and for each peer. A link with losses or late answers is avoided while a better one is
 //! connected. A link that comes back is used again when it was good for a while; that time doubles with each failure.
 //!
 //! A link can fail while much is being sent. The ring then retransmits the token, over all connected links. This starts
-//! a *trial*: each link to the peer gets some pings within a tenth of a second. If one link answers and another does
-//! not, the silent one is poor, and the peer learns that at once.
+//! a *path probe*: each link to the peer gets some pings within a tenth of a second. If one link answers and another
+//! does not, the silent one is poor, and the peer learns that at once.
 //!
 //! The token shows only links between neighbours on the ring. For all others, the recipient notices the loss: it requests a
 //! frame, and gets it from another member. Then it compares its links to the frame's sender
@@ -31,7 +31,7 @@ use super::{
 };
 use crate::{identity::NodeId, time::Instant};
 
-/// How a link has proved itself.
+/// How long a link has been stable.
 #[derive(Debug, Default)]
 pub(super) struct Stability {
     /// Since when the link is connected and good.
@@ -70,19 +70,20 @@ impl Stability {
 /// A comparison of the links to one peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PathProbe {
-    /// The first challenge of the trial.
+    /// The first challenge of the path probe.
     first: Challenge,
     /// Time of the next pings, or of the end.
     pub(super) due: Instant,
     rounds_left: u32,
 }
 
-/// Rounds of pings, and the time between two of them. A path that loses every third datagram seldom loses them all.
+/// Rounds of pings, and the time between two of them. A path that loses every third datagram rarely loses them all.
 const ROUNDS: u32 = 4;
 const ROUND: Duration = Duration::from_millis(20);
 /// If several links to a peer are connected, all must be poor for this long before the peer counts as badly connected.
 const ALL_POOR_MIN: Duration = Duration::from_secs(1);
-/// Minimum time between two trials that had a result. It is longer with very many links, like that between two pings.
+/// Minimum time between two path probes that had a result. It is longer with very many links, like that between two
+/// pings.
 const PATH_PROBE_AGAIN: Duration = Duration::from_secs(1);
 
 impl Links {
@@ -104,7 +105,7 @@ impl Links {
         self.hasten(index);
     }
 
-    /// Sends the next pings of a trial, or ends it.
+    /// Sends the next pings of a path probe, or ends it.
     pub(super) fn settle_path_probe(&mut self, now: Instant, index: usize) {
         let peer = &mut self.peers[index];
         let patience = peer.patience();

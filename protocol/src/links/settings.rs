@@ -109,7 +109,7 @@ pub enum LinkMode {
 /// A peer, as configured.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct PeerSettings {
-    /// The node's number.
+    /// The node's id.
     pub node: NodeId,
     /// The addresses at which the peer is reached, and the only ones from which it may send. Only links on which this
     /// node has an address, too; at least one.
@@ -119,7 +119,7 @@ pub struct PeerSettings {
 /// Settings of the links. [`check`](Self::check) tests them.
 #[derive(Clone, Debug)]
 pub struct LinkSettings {
-    /// The number of this node.
+    /// The id of this node.
     pub node: NodeId,
     /// How datagrams are protected.
     pub protection: Protection,
@@ -293,13 +293,13 @@ pub enum LinkSettingsError {
         /// Number of configured peers.
         have: usize,
     },
-    /// A peer has this node's own number.
+    /// A peer has this node's own id.
     #[error("node {node} is this node and cannot be its own peer")]
     OwnNode {
-        /// The number of this node.
+        /// The id of this node.
         node: NodeId,
     },
-    /// Two peers have the same number.
+    /// Two peers have the same node id.
     #[error("node {node} is listed twice")]
     SameNode {
         /// The repeated number.

@@ -38,7 +38,7 @@ impl Traffic {
 pub struct LinkStats {
     /// All datagrams received, including those that were dropped.
     pub received: Traffic,
-    /// All datagrams handed out for sending. A datagram for all peers counts once for each peer.
+    /// All datagrams emitted for sending. A datagram for all peers counts once for each peer.
     pub sent: Traffic,
     /// Received datagrams that were dropped, by reason.
     pub dropped: Drops,
@@ -52,7 +52,7 @@ pub struct LinkStats {
     pub hints_ignored: u64,
 }
 
-/// Received datagrams that were dropped: one counter for each kind of [`DatagramError`], and one for trains.
+/// Received datagrams that were dropped: one counter for each kind of [`DatagramError`], and one for segmented frames.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Drops {
     /// Shorter than a sealed header and tag.
@@ -87,7 +87,8 @@ pub struct Drops {
     pub link_frame: u64,
     /// Authentic, but with an echo of a challenge that has expired.
     pub stale: u64,
-    /// Segments of a train that came out of turn: an earlier one was lost, or they were overtaken or duplicated. No error reports them.
+    /// Segments of a segmented frame that came out of turn: an earlier one was lost, or they were overtaken or
+    /// duplicated. No error reports them.
     pub stray_segment: u64,
 }
 
@@ -222,7 +223,7 @@ impl LinkTraffic {
 /// The current status of a peer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct PeerStatus {
-    /// The node's number.
+    /// The node's id.
     pub node: NodeId,
     /// The incarnation that has a proven session; `None` while the peer is down.
     pub session: Option<BootId>,
@@ -253,9 +254,9 @@ pub struct LinkStatus {
     pub srtt: Option<Duration>,
     /// Quality of the link.
     pub quality: Quality,
-    /// Share of link frames from the peer that are lost, in per cent, over the last ones.
+    /// Share of link frames from the peer that are lost, in percent, over the last ones.
     pub lost_from_percent: u32,
-    /// Share of link frames to the peer that are lost, in per cent, over the last ones.
+    /// Share of link frames to the peer that are lost, in percent, over the last ones.
     pub lost_to_percent: u32,
     /// The largest IP packet known to reach the peer, in bytes; `None` while the link is not connected.
     pub path_mtu: Option<usize>,

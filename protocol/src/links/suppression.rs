@@ -1,8 +1,8 @@
-//! Calm peers: while the token goes round, few pings are needed.
+//! Peers with suppressed heartbeats: while the token circulates, few pings are needed.
 //!
-//! Each visit of the token shows that all members of the ring live. So a node pings the links to them only now and
-//! then, about twice a second in all, to know losses, latency and path MTU. This cost does not grow with the number of
-//! nodes. Pings follow each other at the usual pace again
+//! Each visit of the token shows that all members of the ring are alive. So a node pings the links to them only
+//! occasionally, about twice a second in all, to know losses, latency and path MTU. This cost does not grow with the
+//! number of nodes. Pings follow each other at the usual pace again
 //!
 //! - to all members, when the token is overdue;
 //! - over a link that owes an answer;
@@ -11,12 +11,12 @@
 //! A link that has lost datagrams is *watched* until five seconds after the last loss. If all nodes watch their links to
 //! one node, that node still gets few pings: the more links there are, the longer they wait between two pings.
 //!
-//! A silent link is disconnected only after a ping without an answer. The time counts from the last sign of life before
-//! that ping. So a dead member is detected as early as with frequent pings.
+//! A silent link is disconnected only after a ping without an answer. The time counts from the last proof of liveness
+//! before that ping. So a dead member is detected as early as with frequent pings.
 //!
-//! An idle ring is the exception. Nothing comes from its members while the token rests. A member may stand still when the token
-//! goes on, and must have as much time as in a busy ring. So the time counts from the end of the rest, and a dead member may be
-//! detected later by the length of a rest.
+//! An idle ring is the exception. Nothing comes from its members while the token is held. A member may be paused when
+//! the token continues, and must have as much time as in a busy ring. So the time counts from the end of the hold, and
+//! a dead member may be detected later by the length of a hold.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub struct TokenVisit<'a> {
     pub members: &'a [Member],
     /// The time of the visit.
     pub at: Instant,
-    /// How long the token may have rested since, or may still rest, at this node or at another one.
+    /// How long the token may have been held since, or may still be held, at this node or at another one.
     pub hold: Duration,
     /// The member whose pause was announced, if there is one. Its silence ends no session. If it is this node, the silence of the
     /// others ends none: after the pause, the network may be late.
@@ -51,9 +51,9 @@ pub(super) struct Rotation {
     ring: Option<RingId>,
     /// The member that gets the token from this node.
     successor: Option<NodeId>,
-    /// The last time at which all members lived.
+    /// The last time at which all members were alive.
     last_visit: Instant,
-    /// How long the token may have rested since, or may still rest.
+    /// How long the token may have been held since, or may still be held.
     hold: Duration,
     /// The time between the last two visits.
     interval: Duration,
@@ -74,27 +74,28 @@ const OVERDUE_MAX: Duration = Duration::from_millis(400);
 /// This much later in any case: the nodes' CPUs are busy with other work, too.
 const OVERDUE_SLACK: Duration = Duration::from_millis(20);
 
-/// Time between two pings to calm peers, whatever their number.
+/// Time between two pings to peers with suppressed heartbeats, whatever their number.
 const SUPPRESSED_SPACING: Duration = Duration::from_millis(500);
-/// Minimum time between two pings over one calm link.
+/// Minimum time between two pings over one link with suppressed heartbeats.
 const SUPPRESSED_MIN: Duration = Duration::from_secs(1);
 
 /// Minimum time between two tests of all path MTUs because of repeated frames.
 const SIZES_TESTED_EVERY: Duration = Duration::from_secs(1);
 
-/// Minimum time between two pings to other peers over links with the same number, and between two pings over watched links
-/// to calm peers. So a node with many peers sends at most 200 pings a second over each network, and as many over all
-/// watched links together.
+/// Minimum time between two pings to other peers over links with the same number, and between two pings over watched
+/// links to peers with suppressed heartbeats. So a node with many peers sends at most 200 pings a second over each
+/// network, and as many over all watched links together.
 const CROWD_SPACING: Duration = Duration::from_millis(5);
 
 /// Time between two pings over one link, by its state.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PingWaits {
-    /// The peer is not calm, or an answer is missing. This is the heartbeat interval, and longer with many such peers.
+    /// Heartbeats to the peer are not suppressed, or an answer is missing. This is the heartbeat interval, and longer
+    /// with many such peers.
     pub(super) usual: Duration,
-    /// The peer is calm, and the link is watched.
+    /// Heartbeats to the peer are suppressed, and the link is watched.
     pub(super) watched: Duration,
-    /// The peer is calm.
+    /// Heartbeats to the peer are suppressed.
     pub(super) suppressed: Duration,
 }
 
@@ -128,7 +129,7 @@ impl Rotation {
         (self.interval * 5 / 4 + OVERDUE_SLACK).clamp(OVERDUE_MIN, OVERDUE_MAX)
     }
 
-    /// Until this time, the token is a sign that the peer lives: the peer has passed it on, or it may rest.
+    /// Until this time, the token is a sign that the peer is alive: the peer has passed it on, or it may be held.
     pub(super) fn vouches(&self, peer: &Peer) -> Instant {
         if peer.in_ring { self.last_visit + self.hold } else { Instant::ZERO }
     }
@@ -180,8 +181,8 @@ impl Links {
         }
     }
 
-    /// A frame was lost twice in a row, be it by chance or because of its size. The next regular test of a calm link may be
-    /// seconds away, and meanwhile the ring would wait for the frame.
+    /// A frame was lost twice in a row, whether by chance or because of its size. The next regular test of a link with
+    /// suppressed heartbeats may be seconds away, and meanwhile the ring would wait for the frame.
     pub(super) fn test_sizes(&mut self, now: Instant) {
         if !std::mem::take(&mut self.rotation.are_sizes_due) {
             return;
@@ -210,14 +211,14 @@ impl Links {
         }
     }
 
-    /// If the token is overdue, all members must show that they live.
+    /// If the token is overdue, all members must show that they are alive.
     pub(super) fn end_suppression(&mut self, now: Instant) {
         if self.rotation.overdue() <= now {
             self.rotation.is_suppressed = false;
         }
     }
 
-    /// The time between two pings over one link at present.
+    /// The time between two pings over one link currently.
     pub(super) fn ping_waits(&self) -> PingWaits {
         let suppressed = self.rotation.is_suppressed;
         let peers = self.peers.iter().filter(|peer| peer.session.is_some());

@@ -1,12 +1,12 @@
-//! Quick detection of dead daemons through "port unreachable" messages.
+//! Suspicion: quick detection of dead daemons through "port unreachable" messages.
 //!
 //! When a daemon dies, its machine answers datagrams with "port unreachable" (RFC 792, RFC 4443). That is much faster
 //! than the peer timeout, but any machine on the path can forge it. So such a message alone never ends a session. It
 //! causes immediate pings, and the peer must answer within a fraction of the usual time. Any authentic datagram from
-//! the peer ends the doubt.
+//! the peer clears the suspicion.
 //!
-//! A node that doubts a peer informs all others, and they ping the peer, too. So all of them know at about the same time
-//! whether it is alive.
+//! A node that suspects a peer informs all others, and they ping the peer, too. So all of them know at about the same
+//! time whether it is alive.
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ const ASKS: u32 = 5;
 /// The message must quote one of the last 65,536 datagrams sent.
 const QUOTED_MAX: u64 = 1 << 16;
 
-/// Datagrams of a daemon that has ended arrive within this time.
+/// Datagrams of a daemon that has exited arrive within this time.
 const LAST_MAX: Duration = Duration::from_secs(1);
 
 impl Links {
@@ -84,7 +84,7 @@ impl Links {
         self.schedule();
     }
 
-    /// The connected link with this address, as the places of its peer and of the link.
+    /// The connected link with this address, as the indices of its peer and of the link.
     pub(super) fn connected_at(&self, address: LinkAddress) -> Option<(usize, usize)> {
         let mut peers = self.peers.iter().enumerate();
         let (index, at) = peers.find_map(|(index, peer)| Some((index, peer.link_at(address)?)))?;
@@ -109,7 +109,7 @@ impl Links {
         }
     }
 
-    /// Pings a doubted peer if that is due.
+    /// Pings a suspected peer if that is due.
     pub(super) fn settle_suspicion(&mut self, now: Instant, index: usize, link: usize) {
         let contact = self.peers[index].links[link].contact.as_mut();
         let Some(suspicion) = contact.and_then(|contact| contact.suspicion.as_mut()) else { return };
@@ -119,7 +119,7 @@ impl Links {
         }
     }
 
-    /// Informs all other peers that this node doubts `member`.
+    /// Informs all other peers that this node suspects `member`.
     fn report_suspicion(&mut self, now: Instant, member: Member) {
         if self.batch.peers().len() < 2 {
             return;
@@ -130,7 +130,7 @@ impl Links {
         self.post(Class::Link, None, Recipients::All, &frame.encode());
     }
 
-    /// Another node doubts `member`: asks it, too. Its machine will then report to this node whether the port is
+    /// Another node suspects `member`: asks it, too. Its machine will then report to this node whether the port is
     /// unreachable.
     pub(super) fn on_suspicion(&mut self, now: Instant, member: Member) {
         let Some(index) = self.peer_index(member.node) else { return };

@@ -174,7 +174,7 @@ struct World {
 }
 
 impl World {
-    /// The token visits all nodes of a ring now, and may rest for 180 ms. They wait for this member.
+    /// The token visits all nodes of a ring now, and may be held for 180 ms. They wait for this member.
     fn visit(&mut self, awaited: Option<NodeId>) {
         let (at, members) = (self.now, self.hosts.iter().map(|host| host.member).collect::<Vec<_>>());
         let ring = crate::RingId { seq: crate::RingSeq(4), rep: node(1), nonce: 1 };

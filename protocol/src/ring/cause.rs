@@ -26,11 +26,11 @@ pub enum GatherCause {
     CommitTokenLost,
     /// The token was lost while old messages were recovered.
     RecoveryTokenLost,
-    /// This node did not run for so long that the others must have gone on without it.
+    /// This node did not run for so long that the others must have continued without it.
     Paused,
     /// Missing messages did not come although the token went round.
     RecoveryStalled,
-    /// An administrator or a program has requested it.
+    /// An administrator or a client has requested it.
     Asked,
     /// The link to a member is poor, and the others have quorum without it.
     PoorLink(NodeId),
@@ -59,7 +59,7 @@ pub enum PeerChange {
     Up,
     /// Frames do not flow both ways any more.
     Down,
-    /// A newer incarnation takes its place, and will be reported as up.
+    /// A newer incarnation replaces it, and will be reported as up.
     Replaced,
 }
 

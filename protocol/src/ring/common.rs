@@ -34,11 +34,11 @@ use crate::{
     wire::{Entries, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular, RegularHead, Seq, Stake, Token},
 };
 
-/// A ring that needs a member with poor links waits this many token timeouts. Then a node that answers two seconds late,
-/// or loses four of five packets, seldom breaks the ring.
+/// A ring that needs a member with poor links waits this many token timeouts. Then a node that answers two seconds
+/// late, or loses four of five packets, rarely breaks the ring.
 const PATIENCE_POOR: u32 = 4;
 
-/// Where quorum is missing, a node that comes and goes is damped for at most this many token timeouts.
+/// Where quorum is missing, a node that flaps is damped for at most this many token timeouts.
 const DAMPING_TIMEOUTS: u32 = 3;
 
 /// Frames are cut from chunks of this size, so that not every frame needs an allocation.
@@ -47,7 +47,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// Bytes of a usual Ethernet packet.
 pub(crate) const FRAME_BYTES_USUAL: usize = 1_500;
 
-/// At most so many bytes of padding. A little more room than this is filled with the beginning of the next message.
+/// At most this many bytes of padding. A little more room than this is filled with the beginning of the next message.
 const PADDING_MAX: usize = 272;
 
 /// Bytes of a frame that fits, sealed, into the smallest packet that every link carries: 576 bytes.
@@ -71,9 +71,9 @@ pub(crate) struct Common {
     pub(crate) installed: Installed,
     /// Whether `installed` was formed with the protocol; otherwise it is the ring of one that a node starts with.
     pub(crate) formed: bool,
-    /// The highest ring sequence known, of this node and of all others.
+    /// The highest ring sequence number known, of this node and of all others.
     pub(crate) ring_seq: RingSeq,
-    /// The ring sequence on this node's disk.
+    /// The ring sequence number on this node's disk.
     pub(crate) storage: Storage,
     /// The installed ring, or the one that is being formed, waits this many token timeouts for its token.
     pub(crate) patience: u32,
@@ -86,13 +86,13 @@ pub(crate) struct Common {
     pub(crate) has_spare_links: bool,
     /// When the token was here in the installed ring.
     pub(crate) visits: Visits,
-    /// The places that this node served when the token last had requests.
+    /// The Sequence numbers that this node served when the token last had requests.
     pub(crate) served: BTreeSet<Seq>,
     /// The last time at which this node retransmitted a frame twice in a row.
     pub(crate) repeated_at: Instant,
     /// The same for the quorum lease: a roll call counts like a visit.
     pub(crate) presence: Visits,
-    /// A member whose pause was announced is away. Meanwhile no other node is taken in: the larger ring would lack the
+    /// A member whose pause was announced is away. Meanwhile no other node is admitted: the larger ring would lack the
     /// member.
     pub(crate) is_waiting: bool,
     /// The nodes with which this node wanted to merge when it gave up the installed ring.
@@ -144,7 +144,7 @@ impl Common {
         }
     }
 
-    /// Continues above the highest ring sequence on stable storage. Call this before the node has formed a ring.
+    /// Continues above the highest ring sequence number on stable storage. Call this before the node has formed a ring.
     pub(crate) fn resume(&mut self, stored: RingSeq) {
         let seq = rules::first_ring_seq(stored);
         self.installed.ring.seq = seq;
@@ -166,17 +166,18 @@ impl Common {
         self.settings.token_timeout * self.patience
     }
 
-    /// How long the installed ring waits for its token after a visit. An idle token rests at another member first, and when
-    /// it goes on, a member may stand still for as long as in a busy ring.
+    /// How long the installed ring waits for its token after a visit. An idle token is held at another member first,
+    /// and when it continues, a member may be paused for as long as in a busy ring.
     ///
-    /// Quorum leases last for two token timeouts. So after a slow rotation, the rest counts as a part of the timeout.
+    /// Quorum leases last for two token timeouts. So after a slow rotation, the hold time counts as part of the
+    /// timeout.
     pub(crate) fn absence_max(&self) -> Duration {
         let (timeout, rotation) = (self.token_timeout(), self.now.since(self.visits.last));
         timeout + self.settings.token_hold.min(timeout.saturating_sub(rotation))
     }
 
-    /// Requests that this ring sequence is put on stable storage, if it is not there yet. Call it as soon as the
-    /// sequence may be needed: then a ring seldom waits for the disk.
+    /// Requests that this ring sequence number is put on stable storage, if it is not there yet. Call it as soon as the
+    /// sequence may be needed: then a ring rarely waits for the disk.
     pub(crate) fn store(&mut self, seq: RingSeq) {
         let due = self.now + ANSWER_MAX.min(self.settings.token_timeout / 4);
         if let Some(seq) = self.storage.want(seq, due) {
@@ -235,8 +236,9 @@ impl Common {
         self.pool.split().freeze()
     }
 
-    /// Packs waiting messages into the frame for place `seq` of the installed ring. `None` if nothing may be sent. The frame may
-    /// fill so many datagrams, at least one. `before`: the length of the frame before, if both leave together, or 0.
+    /// Packs waiting messages into the frame for Sequence number `seq` of the installed ring. `None` if nothing may be
+    /// sent. The frame may fill this many datagrams, at least one. `before`: the length of the frame before, if both
+    /// leave together, or 0.
     pub(crate) fn next_frame(
         &mut self,
         seq: Seq,
@@ -272,12 +274,12 @@ impl Common {
         u32::try_from(segmented::segments(frame.len(), self.frame_bytes())).unwrap_or(u32::MAX)
     }
 
-    /// What a frame that was just numbered counts in flow control. A train counts like its datagrams.
+    /// What a frame that was just sequenced counts in flow control. A segmented frame counts like its datagrams.
     pub(crate) fn fresh_weight(&self, frame: &[u8]) -> u32 {
         self.datagrams(frame).saturating_mul(weight(&frame[..frame.len().min(self.frame_bytes())]))
     }
 
-    /// The datagrams of the longest train within this weight. With 1, the frame is no train.
+    /// The datagrams of the longest segmented frame within this weight. With 1, the frame is no segmented frame.
     pub(crate) fn datagrams_within(&self, weight: u32) -> usize {
         let path_bytes = self.frame_bytes();
         (weight as usize / path_bytes.div_ceil(FRAME_BYTES_USUAL))
@@ -305,7 +307,8 @@ impl Common {
         }
     }
 
-    /// Sends a frame that was just numbered to all. If it is larger than the paths carry, it is a train, which is never relayed.
+    /// Sends a frame that was just sequenced to all. If it is larger than the paths carry, it is a segmented frame,
+    /// which is never relayed.
     pub(crate) fn send_fresh(&mut self, routing: Routing, frame: Bytes) {
         let path_bytes = self.frame_bytes();
         if frame.len() <= path_bytes {
@@ -325,8 +328,9 @@ impl Common {
         self.send_within(Routing::Retransmitted, to, frame, FRAME_BYTES_LEAST);
     }
 
-    /// Retransmits a numbered frame. It may be larger than the paths carry now: it was a train, or they have changed, or a node with
-    /// other paths has numbered it. Then it goes in fragments, because those of several attempts add up. Returns its weight.
+    /// Retransmits a sequenced frame. It may be larger than the paths carry now: it was a segmented frame, or they have
+    /// changed, or a node with other paths has sequenced it. Then it goes in fragments, because those of several
+    /// attempts add up. Returns its weight.
     pub(crate) fn send_ordered_again(&mut self, routing: Routing, frame: Bytes) -> u32 {
         let weight = weight(&frame);
         weight.max(self.send_within(routing, Destination::All, frame, self.paths.ring()))
@@ -355,8 +359,8 @@ impl Common {
         u32::from(total)
     }
 
-    /// Keeps a frame of the installed ring if a member has sent it, if it is new, and if its place lies within the
-    /// queue.
+    /// Keeps a frame of the installed ring if a member has sent it, if it is new, and if its Sequence number is within
+    /// the queue.
     pub(crate) fn take_regular(&mut self, regular: &Regular<'_>) {
         if !self.installed.has_node(regular.head.sender) || !self.installed.queue.wants(regular.head.seq) {
             return;
@@ -437,8 +441,8 @@ fn weight(frame: &[u8]) -> u32 {
     u32::try_from(frame.len().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX)
 }
 
-/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length in one go. A train fills its last
-/// datagram. A single frame is padded only if it is a little shorter than the one `before`.
+/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length in one go. A segmented
+/// frame fills its last datagram. A single frame is padded only if it is a little shorter than the one `before`.
 fn padding(frame_bytes: usize, before: usize, path_bytes: usize) -> usize {
     if frame_bytes > path_bytes {
         return segmented::frame_bytes(segmented::segments(frame_bytes, path_bytes), path_bytes)

@@ -64,7 +64,7 @@ pub fn next_serial(ring: &mut Ring) -> u32 {
     ring.common.next_serial()
 }
 
-/// The highest ring sequence that the node knows.
+/// The highest ring sequence number that the node knows.
 pub fn ring_seq(ring: &Ring) -> RingSeq {
     ring.common.ring_seq
 }

@@ -1,4 +1,4 @@
-//! What a ring hands out: messages, configurations, and requests to its user.
+//! The outputs of a ring: messages, configurations, and requests to its user.
 
 use bytes::Bytes;
 
@@ -10,7 +10,7 @@ use crate::{
     ring_id::{RingId, RingSeq},
 };
 
-/// One whole message, in its place in the total order.
+/// One whole message, in its position in the total order.
 #[derive(Clone, Debug)]
 pub struct Delivery {
     /// The node that sent it.
@@ -69,7 +69,7 @@ pub enum Output {
         /// The plain frame.
         frame: Bytes,
     },
-    /// Seal the plain frame, and send it to all as a [train](crate::crypto::segmented).
+    /// Seal the plain frame, and send it to all as a [segmented frame](crate::crypto::segmented).
     SendSegmented {
         /// The plain frame.
         frame: Bytes,
@@ -80,7 +80,7 @@ pub enum Output {
     CompareLinks(NodeId),
     /// Deliver a message.
     Deliver(Delivery),
-    /// Deliver a configuration; it has its place among the messages.
+    /// Deliver a configuration; it has its position among the messages.
     Configure(Configuration),
     /// The node has left the ring after [`Ring::leave`](super::Ring::leave); it may stop.
     Left,

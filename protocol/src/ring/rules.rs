@@ -1,10 +1,10 @@
-//! The rules of the ring: each one a pure function, named as a sentence.
+//! The rules of the ring: each one a pure function, named after what it decides.
 //!
-//! A rule stands here if a paper has a paragraph on it, or if a deliberate mutation breaks it. The first line of each
-//! says what holds and why; then come the source and the switches that break it ([`crate::mutant`]). "Amir" is Amir,
-//! Moser, Melliar-Smith, Agarwal and Ciarfella 1995, "Moser" is Moser, Amir, Melliar-Smith and Agarwal 1994, and a
-//! "deviation" is a row of `docs/internals/deviations.md`. The table in section 9 of `docs/internals/protocol.md` adds the property or test
-//! that fails when a rule is broken; `tests/sim/scenarios/rule_book.rs` compares the two.
+//! A rule is listed here if a paper has a paragraph on it, or if a deliberate mutation breaks it. The first line of
+//! each says what holds and why; then come the source and the switches that break it ([`crate::mutant`]). "Amir" is
+//! Amir, Moser, Melliar-Smith, Agarwal and Ciarfella 1995, "Moser" is Moser, Amir, Melliar-Smith and Agarwal 1994, and
+//! a "deviation" is a row of `docs/internals/deviations.md`. The table in section 9 of `docs/internals/protocol.md`
+//! adds the property or test that fails when a rule is broken; `tests/sim/scenarios/rule_book.rs` compares the two.
 
 use std::collections::BTreeSet;
 
@@ -51,21 +51,21 @@ pub(super) fn freed_up_to(delivered: Seq, stable: Seq) -> Seq {
 }
 
 /// A node requests frames only up to `seq` as it was at the node's previous visit (`seen`). Younger frames may still be
-/// on their way. `seq`: the highest place that the token names.
+/// on their way. `seq`: the highest Sequence sequence that the token names.
 ///
 /// Deviation 6. Broken by: AsksForTheYoungest.
 pub(super) fn requested_up_to(seen: Seq, seq: Seq) -> Seq {
     if mutant!(AsksForTheYoungest) { seq } else { seen }
 }
 
-/// A token that names a missing frame, or carries requests, goes on at once.
+/// A token that names a missing frame, or carries requests, continues at once.
 ///
 /// corosync 2014: a loss showed after 450 s, because the token was held. Broken by: HeldDespiteRequests.
 pub(super) fn lacks_nothing(token: &Token) -> bool {
     token.aru == token.seq && token.rtr.is_empty() || mutant!(HeldDespiteRequests)
 }
 
-/// The token may rest only when a full rotation has shown that all members have everything. `stable`: what rotations
+/// The token may be held only when a full rotation has shown that all members have everything. `stable`: what rotations
 /// have shown. The `aru` that has just come back is no proof: see [`stable_after_rotation`].
 ///
 /// Broken by: HeldDespiteRequests.
@@ -154,7 +154,7 @@ pub(super) fn is_join_current(is_new: bool, is_member: bool, join: RingSeq, inst
     is_new && !(is_member && join < installed) || mutant!(StaleJoinCounts)
 }
 
-/// A member that gathers is followed: the ring cannot go on without it. The exception is a member that reports this
+/// A member that gathers is followed: the ring cannot continue without it. The exception is a member that reports this
 /// node as failed; it forms a ring of its own.
 ///
 /// Amir, section 4.2; corosync 2011 dropped these joins. Broken by: JoinDiscarded.
@@ -162,7 +162,7 @@ pub(super) fn is_member_followed(reports_me_failed: bool) -> bool {
     !reports_me_failed && !mutant!(JoinDiscarded)
 }
 
-/// A join is an answer only to something new. Otherwise joins would answer joins without end.
+/// A join is an answer only to something new. Otherwise joins would answer joins endlessly.
 ///
 /// Deviation 11. Broken by: EveryJoinAnswered.
 pub(super) fn answers_every_join() -> bool {
@@ -204,7 +204,7 @@ pub(super) fn waits_for_storage() -> bool {
     !mutant!(RingSeqNotStored)
 }
 
-/// A node that starts goes on above the sequence that it has stored, so that no ring id comes twice.
+/// A node that starts continues above the sequence that it has stored, so that no ring id comes twice.
 ///
 /// Amir, section 5; corosync 2011 and 2019. Broken by: RingSeqRestarts.
 pub(super) fn first_ring_seq(stored: RingSeq) -> RingSeq {
@@ -249,7 +249,7 @@ pub(super) fn waits_before_merge() -> bool {
     !mutant!(MergeAtOnce)
 }
 
-/// A node that is lost again and again waits longer each time before a ring takes it in.
+/// A node that is lost repeatedly waits longer each time before a ring admits it.
 ///
 /// Deviation 19; as route-flap damping in RFC 2439. Broken by: FlappingNotDamped.
 pub(super) fn damps_flapping() -> bool {
@@ -266,8 +266,8 @@ pub(super) fn keeps_old_ring() -> bool {
     !mutant!(OldRingForgotten)
 }
 
-/// Recovery brings all frames up to the highest place that any member from the old ring has seen. `released`: freed
-/// here.
+/// Recovery brings all frames up to the highest Sequence sequence that any member from the old ring has seen.
+/// `released`: freed here.
 ///
 /// corosync 2009: it looked at the first 206 frames and locked up beyond them. Broken by: RecoveryBringsFew.
 pub(super) fn recovered_up_to(high: Seq, released: Seq) -> Seq {
@@ -276,7 +276,7 @@ pub(super) fn recovered_up_to(high: Seq, released: Seq) -> Seq {
 
 /// A frame that is larger than the path carries today is sent again in fragments.
 ///
-/// corosync 2019: a full message plus recovery's own head was too large for ever. Broken by: LargeFrameNotResent.
+/// corosync 2019: a full message plus recovery's own head was too large forever. Broken by: LargeFrameNotResent.
 pub(super) fn splits_large_frames() -> bool {
     !mutant!(LargeFrameNotResent)
 }
@@ -303,7 +303,7 @@ pub(super) fn takes_on_obligations() -> bool {
     !mutant!(ObligationsForgotten)
 }
 
-/// Members that go on together unite their obligations.
+/// Members that continue together unite their obligations.
 ///
 /// Moser, section 4. Broken by: ObligationsNotUnited.
 pub(super) fn united_obligations(own: &BTreeSet<NodeId>, all: BTreeSet<NodeId>) -> BTreeSet<NodeId> {

@@ -15,7 +15,7 @@ pub struct Boot {
     pub id: BootId,
     /// The seed for random numbers, such as the nonces of ring ids.
     pub seed: u64,
-    /// The highest ring sequence on stable storage.
+    /// The highest ring sequence number on stable storage.
     pub ring_seq: RingSeq,
 }
 
@@ -28,7 +28,7 @@ pub struct RingSettings {
     pub token_timeout: Duration,
     /// How long a node waits for a sign that the next member has the token, before it retransmits the token.
     pub token_retransmit: Duration,
-    /// How long the token of an idle ring rests at the member that has sent last.
+    /// How long the token of an idle ring is held at the member that has sent last.
     pub token_hold: Duration,
     /// Time between two joins of a node that gathers. Above 16 nodes it is longer in proportion, because each join goes to
     /// all nodes.
@@ -46,10 +46,11 @@ pub struct RingSettings {
     /// Offer to pass the token on before the last frames of a visit (Babay and Amir 2016). It takes effect if all
     /// members of the ring offer it.
     pub accelerated: bool,
-    /// A node sends [trains](crate::crypto::segmented) after so many frames without a loss in the ring, usually
-    /// [`SEGMENTATION_AFTER`](Self::SEGMENTATION_AFTER). `None`: it does not offer them, and so no member of its ring sends any.
+    /// A node sends [segmented frames](crate::crypto::segmented) after this many frames without a loss in the ring,
+    /// usually [`SEGMENTATION_AFTER`](Self::SEGMENTATION_AFTER). `None`: it does not offer them, and so no member of
+    /// its ring sends any.
     pub segmentation_after: Option<u32>,
-    /// Idle rotations before the token rests, at least one.
+    /// Idle rotations before the token is held, at least one.
     pub seqno_unchanged_const: u32,
     /// Largest frame in one datagram in bytes, even if the paths carry larger ones (`Ring::handle_path`).
     pub frame_bytes_max: usize,
@@ -66,7 +67,7 @@ pub struct RingSettings {
 const CROWD: usize = 16;
 
 impl RingSettings {
-    /// A network that loses one datagram in a hundred hardly ever carries so many without a loss.
+    /// A network that loses one datagram in a hundred almost never carries so many without a loss.
     pub const SEGMENTATION_AFTER: u32 = 512;
 
     /// These settings with the pace of a cluster of this size. Otherwise a ring of 64 nodes would need more CPU time

@@ -29,7 +29,7 @@ pub(super) enum State {
     Commit(Commit),
     Recovery(Recovery),
     Operational(Box<Operational>),
-    /// Left for good.
+    /// Left permanently.
     Left,
 }
 
@@ -117,7 +117,7 @@ impl State {
         }
     }
 
-    /// An incarnation of a node has ended: it left, or another one has taken its place.
+    /// An incarnation of a node has ended: it left, or another one has replaced it.
     pub(super) fn on_member_over(&mut self, common: &mut Common, member: Member, cause: GatherCause) -> Step {
         common.reach.down(member);
         let step = Step::Gather { cause, without: Some(member) };
@@ -152,7 +152,7 @@ impl State {
         }
     }
 
-    /// The regular token's keeper, in states in which that token goes round.
+    /// The regular token's retransmitter, in states in which that token circulates.
     pub(super) fn regular_token(&mut self) -> Option<&mut TokenRetransmitter> {
         match self {
             Self::Operational(operational) => Some(&mut operational.retransmitter),
@@ -161,7 +161,7 @@ impl State {
         }
     }
 
-    /// The keeper of the token that goes round, be it the regular or the commit token.
+    /// The retransmitter of the regular or the commit token, whichever circulates.
     fn any_token(&mut self) -> Option<&mut TokenRetransmitter> {
         match self {
             Self::Commit(commit) => Some(&mut commit.retransmitter),

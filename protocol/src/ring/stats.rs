@@ -11,7 +11,8 @@ use crate::{
 /// Counters of a ring since the node started. Frames from a node to itself are not counted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct RingStats {
-    /// Frames sent. A regular frame is counted once, at the node that has numbered it, also if it is a train.
+    /// Frames sent. A regular frame is counted once, at the node that has sequenced it, also if it is a segmented
+    /// frame.
     pub sent: FrameCounts,
     /// Frames received.
     pub received: FrameCounts,
@@ -41,7 +42,7 @@ pub struct RingStats {
     pub token_at: Option<Instant>,
     /// Time between two tokens, smoothed.
     pub token_interval: Duration,
-    /// How long a token stays at this node, smoothed.
+    /// How long a token is held at this node, smoothed.
     pub token_held: Duration,
     /// Frames that wait here when the token arrives, smoothed, in sixteenths of a frame.
     pub backlog_sixteenths: u32,
@@ -60,12 +61,12 @@ pub struct FrameCounts {
     pub commit_tokens: u64,
     /// Merge-detects, which announce an installed ring.
     pub merge_detects: u64,
-    /// Hold-cancels, which request a token that rests.
+    /// Hold-cancels, which request a held token.
     pub hold_cancels: u64,
 }
 
 impl FrameCounts {
-    /// Counts a frame by its kind. Regular frames are counted when they are numbered.
+    /// Counts a frame by its kind. Regular frames are counted when they are sequenced.
     pub(crate) fn count_sent(&mut self, frame: &[u8]) {
         match frame.first().and_then(|&kind| FrameKind::from_number(kind)) {
             Some(FrameKind::Regular) | None => {}

@@ -9,7 +9,7 @@ pub enum Timer {
     TokenLoss,
     /// There is no sign that the successor has the token.
     TokenRetransmit,
-    /// The token's stay at this node is over, or this node must request the token.
+    /// The token hold at this node is over, or this node must request the token.
     TokenHold,
     /// The next join is due.
     Join,

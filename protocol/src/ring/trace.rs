@@ -11,11 +11,11 @@ use crate::{identity::NodeId, ring_id::RingId, wire::Seq};
 pub enum TraceEvent {
     /// A state was entered.
     Entered(Phase),
-    /// This node has given a place to a frame of its own.
+    /// This node has assigned a Sequence number to a frame of its own.
     Sequenced {
         /// The ring that orders the frame.
         ring: RingId,
-        /// The frame's place.
+        /// The frame's Sequence number.
         seq: Seq,
         /// The guarantee that its messages have.
         guarantee: Guarantee,
@@ -24,16 +24,16 @@ pub enum TraceEvent {
     Held {
         /// The ring that orders the frame.
         ring: RingId,
-        /// The frame's place.
+        /// The frame's Sequence number.
         seq: Seq,
     },
     /// A frame's messages were delivered.
     Delivered {
         /// The ring that orders the frame.
         ring: RingId,
-        /// The frame's place.
+        /// The frame's Sequence number.
         seq: Seq,
-        /// The node that has numbered the frame.
+        /// The node that has sequenced the frame.
         sender: NodeId,
         /// The guarantee that its messages have.
         guarantee: Guarantee,
@@ -51,16 +51,16 @@ pub enum TraceEvent {
     TokenVisited {
         /// The ring of the token.
         ring: RingId,
-        /// The highest place given out, as in the token.
+        /// The highest Assigned Sequence number, as in the token.
         seq: Seq,
         /// The token's `aru`.
         aru: Seq,
-        /// This node's own `aru`: it holds all frames up to this place.
+        /// This node's own `aru`: it holds all frames up to this Sequence number.
         own_aru: Seq,
-        /// The highest place that this node counts as stable.
+        /// The highest Sequence sequence that this node counts as stable.
         stable: Seq,
     },
-    /// The code has passed a rare place.
+    /// The code has reached a rare branch.
     Met(Point),
 }
 
@@ -90,7 +90,7 @@ impl Phase {
     }
 }
 
-/// A rare place in the code that a thorough test run passes.
+/// A rare branch that a thorough test run must reach.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Point {
     /// Recovery began, and this node lacked frames that other members hold.

@@ -8,7 +8,8 @@ use crate::{
     ring_id::RingId,
 };
 
-/// Maximum size of a report's bit map in bytes. It has one bit for each place between aru and the highest place seen.
+/// Maximum size of a report's bit map in bytes. It has one bit for each Sequence number between aru and the highest
+/// Sequence number seen.
 const HELD_BYTES_MAX: usize = 2048;
 
 /// Maximum number of bytes that a later version may add to a report.
@@ -52,7 +53,7 @@ pub struct CommitEntry {
 /// | 24..32 | aru          | it holds (or has delivered) all up to here                     |
 /// | 32..40 | delivered    | delivered up to here                                           |
 /// | 40..48 | stable       | known to be held by all members of the old ring up to here     |
-/// | 48..56 | high_seen    | the highest place that it has seen                             |
+/// | 48..56 | high_seen    | the highest Sequence sequence that it has seen                             |
 /// | 56..58 | count        | obligations, at most [`MEMBERS_MAX`]                           |
 /// | ..     | obligations  | 4 each, ascending                                              |
 /// | ..     | held         | 2 = bytes of the bit map, then the bit map                    |
@@ -69,12 +70,12 @@ pub struct CommitReport {
     pub delivered: Seq,
     /// All frames up to here are stable, according to this member.
     pub stable: Seq,
-    /// The highest place that the member has seen in a frame or token.
+    /// The highest Sequence sequence that the member has seen in a frame or token.
     pub high_seen: Seq,
     /// Senders whose messages this member must deliver even beyond a hole. They result from earlier attempts that
     /// failed late.
     pub obligations: Vec<NodeId>,
-    /// The places above `aru` whose frames the member holds.
+    /// The Sequence numbers above `aru` whose frames the member holds.
     pub held: Held,
     /// Fields that only a later version knows. They are passed on, because all members must read the same reports.
     pub more: Vec<u8>,
@@ -96,7 +97,8 @@ impl Terms {
     /// request these frames again at once.
     pub const ACCELERATED: u32 = 1;
 
-    /// A frame may travel as a [train](crate::crypto::segmented). Members without this feature would drop its datagrams.
+    /// A frame may travel as a [segmented frame](crate::crypto::segmented). Members without this feature would drop its
+    /// datagrams.
     pub const SEGMENTATION: u32 = 2;
 
     /// The terms that both members support.
@@ -116,15 +118,15 @@ impl Terms {
     }
 }
 
-/// A set of places above an aru: bit `i` stands for `aru + 1 + i`.
+/// A set of Sequence numbers above an aru: bit `i` stands for `aru + 1 + i`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Held(Vec<u8>);
 
 impl Held {
-    /// Maximum number of places in the set.
+    /// Maximum number of Sequence numbers in the set.
     pub const SPAN_MAX: u64 = HELD_BYTES_MAX as u64 * 8;
 
-    /// Adds the place `aru + 1 + offset`. Places beyond [`Self::SPAN_MAX`] are left out.
+    /// Adds the Sequence number `aru + 1 + offset`. Sequence numbers beyond [`Self::SPAN_MAX`] are left out.
     pub fn insert(&mut self, offset: u64) {
         let Some(offset) = usize::try_from(offset).ok().filter(|&o| o < HELD_BYTES_MAX * 8) else { return };
         if self.0.len() <= offset / 8 {
@@ -135,7 +137,7 @@ impl Held {
         }
     }
 
-    /// Whether the place `aru + 1 + offset` is in the set.
+    /// Whether the Sequence number `aru + 1 + offset` is in the set.
     pub fn contains(&self, offset: u64) -> bool {
         let byte = usize::try_from(offset / 8).ok().and_then(|i| self.0.get(i));
         byte.is_some_and(|byte| byte >> (offset % 8) & 1 == 1)

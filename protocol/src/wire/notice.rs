@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 use super::{FrameError, FrameKind, Reader, Writer, put_head};
 use crate::ring_id::RingId;
 
-/// A request for the token, which may rest at another member.
+/// A request for the token, which may be held at another member.
 ///
 /// Body: the ring's id, then the token's `token_seq` (8 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

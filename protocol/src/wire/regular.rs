@@ -20,9 +20,9 @@ pub const FRAGMENT_HEAD_BYTES: usize = 16;
 /// | 2      | flags  | 1 = safe                                        |
 /// | 3      | –      | 0                                               |
 /// | 4..6   | count  | entries                                         |
-/// | 6..10  | sender | the node that numbered it; others may resend it |
-/// | 10..26 | ring   | [`RingId`] in which it was numbered             |
-/// | 26..34 | seq    | its [`Seq`]                                     |
+/// | 6..10  | sender | the node that sequenced it; others may resend it |
+/// | 10..26 | ring   | [`RingId`] in which it was sequenced             |
+/// | 26..34 | sequence number    | its [`Seq`]                                     |
 /// | 34..   | entries | see [`Entry`]; padding may follow               |
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RegularHead {
@@ -30,11 +30,11 @@ pub struct RegularHead {
     pub guarantee: Guarantee,
     /// Number of entries, at least one.
     pub count: u16,
-    /// The member that numbered the frame.
+    /// The member that sequenced the frame.
     pub sender: NodeId,
-    /// The ring in which it was numbered.
+    /// The ring in which it was sequenced.
     pub ring: RingId,
-    /// The frame's place in that ring's total order.
+    /// The frame's Sequence number in that ring's total order.
     pub seq: Seq,
 }
 
@@ -129,7 +129,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// The message number that has this lane and this count.
+    /// The message sequence that has this lane and this count.
     pub fn number(self, count: u32) -> u32 {
         count << 1 | self as u32
     }

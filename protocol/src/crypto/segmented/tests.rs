@@ -1,7 +1,7 @@
 use super::*;
 use crate::crypto::{Class, SealBuffer};
 
-/// A header with flags and stamp of zero. `name` tells it from others.
+/// A header with flags and header MAC of zero. `name` tells it from others.
 fn head(name: u8) -> Vec<u8> {
     let mut head = vec![name; Header::BYTES];
     head[0] = Header::VERSION << 4;
@@ -9,7 +9,7 @@ fn head(name: u8) -> Vec<u8> {
     head
 }
 
-/// A sealed datagram with so many bytes behind its header, and its segments with pieces of this size.
+/// A sealed datagram with this many bytes behind its header, and its segments with pieces of this size.
 fn train(name: u8, bytes: usize, piece_bytes: usize) -> (Vec<u8>, Vec<Vec<u8>>) {
     let whole = [head(name), (0..bytes).map(|at| (at % 251) as u8).collect()].concat();
     let mut data = whole.clone();

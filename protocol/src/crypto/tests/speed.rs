@@ -46,7 +46,7 @@ fn sealing_speed() {
     }
 }
 
-/// Prints the nanoseconds for each frame in the best round, because other programs can only add to them.
+/// Prints the nanoseconds for each frame in the best round, because other clients can only add to them.
 fn measure(name: &str, work: &mut impl Work) {
     let mut least = [Duration::MAX; 2];
     for _ in 0..ROUNDS {

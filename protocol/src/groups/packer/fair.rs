@@ -1,9 +1,9 @@
-//! Clients' messages that wait for the token, in one queue for each program.
+//! Clients' messages that wait for the token, in one queue for each client.
 //!
-//! Programs take turns, as in fair queueing (Nagle 1985, RFC 970). A turn is at most the room of one datagram. So a message
-//! that fits a datagram waits for one datagram of each other program, however much they have queued.
+//! Clients take turns, as in fair queueing (Nagle 1985, RFC 970). A turn is at most the room of one datagram. So a
+//! message that fits a datagram waits for one datagram of each other client, however much they have queued.
 //!
-//! Receivers reassemble one client's message of each sender at a time ([`Lane`](crate::wire::Lane)). So only one program
+//! Receivers reassemble one client's message of each sender at a time ([`Lane`](crate::wire::Lane)). So only one client
 //! can be sending fragments. Others with a large message wait until that one is complete, and whole messages go between
 //! its fragments.
 
@@ -15,17 +15,17 @@ use crate::wire::WHOLE_HEAD_BYTES;
 /// The queues, and whose turn it is.
 #[derive(Debug, Default)]
 pub(super) struct FairQueue {
-    /// The messages of each program that has any.
+    /// The messages of each client that has any.
     queues: BTreeMap<u64, Queue>,
-    /// The programs in the order of their turns. Those that wait in `large` are missing.
+    /// The clients in the order of their turns. Those that wait in `large` are missing.
     turns: VecDeque<u64>,
-    /// Bytes that the first program has sent in its turn.
+    /// Bytes that the first client has sent in its turn.
     turn_bytes: usize,
-    /// Programs whose first message is larger than a datagram. The first of them sends it. The others wait for that.
+    /// Clients whose first message is larger than a datagram. The first of them sends it. The others wait for that.
     large: VecDeque<u64>,
     /// Bytes of all messages.
     bytes: usize,
-    /// Empty queues, so that a program that sends now and then costs no allocation.
+    /// Empty queues, so that a client that sends occasionally costs no allocation.
     spare: Vec<Queue>,
 }
 
@@ -43,7 +43,7 @@ impl FairQueue {
         self.bytes
     }
 
-    /// Bytes of one program's messages.
+    /// Bytes of one client's messages.
     pub(super) fn bytes_of(&self, client: u64) -> usize {
         self.queues.get(&client).map_or(0, |queue| queue.bytes)
     }
@@ -57,8 +57,9 @@ impl FairQueue {
         queue.push(message);
     }
 
-    /// The queue whose first message is sent next, and how many bytes its entry may have. `room`: bytes in an empty frame of one
-    /// datagram. That is the limit while other programs have turns, also in a larger frame. There must be a message.
+    /// The queue whose first message is sent next, and how many bytes its entry may have. `room`: bytes in an empty
+    /// frame of one datagram. That is the limit while other clients have turns, also in a larger frame. There must be a
+    /// message.
     pub(super) fn choose(&mut self, room: usize) -> (&mut Queue, usize) {
         let client = loop {
             let client = *self.turns.front().expect("the program that may send a large message has turns");
@@ -76,7 +77,7 @@ impl FairQueue {
         (queue, if self.turns.len() > 1 { room } else { usize::MAX })
     }
 
-    /// Whether this program may send its large message now. If not, it has its place behind others.
+    /// Whether this client may send its large message now. If not, it has its Sequence number behind others.
     fn may_split(&mut self, client: u64) -> bool {
         if self.large.front() != Some(&client) {
             self.large.push_back(client);
@@ -84,7 +85,7 @@ impl FairQueue {
         self.large.front() == Some(&client)
     }
 
-    /// The next bytes of the chosen message were numbered.
+    /// The next bytes of the chosen message were sequenced.
     pub(super) fn advance(&mut self, bytes: usize) {
         self.turn_bytes += WHOLE_HEAD_BYTES + bytes;
         let Some(&client) = self.turns.front() else { return };

@@ -1,5 +1,5 @@
-//! The memory of a node is set back to a snapshot. In these tests the snapshot comes from a twin: a world that has gone
-//! through exactly the same, and has stopped earlier.
+//! The memory of a node is rolled back to a snapshot. In these tests the snapshot comes from a twin: a world that has
+//! gone through exactly the same, and has stopped earlier.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ fn set_back(world: &mut World, snapshot: World) {
 #[test]
 fn a_memory_that_is_set_back_twenty_times_repeats_numbers_but_no_nonce_and_shows_nothing() {
     // All datagrams of node 1 after the snapshot, by packet number: what it sends first, and what it sends after it was
-    // set back.
+    // rolled back.
     let (mut repeated, mut shown) = (0, 0);
     for turn in 0..20 {
         let mut lives = [busy(ms(20 * turn)), busy(ms(20 * turn))];

@@ -37,7 +37,7 @@ impl World {
         links.map(|link| link.link.get()).collect()
     }
 
-    /// The token visits all nodes of a ring, and rests for 180 ms.
+    /// The token visits all nodes of a ring, and is held for 180 ms.
     fn rotate(&mut self) {
         self.visit(None);
         self.run(ms(180));
@@ -212,7 +212,7 @@ fn a_member_that_pauses_after_the_token_hold_has_as_much_time_as_in_a_busy_ring(
     let mut world = World::together(3);
     world.run(ms(5_000));
     (0..40).for_each(|_| world.rotate());
-    // The token has rested, and now it does not come.
+    // The token was held, and now it does not come.
     world.host(2).mute = true;
     world.run(ms(850));
     world.host(2).mute = false;
@@ -261,13 +261,14 @@ fn nodes_with_many_links_send_few_pings_also_while_frames_of_all_others_are_lost
     }
     let sent = (world.host(1).links.stats().sent.datagrams - before) / 9;
     println!("{sent} datagrams a second");
-    // Two hundred over watched links, and now and then one over each link to compare them.
+    // Two hundred over watched links, and occasionally one over each link to compare them.
     assert!(sent <= 320, "{sent}");
 }
 
 #[test]
 fn pings_that_cross_after_a_suppression_end_no_session() {
-    // All nodes ping all others at the same moment. Each ping echoes a challenge from before the calm time.
+    // All nodes ping all others at the same moment. Each ping echoes a challenge from before heartbeats were
+    // suppressed.
     let mut world = World::together(8);
     world.run(ms(5_000));
     for visit in 0..300 {

@@ -1,4 +1,4 @@
-//! Frames that each member of the ring hands on to the next one.
+//! Frames that each member of the ring forwards to the next one.
 
 use super::*;
 use crate::crypto::Header;
@@ -15,7 +15,7 @@ fn send_relayed(world: &mut World, boot: u64) {
     world.host(boot).links.send(now, Destination::All, Routing::Relayed, b"frame");
 }
 
-/// The nodes that have sent a datagram that is to be handed on, once for each datagram, ascending.
+/// The nodes that have sent a datagram that is to be forwarded, once for each datagram, ascending.
 fn senders(world: &World) -> Vec<SocketAddr> {
     let is_relayed = |packet: &Packet| {
         let head = packet.bytes.first_chunk().expect("a whole datagram");
@@ -34,7 +34,7 @@ fn a_relayed_frame_leaves_each_node_once_and_arrives_at_all() {
         world.captured.clear();
         send_relayed(&mut world, sender);
         world.run(ms(20));
-        // The member before the sender has no one to whom it could hand it on.
+        // The member before the sender has no one to whom it could forward it.
         let expected: Vec<_> = (1..=8).filter(|id| *id != last).map(home).collect();
         assert_eq!(senders(&world), expected, "from node {sender}");
         let from = world.host(sender).member;

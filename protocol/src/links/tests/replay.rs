@@ -124,7 +124,7 @@ fn an_attacker_cannot_have_a_restarted_node_refused() {
     }
     for boot in [1, 2] {
         let events = world.host(boot).take_events();
-        // The old incarnation is silent, and the new one asks for its place: whatever is noticed first.
+        // The old incarnation is silent, and the new one asks to replace it: whatever is noticed first.
         let [LinkEvent::PeerDown { member: old, .. }, up] = events[..] else { panic!("{events:?}") };
         assert_eq!((old, up), (member(3, 3), LinkEvent::PeerUp(member(3, 33))));
     }

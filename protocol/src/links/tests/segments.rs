@@ -1,4 +1,4 @@
-//! Frames that travel in several datagrams.
+//! Sending and receiving segmented frames.
 
 use super::*;
 use crate::crypto::{Header, OVERHEAD_BYTES, OpenError};

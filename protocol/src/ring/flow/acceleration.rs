@@ -1,6 +1,6 @@
 //! The accelerated window: how many frames of a visit may follow the token.
 //!
-//! A visit numbers its whole batch. So the token can leave before the last frames of the batch, and the next member
+//! A visit sequences its whole batch. So the token can leave before the last frames of the batch, and the next member
 //! starts while they are still on their way (Babay and Amir 2016). This has a cost if more frames leave at once than
 //! the buffers on the way hold, or if the token is so far ahead that the other members take the frames for lost. In
 //! both cases the frames are requested again, and the sender adapts.
@@ -44,8 +44,9 @@ impl Acceleration {
         self.asked = self.asked.saturating_add(self.followed.requested(ring, token));
     }
 
-    /// Returns how many frames of a batch follow the token. `batch` has the datagrams of each frame, and `last` is its highest
-    /// place. The window counts datagrams, but a train is not divided: at least one frame follows.
+    /// Returns how many frames of a batch follow the token. `batch` has the datagrams of each frame, and `last` is its
+    /// highest Sequence number. The window counts datagrams, but a segmented frame is not divided: at least one frame
+    /// follows.
     pub(crate) fn split(&mut self, last: Seq, batch: impl DoubleEndedIterator<Item = u32> + Clone) -> usize {
         let Some(window) = self.window else { return 0 };
         let count = batch.clone().sum();

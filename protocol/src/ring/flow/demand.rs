@@ -1,31 +1,31 @@
-//! How the programs of a node send, and when their messages are due.
+//! How the clients of a node send, and when their messages are due.
 //!
-//! A program *streams* if it sends the next message without waiting for the one before. Its messages can wait for each other, so
-//! that a visit of the token serves many. Any other program is *interactive*: each of its messages is due at once, and streams on
-//! all nodes leave in small batches for its sake. `hold.rs` says what the token does meanwhile.
+//! A client *streams* if it sends the next message without waiting for the one before. Its messages can wait for each
+//! other, so that a visit of the token serves many. Any other client is *interactive*: each of its messages is due at
+//! once, and streams on all nodes leave in small batches for its sake. `hold.rs` says what the token does meanwhile.
 
 use std::time::Duration;
 
 use crate::time::Instant;
 
-/// What a node knows about its programs, and about interactive ones on other nodes.
+/// What a node knows about its clients, and about interactive ones on other nodes.
 #[derive(Debug)]
 pub(crate) struct Demand {
-    /// Messages that were queued since frames were numbered.
+    /// Messages that were queued since frames were sequenced.
     queued: u32,
     /// When the first one of them was queued, and the last one.
     first_at: Instant,
     last_at: Instant,
-    /// The program that has queued the last message. `None`: it was the node's own.
+    /// The client that has queued the last message. `None`: it was the node's own.
     client: Option<u64>,
     /// Messages in a row that have left alone.
     singles: u32,
     bursts: Bursts,
     streams_until: Instant,
     interactive_until: Instant,
-    /// Until then, a program on another node may have to wait for the batches of a stream.
+    /// Until then, a client on another node may have to wait for the batches of a stream.
     shared_until: Instant,
-    /// The same for a program on this node. Its messages are collected with those of the stream.
+    /// The same for a client on this node. Its messages are collected with those of the stream.
     neighbour_until: Instant,
 }
 
@@ -45,7 +45,7 @@ impl Demand {
         }
     }
 
-    /// A message was queued: of this program, or of the node itself.
+    /// A message was queued: of this client, or of the node itself.
     pub(crate) fn on_queued(&mut self, now: Instant, client: Option<u64>) {
         if self.queued == 0 {
             self.first_at = now;
@@ -64,7 +64,7 @@ impl Demand {
         self.singles = 0;
     }
 
-    /// Frames of this weight were numbered.
+    /// Frames of this weight were sequenced.
     pub(crate) fn on_sequenced(&mut self, now: Instant, frames: u32) {
         let (queued, was_lull) = (std::mem::take(&mut self.queued), now >= self.last_at + LULL);
         match queued {
@@ -87,7 +87,7 @@ impl Demand {
         }
     }
 
-    /// An interactive program on another node has sent.
+    /// An interactive client on another node has sent.
     pub(crate) fn on_haste(&mut self, now: Instant) {
         self.shared_until = now + RIVAL_REMEMBERED;
     }
@@ -100,7 +100,7 @@ impl Demand {
         now < self.interactive_until && !self.is_streaming(now)
     }
 
-    /// Whether other programs may have to wait for the batches of a stream.
+    /// Whether other clients may have to wait for the batches of a stream.
     pub(crate) fn has_rivals(&self, now: Instant) -> bool {
         now < self.shared_until.max(self.neighbour_until)
     }
@@ -110,8 +110,8 @@ impl Demand {
         self.first_at
     }
 
-    /// When the waiting messages are due, if the node has collected them from `since` on. They fill `backlog` frames, and `enough` need no
-    /// others. The time is not in the past.
+    /// When the waiting messages are due, if the node has collected them from `since` on. They fill `backlog` frames,
+    /// and `enough` need no others. The time is not in the past.
     pub(crate) fn due(&self, now: Instant, since: Instant, backlog: u32, enough: u32) -> Instant {
         let enough = if now < self.neighbour_until { enough.min(FRAMES_WORTH_IT) } else { enough };
         if !self.is_streaming(now) || backlog >= enough || self.bursts.is_complete(self.queued) {
@@ -122,17 +122,18 @@ impl Demand {
     }
 }
 
-/// Detects a program that sends a fixed number of messages and then waits for them. It should not wait for a lull each time.
+/// Detects a client that sends a fixed number of messages and then waits for them. It should not wait for a lull each
+/// time.
 #[derive(Debug, Default)]
 struct Bursts {
-    /// Messages that were numbered together last.
+    /// Messages that were sequenced together last.
     messages: u32,
-    /// So many more bursts of this size leave at once. The next one checks whether a lull still follows.
+    /// This many more bursts of this size leave at once. The next one checks whether a lull still follows.
     trusted: u32,
 }
 
 impl Bursts {
-    /// So many messages were numbered together, after a lull or without one.
+    /// This many messages were sequenced together, after a lull or without one.
     fn count(&mut self, messages: u32, was_lull: bool) {
         let is_repeated = std::mem::replace(&mut self.messages, messages) == messages;
         self.trusted = match (is_repeated, was_lull) {
@@ -150,27 +151,29 @@ impl Bursts {
 /// Bursts between two checks.
 const BURSTS_TRUSTED: u32 = 15;
 
-/// After so many messages that have left alone, a program is interactive even if they have several frames.
+/// After so many messages that have left alone, a client is interactive even if they have several frames.
 const SINGLES_MIN: u32 = 3;
 
 /// A node collects the messages of a stream for at most this long.
 const STREAM_INTERVAL: Duration = Duration::from_micros(500);
 
-/// So many frames are worth a visit: sealing and sending them costs as much as the rest of it.
+/// This many frames are worth a visit: sealing and sending them costs as much as the rest of it.
 const FRAMES_WORTH_IT: u32 = 8;
 
-/// If no message has come for this long, the programs wait for what they have sent.
+/// If no message has come for this long, the clients wait for what they have sent.
 const LULL: Duration = Duration::from_micros(125);
 
-/// If so many frames wait, the interval and the lull are twice as long. They take about as long on a network of 1 Gb/s.
+/// If this many frames wait, the interval and the lull are twice as long. They take about as long on a network of 1
+/// Gb/s.
 const BULK_FRAMES: u32 = 32;
 
-/// A stream has ended if no message has had to wait for another one for this long. In a shorter gap, its program may only
-/// wait for a CPU.
+/// A stream has ended if no message has had to wait for another one for this long. In a shorter gap, its client may
+/// only wait for a CPU.
 const STREAM_REMEMBERED: Duration = Duration::from_millis(3);
 
-/// A program counts as interactive for this long after its message. The rotation that follows the message begins earlier.
+/// A client counts as interactive for this long after its message. The rotation that follows the message begins
+/// earlier.
 const INTERACTIVE_REMEMBERED: Duration = Duration::from_millis(30);
 
-/// Batches stay small for this long, so that they also are for a program that sends once a second.
+/// Batches stay small for this long, so that they also are for a client that sends once a second.
 const RIVAL_REMEMBERED: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use crate::{
     links::Destination,
 };
 
-/// Path sizes in bytes of a frame. A newly numbered frame fits the paths to all members of the ring. If a path shrinks
+/// Path sizes in bytes of a frame. A newly sequenced frame fits the paths to all members of the ring. If a path shrinks
 /// later, larger frames are retransmitted in fragments.
 #[derive(Debug)]
 pub(crate) struct Paths {

@@ -1,19 +1,21 @@
-//! How long the token stays at a node.
+//! Token hold: how long a node keeps the token before it forwards it.
 //!
 //! A visit costs a node much more than a small message does. So the token moves only if that helps a member:
 //!
-//! - It rests at the node that has numbered the last frame, because the next message probably comes from there. That node
-//!   numbers a new message at once. Another member that has a message requests the token.
-//! - After a frame, the token makes one rotation, which shows whether the frame has arrived. If a node sends steadily, its
-//!   frames share a rotation. Each of them shows whether the one before has arrived, and a member that lacks one requests the token.
-//! - If several members send, the token goes round.
-//! - If programs stream, the token stays until their messages are due (`demand.rs`). So a visit serves many. It does not stay
-//!   while another member requests it.
-//! - A member with an interactive program requests the token in advance: it passes it on with haste.
-//! - If only streams send besides it, the token lingers at that member. They collect messages meanwhile, as they would anyway. Without
-//!   this, the token would go round as fast as it can, and the daemons would take the CPUs from the programs.
-//! - If other programs may wait, a stream leaves in batches while the token stays. In between the node serves its programs, and
-//!   other members that request the token. So small messages do not wait for the whole visit.
+//! - It is held at the node that has sequenced the last frame, because the next message probably comes from there. That
+//!   node sequences a new message at once. Another member that has a message requests the token.
+//! - After a frame, the token makes one rotation, which shows whether the frame has arrived. If a node sends steadily,
+//!   its frames share a rotation. Each of them shows whether the one before has arrived, and a member that lacks one
+//!   requests the token.
+//! - If several members send, the token circulates.
+//! - If clients stream, the token is held until their messages are due (`demand.rs`). So a visit serves many. It is not
+//!   held while another member requests it.
+//! - A member with an interactive client requests the token in advance: it passes it on with haste.
+//! - If only streams send besides it, the token lingers at that member. They collect messages meanwhile, as they would
+//!   anyway. Without this, the token would circulate as fast as it can, and the daemons would take the CPUs from the
+//!   clients.
+//! - If other clients may wait, a stream leaves in batches while the token is held. In between the node serves its
+//!   clients, and other members that request the token. So small messages do not wait for the whole visit.
 
 use std::time::Duration;
 
@@ -28,10 +30,12 @@ const UNPROVEN_MAX_BUSY: Duration = Duration::from_millis(5);
 /// The token lingers for this long. With a rotation, that is about the time for which streams are collected.
 const LINGER: Duration = Duration::from_micros(400);
 
-/// It lingers only if the interactive program has sent within this time. Otherwise its next message would hardly come meanwhile.
+/// It lingers only if the interactive client has sent within this time. Otherwise its next message would hardly come
+/// meanwhile.
 pub(crate) const CONVERSING: Duration = Duration::from_millis(1);
 
-/// And only if the others have sent so many messages in the last rotation. Fewer may be those of programs that wait for them.
+/// And only if the others have sent this many messages in the last rotation. Fewer may be those of clients that wait
+/// for them.
 pub(crate) const STREAM_MESSAGES: u32 = 4;
 
 /// The frames of a small batch, in flow control's units. So many Ethernet packets are one message for the kernel.
@@ -40,17 +44,18 @@ const BATCH_FRAMES: u32 = 44;
 /// The time of such a packet at 1 Gb/s.
 const FRAME_TIME: Duration = Duration::from_micros(12);
 
-/// The next batch waits for the next turn of the node's loop. That is any time after the present one.
+/// The next batch waits for the next turn of the node's loop. That is any time after the current one.
 const NEXT_TURN: Duration = Duration::from_nanos(1);
 
 /// What can show that the frames of a visit have arrived.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Proof {
-    /// A rotation, or the next frame, if this visit can still number that: its rest and its allowance are limited.
+    /// A rotation, or the next frame, if this visit can still sequence that: its hold and its allowance are limited.
     NextFrame { until: Instant },
     /// Only a rotation. If the link in use fails, no next frame arrives either, but the token finds another link.
     Rotation,
-    /// An early rotation. A member has lacked frames lately, or programs stream: then a rotation costs little for each message.
+    /// An early rotation. A member has lacked frames recently, or clients stream: then a rotation costs little for each
+    /// message.
     Busy,
 }
 
@@ -58,17 +63,17 @@ pub(crate) enum Proof {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Visit {
     pub(crate) came_at: Instant,
-    /// Other members have numbered frames since the visit before.
+    /// Other members have sequenced frames since the visit before.
     pub(crate) others_send: bool,
-    /// A program on another node is interactive, see [`Token::haste`](crate::wire::Token::haste).
+    /// A client on another node is interactive, see [`Token::haste`](crate::wire::Token::haste).
     pub(crate) is_hasty: bool,
-    /// This node numbers no frames before.
+    /// This node sequences no frames before.
     pub(crate) sequences_from: Instant,
-    /// When this node numbered the first frame in it.
+    /// When this node sequenced the first frame in it.
     pub(crate) sequenced_at: Option<Instant>,
-    /// When the token goes round to show whether these frames have arrived.
+    /// When the token circulates to show whether these frames have arrived.
     pub(crate) proof_at: Option<Instant>,
-    /// This node has numbered a batch, and may number more in this visit.
+    /// This node has sequenced a batch, and may sequence more in this visit.
     pub(crate) has_more: bool,
 }
 
@@ -92,21 +97,21 @@ pub(crate) struct Situation {
     pub(crate) now: Instant,
     /// When the token came.
     pub(crate) came_at: Instant,
-    /// Messages that wait here are numbered at this time.
+    /// Messages that wait here are sequenced at this time.
     pub(crate) sequences_from: Instant,
     /// This node has sent a batch, and may send another one.
     pub(crate) has_more: bool,
-    /// An interactive program here will soon send again, and the other members only collect streams.
+    /// An interactive client here will soon send again, and the other members only collect streams.
     pub(crate) lingers: bool,
     /// Another member sends or lacks something, a safe message waits, or more messages wait here than a visit may send.
     pub(crate) is_needed: bool,
-    /// This node has numbered the last frame.
+    /// This node has sequenced the last frame.
     pub(crate) is_home: bool,
     /// When the frames of this visit get the rotation that shows whether they have arrived. `None`: there are none.
     pub(crate) proof_at: Option<Instant>,
-    /// No frame was numbered for so many rotations that the token may rest.
+    /// No frame was sequenced for so many rotations that the token may be held.
     pub(crate) is_idle: bool,
-    /// The longest stay.
+    /// The maximum hold time.
     pub(crate) hold: Duration,
 }
 
@@ -134,9 +139,9 @@ impl Situation {
     }
 }
 
-/// When the rotation begins that shows whether the frames of a visit have arrived. The first one was numbered at `first`, the
-/// last one now, and the one before it `interval` earlier. If the next one will probably come too late to share the rotation,
-/// the token leaves with the last one.
+/// When the rotation begins that shows whether the frames of a visit have arrived. The first one was sequenced at
+/// `first`, the last one now, and the one before it `interval` earlier. If the next one will probably come too late to
+/// share the rotation, the token leaves with the last one.
 pub(crate) fn proof_at(first: Instant, now: Instant, interval: Duration, proof: Proof) -> Instant {
     let latest = match proof {
         Proof::NextFrame { until } => until.min(now + UNPROVEN_MAX),
@@ -146,8 +151,8 @@ pub(crate) fn proof_at(first: Instant, now: Instant, interval: Duration, proof: 
     if now + interval < latest { latest } else { now }
 }
 
-/// The frames of a batch for which other programs may have to wait. The token needs at least `rotation` to go round. If the members
-/// are far apart, a small batch would cost much throughput and save little time.
+/// The frames of a batch for which other clients may have to wait. The token needs at least `rotation` to circulate. If
+/// the members are far apart, a small batch would cost much throughput and save little time.
 pub(crate) fn batch_frames(rotation: Duration) -> u32 {
     u32::try_from(rotation.as_micros() / FRAME_TIME.as_micros()).unwrap_or(u32::MAX).max(BATCH_FRAMES)
 }

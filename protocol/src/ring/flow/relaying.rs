@@ -1,9 +1,9 @@
-//! Whether the frames of a visit are handed on from member to member.
+//! Decides whether the frames of a visit are relayed from member to member.
 //!
-//! A sender that sends each frame to every member uploads it once for each of them. In a larger ring, it sends the frames
-//! of a large batch to the next member only, and each member hands them on (`links/relay.rs`). Frames and token take the
-//! same way, so the token does not overtake them. A frame that is lost on the way is missing at all members behind that
-//! place. If that happens often, the sender sends directly for a while.
+//! A sender that sends each frame to every member uploads it once for each of them. In a larger ring, it sends the
+//! frames of a large batch to the next member only, and each member forwards them (`links/relay.rs`). Frames and token
+//! take the same way, so the token does not overtake them. A frame that is lost on the way is missing at all members
+//! downstream. If that happens often, the sender sends directly for a while.
 
 use super::recent_frames::RecentFrames;
 use crate::{
@@ -12,13 +12,13 @@ use crate::{
     wire::{Seq, Token},
 };
 
-/// The choice of one node on one ring.
+/// The decision of one node in one ring.
 #[derive(Debug)]
 pub(crate) struct Relaying {
     /// The ring is large enough.
     is_possible: bool,
     recent: RecentFrames,
-    /// Frames that were relayed since the last judgement, and how many requests for them there were.
+    /// Frames that were relayed in the current sample, and how many requests for them there were.
     sent: u32,
     requested: u32,
     /// Visits for which frames are still sent directly.
@@ -31,7 +31,7 @@ pub(crate) struct Relaying {
 const MEMBERS_MIN: usize = 5;
 /// Smaller batches are sent directly, because they arrive sooner that way.
 const BATCH_MIN: usize = 4;
-/// Relayed frames between two judgements.
+/// Relayed frames in one sample.
 const SAMPLE_FRAMES: u32 = 256;
 /// If more requests come for 1,000 relayed frames, they are sent directly for a while. One lost frame causes one request.
 const REQUESTED_PERMILLE_MAX: u64 = 30;
@@ -62,7 +62,7 @@ impl Relaying {
         self.requested = self.requested.saturating_add(self.recent.requested(ring, token));
     }
 
-    /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest place.
+    /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest Sequence number.
     pub(crate) fn choose(&mut self, last: Seq, count: usize) -> Routing {
         if !self.is_possible || count < BATCH_MIN {
             return Routing::Usual;

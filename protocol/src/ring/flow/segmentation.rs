@@ -1,19 +1,21 @@
-//! Whether a node sends its frames as trains: sealed once, in several datagrams (`crypto/segmented.rs`).
+//! Decides when a node sends segmented frames: sealed once, in several datagrams (`crypto/segmented.rs`).
 //!
-//! A train costs all members less CPU time than its datagrams would as single frames. But if one datagram is lost or overtaken,
-//! all are retransmitted. So a node sends trains only after it has sent for a while without any loss in the ring, and stops with the
-//! first one. If trains fail at once, it waits twice as long before the next attempt.
+//! A segmented frame costs all members less CPU time than its datagrams would as single frames. But if one datagram is
+//! lost or overtaken, all are retransmitted. So a node sends segmented frames only after it has sent for a while
+//! without any loss in the ring, and stops with the first one. If segmented frames fail at once, it waits twice as long
+//! before the next attempt.
 
 use crate::wire::{Seq, Token};
 
-/// The choice of one node on one ring. Amounts are in flow control's units.
+/// The decision of one node in one ring. Amounts are in flow control's units.
 #[derive(Debug)]
 pub(crate) struct Segmentation {
-    /// [`RingSettings::segmentation_after`](crate::ring::RingSettings::segmentation_after), if this ring can have trains.
+    /// [`RingSettings::segmentation_after`](crate::ring::RingSettings::segmentation_after), if this ring can have
+    /// segmented frames.
     least: Option<u32>,
-    /// Frames that this node has numbered since the last loss.
+    /// Frames that this node has sequenced since the last loss.
     lossless: u32,
-    /// Trains begin after so many.
+    /// Segmented frames begin after so many.
     needed: u32,
     /// `token.seq` as this node passed it on before the last time.
     overdue: Seq,
@@ -24,20 +26,21 @@ impl Segmentation {
         Self { least, lossless: 0, needed: least.unwrap_or(0), overdue: Seq(0) }
     }
 
-    /// Whether the next frame may be a train.
+    /// Whether the next frame may be a segmented frame.
     pub(crate) fn is_allowed(&self) -> bool {
         self.least.is_some() && self.lossless >= self.needed
     }
 
-    /// This node has numbered frames of this weight.
+    /// This node has sequenced frames of this weight.
     pub(crate) fn on_sequenced(&mut self, frames: u32) {
         self.lossless = self.lossless.saturating_add(frames);
     }
 
-    /// The token has come. This node has passed it on with the place `passed`.
+    /// The token has come. This node has passed it on with the Sequence number `passed`.
     ///
-    /// A request does not reach this node if a member on the way serves it. But `aru` does: every member has lowered it in the last
-    /// rotation to what it held then, and frames that the token had overtaken were there by then, unless they were lost.
+    /// A request does not reach this node if a member on the way serves it. But `aru` does: every member has lowered it
+    /// in the last rotation to what it held then, and frames that the token had overtaken were there by then, unless
+    /// they were lost.
     pub(crate) fn on_token(&mut self, token: &Token, passed: Seq) {
         let overdue = std::mem::replace(&mut self.overdue, passed);
         let Some(least) = self.least.filter(|_| token.aru < overdue || !token.rtr.is_empty()) else { return };
@@ -49,10 +52,11 @@ impl Segmentation {
     }
 }
 
-/// Trains that end after fewer frames have saved less than their loss costs: that can be all frames of three visits.
+/// Segmented frames that end after fewer frames have saved less than their loss costs: that can be all frames of three
+/// visits.
 const WORTHWHILE: u32 = 4_096;
 
-/// The longest wait for another attempt. At 1 Gb/s, so many frames take twelve seconds.
+/// The longest wait for another attempt. At 1 Gb/s, this many frames take twelve seconds.
 const NEEDED_MAX: u32 = 1 << 20;
 
 #[cfg(test)]
@@ -63,13 +67,13 @@ mod tests {
         ring_id::{RingId, RingSeq},
     };
 
-    /// The token comes with this `aru`, after this node has passed it on with the place `passed`.
+    /// The token comes with this `aru`, after this node has passed it on with the Sequence number `passed`.
     fn visit(trains: &mut Segmentation, passed: u64, aru: u64) {
         let ring = RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 };
         trains.on_token(&Token { seq: Seq(passed), aru: Seq(aru), ..Token::first(ring) }, Seq(passed));
     }
 
-    /// How many frames are numbered until trains begin.
+    /// How many frames are sequenced until segmented frames begin.
     fn wait(trains: &mut Segmentation) -> usize {
         let single = || (!trains.is_allowed()).then(|| trains.on_sequenced(1));
         std::iter::from_fn(single).count()

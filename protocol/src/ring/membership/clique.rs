@@ -1,8 +1,8 @@
 //! Which nodes should form a ring if some links between them are missing or bad.
 //!
 //! Totem assumes that a node reaches either all members of a ring or none. Where that does not hold, a ring would break
-//! and form again without end. So a ring is a clique: all its members reach each other. The best clique is found by
-//! these rules, in this order:
+//! and form again endlessly. So a ring is a clique: all its members reach each other. The best clique is found by these
+//! rules, in this order:
 //!
 //! 1. It has quorum, and no link in it is poor.
 //! 2. It has quorum.
@@ -14,7 +14,7 @@
 
 use crate::wire::{Marks, Stake};
 
-/// At most 128 nodes, named by their places in a list, with their links and votes.
+/// At most 128 nodes, named by their Indices in a list, with their links and votes.
 #[derive(Debug, Default)]
 pub(crate) struct Graph {
     /// For each node, the nodes that are linked to it, as bits. A link works in both directions.
@@ -121,8 +121,8 @@ struct Search<'a> {
     steps_left: u32,
 }
 
-/// Quorum, members, fewest doubtful links, votes, lowest places. They are compared in this order, and the highest score
-/// wins.
+/// Quorum, members, fewest doubtful links, votes, lowest Indices. They are compared in this order, and the highest
+/// score wins.
 type Score = (bool, u32, std::cmp::Reverse<u32>, u32, u128);
 
 /// The bound for a search. One step takes some hundred nanoseconds.

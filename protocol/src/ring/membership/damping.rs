@@ -1,9 +1,9 @@
-//! Damping of nodes that come and go, as route-flap damping does it for routes (RFC 2439).
+//! Flap damping for nodes that repeatedly join and fail, modelled on route flap damping (RFC 2439).
 //!
-//! A node whose link goes up and down, or that crashes again and again, would cost its ring two membership changes each
+//! A node whose link goes up and down, or that crashes repeatedly, would cost its ring two membership changes each
 //! time. Each loss soon after the node has joined, or while it is about to join, makes the next merge with it wait
-//! longer. The wait counts from when the node's link came up, or from the loss if the link stayed up: a link that does not
-//! stay up that long changes nothing any more. A node that has announced its leave was not lost.
+//! longer. The wait counts from when the node's link came up, or from the loss if the link stayed up: a link that does
+//! not stay up that long changes nothing any more. A node that has announced its leave was not lost.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -36,7 +36,7 @@ const FORGOTTEN: Duration = Duration::from_secs(300);
 #[derive(Debug, Default)]
 pub(crate) struct Damping {
     nodes: BTreeMap<NodeId, FlapHistory>,
-    /// No wait is longer than this at present.
+    /// No wait is longer than this currently.
     limit: Option<Duration>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Damping {
 struct FlapHistory {
     /// It has announced its leave since it joined.
     left: bool,
-    /// How often a new incarnation has taken the place of the last one.
+    /// How often a new incarnation has replaced the last one.
     crashes: u32,
     joined: Instant,
     lost: Option<Instant>,
@@ -63,7 +63,7 @@ impl Damping {
                     record.end(now);
                 }
                 if record.boot.replace(member.boot).is_some_and(|boot| boot != member.boot) && !record.left {
-                    // The machine is well and only its daemon crashes: that is damped later.
+                    // The machine is healthy and only its daemon crashes: that is damped later.
                     record.losses = record.losses.saturating_sub(1);
                     record.crashes = (record.crashes + 1).min(FREE_CRASHES + COSTLY_MAX);
                 }
@@ -91,7 +91,7 @@ impl Damping {
         }
     }
 
-    /// Limits all waits from now on. Where quorum is missing, a node that comes and goes is better than none.
+    /// Limits all waits from now on. Where quorum is missing, a node that flaps is better than none.
     pub(crate) fn limit(&mut self, limit: Option<Duration>) {
         self.limit = limit;
     }

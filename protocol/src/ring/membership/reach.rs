@@ -1,4 +1,4 @@
-//! Reach: which nodes reach each other, as far as this node knows.
+//! Reachability: which nodes reach each other, as far as this node knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +61,7 @@ struct Grouped {
     /// Ascending.
     members: Vec<Member>,
     graph: Graph,
-    /// Places of the members that should form a ring with this node.
+    /// Indices of the members that should form a ring with this node.
     group: Marks,
 }
 
@@ -156,7 +156,7 @@ impl Reach {
         self.peers.keys().copied()
     }
 
-    /// Whether a newer incarnation of the node has taken this one's place.
+    /// Whether a newer incarnation of the node has replaced this one.
     pub(crate) fn is_over(&self, member: Member) -> bool {
         let replaced = self.incarnations.get(&member.node).is_some_and(|&(_, before)| before == Some(member));
         replaced || (member.node == self.me.node && member != self.me)
@@ -239,7 +239,7 @@ impl Reach {
         })
     }
 
-    /// Whether the link to `node` is doubtful at present, or worse.
+    /// Whether the link to `node` is doubtful currently, or worse.
     pub(crate) fn is_doubtful(&self, node: NodeId) -> bool {
         self.quality.contains_key(&node)
     }

@@ -1,4 +1,4 @@
-//! The ring sequences on this node's disk, and how long a ring waits for them.
+//! The ring sequence numbers on this node's disk, and how long a ring waits for them.
 //!
 //! The sequence of a ring is on stable storage before the ring forms, so that no later incarnation of this node forms
 //! another ring with the same id (Amir et al. 1995, section 5). But a disk may be full, fail, or never answer, and that
@@ -19,7 +19,7 @@ pub(crate) struct Storage {
     durable: RingSeq,
     /// The highest sequence that was needed so far.
     wanted: RingSeq,
-    /// The request that has no answer yet, and from when on it is overdue. There is one at a time.
+    /// The request that has no answer yet, and when it is overdue. There is one at a time.
     request: Option<(RingSeq, Instant)>,
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct Plan {
     /// transitional configuration.
     pub(crate) transitional: Vec<Member>,
     reports: Vec<CommitReport>,
-    /// The highest place that any of them knows of.
+    /// The highest Sequence sequence that any of them knows of.
     pub(crate) high: Seq,
     /// Everything up to here is stable: one of them knows that, or has delivered it.
     proven: Seq,
@@ -46,8 +46,8 @@ impl Plan {
         }
     }
 
-    /// Whether any member holds the frame at `seq`. If not, the place is a hole, and stays one even if the frame turns
-    /// up later.
+    /// Whether any member holds the frame at `seq`. If not, the Sequence number is a hole, and stays one even if the
+    /// frame turns up later.
     pub(crate) fn has(&self, seq: Seq) -> bool {
         self.reports.iter().any(|report| report.holds(seq))
     }
@@ -58,7 +58,7 @@ impl Plan {
         self.transitional.iter().zip(&self.reports).filter(holds).map(|(&member, _)| member)
     }
 
-    /// The places of frames that this node lacks and another member holds, ascending.
+    /// The Sequence numbers of frames that this node lacks and another member holds, ascending.
     pub(crate) fn needs<'a>(&'a self, installed: &'a Installed) -> impl Iterator<Item = Seq> + 'a {
         let queue = &installed.queue;
         let last = rules::recovered_up_to(self.high, queue.released());

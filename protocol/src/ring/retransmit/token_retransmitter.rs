@@ -1,4 +1,4 @@
-//! The token keeper: accepts each token once, passes it on, and repeats it until it has arrived.
+//! Token retransmission: accepts each token once, forwards it, and retransmits it until it has arrived.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use crate::{
 /// counts the hops of both, so a late commit token never counts as new.
 ///
 /// A token that was passed on is retransmitted until there is a sign that it has arrived: a later token, a frame that a
-/// later holder has numbered, or an acknowledgement. A member acknowledges only tokens that it gets twice. The first
+/// later holder has sequenced, or an acknowledgement. A member acknowledges only tokens that it gets twice. The first
 /// wait follows the measured rotation: so a busy ring repairs a lost token within milliseconds, without an
 /// acknowledgement for each token.
 #[derive(Debug)]
@@ -33,7 +33,7 @@ pub(crate) struct TokenRetransmitter {
     members: u64,
     /// Highest hop accepted.
     accepted: u64,
-    /// When the token was passed on, if it comes back without a rest.
+    /// When the token was passed on, if it comes back without being held.
     passed_at: Option<Instant>,
     rotation: Rotation,
     /// The last token was repeated somewhere on its way.
@@ -50,7 +50,7 @@ pub(crate) struct TokenRetransmitter {
 #[derive(Debug)]
 struct Retained {
     hop: u64,
-    /// A frame with a higher place was numbered by a member that had this token or a later one.
+    /// A frame with a higher Sequence number was sequenced by a member that had this token or a later one.
     seq: Seq,
     frame: Bytes,
     pace: Pace,
@@ -66,15 +66,15 @@ struct Retained {
 /// What the token does after this node has passed it on.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Pace {
-    /// It comes back without a rest, and members wait for it.
+    /// It comes back without being held, and members wait for it.
     Busy,
-    /// It comes back without a rest, and only shows whether frames have arrived.
+    /// It comes back without being held, and only shows whether frames have arrived.
     Proof,
-    /// It may rest at another member.
+    /// It may be held at another member.
     Idle,
 }
 
-/// How long the token takes to come back if it does not rest.
+/// How long the token takes to come back if it is not held.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rotation {
     /// Mean and mean deviation, as of RFC 6298; `None` before the first measurement.
@@ -158,10 +158,12 @@ impl TokenRetransmitter {
         self.pass_over(Routing::Redundant, Pace::Busy, common, hop, Seq(u64::MAX), frame);
     }
 
-    /// The same for a regular token. `seq` is the token's: frames with higher places prove that it has arrived.
+    /// The same for a regular token. `seq` is the token's: frames with higher Sequence numbers prove that it has
+    /// arrived.
     pub(crate) fn pass_ordered(&mut self, common: &mut Common, pace: Pace, hop: u64, seq: Seq, frame: Bytes) {
-        // An idle token is repeated late. So it goes over all links, and one that fails does not stop the ring. If a network
-        // has failed for all members, each of them would lose the token. So one that comes late goes on over all links, too.
+        // An idle token is repeated late. So it goes over all links, and one that fails does not stop the ring. If a
+        // network has failed for all members, each of them would lose the token. So one that comes late continues over
+        // all links, too.
         let is_redundant = pace == Pace::Idle || self.is_late;
         let routing = if is_redundant { Routing::Redundant } else { Routing::Usual };
         self.pass_over(routing, pace, common, hop, seq, frame);
@@ -262,8 +264,8 @@ impl TokenRetransmitter {
 
     /// Retransmits the token.
     ///
-    /// If no member waits for it, the second copy only asks for an acknowledgement: the token may rest, or a member may stand
-    /// still. Without an answer, a copy was probably lost.
+    /// If no member waits for it, the second copy only asks for an acknowledgement: the token may be held, or a member
+    /// may be paused. Without an answer, a copy was probably lost.
     pub(crate) fn resend(&mut self, common: &mut Common) {
         let Some(retained) = &mut self.retained else { return };
         common.trace.meet(Point::TokenResent);
@@ -334,8 +336,9 @@ const RESEND_WAIT_FIRST: Duration = Duration::from_millis(10);
 const RESEND_WAIT_MIN: Duration = Duration::from_millis(1);
 /// A lost token must be repaired quickly, also if a rotation takes longer.
 const RESEND_WAIT_MAX: Duration = Duration::from_millis(20);
-/// While members wait for the token, the waits between so many copies are at most twice as long. On a path that loses 40 % of its
-/// packets, one token in 10,000 needs more. If the successor stands still, many copies would only fill its socket.
+/// While members wait for the token, the waits between this many copies are at most twice as long. On a path that loses
+/// 40 % of its packets, one token in 10,000 needs more. If the successor is paused, many copies would only fill its
+/// socket.
 const COPIES_QUICK: u32 = 10;
 
 #[cfg(test)]

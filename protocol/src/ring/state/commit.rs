@@ -1,8 +1,8 @@
 //! Commit: a ring is proposed, and its members report what they hold of their old rings.
 //!
 //! **The ring id** must never name two lists of members. A node has the sequence on stable storage before it passes the
-//! commit token on, so its next incarnation starts above this ring. If the disk does not answer in time, the node goes
-//! on without it: a full disk must not cost the cluster a node. Ids stay unique all the same:
+//! commit token on, so its next incarnation starts above this ring. If the disk does not answer in time, the node
+//! continues without it: a full disk must not cost the cluster a node. Ids stay unique all the same:
 //!
 //! - The id contains the node that proposes the ring. Within one incarnation a node never uses a sequence twice.
 //! - If the proposer's disk has not answered, the proposer raises the sequence by a random step of up to 2^32 before
@@ -30,7 +30,7 @@ use crate::{
 pub(crate) struct Commit {
     pub(crate) retransmitter: TokenRetransmitter,
     members: Vec<Member>,
-    /// The token, until the ring sequence is on stable storage or the disk is overdue.
+    /// The token, until the ring sequence number is on stable storage or the disk is overdue.
     waiting: Option<CommitToken>,
 }
 

@@ -18,7 +18,7 @@ use crate::{
     wire::{CommitEntry, CommitToken, Join, MEMBERS_MAX, Marks, MergeDetect, ReachTable, Regular},
 };
 
-/// A node of another ring that would not take this one in is waited for during this many join intervals: it may not know
+/// A node of another ring that would not admit this one is waited for during this many join intervals: it may not know
 /// yet that it reaches this node.
 const DECLINE_JOINS: u32 = 8;
 /// With this many considered members, two joins of one node are at least a join interval apart; with fewer, in proportion
@@ -26,8 +26,8 @@ const DECLINE_JOINS: u32 = 8;
 const CROWD_MAX: u32 = 128;
 /// The least number of members for that proportion.
 const CROWD_MIN: u32 = 12;
-/// Above this value, no frame raises the ring sequence by more than [`SEQ_STEP_MAX`]: a single frame must not use up
-/// all numbers. A node without a good record starts from the time of day, which is far below.
+/// Above this value, no frame raises the ring sequence number by more than [`SEQ_STEP_MAX`]: a single frame must not
+/// use up all numbers. A node without a good record starts from the time of day, which is far below.
 const SEQ_FREE: u64 = 1 << 62;
 const SEQ_STEP_MAX: u64 = 1 << 32;
 /// Missing links are waited for during at most this many consensus timeouts.
@@ -47,14 +47,14 @@ pub(crate) struct Gather {
     changed: Instant,
     /// Members that are considered.
     proc: BTreeSet<Member>,
-    /// Considered members that are over: they have left, or a newer incarnation has taken their place.
+    /// Considered members that are over: they have left, or a newer incarnation has replaced them.
     fail: BTreeSet<Member>,
     /// Members that have taken part, here or elsewhere. A member that has not, and that is not up here, counts as dead:
     /// old news of its links must not keep the others from forming a ring.
     heard: BTreeSet<Member>,
     /// The members that each of them has chosen, from its latest join.
     proposals: BTreeMap<Member, Vec<Member>>,
-    /// Members of other rings, and whether they would take this node in.
+    /// Members of other rings, and whether they would admit this node.
     elsewhere: BTreeMap<Member, bool>,
     /// Members that have sent a join or merge-detect since the consensus timer was armed.
     fresh: BTreeSet<Member>,
@@ -155,7 +155,7 @@ impl Gather {
         }
         let step = self.check(common);
         if self.join_pending && matches!(step, Step::Commit(_)) {
-            // Otherwise the others would go on with an outdated join of this node.
+            // Otherwise the others would continue with an outdated join of this node.
             self.send_join(common);
         }
         step
@@ -393,12 +393,12 @@ impl Gather {
     }
 }
 
-/// Another node has named this ring sequence: the next ring's will be above it.
+/// Another node has named this ring sequence number: the next ring's will be above it.
 pub(crate) fn learn_ring_seq(common: &mut Common, heard: RingSeq) {
     common.ring_seq = common.ring_seq.max(heard.min(highest_accepted(common.ring_seq)));
 }
 
-/// The highest ring sequence that one frame can establish when `known` is the highest known.
+/// The highest ring sequence number that one frame can establish when `known` is the highest known.
 fn highest_accepted(known: RingSeq) -> RingSeq {
     RingSeq(known.0.saturating_add(SEQ_STEP_MAX).max(SEQ_FREE))
 }

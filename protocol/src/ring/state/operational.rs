@@ -1,4 +1,4 @@
-//! Operational: the ring is installed. The token goes round, and messages are numbered, repaired and delivered.
+//! Operational: the ring is installed. The token circulates, and messages are sequenced, repaired and delivered.
 
 mod hold_cancel;
 mod merge_detection;
@@ -48,7 +48,7 @@ pub(crate) struct Operational {
     acceleration: Acceleration,
     relaying: Relaying,
     segmentation: Segmentation,
-    /// Frames that were numbered and are not sent yet; they leave when the work on the token is done.
+    /// Frames that were sequenced and are not sent yet; they leave when the work on the token is done.
     batch: Vec<Bytes>,
     /// `token.aru` as it was passed on at the previous visit.
     aru_prev: Seq,
@@ -56,11 +56,11 @@ pub(crate) struct Operational {
     seq_prev: Seq,
     /// What was stable here when the token was passed on. When it comes back, all members know that.
     stable_prev: Seq,
-    /// At the last visit, this node requested the frames up to this place that it lacked.
+    /// At the last visit, this node requested the frames up to this Sequence sequence that it lacked.
     missed_to: Seq,
-    /// The highest place known to be given out, and the member that has numbered it. The token rests there.
+    /// The highest Sequence number known to be assigned, and the member that has sequenced it. The token is held there.
     last: (Seq, NodeId),
-    /// When a frame of another member last followed one of a third. Then the token does not rest: it may wait at either.
+    /// When a frame of another member last followed one of a third. Then the token is not held: it may wait at either.
     turned_at: Instant,
     /// Visits in a row in which the whole ring was idle.
     idle_visits: u32,
@@ -68,13 +68,14 @@ pub(crate) struct Operational {
     heard: u32,
     /// The present visit of the token, or the last one.
     visit: Visit,
-    /// When this node numbered frames last.
+    /// When this node sequenced frames last.
     sequenced_at: Instant,
     /// When a token last came that showed that a member lacked frames.
     missed_at: Option<Instant>,
     /// When this node passed the token on. `None` before the first time: other members may still have to install the ring.
     passed_at: Option<Instant>,
-    /// The token was passed on, and this node had sent last. So it comes back without a rest, unless another member sends.
+    /// The token was passed on, and this node had sent last. So it comes back without being held, unless another member
+    /// sends.
     comes_back: bool,
     /// The token was passed on with this node's [`Token::haste`]. So no other member keeps it.
     has_hastened: bool,
@@ -88,7 +89,7 @@ pub(crate) struct Operational {
     has_asked_all: bool,
     /// When this node last requested the token because it lacked a frame.
     repair_requested_at: Instant,
-    /// The token, while it stays here.
+    /// The token, while it is held here.
     held: Option<Token>,
     /// A member's pause was announced.
     roll_call: Option<RollCall>,
@@ -108,7 +109,8 @@ impl Operational {
             None => (Seq(0), installed.ring.rep),
         };
         let relaying = Relaying::new(installed.members.len());
-        // A member could hand a train on only after its last segment, and the token would wait for that at each hop.
+        // A member could forward a segmented frame only after its last segment, and the token would wait for that at
+        // each hop.
         let may_segment = installed.terms.segmentation() && !relaying.is_possible();
         Self {
             retransmitter,
@@ -190,8 +192,8 @@ impl Operational {
         self.settle(common);
     }
 
-    /// When this node numbers the messages that wait here. If its programs stream, it collects some: as long as more come, and
-    /// for a bounded time. It does not if another member is known to wait for the token.
+    /// When this node sequences the messages that wait here. If its clients stream, it collects some: as long as more
+    /// come, and for a bounded time. It does not if another member is known to wait for the token.
     fn sequences_from(&self, common: &Common, token: &Token) -> Instant {
         let lacks = !rules::lacks_nothing(token) || common.installed.queue.aru() < token.seq;
         let is_urgent = lacks
@@ -212,7 +214,7 @@ impl Operational {
         self.demand.due(common.now, since, backlog(common, limits), enough.min(limits.max_messages))
     }
 
-    /// Most frames that are numbered in one go, in flow control's units.
+    /// Most frames that are sequenced in one go, in flow control's units.
     fn batch_max(&self, common: &Common) -> u32 {
         if self.demand.has_rivals(common.now) {
             batch_frames(self.retransmitter.rotation_min())
@@ -221,7 +223,7 @@ impl Operational {
         }
     }
 
-    /// The work on the token is done. It goes on, or stays until the timer expires.
+    /// The work on the token is done. It is forwarded, or held until the timer expires.
     fn pass_or_hold(&mut self, common: &mut Common, token: Token) {
         if alone(common) {
             self.seq_prev = token.seq;
@@ -271,7 +273,7 @@ impl Operational {
         common.installed.stable = common.installed.stable.max(stable);
     }
 
-    /// Retransmits requested frames and numbers new ones, within the allowance. Returns the weight of these frames.
+    /// Retransmits requested frames and sequences new ones, within the allowance. Returns the weight of these frames.
     fn send(&mut self, common: &mut Common, token: &mut Token) -> u32 {
         let limits = limits(common);
         let backlog = backlog(common, limits);
@@ -285,7 +287,7 @@ impl Operational {
         again + fresh
     }
 
-    /// Numbers messages that have come since the token is here. The allowance is that of one visit.
+    /// Sequences messages that have come since the token is here. The allowance is that of one visit.
     fn send_more(&mut self, common: &mut Common, token: &mut Token) {
         let limits = limits(common);
         let backlog = backlog(common, limits);
@@ -297,10 +299,11 @@ impl Operational {
         update_aru(common, token);
     }
 
-    /// Numbers waiting messages, up to this weight. Urgent ones may use the second limit. Returns the weight.
+    /// Sequences waiting messages, up to this weight. Urgent ones may use the second limit. Returns the weight.
     ///
-    /// This may be only a batch, and the token stays for the next one. If another member has more messages than it may send, all
-    /// frames are numbered at once, so that the token can overtake them. An interactive program counts more than that.
+    /// This may be only a batch, and the token is held for the next one. If another member has more messages than it
+    /// may send, all frames are sequenced at once, so that the token can overtake them. An interactive client counts
+    /// more than that.
     fn sequence(&mut self, common: &mut Common, token: &mut Token, fresh_max: u32, urgent_max: u32) -> u32 {
         if common.now < self.visit.sequences_from {
             return 0;
@@ -377,7 +380,7 @@ impl Operational {
         self.retransmitter.pass_ordered(common, pace, token.token_seq, token.seq, frame);
         batch.for_each(|frame| common.send_fresh(routing, frame));
         if common.packer.has_sendable() && self.visit.sequenced_at.is_none() {
-            // After a visit without frames, the token may rest at another member.
+            // After a visit without frames, the token may be held at another member.
             common.timers.arm(Timer::TokenHold, common.now + self.retransmitter.patience());
         }
     }
@@ -396,7 +399,7 @@ impl Operational {
         }
     }
 
-    /// A ring of one: every numbered frame is stable.
+    /// A ring of one: every sequenced frame is stable.
     fn send_alone(&mut self, common: &mut Common) {
         // No message waits for a token here, so none has to wait for others.
         self.demand = Demand::new(common.now);
@@ -412,7 +415,7 @@ impl Operational {
         common.timers.disarm(Timer::TokenLoss);
     }
 
-    /// A message was queued: of this program, or of the node itself.
+    /// A message was queued: of this client, or of the node itself.
     pub(crate) fn on_multicast(&mut self, common: &mut Common, client: Option<u64>) {
         self.demand.on_queued(common.now, client);
         if !common.packer.has_sendable() {
@@ -432,7 +435,7 @@ impl Operational {
         }
     }
 
-    /// The token's stay is over, or messages have come, or another member requests the token.
+    /// The token hold is over, or messages have come, or another member requests the token.
     fn end_hold(&mut self, common: &mut Common) {
         let Some(mut token) = self.held.take() else { return };
         if common.packer.has_sendable() {
@@ -514,7 +517,7 @@ impl Operational {
         let installed = common.installed.ring;
         if common.installed.has_member(from) {
             if notice.ring.seq > installed.seq {
-                // The member has gone on without this node, so this ring's token will never come again.
+                // The member has continued without this node, so this ring's token will never come again.
                 return Step::gather(GatherCause::MergeDetected(from.node));
             }
             if notice.ring != installed {
@@ -546,7 +549,7 @@ impl Operational {
         self.roll_call.as_ref().map(RollCall::awaited)
     }
 
-    /// A member will stand still, and the others wait for it until then. If that is over already, they wait no longer.
+    /// A member will be paused, and the others wait for it until then. If that is over already, they wait no longer.
     pub(crate) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
         if until > common.now {
             self.roll_call = Some(RollCall::new(common, node, until));
@@ -581,7 +584,7 @@ impl Operational {
         common.send_over(Routing::Redundant, Destination::Node(from.node), frame);
     }
 
-    /// How long the token may have rested since it came here last, or may still rest.
+    /// How long the token may have been held since it came here last, or may still be held.
     pub(crate) fn hold(&self, common: &Common) -> Duration {
         // A member that has requested the token, or has sent since, may keep it while it sends steadily.
         let is_taken = self.is_requested() || self.last.1 != common.me.node;
@@ -597,8 +600,8 @@ impl Operational {
     }
 }
 
-/// Gives the next place to the next frame and keeps the frame; the caller sends it. `None` if nothing may be sent, or
-/// if the queue here is full. `before` and `datagrams`: see [`Common::next_frame`].
+/// Assigns the next Sequence number to the next frame and keeps the frame; the caller sends it. `None` if nothing may
+/// be sent, or if the queue here is full. `before` and `datagrams`: see [`Common::next_frame`].
 fn sequence_next(common: &mut Common, token: &mut Token, before: usize, datagrams: usize) -> Option<Bytes> {
     let seq = token.seq.next();
     if seq.since(common.installed.queue.released()) > SPAN_MAX || !common.packer.has_sendable() {

@@ -1,4 +1,5 @@
-//! How a member with messages, or with a gap in its frames, gets a token that may stay elsewhere: by a hold-cancel, or in advance by haste.
+//! How a member with messages, or with a gap in its frames, requests a token that may be held elsewhere: with a
+//! hold-cancel, or in advance with `haste`.
 
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use crate::{
 impl Operational {
     /// A message waits, and the token is elsewhere.
     pub(super) fn want_token(&mut self, common: &mut Common) {
-        // It comes back at once if this node numbered the last frame, or other ones in the last visit.
+        // It comes back at once if this node sequenced the last frame, or other ones in the last visit.
         if self.last.1 == common.me.node || self.visit.sequenced_at.is_some() {
             self.await_token(common);
         } else {
@@ -41,7 +42,8 @@ impl Operational {
         common.timers.arm_earlier(Timer::TokenHold, common.now + wait);
     }
 
-    /// Requests the token from the member where it should rest, once the messages are due. This is repeated until it arrives.
+    /// Requests the token from the member where it should be held, once the messages are due. This is repeated until it
+    /// arrives.
     pub(super) fn cancel_hold(&mut self, common: &mut Common) {
         let due = self.due(common, self.demand.first_at(), self.batch_max(common));
         self.defers_cancel = due > common.now && self.cancels == 0;
@@ -66,7 +68,7 @@ impl Operational {
         self.has_asked_all |= to == Destination::All;
         let hold = common.settings.token_hold;
         let wait = if common.is_waiting {
-            // The token is at a member that stands still, and comes as soon as that one is back.
+            // The token is at a member that is paused, and comes as soon as that one is back.
             hold
         } else {
             self.retransmitter.patience().saturating_mul(self.cancels).min(hold / CANCEL_AGAIN_DIVISOR)
@@ -74,8 +76,8 @@ impl Operational {
         common.timers.arm(Timer::TokenHold, common.now + wait);
     }
 
-    /// A new frame has come, and an earlier one is missing. Only the token can carry a request for it, and the sender may keep the
-    /// token while it sends. If this request is lost, a later frame causes another one.
+    /// A new frame has come, and an earlier one is missing. Only the token can carry a request for it, and the sender
+    /// may keep the token while it sends. If this request is lost, a later frame causes another one.
     pub(super) fn request_repair(&mut self, common: &mut Common, sender: NodeId) {
         let waited = common.now.since(self.repair_requested_at.max(common.visits.last));
         if waited >= REPAIR_PATIENCE && self.held.is_none() {
@@ -117,10 +119,10 @@ impl Operational {
             || self.requested.saturating_add(self.retransmitter.members()) > self.retransmitter.accepted()
     }
 
-    /// Sets the token's haste if a program here is interactive, and counts it down otherwise. Haste must not keep a token moving that
-    /// has no other reason to come back.
+    /// Sets the token's haste if a client here is interactive, and counts it down otherwise. Haste must not keep a
+    /// token moving that has no other reason to come back.
     pub(super) fn hasten(&mut self, common: &Common, token: &mut Token) {
-        // If the token has overtaken frames, the program may still wait for its message of the visit before.
+        // If the token has overtaken frames, the client may still wait for its message of the visit before.
         let is_between = self.sequenced_at >= common.visits.previous && self.flow.others_wait(token);
         let returns = self.comes_back || self.visit.sequenced_at.is_some() || is_between;
         self.has_hastened = returns && self.demand.is_interactive(common.now);

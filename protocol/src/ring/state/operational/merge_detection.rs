@@ -1,9 +1,9 @@
 //! Merging: changing from an installed ring to a better one. Usually that is a larger ring, with nodes that this one
 //! has detected. It can also be the same ring without a member whose links are poor.
 //!
-//! A node that reaches others outside its ring sends merge-detects again and again: its ring, which nodes reach each
-//! other, and which members it would choose. A ring is given up only when all members of the better ring have chosen
-//! just that ring. So a node that reaches only some members, or that comes and goes, costs no membership change.
+//! A node that reaches others outside its ring sends merge-detects repeatedly: its ring, which nodes reach each other,
+//! and which members it would choose. A ring is given up only when all members of the better ring have chosen just that
+//! ring. So a node that reaches only some members, or that flaps, costs no membership change.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,8 +28,8 @@ use crate::{
 const NOTICE_INTERVALS: u32 = 5;
 /// After a change, a ring sends this many merge-detects even if it reaches no node outside.
 const ANNOUNCEMENTS: u32 = 3;
-/// Join intervals from a ring's installation to the next merge, so that nodes that start one after the other are taken
-/// in together.
+/// Join intervals from a ring's installation to the next merge, so that nodes that start one after the other are
+/// admitted together.
 const SPACING_JOINS: u32 = 4;
 /// Time from a ring's installation to a merge with a node whose link is doubtful.
 const DOUBTFUL_WAIT: Duration = Duration::from_secs(3);
@@ -42,7 +42,7 @@ const STABLE_MAX_JOINS: u32 = 20;
 #[derive(Debug)]
 pub(crate) struct Merge {
     installed: Instant,
-    /// The last notice of each peer, be it a member or not.
+    /// The last notice of each peer, whether a member or not.
     notices: BTreeMap<Member, Notice>,
     /// The members with which this node would like to form a ring, ascending.
     chosen: Vec<Member>,
@@ -120,7 +120,7 @@ impl Merge {
         self.consider(common)
     }
 
-    /// A node outside the ring gathers. It is taken in at once if it has chosen the same members as this node.
+    /// A node outside the ring gathers. It is admitted at once if it has chosen the same members as this node.
     pub(crate) fn on_join(&mut self, common: &mut Common, from: Member, join: &Join) -> Step {
         common.reach.learn(from, &join.reach);
         let chosen: Vec<_> = join.reach.marked(join.chosen).collect();
@@ -215,7 +215,7 @@ impl Merge {
     }
 
     /// The time from which this node would merge with `foreign`. A ring comes as a whole or not at all, so this is the
-    /// latest time of all its members that are up: to take in some of them now would cost another change for the rest.
+    /// latest time of all its members that are up: admitting some of them now would cost another change for the rest.
     fn damped_until(&self, common: &Common, foreign: Member) -> Instant {
         let members = self.notices.get(&foreign).map_or(&[][..], |notice| &notice.members);
         let up = |member: &Member| {

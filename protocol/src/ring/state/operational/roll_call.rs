@@ -1,12 +1,12 @@
 //! The roll call: a ring stays together while its token is at a member whose pause was announced.
 //!
-//! A virtual machine that moves to another host stands still for seconds, and the token always ends there. No other member
-//! can replace it: the member may have numbered frames with it, and numbers more when it goes on. So the others wait.
-//! Meanwhile each of them calls the others again and again, and they answer:
+//! A virtual machine that moves to another host is paused for seconds, and the token always ends there. No other member
+//! can replace it: the member may have sequenced frames with it, and sequences more when it continues. So the others
+//! wait. Meanwhile each of them calls the others repeatedly, and they answer:
 //!
 //! ```text
 //!   1                        2                   3, awaited
-//!   | call, at 7.0 --------> | ----------------> |   stands still
+//!   | call, at 7.0 --------> | ----------------> |   is paused
 //!   | <-------- answer, 7.0  |
 //!   2 was in the ring at 7.0 or later
 //! ```
@@ -70,7 +70,7 @@ impl RollCall {
         (self.awaited, self.until)
     }
 
-    /// Calls the others that have not answered lately. Returns whether the wait goes on.
+    /// Calls the others that have not answered recently. Returns whether the wait continues.
     pub(crate) fn call(&self, common: &mut Common) -> bool {
         if self.until <= common.now {
             return false;
@@ -88,7 +88,7 @@ impl RollCall {
         true
     }
 
-    /// Another member has answered. Returns whether the wait goes on.
+    /// Another member has answered. Returns whether the wait continues.
     pub(crate) fn on_answer(&mut self, common: &mut Common, from: NodeId, answer: wire::RollCall) -> bool {
         let called_at = Instant::from_nanos(answer.called_at);
         if called_at > common.now {
@@ -100,7 +100,7 @@ impl RollCall {
         if answer.awaits_caller {
             other.waited = other.waited.max(Some(called_at));
         }
-        // It has seen the end of the pause. This node may not have noticed the pause: its clock can stand still, too.
+        // It has seen the end of the pause. This node may not have noticed the pause: its clock can be paused, too.
         let is_over = !answer.awaits_caller && other.waited.is_some_and(|waited| waited < called_at);
         self.renew(common);
         !is_over || self.awaited != common.me.node
