@@ -98,7 +98,7 @@ pub enum OpenError {
     Replay(#[from] ReplayError),
     /// The authentication tag is wrong: the key or the recipient differs, or the datagram was modified.
     #[error(
-        "not sealed with this node's key and cluster_name (compare the key files first), or modified on the way"
+        "authentication failed: the key or cluster_name differs (compare the key files), or the packet was modified"
     )]
     Forged,
 }

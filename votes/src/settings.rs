@@ -157,12 +157,14 @@ pub enum Caution {
     TwoNodeIgnored(usize),
     /// Both nodes have quorum after a split, and also after a start without connection.
     #[error(
-        "two_node without wait_for_all: two nodes that start without a connection both have quorum; \
+        "two_node without wait_for_all risks split brain: two nodes that start without a connection both have quorum; \
          fencing is required"
     )]
     TwoNodeWithoutWaiting,
     /// Both nodes have quorum after a split.
-    #[error("two_node: if the connection between the nodes is lost, both have quorum; fencing is required")]
+    #[error(
+        "two_node: if the connection between the nodes is lost, both have quorum (split brain); fencing is required"
+    )]
     TwoNode,
     /// The number of votes is odd, so there is never a tie.
     #[error("auto_tie_breaker has no effect with an odd number of votes ({0}): they cannot be split evenly")]

@@ -58,7 +58,7 @@ pub enum Effectiveness {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum Refusal {
     /// The expected votes would be fewer than the votes that are present.
-    #[error("expected votes of {expected} are fewer than the {total} votes that are present")]
+    #[error("expected votes ({expected}) cannot be lower than the {total} votes that are present")]
     BelowTotal {
         /// The requested value.
         expected: u32,

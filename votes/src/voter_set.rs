@@ -67,10 +67,10 @@ pub struct VoterSet {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum VotesError {
     /// The sum of all votes exceeds [`VoterSet::VOTES_MAX`].
-    #[error("all votes together are more than {}", VoterSet::VOTES_MAX)]
+    #[error("the total of all votes exceeds {}", VoterSet::VOTES_MAX)]
     TooMany,
     /// No node has a vote, so no partition could ever have quorum.
-    #[error("all votes together are 0")]
+    #[error("no node has a vote")]
     None,
     /// A node is listed twice.
     #[error("node {0} is listed twice")]

@@ -76,7 +76,7 @@ fn votes_add_up_unless_the_file_says_what_to_expect() {
     assert_eq!(expected(&nodes(&[3, 1, 0], "")), 4);
     assert_eq!(expected(&nodes(&[3, 1, 0], "expected_votes = 5\n")), 5);
     assert_eq!(expected(&nodes(&[1_000_000; 128], "")), 128_000_000);
-    assert_eq!(said_of(&nodes(&[0, 0], "")), ["c:9:1: all votes together are 0"]);
+    assert_eq!(said_of(&nodes(&[0, 0], "")), ["c:9:1: no node has a vote"]);
 }
 
 #[test]
@@ -249,7 +249,7 @@ fn what_is_dangerous_or_useless_is_told() {
     begins(said("two_node = true\n"), "c:11:12: note: two_node: if the connection between the nodes is lost");
     begins(
         said("two_node = true\nwait_for_all = false\n"),
-        "c:12:16: warning: two_node without wait_for_all: two nodes that start",
+        "c:12:16: warning: two_node without wait_for_all risks split brain: two nodes that start",
     );
     begins(said("last_man_standing = true\n"), "c:11:21: warning: last_man_standing: quorum depends");
     assert_eq!(

@@ -121,13 +121,13 @@ pub struct Header {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum HeaderError {
     /// The datagram is shorter than header and tag.
-    #[error("{have} bytes are too few for a sealed datagram")]
+    #[error("packet is too short ({have} bytes)")]
     TooShort {
         /// The datagram's length in bytes.
         have: usize,
     },
     /// The datagram has another version of this protocol, or belongs to another protocol.
-    #[error("version {version} is not {}", Header::VERSION)]
+    #[error("header version is {version}, expected {}", Header::VERSION)]
     Version {
         /// The version in the header.
         version: u8,
@@ -151,7 +151,7 @@ pub enum HeaderError {
     #[error("the sender is node 0")]
     NoSender,
     /// The datagram is marked as a segment of a segmented frame, and cannot be one.
-    #[error("no train has a segment {index} of {count} with {bytes} bytes")]
+    #[error("invalid segment {index} of {count} with {bytes} bytes")]
     Segment {
         /// The number of the segment, from 0.
         index: u8,

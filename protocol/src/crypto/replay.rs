@@ -17,7 +17,7 @@ pub struct ReplayWindow {
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum ReplayError {
     /// The number was received before.
-    #[error("packet {number} was received before")]
+    #[error("packet {number} is a duplicate or a replay")]
     Seen {
         /// The packet number.
         number: u64,

@@ -92,7 +92,7 @@ impl Links {
         if due(&mut peer.reported, now) {
             tracing::warn!(
                 node = %node, session = %claim.boot,
-                "the node's machine was set back to a snapshot, or copied: it must start again as a new member"
+                "the node's VM was restored from a snapshot or cloned: its daemon must restart"
             );
         }
         let echo = Echo { session: claim.boot, challenge: NEVER };

@@ -37,8 +37,8 @@ pub enum DatagramError {
     },
     /// The datagram is sealed with a cluster key that this node has never had.
     #[error(
-        "sealed with an unknown cluster key: if node {node} has sent it, copy the key file of the cluster to the node \
-         that is outside, and reload the configuration there; otherwise another machine uses its address"
+        "unknown cluster key: if node {node} sent this packet, copy the cluster's key file to the node that cannot \
+         join, and reload the configuration there; otherwise another machine uses its address"
     )]
     OtherKey {
         /// The claimed sender.
@@ -46,8 +46,8 @@ pub enum DatagramError {
     },
     /// The datagram is sealed with a cluster key that was replaced while this node ran.
     #[error(
-        "node {node} uses the former cluster key: it was off or cut off when the key changed; copy the key file to it, \
-         and reload the configuration there"
+        "node {node} uses the former cluster key: it was offline or partitioned during the key rotation; copy the key \
+         file to it, and reload the configuration there"
     )]
     FormerKey {
         /// The claimed sender.
@@ -79,22 +79,22 @@ pub enum DatagramError {
         source_address: SocketAddr,
     },
     /// This node sent the datagram itself, and the network returned it.
-    #[error("the network returned a datagram of this node")]
+    #[error("a packet from this node was looped back")]
     Reflected,
     /// The sender has not proven this session yet.
-    #[error("node {node} has not yet proven that it is alive in this session")]
+    #[error("node {node} has not completed the handshake for this session")]
     Unproven {
         /// The claimed sender.
         node: NodeId,
     },
     /// Opening it requires a key derivation, and too many recent datagrams of this kind were not authentic.
-    #[error("too many datagrams from unproven sessions claim to be from node {node}")]
+    #[error("rate limit exceeded for handshake packets that claim to be from node {node}")]
     Limited {
         /// The claimed sender.
         node: NodeId,
     },
     /// The datagram is a replay, or is not authentic.
-    #[error("datagram from node {node}: {cause}")]
+    #[error("packet from node {node}: {cause}")]
     Open {
         /// The claimed sender.
         node: NodeId,
@@ -110,7 +110,7 @@ pub enum DatagramError {
         cause: LinkFrameError,
     },
     /// The datagram echoes a challenge that was never issued, has expired, or belongs to another incarnation.
-    #[error("node {node} echoes no recent challenge of this node")]
+    #[error("node {node} answered an expired or unknown challenge")]
     Stale {
         /// The authenticated sender.
         node: NodeId,

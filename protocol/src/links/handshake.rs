@@ -322,8 +322,8 @@ impl Links {
         if link.narrow >= NARROW_MIN && due(&mut link.narrow_reported, now) {
             tracing::warn!(
                 %node, link = %link.id, address = %link.address, size = path::base(link.address, self.netmtu),
-                "peer is there, but no packets of this size pass; check the MTU of all interfaces and firewalls on \
-                 the way"
+                "peer responds, but packets of this size are dropped; check the MTU of all interfaces and firewalls on \
+                 the path"
             );
         }
     }

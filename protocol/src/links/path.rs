@@ -298,7 +298,7 @@ impl Links {
         let mtu = contact.path.mtu;
         if link.mtu_told != Some(mtu) && contact.path.is_found() {
             match link.mtu_told.replace(mtu) {
-                None => tracing::info!(%node, link = %id, %address, mtu, "path MTU is found"),
+                None => tracing::info!(%node, link = %id, %address, mtu, "path MTU discovered"),
                 Some(before) => {
                     self.events.push_back(LinkEvent::PathMtu { node, link: id, mtu, before });
                 }

@@ -403,11 +403,11 @@ impl Links {
         match changed {
             Some(Quality::Poor) if has_others => tracing::warn!(
                 %node, link = %id, lost_from, lost_to, rtt_ms,
-                "link {id} is poor: {lost_from} % of packets from node {node} and {lost_to} % of packets to it are \
-                 lost, answers take {rtt_ms} ms; frames take another link; check interfaces, cables and switch ports"
+                "link {id} to node {node} is degraded: packet loss {lost_from} % inbound and {lost_to} % outbound, \
+                 round-trip time {rtt_ms} ms; using another link; check interfaces, cables and switch ports"
             ),
             Some(Quality::Good) if was_poor && has_others => {
-                tracing::info!(%node, link = %id, lost_from, lost_to, rtt_ms, "link is good again");
+                tracing::info!(%node, link = %id, lost_from, lost_to, rtt_ms, "link has recovered");
             }
             _ => {}
         }

@@ -141,8 +141,8 @@ impl Links {
             link.estimator.mark_poor(now);
             tracing::warn!(
                 %node, link = %link.id, address = %link.address,
-                "link {} to node {node} does not answer, and another link does: frames avoid it; check its \
-                 interfaces, cables and switch ports", link.id
+                "link {} to node {node} does not respond: failing over to another link; check its interfaces, cables \
+                 and switch ports", link.id
             );
         }
         self.select_links(now, index);
@@ -179,7 +179,7 @@ impl Links {
             if peer.links.len() > 1 && peer.is_connected() {
                 let used: Vec<_> =
                     peer.links.iter().filter(|link| link.in_use).map(|link| link.id.get()).collect();
-                tracing::info!(node = %peer.node, links = ?used, "frames to the node take these links");
+                tracing::info!(node = %peer.node, links = ?used, "active links to the node changed");
             }
             self.refresh_batch();
         }

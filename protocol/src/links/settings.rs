@@ -288,7 +288,7 @@ pub enum LinkSettingsError {
         min: Duration,
     },
     /// There are more peers than supported.
-    #[error("{have} peers are more than {}", LinkSettings::PEERS_MAX)]
+    #[error("too many peers: {have}, the limit is {}", LinkSettings::PEERS_MAX)]
     TooManyPeers {
         /// Number of configured peers.
         have: usize,
@@ -312,7 +312,7 @@ pub enum LinkSettingsError {
         node: NodeId,
     },
     /// Two peers, or two links of one peer, have the same address.
-    #[error("node {node} and node {other} have one address, {address}")]
+    #[error("node {node} and node {other} have the same address, {address}")]
     SameAddress {
         /// The peer that is listed later.
         node: NodeId,

@@ -64,7 +64,7 @@ impl Commit {
         let Some(mut token) = self.waiting.take() else { return };
         common.timers.disarm(Timer::Storage);
         if until.is_some() {
-            debug!(ring = %token.ring, "the disk does not answer: the ring forms without it");
+            debug!(ring = %token.ring, "disk write timed out: forming the ring without a stored ring sequence number");
             if token.hop == 0 {
                 self.rename(common, &mut token);
             }

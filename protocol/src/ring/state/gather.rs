@@ -303,7 +303,7 @@ impl Gather {
         } else {
             self.disagreed = left_out.is_empty();
         }
-        debug!(?left_out, "consensus was not reached in time");
+        debug!(?left_out, "consensus timeout expired");
         left_out.iter().for_each(|&member| common.reach.set_unresponsive(member));
         if left_out.is_empty() {
             self.send_join(common);

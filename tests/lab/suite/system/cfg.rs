@@ -207,7 +207,7 @@ fn a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart() {
     present(&cluster, 2);
     assert_eq!(ctl(&cluster, 1, &["key", "rotate", "--force"]).0, Some(0));
     cluster.start_node(3);
-    cluster.node(3).wait_log("sealed with an unknown cluster key");
+    cluster.node(3).wait_log("unknown cluster key");
     cluster.node(1).wait_log("uses the former cluster key");
     let changed = || Some(key_of(&cluster, 1)).filter(|key| *key != new);
     cluster.node(3).set_key(&eventually(HANG, changed).expect("node 1 writes the key"));
