@@ -209,7 +209,7 @@ pub struct Links {
     peers: Vec<Peer>,
     mode: LinkMode,
     priorities: [u8; LinkId::COUNT],
-    /// With [`LinkMode::RoundRobin`]: the number of the present batch.
+    /// With [`LinkMode::RoundRobin`]: the number of the current batch.
     turn: usize,
     heartbeat: Duration,
     limits: PeerTimeouts,

@@ -1,7 +1,7 @@
 //! Mutants: protocol rules that a test can break on purpose, one at a time, to check the simulator's invariants.
 //!
 //! An invariant that never fails proves nothing. So each rule named here can be switched off for the current thread.
-//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is one expression at the Sequence
+//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is one expression at the sequence
 //! number of the rule:
 //!
 //! ```text
@@ -55,7 +55,7 @@ mutants! {
     /// The representative holds the token although frames are being requested (corosync 2014: 450 s until a loss was
     /// detected).
     HeldDespiteRequests,
-    /// When a gap closes, the aru moves by one Sequence number only (corosync 2011: after a long gap the aru never
+    /// When a gap closes, the aru moves by one sequence number only (corosync 2011: after a long gap the aru never
     /// caught up).
     AruGoesOneStep,
     /// A safe message is delivered as soon as it is received, like an agreed one (corosync to this day).

@@ -74,7 +74,7 @@ const LEAVE_COPIES: u32 = 3;
 pub struct Ring {
     common: Common,
     state: State,
-    /// The newest token of the present batch of frames. It is handled after the batch, so that this node does not
+    /// The newest token of the current batch of frames. It is handled after the batch, so that this node does not
     /// request frames that have just arrived.
     pending: Option<Token>,
     parts: Parts,
@@ -88,8 +88,8 @@ impl Ring {
         ring
     }
 
-    /// A node that cannot take part in a ring yet, because its address or its stored state is missing. It stays outside
-    /// until [`start`](Self::start). Submit no frames and no peers before that.
+    /// A node that cannot participate in a ring yet, because its address or its stored state is missing. It stays
+    /// outside until [`start`](Self::start). Submit no frames and no peers before that.
     pub fn outside(settings: RingSettings, boot: Boot, now: Instant) -> Self {
         let common = Common::new(settings.paced(), boot, now);
         Self { common, state: State::Listen, pending: None, parts: Parts::default() }

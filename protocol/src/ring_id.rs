@@ -6,8 +6,8 @@ use crate::identity::NodeId;
 
 /// The counter inside a [`RingId`].
 ///
-/// It grows by [`RingSeq::STEP`] with each new ring and is kept on stable storage. Without that, a node could take part
-/// in two rings with the same id.
+/// It grows by [`RingSeq::STEP`] with each new ring and is kept on stable storage. Without that, a node could
+/// participate in two rings with the same id.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RingSeq(pub u64);
 

@@ -3,7 +3,7 @@
 //! Every frame starts with its kind and the version of the format. Decoding gives a valid value, or an error that names
 //! the fault. So later code need not check lengths again.
 //!
-//! | bytes | field   | note                                   |
+//! | bytes  | field   | note                                   |
 //! |--------|---------|----------------------------------------|
 //! | 0      | kind    | [`FrameKind`]                          |
 //! | 1      | version | [`VERSION`]                            |
@@ -45,18 +45,18 @@ pub const VERSION: u8 = 1;
 /// Maximum number of members in a ring, a join or a commit token.
 pub const MEMBERS_MAX: usize = 128;
 
-/// A Sequence number in one ring's total order, counted from 1. 0 is the Sequence number before the first frame.
+/// A sequence number in one ring's total order, counted from 1. 0 is the sequence number before the first frame.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Seq(pub u64);
 
 impl Seq {
-    /// The Sequence number after this one.
+    /// The sequence number after this one.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
 
-    /// The number of Sequence numbers after `earlier`, up to and including this one; zero if there are none.
+    /// The number of sequence numbers after `earlier`, up to and including this one; zero if there are none.
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }

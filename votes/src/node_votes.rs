@@ -31,7 +31,7 @@ pub struct NodeVotes {
     postponed: Option<Box<Postponed>>,
     /// The node has started with such a file. Perhaps no other node remembers that a reload is due.
     awaits_reload: bool,
-    /// The due reload was requested in the present configuration. It can be refused.
+    /// The due reload was requested in the current configuration. It can be refused.
     has_requested: bool,
 }
 
@@ -252,7 +252,7 @@ impl NodeVotes {
         }));
     }
 
-    /// Whether nodes outside of the present configuration may have quorum.
+    /// Whether nodes outside of the current configuration may have quorum.
     pub fn others_may_have_quorum(&self) -> bool {
         self.vote_state
             .as_ref()

@@ -430,7 +430,7 @@ impl VoteState {
             vote_report.quorate = quorate;
             vote_report.is_waiting = !quorate && (vote_report.wait_for_all || vote_report.is_waiting);
             vote_report.history_lost &= !quorate;
-            // Without quorum, only voter sets that were agreed on with quorum are passed on.
+            // Without quorum, only voter sets that were agreed on with quorum are forwarded.
             if quorate || vote_report.voter_set.number < first.number {
                 vote_report.voter_set = Arc::clone(&first);
                 vote_report.pending.clear();

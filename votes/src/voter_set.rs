@@ -7,7 +7,7 @@ use std::sync::Arc;
 pub struct Voter {
     /// The node's id.
     pub node: u32,
-    /// The node's votes; 0 for a node that does not take part in quorum.
+    /// The node's votes; 0 for a node that does not participate in quorum.
     pub votes: u32,
 }
 

@@ -76,7 +76,7 @@ pub struct Salt(pub u64);
 
 /// The first bytes of every datagram, in clear and covered by its tag. Numbers are big-endian.
 ///
-/// | bytes  | field       | note                                                       |
+/// | bytes   | field       | note                                                       |
 /// |---------|-------------|------------------------------------------------------------|
 /// | 0       | version     | upper four bits, 2                                         |
 /// | 0       | suite       | lower four bits, [`Suite`]                                 |

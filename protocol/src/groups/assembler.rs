@@ -23,7 +23,7 @@ use crate::{
 pub struct Assembler {
     begun: BTreeMap<(NodeId, Lane), Reassembly>,
     message_bytes_max: usize,
-    /// The rest of the present chunk.
+    /// The rest of the current chunk.
     pool: BytesMut,
 }
 

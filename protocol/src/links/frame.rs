@@ -64,7 +64,7 @@ pub enum Kind {
 /// The padding is not read: a later version may begin it with more fields, such as bits for features. A node that does not
 /// speak that version then finds zeros there, or ignores them.
 ///
-/// | bytes | field          | note                                                      |
+/// | bytes  | field          | note                                                      |
 /// |--------|----------------|-----------------------------------------------------------|
 /// | 0      | kind           | 1 hello, 2 ping, 3 pong, 4 probe, 5 refused, 6 suspicion, 7 crashed |
 /// | 1      | avoided        | [`avoided`](Self::avoided), one bit for each link         |

@@ -58,7 +58,7 @@ enum Role {
     Next,
     /// Another node has distributed it, and the reload is not applied yet, as far as this node knows.
     Proposed,
-    /// It was the present key before the last change.
+    /// It was the current key before the last change.
     Former,
 }
 

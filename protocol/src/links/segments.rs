@@ -31,7 +31,7 @@ impl Links {
     }
 
     /// Takes a segment, and opens the segmented frame in `whole` if it is complete. Memory is used only for a
-    /// configured link, and only for the present session of a peer. Segmented frames are never relayed.
+    /// configured link, and only for the current session of a peer. Segmented frames are never relayed.
     pub(super) fn on_segment<'d>(
         &mut self,
         now: Instant,

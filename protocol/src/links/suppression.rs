@@ -1,4 +1,4 @@
-//! Peers with suppressed heartbeats: while the token circulates, few pings are needed.
+//! Heartbeat suppression: while the token circulates, few pings are needed.
 //!
 //! Each visit of the token shows that all members of the ring are alive. So a node pings the links to them only
 //! occasionally, about twice a second in all, to know losses, latency and path MTU. This cost does not grow with the
@@ -15,8 +15,8 @@
 //! before that ping. So a dead member is detected as early as with frequent pings.
 //!
 //! An idle ring is the exception. Nothing comes from its members while the token is held. A member may be paused when
-//! the token continues, and must have as much time as in a busy ring. So the time counts from the end of the hold, and
-//! a dead member may be detected later by the length of a hold.
+//! the token is forwarded, and must have as much time as in a busy ring. So the time counts from the end of the hold,
+//! and a dead member may be detected later by the length of a hold.
 
 use std::time::Duration;
 
@@ -129,7 +129,7 @@ impl Rotation {
         (self.interval * 5 / 4 + OVERDUE_SLACK).clamp(OVERDUE_MIN, OVERDUE_MAX)
     }
 
-    /// Until this time, the token is a sign that the peer is alive: the peer has passed it on, or it may be held.
+    /// Until this time, the token is a sign that the peer is alive: the peer has forwarded it, or it may be held.
     pub(super) fn vouches(&self, peer: &Peer) -> Instant {
         if peer.in_ring { self.last_visit + self.hold } else { Instant::ZERO }
     }

@@ -86,7 +86,7 @@ pub(crate) struct Common {
     pub(crate) has_spare_links: bool,
     /// When the token was here in the installed ring.
     pub(crate) visits: Visits,
-    /// The Sequence numbers that this node served when the token last had requests.
+    /// The sequence numbers that this node served when the token last had requests.
     pub(crate) served: BTreeSet<Seq>,
     /// The last time at which this node retransmitted a frame twice in a row.
     pub(crate) repeated_at: Instant,
@@ -167,7 +167,7 @@ impl Common {
     }
 
     /// How long the installed ring waits for its token after a visit. An idle token is held at another member first,
-    /// and when it continues, a member may be paused for as long as in a busy ring.
+    /// and when it is forwarded, a member may be paused for as long as in a busy ring.
     ///
     /// Quorum leases last for two token timeouts. So after a slow rotation, the hold time counts as part of the
     /// timeout.
@@ -236,7 +236,7 @@ impl Common {
         self.pool.split().freeze()
     }
 
-    /// Packs waiting messages into the frame for Sequence number `seq` of the installed ring. `None` if nothing may be
+    /// Packs waiting messages into the frame for sequence number `seq` of the installed ring. `None` if nothing may be
     /// sent. The frame may fill this many datagrams, at least one. `before`: the length of the frame before, if both
     /// leave together, or 0.
     pub(crate) fn next_frame(
@@ -269,7 +269,7 @@ impl Common {
         Some((head, out.split().freeze()))
     }
 
-    /// The number of datagrams that a frame needs on the present paths.
+    /// The number of datagrams that a frame needs on the current paths.
     pub(crate) fn datagrams(&self, frame: &[u8]) -> u32 {
         u32::try_from(segmented::segments(frame.len(), self.frame_bytes())).unwrap_or(u32::MAX)
     }
@@ -359,7 +359,7 @@ impl Common {
         u32::from(total)
     }
 
-    /// Keeps a frame of the installed ring if a member has sent it, if it is new, and if its Sequence number is within
+    /// Keeps a frame of the installed ring if a member has sent it, if it is new, and if its sequence number is within
     /// the queue.
     pub(crate) fn take_regular(&mut self, regular: &Regular<'_>) {
         if !self.installed.has_node(regular.head.sender) || !self.installed.queue.wants(regular.head.seq) {
@@ -441,7 +441,7 @@ fn weight(frame: &[u8]) -> u32 {
     u32::try_from(frame.len().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX)
 }
 
-/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length in one go. A segmented
+/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length at once. A segmented
 /// frame fills its last datagram. A single frame is padded only if it is a little shorter than the one `before`.
 fn padding(frame_bytes: usize, before: usize, path_bytes: usize) -> usize {
     if frame_bytes > path_bytes {

@@ -58,7 +58,7 @@ pub(super) fn requested_up_to(seen: Seq, seq: Seq) -> Seq {
     if mutant!(AsksForTheYoungest) { seq } else { seen }
 }
 
-/// A token that names a missing frame, or carries requests, continues at once.
+/// A token that names a missing frame, or carries requests, is forwarded at once.
 ///
 /// corosync 2014: a loss showed after 450 s, because the token was held. Broken by: HeldDespiteRequests.
 pub(super) fn lacks_nothing(token: &Token) -> bool {
@@ -115,7 +115,7 @@ pub(super) fn may_cancel_hold(is_member: bool) -> bool {
     is_member || mutant!(HoldCancelledByStrangers)
 }
 
-/// A member that holds the token passes it on when another member requests it.
+/// A member that holds the token forwards it when another member requests it.
 ///
 /// Broken by: HoldCancelIgnored.
 pub(super) fn honours_hold_cancel() -> bool {
@@ -227,7 +227,7 @@ pub(super) fn members_of_ring(clique: impl FnOnce() -> u128, links: u128) -> u12
     if mutant!(CliqueIgnored) { links } else { clique() }
 }
 
-/// A peer that is up and takes no part is left out when the consensus timeout is over.
+/// A peer that is up and does not participate is left out when the consensus timeout is over.
 ///
 /// Amir, section 4.2; deviation 5. Broken by: SilentWaitedFor.
 pub(super) fn leaves_out_unresponsive() -> bool {

@@ -28,7 +28,7 @@ pub struct RingSettings {
     pub token_timeout: Duration,
     /// How long a node waits for a sign that the next member has the token, before it retransmits the token.
     pub token_retransmit: Duration,
-    /// How long the token of an idle ring is held at the member that has sent last.
+    /// How long the token of an idle ring is held at the member that sent last.
     pub token_hold: Duration,
     /// Time between two joins of a node that gathers. Above 16 nodes it is longer in proportion, because each join goes to
     /// all nodes.
@@ -43,7 +43,7 @@ pub struct RingSettings {
     pub window_size: u32,
     /// Frames that one node may send in one visit of the token.
     pub max_messages: u32,
-    /// Offer to pass the token on before the last frames of a visit (Babay and Amir 2016). It takes effect if all
+    /// Offer to forward the token before the last frames of a visit (Babay and Amir 2016). It takes effect if all
     /// members of the ring offer it.
     pub accelerated: bool,
     /// A node sends [segmented frames](crate::crypto::segmented) after this many frames without a loss in the ring,

@@ -11,11 +11,11 @@ use crate::{identity::NodeId, ring_id::RingId, wire::Seq};
 pub enum TraceEvent {
     /// A state was entered.
     Entered(Phase),
-    /// This node has assigned a Sequence number to a frame of its own.
+    /// This node has assigned a sequence number to a frame of its own.
     Sequenced {
         /// The ring that orders the frame.
         ring: RingId,
-        /// The frame's Sequence number.
+        /// The frame's sequence number.
         seq: Seq,
         /// The guarantee that its messages have.
         guarantee: Guarantee,
@@ -24,14 +24,14 @@ pub enum TraceEvent {
     Held {
         /// The ring that orders the frame.
         ring: RingId,
-        /// The frame's Sequence number.
+        /// The frame's sequence number.
         seq: Seq,
     },
     /// A frame's messages were delivered.
     Delivered {
         /// The ring that orders the frame.
         ring: RingId,
-        /// The frame's Sequence number.
+        /// The frame's sequence number.
         seq: Seq,
         /// The node that has sequenced the frame.
         sender: NodeId,
@@ -47,15 +47,15 @@ pub enum TraceEvent {
         /// The token's hop counter.
         hop: u64,
     },
-    /// A visit of the regular token has ended; the token is passed on or held.
+    /// A visit of the regular token has ended; the token is forwarded or held.
     TokenVisited {
         /// The ring of the token.
         ring: RingId,
-        /// The highest Assigned Sequence number, as in the token.
+        /// The highest assigned sequence number, as in the token.
         seq: Seq,
         /// The token's `aru`.
         aru: Seq,
-        /// This node's own `aru`: it holds all frames up to this Sequence number.
+        /// This node's own `aru`: it holds all frames up to this sequence number.
         own_aru: Seq,
         /// The highest Sequence sequence that this node counts as stable.
         stable: Seq,

@@ -8,8 +8,8 @@ use crate::{
     ring_id::RingId,
 };
 
-/// Maximum size of a report's bit map in bytes. It has one bit for each Sequence number between aru and the highest
-/// Sequence number seen.
+/// Maximum size of a report's bit map in bytes. It has one bit for each sequence number between aru and the highest
+/// sequence number seen.
 const HELD_BYTES_MAX: usize = 2048;
 
 /// Maximum number of bytes that a later version may add to a report.
@@ -18,7 +18,7 @@ const MORE_BYTES_MAX: usize = 1024;
 /// The commit token visits the members of the new ring twice. In the first rotation each member adds a report about its
 /// old ring. In the second rotation all members read the reports (Amir et al. 1995, section 4.3).
 ///
-/// | bytes | field | note                                                    |
+/// | bytes  | field | note                                                    |
 /// |--------|-------|---------------------------------------------------------|
 /// | 0..16  | ring  | the new [`RingId`]                                      |
 /// | 16..20 | hop   | grows by one at every hop; identifies resent tokens     |
@@ -45,7 +45,7 @@ pub struct CommitEntry {
 
 /// A member's report about its old ring, and its terms for the new one.
 ///
-/// | bytes | field        | note                                                           |
+/// | bytes  | field        | note                                                           |
 /// |--------|--------------|----------------------------------------------------------------|
 /// | 0..4   | features     | of [`Terms`]                                                   |
 /// | 4..8   | window       | of [`Terms`]                                                   |
@@ -75,9 +75,9 @@ pub struct CommitReport {
     /// Senders whose messages this member must deliver even beyond a hole. They result from earlier attempts that
     /// failed late.
     pub obligations: Vec<NodeId>,
-    /// The Sequence numbers above `aru` whose frames the member holds.
+    /// The sequence numbers above `aru` whose frames the member holds.
     pub held: Held,
-    /// Fields that only a later version knows. They are passed on, because all members must read the same reports.
+    /// Fields that only a later version knows. They are forwarded, because all members must read the same reports.
     pub more: Vec<u8>,
 }
 
@@ -118,15 +118,15 @@ impl Terms {
     }
 }
 
-/// A set of Sequence numbers above an aru: bit `i` stands for `aru + 1 + i`.
+/// A set of sequence numbers above an aru: bit `i` stands for `aru + 1 + i`.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Held(Vec<u8>);
 
 impl Held {
-    /// Maximum number of Sequence numbers in the set.
+    /// Maximum number of sequence numbers in the set.
     pub const SPAN_MAX: u64 = HELD_BYTES_MAX as u64 * 8;
 
-    /// Adds the Sequence number `aru + 1 + offset`. Sequence numbers beyond [`Self::SPAN_MAX`] are left out.
+    /// Adds the sequence number `aru + 1 + offset`. Sequence numbers beyond [`Self::SPAN_MAX`] are left out.
     pub fn insert(&mut self, offset: u64) {
         let Some(offset) = usize::try_from(offset).ok().filter(|&o| o < HELD_BYTES_MAX * 8) else { return };
         if self.0.len() <= offset / 8 {
@@ -137,7 +137,7 @@ impl Held {
         }
     }
 
-    /// Whether the Sequence number `aru + 1 + offset` is in the set.
+    /// Whether the sequence number `aru + 1 + offset` is in the set.
     pub fn contains(&self, offset: u64) -> bool {
         let byte = usize::try_from(offset / 8).ok().and_then(|i| self.0.get(i));
         byte.is_some_and(|byte| byte >> (offset % 8) & 1 == 1)

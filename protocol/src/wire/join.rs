@@ -8,7 +8,7 @@ use crate::ring_id::RingSeq;
 /// The members with which the sender would form a ring (Amir et al. 1995, section 4), and the information behind that
 /// choice.
 ///
-/// | bytes | field    | note                                                                |
+/// | bytes  | field    | note                                                                |
 /// |--------|----------|---------------------------------------------------------------------|
 /// | 0..8   | ring_seq | highest [`RingSeq`] that the sender has recorded                    |
 /// | 8..12  | serial   | counts the sender's joins and merge-detects                         |

@@ -9,7 +9,7 @@ use crate::ring_id::RingId;
 /// members that the sender wants in the merged ring. Rings merge when all members of the merged ring have chosen the
 /// same set.
 ///
-/// | bytes | field    | note                                                |
+/// | bytes  | field    | note                                                |
 /// |--------|----------|-----------------------------------------------------|
 /// | 0..16  | ring     | the sender's ring                                   |
 /// | 16..20 | serial   | counts the sender's joins and merge-detects         |

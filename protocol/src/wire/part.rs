@@ -14,7 +14,7 @@ pub const PART_HEAD_BYTES: usize = 12;
 /// complete the old ones. If the path MTU has changed in between, they do not fit: the digest shows that, and the
 /// receiver drops them and waits for the next sending.
 ///
-/// | bytes | field | note                                       |
+/// | bytes  | field | note                                       |
 /// |--------|-------|--------------------------------------------|
 /// | 0..8   | id    | a digest of the frame                      |
 /// | 8      | index | number of the fragment, from 0             |

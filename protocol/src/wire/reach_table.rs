@@ -5,24 +5,24 @@ use bytes::{BufMut, BytesMut};
 use super::{FrameError, FrameKind, MEMBERS_MAX, Reader, Writer, check_sorted};
 use crate::identity::Member;
 
-/// A subset of the members in a [`ReachTable`]: one bit for each Index in the table.
+/// A subset of the members in a [`ReachTable`]: one bit for each index in the table.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Marks(pub u128);
 
 impl Marks {
-    /// Whether the Index is marked. Indices from [`MEMBERS_MAX`] on are never marked.
+    /// Whether the index is marked. Indices from [`MEMBERS_MAX`] on are never marked.
     pub const fn contains(self, index: usize) -> bool {
         index < MEMBERS_MAX && self.0 >> index & 1 == 1
     }
 
-    /// Marks a Index. Indices from [`MEMBERS_MAX`] on are ignored.
+    /// Marks an index. Indices from [`MEMBERS_MAX`] on are ignored.
     pub const fn insert(&mut self, index: usize) {
         if index < MEMBERS_MAX {
             self.0 |= 1 << index;
         }
     }
 
-    /// The marked Indices, ascending.
+    /// The marked indices, ascending.
     pub fn indices(self) -> impl Iterator<Item = usize> {
         let mut left = self.0;
         std::iter::from_fn(move || {
@@ -32,7 +32,7 @@ impl Marks {
         })
     }
 
-    /// Number of Indices up to the last marked one.
+    /// Number of indices up to the last marked one.
     const fn span(self) -> usize {
         (u128::BITS - self.0.leading_zeros()) as usize
     }
@@ -84,12 +84,12 @@ impl Default for Stake {
 
 /// A list of members, and for some of them a row with the members that they reach in both directions.
 ///
-/// | bytes | field   | note                                                                 |
+/// | bytes  | field   | note                                                                 |
 /// |--------|---------|----------------------------------------------------------------------|
 /// | 0..2   | count   | of the members, at most [`MEMBERS_MAX`]                              |
 /// | ..     | members | 12 each, ascending                                                   |
 /// | 2      | rows    | at most one for each member                                          |
-/// | ..     |         | each: Index of its owner (1), version (4), [`Stake`] (2 + 2 + 2), flags (1) |
+/// | ..     |         | each: index of its owner (1), version (4), [`Stake`] (2 + 2 + 2), flags (1) |
 /// | ..     |         | then one bit for each member: reaches                                |
 /// | ..     |         | where flag 1 is set, one bit for each member: poor                   |
 /// | ..     |         | where flag 2 is set, one bit for each member: doubtful               |
@@ -98,7 +98,7 @@ impl Default for Stake {
 /// Bits are in the order of the members, first bit lowest.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ReachTable {
-    /// The members, ascending. Marks refer to Indices in this list.
+    /// The members, ascending. Marks refer to indices in this list.
     pub members: Vec<Member>,
     /// At most one row for each member, ascending by owner.
     pub rows: Vec<ReachRow>,
@@ -107,7 +107,7 @@ pub struct ReachTable {
 /// The members that one member reaches, and the quality of the links to them.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ReachRow {
-    /// The owner's Index among the members.
+    /// The owner's index among the members.
     pub owner: u8,
     /// Version of the row; the owner increases it with every change.
     pub version: u32,

@@ -14,7 +14,7 @@ pub const FRAGMENT_HEAD_BYTES: usize = 16;
 
 /// The fixed part of an ordered frame.
 ///
-/// | bytes | field  | note                                            |
+/// | bytes  | field  | note                                            |
 /// |--------|--------|-------------------------------------------------|
 /// | 0..2   | head   | kind, version                                   |
 /// | 2      | flags  | 1 = safe                                        |
@@ -22,7 +22,7 @@ pub const FRAGMENT_HEAD_BYTES: usize = 16;
 /// | 4..6   | count  | entries                                         |
 /// | 6..10  | sender | the node that sequenced it; others may resend it |
 /// | 10..26 | ring   | [`RingId`] in which it was sequenced             |
-/// | 26..34 | sequence number    | its [`Seq`]                                     |
+/// | 26..34 | seq      | its [`Seq`]                                     |
 /// | 34..   | entries | see [`Entry`]; padding may follow               |
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RegularHead {
@@ -34,7 +34,7 @@ pub struct RegularHead {
     pub sender: NodeId,
     /// The ring in which it was sequenced.
     pub ring: RingId,
-    /// The frame's Sequence number in that ring's total order.
+    /// The frame's sequence number in that ring's total order.
     pub seq: Seq,
 }
 
@@ -102,7 +102,7 @@ impl<'a> Regular<'a> {
 
 /// A message, or a fragment of one.
 ///
-/// | bytes | field  | note                                                   |
+/// | bytes  | field  | note                                                   |
 /// |--------|--------|--------------------------------------------------------|
 /// | 0      | flags  | 0 = whole message, 1 = fragment                        |
 /// | 1      | –      | 0                                                      |

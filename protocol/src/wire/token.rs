@@ -11,11 +11,11 @@ pub const RTR_MAX: usize = 48;
 
 /// The token gives its holder the right to send. A ring has exactly one.
 ///
-/// | bytes | field      | note                                                                 |
+/// | bytes  | field      | note                                                                 |
 /// |--------|------------|----------------------------------------------------------------------|
 /// | 0..16  | ring       | [`RingId`]                                                           |
 /// | 16..24 | token_seq  | grows by one at every hop                                            |
-/// | 24..32 | sequence number        | highest [`Seq`] given to a frame of this ring                        |
+/// | 24..32 | seq          | highest [`Seq`] given to a frame of this ring                        |
 /// | 32..40 | aru        | all received up to; a member that misses a frame lowers it           |
 /// | 40..44 | aru_setter | the member that lowered it last; 0 = none                            |
 /// | 44..48 | fcc        | frames sent by all members in the last rotation                      |
@@ -30,7 +30,7 @@ pub struct Token {
     pub ring: RingId,
     /// Distinguishes a new token from a resent one.
     pub token_seq: u64,
-    /// The highest Sequence number given to a frame.
+    /// The highest sequence number given to a frame.
     pub seq: Seq,
     /// All members that the token has visited since `aru` was last raised hold every frame up to here.
     pub aru: Seq,
@@ -49,15 +49,15 @@ pub struct Token {
     pub haste: u8,
 }
 
-/// A range of Sequence numbers whose frames a member misses. `ring` is the ring that sequenced them: the token's own
+/// A range of sequence numbers whose frames a member misses. `ring` is the ring that sequenced them: the token's own
 /// ring, or an old one during recovery.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct RetransmitRange {
-    /// The ring in which the Sequence numbers were given.
+    /// The ring in which the sequence numbers were assigned.
     pub ring: RingId,
     /// The first missing sequence number.
     pub first: Seq,
-    /// Number of Sequence numbers.
+    /// Number of sequence numbers.
     pub count: u16,
 }
 

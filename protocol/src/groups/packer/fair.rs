@@ -77,7 +77,7 @@ impl FairQueue {
         (queue, if self.turns.len() > 1 { room } else { usize::MAX })
     }
 
-    /// Whether this client may send its large message now. If not, it has its Sequence number behind others.
+    /// Whether this client may send its large message now. If not, it waits behind the others.
     fn may_split(&mut self, client: u64) -> bool {
         if self.large.front() != Some(&client) {
             self.large.push_back(client);

@@ -45,7 +45,7 @@ impl Acceleration {
     }
 
     /// Returns how many frames of a batch follow the token. `batch` has the datagrams of each frame, and `last` is its
-    /// highest Sequence number. The window counts datagrams, but a segmented frame is not divided: at least one frame
+    /// highest sequence number. The window counts datagrams, but a segmented frame is not divided: at least one frame
     /// follows.
     pub(crate) fn split(&mut self, last: Seq, batch: impl DoubleEndedIterator<Item = u32> + Clone) -> usize {
         let Some(window) = self.window else { return 0 };

@@ -70,7 +70,7 @@ impl Demand {
         match queued {
             0 => {}
             1 if !self.is_streaming(now) => self.on_single(now, frames),
-            // It has waited in vain, and the next one should not.
+            // It has waited needlessly, and the next one should not.
             1 if was_lull => self.streams_until = now,
             _ => self.bursts.count(queued, was_lull),
         }

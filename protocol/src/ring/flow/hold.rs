@@ -10,7 +10,7 @@
 //! - If several members send, the token circulates.
 //! - If clients stream, the token is held until their messages are due (`demand.rs`). So a visit serves many. It is not
 //!   held while another member requests it.
-//! - A member with an interactive client requests the token in advance: it passes it on with haste.
+//! - A member with an interactive client requests the token in advance: it forwards it with haste.
 //! - If only streams send besides it, the token lingers at that member. They collect messages meanwhile, as they would
 //!   anyway. Without this, the token would circulate as fast as it can, and the daemons would take the CPUs from the
 //!   clients.
@@ -116,7 +116,7 @@ pub(crate) struct Situation {
 }
 
 impl Situation {
-    /// When the token is passed on: at once, if the time is not in the future.
+    /// When the token is forwarded: at once, if the time is not in the future.
     pub(crate) fn passes_at(&self) -> Instant {
         if self.now < self.sequences_from {
             return self.sequences_from;

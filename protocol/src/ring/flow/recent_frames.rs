@@ -7,7 +7,7 @@ use crate::{
     wire::{Seq, Token},
 };
 
-/// The Sequence numbers of the frames of the last visits.
+/// The sequence numbers of the frames of the last visits.
 #[derive(Debug, Default)]
 pub(crate) struct RecentFrames(VecDeque<(Seq, u32)>);
 
@@ -16,7 +16,7 @@ pub(crate) struct RecentFrames(VecDeque<(Seq, u32)>);
 const VISITS: usize = 4;
 
 impl RecentFrames {
-    /// Adds the last `count` frames up to the Sequence number `last`.
+    /// Adds the last `count` frames up to the sequence number `last`.
     pub(crate) fn add(&mut self, last: Seq, count: u32) {
         if self.0.len() == VISITS {
             self.0.pop_front();

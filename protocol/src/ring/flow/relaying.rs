@@ -62,7 +62,7 @@ impl Relaying {
         self.requested = self.requested.saturating_add(self.recent.requested(ring, token));
     }
 
-    /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest Sequence number.
+    /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest sequence number.
     pub(crate) fn choose(&mut self, last: Seq, count: usize) -> Routing {
         if !self.is_possible || count < BATCH_MIN {
             return Routing::Usual;

@@ -17,7 +17,7 @@ pub(crate) struct Segmentation {
     lossless: u32,
     /// Segmented frames begin after so many.
     needed: u32,
-    /// `token.seq` as this node passed it on before the last time.
+    /// `token.seq` as this node forwarded it before the last time.
     overdue: Seq,
 }
 
@@ -36,7 +36,7 @@ impl Segmentation {
         self.lossless = self.lossless.saturating_add(frames);
     }
 
-    /// The token has come. This node has passed it on with the Sequence number `passed`.
+    /// The token has come. This node has forwarded it with the sequence number `passed`.
     ///
     /// A request does not reach this node if a member on the way serves it. But `aru` does: every member has lowered it
     /// in the last rotation to what it held then, and frames that the token had overtaken were there by then, unless
@@ -67,7 +67,7 @@ mod tests {
         ring_id::{RingId, RingSeq},
     };
 
-    /// The token comes with this `aru`, after this node has passed it on with the Sequence number `passed`.
+    /// The token comes with this `aru`, after this node has forwarded it with the sequence number `passed`.
     fn visit(trains: &mut Segmentation, passed: u64, aru: u64) {
         let ring = RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 };
         trains.on_token(&Token { seq: Seq(passed), aru: Seq(aru), ..Token::first(ring) }, Seq(passed));

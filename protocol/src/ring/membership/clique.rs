@@ -14,7 +14,7 @@
 
 use crate::wire::{Marks, Stake};
 
-/// At most 128 nodes, named by their Indices in a list, with their links and votes.
+/// At most 128 nodes, named by their indices in a list, with their links and votes.
 #[derive(Debug, Default)]
 pub(crate) struct Graph {
     /// For each node, the nodes that are linked to it, as bits. A link works in both directions.
@@ -121,7 +121,7 @@ struct Search<'a> {
     steps_left: u32,
 }
 
-/// Quorum, members, fewest doubtful links, votes, lowest Indices. They are compared in this order, and the highest
+/// Quorum, members, fewest doubtful links, votes, lowest indices. They are compared in this order, and the highest
 /// score wins.
 type Score = (bool, u32, std::cmp::Reverse<u32>, u32, u128);
 

@@ -24,7 +24,7 @@ pub(crate) struct Reach {
     /// The incarnation of each node that was up last, and the one before it, which is over. Of any other incarnation
     /// this node cannot tell whether it has ended or has just begun.
     incarnations: BTreeMap<NodeId, (Member, Option<Member>)>,
-    /// Peers that are up and did not take part when this node gathered. They are left out until the next ring is
+    /// Peers that are up and did not participate when this node gathered. They are left out until the next ring is
     /// installed.
     unresponsive: BTreeSet<Member>,
     /// Damped peers. This node's row denies them, so that the other members know.
@@ -127,7 +127,7 @@ impl Reach {
         self.renew();
     }
 
-    /// `peer` is up and takes no part in forming a ring.
+    /// `peer` is up and does not participate in forming a ring.
     pub(crate) fn set_unresponsive(&mut self, peer: Member) {
         let is_up = self.peers.contains_key(&peer);
         if is_up && rules::leaves_out_unresponsive() && self.unresponsive.insert(peer) {
@@ -187,7 +187,7 @@ impl Reach {
         }
     }
 
-    /// This node begins to gather: the present state of its links counts until a ring is installed.
+    /// This node begins to gather: the current state of its links counts until a ring is installed.
     pub(crate) fn on_gather(&mut self) {
         self.is_installed = false;
         let doubtful =

@@ -2,7 +2,7 @@
 //!
 //! The sequence of a ring is on stable storage before the ring forms, so that no later incarnation of this node forms
 //! another ring with the same id (Amir et al. 1995, section 5). But a disk may be full, fail, or never answer, and that
-//! must not stop the other nodes: this node passes the commit token on after [`ANSWER_MAX`] at the latest.
+//! must not stop the other nodes: this node forwards the commit token after [`ANSWER_MAX`] at the latest.
 //! `state/commit.rs` says what keeps ids unique then.
 
 use std::time::Duration;

@@ -20,13 +20,13 @@ pub(crate) struct Installed {
     /// Ascending.
     pub(crate) members: Vec<Member>,
     pub(crate) queue: SortQueue,
-    /// Highest Sequence number known to be assigned, from frames and tokens.
+    /// Highest sequence number known to be assigned, from frames and tokens.
     pub(crate) high_seen: Seq,
     /// Everything up to here was delivered.
     pub(crate) delivered: Seq,
     /// All members hold everything up to here.
     pub(crate) stable: Seq,
-    /// Highest Sequence number of a safe frame that this node holds.
+    /// Highest sequence number of a safe frame that this node holds.
     pub(crate) safe_max: Seq,
     /// Nodes whose messages this node must deliver even beyond a hole, because another member may have delivered them
     /// after this node had reported that it has everything (Moser et al. 1994, obligation sets).
@@ -50,7 +50,7 @@ impl Installed {
         }
     }
 
-    /// Takes a frame in its Sequence number.
+    /// Stores a frame under its sequence number.
     pub(crate) fn insert(&mut self, head: RegularHead, frame: Bytes) {
         if head.guarantee == Guarantee::Safe {
             self.safe_max = self.safe_max.max(head.seq);

@@ -46,7 +46,7 @@ impl Plan {
         }
     }
 
-    /// Whether any member holds the frame at `seq`. If not, the Sequence number is a hole, and stays one even if the
+    /// Whether any member holds the frame at `seq`. If not, the sequence number is a hole, and stays one even if the
     /// frame turns up later.
     pub(crate) fn has(&self, seq: Seq) -> bool {
         self.reports.iter().any(|report| report.holds(seq))
@@ -58,7 +58,7 @@ impl Plan {
         self.transitional.iter().zip(&self.reports).filter(holds).map(|(&member, _)| member)
     }
 
-    /// The Sequence numbers of frames that this node lacks and another member holds, ascending.
+    /// The sequence numbers of frames that this node lacks and another member holds, ascending.
     pub(crate) fn needs<'a>(&'a self, installed: &'a Installed) -> impl Iterator<Item = Seq> + 'a {
         let queue = &installed.queue;
         let last = rules::recovered_up_to(self.high, queue.released());

@@ -1,4 +1,4 @@
-//! The frames of one ring by their Sequence number, from the oldest that another member may still lack.
+//! The frames of one ring by their sequence number, from the oldest that another member may still lack.
 
 use std::collections::VecDeque;
 
@@ -9,21 +9,21 @@ use crate::{
     wire::{Held, RegularHead, Seq},
 };
 
-/// Most Sequence numbers between the oldest frame kept and the newest. What is beyond is dropped, and senders stop well
+/// Most sequence numbers between the oldest frame kept and the newest. What is beyond is dropped, and senders stop well
 /// before it.
 pub(crate) const SPAN_MAX: u64 = Held::SPAN_MAX;
 
-/// A frame in its Sequence number.
+/// A stored frame.
 #[derive(Clone, Debug)]
 pub(crate) struct Slot {
     pub(crate) head: RegularHead,
     pub(crate) frame: Bytes,
 }
 
-/// Frames by Sequence number, with gaps.
+/// Frames by sequence number, with gaps.
 #[derive(Debug, Default)]
 pub(crate) struct SortQueue {
-    /// Freed up to here; `slots[0]` is the Sequence number after it.
+    /// Freed up to here; `slots[0]` is the sequence number after it.
     released: Seq,
     aru: Seq,
     slots: VecDeque<Option<Slot>>,
@@ -59,7 +59,7 @@ impl SortQueue {
         self.index(seq).is_some() && !self.has(seq)
     }
 
-    /// Puts a frame into its Sequence number; `false` if it was there, was freed or is too far ahead.
+    /// Stores a frame under its sequence number; `false` if it was there, was freed or is too far ahead.
     pub(crate) fn insert(&mut self, head: RegularHead, frame: Bytes) -> bool {
         if !self.wants(head.seq) {
             return false;
@@ -89,7 +89,7 @@ impl SortQueue {
         }
     }
 
-    /// Which Sequence numbers above aru are here.
+    /// Which sequence numbers above aru are here.
     pub(crate) fn held(&self) -> Held {
         let mut held = Held::default();
         let first = self.index(self.aru.next()).unwrap_or(self.slots.len());

@@ -22,7 +22,7 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
     }
     let mut served = 0;
     let before = std::mem::take(&mut common.served);
-    // Each Sequence number at most once. Only a faulty member sends ranges that overlap endlessly.
+    // Each sequence number at most once. Only a faulty member sends ranges that overlap endlessly.
     let mut budget = SPAN_MAX;
     let asked = std::mem::take(&mut token.rtr);
     for range in asked {
@@ -64,7 +64,7 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
     served
 }
 
-/// The Sequence numbers of a request that are within this node's queue.
+/// The sequence numbers of a request that are within this node's queue.
 fn clipped(common: &Common, range: RetransmitRange) -> impl Iterator<Item = Seq> + use<> {
     let queue = &common.installed.queue;
     let first = range.first.0.max(queue.released().0.saturating_add(1));
@@ -73,7 +73,7 @@ fn clipped(common: &Common, range: RetransmitRange) -> impl Iterator<Item = Seq>
     (first..=last).map(Seq)
 }
 
-/// Requests the frames that are missing here, up to the Sequence number `limit`.
+/// Requests the frames that are missing here, up to the sequence number `limit`.
 pub(crate) fn add(common: &Common, token: &mut Token, limit: Seq) {
     let queue = &common.installed.queue;
     let last = limit.min(token.seq).0.min(queue.released().0.saturating_add(SPAN_MAX));

@@ -20,7 +20,7 @@ use crate::{
 /// The tokens of one ring as they pass this node: the commit token's two rotations, then the regular token. One counter
 /// counts the hops of both, so a late commit token never counts as new.
 ///
-/// A token that was passed on is retransmitted until there is a sign that it has arrived: a later token, a frame that a
+/// A token that was forwarded is retransmitted until there is a sign that it has arrived: a later token, a frame that a
 /// later holder has sequenced, or an acknowledgement. A member acknowledges only tokens that it gets twice. The first
 /// wait follows the measured rotation: so a busy ring repairs a lost token within milliseconds, without an
 /// acknowledgement for each token.
@@ -33,14 +33,14 @@ pub(crate) struct TokenRetransmitter {
     members: u64,
     /// Highest hop accepted.
     accepted: u64,
-    /// When the token was passed on, if it comes back without being held.
+    /// When the token was forwarded, if it comes back without being held.
     passed_at: Option<Instant>,
     rotation: Rotation,
     /// The last token was repeated somewhere on its way.
     is_late: bool,
     /// The last time at which a token was probably lost.
     lost_at: Option<Instant>,
-    /// The token as it was passed on, until the successor is known to have it.
+    /// The token as it was forwarded, until the successor is known to have it.
     retained: Option<Retained>,
     /// The last token that was sent twice, and the time of the last loss before it. The acknowledgement may come after the
     /// next token.
@@ -50,7 +50,7 @@ pub(crate) struct TokenRetransmitter {
 #[derive(Debug)]
 struct Retained {
     hop: u64,
-    /// A frame with a higher Sequence number was sequenced by a member that had this token or a later one.
+    /// A frame with a higher sequence number comes from a member that had this token or a later one.
     seq: Seq,
     frame: Bytes,
     pace: Pace,
@@ -63,7 +63,7 @@ struct Retained {
     lost_before: Option<Instant>,
 }
 
-/// What the token does after this node has passed it on.
+/// What the token does after this node has forwarded it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Pace {
     /// It comes back without being held, and members wait for it.
@@ -153,17 +153,17 @@ impl TokenRetransmitter {
         true
     }
 
-    /// Passes a commit token on to the next member, and retransmits it until there is a sign that it has arrived.
+    /// Forwards a commit token to the next member, and retransmits it until there is a sign that it has arrived.
     pub(crate) fn pass(&mut self, common: &mut Common, hop: u64, frame: Bytes) {
         self.pass_over(Routing::Redundant, Pace::Busy, common, hop, Seq(u64::MAX), frame);
     }
 
-    /// The same for a regular token. `seq` is the token's: frames with higher Sequence numbers prove that it has
+    /// The same for a regular token. `seq` is the token's: frames with higher sequence numbers prove that it has
     /// arrived.
     pub(crate) fn pass_ordered(&mut self, common: &mut Common, pace: Pace, hop: u64, seq: Seq, frame: Bytes) {
         // An idle token is repeated late. So it goes over all links, and one that fails does not stop the ring. If a
-        // network has failed for all members, each of them would lose the token. So one that comes late continues over
-        // all links, too.
+        // network has failed for all members, each of them would lose the token. So one that arrives late is forwarded
+        // over all links, too.
         let is_redundant = pace == Pace::Idle || self.is_late;
         let routing = if is_redundant { Routing::Redundant } else { Routing::Usual };
         self.pass_over(routing, pace, common, hop, seq, frame);

@@ -1,7 +1,7 @@
 //! Commit: a ring is proposed, and its members report what they hold of their old rings.
 //!
-//! **The ring id** must never name two lists of members. A node has the sequence on stable storage before it passes the
-//! commit token on, so its next incarnation starts above this ring. If the disk does not answer in time, the node
+//! **The ring id** must never name two lists of members. A node has the sequence on stable storage before it forwards
+//! the commit token, so its next incarnation starts above this ring. If the disk does not answer in time, the node
 //! continues without it: a full disk must not cost the cluster a node. Ids stay unique all the same:
 //!
 //! - The id contains the node that proposes the ring. Within one incarnation a node never uses a sequence twice.
@@ -139,7 +139,7 @@ impl Commit {
     }
 }
 
-/// Passes a commit token on.
+/// Forwards a commit token.
 pub(crate) fn pass(common: &mut Common, retransmitter: &mut TokenRetransmitter, token: &mut CommitToken) {
     token.hop = token.hop.saturating_add(1);
     let mut frame = bytes::BytesMut::new();

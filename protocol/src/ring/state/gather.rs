@@ -49,8 +49,8 @@ pub(crate) struct Gather {
     proc: BTreeSet<Member>,
     /// Considered members that are over: they have left, or a newer incarnation has replaced them.
     fail: BTreeSet<Member>,
-    /// Members that have taken part, here or elsewhere. A member that has not, and that is not up here, counts as dead:
-    /// old news of its links must not keep the others from forming a ring.
+    /// Members that have participated, here or elsewhere. A member that has not, and that is not up here, counts as
+    /// dead: old news of its links must not keep the others from forming a ring.
     heard: BTreeSet<Member>,
     /// The members that each of them has chosen, from its latest join.
     proposals: BTreeMap<Member, Vec<Member>>,
@@ -161,7 +161,7 @@ impl Gather {
         step
     }
 
-    /// Considered members that take part or still may, and are not over.
+    /// Considered members that participate or still may, and are not over.
     fn candidates(&self, common: &Common) -> impl Iterator<Item = Member> {
         let present = |member: &Member| self.heard.contains(member) || common.reach.reaches(*member);
         self.proc.difference(&self.fail).copied().filter(present)

@@ -50,34 +50,35 @@ pub(crate) struct Operational {
     segmentation: Segmentation,
     /// Frames that were sequenced and are not sent yet; they leave when the work on the token is done.
     batch: Vec<Bytes>,
-    /// `token.aru` as it was passed on at the previous visit.
+    /// `token.aru` as it was forwarded at the previous visit.
     aru_prev: Seq,
-    /// `token.seq` as it was passed on at the previous visit.
+    /// `token.seq` as it was forwarded at the previous visit.
     seq_prev: Seq,
-    /// What was stable here when the token was passed on. When it comes back, all members know that.
+    /// What was stable here when the token was forwarded. When it comes back, all members know that.
     stable_prev: Seq,
     /// At the last visit, this node requested the frames up to this Sequence sequence that it lacked.
     missed_to: Seq,
-    /// The highest Sequence number known to be assigned, and the member that has sequenced it. The token is held there.
+    /// The highest sequence number known to be assigned, and the member that has sequenced it. The token is held there.
     last: (Seq, NodeId),
     /// When a frame of another member last followed one of a third. Then the token is not held: it may wait at either.
     turned_at: Instant,
     /// Visits in a row in which the whole ring was idle.
     idle_visits: u32,
-    /// What other members have sent since this node passed the token on: messages, or datagrams of larger ones.
+    /// What other members have sent since this node forwarded the token: messages, or datagrams of larger ones.
     heard: u32,
-    /// The present visit of the token, or the last one.
+    /// The current visit of the token, or the last one.
     visit: Visit,
     /// When this node sequenced frames last.
     sequenced_at: Instant,
     /// When a token last came that showed that a member lacked frames.
     missed_at: Option<Instant>,
-    /// When this node passed the token on. `None` before the first time: other members may still have to install the ring.
+    /// When this node forwarded the token. `None` before the first time: other members may still have to install the
+    /// ring.
     passed_at: Option<Instant>,
-    /// The token was passed on, and this node had sent last. So it comes back without being held, unless another member
+    /// The token was forwarded, and this node had sent last. So it comes back without being held, unless another member
     /// sends.
     comes_back: bool,
-    /// The token was passed on with this node's [`Token::haste`]. So no other member keeps it.
+    /// The token was forwarded with this node's [`Token::haste`]. So no other member keeps it.
     has_hastened: bool,
     /// The highest `token_seq` in the hold-cancels of other members.
     requested: u64,
@@ -214,7 +215,7 @@ impl Operational {
         self.demand.due(common.now, since, backlog(common, limits), enough.min(limits.max_messages))
     }
 
-    /// Most frames that are sequenced in one go, in flow control's units.
+    /// Most frames that are sequenced at once, in flow control's units.
     fn batch_max(&self, common: &Common) -> u32 {
         if self.demand.has_rivals(common.now) {
             batch_frames(self.retransmitter.rotation_min())
@@ -356,7 +357,7 @@ impl Operational {
         }
     }
 
-    /// Sends the frames of this visit and passes the token on. In an accelerated ring the last frames follow the token.
+    /// Sends the frames of this visit and forwards the token. In an accelerated ring the last frames follow the token.
     /// All of this is one list of outputs, and nothing comes between.
     fn pass(&mut self, common: &mut Common, mut token: Token) {
         let pace = self.pace(common, &token);
@@ -600,7 +601,7 @@ impl Operational {
     }
 }
 
-/// Assigns the next Sequence number to the next frame and keeps the frame; the caller sends it. `None` if nothing may
+/// Assigns the next sequence number to the next frame and keeps the frame; the caller sends it. `None` if nothing may
 /// be sent, or if the queue here is full. `before` and `datagrams`: see [`Common::next_frame`].
 fn sequence_next(common: &mut Common, token: &mut Token, before: usize, datagrams: usize) -> Option<Bytes> {
     let seq = token.seq.next();

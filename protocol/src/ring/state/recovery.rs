@@ -23,7 +23,7 @@ const STALL_TOKENS: u32 = 4;
 
 /// From the second visit of the commit token to the installation (Amir et al. 1995, section 4.4).
 ///
-/// Old frames are retransmitted unchanged, with the id and the Sequence numbers of the ring that ordered them. The new
+/// Old frames are retransmitted unchanged, with the id and the sequence numbers of the ring that ordered them. The new
 /// ring's token carries the requests for them. So a later attempt can use what this one has brought, if this one fails.
 #[derive(Debug)]
 pub(crate) struct Recovery {

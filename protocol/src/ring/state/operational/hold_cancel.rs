@@ -145,5 +145,5 @@ const REQUESTED_MAX: u64 = 8;
 /// The token takes about this long from one member to the next if nothing holds it up.
 const HOP_USUAL: Duration = Duration::from_micros(50);
 
-/// While two members take turns, the token may be at either of them. After this time, it is at the one that has sent last.
+/// While two members take turns, the token may be at either of them. After this time, it is at the one that sent last.
 const TURN_REMEMBERED: Duration = Duration::from_millis(5);
