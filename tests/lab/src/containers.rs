@@ -1,96 +1,110 @@
-//! Copies of this machine with a real systemd, on one network: for what installs packages and changes services.
+//! Test machines with a real systemd, for tests that install packages or manage services.
 //!
-//! Each node is a container. Its files are a layer over those of this machine, and they outlive a loss of power. Debian's
-//! corosync and pacemaker run on all nodes as one cluster, and root can log in from each node to each other one.
+//! Each node is a `systemd-nspawn` container with a minimal Debian system ([`image`]) that has Debian's corosync and
+//! pacemaker. Its files survive a power failure. `/opt/ours.deb` is this project's package.
+
+pub(crate) mod image;
 
 use std::{
+    env,
     fmt::Write as _,
     fs::{self, File},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     sync::{
         OnceLock,
         atomic::{AtomicU32, Ordering},
     },
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::{
+    fs::{Access, access},
+    process::{Pid, Signal, kill_process},
+};
 
 use crate::{
-    LinkNumber, Network, NodeNumber, eventually,
+    Flavour, LinkNumber, Network, NodeNumber, eventually,
     sandbox::{self, run},
+    slow_names::SlowNames,
 };
 
-/// Nodes with the names `node1`, `node2` and so on. Dropping the value ends all their processes.
+/// Nodes with the names `node1`, `node2` and so on. Dropping the value kills all their processes.
 #[derive(Debug)]
 pub struct Containers {
     /// `None` for a node without power.
     machines: Vec<Option<Machine>>,
+    name_servers: Vec<SlowNames>,
     network: Network,
-    place: PathBuf,
+    /// Its name is unique on the host, because the nodes' control groups are named after it.
+    directory: PathBuf,
 }
 
 /// A running container.
 #[derive(Debug)]
 struct Machine {
     nspawn: Child,
-    /// Its process 1, as seen from here; `None` before it answers.
+    /// Its process 1, as seen from here; `None` before it responds.
     systemd: Option<Pid>,
 }
 
 impl Containers {
-    /// Boots nodes 1 to `count`. Pacemaker starts with this configuration. `/opt/ours.deb` is this project's package, and
-    /// the service `work` a process for pacemaker. An error contains the reason why that is impossible here.
-    pub fn boot(count: NodeNumber, cib: &str) -> Result<Self, String> {
-        let mut containers = Self::prepare(count, 1, cib)?;
-        containers.power_on(&(1..=count).collect::<Vec<_>>())?;
-        Ok(containers)
+    /// Boots nodes 1 to `count` with `links` networks between them. No cluster is configured. They have `packages` in
+    /// addition to the base system; the test declares the same list with [`Need::Machines`](sandbox::Need::Machines).
+    #[must_use]
+    pub fn boot(count: NodeNumber, links: LinkNumber, packages: &[&str]) -> Self {
+        let mut containers = Self::create(count, links, packages);
+        containers.power_on(&containers.numbers());
+        containers
     }
 
-    /// Boots nodes 1 to `count` without a cluster: nothing is configured, and neither corosync nor pacemaker runs. Two
-    /// networks connect them, and this project's package is in root's directory. An error is that of [`boot`](Self::boot).
-    pub fn boot_machines(count: NodeNumber) -> Result<Self, String> {
-        let mut containers = Self::prepare(count, 2, "")?;
-        run(&mut shell(FORGET, &containers.place));
-        containers.power_on(&(1..=count).collect::<Vec<_>>())?;
-        Ok(containers)
-    }
-
-    /// Makes the files of the nodes, and this number of networks between them.
-    fn prepare(count: NodeNumber, links: LinkNumber, cib: &str) -> Result<Self, String> {
-        static CLUSTERS: AtomicU32 = AtomicU32::new(0);
-        let package = package()?;
-        let place = sandbox::root().join(format!("cluster{}", CLUSTERS.fetch_add(1, Ordering::Relaxed)));
-        fs::create_dir(&place).expect("make a directory");
-        let (mut hosts, mut nodes) = (String::from("127.0.0.1 localhost\n"), String::new());
+    /// Boots nodes 1 to `count` as one cluster of Debian's corosync and pacemaker, with this CIB. Root can log in from each
+    /// node to the others, and the service `work` is a resource for pacemaker. It needs [`CLUSTER_PACKAGES`].
+    #[must_use]
+    pub fn boot_cluster(count: NodeNumber, cib: &str) -> Self {
+        let mut containers = Self::create(count, 1, CLUSTER_PACKAGES);
+        let mut nodes = String::new();
         for number in 1..=count {
             let address = Network::address(number);
-            let _ = writeln!(hosts, "{address} node{number}");
             let _ =
                 writeln!(nodes, "node {{\nring0_addr: {address}\nname: node{number}\nnodeid: {number}\n}}");
         }
         let configuration = format!("{TOTEM}nodelist {{\n{nodes}}}\n");
-        for (name, text) in
-            [("hosts", hosts.as_str()), ("corosync.conf", configuration.as_str()), ("cib.xml", cib)]
-        {
-            fs::write(place.join(name), text).expect("write a file");
-        }
-        fs::copy(package, place.join("ours.deb")).expect("copy the package");
-        let numbers: Vec<NodeNumber> = (1..=count).collect();
-        run(shell(PREPARE, &place).args(numbers.iter().map(ToString::to_string)));
-        let machines = numbers.iter().map(|_| None).collect();
-        Ok(Self { machines, network: Network::with_links(count, links), place })
+        run(shell(CONFIGURE_CLUSTER, &containers.directory).args([&configuration, cib]));
+        containers.power_on(&containers.numbers());
+        containers
     }
 
-    /// Boots nodes that have no power, and waits until their systemd answers.
-    pub fn power_on(&mut self, numbers: &[NodeNumber]) -> Result<(), String> {
+    fn create(count: NodeNumber, links: LinkNumber, packages: &[&str]) -> Self {
+        static CLUSTERS: AtomicU32 = AtomicU32::new(0);
+        let sandbox = fs::metadata("/proc/self/ns/pid").expect("procfs is mounted").ino();
+        let name = format!("cluster-test.{sandbox}.{}", CLUSTERS.fetch_add(1, Ordering::Relaxed));
+        let directory = sandbox::root().join(name);
+        run(&mut shell(r#"mkdir "$1"; mount -t tmpfs tmpfs "$1""#, &directory));
+        image::create(&directory.join("image"), &[BASE_PACKAGES, packages].concat());
+        fs::copy(package(), directory.join("image/opt/ours.deb")).expect("copy the package");
+        let mut hosts = String::from("127.0.0.1 localhost\n");
+        for number in 1..=count {
+            let _ = writeln!(hosts, "{} node{number}", Network::address(number));
+        }
+        fs::write(directory.join("image/etc/hosts"), hosts).expect("write a file");
+        run(shell(MOUNT, &directory).args((1..=count).map(|number| number.to_string())));
+        let machines = (1..=count).map(|_| None).collect();
+        Self { machines, name_servers: Vec::new(), network: Network::with_links(count, links), directory }
+    }
+
+    /// Boots nodes that have no power, and waits until they are up.
+    ///
+    /// # Panics
+    /// If a node does not boot.
+    pub fn power_on(&mut self, numbers: &[NodeNumber]) {
         self.network.heal();
         for &number in numbers {
-            let log = File::create(self.log(number)).expect("make a log file");
+            let log = File::create(self.log(number)).expect("create a log file");
             let errors = log.try_clone().expect("use the log file twice");
-            let mut command = shell(BOOT, &self.place);
-            command.args([&number.to_string(), &self.network.node(number).path()]);
+            let mut command = shell(BOOT, &self.directory);
+            command.args([&number.to_string(), &self.network.node(number).path()]).args(CGROUP_ROOTS);
             let nspawn = command.stdout(log).stderr(errors).spawn().expect("run sh");
             self.machines[usize::from(number) - 1] = Some(Machine { nspawn, systemd: None });
         }
@@ -102,43 +116,90 @@ impl Containers {
                 _ => Some(None),
             });
             machine.systemd = booted.flatten();
-            if machine.systemd.is_none() {
-                let log = fs::read_to_string(log).unwrap_or_default();
-                return Err(format!("systemd-nspawn boots no containers here: {}", log.trim()));
-            }
+            let log = fs::read_to_string(log).unwrap_or_default();
+            assert!(machine.systemd.is_some(), "node{number} does not boot: {log}");
+            self.wait(number, "systemctl is-active basic.target");
         }
-        Ok(())
     }
 
-    /// Ends a node at once. The others notice nothing but its silence.
+    /// Installs this project's package on all nodes, unless Debian's corosync is [under test](Flavour::under_test).
+    pub fn install_daemon(&self) {
+        if Flavour::under_test() == Flavour::Ours {
+            self.run_on(&self.numbers(), "dpkg --install /opt/ours.deb");
+        }
+    }
+
+    /// Makes every host name lookup take this long, as with a distant name server.
+    pub fn delay_names(&mut self, delay: Duration) {
+        self.run_on(&self.numbers(), USE_NAME_SERVER);
+        let start = |number| SlowNames::start(self.network.node(number), delay);
+        self.name_servers = self.numbers().into_iter().map(start).collect();
+    }
+
+    /// Kills a node. The others notice only its silence.
     pub fn cut_power(&mut self, number: NodeNumber) {
-        let others: Vec<NodeNumber> =
-            (1..).take(self.machines.len()).filter(|&other| other != number).collect();
+        let others: Vec<NodeNumber> = self.numbers().into_iter().filter(|&other| other != number).collect();
         self.network.cut(&[number], &others);
         self.machines[usize::from(number) - 1] = None;
     }
 
-    /// A command that runs a shell script on a node. Its errors are part of its output.
+    /// A command that runs a shell script on a node, without the host's environment. Its errors are part of its output.
+    /// A script that hangs is killed.
     #[must_use]
     pub fn command(&self, number: NodeNumber, script: &str) -> Command {
+        self.command_within(2 * PATIENCE, number, script)
+    }
+
+    /// Like [`command`](Self::command), for a script that runs as long as the node.
+    #[must_use]
+    pub fn background(&self, number: NodeNumber, script: &str) -> Command {
+        self.command_within(Duration::ZERO, number, script)
+    }
+
+    /// A `limit` of zero is no limit.
+    fn command_within(&self, limit: Duration, number: NodeNumber, script: &str) -> Command {
         let machine = self.machines[usize::from(number) - 1].as_ref().expect("the node has power");
         let systemd = machine.systemd.expect("the node has booted").as_raw_pid().to_string();
         let mut command = Command::new("nsenter");
         command.args(["--target", &systemd, "--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup"]);
+        command.args(["timeout", "--kill-after=5", &limit.as_secs().to_string()]);
         command.args(["sh", "-c", &format!("exec 2>&1; {script}")]).stdin(Stdio::null()).env_clear();
-        command.envs([("PATH", "/usr/sbin:/usr/bin:/sbin:/bin"), ("HOME", "/root"), ("LANG", "C.UTF-8")]);
+        command.envs([("PATH", PATH), ("HOME", "/root"), ("LANG", "C.UTF-8"), ("TERM", "dumb")]);
         command
     }
 
-    /// Runs a shell script on a node. Returns what it prints.
+    /// Runs a shell script on a node. Returns its output, trimmed.
     ///
     /// # Panics
     /// If the script fails.
     pub fn run(&self, number: NodeNumber, script: &str) -> String {
-        let output = self.command(number, script).output().expect("run nsenter, a part of util-linux");
-        let text = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "node{number}: {script}: {}: {text}", output.status);
-        text.trim().to_owned()
+        self.run_on(&[number], script).remove(0)
+    }
+
+    /// Runs a shell script on several nodes at the same time. Returns the output of each, trimmed.
+    ///
+    /// # Panics
+    /// If the script fails on any of them.
+    pub fn run_on(&self, numbers: &[NodeNumber], script: &str) -> Vec<String> {
+        let start = Instant::now();
+        let spawn = |&number: &NodeNumber| {
+            let mut command = self.command(number, script);
+            command.stdout(Stdio::piped()).spawn().expect("run nsenter, a part of util-linux")
+        };
+        // All must run before the first is waited for.
+        let children: Vec<_> = numbers.iter().map(spawn).collect();
+        let wait = |(child, number): (Child, &NodeNumber)| {
+            let output = child.wait_with_output().expect("wait for a command");
+            let text = String::from_utf8_lossy(&output.stdout);
+            assert!(output.status.success(), "node{number}: {script}: {}: {text}", output.status);
+            text.trim().to_owned()
+        };
+        let texts = children.into_iter().zip(numbers).map(wait).collect();
+        if start.elapsed() > Duration::from_secs(1) {
+            let line = script.trim().lines().next().unwrap_or_default();
+            println!("{:5.1} s for `{line}` on {numbers:?}", start.elapsed().as_secs_f64());
+        }
+        texts
     }
 
     /// Waits until a shell script succeeds on a node.
@@ -147,17 +208,56 @@ impl Containers {
     /// If that takes longer than three minutes.
     pub fn wait(&self, number: NodeNumber, condition: &str) {
         let mut last = String::new();
-        let holds = eventually(PATIENCE, || {
+        let succeeded = eventually(PATIENCE, || {
             let output = self.command(number, condition).output().expect("run nsenter, a part of util-linux");
             last = String::from_utf8_lossy(&output.stdout).into_owned();
             output.status.success().then_some(())
         });
-        assert!(holds.is_some(), "node{number}: {condition}: still not, after {PATIENCE:?}: {last}");
+        assert!(succeeded.is_some(), "node{number}: {condition}: still fails after {PATIENCE:?}: {last}");
     }
 
-    /// What the container wrote before its systemd ran.
+    /// Waits until exactly these nodes form one quorate ring. Returns the ring id.
+    ///
+    /// # Panics
+    /// If that takes longer than three minutes.
+    pub fn wait_ring(&self, numbers: &[NodeNumber]) -> String {
+        let mut last = Vec::new();
+        let ring = eventually(PATIENCE, || {
+            last = self.run_on(numbers, "corosync-quorumtool -s || true");
+            let id = field(&last[0], "Ring ID:")?;
+            let is_complete = |text: &String| {
+                let has = |name, value: &str| field(text, name) == Some(value);
+                has("Quorate:", "Yes") && has("Nodes:", &numbers.len().to_string()) && has("Ring ID:", id)
+            };
+            last.iter().all(is_complete).then(|| id.to_owned())
+        });
+        ring.unwrap_or_else(|| panic!("{numbers:?} do not form a quorate ring: {}", last.join("\n")))
+    }
+
+    /// The value of a cmap key.
+    ///
+    /// # Panics
+    /// If the key does not exist.
+    #[must_use]
+    pub fn key(&self, number: NodeNumber, key: &str) -> String {
+        let line = self.run(number, &format!("corosync-cmapctl -g {key}"));
+        let value = line.split_once(" = ").map(|(_, value)| value.to_owned());
+        value.unwrap_or_else(|| panic!("node{number} has no {key}: {line}"))
+    }
+
+    /// Whether a file exists on a node.
+    #[must_use]
+    pub fn has_file(&self, number: NodeNumber, path: &str) -> bool {
+        self.run(number, &format!("[ ! -e {path} ] || echo yes")) == "yes"
+    }
+
+    fn numbers(&self) -> Vec<NodeNumber> {
+        (1..).take(self.machines.len()).collect()
+    }
+
+    /// The console output of a container.
     fn log(&self, number: NodeNumber) -> PathBuf {
-        self.place.join(format!("{number}.log"))
+        self.directory.join(format!("{number}.log"))
     }
 }
 
@@ -166,24 +266,24 @@ impl Drop for Containers {
         if std::thread::panicking() {
             let kept = sandbox::target_dir().join("system-logs");
             drop(fs::create_dir_all(&kept));
-            for number in (1..).take(self.machines.len()) {
+            for number in self.numbers() {
                 let machine = self.machines[usize::from(number) - 1].as_ref();
                 if machine.is_some_and(|machine| machine.systemd.is_some()) {
-                    let journal = self.command(number, "journalctl --no-pager").output();
+                    let logs = self.command(number, LOGS).output();
                     let kept = kept.join(format!("{}.node{number}.log", sandbox::running_test()));
-                    drop(journal.and_then(|journal| fs::write(&kept, journal.stdout)));
+                    drop(logs.and_then(|logs| fs::write(&kept, logs.stdout)));
                     eprintln!("-- node {number}: its log is in {}", kept.display());
                 }
             }
         }
         self.machines.clear();
-        drop(shell(REMOVE, &self.place).output());
+        drop(shell(REMOVE, &self.directory).args(CGROUP_ROOTS).output());
     }
 }
 
 impl Drop for Machine {
     fn drop(&mut self) {
-        // With process 1, everything in the container ends, and then systemd-nspawn.
+        // Killing process 1 kills everything in the container, and then systemd-nspawn exits.
         match self.systemd {
             Some(systemd) => {
                 let _ = kill_process(systemd, Signal::KILL);
@@ -195,13 +295,18 @@ impl Drop for Machine {
 }
 
 /// A command that runs a script with the directory of the cluster as its first argument.
-fn shell(script: &str, place: &Path) -> Command {
+fn shell(script: &str, directory: &Path) -> Command {
     let mut command = Command::new("sh");
-    command.args(["-euc", script, "sh"]).arg(place).stdin(Stdio::null());
+    command.args(["-euc", script, "sh"]).arg(directory).stdin(Stdio::null()).env_clear().env("PATH", PATH);
     command
 }
 
-/// Process 1 of the container of a `systemd-nspawn`, when it answers.
+/// The value after a name at the start of a line.
+fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
+}
+
+/// Process 1 of the container of a `systemd-nspawn`, once it accepts connections.
 fn systemd_of(nspawn: u32) -> Option<Pid> {
     let children = fs::read_to_string(format!("/proc/{nspawn}/task/{nspawn}/children")).ok()?;
     let child: i32 = children.split_whitespace().next()?.parse().ok()?;
@@ -211,22 +316,31 @@ fn systemd_of(nspawn: u32) -> Option<Pid> {
     (is_systemd && answers).then(|| Pid::from_raw(child)).flatten()
 }
 
-/// This project's Debian package, made once from the programs that all tests use. An error names what is not installed.
-pub fn package() -> Result<&'static Path, String> {
-    static PACKAGE: OnceLock<Result<PathBuf, String>> = OnceLock::new();
-    let package = PACKAGE.get_or_init(|| {
-        let tools = [("/usr/bin/dh", "debhelper"), ("/usr/bin/systemd-nspawn", "systemd-container")];
-        let missing: Vec<_> = tools.iter().filter(|(path, _)| !Path::new(path).exists()).collect();
-        if !missing.is_empty() {
-            let names: Vec<_> = missing.iter().map(|(_, name)| *name).collect();
-            return Err(format!("not installed: {}", names.join(" ")));
-        }
-        Ok(build_package("deb"))
-    });
-    package.as_deref().map_err(Clone::clone)
+/// What the host lacks to boot machines with these additional packages.
+pub(crate) fn missing(packages: &[&'static str]) -> Vec<&'static str> {
+    let builder: &[&str] = if env::var_os(PACKAGE_VARIABLE).is_some() { &[] } else { &["debhelper"] };
+    let mut missing = image::missing(&[&["systemd-container"], builder, BASE_PACKAGES, packages].concat());
+    let is_writable = |root: &&str| access(format!("{root}/cgroup.procs"), Access::WRITE_OK).is_ok();
+    if !sandbox::has_all_users() || !CGROUP_ROOTS.iter().any(is_writable) {
+        missing.push("(root with writable control groups: it boots containers)");
+    }
+    missing
 }
 
-/// Makes a package from the programs that all tests use. `kind`: `deb` or `rpm`.
+/// This project's Debian package: the file that `COROSYNC_DEB` names, or else one with the binaries under test.
+///
+/// # Panics
+/// If it does not exist or cannot be built.
+#[must_use]
+pub fn package() -> &'static Path {
+    static PACKAGE: OnceLock<PathBuf> = OnceLock::new();
+    PACKAGE.get_or_init(|| match env::var_os(PACKAGE_VARIABLE) {
+        Some(path) => fs::canonicalize(path).expect("COROSYNC_DEB is the absolute path of a package"),
+        None => build_package("deb"),
+    })
+}
+
+/// Builds a package from the binaries under test. `kind`: `deb` or `rpm`.
 ///
 /// # Panics
 /// If that fails.
@@ -238,8 +352,8 @@ pub fn build_package(kind: &str) -> PathBuf {
         .arg("--output")
         .arg(sandbox::root())
         .arg(kind)
-        // Debugging symbols take most of the time.
-        .env("DEB_BUILD_OPTIONS", "noautodbgsym")
+        // Debug symbols and compression take most of the time.
+        .envs([("DEB_BUILD_OPTIONS", "noautodbgsym"), ("DPKG_DEB_COMPRESSOR_TYPE", "none")])
         .output()
         .expect("run packaging/build");
     let log = String::from_utf8_lossy(&output.stderr);
@@ -247,7 +361,31 @@ pub fn build_package(kind: &str) -> PathBuf {
     String::from_utf8_lossy(&output.stdout).trim().into()
 }
 
-/// The limit of a wait. Pacemaker's own timers take tens of seconds.
+/// What [`Containers::boot_cluster`] adds to the base system.
+pub const CLUSTER_PACKAGES: &[&str] = &["openssh-server", "openssh-client"];
+
+/// Every machine has these packages, Debian's essential ones, and their dependencies.
+const BASE_PACKAGES: &[&str] = &[
+    "apt",
+    "corosync",
+    "dbus",
+    "iproute2",
+    "mawk",
+    "pacemaker",
+    "pacemaker-cli-utils",
+    "pacemaker-resource-agents",
+    "procps",
+    "systemd",
+];
+
+const PACKAGE_VARIABLE: &str = "COROSYNC_DEB";
+
+const PATH: &str = "/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// Where the hierarchies that systemd uses may be mounted: cgroup v2 alone, or beside v1.
+const CGROUP_ROOTS: [&str; 3] = ["/sys/fs/cgroup", "/sys/fs/cgroup/unified", "/sys/fs/cgroup/systemd"];
+
+/// The timeout of a wait. Pacemaker's own timers take tens of seconds.
 const PATIENCE: Duration = Duration::from_secs(180);
 
 const TOTEM: &str = "\
@@ -262,65 +400,75 @@ quorum {
 }
 ";
 
-/// Makes the files of the nodes whose numbers follow.
-const PREPARE: &str = r#"
+/// Mounts the file systems of the nodes whose numbers follow.
+const MOUNT: &str = r#"
 cd "$1"
 shift
-head -c 256 /dev/urandom >authkey
-ssh-keygen -q -t ed25519 -N '' -f id
-# The upper layers need a file system of their own, because the lower one is everything.
-mkdir nodes
-mount -t tmpfs tmpfs nodes
+rm -f image/etc/corosync/corosync.conf
+layer() {
+    mkdir -p "$2" "layers/$2/changes" "layers/$2/work"
+    mount -t overlay -o "lowerdir=$1,upperdir=$PWD/layers/$2/changes,workdir=$PWD/layers/$2/work" overlay "$2"
+}
 for number; do
-    layers=$PWD/nodes/$number files=$PWD/nodes/$number/files
-    mkdir -p "$layers/changes" "$layers/work" "$files"
-    mount -t overlay -o "lowerdir=/,upperdir=$layers/changes,workdir=$layers/work" overlay "$files"
-    # Without the services of this machine, and without the file that keeps packages from starting any.
-    rm -rf "$files"/etc/systemd/system/*.wants "$files/usr/sbin/policy-rc.d" "$files/root/.ssh"
-    rm -rf "$files"/var/lib/corosync/* "$files"/var/lib/pacemaker/cib/* "$files"/var/log/journal/*
-    mkdir -p "$files/var/log/journal"
-    echo "node$number" >"$files/etc/hostname"
-    : >"$files/etc/machine-id"
-    cp hosts "$files/etc/"
-    cp ours.deb "$files/opt/"
-    cp corosync.conf "$files/etc/corosync/"
-    install -m 400 authkey "$files/etc/corosync/authkey"
-    install -o hacluster -g haclient -m 600 cib.xml "$files/var/lib/pacemaker/cib/"
-    install -d -m 700 "$files/root/.ssh"
-    install -m 600 id "$files/root/.ssh/id_ed25519"
-    install -m 600 id.pub "$files/root/.ssh/authorized_keys"
-    printf 'StrictHostKeyChecking no\nLogLevel ERROR\n' >"$files/root/.ssh/config"
-    ssh-keygen -A -f "$files" >/dev/null
-    printf '[Service]\nExecStart=sleep infinity\n' >"$files/etc/systemd/system/work.service"
-    systemctl --quiet --root="$files" enable ssh corosync pacemaker
+    layer "$PWD/image" "node$number"
+    layer "$PWD/image/usr:/usr" "node$number/usr"
+    echo "node$number" >"node$number/etc/hostname"
+    ldconfig -X -r "node$number"
 done
 "#;
 
-/// Makes new machines of the nodes.
-const FORGET: &str = r#"
-cd "$1/nodes"
-for number in *; do
-    rm -rf "$number"/files/etc/corosync/*
-    systemctl --quiet --root="$PWD/$number/files" disable corosync pacemaker
-    cp "$number/files/opt/ours.deb" "$number/files/root/corosync_1_amd64.deb"
+/// Gives all nodes this `corosync.conf` and this CIB, one cluster key and one SSH key.
+const CONFIGURE_CLUSTER: &str = r#"
+cd "$1"
+head -c 256 /dev/urandom >authkey
+printf %s "$3" >cib.xml
+ssh-keygen -q -t ed25519 -N '' -f id
+for root in "$PWD"/node*; do
+    printf %s "$2" >"$root/etc/corosync/corosync.conf"
+    install -m 400 authkey "$root/etc/corosync/authkey"
+    install -m 600 cib.xml "$root/var/lib/pacemaker/cib/"
+    chroot "$root" chown hacluster:haclient /var/lib/pacemaker/cib/cib.xml
+    install -d -m 700 "$root/root/.ssh"
+    install -m 600 id "$root/root/.ssh/id_ed25519"
+    install -m 600 id.pub "$root/root/.ssh/authorized_keys"
+    printf 'StrictHostKeyChecking no\nLogLevel ERROR\n' >"$root/root/.ssh/config"
+    ssh-keygen -q -t ed25519 -N '' -f "$root/etc/ssh/ssh_host_ed25519_key"
+    printf '[Service]\nExecStart=sleep infinity\n' >"$root/etc/systemd/system/work.service"
+    systemctl --quiet --root="$root" enable ssh corosync pacemaker
 done
 "#;
 
-/// Boots the node with this number and this network namespace.
+/// Boots the node with this number and this network namespace. [`CGROUP_ROOTS`] follow.
 const BOOT: &str = r#"
-name=$(basename "${1%/*}").$2
-# Two systemd cannot share a control group.
-for root in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; do
+directory=$1 number=$2 network=$3
+shift 3
+# Two instances of systemd cannot share a control group.
+for root; do
+    group=$root/${directory##*/}.$number
     if [ -e "$root/cgroup.procs" ]; then
-        mkdir -p "$root/$name"
-        echo $$ >"$root/$name/cgroup.procs"
+        # Left by the previous boot, or by a test that was killed.
+        [ ! -d "$group" ] || find "$group" -depth -type d -exec rmdir {} + || true
+        mkdir -p "$group"
+        echo $$ >"$group/cgroup.procs"
     fi
 done
-exec systemd-nspawn --boot --register=no --keep-unit --link-journal=no --console=pipe --machine="node$2" \
-    --network-namespace-path="$3" --directory="$1/nodes/$2/files" -- --unit=multi-user.target
+exec systemd-nspawn --boot --register=no --keep-unit --settings=no --link-journal=no --resolv-conf=off --timezone=off \
+    --console=pipe --machine="node$number" --network-namespace-path="$network" --directory="$directory/node$number" \
+    -- --unit=multi-user.target
 "#;
 
+/// Removes the nodes' files and control groups. [`CGROUP_ROOTS`] follow.
 const REMOVE: &str = r#"
-umount --recursive --lazy "$1/nodes"
-find /sys/fs/cgroup -depth -path "/sys/fs/cgroup/*$(basename "${1%/*}").[0-9]*" -type d -exec rmdir {} \;
+directory=$1
+shift
+umount --recursive --lazy "$directory"
+for root; do find "$root/${directory##*/}".* -depth -type d -exec rmdir {} + || true; done
 "#;
+
+/// Resolves host names only through the name server on the loopback address.
+const USE_NAME_SERVER: &str = r"
+printf 'passwd: files\ngroup: files\nhosts: dns\n' >/etc/nsswitch.conf
+echo nameserver 127.0.0.1 >/etc/resolv.conf
+";
+
+const LOGS: &str = "journalctl --no-pager; cd /var/log; tail -n 400 corosync/*.log pcsd/*.log crmsh/*.log";

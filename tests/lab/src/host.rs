@@ -6,6 +6,7 @@
 //! and signals processes on every node.
 
 use std::{
+    env,
     fs::{self, File},
     io::{BufRead as _, BufReader},
     os::fd::{AsRawFd as _, OwnedFd},
@@ -104,8 +105,12 @@ impl Drop for Host {
 
 /// A command that enters a node with `nsenter`; append the program and its arguments. `nsenter` becomes the program, so
 /// the command's pid is the program's.
+///
+/// It inherits only [`INHERITED`]: variables such as `PCMK_*`, `COROSYNC_*`, the locale or a proxy would change results.
 pub(crate) fn enter(network: &Namespace, host: Option<&Host>) -> Command {
     let mut command = quiet("nsenter");
+    command.env_clear().env("LANG", "C.UTF-8");
+    command.envs(INHERITED.iter().filter_map(|name| Some((name, env::var_os(name)?))));
     command.arg(format!("--net={}", network.path()));
     command.args(host.map(Host::arguments).into_iter().flatten()).arg("--");
     command
@@ -127,6 +132,9 @@ fn kill(pid: Pid) {
     let ended = poll(&mut [PollFd::new(&handle, PollFlags::IN)], Some(&limit)).expect("poll a process");
     assert_ne!(ended, 0, "a killed process does not end");
 }
+
+/// The environment variables that processes on a node inherit.
+const INHERITED: [&str; 5] = ["PATH", "HOME", "TMPDIR", "RUST_BACKTRACE", "LLVM_PROFILE_FILE"];
 
 /// Creates the private directories, then waits for the end of its input, so that the test can open the namespaces.
 ///

@@ -21,7 +21,6 @@ mod host;
 pub mod joins;
 pub mod link_trials;
 mod log;
-pub mod machines;
 mod network;
 mod notify;
 pub mod order;

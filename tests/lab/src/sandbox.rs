@@ -16,6 +16,7 @@ use std::{
     },
 };
 
+use crate::containers;
 pub(crate) use crate::runner::running_test;
 
 /// Set for the program inside the namespaces. Its value is the directory for the program's files.
@@ -130,6 +131,10 @@ pub enum Need {
     PythonPackage,
     /// The client [`rust_corosync`], which is built from a downloaded crate.
     RustCorosync,
+    /// [`Containers`](containers::Containers) whose machines have these Debian packages in addition to the base system.
+    Machines(&'static [&'static str]),
+    /// These Debian packages.
+    Packages(&'static [&'static str]),
 }
 
 impl Need {
@@ -138,8 +143,11 @@ impl Need {
         if self == Self::RustCorosync { build_rust_corosync() } else { Ok(()) }
     }
 
-    fn missing(self) -> Option<&'static str> {
+    fn missing(self) -> Option<String> {
+        let list = |names: Vec<&str>| (!names.is_empty()).then(|| names.join(" "));
         let (there, package) = match self {
+            Self::Machines(packages) => return list(containers::missing(packages)),
+            Self::Packages(packages) => return list(containers::image::missing(packages)),
             Self::Libcpg => {
                 (Path::new("/usr/include/corosync/cpg.h").exists() && which("gcc"), "gcc libcpg-dev")
             }
@@ -174,7 +182,7 @@ impl Need {
             Self::Browser => (which("chromium-headless-shell"), "chromium-headless-shell"),
             Self::PythonPackage => (python().is_some(), "(clients/python: `tests/run python` installs it)"),
         };
-        (!there).then_some(package)
+        (!there).then(|| package.to_owned())
     }
 }
 
@@ -364,6 +372,12 @@ pub(crate) fn furnish() {
     for place in ["/dev/shm", "/run"] {
         run(Command::new("mount").args(["-t", "tmpfs", "tmpfs", place]));
     }
+    // The host may be a cluster node itself. The tools would read its configuration and state.
+    for directory in ["/etc/corosync", "/var/lib/corosync", "/var/log/corosync"] {
+        if Path::new(directory).exists() {
+            run(Command::new("mount").args(["-t", "tmpfs", "-o", "mode=755", "tmpfs", directory]));
+        }
+    }
     // A daemon does not wait until its notifications find room. systemd sets the same limit. A user namespace does not
     // have it.
     drop(fs::write("/proc/sys/net/unix/max_dgram_qlen", "512"));
@@ -391,7 +405,7 @@ pub fn run(command: &mut Command) -> String {
 }
 
 /// Whether this is the real root user. In a user namespace, root cannot become other users.
-fn has_all_users() -> bool {
+pub(crate) fn has_all_users() -> bool {
     let map = fs::read_to_string("/proc/self/uid_map").unwrap_or_default();
     rustix::process::geteuid().is_root() && map.split_whitespace().nth(2) == Some("4294967295")
 }

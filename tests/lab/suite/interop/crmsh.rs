@@ -1,23 +1,16 @@
 //! Debian's unmodified `crmsh`, with SSH and csync2 between the machines. It runs on our daemon, or with `YARDSTICK=1`
 //! in the environment on Debian's corosync, which checks the test itself.
 
-use lab::{
-    machines::{Machines, missing},
-    sandbox::{self, Outcome},
-    system_tests,
-};
+use lab::{containers::Containers, sandbox, system_tests};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::{DebianCorosync, Pacemaker};
+    use sandbox::Need::Machines;
     system_tests![
-        [DebianCorosync, Pacemaker] crmsh_makes_a_cluster_changes_it_and_removes_it,
+        [Machines(PACKAGES)] crmsh_makes_a_cluster_changes_it_and_removes_it,
     ]
 }
 
-fn crmsh_makes_a_cluster_changes_it_and_removes_it() -> Outcome {
-    if let Some(skipped) = missing(&PROGRAMS) {
-        return skipped;
-    }
+fn crmsh_makes_a_cluster_changes_it_and_removes_it() {
     let machines = with_ssh();
     machines.run(1, "crm cluster init -y -n test -i eth0");
     machines.wait_ring(&[1]);
@@ -51,32 +44,25 @@ fn crmsh_makes_a_cluster_changes_it_and_removes_it() -> Outcome {
     machines.run(1, "crm cluster remove -F -y -c node1");
     machines.run_on(&[1, 2], "! pgrep -x corosync");
     assert!(!machines.has_file(1, CONFIG) && !machines.has_file(2, CONFIG));
-    Outcome::Holds
 }
 
 /// Two machines on which root can log in from the other one.
-fn with_ssh() -> Machines {
-    let machines = Machines::new(2);
+fn with_ssh() -> Containers {
+    let machines = Containers::boot(2, 1, PACKAGES);
+    machines.install_daemon();
     let key = machines.run(1, "ssh-keygen -q -t rsa -b 2048 -N '' -f /root/key && cat /root/key");
-    machines.run_on(&[1, 2], &format!("{PREPARE}\ncat >/root/.ssh/id_rsa <<'END'\n{key}END\n{ADMIT}"));
+    machines.run_on(&[1, 2], &format!("{PREPARE}\ncat >/root/.ssh/id_rsa <<'END'\n{key}\nEND\n{ADMIT}"));
     machines
 }
 
-const PROGRAMS: [(&str, &str); 6] = [
-    ("/usr/sbin/crm", "crmsh"),
-    ("/usr/sbin/csync2", "csync2"),
-    ("/usr/sbin/sshd", "openssh-server"),
-    ("/usr/bin/ping", "iputils-ping"),
-    ("/usr/bin/openssl", "openssl"),
-    ("/usr/bin/systemctl", "systemd"),
-];
+const PACKAGES: &[&str] = &["crmsh", "csync2", "openssh-server", "openssl"];
 const CONFIG: &str = "/etc/corosync/corosync.conf";
 
 /// What an administrator of Debian 12 has to prepare by hand for crmsh, with every daemon.
 const PREPARE: &str = r#"
 set -e
 umask 077
-# The user hacluster gets a key, too. It needs a shell and a place for the key.
+# The user hacluster gets a key, too. It needs a shell and a directory for the key.
 usermod -s /bin/bash hacluster
 install -d -o hacluster -g haclient /var/lib/pacemaker/.ssh
 # crmsh copies these files from a directory that Debian's csync2 does not have.
@@ -87,7 +73,7 @@ ln -s ../csync2.key_hagroup /etc/csync2/key_hagroup
 printf '#!/bin/sh\nexec /usr/bin/scp -O "$@"\n' >/root/bin/scp
 chmod +x /root/bin/scp
 # csync2 has no certificate, and accepts only those of one issuer.
-openssl req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=csync2 \
+openssl req -config /dev/null -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=csync2 \
     -keyout /etc/csync2_ssl_key.pem -out /etc/csync2_ssl_cert.pem
 "#;
 

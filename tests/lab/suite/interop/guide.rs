@@ -11,33 +11,21 @@ use std::{
     time::Instant,
 };
 
-use lab::{
-    HANG, NodeNumber,
-    containers::Containers,
-    eventually,
-    machines::missing,
-    sandbox::{self, Outcome},
-    system_tests,
-};
+use lab::{HANG, NodeNumber, containers::Containers, eventually, sandbox, system_tests};
 
 use crate::system::history::without_busy;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::{DebianCorosync, Pacemaker};
+    use sandbox::Need::Machines;
     system_tests![
         [] an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out,
-        [DebianCorosync, Pacemaker] the_commands_of_the_guide_do_what_it_says,
+        [Machines(&[])] the_commands_of_the_guide_do_what_it_says,
     ]
 }
 
-fn the_commands_of_the_guide_do_what_it_says() -> Outcome {
-    if let Some(skipped) = missing(&[("/usr/sbin/sshd", "openssh-server")]) {
-        return skipped;
-    }
-    let machines = match Containers::boot_machines(4) {
-        Ok(machines) => machines,
-        Err(reason) => return Outcome::Skipped(reason),
-    };
+fn the_commands_of_the_guide_do_what_it_says() {
+    let machines = Containers::boot(4, 2, &[]);
+    machines.run_on(&[1, 2, 3, 4], "cp /opt/ours.deb /root/corosync_1_amd64.deb");
     let mut reader = Reader { machines, editor: String::new(), said: String::new(), faults: Vec::new() };
     let (mut section, mut begin, mut commands) = (String::new(), Instant::now(), 0);
     for item in items(&of_these_machines(GUIDE)) {
@@ -58,7 +46,6 @@ fn the_commands_of_the_guide_do_what_it_says() -> Outcome {
         }
     }
     assert!(reader.faults.is_empty(), "{}", reader.faults.join("\n\n"));
-    Outcome::Holds
 }
 
 /// Each page continues with the cluster that the previous one leaves behind.

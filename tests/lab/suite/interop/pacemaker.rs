@@ -8,7 +8,7 @@ use std::{
 };
 
 use lab::{
-    Cluster, Ended, NodeNumber, Spec, eventually, now_ns,
+    Cluster, Ended, NodeNumber, Spec, assert_in_some_trial, eventually, now_ns,
     pacemaker::{Pacemaker, View, running_on, started_at},
     sandbox, system_tests,
     trials::Summary,
@@ -17,10 +17,33 @@ use lab::{
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{Libquorum, Pacemaker};
     system_tests![
+        [Pacemaker] a_resource_fails_over_within_five_seconds,
         [Pacemaker, Libquorum] a_resource_moves_when_its_nodes_daemon_dies,
         [Pacemaker] a_resource_stops_in_a_minority_and_runs_once_after_the_merge,
         [Pacemaker] no_node_is_stuck_after_rounds_of_stopping_starting_and_killing,
     ]
+}
+
+/// With default settings, corosync needs more than 7 s to form a new membership, however fast the machine is. So with
+/// `YARDSTICK=1`, this test fails.
+fn a_resource_fails_over_within_five_seconds() {
+    assert_in_some_trial(|| {
+        let mut cluster = new_cluster();
+        let _pacemaker = Pacemaker::start(&cluster);
+        let victim = View::wait_whole(&cluster, &ALL);
+        let killed_at = SystemTime::now();
+        cluster.node_mut(victim).kill();
+        let others: Vec<_> = ALL.into_iter().filter(|&number| number != victim).collect();
+        let target = View::wait_whole(&cluster, &others);
+        let started_at = started_at(&cluster, target).expect("the resource runs there");
+        let failover = started_at.duration_since(killed_at).expect("it was started after the kill");
+        println!("the resource runs on node {target} {failover:.1?} after kill -9 on node {victim}");
+        if failover < Duration::from_secs(5) {
+            Ok(())
+        } else {
+            Err(format!("the failover took {failover:.1?}"))
+        }
+    });
 }
 
 fn a_resource_moves_when_its_nodes_daemon_dies() {

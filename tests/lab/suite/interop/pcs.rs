@@ -1,25 +1,17 @@
 //! Debian's unmodified `pcs` and `pcsd`, which set up and change whole clusters. They run on our daemon, or with
 //! `YARDSTICK=1` in the environment on Debian's corosync, which checks the tests themselves.
 
-use lab::{
-    NodeNumber,
-    machines::{Machines, missing},
-    sandbox::{self, Outcome},
-    system_tests,
-};
+use lab::{NodeNumber, containers::Containers, sandbox, system_tests};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::{DebianCorosync, Pacemaker};
+    use sandbox::Need::Machines;
     system_tests![
-        [DebianCorosync, Pacemaker] pcs_sets_up_a_cluster_changes_it_and_destroys_it,
-        [DebianCorosync, Pacemaker] pcs_changes_the_key_and_the_ring_stays,
+        [Machines(PACKAGES)] pcs_sets_up_a_cluster_changes_it_and_destroys_it,
+        [Machines(PACKAGES)] pcs_changes_the_key_and_the_ring_stays,
     ]
 }
 
-fn pcs_sets_up_a_cluster_changes_it_and_destroys_it() -> Outcome {
-    if let Some(skipped) = missing(&PROGRAMS) {
-        return skipped;
-    }
+fn pcs_sets_up_a_cluster_changes_it_and_destroys_it() {
     let machines = with_pcsd(3);
     machines.run(1, "pcs cluster setup test node1 node2");
     machines.run_on(&[1, 2], SHORT_ELECTION);
@@ -38,7 +30,7 @@ fn pcs_sets_up_a_cluster_changes_it_and_destroys_it() -> Outcome {
 
     machines.run(1, "pcs cluster node remove node3");
     machines.wait_ring(&[1, 2]);
-    assert!(!machines.has_file(3, CONFIG), "node3 is removed, and has its configuration still");
+    assert!(!machines.has_file(3, CONFIG), "node3 was removed, but still has its configuration");
 
     machines.run(1, "pcs cluster stop --all");
     machines.run(1, "pcs quorum update wait_for_all=1");
@@ -49,13 +41,9 @@ fn pcs_sets_up_a_cluster_changes_it_and_destroys_it() -> Outcome {
     machines.run(1, "pcs cluster destroy --all");
     machines.run_on(&[1, 2], "! pgrep -x corosync");
     assert!(!machines.has_file(1, CONFIG) && !machines.has_file(2, CONFIG));
-    Outcome::Holds
 }
 
-fn pcs_changes_the_key_and_the_ring_stays() -> Outcome {
-    if let Some(skipped) = missing(&PROGRAMS) {
-        return skipped;
-    }
+fn pcs_changes_the_key_and_the_ring_stays() {
     let machines = with_pcsd(2);
     // The token timeout is long, so that a busy machine does not break the ring.
     machines.run(1, "pcs cluster setup test node1 node2 totem token=5000");
@@ -68,15 +56,15 @@ fn pcs_changes_the_key_and_the_ring_stays() -> Outcome {
     assert!(new_keys[0] == new_keys[1] && new_keys[0] != old_key, "{old_key} becomes {new_keys:?}");
     assert_eq!(machines.wait_ring(&[1, 2]), ring);
 
-    // A node that starts with the new key is let in.
+    // A node that starts with the new key is admitted.
     machines.run(2, "systemctl restart corosync");
     assert_ne!(machines.wait_ring(&[1, 2]), ring);
-    Outcome::Holds
 }
 
-/// Machines whose `pcsd` accept commands of the first one.
-fn with_pcsd(count: NodeNumber) -> Machines {
-    let machines = Machines::new(count);
+/// Machines whose `pcsd` accept commands from the first one.
+fn with_pcsd(count: NodeNumber) -> Containers {
+    let machines = Containers::boot(count, 1, PACKAGES);
+    machines.install_daemon();
     let numbers: Vec<_> = (1..=count).collect();
     machines.run_on(&numbers, "echo hacluster:secret | chpasswd && systemctl start pcsd");
     let names: String = numbers.iter().map(|number| format!(" node{number}")).collect();
@@ -84,7 +72,7 @@ fn with_pcsd(count: NodeNumber) -> Machines {
     machines
 }
 
-const PROGRAMS: [(&str, &str); 2] = [("/usr/sbin/pcs", "pcs"), ("/usr/bin/systemctl", "systemd")];
+const PACKAGES: &[&str] = &["pcs"];
 const CONFIG: &str = "/etc/corosync/corosync.conf";
 const KEY_DIGEST: &str = "sha256sum /etc/corosync/authkey";
 

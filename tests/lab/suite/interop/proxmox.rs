@@ -4,28 +4,20 @@
 
 use std::{env, time::Duration};
 
-use lab::{
-    NodeNumber,
-    machines::{Machines, missing},
-    sandbox::{self, Outcome},
-    system_tests,
-};
+use lab::{NodeNumber, containers::Containers, sandbox, system_tests};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    // Machines need all privileges of root, as pacemaker does.
-    use sandbox::Need::{DebianCorosync, Pacemaker};
+    use sandbox::Need::Machines;
     system_tests![
-        [DebianCorosync, Pacemaker] a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere,
+        [Machines(&[])] a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere,
     ]
 }
 
 /// `PROXMOX_CHANGES` sets the number of changes.
-fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() -> Outcome {
-    if let Some(skipped) = missing(&PROGRAMS) {
-        return skipped;
-    }
+fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() {
     let changes = env::var("PROXMOX_CHANGES").map_or(100, |text| text.parse().expect("a number of changes"));
-    let mut machines = Machines::new(3);
+    let mut machines = Containers::boot(3, 1, &[]);
+    machines.install_daemon();
     machines.delay_names(Duration::from_millis(40));
     machines.run_on(&ALL, &format!("{}\n{KEY}\nsystemctl start corosync", write_config(1)));
     let ring = machines.wait_ring(&ALL);
@@ -34,11 +26,10 @@ fn a_hundred_changes_that_all_nodes_ask_for_at_once_are_applied_everywhere() -> 
         machines.run_on(&ALL, "corosync-cfgtool -R");
         let applied = machines.run_on(&ALL, "corosync-cmapctl -g totem.config_version totem.token");
         let expected =
-            format!("totem.config_version (u64) = {version}\ntotem.token (u32) = {}\n", token_ms(version));
+            format!("totem.config_version (u64) = {version}\ntotem.token (u32) = {}", token_ms(version));
         assert_eq!(applied, [expected.as_str(); 3]);
     }
     assert_eq!(machines.wait_ring(&ALL), ring);
-    Outcome::Holds
 }
 
 /// A command line that writes a version of the configuration, in the form that `pvecm` gives it.
@@ -87,7 +78,6 @@ fn token_ms(version: u32) -> u32 {
 }
 
 const ALL: [NodeNumber; 3] = [1, 2, 3];
-const PROGRAMS: [(&str, &str); 1] = [("/usr/bin/systemctl", "systemd")];
 
 /// The same key on every node. It protects nothing secret.
 const KEY: &str = "printf %0256d 7 >/etc/corosync/authkey; chmod 400 /etc/corosync/authkey";

@@ -9,37 +9,29 @@ use std::{
 };
 
 use lab::{
-    containers::Containers,
-    machines::missing,
-    sandbox::{self, Outcome},
-    system_tests,
+    containers::{CLUSTER_PACKAGES, Containers},
+    sandbox, system_tests,
 };
 
 use self::rounds::a_resource_goes_on_through_many_changes_while_nodes_die;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::{DebianCorosync, Pacemaker};
+    use sandbox::Need::Machines;
     let mut tests = system_tests![
-        [DebianCorosync, Pacemaker] a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on,
+        [Machines(CLUSTER_PACKAGES)] a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on,
     ];
     // They take half an hour. `tests/run takeover` runs them.
     if env::var_os(rounds::NUMBER).is_some() {
         tests.extend(system_tests![
-            [DebianCorosync, Pacemaker] all_nodes_go_back_if_the_new_daemon_does_not_start_on_one,
-            [DebianCorosync, Pacemaker] a_resource_goes_on_through_many_changes_while_nodes_die,
+            [Machines(CLUSTER_PACKAGES)] all_nodes_go_back_if_the_new_daemon_does_not_start_on_one,
+            [Machines(CLUSTER_PACKAGES)] a_resource_goes_on_through_many_changes_while_nodes_die,
         ]);
     }
     tests
 }
 
-fn a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on() -> Outcome {
-    if let Some(skipped) = missing(&PROGRAMS) {
-        return skipped;
-    }
-    let mut nodes = match Containers::boot(3, CIB) {
-        Ok(nodes) => nodes,
-        Err(reason) => return Outcome::Skipped(reason),
-    };
+fn a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on() {
+    let mut nodes = Containers::boot_cluster(3, CIB);
     nodes.wait(2, IS_SUPERVISED);
     let process = nodes.run(2, PROCESS);
     assert_eq!(daemons(&nodes), ["corosync"; 3]);
@@ -67,7 +59,7 @@ fn a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on() -> Outc
     assert!(stopped.is_some(), "the nodes do not change: {:?}", leader.wait());
     nodes.cut_power(1);
     leader.wait().expect("wait for a child");
-    nodes.power_on(&[1]).expect("the node has booted before");
+    nodes.power_on(&[1]);
     nodes.wait(2, IS_SUPERVISED);
     let daemons = daemons(&nodes);
     assert!(daemons.iter().all(|daemon| *daemon == daemons[0]), "{daemons:?}");
@@ -75,17 +67,10 @@ fn a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on() -> Outc
     assert_eq!(nodes.run(2, "crm_attribute --query --quiet --name dc-deadtime"), "2s");
     nodes.run(2, &format!("kill {process}"));
     nodes.wait(2, &format!("now=$({PROCESS}) && [ $now -ne 0 ] && [ $now -ne {process} ]"));
-    Outcome::Holds
 }
 
-fn all_nodes_go_back_if_the_new_daemon_does_not_start_on_one() -> Outcome {
-    if let Some(skipped) = missing(&PROGRAMS) {
-        return skipped;
-    }
-    let nodes = match Containers::boot(3, CIB) {
-        Ok(nodes) => nodes,
-        Err(reason) => return Outcome::Skipped(reason),
-    };
+fn all_nodes_go_back_if_the_new_daemon_does_not_start_on_one() {
+    let nodes = Containers::boot_cluster(3, CIB);
     nodes.wait(2, IS_SUPERVISED);
     let process = nodes.run(2, PROCESS);
     nodes.run(3, OLD_DAEMON_ONLY);
@@ -99,7 +84,6 @@ fn all_nodes_go_back_if_the_new_daemon_does_not_start_on_one() -> Outcome {
     nodes.wait(2, IS_SUPERVISED);
     assert_eq!(daemons(&nodes), ["corosync"; 3]);
     assert_eq!(nodes.run(2, PROCESS), process, "the resource must go on");
-    Outcome::Holds
 }
 
 /// The running daemon of each node.
@@ -109,9 +93,6 @@ fn daemons(nodes: &Containers) -> [&'static str; 3] {
         if version.contains("corosync in Rust") { "corosync in Rust" } else { "corosync" }
     })
 }
-
-const PROGRAMS: [(&str, &str); 2] =
-    [("/usr/sbin/sshd", "openssh-server"), ("/usr/bin/ssh-keygen", "openssh-client")];
 
 /// The process of the resource.
 const PROCESS: &str = "systemctl show --property MainPID --value work";

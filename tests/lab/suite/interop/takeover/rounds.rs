@@ -10,9 +10,9 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use lab::{NodeNumber, containers::Containers, machines::missing, sandbox::Outcome};
+use lab::{NodeNumber, containers::Containers};
 
-use super::{CIB, IS_SUPERVISED, PROCESS, PROGRAMS, daemons};
+use super::{CIB, IS_SUPERVISED, PROCESS, daemons};
 
 /// A node that loses its power.
 struct Fault {
@@ -37,22 +37,16 @@ pub(super) const NUMBER: &str = "TAKEOVER_ROUNDS";
 /// The longest time until the supervision is back.
 const SUPERVISION_MAX: f64 = 15.0;
 
-pub(super) fn a_resource_goes_on_through_many_changes_while_nodes_die() -> Outcome {
+pub(super) fn a_resource_goes_on_through_many_changes_while_nodes_die() {
     let number = |name: &str| env::var(name).ok().map(|text| text.parse().expect("a number"));
-    if let Some(skipped) = missing(&PROGRAMS) {
-        return skipped;
-    }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     let seed = number("TAKEOVER_SEED").unwrap_or(now);
     println!("TAKEOVER_SEED={seed}");
     let mut rng = fastrand::Rng::with_seed(seed);
-    let mut nodes = match Containers::boot(3, CIB) {
-        Ok(nodes) => nodes,
-        Err(reason) => return Outcome::Skipped(reason),
-    };
+    let mut nodes = Containers::boot_cluster(3, CIB);
     nodes.wait(2, IS_SUPERVISED);
     let process = nodes.run(2, PROCESS);
-    let mut watcher = nodes.command(2, WATCH).stdout(Stdio::null()).spawn().expect("run nsenter");
+    let mut watcher = nodes.background(2, WATCH).stdout(Stdio::null()).spawn().expect("run nsenter");
 
     let mut longest: f64 = 0.0;
     for change in 0..2 * number(NUMBER).expect("the test is listed only with a number of rounds") {
@@ -77,7 +71,6 @@ pub(super) fn a_resource_goes_on_through_many_changes_while_nodes_die() -> Outco
     drop(nodes);
     watcher.wait().expect("wait for a child");
     assert!(longest <= SUPERVISION_MAX, "supervision came back after {longest:.1} s");
-    Outcome::Holds
 }
 
 /// Changes all nodes to the daemon that they do not run, and waits until they have come to rest.
@@ -107,7 +100,7 @@ fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
     let status = leader.wait().expect("wait for a child");
     if let Some(fault) = fault {
         assert!(loss.is_some(), "the command has never reached \"{}\": {report}", STEPS[fault.step]);
-        nodes.power_on(&[fault.node]).expect("the node has booted before");
+        nodes.power_on(&[fault.node]);
     } else {
         assert!(status.success(), "{status}: {report}");
     }
