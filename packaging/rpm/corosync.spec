@@ -1,6 +1,6 @@
 # packaging/build calls rpmbuild with this file, and defines `tree`, `number` and `revision`.
 
-# The programs are already built and stripped.
+# The binaries are already built and stripped.
 %global debug_package %{nil}
 %global __os_install_post %{nil}
 
@@ -9,16 +9,18 @@ Name: corosync
 Epoch: 1
 Version: %{number}
 Release: %{revision}
-Summary: Cluster daemon: membership, quorum and totally ordered messages
+Summary: Cluster membership, quorum and messaging for high availability
 License: MIT OR Apache-2.0
 
 %description
-The nodes of a cluster form a ring. Programs on all nodes get the same messages and the same membership changes in the
-same order. All packets are encrypted and authenticated.
+Corosync provides cluster membership, quorum and totally ordered messaging
+(Totem) for Pacemaker high-availability clusters. This is a drop-in replacement
+written in Rust. All cluster traffic is encrypted and authenticated.
 
-This package replaces the daemon and the tools of the package of the same name from the corosync project. pacemaker and
-other programs that use corosync's libraries run on it unchanged. Nodes with different daemons cannot form one cluster:
-installing this package leaves a running daemon alone, and all nodes change together afterwards.
+It replaces the daemon and the tools of the corosync project's package.
+Pacemaker and other clients of corosync's libraries run unmodified. The two
+daemons cannot form one cluster, so installing this package does not restart a
+running daemon: migrate all nodes together afterwards.
 
 %install
 cp -a %{tree}/. %{buildroot}/
@@ -35,7 +37,7 @@ if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now co
 
 %postun
 if [ "$1" -eq 0 ]; then
-    # The corosync project's daemon would read a wrong number of the ring from them.
+    # The corosync project's daemon would read a wrong ring sequence number from these files.
     rm -f /var/lib/corosync/ringid_* /var/lib/corosync/votes_*
     if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 fi

@@ -12,15 +12,15 @@ use lab::{
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{Machines, Packages};
     system_tests![
-        [Machines(REPACK)] a_running_daemon_outlives_the_installation_of_the_other_one_in_both_directions,
-        [Machines(&[])] an_installation_names_the_faults_of_the_configuration_and_touches_no_daemon,
+        [Machines(REPACK)] a_running_daemon_survives_migration_and_rollback_of_the_package,
+        [Machines(&[])] an_installation_reports_configuration_errors_and_restarts_no_daemon,
         [Machines(&[])] a_purge_leaves_the_key_and_nothing_else,
         [Machines(&[])] a_machine_has_no_package_of_the_host_that_the_test_does_not_declare,
-        [Packages(&["debhelper", "rpm"])] an_rpm_package_has_the_programs_units_and_manual_pages_of_the_debian_one,
+        [Packages(&["debhelper", "rpm"])] an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one,
     ]
 }
 
-fn a_running_daemon_outlives_the_installation_of_the_other_one_in_both_directions() {
+fn a_running_daemon_survives_migration_and_rollback_of_the_package() {
     let machine = Machine::boot(REPACK);
     machine.run("cd /opt && dpkg-repack corosync");
     let settings = machine.settings();
@@ -28,7 +28,7 @@ fn a_running_daemon_outlives_the_installation_of_the_other_one_in_both_direction
     assert!(!corosync.contains(" in Rust "), "{corosync}");
 
     let report = machine.run("dpkg --install /opt/ours.deb");
-    assert!(report.contains("change all nodes together"), "{report}");
+    assert!(report.contains("migrate all nodes together"), "{report}");
     assert!(report.contains("migrating-from-corosync.md in /usr/share/doc/corosync"), "{report}");
     machine.run("dpkg --listfiles corosync | grep -qx /usr/share/doc/corosync/migrating-from-corosync.md");
     assert_eq!(machine.daemon(), corosync, "the installation must not touch corosync");
@@ -48,13 +48,13 @@ fn a_running_daemon_outlives_the_installation_of_the_other_one_in_both_direction
     assert_eq!(machine.settings(), settings);
 }
 
-fn an_installation_names_the_faults_of_the_configuration_and_touches_no_daemon() {
+fn an_installation_reports_configuration_errors_and_restarts_no_daemon() {
     let machine = Machine::boot(&[]);
     let corosync = machine.start_daemon();
     machine.run("sed -i 's/nodeid: 1/nodeid: one/' /etc/corosync/corosync.conf");
     let report = machine.run("dpkg --install /opt/ours.deb");
     assert!(report.contains("/etc/corosync/corosync.conf:10:"), "{report}");
-    assert!(report.contains("Correct it before the daemon is restarted"), "{report}");
+    assert!(report.contains("Fix it before restarting the daemon"), "{report}");
     assert_eq!(machine.daemon(), corosync);
 }
 
@@ -74,7 +74,7 @@ fn a_purge_leaves_the_key_and_nothing_else() {
     assert_eq!(left, "/etc/corosync\n/etc/corosync/authkey");
 }
 
-fn an_rpm_package_has_the_programs_units_and_manual_pages_of_the_debian_one() {
+fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
     let names = |list: &str, package: &Path| {
         let script = format!(
             r"{list} | grep -E '/usr/sbin/[a-z]|\.(service|mount|5|8)(\.gz)?$' | sed 's/.*\///; s/\.gz$//' | sort"
