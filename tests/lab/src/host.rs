@@ -22,7 +22,7 @@ use rustix::{
 
 use crate::{Namespace, NodeNumber, process::quiet, sandbox::run};
 
-/// A node's private files and host name. Dropping the value ends every process in it.
+/// A node's private files and host name. Dropping the value kills every process in it.
 #[derive(Debug)]
 pub struct Host {
     mounts: OwnedFd,
@@ -36,19 +36,19 @@ impl Host {
     #[must_use]
     pub(crate) fn new(number: NodeNumber) -> Self {
         let mut shell = quiet("unshare");
-        shell.args(["--mount", "--uts", "sh", "-euc", FURNISH, "furnish", &format!("node{number}")]);
+        shell.args(["--mount", "--uts", "sh", "-euc", SET_UP, "sh", &format!("node{number}")]);
         shell.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut shell = shell.spawn().expect("run unshare, a part of util-linux");
         let mut line = String::new();
         let mut output = BufReader::new(shell.stdout.take().expect("stdout is a pipe"));
-        output.read_line(&mut line).expect("read what the shell says");
-        assert_eq!(line, "furnished\n", "private places for node {number}");
-        let place = PathBuf::from(format!("/proc/{}/ns", shell.id()));
-        let open = |kind| File::open(place.join(kind)).expect("open a namespace of a child").into();
+        output.read_line(&mut line).expect("read the shell's output");
+        assert_eq!(line, "ready\n", "private directories for node {number}");
+        let namespaces = PathBuf::from(format!("/proc/{}/ns", shell.id()));
+        let open = |kind| File::open(namespaces.join(kind)).expect("open a namespace of a child").into();
         let host = Self {
             mounts: open("mnt"),
             names: open("uts"),
-            identity: fs::read_link(place.join("mnt")).expect("read the name of a namespace"),
+            identity: fs::read_link(namespaces.join("mnt")).expect("read the name of a namespace"),
         };
         drop(shell.stdin.take());
         assert!(shell.wait().expect("wait for a child").success());
@@ -120,7 +120,7 @@ fn is_in(pid: u32, identity: &Path) -> bool {
     fs::read_link(format!("/proc/{pid}/ns/mnt")).is_ok_and(|name| name == identity)
 }
 
-/// Kills a process and waits until it has ended, but does not reap it. The process that started it may still do that.
+/// Kills a process and waits until it has exited, but does not reap it. The process that started it may still do that.
 fn kill(pid: Pid) {
     let Ok(handle) = pidfd_open(pid, PidfdFlags::empty()) else { return };
     match pidfd_send_signal(&handle, Signal::KILL) {
@@ -130,7 +130,7 @@ fn kill(pid: Pid) {
     }
     let limit = Timespec::try_from(super::HANG).expect("a limit of seconds");
     let ended = poll(&mut [PollFd::new(&handle, PollFlags::IN)], Some(&limit)).expect("poll a process");
-    assert_ne!(ended, 0, "a killed process does not end");
+    assert_ne!(ended, 0, "a killed process does not exit");
 }
 
 /// The environment variables that processes on a node inherit.
@@ -139,11 +139,11 @@ const INHERITED: [&str; 5] = ["PATH", "HOME", "TMPDIR", "RUST_BACKTRACE", "LLVM_
 /// Creates the private directories, then waits for the end of its input, so that the test can open the namespaces.
 ///
 /// `/proc/sysrq-trigger` is hidden: pacemaker restarts the machine through it when it panics.
-const FURNISH: &str = r#"
+const SET_UP: &str = r#"
 hostname "$1"
 [ ! -e /proc/sysrq-trigger ] || mount --bind /dev/null /proc/sysrq-trigger
-for place in /run /dev/shm /etc/corosync /var/lib/corosync /var/lib/pacemaker /var/log/pacemaker; do
-    [ ! -d "$place" ] || mount -t tmpfs -o mode=755 tmpfs "$place"
+for directory in /run /dev/shm /etc/corosync /var/lib/corosync /var/lib/pacemaker /var/log/pacemaker; do
+    [ ! -d "$directory" ] || mount -t tmpfs -o mode=755 tmpfs "$directory"
 done
 chmod 1777 /dev/shm
 mkdir -p /run/lock
@@ -153,6 +153,6 @@ if id hacluster >/dev/null 2>&1; then
     chown hacluster:haclient /var/log/pacemaker
     chmod 770 /var/log/pacemaker
 fi
-echo furnished
+echo ready
 read -r _ || true
 "#;

@@ -109,24 +109,24 @@ impl View {
 
     /// Waits until exactly these nodes agree that they are a quorate cluster in which the resource runs once. Returns
     /// the node on which it runs.
-    pub fn wait_whole(cluster: &Cluster, nodes: &[NodeNumber]) -> NodeNumber {
+    pub fn wait_settled(cluster: &Cluster, nodes: &[NodeNumber]) -> NodeNumber {
         let expected: BTreeSet<_> = nodes.iter().copied().collect();
-        let is_whole = |view: &Self| {
+        let is_ready = |view: &Self| {
             let is_settled = view.quorate && !view.unsettled && view.running_on.len() == 1;
             is_settled && view.online == expected && view.dc.is_some_and(|dc| expected.contains(&dc))
         };
         let mut last = Vec::new();
         let agreed = eventually(PATIENCE, || {
             last = nodes.iter().map(|&number| Self::of(cluster, number)).collect();
-            let first = last[0].clone().filter(|view| is_whole(view))?;
-            let place = *first.running_on.first()?;
+            let first = last[0].clone().filter(|view| is_ready(view))?;
+            let node = *first.running_on.first()?;
             // Compare the report of `crm_mon` with the resource's state file.
             let really = running_on(cluster).into_iter().filter(|number| expected.contains(number));
-            (last.iter().all(|view| view.as_ref() == Some(&first)) && really.eq([place])).then_some(place)
+            (last.iter().all(|view| view.as_ref() == Some(&first)) && really.eq([node])).then_some(node)
         });
         let running = running_on(cluster);
         agreed.unwrap_or_else(|| {
-            panic!("nodes {nodes:?} are no cluster: {last:#?}; the resource runs on {running:?}")
+            panic!("nodes {nodes:?} do not form a cluster: {last:#?}; the resource runs on {running:?}")
         })
     }
 
@@ -183,14 +183,14 @@ pub fn running_on(cluster: &Cluster) -> BTreeSet<NodeNumber> {
 
 /// Installs the initial configuration: no fencing; resources stop without quorum and do not move while there is quorum.
 fn install_cib(cluster: &Cluster, number: NodeNumber) {
-    let place = cluster.node(number).directory().join("cib.xml");
-    fs::write(&place, CIB).expect("write a file");
+    let path = cluster.node(number).directory().join("cib.xml");
+    fs::write(&path, CIB).expect("write a file");
     let mut command = cluster.command(number, "install");
-    command.args(["-o", "hacluster", "-g", "haclient", "-m", "600"]).arg(&place);
+    command.args(["-o", "hacluster", "-g", "haclient", "-m", "600"]).arg(&path);
     run(command.arg("/var/lib/pacemaker/cib/cib.xml").stdout(std::process::Stdio::piped()));
     // Pacemaker's daemons that do not run as root write to the log, too.
     let (user, group) = hacluster();
-    chown(cluster.node(number).directory(), Some(user), Some(group)).expect("give a directory away");
+    chown(cluster.node(number).directory(), Some(user), Some(group)).expect("change a directory's owner");
 }
 
 /// The user id and group id of pacemaker's daemons.
@@ -204,7 +204,7 @@ fn attribute<'a>(line: &'a str, name: &str) -> Option<&'a str> {
     line[start..].split('"').next()
 }
 
-/// The limit for all waits. Pacemaker's own timers take tens of seconds.
+/// The timeout of all waits. Pacemaker's own timers take tens of seconds.
 const PATIENCE: Duration = Duration::from_secs(180);
 
 const STATE_FILE: &str = "/run/Dummy-dummy.state";

@@ -133,7 +133,7 @@ impl Qdevice {
     pub fn start(cluster: &Cluster, number: NodeNumber) -> Self {
         let mut command = cluster.command(number, "corosync-qdevice");
         // Without `-d`: with it, the handler of SIGTERM writes a debug message. If the signal arrives during another
-        // log call, the handler waits for its own lock for ever.
+        // log call, the handler waits for its own lock forever.
         command.arg("-f");
         Self(Process::start(&mut command, &cluster.node(number).directory().join("qdevice.log")))
     }
@@ -146,7 +146,7 @@ impl Qdevice {
     /// Tells the qdevice to exit, which unregisters the device, and waits until it has exited.
     pub fn stop(mut self) {
         self.0.signal(Signal::TERM);
-        assert!(self.0.wait(HANG).is_some(), "corosync-qdevice does not end");
+        assert!(self.0.wait(HANG).is_some(), "corosync-qdevice does not exit");
     }
 }
 

@@ -1,4 +1,4 @@
-//! A name server that takes its time, like one at the other end of a slow line.
+//! A slow name server, like one behind a high-latency link.
 
 use std::{
     net::UdpSocket,
@@ -83,5 +83,5 @@ fn answer(query: &[u8]) -> Option<Vec<u8>> {
 const HEADER: usize = 12;
 /// The longest query in bytes.
 const QUERY_MAX: usize = 512;
-/// How long the server goes on after its end was requested.
+/// How long the server keeps running after it was told to stop.
 const END_PERIOD: Duration = Duration::from_millis(100);

@@ -12,7 +12,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Libcpg] libcpgs_iteration_lists_the_groups_of_all_nodes,
         [Libcpg] our_cpgtool_lists_the_groups_of_all_nodes,
         [Libcpg, DebianCorosync] debians_cpgtool_lists_the_groups_of_all_nodes,
-        [DebianCorosync] debians_cfgtool_tells_where_nodes_are,
+        [DebianCorosync] debians_cfgtool_prints_node_addresses,
         [Libcpg, DebianCorosync] the_checking_client_finds_no_fault_in_debians_corosync,
     ]
 }
@@ -70,10 +70,10 @@ fn check_list(output: &Output, clients: &[Client]) {
         let (pid, address) = (client.pid(), Network::address(node));
         expected.push_str(&format!("\t\t{pid:>10}\t{node:>10} ({address})\n"));
     }
-    assert_eq!(said(output), (Some(0), expected, String::new()));
+    assert_eq!(printed(output), (Some(0), expected, String::new()));
 }
 
-fn debians_cfgtool_tells_where_nodes_are() {
+fn debians_cfgtool_prints_node_addresses() {
     let cluster = Cluster::start(Spec::default());
     for node in 1..=3 {
         let expected = (Some(0), format!("{}\n", Network::address(node)), String::new());
@@ -84,11 +84,11 @@ fn debians_cfgtool_tells_where_nodes_are() {
 }
 
 fn cfgtool(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String, String) {
-    said(&cluster.run_on(2, "/usr/sbin/corosync-cfgtool", arguments))
+    printed(&cluster.run_on(2, "/usr/sbin/corosync-cfgtool", arguments))
 }
 
 /// A program's exit status, standard output and standard error.
-fn said(output: &Output) -> (Option<i32>, String, String) {
+fn printed(output: &Output) -> (Option<i32>, String, String) {
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout), text(&output.stderr))
 }

@@ -30,11 +30,11 @@ fn a_resource_fails_over_within_five_seconds() {
     assert_in_some_trial(|| {
         let mut cluster = new_cluster();
         let _pacemaker = Pacemaker::start(&cluster);
-        let victim = View::wait_whole(&cluster, &ALL);
+        let victim = View::wait_settled(&cluster, &ALL);
         let killed_at = SystemTime::now();
         cluster.node_mut(victim).kill();
         let others: Vec<_> = ALL.into_iter().filter(|&number| number != victim).collect();
-        let target = View::wait_whole(&cluster, &others);
+        let target = View::wait_settled(&cluster, &others);
         let started_at = started_at(&cluster, target).expect("the resource runs there");
         let failover = started_at.duration_since(killed_at).expect("it was started after the kill");
         println!("the resource runs on node {target} {failover:.1?} after kill -9 on node {victim}");
@@ -49,41 +49,43 @@ fn a_resource_fails_over_within_five_seconds() {
 fn a_resource_moves_when_its_nodes_daemon_dies() {
     let mut cluster = new_cluster();
     let mut pacemaker = Pacemaker::start(&cluster);
-    let mut told = Vec::new();
+    let mut notified = Vec::new();
     let mut moved = Vec::new();
     for _ in 0..count("PACEMAKER_KILLS", 2) {
-        let victim = View::wait_whole(&cluster, &ALL);
+        let victim = View::wait_settled(&cluster, &ALL);
         let failover = fail_over(&mut cluster, victim);
-        told.push(failover.told);
+        notified.push(failover.notified);
         moved.push(failover.running);
         cluster.start_node(victim);
         cluster.node_mut(victim).wait_ready();
-        View::wait_whole(&cluster, &ALL);
-        assert!(pacemaker.is_running(victim), "pacemaker connects again by itself");
+        View::wait_settled(&cluster, &ALL);
+        assert!(pacemaker.is_running(victim), "pacemaker reconnects by itself");
     }
-    let needed: Vec<_> = moved.iter().zip(&told).map(|(moved, told)| moved.saturating_sub(*told)).collect();
-    println!("from kill -9 to the end of quorum's old membership, {}", Summary::new(&told));
+    let needed: Vec<_> =
+        moved.iter().zip(&notified).map(|(moved, notified)| moved.saturating_sub(*notified)).collect();
+    println!("from kill -9 to the end of quorum's old membership, {}", Summary::new(&notified));
     println!("from kill -9 to the resource running elsewhere, {}", Summary::new(&moved));
     println!("of that, after the notification, {}", Summary::new(&needed));
 }
 
-struct FailOver {
+struct Failover {
     /// From the kill until libquorum had notified a client on each of the other nodes.
-    told: Duration,
+    notified: Duration,
     /// From the kill until the resource was started on another node.
     running: Duration,
 }
 
-fn fail_over(cluster: &mut Cluster, victim: NodeNumber) -> FailOver {
+fn fail_over(cluster: &mut Cluster, victim: NodeNumber) -> Failover {
     let others: Vec<_> = ALL.into_iter().filter(|&number| number != victim).collect();
     let numbers: Vec<_> = others.iter().copied().map(u32::from).collect();
     let mut watches: Vec<_> = others.iter().map(|&number| cluster.watch(number, 1, false)).collect();
     let killed_at = (SystemTime::now(), cluster.node_mut(victim).kill());
-    let told_at = watches.iter_mut().map(|watch| watch.wait_quorum(0, true, &numbers)).max().expect("others");
-    let place = View::wait_whole(cluster, &others);
-    let started_at = started_at(cluster, place).expect("the resource runs there");
-    FailOver {
-        told: Duration::from_nanos(told_at.saturating_sub(killed_at.1)),
+    let notified_at =
+        watches.iter_mut().map(|watch| watch.wait_quorum(0, true, &numbers)).max().expect("others");
+    let target = View::wait_settled(cluster, &others);
+    let started_at = started_at(cluster, target).expect("the resource runs there");
+    Failover {
+        notified: Duration::from_nanos(notified_at.saturating_sub(killed_at.1)),
         running: started_at.duration_since(killed_at.0).expect("it was started after the kill"),
     }
 }
@@ -91,67 +93,67 @@ fn fail_over(cluster: &mut Cluster, victim: NodeNumber) -> FailOver {
 fn a_resource_stops_in_a_minority_and_runs_once_after_the_merge() {
     let cluster = new_cluster();
     let _pacemaker = Pacemaker::start(&cluster);
-    let lonely = View::wait_whole(&cluster, &ALL);
-    let others: Vec<_> = ALL.into_iter().filter(|&number| number != lonely).collect();
+    let isolated = View::wait_settled(&cluster, &ALL);
+    let others: Vec<_> = ALL.into_iter().filter(|&number| number != isolated).collect();
 
-    cluster.network().cut(&[lonely], &others);
+    cluster.network().cut(&[isolated], &others);
     let cut_at = now_ns();
-    View::wait(&cluster, lonely, "stop without quorum", |view| {
-        !view.quorate && view.running_on.is_empty() && view.online == BTreeSet::from([lonely])
+    View::wait(&cluster, isolated, "stop without quorum", |view| {
+        !view.quorate && view.running_on.is_empty() && view.online == BTreeSet::from([isolated])
     });
-    let stopped = eventually(PATIENCE, || started_at(&cluster, lonely).is_none().then_some(()));
-    assert!(stopped.is_some(), "the resource still runs on node {lonely}, which has no quorum");
+    let stopped = eventually(PATIENCE, || started_at(&cluster, isolated).is_none().then_some(()));
+    assert!(stopped.is_some(), "the resource still runs on node {isolated}, which has no quorum");
     println!("stopped in the minority {} ms after the cut", (now_ns() - cut_at) / 1_000_000);
-    let place = View::wait_whole(&cluster, &others);
-    assert_eq!(running_on(&cluster), BTreeSet::from([place]));
+    let target = View::wait_settled(&cluster, &others);
+    assert_eq!(running_on(&cluster), BTreeSet::from([target]));
 
     cluster.network().heal();
-    View::wait_whole(&cluster, &ALL);
+    View::wait_settled(&cluster, &ALL);
 }
 
-/// In each round, another node has another fault. `PACEMAKER_ROUNDS` sets the number of rounds.
+/// Each round injects a different fault on a different node. `PACEMAKER_ROUNDS` sets the number of rounds.
 fn no_node_is_stuck_after_rounds_of_stopping_starting_and_killing() {
     let mut cluster = new_cluster();
     let mut pacemaker = Pacemaker::start(&cluster);
-    View::wait_whole(&cluster, &ALL);
+    View::wait_settled(&cluster, &ALL);
     let rounds = count("PACEMAKER_ROUNDS", 4);
     for round in 0..rounds {
         let victim = ALL[round % ALL.len()];
         let others: Vec<_> = ALL.into_iter().filter(|&number| number != victim).collect();
-        let day = DAYS[round % DAYS.len()];
+        let fault = FAULTS[round % FAULTS.len()];
         let start = now_ns();
-        match day {
-            Day::DaemonKilled => {
+        match fault {
+            Fault::DaemonKilled => {
                 cluster.node_mut(victim).kill();
-                View::wait_whole(&cluster, &others);
+                View::wait_settled(&cluster, &others);
             }
-            Day::Shutdown => {
+            Fault::Shutdown => {
                 pacemaker.stop_node(victim);
                 cluster.node_mut(victim).terminate();
                 assert_eq!(cluster.node_mut(victim).wait_end(), Ended::Exit(0));
-                View::wait_whole(&cluster, &others);
+                View::wait_settled(&cluster, &others);
             }
-            Day::PowerFailure => {
+            Fault::PowerFailure => {
                 cluster.node_mut(victim).kill();
                 cluster.host(victim).kill_all();
                 pacemaker.wait_end(victim);
                 cluster.host(victim).clear();
-                View::wait_whole(&cluster, &others);
+                View::wait_settled(&cluster, &others);
             }
-            Day::DaemonRestarted => {
+            Fault::DaemonRestarted => {
                 cluster.node_mut(victim).terminate();
                 assert_eq!(cluster.node_mut(victim).wait_end(), Ended::Exit(0));
             }
         }
         cluster.start_node(victim);
         cluster.node_mut(victim).wait_ready();
-        if matches!(day, Day::Shutdown | Day::PowerFailure) {
+        if matches!(fault, Fault::Shutdown | Fault::PowerFailure) {
             pacemaker.start_node(&cluster, victim);
         }
-        let place = View::wait_whole(&cluster, &ALL);
+        let target = View::wait_settled(&cluster, &ALL);
         let seconds = (now_ns() - start) as f64 / 1e9;
         println!(
-            "round {}: {day:?} on node {victim}, whole after {seconds:.1} s, on node {place}",
+            "round {}: {fault:?} on node {victim}, settled after {seconds:.1} s, on node {target}",
             round + 1
         );
     }
@@ -159,18 +161,19 @@ fn no_node_is_stuck_after_rounds_of_stopping_starting_and_killing() {
 
 /// The fault of a node in one round.
 #[derive(Clone, Copy, Debug)]
-enum Day {
+enum Fault {
     /// `kill -9` of the cluster daemon. It is started again when the others have settled; pacemaker continues to run.
     DaemonKilled,
-    /// Pacemaker and the daemon are stopped in order, and started again.
+    /// Pacemaker and the daemon are stopped cleanly, and started again.
     Shutdown,
     /// All processes of the node are killed. It starts again with empty volatile files.
     PowerFailure,
-    /// The daemon is stopped in order and started again at once, while pacemaker runs.
+    /// The daemon is stopped cleanly and started again at once, while pacemaker runs.
     DaemonRestarted,
 }
 
-const DAYS: [Day; 4] = [Day::DaemonKilled, Day::Shutdown, Day::PowerFailure, Day::DaemonRestarted];
+const FAULTS: [Fault; 4] =
+    [Fault::DaemonKilled, Fault::Shutdown, Fault::PowerFailure, Fault::DaemonRestarted];
 
 fn new_cluster() -> Cluster {
     Cluster::start(Spec { hosts: true, token_ms: None, ..Spec::default() })
@@ -182,5 +185,5 @@ fn count(variable: &str, otherwise: usize) -> usize {
 }
 
 const ALL: [NodeNumber; 3] = [1, 2, 3];
-/// The limit for all waits for pacemaker.
+/// The timeout of all waits for pacemaker.
 const PATIENCE: Duration = Duration::from_secs(180);

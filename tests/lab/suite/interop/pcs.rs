@@ -7,7 +7,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
     system_tests![
         [Machines(PACKAGES)] pcs_sets_up_a_cluster_changes_it_and_destroys_it,
-        [Machines(PACKAGES)] pcs_changes_the_key_and_the_ring_stays,
+        [Machines(PACKAGES)] pcs_changes_the_key_without_a_new_ring,
     ]
 }
 
@@ -43,7 +43,7 @@ fn pcs_sets_up_a_cluster_changes_it_and_destroys_it() {
     assert!(!machines.has_file(1, CONFIG) && !machines.has_file(2, CONFIG));
 }
 
-fn pcs_changes_the_key_and_the_ring_stays() {
+fn pcs_changes_the_key_without_a_new_ring() {
     let machines = with_pcsd(2);
     // The token timeout is long, so that a busy machine does not break the ring.
     machines.run(1, "pcs cluster setup test node1 node2 totem token=5000");

@@ -14,11 +14,11 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [Qdevice, Libquorum] a_device_keeps_one_of_two_nodes_quorate_when_the_other_dies,
         [Qdevice, Libquorum] a_machine_that_loses_power_takes_no_quorum_from_the_other,
-        [Qdevice, Libquorum] a_device_gives_its_vote_to_one_half_of_a_cut_cluster,
-        [Qdevice, Libquorum] a_device_that_is_gone_takes_its_vote_along,
+        [Qdevice, Libquorum] a_device_gives_its_vote_to_one_side_of_a_partition,
+        [Qdevice, Libquorum] a_lost_device_no_longer_counts_as_a_vote,
         [Qdevice, Libquorum] a_device_behind_tls_keeps_one_of_two_nodes_quorate,
         [Qdevice, Libquorum] the_last_of_three_nodes_is_quorate_by_the_algorithm_lms,
-        [Qdevice, Libquorum] the_half_whose_heuristics_pass_is_quorate_after_a_cut,
+        [Qdevice, Libquorum] the_half_whose_heuristics_pass_is_quorate_after_a_partition,
     ]
 }
 
@@ -60,7 +60,7 @@ fn a_machine_that_loses_power_takes_no_quorum_from_the_other() {
     assert!(!lost, "quorum was lost meanwhile: {:#?}", &watches[0].history()[mark..]);
 }
 
-fn a_device_gives_its_vote_to_one_half_of_a_cut_cluster() {
+fn a_device_gives_its_vote_to_one_side_of_a_partition() {
     let cluster = new_cluster();
     let qnetd = Qnetd::start(&cluster);
     let (mut watches, mut devices) = registered(&cluster, &qnetd);
@@ -79,7 +79,7 @@ fn a_device_gives_its_vote_to_one_half_of_a_cut_cluster() {
     assert!(devices.iter_mut().all(Qdevice::is_running));
 }
 
-fn a_device_that_is_gone_takes_its_vote_along() {
+fn a_lost_device_no_longer_counts_as_a_vote() {
     let mut cluster = new_cluster();
     let mut qnetd = Qnetd::start(&cluster);
     let (mut watches, devices) = registered(&cluster, &qnetd);
@@ -126,7 +126,7 @@ fn the_last_of_three_nodes_is_quorate_by_the_algorithm_lms() {
     assert!(devices[0].is_running());
 }
 
-fn the_half_whose_heuristics_pass_is_quorate_after_a_cut() {
+fn the_half_whose_heuristics_pass_is_quorate_after_a_partition() {
     let heuristics =
         "      mode: on\n      interval: 1000\n      exec_healthy: /usr/bin/test -e /run/healthy\n";
     let cluster = cluster_of(2, &DeviceSpec { heuristics, ..DeviceSpec::default() });

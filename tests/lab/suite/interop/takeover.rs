@@ -13,24 +13,24 @@ use lab::{
     sandbox, system_tests,
 };
 
-use self::rounds::a_resource_goes_on_through_many_changes_while_nodes_die;
+use self::rounds::a_resource_keeps_running_through_many_changes_while_nodes_die;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
     let mut tests = system_tests![
-        [Machines(CLUSTER_PACKAGES)] a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on,
+        [Machines(CLUSTER_PACKAGES)] a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running,
     ];
     // They take half an hour. `tests/run takeover` runs them.
     if env::var_os(rounds::NUMBER).is_some() {
         tests.extend(system_tests![
-            [Machines(CLUSTER_PACKAGES)] all_nodes_go_back_if_the_new_daemon_does_not_start_on_one,
-            [Machines(CLUSTER_PACKAGES)] a_resource_goes_on_through_many_changes_while_nodes_die,
+            [Machines(CLUSTER_PACKAGES)] all_nodes_roll_back_if_the_new_daemon_does_not_start_on_one,
+            [Machines(CLUSTER_PACKAGES)] a_resource_keeps_running_through_many_changes_while_nodes_die,
         ]);
     }
     tests
 }
 
-fn a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on() {
+fn a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running() {
     let mut nodes = Containers::boot_cluster(3, CIB);
     nodes.wait(2, IS_SUPERVISED);
     let process = nodes.run(2, PROCESS);
@@ -47,11 +47,11 @@ fn a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on() {
     assert!(report.ends_with("all nodes run the new daemon"), "{report}");
     nodes.wait(2, IS_SUPERVISED);
     assert_eq!(daemons(&nodes), ["corosync in Rust"; 3]);
-    // Their package is whole.
+    // Their copy of the package is complete.
     nodes.run(2, "test -e /etc/apparmor.d/corosync && test -e /etc/needrestart/conf.d/corosync.conf");
-    assert_eq!(nodes.run(2, PROCESS), process, "the resource must go on");
+    assert_eq!(nodes.run(2, PROCESS), process, "the resource must keep running");
 
-    // On the way back, the node that leads loses its power when all nodes have stopped their daemon.
+    // During the rollback, the leading node loses power when all nodes have stopped their daemon.
     let mut command = nodes.command(1, "corosyncctl takeover --back");
     let mut leader = command.stdout(Stdio::piped()).spawn().expect("run nsenter, a part of util-linux");
     let report = BufReader::new(leader.stdout.take().expect("stdout is a pipe"));
@@ -63,13 +63,13 @@ fn a_cluster_changes_its_daemon_and_goes_back_while_a_resource_goes_on() {
     nodes.wait(2, IS_SUPERVISED);
     let daemons = daemons(&nodes);
     assert!(daemons.iter().all(|daemon| *daemon == daemons[0]), "{daemons:?}");
-    assert_eq!(nodes.run(2, PROCESS), process, "the resource must go on");
+    assert_eq!(nodes.run(2, PROCESS), process, "the resource must keep running");
     assert_eq!(nodes.run(2, "crm_attribute --query --quiet --name dc-deadtime"), "2s");
     nodes.run(2, &format!("kill {process}"));
     nodes.wait(2, &format!("now=$({PROCESS}) && [ $now -ne 0 ] && [ $now -ne {process} ]"));
 }
 
-fn all_nodes_go_back_if_the_new_daemon_does_not_start_on_one() {
+fn all_nodes_roll_back_if_the_new_daemon_does_not_start_on_one() {
     let nodes = Containers::boot_cluster(3, CIB);
     nodes.wait(2, IS_SUPERVISED);
     let process = nodes.run(2, PROCESS);
@@ -83,7 +83,7 @@ fn all_nodes_go_back_if_the_new_daemon_does_not_start_on_one() {
     assert!(report.ends_with("the migration failed: all nodes run corosync, as before\n"), "{report}");
     nodes.wait(2, IS_SUPERVISED);
     assert_eq!(daemons(&nodes), ["corosync"; 3]);
-    assert_eq!(nodes.run(2, PROCESS), process, "the resource must go on");
+    assert_eq!(nodes.run(2, PROCESS), process, "the resource must keep running");
 }
 
 /// The running daemon of each node.
@@ -97,7 +97,7 @@ fn daemons(nodes: &Containers) -> [&'static str; 3] {
 /// The process of the resource.
 const PROCESS: &str = "systemctl show --property MainPID --value work";
 
-/// Lets the service start no daemon while this project's package is installed. Its check does not see that.
+/// Makes the service fail to start while this project's package is installed. `takeover --check` does not detect that.
 const OLD_DAEMON_ONLY: &str = r"
     mkdir -p /etc/systemd/system/corosync.service.d
     printf '[Service]\nExecStartPre=/usr/bin/test ! -e /usr/sbin/corosyncctl\n' >/etc/systemd/system/corosync.service.d/old.conf
@@ -110,7 +110,7 @@ const IS_UNTOUCHED: &str = r"
     dpkg-query --show --showformat '${Version}\n' corosync | grep --quiet --invert-match :
 ";
 
-/// Whether pacemaker runs on all nodes and supervises the resource, and no takeover goes on.
+/// Whether pacemaker runs on all nodes and supervises the resource, and no takeover is in progress.
 const IS_SUPERVISED: &str = r#"
     crm_mon -1 | grep -q "Online: \[ node1 node2 node3 \]" && crm_mon -1 | grep -q "work.*Started node2$" &&
     ! crm_attribute --query --quiet --name corosync-takeover

@@ -1,4 +1,4 @@
-//! Changes there and back, again and again. In every second round, a node loses its power at a random step.
+//! Repeated migration and rollback. In every second round, a node loses power at a random step.
 //!
 //! `tests/run takeover` runs ten rounds. `TAKEOVER_SEED` repeats the choices of a run.
 
@@ -31,13 +31,13 @@ struct Change {
     after_loss: f64,
 }
 
-/// The variable of the environment with the number of rounds.
+/// The environment variable with the number of rounds.
 pub(super) const NUMBER: &str = "TAKEOVER_ROUNDS";
 
 /// The longest time until the supervision is back.
 const SUPERVISION_MAX: f64 = 15.0;
 
-pub(super) fn a_resource_goes_on_through_many_changes_while_nodes_die() {
+pub(super) fn a_resource_keeps_running_through_many_changes_while_nodes_die() {
     let number = |name: &str| env::var(name).ok().map(|text| text.parse().expect("a number"));
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_secs();
     let seed = number("TAKEOVER_SEED").unwrap_or(now);
@@ -52,14 +52,14 @@ pub(super) fn a_resource_goes_on_through_many_changes_while_nodes_die() {
     for change in 0..2 * number(NUMBER).expect("the test is listed only with a number of rounds") {
         // Of the two changes of every second round, one meets a fault.
         let has_fault = change / 2 % 2 == 1 && change % 2 == (seed + change / 4) % 2;
-        // The resource runs on node 2. Its process would end with that node.
+        // The resource runs on node 2. Its process would die with that node.
         let fault = has_fault.then(|| Fault {
             node: [1, 3][rng.usize(..2)],
             step: rng.usize(..STEPS.len()),
             delay: Duration::from_millis(rng.u64(..1000)),
         });
         let result = change_daemon(&mut nodes, fault.as_ref());
-        assert_eq!(nodes.run(2, PROCESS), process, "the resource must go on");
+        assert_eq!(nodes.run(2, PROCESS), process, "the resource must keep running");
         let told = fault.map_or_else(String::new, |Fault { node, step, delay }| {
             let (step, after) = (STEPS[step], result.after_loss);
             format!("; node {node} lost {delay:.1?} after \"{step}\", supervision back {after:.1} s later")
@@ -73,7 +73,7 @@ pub(super) fn a_resource_goes_on_through_many_changes_while_nodes_die() {
     assert!(longest <= SUPERVISION_MAX, "supervision came back after {longest:.1} s");
 }
 
-/// Changes all nodes to the daemon that they do not run, and waits until they have come to rest.
+/// Changes all nodes to the daemon that they do not run, and waits until they have settled.
 fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
     let before = daemons(nodes);
     let begin = uptime();
@@ -114,7 +114,7 @@ fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
     measure(&nodes.run(2, "cat /run/supervision"), begin, loss)
 }
 
-/// Judges the lines that [`WATCH`] has written since `begin`: the time, and 1 if the resource was supervised from then on.
+/// Evaluates the lines that [`WATCH`] has written since `begin`: the time, and 1 if the resource was supervised from then on.
 fn measure(log: &str, begin: f64, loss: Option<f64>) -> Change {
     let (mut since, mut change) = (None, Change { without_supervision: 0.0, after_loss: 0.0 });
     for line in log.lines() {
@@ -149,7 +149,7 @@ const STEPS: [&str; 7] = [
     "manages the resources again",
 ];
 
-/// Writes a line whenever pacemaker begins or ends to supervise the resource. 105 means that there is no such setting.
+/// Writes a line whenever pacemaker starts or stops supervising the resource. 105 means that there is no such setting.
 const WATCH: &str = r#"
     last=
     while sleep 0.1; do
