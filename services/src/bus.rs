@@ -23,11 +23,12 @@ use protocol::{
 };
 
 use crate::{
-    cfg::{Cfg, Digest},
+    cfg::Cfg,
     cmap::Cmap,
     effect::{ClientChange, Effect, Program as Process},
     outbox::{OrderedMessage, Outbox},
     service::Services,
+    settings::Digest,
 };
 
 /// Nodes and the order of their messages.

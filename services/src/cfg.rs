@@ -5,7 +5,6 @@
 //! ([`reload`]). Members report facts about themselves when a program requests that ([`inspection`]), and restart one after
 //! the other ([`restart`]). They wait for a member whose pause was announced ([`pause`]).
 
-mod common;
 pub(crate) mod config_sync;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
@@ -35,7 +34,6 @@ use protocol::{
 use tracing::{info, trace, warn};
 use votes::Effectiveness;
 
-pub(crate) use self::{common::Digest, pause::ExpectedPause};
 use self::{
     inspection::Inspection,
     message::Ordered,
@@ -50,8 +48,8 @@ use crate::{
     control::RingNeed,
     effect::{CheckId, Checked, DisconnectCause, Effect, FileOffer, KeyOffer, Offer},
     event::NodeEvent,
-    outbox::Outbox,
-    settings::ExecutiveSettings,
+    outbox::{ExpectedPause, Outbox},
+    settings::{Digest, ExecutiveSettings},
     sync::Completion,
 };
 

@@ -32,7 +32,6 @@ use protocol::{
 use throttle::Throttle;
 use tracing::{info, trace};
 
-pub use action::Verbosity;
 pub(crate) use map::Map;
 pub(crate) use stats::NodeFigures;
 pub use stats::SocketFigures;

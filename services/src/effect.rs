@@ -4,11 +4,7 @@ use bytes::Bytes;
 use ipc::message::{ClientId, Event, Reply, Service, cfg::Invitation};
 use protocol::{NodeId, RingSeq, links::LinkAddress};
 
-pub use crate::{
-    cmap::Verbosity,
-    history::{HistoryRequest, HistoryStep},
-    rights::{Access, Accounts, Denial, Program, Right},
-};
+pub use crate::rights::{Access, Accounts, Denial, Program, Right};
 use crate::{
     event::{EventPosition, NodeEvent},
     settings::ExecutiveSettings,
@@ -97,6 +93,47 @@ pub enum Checked {
     Bad(Vec<String>),
     /// The file that all nodes shall get is good, but its node list lacks this node. Only after [`Effect::CheckFile`].
     Unlisted,
+}
+
+/// Amount of logging, as set by `logging.debug`.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Verbosity {
+    /// "off": the level of the configuration, without its debug settings.
+    Normal,
+    /// "on": debug messages are logged as well.
+    Debug,
+    /// "trace": also trace messages.
+    Trace,
+}
+
+/// A node that wants the history of this one.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct HistoryRequest {
+    /// The node.
+    pub by: NodeId,
+    /// Its number for this request.
+    pub number: u64,
+    /// Only later rows are of interest: milliseconds since 1970.
+    pub since: u64,
+}
+
+/// What the daemon has to do for a collection of histories.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum HistoryStep {
+    /// Read this node's history off the loop, and hand in [`Done::HistoryRead`].
+    Read(HistoryRequest),
+    /// A member has sent a part of its history. Parts of one member come in order, and a row may extend over two.
+    Part {
+        /// The member.
+        node: NodeId,
+        /// Its rows.
+        rows: Bytes,
+    },
+    /// Nothing more comes.
+    Complete {
+        /// Members that have not answered in time.
+        missing: Vec<NodeId>,
+    },
 }
 
 /// What clients may send.

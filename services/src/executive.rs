@@ -36,14 +36,15 @@ use self::{leave::Leaving, moves::Move, queue::RingQueue};
 use crate::{
     backpressure::Backpressure,
     cfg::{
-        Cfg, Digest, ExpectedPause,
+        Cfg,
         config_sync::{self, ConfigSync},
     },
     cmap::{Cmap, NodeFigures},
     control::ControlLimit,
     event::{NodeEvent, Reporter},
-    outbox::Outbox,
+    outbox::{ExpectedPause, Outbox},
     service::{Services, has_reply},
+    settings::Digest,
     votequorum::{RingWatch, Votequorum},
 };
 pub use crate::{

@@ -27,39 +27,9 @@ use protocol::{
 };
 
 use crate::{
-    effect::Effect,
+    effect::{Effect, HistoryRequest, HistoryStep},
     outbox::{OrderedMessage, Outbox, Topic},
 };
-
-/// A node that wants the history of this one.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct HistoryRequest {
-    /// The node.
-    pub by: NodeId,
-    /// Its number for this request.
-    pub number: u64,
-    /// Only later rows are of interest: milliseconds since 1970.
-    pub since: u64,
-}
-
-/// What the daemon has to do for a collection of histories.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum HistoryStep {
-    /// Read this node's history off the loop, and hand in [`Done::HistoryRead`](crate::executive::Done::HistoryRead).
-    Read(HistoryRequest),
-    /// A member has sent a part of its history. Parts of one member come in order, and a row may extend over two.
-    Part {
-        /// The member.
-        node: NodeId,
-        /// Its rows.
-        rows: Bytes,
-    },
-    /// Nothing more comes.
-    Complete {
-        /// Members that have not answered in time.
-        missing: Vec<NodeId>,
-    },
-}
 
 /// Both sides of one node: its own request, and its answers to others.
 #[derive(Debug)]

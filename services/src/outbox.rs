@@ -1,14 +1,16 @@
 //! The output of the services: ordered messages for the ring, and effects for the daemon.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use ipc::message::{ClientId, Reply};
-use protocol::ring::{Class, Guarantee};
+use protocol::{
+    Member, NodeId, RingId,
+    ring::{Class, Guarantee},
+};
 use votes::VoterSet;
 
 use crate::{
-    cfg::ExpectedPause,
     effect::{DisconnectCause, Effect},
     event::NodeEvent,
     settings::ExecutiveSettings,
@@ -80,6 +82,19 @@ impl OrderedMessage {
         let client = self.origin.map_or(0, |client| !client.0);
         self.process.map_or(client, u64::from)
     }
+}
+
+/// A delivered announcement that a member will be paused.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct ExpectedPause {
+    /// The ring that has delivered it.
+    pub(crate) ring: RingId,
+    /// The node that has sent it.
+    pub(crate) by: NodeId,
+    /// The member that will stand still.
+    pub(crate) member: Member,
+    /// How long the others wait at most. Zero: they no longer do.
+    pub(crate) lasts: Duration,
 }
 
 /// Output of the services that is not handled yet.

@@ -1,5 +1,7 @@
 //! The settings of a node.
 
+mod cluster_wide;
+
 use std::collections::BTreeMap;
 
 use protocol::{
@@ -8,6 +10,7 @@ use protocol::{
     ring::RingSettings,
 };
 
+pub(crate) use self::cluster_wide::{CommonSettings, Digest, SEPARATOR};
 use crate::rights::Accounts;
 
 /// Settings of a whole node.
@@ -26,6 +29,12 @@ pub struct ExecutiveSettings {
 }
 
 impl ExecutiveSettings {
+    /// What all nodes must have in common: one hash for each of the sections `nodelist`, `totem` and `quorum`. The
+    /// table of keys in the crate `config` says which keys these are, and its tests compare the two.
+    pub fn common_digest(&self) -> [u64; 3] {
+        Digest::of(self).parts()
+    }
+
     /// The addresses of each node, this one included.
     pub(crate) fn nodes(&self) -> BTreeMap<NodeId, &Addresses> {
         let peers = self.links.peers.iter().map(|peer| (peer.node, &peer.addresses));

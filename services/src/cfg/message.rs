@@ -47,10 +47,10 @@ use protocol::{
     ring::{Class, Guarantee},
 };
 
-use super::common::{CommonSettings, SEPARATOR};
 use crate::{
     effect::{FileOffer, KeyOffer, Offer},
     outbox::{OrderedMessage, Topic},
+    settings::{CommonSettings, SEPARATOR},
 };
 
 /// Most bytes of the lines in one verdict. The last line then gives the number of lines that were left out.

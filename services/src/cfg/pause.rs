@@ -17,11 +17,15 @@ use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
     cfg::{Command, PAUSE_SECONDS_MAX, Reply},
 };
-use protocol::{Instant, Member, NodeId, RingId};
+use protocol::{Instant, Member, NodeId};
 use tracing::warn;
 
 use super::{message::Ordered, report};
-use crate::{cmap::Map, event::NodeEvent, outbox::Outbox};
+use crate::{
+    cmap::Map,
+    event::NodeEvent,
+    outbox::{ExpectedPause, Outbox},
+};
 
 /// One member's record of announced pauses.
 #[derive(Debug, Default)]
@@ -39,19 +43,6 @@ struct Asked {
     client: ClientId,
     target: Member,
     until: Instant,
-}
-
-/// An announcement at its place in the total order.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct ExpectedPause {
-    /// The ring that has delivered it.
-    pub(crate) ring: RingId,
-    /// The node that has sent it.
-    pub(crate) by: NodeId,
-    /// The member that will stand still.
-    pub(crate) member: Member,
-    /// How long the others wait at most. Zero: they no longer do.
-    pub(crate) lasts: Duration,
 }
 
 /// How long the ring may take to deliver an announcement.

@@ -41,14 +41,11 @@ use std::{
 use ipc::message::{ClientId, cfg::Command};
 use protocol::{Instant, NodeId, RingId};
 
-use super::{
-    common::CommonSettings,
-    message::{Ordered, RoundId, Verdict},
-};
+use super::message::{Ordered, RoundId, Verdict};
 use crate::{
     effect::{CheckId, Checked, Effect, Offer},
     outbox::Outbox,
-    settings::ExecutiveSettings,
+    settings::{CommonSettings, ExecutiveSettings},
 };
 
 /// Longest time for a node's check of its file. The check resolves host names, which can be slow.

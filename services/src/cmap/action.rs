@@ -8,7 +8,10 @@ use super::{
     keys,
     map::{Author, Map, Record},
 };
-use crate::rights::{Access, Right, raise};
+use crate::{
+    effect::Verbosity,
+    rights::{Access, Right, raise},
+};
 
 /// An action that a change of the map has triggered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -25,17 +28,6 @@ pub(crate) enum Action {
     ExpectedVotes(u32),
     /// Set how long clients may take to object to a shutdown. `None`: the default.
     ShutdownTimeout(Option<Duration>),
-}
-
-/// Amount of logging, as set by `logging.debug`.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Verbosity {
-    /// "off": the level of the configuration, without its debug settings.
-    Normal,
-    /// "on": debug messages are logged as well.
-    Debug,
-    /// "trace": also trace messages.
-    Trace,
 }
 
 /// The action that a client requests by this value. It is carried out even if the key has this value already: expected

@@ -22,10 +22,11 @@ use votes::{DeviceOptions, Options, StoredVotes, TieBreaker, Voter};
 
 use super::*;
 use crate::{
-    cfg::{Cfg, Digest},
+    cfg::Cfg,
     cmap::Cmap,
     effect::{ClientChange, Effect, Program as Process, RecordId},
     service::Services,
+    settings::Digest,
 };
 
 const TOKEN: Duration = Duration::from_millis(1_000);

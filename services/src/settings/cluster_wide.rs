@@ -11,20 +11,20 @@ use std::{collections::BTreeMap, time::Duration};
 use protocol::NodeId;
 use votes::TieBreaker;
 
-use crate::settings::ExecutiveSettings;
+use super::ExecutiveSettings;
 
 /// The common settings of one node, as names and values for people.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub(super) struct CommonSettings {
+pub(crate) struct CommonSettings {
     /// The nodes of the node list, ascending.
-    pub(super) nodes: Vec<NodeId>,
+    pub(crate) nodes: Vec<NodeId>,
     /// Name and value of each setting, such as `totem.token` and `1000 ms`. Neither contains [`SEPARATOR`] or a line
     /// break.
-    pub(super) values: BTreeMap<String, String>,
+    pub(crate) values: BTreeMap<String, String>,
 }
 
 /// Stands between a name and its value in a text.
-pub(super) const SEPARATOR: &str = " = ";
+pub(crate) const SEPARATOR: &str = " = ";
 
 /// One hash for each section of the configuration. Equal sections have equal hashes. Different sections may collide,
 /// but rarely. That is enough to detect mistakes; the digest does not protect against attacks, because members trust
@@ -35,7 +35,7 @@ pub(crate) struct Digest([u64; SECTIONS.len()]);
 const SECTIONS: [&str; 3] = ["nodelist", "totem", "quorum"];
 
 impl CommonSettings {
-    pub(super) fn of(settings: &ExecutiveSettings) -> Self {
+    pub(crate) fn of(settings: &ExecutiveSettings) -> Self {
         let nodes = settings.nodes();
         let mut this = Self { nodes: nodes.keys().copied().collect(), values: BTreeMap::new() };
         for (node, addresses) in nodes {
@@ -100,7 +100,7 @@ impl CommonSettings {
     }
 
     /// The settings that differ, one line for each. `theirs` are those of `node`.
-    pub(super) fn differences(&self, node: NodeId, theirs: &Self) -> Vec<String> {
+    pub(crate) fn differences(&self, node: NodeId, theirs: &Self) -> Vec<String> {
         let mut names: Vec<&String> = self.values.keys().chain(theirs.values.keys()).collect();
         names.sort_unstable();
         names.dedup();
@@ -131,16 +131,16 @@ impl Digest {
         }))
     }
 
-    pub(super) fn parts(self) -> [u64; SECTIONS.len()] {
+    pub(crate) fn parts(self) -> [u64; SECTIONS.len()] {
         self.0
     }
 
-    pub(super) fn from_parts(parts: [u64; SECTIONS.len()]) -> Self {
+    pub(crate) fn from_parts(parts: [u64; SECTIONS.len()]) -> Self {
         Self(parts)
     }
 
     /// The sections in which two configurations differ.
-    pub(super) fn differences(self, other: Self) -> Vec<&'static str> {
+    pub(crate) fn differences(self, other: Self) -> Vec<&'static str> {
         let pairs = self.0.into_iter().zip(other.0);
         SECTIONS
             .into_iter()
@@ -148,14 +148,6 @@ impl Digest {
             .filter(|(_, (ours, theirs))| ours != theirs)
             .map(|(name, _)| name)
             .collect()
-    }
-}
-
-impl ExecutiveSettings {
-    /// What all nodes must have in common: one hash for each of the sections `nodelist`, `totem` and `quorum`. The
-    /// table of keys in the crate `config` says which keys these are, and its tests compare the two.
-    pub fn common_digest(&self) -> [u64; 3] {
-        Digest::of(self).parts()
     }
 }
 
