@@ -9,19 +9,19 @@ pub mod cpg;
 pub mod error;
 pub mod evs;
 mod fields;
-mod figures;
 #[cfg(test)]
-mod hand;
+mod fixtures;
 mod layout;
 pub mod quorum;
+mod server_stats;
 pub mod votequorum;
 
 use bytes::Bytes;
 
 pub use error::CsError;
-pub use figures::{ClientFigures, ServerFigures};
 pub use layout::{Encode, Sink};
 use layout::{Fixed, i32_at};
+pub use server_stats::{ClientFigures, ServerFigures};
 
 /// The number of a client connection. It is never reused.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -9,19 +9,19 @@
 
 mod acceptor;
 mod alarm;
-mod channel;
 mod connection;
 mod listener;
 mod mailbox;
 mod names;
+mod pending;
 mod quota;
 mod settings;
 mod slots;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod transport;
 mod turns;
-mod visitor;
 mod zero_copy;
 
 use std::{
@@ -51,10 +51,10 @@ use crate::message::{
 };
 use acceptor::{Acceptor, AcceptorHandle, Admitted, Order};
 use alarm::Alarm;
-use channel::BufferPool;
 use connection::{Budget, Connection, Doorbells, Shared, State, Stream, Turn, Unread};
 use slots::Slots;
 use throttle::Throttle;
+use transport::BufferPool;
 use turns::Turns;
 use zero_copy::{BufferThread, Outcome};
 

@@ -1,6 +1,6 @@
 //! The shared-memory transport: three rings for each connection, and their files.
 //!
-//! All `unsafe` code of this crate is in this module. [`map`] and [`fault`] encapsulate memory that other processes
+//! All `unsafe` code of this crate is in this module. [`mapping`] and [`fault`] encapsulate memory that other processes
 //! can write to and truncate at any time. All code above them is safe.
 
 mod access_list;
@@ -10,9 +10,9 @@ mod directory;
 mod fault;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
-mod layout;
-mod map;
-mod ring;
+mod mapping;
+mod ring_buffer;
+mod ring_layout;
 mod semaphore;
 #[cfg(test)]
 mod tests;
@@ -30,17 +30,17 @@ use rustix::fs::{self, Mode, OFlags};
 pub(crate) use credentials::{Datagram, peer_credentials, receive_from_user};
 pub(crate) use descriptors::{close_without_waiting, leave_descriptors, refuse_descriptors};
 pub(crate) use directory::{Directory, Place, Protection, SharedMemory, control_file, remove_leftovers};
-use layout::{
+use mapping::Area;
+use ring_buffer::{Reader, Writer};
+use ring_layout::{
     CONTROL_FILE_BYTES, CONTROL_FLOW, DATA_FILE_BYTES, DATA_PATH, FLOW_CONTROL, HEADER_FILE_BYTES,
     HEADER_PATH, PATH_BYTES, REF_COUNT, REQUEST_HEADER_FILE_BYTES, WORD_COUNT, WORDS,
 };
-use map::Area;
-use ring::{Reader, Writer};
 use semaphore::Semaphore;
 
 pub use credentials::Credentials;
-pub use ring::RingError;
-pub(crate) use ring::WriteError;
+pub use ring_buffer::RingError;
+pub(crate) use ring_buffer::WriteError;
 
 use crate::message::{Encode, Service};
 

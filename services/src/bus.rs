@@ -25,10 +25,12 @@ use protocol::{
 use crate::{
     cfg::Cfg,
     cmap::Cmap,
-    effect::{ClientChange, Effect, Program as Process},
-    outbox::{OrderedMessage, Outbox},
-    service::Services,
-    settings::Digest,
+    dispatch::Services,
+    node::{
+        effect::{ClientChange, Effect, Program as Process},
+        outbox::{OrderedMessage, Outbox},
+        settings::Digest,
+    },
 };
 
 /// Nodes and the order of their messages.

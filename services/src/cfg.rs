@@ -3,17 +3,17 @@
 //! Requests for information are answered at once from local data. Before a shutdown, the clients that track are asked
 //! ([`shutdown`]). Killing a node and reloading the configuration are ordered messages; a reload takes two rounds
 //! ([`reload`]). Members report facts about themselves when a program requests that ([`inspection`]), and restart one after
-//! the other ([`restart`]). They wait for a member whose pause was announced ([`pause`]).
+//! the other ([`restart`]). They wait for a member whose pause was announced ([`announced_pause`]).
 
+mod announced_pause;
 pub(crate) mod config_sync;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod inspection;
 mod message;
-mod nodes;
-mod pause;
+mod node_table;
+mod published;
 mod reload;
-mod report;
 mod restart;
 mod shutdown;
 #[cfg(test)]
@@ -35,22 +35,23 @@ use tracing::{info, trace, warn};
 use votes::Effectiveness;
 
 use self::{
+    announced_pause::Pauses,
     inspection::Inspection,
     message::Ordered,
-    nodes::Nodes,
-    pause::Pauses,
+    node_table::Nodes,
     reload::{Delivered, Finished, Outcome, Reload},
     restart::Restarts,
     shutdown::{Conversation, Decision},
 };
 use crate::{
     cmap::Map,
-    control::RingNeed,
-    effect::{CheckId, Checked, DisconnectCause, Effect, FileOffer, KeyOffer, Offer},
     event::NodeEvent,
-    outbox::{ExpectedPause, Outbox},
-    settings::{Digest, ExecutiveSettings},
-    sync::Completion,
+    node::{
+        effect::{CheckId, Checked, DisconnectCause, Effect, FileOffer, KeyOffer, Offer},
+        outbox::{ExpectedPause, Outbox, RingNeed},
+        settings::{Digest, ExecutiveSettings},
+        sync::Completion,
+    },
 };
 
 /// The cfg service of one node.
@@ -196,7 +197,7 @@ impl Cfg {
         out: &mut Outbox,
     ) {
         for (node, (digest, key)) in std::mem::take(&mut self.staged) {
-            report::key(map, node, key);
+            published::key(map, node, key);
             let differences = self.digest.differences(digest);
             if !differences.is_empty() && completion.members.iter().any(|member| member.node == node) {
                 let sections = differences.join(", ");
@@ -215,7 +216,7 @@ impl Cfg {
     pub(crate) fn adopt_key(&mut self, settings: &ExecutiveSettings, map: &mut Map) {
         self.digest = Digest::of(settings);
         self.key = settings.links.cluster_key();
-        report::key(map, self.nodes.node(), self.key);
+        published::key(map, self.nodes.node(), self.key);
     }
 
     /// Replaces the list of nodes after a reload.
@@ -570,8 +571,8 @@ impl Cfg {
                         .then_some(NodeEvent::KeyChanged { fingerprint: key, is_adopted: false }),
                 );
                 self.key = key;
-                self.members().into_iter().for_each(|node| report::key(map, node, self.key));
-                report::forget(map);
+                self.members().into_iter().for_each(|node| published::key(map, node, self.key));
+                published::forget(map);
                 out.reconfigure = Some(settings);
             }
             Outcome::Postponed(leaving) => {
@@ -581,7 +582,7 @@ impl Cfg {
                     "reload: nodes that are not in the new node list still run; the new configuration takes effect \
                      when corosync has stopped on them"
                 );
-                report::postponed(map, &nodes);
+                published::postponed(map, &nodes);
             }
             Outcome::Removed(leaving) => {
                 let nodes = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
@@ -591,7 +592,7 @@ impl Cfg {
                 } else {
                     info!(%by, nodes, "nodes are removed from the cluster: the new node list applies when they have left");
                 }
-                report::postponed(map, &nodes);
+                published::postponed(map, &nodes);
             }
             Outcome::Refused(reasons) => {
                 for (node, lines) in &reasons {
@@ -600,11 +601,11 @@ impl Cfg {
                 let reason = reasons.values().flatten().next().cloned().unwrap_or_default();
                 let nodes = reasons.keys().copied().collect();
                 out.events.push(NodeEvent::ReloadRefused { by, nodes, reason });
-                report::refused(map, error, &reasons);
+                published::refused(map, error, &reasons);
             }
             Outcome::Interrupted => {
                 warn!("reload refused: the membership changed again and again; configuration unchanged");
-                report::refused(map, error, &BTreeMap::new());
+                published::refused(map, error, &BTreeMap::new());
             }
             Outcome::GivenUp => warn!("reload timed out: request not delivered; configuration unchanged"),
         }

@@ -6,13 +6,13 @@
 mod access;
 pub(crate) mod action;
 mod connection;
-pub(crate) mod keys;
 pub(crate) mod map;
 mod members;
 mod stats;
 #[cfg(test)]
 mod tests;
 mod traffic;
+pub(crate) mod well_known;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -39,10 +39,9 @@ pub use stats::SocketFigures;
 use self::{
     action::Action, connection::Connection, map::Record, members::Members, stats::Stats, traffic::Traffic,
 };
-use crate::{
-    control::RingNeed,
+use crate::node::{
     effect::{ClientChange, DisconnectCause},
-    outbox::{OrderedMessage, Outbox},
+    outbox::{OrderedMessage, Outbox, RingNeed},
     rights::Access,
     sync::Completion,
 };
@@ -87,12 +86,12 @@ impl Cmap {
         let mut cmap = Self { members: Members::new(addresses), ..Self::default() };
         for service in Service::ALL {
             let number = u16::from(service as u8);
-            let key = |name| keys::built(format!("internal_configuration.service.{number}.{name}"));
+            let key = |name| well_known::built(format!("internal_configuration.service.{number}.{name}"));
             cmap.map.set(key("name"), format!("corosync_{service}"));
             cmap.map.set(key("ver"), 0u32);
-            cmap.map.set(keys::service(service, "service_id"), number);
+            cmap.map.set(well_known::service(service, "service_id"), number);
         }
-        cmap.map.set(keys::FORCE_GATHER, "no");
+        cmap.map.set(well_known::FORCE_GATHER, "no");
         cmap
     }
 
@@ -107,12 +106,12 @@ impl Cmap {
         if reason == ConfigureReason::Start {
             return self.map.configure(entries);
         }
-        self.map.set(keys::TOTEM_RELOADING, 1u8);
-        self.map.set(keys::RELOADING, 1u8);
+        self.map.set(well_known::TOTEM_RELOADING, 1u8);
+        self.map.set(well_known::RELOADING, 1u8);
         self.map.configure(entries);
-        self.map.set(keys::RELOAD_STATUS, CsError::Ok as i32);
-        self.map.set(keys::TOTEM_RELOADING, 0u8);
-        self.map.set(keys::RELOADING, 0u8);
+        self.map.set(well_known::RELOAD_STATUS, CsError::Ok as i32);
+        self.map.set(well_known::TOTEM_RELOADING, 0u8);
+        self.map.set(well_known::RELOADING, 0u8);
     }
 
     /// Replaces the addresses of the configured nodes.

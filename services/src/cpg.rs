@@ -20,8 +20,8 @@ mod connection;
 pub(crate) mod fuzzing;
 mod group;
 mod iteration;
+mod join_limit;
 mod joinlist;
-mod joins;
 mod message;
 mod overrun;
 mod payload;
@@ -44,17 +44,16 @@ use self::{
     connection::{Connection, Connections, Membership, State},
     group::{Group, Groups},
     iteration::{Handles, Iteration},
+    join_limit::JoinLimit,
     joinlist::Staging,
-    joins::JoinLimit,
     message::{Content, HeadPool, Ordered},
     overrun::Reading,
     payload::Payload,
     process::{Assembly, FragmentError, ProcessId},
 };
-use crate::{
-    control::RingNeed,
+use crate::node::{
     effect::DisconnectCause,
-    outbox::{OrderedMessage, Outbox},
+    outbox::{OrderedMessage, Outbox, RingNeed},
     rights::{Caller, Standing},
     sync::Completion,
 };

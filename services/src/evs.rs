@@ -37,10 +37,9 @@ use protocol::{
 use tracing::trace;
 
 use self::subscriptions::Subscriptions;
-use crate::{
-    control::RingNeed,
+use crate::node::{
     effect::DisconnectCause,
-    outbox::{OrderedMessage, Outbox},
+    outbox::{OrderedMessage, Outbox, RingNeed},
 };
 
 /// Largest ordered message in bytes: the largest payload with the largest number of groups. The ring's

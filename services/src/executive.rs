@@ -4,6 +4,8 @@
 //! services send go through back-pressure to the ring. Everything for the daemon comes out as one ordered stream of
 //! effects.
 
+mod backpressure;
+mod control_limit;
 mod drops;
 mod entry;
 mod files;
@@ -32,30 +34,34 @@ use protocol::{
 use throttle::Throttle;
 use tracing::warn;
 
-use self::{leave::Leaving, moves::Move, queue::RingQueue};
+use self::{
+    backpressure::Backpressure, control_limit::ControlLimit, leave::Leaving, moves::Move, queue::RingQueue,
+};
 use crate::{
-    backpressure::Backpressure,
     cfg::{
         Cfg,
         config_sync::{self, ConfigSync},
     },
     cmap::{Cmap, NodeFigures},
-    control::ControlLimit,
+    dispatch::{Services, has_reply},
     event::{NodeEvent, Reporter},
-    outbox::{ExpectedPause, Outbox},
-    service::{Services, has_reply},
-    settings::Digest,
+    node::{
+        outbox::{ExpectedPause, Outbox},
+        settings::Digest,
+    },
     votequorum::{RingWatch, Votequorum},
 };
 pub use crate::{
     cmap::{ConfigureReason, SocketFigures},
-    counters::{DroppedMessages, ExecutiveStats},
-    effect::{
-        Access, Accounts, CheckId, Checked, ClientChange, Denial, DisconnectCause, Done, Effect, FileOffer,
-        FlowControl, HistoryRequest, HistoryStep, KeyOffer, Offer, Program, Received, RecordId, Right,
-        Verbosity,
+    node::{
+        counters::{DroppedMessages, ExecutiveStats},
+        effect::{
+            Access, Accounts, CheckId, Checked, ClientChange, Denial, DisconnectCause, Done, Effect,
+            FileOffer, FlowControl, HistoryRequest, HistoryStep, KeyOffer, Offer, Program, Received,
+            RecordId, Right, Verbosity,
+        },
+        settings::ExecutiveSettings,
     },
-    settings::ExecutiveSettings,
 };
 
 /// The part of the node for which a timeout is due.

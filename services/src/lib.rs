@@ -3,30 +3,32 @@
 //! [`Executive`] is one whole node as one value: datagrams, client requests and time go in, one ordered
 //! stream of effects comes out. The daemon carries the effects out; the simulator keeps dozens of
 //! executives in one process.
+//!
+//! The modules form layers, and each imports only from those below it:
+//!
+//! | layer | modules |
+//! |---|---|
+//! | connects the links, the ring and the services | [`executive`] |
+//! | routes deliveries and requests to the services | `dispatch` |
+//! | the services | `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `history_exchange` |
+//! | what all services share | `node`, [`event`] |
 
 #![forbid(unsafe_code)]
 
-mod backpressure;
 #[cfg(test)]
 mod bus;
 mod cfg;
 mod cmap;
-mod control;
-mod counters;
 mod cpg;
-mod effect;
+mod dispatch;
 pub mod event;
 mod evs;
 pub mod executive;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod history;
-mod outbox;
+mod history_exchange;
+mod node;
 mod quorum;
-mod rights;
-mod service;
-mod settings;
-mod sync;
 mod votequorum;
 
 pub use executive::Executive;

@@ -16,9 +16,7 @@ use protocol::Member;
 use tracing::trace;
 
 use crate::{
-    effect::DisconnectCause,
-    outbox::Outbox,
-    sync::Completion,
+    node::{effect::DisconnectCause, outbox::Outbox, sync::Completion},
     votequorum::{Announcement, client_ring},
 };
 

@@ -8,14 +8,14 @@ mod device;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod holders;
-mod keys;
 mod lease;
 mod message;
-mod pace;
-mod record;
+mod published;
 mod requests;
+mod rotation_monitor;
 #[cfg(test)]
 mod tests;
+mod vote_store;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -43,15 +43,17 @@ use self::{
     holders::LeaseHolders,
     lease::{Notification, QuorumLease},
     message::{Ordered, SyncPart},
-    pace::Pace,
-    record::Record,
+    rotation_monitor::Pace,
+    vote_store::Record,
 };
 pub(crate) use self::{lease::RingWatch, requests::ring_need};
 use crate::{
-    effect::DisconnectCause,
     event::NodeEvent,
-    outbox::{OrderedMessage, Outbox},
-    sync::Completion,
+    node::{
+        effect::DisconnectCause,
+        outbox::{OrderedMessage, Outbox},
+        sync::Completion,
+    },
 };
 
 /// The service of one node.

@@ -32,13 +32,13 @@ use tracing::{debug, info, warn};
 
 use super::{
     AccessRules, Credentials, Limits, ServerSettings,
-    channel::ClientChannel,
     listener::{BindError, Holder, Listener},
     mailbox::{Receiver, Sender, mailbox},
+    pending::{Greeting, Progress, Stage, Visitor},
     quota::{ConnectionQuota, Owner},
     slots::PLACES,
     stream::{Closer, Descriptors},
-    visitor::{Greeting, Progress, Stage, Visitor},
+    transport::ClientChannel,
 };
 use crate::{
     message::Service,

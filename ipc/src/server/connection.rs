@@ -14,9 +14,9 @@ use rustix::{
 use super::{
     Credentials, GoneCause, Input, Limits,
     acceptor::{Admitted, Ended},
-    channel::{BufferPool, ClientChannel, Sent},
     quota::Owner,
     stream::{Descriptors, Received, receive},
+    transport::{BufferPool, ClientChannel, Sent},
 };
 use crate::{
     message::{

@@ -9,10 +9,10 @@ use bytes::{Bytes, BytesMut};
 use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
 
 use super::{
-    layout::{DATA_FILE_BYTES, HEADER_FILE_BYTES, READ_INDEX, SEMAPHORE, WORDS, WRITE_INDEX},
-    map::Area,
+    mapping::Area,
     reader,
-    ring::{Reader, RingError, WriteError, Writer},
+    ring_buffer::{Reader, RingError, WriteError, Writer},
+    ring_layout::{DATA_FILE_BYTES, HEADER_FILE_BYTES, READ_INDEX, SEMAPHORE, WORDS, WRITE_INDEX},
     semaphore::Semaphore,
     writer,
 };

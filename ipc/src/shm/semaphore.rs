@@ -13,7 +13,7 @@ use rustix::{
     thread::futex::{self, Flags, Timespec},
 };
 
-use super::{layout::SEMAPHORE, map::Area};
+use super::{mapping::Area, ring_layout::SEMAPHORE};
 
 /// How a wait ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

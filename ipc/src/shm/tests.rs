@@ -11,7 +11,7 @@ use bytes::BytesMut;
 use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
 
 use super::{
-    layout::{MAGIC_COMMITTED, READ_INDEX, SEMAPHORE, WRITE_INDEX},
+    ring_layout::{MAGIC_COMMITTED, READ_INDEX, SEMAPHORE, WRITE_INDEX},
     *,
 };
 use crate::message::MESSAGE_BYTES_MAX;

@@ -6,7 +6,7 @@
 //!       | <-- reply ------ | <--- Ordered::Facts --- |
 //! ```
 //!
-//! Each node writes the facts of all members to its map ([`super::report`]). This service does not interpret them. The
+//! Each node writes the facts of all members to its map ([`super::published`]). This service does not interpret them. The
 //! message has one place in the total order, so all members read their clocks at nearly the same moment.
 //!
 //! Programs with the lowest right can request this. So a node has one inspection at a time, with a pause after each.
@@ -19,8 +19,11 @@ use ipc::message::{
 };
 use protocol::{Instant, NodeId};
 
-use super::{message::Ordered, report};
-use crate::{cmap::Map, effect::Effect, outbox::Outbox};
+use super::{message::Ordered, published};
+use crate::{
+    cmap::Map,
+    node::{effect::Effect, outbox::Outbox},
+};
 
 /// The inspection that programs of this node have requested.
 #[derive(Debug, Default)]
@@ -97,7 +100,7 @@ impl Inspection {
         map: &mut Map,
         out: &mut Outbox,
     ) {
-        report::facts(map, node, facts);
+        published::facts(map, node, facts);
         let Some(round) = &mut self.round else { return };
         round.missing.remove(&node);
         round.reported.insert(node);
@@ -126,7 +129,7 @@ impl Inspection {
     fn end(&mut self, now: Instant, map: &mut Map, out: &mut Outbox) {
         let Some(round) = self.round.take() else { return };
         self.ended = Some(now);
-        report::forget_facts(map, &round.reported);
+        published::forget_facts(map, &round.reported);
         round.clients.into_iter().for_each(|client| answer(client, out));
     }
 }

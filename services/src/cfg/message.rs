@@ -47,7 +47,7 @@ use protocol::{
     ring::{Class, Guarantee},
 };
 
-use crate::{
+use crate::node::{
     effect::{FileOffer, KeyOffer, Offer},
     outbox::{OrderedMessage, Topic},
     settings::{CommonSettings, SEPARATOR},

@@ -42,7 +42,7 @@ use ipc::message::{ClientId, cfg::Command};
 use protocol::{Instant, NodeId, RingId};
 
 use super::message::{Ordered, RoundId, Verdict};
-use crate::{
+use crate::node::{
     effect::{CheckId, Checked, Effect, Offer},
     outbox::Outbox,
     settings::{CommonSettings, ExecutiveSettings},

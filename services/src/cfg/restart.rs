@@ -19,7 +19,7 @@ use ipc::message::{
 use protocol::{Instant, Member, NodeId};
 
 use super::message::Ordered;
-use crate::outbox::Outbox;
+use crate::node::outbox::Outbox;
 
 /// One member's record of restarts.
 #[derive(Debug, Default)]

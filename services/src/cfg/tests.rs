@@ -10,8 +10,8 @@ use protocol::{BootId, RingSeq, crypto::Protection, links::PeerSettings};
 
 use super::*;
 
+mod announced_pause;
 mod inspection;
-mod pause;
 mod reload;
 mod restart;
 mod shutdown;

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, time::Duration};
 use ipc::message::cmap::{Key, Value};
 
 use super::{
-    keys,
     map::{Author, Map, Record},
+    well_known,
 };
-use crate::{
+use crate::node::{
     effect::Verbosity,
     rights::{Access, Right, raise},
 };
@@ -35,10 +35,10 @@ pub(crate) enum Action {
 pub(super) fn requested(key: &str, value: &Value) -> Option<Action> {
     let is = |known: &Key| key == known.as_str();
     match value {
-        Value::U8(1) if is(&keys::CANCEL_WAIT_FOR_ALL) => Some(Action::CancelWaitForAll),
-        Value::U32(votes) if is(&keys::EXPECTED_VOTES) => Some(Action::ExpectedVotes(*votes)),
-        value if is(&keys::FORCE_GATHER) => (value.as_str() == Some("yes")).then_some(Action::Gather),
-        value if is(&keys::LOGGING_DEBUG) => match value.as_str()? {
+        Value::U8(1) if is(&well_known::CANCEL_WAIT_FOR_ALL) => Some(Action::CancelWaitForAll),
+        Value::U32(votes) if is(&well_known::EXPECTED_VOTES) => Some(Action::ExpectedVotes(*votes)),
+        value if is(&well_known::FORCE_GATHER) => (value.as_str() == Some("yes")).then_some(Action::Gather),
+        value if is(&well_known::LOGGING_DEBUG) => match value.as_str()? {
             "off" => Some(Action::LogLevel(Verbosity::Normal)),
             "on" => Some(Action::LogLevel(Verbosity::Debug)),
             "trace" => Some(Action::LogLevel(Verbosity::Trace)),
@@ -54,7 +54,7 @@ pub(super) fn of(record: &Record) -> Option<Action> {
     if key.starts_with("uidgid.") && record.author != Author::Node {
         return Some(Action::Authorise);
     }
-    (key == keys::SHUTDOWN_TIMEOUT.as_str()).then(|| {
+    (key == well_known::SHUTDOWN_TIMEOUT.as_str()).then(|| {
         Action::ShutdownTimeout(match record.change.new_value() {
             Some(Value::U32(timeout_ms)) => Some(Duration::from_millis(u64::from(*timeout_ms))),
             _ => None,
@@ -65,13 +65,13 @@ pub(super) fn of(record: &Record) -> Option<Action> {
 /// Whether this value of a key has a meaning for the node. If not, the client has to learn that it has no effect.
 pub(super) fn accepts(key: &str, value: &Value) -> bool {
     let is = |known: &Key| key == known.as_str();
-    if is(&keys::EXPECTED_VOTES) || is(&keys::SHUTDOWN_TIMEOUT) {
+    if is(&well_known::EXPECTED_VOTES) || is(&well_known::SHUTDOWN_TIMEOUT) {
         matches!(value, Value::U32(_))
-    } else if is(&keys::CANCEL_WAIT_FOR_ALL) {
+    } else if is(&well_known::CANCEL_WAIT_FOR_ALL) {
         matches!(value, Value::U8(_))
-    } else if is(&keys::FORCE_GATHER) {
+    } else if is(&well_known::FORCE_GATHER) {
         matches!(value.as_str(), Some("yes" | "no"))
-    } else if is(&keys::LOGGING_DEBUG) {
+    } else if is(&well_known::LOGGING_DEBUG) {
         requested(key, value).is_some()
     } else {
         let user = key.strip_prefix("uidgid.uid.").or_else(|| key.strip_prefix("uidgid.gid."));
@@ -83,7 +83,9 @@ pub(super) fn accepts(key: &str, value: &Value) -> bool {
 /// Whether a change of this key affects all nodes. Then it is sent through the ring, and refused if the ring's queue is
 /// full.
 pub(super) fn is_ordered(key: &[u8]) -> bool {
-    [keys::CANCEL_WAIT_FOR_ALL, keys::EXPECTED_VOTES].iter().any(|ordered| ordered.as_str().as_bytes() == key)
+    [well_known::CANCEL_WAIT_FOR_ALL, well_known::EXPECTED_VOTES]
+        .iter()
+        .any(|ordered| ordered.as_str().as_bytes() == key)
 }
 
 /// Reads the allowed users and groups from the map. Their keys end in the id. The value is the name of a right, or

@@ -7,8 +7,8 @@ use ipc::message::cmap::Value;
 use protocol::{Member, NodeId, links::Addresses};
 use tracing::warn;
 
-use super::{keys, map::Map};
-use crate::{outbox::Topic, sync::Completion};
+use super::{map::Map, well_known};
+use crate::node::{outbox::Topic, sync::Completion};
 
 /// State of all nodes that were in a ring with this one.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl Members {
     /// Replaces the addresses of the configured nodes, after a reload.
     pub(super) fn reconfigure(&mut self, addresses: BTreeMap<NodeId, Addresses>, map: &mut Map) {
         for (&node, addresses) in addresses.iter().filter(|(node, _)| self.seen.contains_key(node)) {
-            map.set(keys::member(node, "ip"), links(addresses));
+            map.set(well_known::member(node, "ip"), links(addresses));
         }
         self.addresses = addresses;
     }
@@ -49,7 +49,7 @@ impl Members {
         for (&node, seen) in &mut self.seen {
             if seen.life.is_some() && !members.iter().any(|member| member.node == node) {
                 seen.life = None;
-                map.set(keys::member(node, "status"), "left");
+                map.set(well_known::member(node, "status"), "left");
             }
         }
         for &member in members {
@@ -61,17 +61,17 @@ impl Members {
         let node = member.node;
         let seen = self.seen.entry(node).or_insert_with(|| {
             if let Some(addresses) = self.addresses.get(&node) {
-                map.set(keys::member(node, "ip"), links(addresses));
+                map.set(well_known::member(node, "ip"), links(addresses));
             }
-            map.set(keys::member(node, "config_version"), 0u64);
+            map.set(well_known::member(node, "config_version"), 0u64);
             Seen { life: None, joins: 0 }
         });
         // A node may restart so fast that the others never lost it. Its new incarnation is a new member and is counted.
         if seen.life != Some(member) {
             seen.life = Some(member);
             seen.joins = seen.joins.saturating_add(1);
-            map.set(keys::member(node, "join_count"), seen.joins);
-            map.set(keys::member(node, "status"), "joined");
+            map.set(well_known::member(node, "join_count"), seen.joins);
+            map.set(well_known::member(node, "status"), "joined");
         }
     }
 
@@ -102,7 +102,7 @@ impl Members {
         let [_, VERSION, told @ ..] = message else { return false };
         let Some(told) = told.first_chunk() else { return false };
         if self.seen.contains_key(&sender) {
-            map.set(keys::member(sender, "config_version"), u64::from_be_bytes(*told));
+            map.set(well_known::member(sender, "config_version"), u64::from_be_bytes(*told));
         }
         true
     }
@@ -114,7 +114,7 @@ impl Members {
         for member in &completion.members {
             let node = member.node;
             let told = staged.get(&node).copied().filter(|_| !completion.void.contains(&node)).unwrap_or(0);
-            map.set(keys::member(node, "config_version"), told);
+            map.set(well_known::member(node, "config_version"), told);
             if told != own && told != 0 && own != 0 {
                 warn!(%node, version = told, own, "node has a different totem.config_version: reload it on all nodes");
             }
@@ -130,7 +130,7 @@ fn links(addresses: &Addresses) -> String {
 
 /// The value of `totem.config_version`; 0 if there is none.
 fn version(map: &Map) -> u64 {
-    match map.get(keys::CONFIG_VERSION.as_str()) {
+    match map.get(well_known::CONFIG_VERSION.as_str()) {
         Some(Value::U64(version)) => *version,
         _ => 0,
     }
@@ -198,7 +198,7 @@ mod tests {
     fn versions_are_what_the_nodes_told_in_this_round() {
         let (mut members, mut map) = world();
         assert_eq!(Members::part(&map), None, "without a version there is nothing to tell");
-        map.configure([(keys::CONFIG_VERSION, Value::U64(7))]);
+        map.configure([(well_known::CONFIG_VERSION, Value::U64(7))]);
         members.handle_ring(&[life(1, 1), life(2, 1)], &mut map);
         let part = Members::part(&map).expect("there is a version");
         members.stage(node(1), &part);
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn a_version_that_comes_after_a_reload_is_the_senders() {
         let (mut members, mut map) = world();
-        map.configure([(keys::CONFIG_VERSION, Value::U64(9))]);
+        map.configure([(well_known::CONFIG_VERSION, Value::U64(9))]);
         members.handle_ring(&[life(1, 1), life(2, 1)], &mut map);
         let message = Members::message(&map);
         assert_eq!(message[..], [6, 1, 0, 0, 0, 0, 0, 0, 0, 9]);

@@ -6,7 +6,7 @@
 //! Connections are no samples: they appear and disappear at once for clients that track them. Otherwise these would
 //! never hear of a program that connects for a second.
 
-mod figures;
+mod snapshot;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,12 +16,12 @@ use std::{
 use ipc::message::{ClientId, CsError, ServerFigures, cmap::Key};
 use protocol::Instant;
 
-pub(crate) use figures::NodeFigures;
-pub use figures::SocketFigures;
-use figures::{Figure, Figures, connection};
+pub(crate) use snapshot::NodeFigures;
+pub use snapshot::SocketFigures;
+use snapshot::{Figure, Figures, connection};
 
 use super::map::Map;
-use crate::effect::ClientChange;
+use crate::node::effect::ClientChange;
 
 /// Statistics that are younger than this are not refreshed for a read.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_millis(100);

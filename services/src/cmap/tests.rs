@@ -3,7 +3,7 @@
 use ipc::message::cmap::{Change, Kind, track};
 
 use super::{connection::*, *};
-use crate::effect::Effect;
+use crate::node::effect::Effect;
 
 /// The service with its outputs.
 #[derive(Default)]

@@ -2,8 +2,8 @@
 
 use ipc::message::Service;
 
-use super::{keys, map::Map};
-use crate::{outbox::Topic, sync};
+use super::{map::Map, well_known};
+use crate::node::{outbox::Topic, sync};
 
 /// Message counters. They wrap at 2^64.
 #[derive(Debug, Default)]
@@ -45,8 +45,8 @@ impl Traffic {
         for (service, kinds) in Service::ALL.into_iter().zip(&self.counts) {
             for (kind, counts) in kinds.iter().enumerate() {
                 if counts.sent != 0 || counts.received != 0 {
-                    map.set(keys::service(service, &format!("{kind}.rx")), counts.received);
-                    map.set(keys::service(service, &format!("{kind}.tx")), counts.sent);
+                    map.set(well_known::service(service, &format!("{kind}.rx")), counts.received);
+                    map.set(well_known::service(service, &format!("{kind}.tx")), counts.sent);
                 }
             }
         }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ipc::message::{ClientId, cpg::GroupName};
 
 use super::{iteration::Iterations, overrun::Reading, process::Assembly};
-use crate::rights::{Caller, Standing};
+use crate::node::rights::{Caller, Standing};
 
 /// One connection of a local client.
 #[derive(Debug)]

@@ -23,7 +23,7 @@ use ipc::message::{
     cpg::{Fragment, GroupName},
 };
 
-use crate::{outbox::Topic, rights::Standing};
+use crate::node::{outbox::Topic, rights::Standing};
 
 /// What an ordered message reports about one process of the sending node.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -18,7 +18,7 @@ use protocol::{Instant, ring::Guarantee};
 use tracing::{info, warn};
 
 use super::{Cpg, message::Content, process::ProcessId};
-use crate::{effect::DisconnectCause, outbox::Outbox, rights::Standing};
+use crate::node::{effect::DisconnectCause, outbox::Outbox, rights::Standing};
 
 /// After this many bytes, the server's figures are needed. Until then, no client can get far behind.
 const LOOK_BYTES: u64 = 8 << 20;
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
     use crate::{
         bus::{Bus, Client},
-        effect::Program,
+        node::effect::Program,
     };
 
     /// The queued events have 64 KiB each.

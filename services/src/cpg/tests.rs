@@ -1,11 +1,11 @@
 //! Several nodes' cpg services on the [`Bus`]. Its clients check each event against all earlier ones.
 
 mod configuration;
-mod guests;
-mod history;
 mod membership;
 mod multicast;
+mod randomised;
 mod replies;
+mod unprivileged;
 
 use super::*;
 use crate::bus::{Bus, group};

@@ -14,7 +14,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::evs::Group;
 
 use super::subscriptions::Subscriptions;
-use crate::outbox::Topic;
+use crate::node::outbox::Topic;
 
 /// Bytes before the groups' keys.
 pub(super) const HEAD_BYTES: usize = 4;

@@ -6,7 +6,7 @@ use protocol::{BootId, RingSeq};
 use super::*;
 use crate::{
     bus::{Bus, Client},
-    effect::Effect,
+    node::effect::Effect,
 };
 
 fn group(name: &str) -> Group {

@@ -6,13 +6,17 @@ use protocol::{
     ring::{Class, Ring},
 };
 
-use super::{Executive, leave::Leaving};
-use crate::{
+use super::{
+    Executive,
     backpressure::{Overflow, Queue},
-    control::RingNeed,
-    effect::{ClientChange, FlowControl},
-    outbox::OrderedMessage,
-    service::ring_need,
+    leave::Leaving,
+};
+use crate::{
+    dispatch::ring_need,
+    node::{
+        effect::{ClientChange, FlowControl},
+        outbox::{OrderedMessage, RingNeed},
+    },
 };
 
 impl Executive {

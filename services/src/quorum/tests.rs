@@ -4,7 +4,7 @@ use ipc::message::{Event as AnyEvent, RingId as ClientRingId};
 use protocol::{BootId, NodeId, RingId, RingSeq};
 
 use super::*;
-use crate::effect::Effect;
+use crate::node::effect::Effect;
 
 const CLIENT: ClientId = ClientId(1);
 

@@ -36,7 +36,7 @@ use ipc::message::votequorum::DeviceName;
 use protocol::{BootId, Member, NodeId, RingId, RingSeq};
 use votes::{Change, Device, TieBreaker, VoteReport, Voter, VoterSet, VotesError};
 
-use crate::outbox::Topic;
+use crate::node::outbox::Topic;
 
 /// What a member sends in the sync of a new configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -9,7 +9,7 @@ use tracing::{debug, info};
 use votes::{Change, Device, DeviceSettings, Refusal, Verdict};
 
 use super::{Announcement, Votequorum, client_ring, message::Ordered, status};
-use crate::{control::RingNeed, outbox::Outbox};
+use crate::node::outbox::{Outbox, RingNeed};
 
 impl Votequorum {
     /// A client has connected.

@@ -24,9 +24,11 @@ use super::*;
 use crate::{
     cfg::Cfg,
     cmap::Cmap,
-    effect::{ClientChange, Effect, Program as Process, RecordId},
-    service::Services,
-    settings::Digest,
+    dispatch::Services,
+    node::{
+        effect::{ClientChange, Effect, Program as Process, RecordId},
+        settings::Digest,
+    },
 };
 
 const TOKEN: Duration = Duration::from_millis(1_000);

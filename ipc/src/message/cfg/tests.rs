@@ -3,7 +3,7 @@
 use super::*;
 use crate::message::{
     self, Encode, Incoming, MessageError, Service,
-    hand::{Hand, encoded},
+    fixtures::{Hand, encoded},
 };
 
 fn asked(request: Request) -> Incoming {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::*;
 use crate::message::{
     self, Incoming, MessageError, Service,
-    hand::{Hand, encoded},
+    fixtures::{Hand, encoded},
 };
 
 impl Hand {

@@ -1,7 +1,7 @@
 //! Compares the layouts with bytes written by hand from the offsets of corosync's structures.
 
 use super::*;
-use crate::message::{self, Incoming, MessageError, Service, hand::encoded};
+use crate::message::{self, Incoming, MessageError, Service, fixtures::encoded};
 
 /// A message of `bytes` bytes, with 32-bit fields at these offsets and `filler` in all other bytes.
 fn hand(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {

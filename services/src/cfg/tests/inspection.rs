@@ -50,7 +50,7 @@ fn a_program_is_answered_when_all_members_have_reported() {
 #[test]
 fn a_member_that_does_not_report_delays_the_answer_and_leaves_no_old_facts() {
     let (mut cfg, mut map, _) = inspect(Some(&[1, 2]));
-    report::facts(&mut map, node(1), "of an earlier inspection");
+    published::facts(&mut map, node(1), "of an earlier inspection");
     cfg.handle_inspected(at(2), "clock 2\n".to_owned(), &mut map, &mut Outbox::default());
     let until = cfg.poll_timeout().expect("the round has a limit");
     let mut out = Outbox::default();

@@ -6,7 +6,7 @@ use protocol::ring::RingSettings;
 use votes::Effectiveness;
 
 use super::*;
-use crate::{effect::Accounts, outbox::OrderedMessage};
+use crate::node::{effect::Accounts, outbox::OrderedMessage};
 
 const ASKER: ClientId = ClientId(7);
 const OTHER: ClientId = ClientId(8);

@@ -3,7 +3,7 @@
 use ipc::message::Service;
 
 use super::*;
-use crate::{bus::Client, effect::Program};
+use crate::{bus::Client, node::effect::Program};
 
 #[test]
 fn a_join_is_answered_at_once_and_takes_place_in_the_order() {
@@ -185,7 +185,7 @@ fn a_guest_that_joins_and_leaves_without_end_must_wait_and_roots_program_need_no
     for (uid, expected) in [(1000, CsError::TryAgain), (0, CsError::Ok)] {
         let mut bus = Bus::ring_of(&[1]);
         let client = program(&mut bus, 10, uid);
-        for _ in 0..joins::BURST {
+        for _ in 0..join_limit::BURST {
             assert_eq!(bus.join(client, "g", 10), CsError::Ok);
             bus.settle();
             assert_eq!(bus.leave(client), CsError::Ok);

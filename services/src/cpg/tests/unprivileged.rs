@@ -3,7 +3,7 @@
 use ipc::message::Service;
 
 use super::*;
-use crate::{bus::Client, effect::Program};
+use crate::{bus::Client, node::effect::Program};
 
 fn guest(bus: &mut Bus) -> Client {
     bus.connect_as(1, Service::Cpg, Program { pid: 4711, uid: 1000, gid: 1000 })

@@ -1,7 +1,7 @@
 //! The services of one node as one value. Deliveries, configurations and client requests go in; ordered messages and
 //! effects come out.
 //!
-//! The ring and its queue are elsewhere ([`crate::executive`], [`crate::backpressure`]). So the services can be tested
+//! The ring and its queue are elsewhere ([`crate::executive`]). So the services can be tested
 //! with any source of a total order.
 
 use std::time::Duration;
@@ -22,18 +22,19 @@ use votes::Effectiveness;
 
 use crate::{
     cfg::{self, Cfg},
-    cmap::{self, Cmap, ConfigureReason, NodeFigures, action::Action, keys},
-    control::RingNeed,
-    counters::DroppedMessages,
+    cmap::{self, Cmap, ConfigureReason, NodeFigures, action::Action, well_known},
     cpg::{self, Cpg},
-    effect::{Accounts, CheckId, Checked, ClientChange, Effect, HistoryRequest, KeyOffer, RecordId},
     evs::{self, Evs},
-    history::HistoryExchange,
-    outbox::{Outbox, Topic},
+    history_exchange::HistoryExchange,
+    node::{
+        counters::DroppedMessages,
+        effect::{Accounts, CheckId, Checked, ClientChange, Effect, HistoryRequest, KeyOffer, RecordId},
+        outbox::{Outbox, RingNeed, Topic},
+        rights::{Admission, Verdict},
+        settings::ExecutiveSettings,
+        sync::{Barrier, Step},
+    },
     quorum::Quorum,
-    rights::{Admission, Verdict},
-    settings::ExecutiveSettings,
-    sync::{Barrier, Step},
     votequorum::{self, RingWatch, Votequorum},
 };
 
@@ -93,9 +94,9 @@ impl Services {
     /// Tells programs what the node waits for before it looks for a ring. `None`: it has begun to look.
     pub(crate) fn tell_waiting(&mut self, what: Option<&str>) {
         match what {
-            Some(what) => self.cmap.map().set(keys::QUORUM_PENDING, format!("waiting for {what}")),
+            Some(what) => self.cmap.map().set(well_known::QUORUM_PENDING, format!("waiting for {what}")),
             None => {
-                self.cmap.map().delete(keys::QUORUM_PENDING.as_str());
+                self.cmap.map().delete(well_known::QUORUM_PENDING.as_str());
             }
         }
     }
@@ -382,7 +383,7 @@ impl Services {
                 Action::Authorise => self.authorise(out),
                 Action::Gather => {
                     self.wants_gather = true;
-                    self.cmap.map().set(keys::FORCE_GATHER, "no");
+                    self.cmap.map().set(well_known::FORCE_GATHER, "no");
                 }
                 Action::LogLevel(verbosity) => out.effects.push_back(Effect::LogLevel(verbosity)),
                 Action::ShutdownTimeout(timeout) => self.cfg.set_shutdown_timeout(timeout),
@@ -390,7 +391,7 @@ impl Services {
                     if let Some(votequorum) = &mut self.votequorum {
                         votequorum.cancel_wait_for_all(out);
                     }
-                    self.cmap.map().set(keys::CANCEL_WAIT_FOR_ALL, 0_u8);
+                    self.cmap.map().set(well_known::CANCEL_WAIT_FOR_ALL, 0_u8);
                 }
                 Action::ExpectedVotes(votes) => {
                     if let Some(votequorum) = &mut self.votequorum {

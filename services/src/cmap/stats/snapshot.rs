@@ -12,8 +12,8 @@ use protocol::{
     ring::Ring,
 };
 
-use super::super::keys;
-use crate::{counters::ExecutiveStats, event::Reporter};
+use super::super::well_known;
+use crate::{event::Reporter, node::counters::ExecutiveStats};
 
 /// The sources of a node's statistics.
 #[derive(Clone, Copy, Debug)]
@@ -261,15 +261,15 @@ impl Figures {
     }
 
     fn value(&mut self, prefix: &str, name: &str, value: impl Into<Value>) {
-        self.0.insert(keys::built(format!("{prefix}.{name}")), Figure::Value(value.into()));
+        self.0.insert(well_known::built(format!("{prefix}.{name}")), Figure::Value(value.into()));
     }
 
     fn count(&mut self, prefix: &str, name: &str, count: u64) {
-        self.0.insert(keys::built(format!("{prefix}.{name}")), Figure::Count(count));
+        self.0.insert(well_known::built(format!("{prefix}.{name}")), Figure::Count(count));
     }
 
     fn count32(&mut self, prefix: &str, name: &str, count: u32) {
-        self.0.insert(keys::built(format!("{prefix}.{name}")), Figure::Count32(count));
+        self.0.insert(well_known::built(format!("{prefix}.{name}")), Figure::Count32(count));
     }
 }
 

@@ -1,4 +1,4 @@
-//! What requests need of the ring, and how many control messages programs may send.
+//! Limits how many control messages clients may send.
 //!
 //! Control messages are numbered before the messages of clients
 //! ([`Class::Control`](protocol::ring::Class::Control)). Without a bound, a program could flood the ring with them
@@ -8,19 +8,6 @@ use std::collections::BTreeMap;
 
 use ipc::message::ClientId;
 use protocol::ring::Visits;
-
-/// What a request needs of the ring. If it is missing, the client gets the reply "try again".
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum RingNeed {
-    /// Nothing. It sends no message, or its messages are bounded by other means.
-    Nothing,
-    /// A control message. It can wait for the next configuration.
-    Control,
-    /// A control message in the present configuration.
-    Configuration,
-    /// A client's message.
-    Multicast,
-}
 
 /// Bounds the control messages that programs send.
 #[derive(Debug, Default)]

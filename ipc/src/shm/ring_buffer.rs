@@ -9,11 +9,11 @@ use std::sync::atomic::{Ordering, fence};
 use bytes::{Bytes, BytesMut};
 
 use super::{
-    layout::{
+    mapping::Area,
+    ring_layout::{
         CHUNK_HEADER_WORDS, CHUNK_MARGIN_BYTES, MAGIC_COMMITTED, MAGIC_CONSUMED, MAGIC_RESERVED, READ_INDEX,
         WORDS, WRITE_INDEX,
     },
-    map::Area,
     semaphore::{Semaphore, Wait},
 };
 use crate::message::{Encode, MESSAGE_BYTES_MAX, Sink};

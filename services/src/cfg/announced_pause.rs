@@ -20,11 +20,11 @@ use ipc::message::{
 use protocol::{Instant, Member, NodeId};
 use tracing::warn;
 
-use super::{message::Ordered, report};
+use super::{message::Ordered, published};
 use crate::{
     cmap::Map,
     event::NodeEvent,
-    outbox::{ExpectedPause, Outbox},
+    node::outbox::{ExpectedPause, Outbox},
 };
 
 /// One member's record of announced pauses.
@@ -107,7 +107,7 @@ impl Pauses {
                 "a pause of node {node} was announced, and the others will not wait: without it they have no majority"
             );
         } else if !lasts.is_zero() {
-            report::pause(map, Some((node, lasts)));
+            published::pause(map, Some((node, lasts)));
             // An announcement can be renewed again and again. That is one event.
             if self.awaited.replace(pause.member) != Some(pause.member) {
                 out.events.push(NodeEvent::PauseExpected { node, lasts });
@@ -123,7 +123,7 @@ impl Pauses {
     /// The members no longer wait.
     pub(super) fn on_over(&mut self, map: &mut Map) {
         self.awaited = None;
-        report::pause(map, None);
+        published::pause(map, None);
     }
 
     /// A ring is synchronised. An announcement that has not been delivered before must be repeated: the member may be lost.

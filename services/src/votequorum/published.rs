@@ -3,7 +3,7 @@
 use ipc::message::cmap::Key;
 
 use super::Votequorum;
-use crate::cmap::{Map, keys::QUORUM_PENDING};
+use crate::cmap::{Map, well_known::QUORUM_PENDING};
 
 impl Votequorum {
     /// Why a verdict is not announced yet; empty if it is.

@@ -11,7 +11,7 @@ use protocol::{
 };
 
 pub(crate) use self::cluster_wide::{CommonSettings, Digest, SEPARATOR};
-use crate::rights::Accounts;
+use crate::node::rights::Accounts;
 
 /// Settings of a whole node.
 #[derive(Clone, Debug)]

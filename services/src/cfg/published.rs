@@ -12,7 +12,7 @@
 //! `runtime.facts.NODEID` (string) is what a member has reported about itself in the last inspection ([`super::inspection`]).
 //!
 //! `runtime.pause_expected.NODEID` (u32) exists while the others wait for a member whose pause was announced
-//! ([`super::pause`]). It is the announced time in seconds.
+//! ([`super::announced_pause`]). It is the announced time in seconds.
 //!
 //! `runtime.totem.key.NODEID` (string) is the fingerprint of the cluster key that a member used when this node last heard of
 //! it. It does not exist for a cluster without a key.
@@ -28,7 +28,7 @@ use ipc::message::{
 };
 use protocol::{NodeId, crypto::Fingerprint};
 
-use crate::cmap::{Map, keys};
+use crate::cmap::{Map, well_known};
 
 /// Prefix of the keys for single nodes.
 const ERROR_PREFIX: &str = "config.reload_error.";
@@ -48,8 +48,8 @@ const TEXT_BYTES_MAX: usize = Value::BYTES_MAX - 1;
 
 /// Writes the reasons of a refused reload. Clients see the start and the end of the reload, as for one that is applied.
 pub(super) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, Vec<String>>) {
-    map.set(keys::TOTEM_RELOADING, 1u8);
-    map.set(keys::RELOADING, 1u8);
+    map.set(well_known::TOTEM_RELOADING, 1u8);
+    map.set(well_known::RELOADING, 1u8);
     forget_reasons(map);
     let mut all = String::new();
     for (node, lines) in reasons {
@@ -63,16 +63,16 @@ pub(super) fn refused(map: &mut Map, error: CsError, reasons: &BTreeMap<NodeId, 
     if !all.is_empty() {
         map.set(ERROR_MESSAGE, text(all.trim_end()));
     }
-    map.set(keys::RELOAD_STATUS, error as i32);
-    map.set(keys::TOTEM_RELOADING, 0u8);
-    map.set(keys::RELOADING, 0u8);
+    map.set(well_known::RELOAD_STATUS, error as i32);
+    map.set(well_known::TOTEM_RELOADING, 0u8);
+    map.set(well_known::RELOADING, 0u8);
 }
 
 /// Writes that a valid configuration takes effect when these nodes have stopped.
 pub(super) fn postponed(map: &mut Map, nodes: &str) {
     forget(map);
     map.set(WAITS_FOR, text(nodes));
-    map.set(keys::RELOAD_STATUS, CsError::Ok as i32);
+    map.set(well_known::RELOAD_STATUS, CsError::Ok as i32);
 }
 
 /// Writes the fingerprint of the cluster key that a node uses.

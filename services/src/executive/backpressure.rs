@@ -20,7 +20,7 @@ use protocol::{
     ring::{Class, RingSettings},
 };
 
-use crate::{
+use crate::node::{
     effect::{DisconnectCause, FlowControl},
     outbox::OrderedMessage,
 };

@@ -13,7 +13,7 @@ use protocol::{Instant, mutant};
 use votes::{Change, NodeVotes, StoredVotes, VoteHistory};
 
 use super::{Votequorum, device::LocalDevice, message::Ordered};
-use crate::{
+use crate::node::{
     effect::{Effect, RecordId},
     outbox::Outbox,
 };

@@ -11,9 +11,11 @@ use protocol::{
 use votes::VoterSet;
 
 use crate::{
-    effect::{DisconnectCause, Effect},
     event::NodeEvent,
-    settings::ExecutiveSettings,
+    node::{
+        effect::{DisconnectCause, Effect},
+        settings::ExecutiveSettings,
+    },
 };
 
 /// The service to which an ordered message belongs: its first byte.
@@ -50,6 +52,19 @@ impl Topic {
             _ => None,
         }
     }
+}
+
+/// What a request needs of the ring. If it is missing, the client gets the reply "try again".
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum RingNeed {
+    /// Nothing. It sends no message, or its messages are bounded by other means.
+    Nothing,
+    /// A control message. It can wait for the next configuration.
+    Control,
+    /// A control message in the present configuration.
+    Configuration,
+    /// A client's message.
+    Multicast,
 }
 
 /// A message on its way to the ring.

@@ -13,9 +13,9 @@ use rustix::{
 
 use super::{
     Credentials,
-    channel::ClientChannel,
     quota::Owner,
     stream::{Descriptors, Received, receive},
+    transport::ClientChannel,
 };
 use crate::{
     message::{MESSAGE_BYTES_MAX, Service},

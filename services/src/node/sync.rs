@@ -34,7 +34,7 @@ use protocol::{
 };
 use tracing::{debug, trace, warn};
 
-use crate::outbox::{OrderedMessage, Topic};
+use crate::node::outbox::{OrderedMessage, Topic};
 
 /// One node's side of the barrier.
 #[derive(Debug)]

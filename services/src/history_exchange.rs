@@ -26,7 +26,7 @@ use protocol::{
     ring::{Class, Guarantee},
 };
 
-use crate::{
+use crate::node::{
     effect::{Effect, HistoryRequest, HistoryStep},
     outbox::{OrderedMessage, Outbox, Topic},
 };

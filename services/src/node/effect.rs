@@ -4,10 +4,10 @@ use bytes::Bytes;
 use ipc::message::{ClientId, Event, Reply, Service, cfg::Invitation};
 use protocol::{NodeId, RingSeq, links::LinkAddress};
 
-pub use crate::rights::{Access, Accounts, Denial, Program, Right};
+pub use crate::node::rights::{Access, Accounts, Denial, Program, Right};
 use crate::{
     event::{EventPosition, NodeEvent},
-    settings::ExecutiveSettings,
+    node::settings::ExecutiveSettings,
 };
 
 /// A datagram from the network. It is opened in place.

@@ -1,0 +1,8 @@
+//! What all services of a node share: settings, client rights, the sync barrier, and the types of their output.
+
+pub(crate) mod counters;
+pub(crate) mod effect;
+pub(crate) mod outbox;
+pub(crate) mod rights;
+pub(crate) mod settings;
+pub(crate) mod sync;
