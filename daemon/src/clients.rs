@@ -7,12 +7,12 @@ use std::{
 
 use config::{IpcSettings, IpcTransport};
 use ipc::{
-    message::{ClientId, Event, Reply, ServerFigures, Service},
+    message::{ClientId, Event, Reply, ServerStats, Service},
     server::{AccessRules, BindError, Credentials, Input, Limits, Server, ServerSettings, Transport},
 };
 use services::{
     Executive,
-    executive::{Access, ClientChange, Denial, FlowControl, Program, Right},
+    executive::{Access, ClientChange, ClientProcess, Denial, FlowControl, Right},
 };
 use tracing::warn;
 
@@ -131,7 +131,7 @@ impl Clients {
     }
 
     /// Statistics of the client connections.
-    pub(crate) fn figures(&self) -> ServerFigures {
+    pub(crate) fn figures(&self) -> ServerStats {
         self.server.figures()
     }
 
@@ -194,7 +194,7 @@ impl AsFd for Clients {
 
 /// Logs that a program has requested more than its user may do.
 pub(crate) fn log_denial(denial: Denial) {
-    let Denial { program: Program { pid, uid, gid }, call, has, needs, suppressed } = denial;
+    let Denial { program: ClientProcess { pid, uid, gid }, call, has, needs, suppressed } = denial;
     // The program chooses this name, so it is quoted.
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     if needs == Right::Own {
@@ -219,7 +219,7 @@ pub(crate) fn submit(node: &mut Executive, now: protocol::Instant, input: Input)
     match input {
         Input::Joined { client, service, credentials } => {
             let Credentials { pid, uid, gid } = credentials;
-            node.handle_client(now, client, ClientChange::Joined(service, Program { pid, uid, gid }));
+            node.handle_client(now, client, ClientChange::Joined(service, ClientProcess { pid, uid, gid }));
         }
         Input::Request { client, request } => node.handle_request(now, client, request),
         // The server has logged the cause.

@@ -10,7 +10,7 @@ use config::{
     edit::{ConfigText, EditError},
     replace,
 };
-use services::executive::{Checked, FileOffer};
+use services::executive::{Checked, FileProposal};
 use tracing::{error, info, warn};
 
 use crate::reload::{Found, judge, problems};
@@ -18,7 +18,7 @@ use crate::reload::{Found, judge, problems};
 /// Where log files may lie if another node sets their names.
 const LOG_DIRECTORY: &str = "/var/log";
 
-/// Checks a text that all nodes shall get, and adapts it to this node. `base`: [`FileOffer::base`], or `None` if other nodes use
+/// Checks a text that all nodes shall get, and adapts it to this node. `base`: [`FileProposal::base`], or `None` if other nodes use
 /// the text already. Blocks on name servers.
 fn check(running: &Config, text: &[u8], base: Option<[u64; 3]>) -> Result<(ConfigText, Config), Checked> {
     let file = &running.file;
@@ -120,7 +120,7 @@ fn strays(running: &Config, own: Option<&ConfigText>, (text, new): (&ConfigText,
 /// Checks a text that all nodes shall get, and stores it beside the file. `judge` decides about the new configuration.
 pub(crate) fn check_and_store(
     running: &Config,
-    offer: &FileOffer,
+    offer: &FileProposal,
     judge: impl FnOnce(Config) -> Found,
 ) -> Found {
     let (text, config) = check(running, &offer.text, Some(offer.base))?;
@@ -215,7 +215,7 @@ ring0_addr = \"127.0.0.1\"
 
     /// Checks and stores a text that was made on a node with these settings.
     fn store_from(running: &Config, text: &str, base: [u64; 3]) -> Found {
-        let offer = FileOffer { text: Bytes::copy_from_slice(text.as_bytes()), base };
+        let offer = FileProposal { text: Bytes::copy_from_slice(text.as_bytes()), base };
         check_and_store(running, &offer, |config| judge(running, config))
     }
 

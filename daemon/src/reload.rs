@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use config::{Config, Delta, Diagnostics, FileChoice, LogLevel, LoggingSettings, Severity, replace};
 use protocol::crypto::ClusterKey;
-use services::executive::{CheckId, Checked, ExecutiveSettings, KeyOffer, Offer};
+use services::executive::{CheckId, Checked, ExecutiveSettings, KeyProposal, Proposal};
 use tokio::sync::mpsc;
 use tracing::{error, info};
 
@@ -65,7 +65,7 @@ pub(crate) struct Candidate {
 
 impl Candidate {
     /// Decrypts and stores a cluster key that another node has distributed, and uses it in place of the one in the key file.
-    fn with_key(mut self: Box<Self>, running: &Config, offer: &KeyOffer) -> Found {
+    fn with_key(mut self: Box<Self>, running: &Config, offer: &KeyProposal) -> Found {
         let key = key::receive(running, &offer.wrapped).map_err(|line| Checked::Bad(vec![line]))?;
         self.config.set_key(key.clone());
         self.offered = Some(key);
@@ -160,7 +160,7 @@ impl Reload {
 
     /// Starts a check. Results of earlier checks are discarded. `offer`: a new cluster key or configuration file, which
     /// the check stores.
-    pub(crate) fn check(&mut self, check: CheckId, offer: Option<Offer>) {
+    pub(crate) fn check(&mut self, check: CheckId, offer: Option<Proposal>) {
         self.candidate = None;
         self.wanted = Some(check);
         let (read, running, done) = (Arc::clone(&self.read), Arc::clone(&self.running), self.done.clone());
@@ -174,9 +174,9 @@ impl Reload {
                     judge(&running, config)
                 };
                 match &offer {
-                    Some(Offer::Key(offer)) => read().and_then(decide)?.with_key(&running, offer),
-                    Some(Offer::File(offer)) => distribution::check_and_store(&running, offer, decide),
-                    Some(Offer::Unknown(_)) | None => read().and_then(decide),
+                    Some(Proposal::Key(offer)) => read().and_then(decide)?.with_key(&running, offer),
+                    Some(Proposal::File(offer)) => distribution::check_and_store(&running, offer, decide),
+                    Some(Proposal::Unknown(_)) | None => read().and_then(decide),
                 }
             });
             drop(done.blocking_send((check, found)));
@@ -282,8 +282,8 @@ impl Reload {
     }
 
     /// Draws a new cluster key and encrypts it for the other nodes. `None` if the cluster has no key.
-    pub(crate) fn draw_key(&self, allows_absent: bool) -> Option<KeyOffer> {
-        key::draw(&self.running).map(|wrapped| KeyOffer { wrapped, allows_absent })
+    pub(crate) fn draw_key(&self, allows_absent: bool) -> Option<KeyProposal> {
+        key::draw(&self.running).map(|wrapped| KeyProposal { wrapped, allows_absent })
     }
 
     /// The settings with a new cluster key that is stored beside the key file. It is there if this node ended before it
@@ -415,7 +415,7 @@ mod tests {
     };
 
     use config::keyfile;
-    use services::executive::FileOffer;
+    use services::executive::FileProposal;
 
     use super::*;
 
@@ -503,7 +503,7 @@ mod tests {
         let mut reload = file.reload_with_key();
         for check in (1..20).step_by(2) {
             let key = reload.draw_key(false).expect("the cluster has a key");
-            reload.check(CheckId(check), Some(Offer::Key(key)));
+            reload.check(CheckId(check), Some(Proposal::Key(key)));
             checked(&mut reload).await.1.expect("a good key");
             let (config, _) = reload.apply(CheckId(check)).expect("it was found");
             reload.check(CheckId(check + 1), None);
@@ -520,7 +520,7 @@ mod tests {
         let mut reload = file.reload_with_key();
         let in_file = || keyfile::read(&file.0.path().join("authkey")).expect("a key").key.0;
         let (old, key) = (in_file(), reload.draw_key(false).expect("the cluster has a key"));
-        reload.check(CheckId(1), Some(Offer::Key(key)));
+        reload.check(CheckId(1), Some(Proposal::Key(key)));
         checked(&mut reload).await.1.expect("a good key");
         // The key file is replaced by way of this name.
         let obstacle = file.0.path().join("authkey.tmp");
@@ -548,7 +548,7 @@ mod tests {
         let text = fs::read_to_string(file.path()).expect("it is there");
         let text = text.replace("token = 1000", "token = 2000\nconfig_version = 1");
         let base = reload.running().executive.common_digest();
-        reload.check(CheckId(1), Some(Offer::File(FileOffer { text: text.into(), base })));
+        reload.check(CheckId(1), Some(Proposal::File(FileProposal { text: text.into(), base })));
         assert_eq!(checked(&mut reload).await, (1, Ok(2_000)));
         // The last text would be kept under this name.
         let obstacle = replace::old(&file.path());

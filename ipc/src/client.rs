@@ -36,7 +36,7 @@ pub use requests::{Requests, Sent, Urgency};
 
 use crate::{
     message::{MessageError, Service},
-    setup::{Hello, Transport, Welcome, abstract_address, socket_name},
+    setup::{Hello, HelloReply, Transport, abstract_address, socket_name},
     shm::{ClientRings, RingError, RingPaths},
     socket::{ClientSockets, SocketNames},
 };
@@ -118,9 +118,9 @@ impl Connection {
         let welcome = receive_welcome(&stream)?;
         let stream = Stream(Arc::new(stream));
         match welcome {
-            Welcome::Refused(Errno::AGAIN) => Err(ConnectionError::NotReady),
-            Welcome::Refused(errno) => Err(ConnectionError::Refused(errno)),
-            Welcome::Granted { transport: Transport::SharedMemory, request, response, event } => {
+            HelloReply::Refused(Errno::AGAIN) => Err(ConnectionError::NotReady),
+            HelloReply::Refused(errno) => Err(ConnectionError::Refused(errno)),
+            HelloReply::Granted { transport: Transport::SharedMemory, request, response, event } => {
                 let ClientRings { requests, replies, events } =
                     ClientRings::attach(&RingPaths { request, response, event })?;
                 Ok(Self {
@@ -129,7 +129,7 @@ impl Connection {
                     events: Events::new(stream, events::Channel::Ring(events)),
                 })
             }
-            Welcome::Granted { transport: Transport::Socket, request, response, .. } => {
+            HelloReply::Granted { transport: Transport::Socket, request, response, .. } => {
                 let ClientSockets { requests, replies, events } =
                     ClientSockets::attach(&SocketNames { control: request, base: response })?;
                 Ok(Self {
@@ -174,8 +174,8 @@ fn connect(name: &str) -> Result<OwnedFd, ConnectionError> {
     }
 }
 
-fn receive_welcome(stream: &OwnedFd) -> Result<Welcome, ConnectionError> {
-    let mut bytes = vec![0; Welcome::BYTES];
+fn receive_welcome(stream: &OwnedFd) -> Result<HelloReply, ConnectionError> {
+    let mut bytes = vec![0; HelloReply::BYTES];
     let mut have = 0;
     while have < bytes.len() {
         match net::recv(stream, &mut bytes[have..], RecvFlags::empty()) {
@@ -185,5 +185,5 @@ fn receive_welcome(stream: &OwnedFd) -> Result<Welcome, ConnectionError> {
             Err(errno) => return Err(errno.into()),
         }
     }
-    Welcome::decode(&bytes).ok_or_else(|| Errno::PROTO.into())
+    HelloReply::decode(&bytes).ok_or_else(|| Errno::PROTO.into())
 }

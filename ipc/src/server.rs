@@ -46,17 +46,17 @@ pub use settings::{AccessRules, GoneCause, Input, Limits, ServerSettings};
 pub use stream::{close_untrusted, read_untrusted};
 
 use crate::message::{
-    ClientId, CsError, Encode, Event, MESSAGE_BYTES_MAX, Reply, Request, ServerFigures,
+    ClientId, CsError, Encode, Event, MESSAGE_BYTES_MAX, Reply, Request, ServerStats,
     cpg::{self, ZeroCopy},
 };
-use acceptor::{Acceptor, AcceptorHandle, Admitted, Order};
+use acceptor::{Acceptor, AcceptorCommand, AcceptorHandle, Admitted};
 use alarm::Alarm;
-use connection::{Budget, Connection, Doorbells, Shared, State, Stream, Turn, Unread};
+use connection::{Budget, Connection, Doorbells, SharedResources, State, Stream, TurnEnd, Unread};
 use slots::Slots;
 use throttle::Throttle;
 use transport::BufferPool;
 use turns::Turns;
-use zero_copy::{BufferThread, Outcome};
+use zero_copy::{BufferThread, ZeroCopyOutcome};
 
 /// The IPC server for all local clients.
 #[derive(Debug)]
@@ -245,7 +245,7 @@ impl Server {
     fn try_notify(&mut self, client: ClientId, event: &Event) -> Result<(), GoneCause> {
         let Some(connection) = self.slots.get_mut(client) else { return Ok(()) };
         let was_stalled = connection.retry.is_some();
-        let mut shared = Shared {
+        let mut shared = SharedResources {
             memory: &mut self.memory,
             limits: &self.limits,
             copy_budget: &mut self.copy_budget,
@@ -303,20 +303,20 @@ impl Server {
 
     /// Sets whether new clients are accepted. If not, their connections are refused with `EAGAIN`.
     pub fn set_accepting(&mut self, accepting: bool) {
-        self.acceptor.order(Order::SetAccepting(accepting));
+        self.acceptor.command(AcceptorCommand::SetAccepting(accepting));
     }
 
     /// Changes the access rules. Connected clients stay connected. The rules apply to all clients that connect after this
     /// call.
     pub fn set_rules(&mut self, rules: AccessRules) {
-        self.acceptor.order(Order::SetRules(rules));
+        self.acceptor.command(AcceptorCommand::SetRules(rules));
     }
 
     /// The statistics of all clients.
-    pub fn figures(&self) -> ServerFigures {
+    pub fn figures(&self) -> ServerStats {
         let mut clients: Vec<_> = self.slots.values().map(|connection| connection.figures()).collect();
         clients.sort_by_key(|figures| figures.client);
-        ServerFigures { clients, closed: self.closed }
+        ServerStats { clients, closed: self.closed }
     }
 
     /// The number of clients that are connected.
@@ -433,8 +433,8 @@ impl Server {
             let Some(connection) = self.slots.get_mut(client) else { continue };
             connection.awaits_buffer = false;
             match outcome {
-                Outcome::Reply(reply) => self.reply(client, &Reply::Cpg(reply)),
-                Outcome::Request(request) => {
+                ZeroCopyOutcome::Reply(reply) => self.reply(client, &Reply::Cpg(reply)),
+                ZeroCopyOutcome::Request(request) => {
                     self.inputs.push(Input::Request { client, request: Request::Cpg(request) });
                 }
             }
@@ -451,7 +451,7 @@ impl Server {
             }
             let Some(client) = self.ready.pop() else { return };
             let Some(connection) = self.slots.get_mut(client) else { continue };
-            let mut shared = Shared {
+            let mut shared = SharedResources {
                 memory: &mut self.memory,
                 limits: &self.limits,
                 copy_budget: &mut self.copy_budget,
@@ -459,15 +459,15 @@ impl Server {
                 holds_multicasts: !self.left.is_empty(),
             };
             let turn = connection.take_turn(&mut shared, &mut poll, &mut self.inputs);
-            connection.is_blocked = turn == Ok(Turn::Held);
+            connection.is_blocked = turn == Ok(TurnEnd::Held);
             match turn {
-                Ok(Turn::Drained) => connection.is_ready = false,
-                Ok(Turn::MoreToCome | Turn::Held) => self.ready.push(client, connection.owner),
+                Ok(TurnEnd::Drained) => connection.is_ready = false,
+                Ok(TurnEnd::MoreToCome | TurnEnd::Held) => self.ready.push(client, connection.owner),
                 // The client has ended, and needs no buffer.
-                Ok(Turn::Buffer(_)) if matches!(connection.state, State::HungUp { .. }) => {
+                Ok(TurnEnd::Buffer(_)) if matches!(connection.state, State::HungUp { .. }) => {
                     self.ready.push(client, connection.owner);
                 }
-                Ok(Turn::Buffer(request)) => {
+                Ok(TurnEnd::Buffer(request)) => {
                     connection.is_ready = false;
                     self.ask_buffers(client, request);
                 }
@@ -501,7 +501,7 @@ impl Server {
         let mut stalled = std::mem::take(&mut self.stalled);
         stalled.retain(|&client| {
             let Some(connection) = self.slots.get_mut(client) else { return false };
-            let mut shared = Shared {
+            let mut shared = SharedResources {
                 memory: &mut self.memory,
                 limits: &self.limits,
                 copy_budget: &mut self.copy_budget,
@@ -560,7 +560,7 @@ impl Server {
         if !unread.is_empty() {
             self.unread.push(unread);
         }
-        self.acceptor.order(Order::Close(Box::new(ended)));
+        self.acceptor.command(AcceptorCommand::Close(Box::new(ended)));
     }
 
     /// Frees unread events of connections that have ended, as many as one call may.

@@ -68,7 +68,7 @@ impl Hello {
 
 /// The server's answer.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Welcome {
+pub(crate) enum HelloReply {
     /// The connection is accepted. The meaning of the paths depends on the transport.
     Granted {
         /// The transport that the client must use.
@@ -84,7 +84,7 @@ pub(crate) enum Welcome {
     Refused(Errno),
 }
 
-impl Welcome {
+impl HelloReply {
     pub(crate) const BYTES: usize = 12_328;
 
     /// The encoded answer. It must be sent in one piece.
@@ -175,34 +175,34 @@ mod tests {
 
     #[test]
     fn a_refusal_is_a_negative_errno_and_zeros() {
-        let bytes = Welcome::Refused(Errno::ACCESS).encode();
+        let bytes = HelloReply::Refused(Errno::ACCESS).encode();
         assert_eq!(bytes.len(), 12_328);
         assert_eq!(bytes[16..20], (-13_i32).to_le_bytes());
         assert!(bytes[20..].iter().all(|&byte| byte == 0));
-        assert_eq!(Welcome::decode(&bytes), Some(Welcome::Refused(Errno::ACCESS)));
+        assert_eq!(HelloReply::decode(&bytes), Some(HelloReply::Refused(Errno::ACCESS)));
     }
 
     #[test]
     fn a_refusal_with_a_number_that_is_no_errno_is_no_answer() {
         for (error, known) in [(-1, true), (-4095, true), (-4096, false), (65_535, false), (i32::MIN, false)]
         {
-            let mut bytes = Welcome::Refused(Errno::ACCESS).encode();
+            let mut bytes = HelloReply::Refused(Errno::ACCESS).encode();
             bytes[16..20].copy_from_slice(&error.to_le_bytes());
-            assert_eq!(Welcome::decode(&bytes).is_some(), known, "{error}");
+            assert_eq!(HelloReply::decode(&bytes).is_some(), known, "{error}");
         }
     }
 
     #[test]
     fn a_welcome_names_three_paths() {
         let [request, response, event] = ["/d/a", "/d/b", "/d/c"].map(String::from);
-        let welcome = Welcome::Granted { transport: Transport::SharedMemory, request, response, event };
+        let welcome = HelloReply::Granted { transport: Transport::SharedMemory, request, response, event };
         let bytes = welcome.encode();
         assert_eq!(bytes.len(), 12_328);
         assert_eq!(bytes[16..32], [0, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 16, 0]);
         assert_eq!(bytes[40..45], *b"/d/a\0");
         assert_eq!(bytes[4136..4141], *b"/d/b\0");
         assert_eq!(bytes[8232..8237], *b"/d/c\0");
-        assert_eq!(Welcome::decode(&bytes), Some(welcome));
-        assert_eq!(Welcome::decode(&bytes[1..]), None);
+        assert_eq!(HelloReply::decode(&bytes), Some(welcome));
+        assert_eq!(HelloReply::decode(&bytes[1..]), None);
     }
 }

@@ -29,7 +29,7 @@ use rustix::fs::{self, Mode, OFlags};
 
 pub(crate) use credentials::{Datagram, peer_credentials, receive_from_user};
 pub(crate) use descriptors::{close_without_waiting, leave_descriptors, refuse_descriptors};
-pub(crate) use directory::{Directory, Place, Protection, SharedMemory, control_file, remove_leftovers};
+pub(crate) use directory::{Directory, Location, Protection, SharedMemory, control_file, remove_leftovers};
 use mapping::Area;
 use ring_buffer::{Reader, Writer};
 use ring_layout::{

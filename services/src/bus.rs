@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientFigures, ClientId, CsError, Event, Reply, Request, RingId as ClientRingId, ServerFigures, Service,
+    ClientId, ClientStats, CsError, Event, Reply, Request, RingId as ClientRingId, ServerStats, Service,
     cpg::{self, Address, GroupName, Reason},
 };
 use protocol::{
@@ -27,7 +27,7 @@ use crate::{
     cmap::Cmap,
     dispatch::Services,
     node::{
-        effect::{ClientChange, Effect, Program as Process},
+        effect::{ClientChange, ClientProcess, Effect},
         outbox::{OrderedMessage, Outbox},
         settings::Digest,
     },
@@ -49,13 +49,13 @@ pub(crate) struct Node {
     members: Vec<u32>,
     pub(crate) sync: VecDeque<OrderedMessage>,
     pub(crate) client: VecDeque<OrderedMessage>,
-    pub(crate) programs: BTreeMap<ClientId, Program>,
+    pub(crate) programs: BTreeMap<ClientId, Inbox>,
     out: Outbox,
 }
 
 /// What a client has received.
 #[derive(Default)]
-pub(crate) struct Program {
+pub(crate) struct Inbox {
     events: VecDeque<cpg::Event>,
     /// Events of other services than cpg.
     heard: VecDeque<Event>,
@@ -178,11 +178,11 @@ impl Bus {
 
     /// A client connects to a service.
     pub(crate) fn connect_to(&mut self, node: u32, service: Service) -> Client {
-        self.connect_as(node, service, Process::ROOT)
+        self.connect_as(node, service, ClientProcess::ROOT)
     }
 
     /// A client of this process connects to a service.
-    pub(crate) fn connect_as(&mut self, node: u32, service: Service, process: Process) -> Client {
+    pub(crate) fn connect_as(&mut self, node: u32, service: Service, process: ClientProcess) -> Client {
         self.clients += 1;
         let id = ClientId(self.clients);
         self.change(Client { node, id }, ClientChange::Joined(service, process));
@@ -284,10 +284,10 @@ impl Bus {
     }
 
     /// Hands in the server's figures of a node's clients at this time.
-    pub(crate) fn submit_figures(&mut self, node: u32, milliseconds: u64, clients: Vec<ClientFigures>) {
+    pub(crate) fn submit_stats(&mut self, node: u32, milliseconds: u64, clients: Vec<ClientStats>) {
         let node = self.nodes.get_mut(&node).expect("it runs");
         let now = Instant::ZERO + Duration::from_millis(milliseconds);
-        let server = ServerFigures { clients, closed: 0 };
+        let server = ServerStats { clients, closed: 0 };
         node.services.handle_host_stats(now, Duration::ZERO, server, &mut node.out);
         node.collect();
     }
@@ -327,7 +327,7 @@ impl Bus {
             .collect()
     }
 
-    fn program(&mut self, client: Client) -> &mut Program {
+    fn program(&mut self, client: Client) -> &mut Inbox {
         let node = self.nodes.get_mut(&client.node).expect("the client's node runs");
         node.programs.get_mut(&client.id).expect("it has connected")
     }
@@ -368,7 +368,7 @@ impl Node {
     }
 }
 
-impl Program {
+impl Inbox {
     /// Applies a change of the membership and checks that it fits the earlier events.
     fn hear(&mut self, event: cpg::Event) {
         if let cpg::Event::ConfigurationChange { members, joined, left, .. } = &event {

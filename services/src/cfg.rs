@@ -35,19 +35,19 @@ use tracing::{info, trace, warn};
 use votes::Effectiveness;
 
 use self::{
-    announced_pause::Pauses,
+    announced_pause::PauseAnnouncements,
     inspection::Inspection,
-    message::Ordered,
-    node_table::Nodes,
-    reload::{Delivered, Finished, Outcome, Reload},
+    message::CfgMessage,
+    node_table::NodeTable,
+    reload::{Delivered, Finished, Reload, ReloadOutcome},
     restart::Restarts,
-    shutdown::{Conversation, Decision},
+    shutdown::{ShutdownDecision, ShutdownPoll},
 };
 use crate::{
     cmap::Map,
     event::NodeEvent,
     node::{
-        effect::{CheckId, Checked, DisconnectCause, Effect, FileOffer, KeyOffer, Offer},
+        effect::{CheckId, Checked, DisconnectCause, Effect, FileProposal, KeyProposal, Proposal},
         outbox::{ExpectedPause, Outbox, RingNeed},
         settings::{Digest, ExecutiveSettings},
         sync::Completion,
@@ -57,14 +57,14 @@ use crate::{
 /// The cfg service of one node.
 #[derive(Debug)]
 pub(crate) struct Cfg {
-    nodes: Nodes,
-    clients: BTreeMap<ClientId, Tracking>,
-    shutdown: Option<Conversation>,
+    nodes: NodeTable,
+    clients: BTreeMap<ClientId, ShutdownTracking>,
+    shutdown: Option<ShutdownPoll>,
     shutdown_timeout: Duration,
     reload: Reload,
     inspection: Inspection,
     restarts: Restarts,
-    pauses: Pauses,
+    pauses: PauseAnnouncements,
     /// The configuration whose sync completed last.
     ring: Option<Completion>,
     /// Digest of this node's settings. It is compared with the digests of the other nodes.
@@ -77,7 +77,7 @@ pub(crate) struct Cfg {
 
 /// Whether a client is asked before the node stops.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Tracking {
+enum ShutdownTracking {
     Off,
     On,
 }
@@ -103,14 +103,14 @@ impl Cfg {
     /// A service without clients. Other nodes reach this node at `addresses`; all links count as disconnected.
     pub(crate) fn new(addresses: &Addresses, links: &LinkSettings, digest: Digest) -> Self {
         Self {
-            nodes: Nodes::new(addresses, links),
+            nodes: NodeTable::new(addresses, links),
             clients: BTreeMap::new(),
             shutdown: None,
             shutdown_timeout: shutdown::TIMEOUT,
             reload: Reload::default(),
             inspection: Inspection::default(),
             restarts: Restarts::default(),
-            pauses: Pauses::default(),
+            pauses: PauseAnnouncements::default(),
             ring: None,
             digest,
             key: links.cluster_key(),
@@ -131,7 +131,7 @@ impl Cfg {
 
     /// Adds a client that has connected.
     pub(crate) fn connect(&mut self, client: ClientId) {
-        self.clients.insert(client, Tracking::Off);
+        self.clients.insert(client, ShutdownTracking::Off);
     }
 
     /// Removes a client whose connection is gone. A missing answer to a shutdown test then counts as agreement. A
@@ -236,7 +236,7 @@ impl Cfg {
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let shutdown = self.shutdown.as_ref().map(Conversation::until);
+        let shutdown = self.shutdown.as_ref().map(ShutdownPoll::until);
         let (reload, inspection) = (self.reload.poll_timeout(), self.inspection.poll_timeout());
         let others = [reload, inspection, self.restarts.poll_timeout(), self.pauses.poll_timeout()];
         others.into_iter().chain([shutdown]).flatten().min()
@@ -310,8 +310,8 @@ impl Cfg {
             }
             Request::ReplaceConfig { text } => {
                 info!("a client requests a new configuration file on all nodes");
-                let offer = FileOffer { text, base: self.digest.parts() };
-                if self.reload.ask(now, Some(client), Some(Offer::File(offer)), out) {
+                let offer = FileProposal { text, base: self.digest.parts() };
+                if self.reload.ask(now, Some(client), Some(Proposal::File(offer)), out) {
                     return;
                 }
                 Reply::Command(Command::ReplaceConfig, CsError::Busy)
@@ -324,11 +324,11 @@ impl Cfg {
                 Reply::Command(Command::ReopenLogFiles, CsError::Ok)
             }
             Request::TrackStart { .. } => {
-                self.clients.insert(client, Tracking::On);
+                self.clients.insert(client, ShutdownTracking::On);
                 Reply::Command(Command::TrackStart, CsError::Ok)
             }
             Request::TrackStop => {
-                self.clients.insert(client, Tracking::Off);
+                self.clients.insert(client, ShutdownTracking::Off);
                 out.reply(client, AnyReply::Cfg(Reply::Command(Command::TrackStop, CsError::Ok)));
                 return self.on_answer(now, client, true, out);
             }
@@ -351,14 +351,14 @@ impl Cfg {
         &mut self,
         now: Instant,
         client: ClientId,
-        key: Option<KeyOffer>,
+        key: Option<KeyProposal>,
         out: &mut Outbox,
     ) {
         // As with a reload, the request counts although its client is gone.
         let client = Some(client).filter(|client| self.clients.contains_key(client));
         let error = if key.is_none() {
             CsError::NotSupported
-        } else if self.reload.ask(now, client, key.map(Offer::Key), out) {
+        } else if self.reload.ask(now, client, key.map(Proposal::Key), out) {
             return;
         } else {
             CsError::Busy
@@ -371,7 +371,7 @@ impl Cfg {
     fn kill(&self, nodeid: u32, reason: String, out: &mut Outbox) -> CsError {
         let Some(target) = self.member(nodeid) else { return CsError::NotExist };
         info!(node = nodeid, reason, "client requests to kill a node");
-        out.messages.push_back(Ordered::Kill { target, reason }.send());
+        out.messages.push_back(CfgMessage::Kill { target, reason }.send());
         CsError::Ok
     }
 
@@ -389,9 +389,9 @@ impl Cfg {
         if self.shutdown.is_some() {
             return out.reply(client, answer(CsError::Exist));
         }
-        let tracking = self.clients.iter().filter(|(_, tracking)| **tracking == Tracking::On);
+        let tracking = self.clients.iter().filter(|(_, tracking)| **tracking == ShutdownTracking::On);
         let others = tracking.map(|(&other, _)| other);
-        let conversation = Conversation::new(client, kind, others, now + self.shutdown_timeout);
+        let conversation = ShutdownPoll::new(client, kind, others, now + self.shutdown_timeout);
         info!(asked = conversation.waiting().len(), ?kind, "shutdown requested by a client");
         for &other in conversation.waiting() {
             out.notify(other, Event::ShutdownTest { flags });
@@ -415,7 +415,7 @@ impl Cfg {
             return;
         };
         self.shutdown = None;
-        let Decision { asker, stops, objections } = decision;
+        let ShutdownDecision { asker, stops, objections } = decision;
         info!(stops, objections, "shutdown: decided");
         let error = if stops { CsError::Ok } else { CsError::Busy };
         out.reply(asker, AnyReply::Cfg(Reply::Command(Command::TryShutdown, error)));
@@ -435,7 +435,7 @@ impl Cfg {
         (map, out): (&mut Map, &mut Outbox),
     ) -> bool {
         let me = self.nodes.node();
-        let ordered = match Ordered::decode(message) {
+        let ordered = match CfgMessage::decode(message) {
             Ok(ordered) => ordered,
             Err(error) => {
                 trace!(node = %sender, %error, "dropped");
@@ -443,17 +443,17 @@ impl Cfg {
             }
         };
         let finished = match ordered {
-            Ordered::Kill { target, reason } => return self.on_kill(sender, target, reason, out),
+            CfgMessage::Kill { target, reason } => return self.on_kill(sender, target, reason, out),
             // Otherwise not all members may have the request, and another one could restart, too.
-            Ordered::Restart(target)
+            CfgMessage::Restart(target)
                 if effectiveness == Effectiveness::Certain && self.has_member(target) =>
             {
                 info!(node = %target.node, by = %sender, "restart of a node requested");
                 self.restarts.on_request(now, target, (me, self.is_tracked()), out);
                 None
             }
-            Ordered::Restart(_) => None,
-            Ordered::RestartAnswer(answer) => {
+            CfgMessage::Restart(_) => None,
+            CfgMessage::RestartAnswer(answer) => {
                 if self.restarts.on_answer(sender, answer, me, out) {
                     out.effects.push_back(Effect::Restart);
                     out.leave = true;
@@ -461,7 +461,7 @@ impl Cfg {
                 None
             }
             // Otherwise not all members may have the announcement, and the ring ends anyway.
-            Ordered::ExpectPause { target, seconds } => {
+            CfgMessage::ExpectPause { target, seconds } => {
                 let ring = self.ring_id().filter(|_| effectiveness == Effectiveness::Certain);
                 if let Some(ring) = ring.filter(|_| self.has_member(target)) {
                     let lasts = Duration::from_secs(seconds.min(PAUSE_SECONDS_MAX).into());
@@ -469,20 +469,20 @@ impl Cfg {
                 }
                 None
             }
-            Ordered::Inspect => {
+            CfgMessage::Inspect => {
                 out.effects.push_back(Effect::Inspect);
                 None
             }
-            Ordered::Facts(facts) => {
+            CfgMessage::Facts(facts) => {
                 self.inspection.handle_facts(now, (sender, &facts), map, out);
                 None
             }
-            Ordered::Reload { number, offer } => {
+            CfgMessage::Reload { number, offer } => {
                 let brings = match &offer {
                     None => "nothing",
-                    Some(Offer::Key(_)) => "a cluster key",
-                    Some(Offer::File(_)) => "a configuration file",
-                    Some(Offer::Unknown(_)) => "something unknown",
+                    Some(Proposal::Key(_)) => "a cluster key",
+                    Some(Proposal::File(_)) => "a configuration file",
+                    Some(Proposal::Unknown(_)) => "something unknown",
                 };
                 info!(node = %sender, brings, "reload requested: checking the configuration");
                 let members = self.members();
@@ -493,7 +493,7 @@ impl Cfg {
                 self.reload.on_request(now, (sender, Delivered { number, offer }), ring, me, out);
                 None
             }
-            Ordered::Verdict { round, verdict } => {
+            CfgMessage::CheckVerdict { round, verdict } => {
                 self.reload.on_verdict(now, sender, (round, verdict), me, out)
             }
         };
@@ -538,7 +538,7 @@ impl Cfg {
     pub(crate) fn handle_inspected(&mut self, now: Instant, facts: String, map: &mut Map, out: &mut Outbox) {
         self.inspection.handle_facts(now, (self.nodes.node(), &facts), map, out);
         if self.ring.is_some() {
-            out.messages.push_back(Ordered::Facts(facts).send());
+            out.messages.push_back(CfgMessage::Facts(facts).send());
         }
     }
 
@@ -556,13 +556,15 @@ impl Cfg {
     fn on_finished(&mut self, finished: Option<Finished>, map: &mut Map, out: &mut Outbox) {
         let Some(Finished { clients, command, by, outcome }) = finished else { return };
         let error = match &outcome {
-            Outcome::Applied(_) | Outcome::Postponed(_) | Outcome::Removed(_) => CsError::Ok,
-            Outcome::Refused(_) => CsError::InvalidParam,
-            Outcome::Interrupted => CsError::TryAgain,
-            Outcome::GivenUp => CsError::Timeout,
+            ReloadOutcome::Applied(_) | ReloadOutcome::Postponed(_) | ReloadOutcome::Removed(_) => {
+                CsError::Ok
+            }
+            ReloadOutcome::Refused(_) => CsError::InvalidParam,
+            ReloadOutcome::Interrupted => CsError::TryAgain,
+            ReloadOutcome::GivenUp => CsError::Timeout,
         };
         match outcome {
-            Outcome::Applied(settings) => {
+            ReloadOutcome::Applied(settings) => {
                 self.digest = Digest::of(&settings);
                 out.events.push(NodeEvent::ReloadApplied { by });
                 let key = settings.links.cluster_key();
@@ -575,7 +577,7 @@ impl Cfg {
                 published::forget(map);
                 out.reconfigure = Some(settings);
             }
-            Outcome::Postponed(leaving) => {
+            ReloadOutcome::Postponed(leaving) => {
                 let nodes = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
                 warn!(
                     nodes,
@@ -584,7 +586,7 @@ impl Cfg {
                 );
                 published::postponed(map, &nodes);
             }
-            Outcome::Removed(leaving) => {
+            ReloadOutcome::Removed(leaving) => {
                 let nodes = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
                 if leaving.contains(&self.nodes.node()) {
                     warn!(%by, "this node is removed from the cluster: leaving");
@@ -594,7 +596,7 @@ impl Cfg {
                 }
                 published::postponed(map, &nodes);
             }
-            Outcome::Refused(reasons) => {
+            ReloadOutcome::Refused(reasons) => {
                 for (node, lines) in &reasons {
                     lines.iter().for_each(|line| warn!(%node, "reload: {line}"));
                 }
@@ -603,11 +605,13 @@ impl Cfg {
                 out.events.push(NodeEvent::ReloadRefused { by, nodes, reason });
                 published::refused(map, error, &reasons);
             }
-            Outcome::Interrupted => {
+            ReloadOutcome::Interrupted => {
                 warn!("reload refused: the membership changed again and again; configuration unchanged");
                 published::refused(map, error, &BTreeMap::new());
             }
-            Outcome::GivenUp => warn!("reload timed out: request not delivered; configuration unchanged"),
+            ReloadOutcome::GivenUp => {
+                warn!("reload timed out: request not delivered; configuration unchanged")
+            }
         }
         for client in clients {
             out.reply(client, AnyReply::Cfg(Reply::Command(command, error)));
@@ -630,7 +634,7 @@ impl Cfg {
 
     /// Whether programs want to be asked before the node stops. They object while they have work on it.
     fn is_tracked(&self) -> bool {
-        self.clients.values().any(|tracking| *tracking == Tracking::On)
+        self.clients.values().any(|tracking| *tracking == ShutdownTracking::On)
     }
 
     fn members(&self) -> Vec<NodeId> {

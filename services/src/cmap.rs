@@ -21,7 +21,7 @@ use std::{
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientId, CsError, Reply as AnyReply, ServerFigures, Service,
+    ClientId, CsError, Reply as AnyReply, ServerStats, Service,
     cmap::{Entry, Event, Found, Key, MapId, Name, Reply, Request, Value, ValueError},
 };
 use protocol::{
@@ -33,11 +33,12 @@ use throttle::Throttle;
 use tracing::{info, trace};
 
 pub(crate) use map::Map;
-pub(crate) use stats::NodeFigures;
-pub use stats::SocketFigures;
+pub(crate) use stats::NodeStats;
+pub use stats::SocketStats;
 
 use self::{
-    action::Action, connection::Connection, map::Record, members::Members, stats::Stats, traffic::Traffic,
+    action::Action, connection::Connection, map::JournalEntry, members::Members, stats::Stats,
+    traffic::Traffic,
 };
 use crate::node::{
     effect::{ClientChange, DisconnectCause},
@@ -60,7 +61,7 @@ pub(crate) struct Cmap {
     /// Triggered actions that the node has not executed yet.
     actions: Vec<Action>,
     /// Changes that clients were not notified of yet, in order.
-    changes: VecDeque<(MapId, Record)>,
+    changes: VecDeque<(MapId, JournalEntry)>,
     refusals: Throttle<Instant>,
     connections: BTreeMap<ClientId, Connection>,
     /// The last handle of a walk or a tracking. A handle is valid only on its own connection, so it need not be hard to
@@ -158,7 +159,7 @@ impl Cmap {
 
     /// Whether the statistics must be refreshed before this request. That is so if the client uses the statistics map
     /// and the values are too old, or if the client resets counters: counting then restarts from the current values.
-    pub(crate) fn wants_figures(&self, now: Instant, client: ClientId, request: &Request) -> bool {
+    pub(crate) fn wants_stats(&self, now: Instant, client: ClientId, request: &Request) -> bool {
         let counts_anew = matches!(request, Request::Set { .. });
         self.stats.clients.contains(&client) && (counts_anew || self.stats.is_stale(now))
     }
@@ -175,12 +176,12 @@ impl Cmap {
     }
 
     /// Stores the daemon's values: the time since 1970, and the statistics of its clients.
-    pub(crate) fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerFigures) {
+    pub(crate) fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
         self.stats.handle_host_stats(now, unix_time, server);
     }
 
     /// Updates the statistics with the node's values at `now`.
-    pub(crate) fn refresh(&mut self, now: Instant, node: &NodeFigures<'_>) {
+    pub(crate) fn refresh(&mut self, now: Instant, node: &NodeStats<'_>) {
         self.stats.refresh(now, node);
     }
 

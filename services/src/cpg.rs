@@ -41,20 +41,20 @@ use protocol::{
 use tracing::{debug, info, trace, warn};
 
 use self::{
-    connection::{Connection, Connections, Membership, State},
+    connection::{Connection, Connections, JoinState, Membership},
     group::{Group, Groups},
-    iteration::{Handles, Iteration},
+    iteration::{HandleSource, Iteration},
     join_limit::JoinLimit,
     joinlist::Staging,
-    message::{Content, HeadPool, Ordered},
-    overrun::Reading,
+    message::{CpgContent, CpgMessage, HeadPool},
+    overrun::ReadProgress,
     payload::Payload,
-    process::{Assembly, FragmentError, ProcessId},
+    process::{FragmentCheck, FragmentError, ProcessId},
 };
 use crate::node::{
     effect::DisconnectCause,
     outbox::{OrderedMessage, Outbox, RingNeed},
-    rights::{Caller, Standing},
+    rights::{Caller, Priority},
     sync::Completion,
 };
 
@@ -76,9 +76,9 @@ pub(crate) struct Cpg {
     groups: Groups,
     staging: Staging,
     connections: Connections,
-    ring: Ring,
+    ring: SyncedRing,
     heads: HeadPool,
-    handles: Handles,
+    handles: HandleSource,
     joins: JoinLimit,
     /// Bytes that were delivered to local clients since the last look at how they read.
     unwatched: u64,
@@ -86,17 +86,17 @@ pub(crate) struct Cpg {
 
 /// The configuration whose sync completed last, as clients receive it.
 #[derive(Clone, Debug, Default)]
-struct Ring {
+struct SyncedRing {
     id: RingId,
     members: Vec<u32>,
 }
 
 /// Maximum length of a message in fragments from a program of a user other than root and pacemaker.
-const GUEST_MESSAGE_BYTES_MAX: u32 = 64 << 20;
+const UNPRIVILEGED_MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
 /// A program of a user other than root and pacemaker cannot join a group that has this many members. Events list only
 /// [`EVENT_LIST_MAX`], and a program of pacemaker gives up if it is not among them.
-const GUEST_GROUP_MAX: usize = EVENT_LIST_MAX / 2;
+const UNPRIVILEGED_GROUP_MAX: usize = EVENT_LIST_MAX / 2;
 
 /// Which part of the ring's queue a request needs. Leaves need no check: there is at most one for each join, and joins
 /// are limited.
@@ -124,9 +124,9 @@ impl Cpg {
             groups: Groups::default(),
             staging: Staging::default(),
             connections: Connections::new(),
-            ring: Ring::default(),
+            ring: SyncedRing::default(),
             heads: HeadPool::default(),
-            handles: Handles::new(seed),
+            handles: HandleSource::new(seed),
             joins: JoinLimit::default(),
             unwatched: 0,
         }
@@ -151,7 +151,7 @@ impl Cpg {
             group.unlisten(client);
         }
         if connection.state.sender().is_some() {
-            self.send(membership, Guarantee::Agreed, None, Content::Down(client), out);
+            self.send(membership, Guarantee::Agreed, None, CpgContent::Down(client), out);
         }
     }
 
@@ -214,21 +214,23 @@ impl Cpg {
     /// Handles a cpg message that the ring has delivered. `false`: the message was dropped.
     pub(crate) fn handle_message(&mut self, delivery: Delivery, out: &mut Outbox) -> bool {
         let Delivery { sender, message, rest, .. } = delivery;
-        let Ok(Ordered { pid, group, content }) =
+        let Ok(CpgMessage { pid, group, content }) =
             message::decode(&message).inspect_err(|error| trace!(node = %sender, %error, "dropped"))
         else {
             return false;
         };
         let process = ProcessId { node: sender, pid };
         match content {
-            Content::Message(payload) => self.on_message(process, group, &Payload::new(payload, rest), out),
-            Content::Fragment { kind, message_bytes, payload } => {
+            CpgContent::Message(payload) => {
+                self.on_message(process, group, &Payload::new(payload, rest), out)
+            }
+            CpgContent::Fragment { kind, message_bytes, payload } => {
                 self.on_fragment(process, group, (kind, message_bytes, &Payload::new(payload, rest)), out)
             }
-            Content::Join(client) => self.on_join(process, group, client, out),
-            Content::Leave(client) => self.on_leave(process, group, client, Reason::Leave, out),
-            Content::Down(client) => self.on_leave(process, group, client, Reason::ProcDown, out),
-            Content::Overrun(standing) => self.on_overrun(process, group, standing, out),
+            CpgContent::Join(client) => self.on_join(process, group, client, out),
+            CpgContent::Leave(client) => self.on_leave(process, group, client, Reason::Leave, out),
+            CpgContent::Down(client) => self.on_leave(process, group, client, Reason::ProcDown, out),
+            CpgContent::Overrun(priority) => self.on_overrun(process, group, priority, out),
         }
     }
 }
@@ -269,7 +271,7 @@ impl Cpg {
         self.remove_unreported(&staging, out);
 
         let nodes = completion.members.iter().map(|member| member.node.get());
-        let ring = Ring {
+        let ring = SyncedRing {
             id: RingId { nodeid: completion.ring.rep.get(), seq: completion.ring.seq.0 },
             members: nodes.take(EVENT_LIST_MAX).collect(),
         };
@@ -293,7 +295,7 @@ impl Cpg {
         };
         groups.remove_all(
             |_, id| !stays(id),
-            |group, lost| announce(group, Change::Left(Reason::NodeDown, lost), connections, out),
+            |group, lost| announce(group, MembershipChange::Left(Reason::NodeDown, lost), connections, out),
         );
     }
 
@@ -301,7 +303,7 @@ impl Cpg {
         for (name, reported) in staging.iter() {
             let new: Vec<ProcessId> = reported.filter(|&id| self.groups.insert(name, id).is_some()).collect();
             if let Some(group) = self.groups.group(name).filter(|_| !new.is_empty()) {
-                announce(group, Change::Joined(Reason::NodeUp, &new), &mut self.connections, out);
+                announce(group, MembershipChange::Joined(Reason::NodeUp, &new), &mut self.connections, out);
             }
         }
     }
@@ -311,7 +313,7 @@ impl Cpg {
         groups.remove_all(
             // A report never removes this node's own processes: only delivered messages do.
             |group, id| id.node != *node && !staging.contains(group.name().as_bytes(), id),
-            |group, ended| announce(group, Change::Left(Reason::ProcDown, ended), connections, out),
+            |group, ended| announce(group, MembershipChange::Left(Reason::ProcDown, ended), connections, out),
         );
     }
 }
@@ -337,7 +339,7 @@ impl Cpg {
         let same = |membership: &Membership| membership.pid == pid && Some(membership.group) == group;
         let holder = self.connections.iter().find(|(_, other)| other.state.membership().is_some_and(same));
         if let Some((&holder, other)) = holder {
-            if !matches!(connection.state, State::Unjoined) || !connection.displaces(other) {
+            if !matches!(connection.state, JoinState::Unjoined) || !connection.displaces(other) {
                 return CsError::Exist;
             }
             info!(
@@ -361,40 +363,40 @@ impl Cpg {
         let joined = self.connections.values().filter(|other| other.state.membership().is_some()).count();
         let Some(connection) = self.connections.get_mut(&client) else { return CsError::BadHandle };
         match connection.state {
-            State::Unjoined => {}
-            State::JoinStarted(_) | State::Joined(_) => return CsError::Exist,
+            JoinState::Unjoined => {}
+            JoinState::JoinStarted(_) | JoinState::Joined(_) => return CsError::Exist,
             // libcpg repeats a busy request at once. Before the first ring, that could take long.
-            State::LeaveStarted(_) if self.ring.members.is_empty() => return CsError::TryAgain,
-            State::LeaveStarted(_) => return CsError::Busy,
+            JoinState::LeaveStarted(_) if self.ring.members.is_empty() => return CsError::TryAgain,
+            JoinState::LeaveStarted(_) => return CsError::Busy,
         }
         if joined.max(self.groups.memberships(self.node)) >= Groups::NODE_MEMBERSHIPS_MAX {
             return CsError::NoResources;
         }
-        let Caller { program, standing, .. } = connection.caller;
-        let is_full = |group: &Group| group.len() >= GUEST_GROUP_MAX;
-        if standing == Standing::Guest && self.groups.group(group.as_bytes()).is_some_and(is_full) {
+        let Caller { program, priority, .. } = connection.caller;
+        let is_full = |group: &Group| group.len() >= UNPRIVILEGED_GROUP_MAX;
+        if priority == Priority::Unprivileged && self.groups.group(group.as_bytes()).is_some_and(is_full) {
             return CsError::NoResources;
         }
-        if standing == Standing::Guest && !self.joins.admit(now, program.uid) {
+        if priority == Priority::Unprivileged && !self.joins.admit(now, program.uid) {
             return CsError::TryAgain;
         }
         let membership = Membership { group, pid, flags };
-        connection.state = State::JoinStarted(membership);
+        connection.state = JoinState::JoinStarted(membership);
         connection.upload = None;
-        self.send(&membership, Guarantee::Agreed, None, Content::Join(client), out);
+        self.send(&membership, Guarantee::Agreed, None, CpgContent::Join(client), out);
         CsError::Ok
     }
 
     fn leave(&mut self, client: ClientId, out: &mut Outbox) -> CsError {
         let Some(connection) = self.connections.get_mut(&client) else { return CsError::BadHandle };
         match connection.state {
-            State::Unjoined | State::LeaveStarted(_) => CsError::NotExist,
+            JoinState::Unjoined | JoinState::LeaveStarted(_) => CsError::NotExist,
             // The leave follows the join. corosync is busy here, and libcpg repeats a busy request at once. The join of a node
             // that waits for its network could take long.
-            State::JoinStarted(membership) | State::Joined(membership) => {
-                connection.state = State::LeaveStarted(membership);
+            JoinState::JoinStarted(membership) | JoinState::Joined(membership) => {
+                connection.state = JoinState::LeaveStarted(membership);
                 connection.upload = None;
-                self.send(&membership, Guarantee::Agreed, None, Content::Leave(client), out);
+                self.send(&membership, Guarantee::Agreed, None, CpgContent::Leave(client), out);
                 CsError::Ok
             }
         }
@@ -402,10 +404,10 @@ impl Cpg {
 
     fn multicast(&mut self, client: ClientId, guarantee: u32, message: Bytes, out: &mut Outbox) -> CsError {
         let state = self.connections.get(&client).map(|connection| connection.state);
-        let Some(membership) = state.as_ref().and_then(State::sender) else {
+        let Some(membership) = state.as_ref().and_then(JoinState::sender) else {
             return CsError::NotExist;
         };
-        self.send(membership, guarantee_of(guarantee), Some(client), Content::Message(message), out);
+        self.send(membership, guarantee_of(guarantee), Some(client), CpgContent::Message(message), out);
         CsError::Ok
     }
 
@@ -423,17 +425,17 @@ impl Cpg {
         let Some(membership) = state.sender() else { return CsError::NotExist };
         let Some(kind) = kind else { return CsError::InvalidParam };
         // libcpg allocates the whole message in each member, at its first fragment.
-        let is_guest = connection.caller.standing == Standing::Guest;
-        if is_guest && kind == Fragment::First && message_bytes > GUEST_MESSAGE_BYTES_MAX {
+        let is_unprivileged = connection.caller.priority == Priority::Unprivileged;
+        if is_unprivileged && kind == Fragment::First && message_bytes > UNPRIVILEGED_MESSAGE_BYTES_MAX {
             return CsError::TooBig;
         }
-        match Assembly::add(&mut connection.upload, kind, message_bytes, payload.len()) {
+        match FragmentCheck::add(&mut connection.upload, kind, message_bytes, payload.len()) {
             Ok(()) => {}
             // No message was started, or it was cancelled because the group changed.
             Err(FragmentError::NotBegun) => return CsError::Interrupt,
             Err(FragmentError::WrongSize) => return CsError::InvalidParam,
         }
-        let content = Content::Fragment { kind, message_bytes, payload };
+        let content = CpgContent::Fragment { kind, message_bytes, payload };
         self.send(membership, guarantee_of(guarantee), Some(client), content, out);
         CsError::Ok
     }
@@ -475,12 +477,14 @@ impl Cpg {
         membership: &Membership,
         guarantee: Guarantee,
         origin: Option<ClientId>,
-        content: Content,
+        content: CpgContent,
         out: &mut Outbox,
     ) {
         let class = match content {
-            Content::Join(_) | Content::Leave(_) | Content::Down(_) | Content::Overrun(_) => Class::Control,
-            Content::Message(_) | Content::Fragment { .. } => Class::Client,
+            CpgContent::Join(_) | CpgContent::Leave(_) | CpgContent::Down(_) | CpgContent::Overrun(_) => {
+                Class::Control
+            }
+            CpgContent::Message(_) | CpgContent::Fragment { .. } => Class::Client,
         };
         let (head, body) = self.heads.encode(membership.pid, &membership.group, content);
         let process = Some(membership.pid);
@@ -519,7 +523,7 @@ impl Cpg {
     ) -> bool {
         let Some(group) = self.groups.group_mut(group) else { return false };
         let Some(process) = group.count(sender, fragment.len()) else { return false };
-        if Assembly::add(&mut process.assembly, kind, message_bytes, fragment.len()).is_err() {
+        if FragmentCheck::add(&mut process.fragments, kind, message_bytes, fragment.len()).is_err() {
             // The first fragment was delivered before this node recorded the process, or the sender is faulty.
             return false;
         }
@@ -549,17 +553,17 @@ impl Cpg {
         let mut wants_ring = false;
         // The connection may have closed meanwhile. Then its down message follows.
         if let Some(connection) = own
-            && let State::JoinStarted(membership) | State::LeaveStarted(membership) = connection.state
+            && let JoinState::JoinStarted(membership) | JoinState::LeaveStarted(membership) = connection.state
         {
             // If the client has left meanwhile, its leave follows.
-            if matches!(connection.state, State::JoinStarted(_)) {
-                connection.state = State::Joined(membership);
+            if matches!(connection.state, JoinState::JoinStarted(_)) {
+                connection.state = JoinState::Joined(membership);
             }
-            connection.reading = Reading::default();
+            connection.reading = ReadProgress::default();
             group.listen(client);
             wants_ring = membership.flags & JOIN_INITIAL_TOTEM_CONF != 0;
         }
-        announce(group, Change::Joined(Reason::Join, &[process]), &mut self.connections, out);
+        announce(group, MembershipChange::Joined(Reason::Join, &[process]), &mut self.connections, out);
         if wants_ring {
             out.notify(client, self.ring.event());
         }
@@ -577,11 +581,11 @@ impl Cpg {
         let Some(group) = self.groups.remove(name, process) else {
             return false;
         };
-        announce(group, Change::Left(reason, &[process]), &mut self.connections, out);
+        announce(group, MembershipChange::Left(reason, &[process]), &mut self.connections, out);
         if process.node == self.node {
             group.unlisten(client);
             if let Some(connection) = self.connections.get_mut(&client) {
-                connection.state = State::Unjoined;
+                connection.state = JoinState::Unjoined;
             }
         }
         self.groups.prune(name);
@@ -590,24 +594,24 @@ impl Cpg {
 }
 
 /// A change of a group's members. The group already contains the change.
-enum Change<'a> {
+enum MembershipChange<'a> {
     Joined(Reason, &'a [ProcessId]),
     Left(Reason, &'a [ProcessId]),
 }
 
 /// Sends a membership change to the group's local listeners. Their unfinished fragmented messages are cancelled: the
 /// members that got the first fragments are no longer those that would get the last.
-fn announce(group: &Group, change: Change<'_>, connections: &mut Connections, out: &mut Outbox) {
+fn announce(group: &Group, change: MembershipChange<'_>, connections: &mut Connections, out: &mut Outbox) {
     if group.listeners().is_empty() {
         return;
     }
     let members = group.addresses(EVENT_LIST_MAX);
-    let (Change::Joined(reason, ids) | Change::Left(reason, ids)) = change;
+    let (MembershipChange::Joined(reason, ids) | MembershipChange::Left(reason, ids)) = change;
     for ids in ids.chunks(EVENT_LIST_MAX) {
         let changed: Vec<Address> = ids.iter().map(|id| id.address(reason)).collect();
         let (joined, left) = match change {
-            Change::Joined(..) => (changed, Vec::new()),
-            Change::Left(..) => (Vec::new(), changed),
+            MembershipChange::Joined(..) => (changed, Vec::new()),
+            MembershipChange::Left(..) => (Vec::new(), changed),
         };
         let event =
             Event::ConfigurationChange { group: *group.name(), members: members.clone(), joined, left };
@@ -622,7 +626,7 @@ fn announce(group: &Group, change: Change<'_>, connections: &mut Connections, ou
     }
 }
 
-impl Ring {
+impl SyncedRing {
     fn event(&self) -> Event {
         Event::TotemConfigurationChange { ring: self.id, members: self.members.clone() }
     }

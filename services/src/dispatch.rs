@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientId, CsError, Reply, Request, ServerFigures, Service,
+    ClientId, CsError, Reply, Request, ServerStats, Service,
     cmap::{Key, Value},
 };
 use protocol::{
@@ -22,17 +22,17 @@ use votes::Effectiveness;
 
 use crate::{
     cfg::{self, Cfg},
-    cmap::{self, Cmap, ConfigureReason, NodeFigures, action::Action, well_known},
+    cmap::{self, Cmap, ConfigureReason, NodeStats, action::Action, well_known},
     cpg::{self, Cpg},
     evs::{self, Evs},
     history_exchange::HistoryExchange,
     node::{
         counters::DroppedMessages,
-        effect::{Accounts, CheckId, Checked, ClientChange, Effect, HistoryRequest, KeyOffer, RecordId},
+        effect::{Accounts, CheckId, Checked, ClientChange, Effect, HistoryRequest, KeyProposal, RecordId},
         outbox::{Outbox, RingNeed, Topic},
-        rights::{Admission, Verdict},
+        rights::{Admission, Permission},
         settings::ExecutiveSettings,
-        sync::{Barrier, Step},
+        sync::{Barrier, SyncOutput},
     },
     quorum::Quorum,
     votequorum::{self, RingWatch, Votequorum},
@@ -290,16 +290,16 @@ impl Services {
         request: &Request,
         out: &mut Outbox,
     ) -> bool {
-        match self.admission.judge(now, client, request) {
-            Verdict::Granted => true,
-            Verdict::Denied(denial) => {
+        match self.admission.check(now, client, request) {
+            Permission::Granted => true,
+            Permission::Denied(denial) => {
                 out.effects.extend(denial.map(Effect::Denied));
                 if has_reply(request) {
                     out.reply(client, Reply::Refused(CsError::Access));
                 }
                 false
             }
-            Verdict::Gone => {
+            Permission::Gone => {
                 trace!(client = client.0, "request of a disconnected client dropped");
                 false
             }
@@ -404,13 +404,13 @@ impl Services {
     }
 
     /// Whether this request needs figures that are out of date.
-    pub(crate) fn wants_figures(&self, now: Instant, client: ClientId, request: &Request) -> bool {
-        matches!(request, Request::Cmap(request) if self.cmap.wants_figures(now, client, request))
+    pub(crate) fn wants_stats(&self, now: Instant, client: ClientId, request: &Request) -> bool {
+        matches!(request, Request::Cmap(request) if self.cmap.wants_stats(now, client, request))
     }
 
     /// Whether a client needs figures that only the daemon has, or the node must know how its clients read.
     pub(crate) fn wants_host_stats(&self, now: Instant) -> bool {
-        self.cmap.wants_host_stats(now) || self.cpg.wants_figures()
+        self.cmap.wants_host_stats(now) || self.cpg.wants_stats()
     }
 
     /// Hands in the daemon's figures: the time since 1970, and the counters of its server.
@@ -418,17 +418,17 @@ impl Services {
         &mut self,
         now: Instant,
         unix_time: Duration,
-        server: ServerFigures,
+        server: ServerStats,
         out: &mut Outbox,
     ) {
-        self.cpg.handle_figures(now, &server, out);
+        self.cpg.handle_server_stats(now, &server, out);
         self.cmap.handle_host_stats(now, unix_time, server);
         self.publish(out);
     }
 
     /// Updates the figures of the ring and the links in the map. Clients are notified at once: a client that begins to
     /// track with its next request must not hear of keys that existed before.
-    pub(crate) fn refresh_figures(&mut self, now: Instant, node: &NodeFigures<'_>, out: &mut Outbox) {
+    pub(crate) fn refresh_stats(&mut self, now: Instant, node: &NodeStats<'_>, out: &mut Outbox) {
         self.cmap.refresh(now, node);
         self.publish(out);
     }
@@ -486,7 +486,7 @@ impl Services {
         &mut self,
         now: Instant,
         client: ClientId,
-        key: Option<KeyOffer>,
+        key: Option<KeyProposal>,
         out: &mut Outbox,
     ) {
         self.cfg.handle_key(now, client, key, out);
@@ -653,17 +653,17 @@ impl Services {
 
     fn on_sync_message(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) {
         match self.barrier.handle_message(delivery.sender, &delivery.message) {
-            Step::Part { service: Service::Cfg, data } => self.cfg.stage(delivery.sender, &data),
-            Step::Part { service: Service::Cmap, data } => self.cmap.stage(delivery.sender, &data),
-            Step::Part { service: Service::Votequorum, data } => {
+            SyncOutput::Part { service: Service::Cfg, data } => self.cfg.stage(delivery.sender, &data),
+            SyncOutput::Part { service: Service::Cmap, data } => self.cmap.stage(delivery.sender, &data),
+            SyncOutput::Part { service: Service::Votequorum, data } => {
                 if let Some(votequorum) = &mut self.votequorum {
                     votequorum.stage(now, delivery.sender, &data);
                 }
             }
-            Step::Part { service: Service::Cpg, data } => self.cpg.stage(delivery.sender, &data),
+            SyncOutput::Part { service: Service::Cpg, data } => self.cpg.stage(delivery.sender, &data),
             // The other services have no state to exchange.
-            Step::Nothing | Step::Part { .. } => {}
-            Step::Completed(completion) => {
+            SyncOutput::Nothing | SyncOutput::Part { .. } => {}
+            SyncOutput::Completed(completion) => {
                 info!(
                     ring.rep = %completion.ring.rep,
                     ring.seq = %completion.ring.seq,

@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, mem::Discriminant, time::Duration};
 
 pub use ipc::message::ClientId;
 use ipc::message::{
-    CsError, Reply, Request, ServerFigures,
+    CsError, Reply, Request, ServerStats,
     cmap::{Key, Value},
 };
 use protocol::{
@@ -42,7 +42,7 @@ use crate::{
         Cfg,
         config_sync::{self, ConfigSync},
     },
-    cmap::{Cmap, NodeFigures},
+    cmap::{Cmap, NodeStats},
     dispatch::{Services, has_reply},
     event::{NodeEvent, Reporter},
     node::{
@@ -52,12 +52,12 @@ use crate::{
     votequorum::{RingWatch, Votequorum},
 };
 pub use crate::{
-    cmap::{ConfigureReason, SocketFigures},
+    cmap::{ConfigureReason, SocketStats},
     node::{
         counters::{DroppedMessages, ExecutiveStats},
         effect::{
-            Access, Accounts, CheckId, Checked, ClientChange, Denial, DisconnectCause, Done, Effect,
-            FileOffer, FlowControl, HistoryRequest, HistoryStep, KeyOffer, Offer, Program, Received,
+            Access, Accounts, CheckId, Checked, ClientChange, ClientProcess, Denial, DisconnectCause, Done,
+            Effect, FileProposal, FlowControl, HistoryRequest, HistoryStep, KeyProposal, Proposal, Received,
             RecordId, Right, Verbosity,
         },
         settings::ExecutiveSettings,
@@ -122,7 +122,7 @@ pub struct Executive {
     frame_errors: Throttle<Instant, Discriminant<FrameError>>,
     reporter: Reporter,
     stats: ExecutiveStats,
-    sockets: SocketFigures,
+    sockets: SocketStats,
 }
 
 impl Executive {
@@ -171,7 +171,7 @@ impl Executive {
             frame_errors: Throttle::default(),
             reporter: Reporter::default(),
             stats: ExecutiveStats::default(),
-            sockets: SocketFigures::default(),
+            sockets: SocketStats::default(),
         };
         executive.update_status();
         executive.settle(now);
@@ -249,8 +249,8 @@ impl Executive {
         } else if has_reply(&request) && !self.admits(client, &request) {
             self.out.reply(client, Reply::Refused(CsError::TryAgain));
         } else {
-            if self.services.wants_figures(now, client, &request) {
-                self.refresh_figures(now);
+            if self.services.wants_stats(now, client, &request) {
+                self.refresh_stats(now);
             }
             // A multicast has no reply, so it cannot be refused. The client may have sent it before it could know that
             // multicasts are held. Back-pressure finds a place for it.
@@ -322,7 +322,7 @@ impl Executive {
         self.links.handle_timeout(now);
         self.ring.handle_timeout(now);
         if self.services.handle_timeout(now, &mut self.out) {
-            self.refresh_figures(now);
+            self.refresh_stats(now);
         }
         self.settle(now);
     }
@@ -352,12 +352,12 @@ impl Executive {
     }
 
     /// Hands in the daemon's figures: the time since 1970, and the counters of the server for local programs.
-    pub fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerFigures) {
+    pub fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
         self.services.handle_host_stats(now, unix_time, server, &mut self.out);
     }
 
     /// Hands in figures of the daemon's sockets. Call this before [`handle_host_stats`](Self::handle_host_stats).
-    pub fn handle_socket_stats(&mut self, sockets: SocketFigures) {
+    pub fn handle_socket_stats(&mut self, sockets: SocketStats) {
         self.sockets = sockets;
     }
 
@@ -631,7 +631,7 @@ impl Executive {
             | LinkEvent::Losses { .. }
             | LinkEvent::PathMtu { .. } => {}
             LinkEvent::KeyAdopted => self.out.effects.push_back(Effect::KeyAdopted),
-            LinkEvent::Cloned => self.out.effects.push_back(Effect::Copied),
+            LinkEvent::Cloned => self.out.effects.push_back(Effect::Cloned),
             LinkEvent::Refused { .. } => self.out.effects.push_back(Effect::Refused),
         }
     }
@@ -652,8 +652,8 @@ impl Executive {
         }
     }
 
-    fn refresh_figures(&mut self, now: Instant) {
-        let figures = NodeFigures {
+    fn refresh_stats(&mut self, now: Instant) {
+        let figures = NodeStats {
             node: self.node,
             ring: &self.ring,
             links: &self.links,
@@ -662,7 +662,7 @@ impl Executive {
             waiting_bytes: self.backpressure.waiting_bytes(),
             stats: ExecutiveStats { messages: self.services.dropped(), ..self.stats },
         };
-        self.services.refresh_figures(now, &figures, &mut self.out);
+        self.services.refresh_stats(now, &figures, &mut self.out);
     }
 
     fn update_status(&mut self) {

@@ -38,16 +38,16 @@ pub(crate) struct HistoryExchange {
     /// The members of the ring.
     members: Vec<NodeId>,
     requests: u64,
-    asked: Option<Asked>,
+    pending: Option<PendingQuery>,
     /// At most one for each node.
-    answers: VecDeque<Answer>,
+    answers: VecDeque<Upload>,
     /// A part of this node waits for the token.
     is_sending: bool,
 }
 
 /// A request of this node.
 #[derive(Debug)]
-struct Asked {
+struct PendingQuery {
     number: u64,
     /// The members that have not sent everything yet. `None`: the request is not delivered.
     waiting: Option<BTreeSet<NodeId>>,
@@ -56,7 +56,7 @@ struct Asked {
 
 /// What is left to send to a node.
 #[derive(Debug)]
-struct Answer {
+struct Upload {
     to: NodeId,
     number: u64,
     rows: Bytes,
@@ -71,15 +71,15 @@ const PART_BYTES: usize = 32 * 1024;
 impl HistoryExchange {
     pub(crate) fn new(this: NodeId) -> Self {
         let (members, answers) = (Vec::new(), VecDeque::new());
-        Self { this, members, requests: 0, asked: None, answers, is_sending: false }
+        Self { this, members, requests: 0, pending: None, answers, is_sending: false }
     }
 
     /// Requests the histories of the other members. The answers to an earlier request are dropped.
     pub(crate) fn ask(&mut self, now: Instant, since: u64, out: &mut Outbox) {
         self.requests += 1;
-        self.asked = Some(Asked { number: self.requests, waiting: None, until: now + PART_MAX });
+        self.pending = Some(PendingQuery { number: self.requests, waiting: None, until: now + PART_MAX });
         if self.members.len() > 1 {
-            out.messages.push_back(Ordered::Ask { number: self.requests, since }.send());
+            out.messages.push_back(HistoryMessage::Ask { number: self.requests, since }.send());
         } else {
             self.complete(BTreeSet::new(), out);
         }
@@ -89,7 +89,7 @@ impl HistoryExchange {
     pub(crate) fn enter(&mut self, members: &[Member], out: &mut Outbox) {
         self.members = members.iter().map(|member| member.node).collect();
         self.answers.retain(|answer| self.members.contains(&answer.to));
-        if let Some(waiting) = self.asked.as_mut().and_then(|asked| asked.waiting.as_mut()) {
+        if let Some(waiting) = self.pending.as_mut().and_then(|pending| pending.waiting.as_mut()) {
             waiting.retain(|node| self.members.contains(node));
         }
         self.complete_if_all_have_answered(out);
@@ -104,19 +104,19 @@ impl HistoryExchange {
         out: &mut Outbox,
     ) -> bool {
         match decode(message) {
-            Some(Ordered::Ask { number, .. }) if sender == self.this => {
+            Some(HistoryMessage::Ask { number, .. }) if sender == self.this => {
                 let others = self.others();
-                if let Some(asked) = self.asked.as_mut().filter(|asked| asked.number == number) {
-                    asked.waiting = Some(others);
+                if let Some(pending) = self.pending.as_mut().filter(|pending| pending.number == number) {
+                    pending.waiting = Some(others);
                 }
                 self.complete_if_all_have_answered(out);
             }
-            Some(Ordered::Ask { number, since }) => {
+            Some(HistoryMessage::Ask { number, since }) => {
                 self.answers.retain(|answer| answer.to != sender);
                 let request = HistoryRequest { by: sender, number, since };
                 out.effects.push_back(Effect::History(HistoryStep::Read(request)));
             }
-            Some(Ordered::Part { to, number, is_last, rows }) => {
+            Some(HistoryMessage::Part { to, number, is_last, rows }) => {
                 if sender == self.this {
                     self.is_sending = false;
                     self.send_next(out);
@@ -132,20 +132,20 @@ impl HistoryExchange {
     pub(crate) fn handle_read(&mut self, request: HistoryRequest, rows: Bytes, out: &mut Outbox) {
         self.answers.retain(|answer| answer.to != request.by);
         if self.members.contains(&request.by) {
-            self.answers.push_back(Answer { to: request.by, number: request.number, rows });
+            self.answers.push_back(Upload { to: request.by, number: request.number, rows });
             self.send_next(out);
         }
     }
 
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
-        if let Some(asked) = self.asked.take_if(|asked| asked.until <= now) {
-            let missing = asked.waiting.unwrap_or_else(|| self.others());
+        if let Some(pending) = self.pending.take_if(|pending| pending.until <= now) {
+            let missing = pending.waiting.unwrap_or_else(|| self.others());
             self.complete(missing, out);
         }
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.asked.as_ref().map(|asked| asked.until)
+        self.pending.as_ref().map(|pending| pending.until)
     }
 
     /// The other members.
@@ -161,14 +161,15 @@ impl HistoryExchange {
         rows: Bytes,
         out: &mut Outbox,
     ) {
-        let Some(asked) = self.asked.as_mut().filter(|asked| to == self.this && asked.number == number)
+        let Some(pending) =
+            self.pending.as_mut().filter(|pending| to == self.this && pending.number == number)
         else {
             return;
         };
-        let Some(waiting) = asked.waiting.as_mut().filter(|waiting| waiting.contains(&sender)) else {
+        let Some(waiting) = pending.waiting.as_mut().filter(|waiting| waiting.contains(&sender)) else {
             return;
         };
-        asked.until = now + PART_MAX;
+        pending.until = now + PART_MAX;
         if is_last {
             waiting.remove(&sender);
         }
@@ -177,14 +178,14 @@ impl HistoryExchange {
     }
 
     fn complete_if_all_have_answered(&mut self, out: &mut Outbox) {
-        let is_all = |asked: &Asked| asked.waiting.as_ref().is_some_and(BTreeSet::is_empty);
-        if self.asked.as_ref().is_some_and(is_all) {
+        let is_all = |pending: &PendingQuery| pending.waiting.as_ref().is_some_and(BTreeSet::is_empty);
+        if self.pending.as_ref().is_some_and(is_all) {
             self.complete(BTreeSet::new(), out);
         }
     }
 
     fn complete(&mut self, missing: BTreeSet<NodeId>, out: &mut Outbox) {
-        self.asked = None;
+        self.pending = None;
         let missing = missing.into_iter().collect();
         out.effects.push_back(Effect::History(HistoryStep::Complete { missing }));
     }
@@ -201,13 +202,13 @@ impl HistoryExchange {
             self.answers.pop_front();
         }
         self.is_sending = true;
-        out.messages.push_back(Ordered::Part { to, number, is_last, rows }.send());
+        out.messages.push_back(HistoryMessage::Part { to, number, is_last, rows }.send());
     }
 }
 
 /// A message of this topic.
 #[derive(Clone, Debug, Eq, PartialEq)]
-enum Ordered {
+enum HistoryMessage {
     Ask { number: u64, since: u64 },
     Part { to: NodeId, number: u64, is_last: bool, rows: Bytes },
 }
@@ -216,7 +217,7 @@ const KIND_ASK: u8 = 1;
 const KIND_PART: u8 = 2;
 const KIND_LAST: u8 = 3;
 
-impl Ordered {
+impl HistoryMessage {
     /// Wraps the message for the ring. It waits like the messages of programs, and behind those that steer the cluster.
     fn send(self) -> OrderedMessage {
         let mut head = BytesMut::new();
@@ -247,16 +248,21 @@ impl Ordered {
 }
 
 /// `None` if the message is malformed.
-fn decode(message: &Bytes) -> Option<Ordered> {
+fn decode(message: &Bytes) -> Option<HistoryMessage> {
     let mut rest: &[u8] = message;
     rest.try_get_u8().ok()?; // The topic: the caller has dispatched on it.
     let kind = rest.try_get_u8().ok()?;
     let number = rest.try_get_u64().ok()?;
     match kind {
-        KIND_ASK => Some(Ordered::Ask { number, since: rest.try_get_u64().ok()? }),
+        KIND_ASK => Some(HistoryMessage::Ask { number, since: rest.try_get_u64().ok()? }),
         KIND_PART | KIND_LAST => {
             let to = NodeId::new(rest.try_get_u32().ok()?)?;
-            Some(Ordered::Part { to, number, is_last: kind == KIND_LAST, rows: message.slice_ref(rest) })
+            Some(HistoryMessage::Part {
+                to,
+                number,
+                is_last: kind == KIND_LAST,
+                rows: message.slice_ref(rest),
+            })
         }
         _ => None,
     }
@@ -374,17 +380,17 @@ mod tests {
 
     #[test]
     fn bytes_are_where_the_table_says() {
-        let bytes = |message: Ordered| {
+        let bytes = |message: HistoryMessage| {
             let message = message.send();
             [&message.head[..], &message.body[..]].concat()
         };
-        let ask = bytes(Ordered::Ask { number: 5, since: 6 });
+        let ask = bytes(HistoryMessage::Ask { number: 5, since: 6 });
         assert_eq!(ask, *b"\x07\x01\0\0\0\0\0\0\0\x05\0\0\0\0\0\0\0\x06");
         let rows = Bytes::from_static(b"rows");
-        let part = bytes(Ordered::Part { to: node(2), number: 5, is_last: true, rows: rows.clone() });
+        let part = bytes(HistoryMessage::Part { to: node(2), number: 5, is_last: true, rows: rows.clone() });
         assert_eq!(part, *b"\x07\x03\0\0\0\0\0\0\0\x05\0\0\0\x02rows");
         let decoded = decode(&part.clone().into());
-        assert_eq!(decoded, Some(Ordered::Part { to: node(2), number: 5, is_last: true, rows }));
+        assert_eq!(decoded, Some(HistoryMessage::Part { to: node(2), number: 5, is_last: true, rows }));
         for len in 0..14 {
             assert_eq!(decode(&Bytes::copy_from_slice(&part[..len])), None, "{len}");
         }

@@ -42,9 +42,9 @@ use self::{
     device::LocalDevice,
     holders::LeaseHolders,
     lease::{Notification, QuorumLease},
-    message::{Ordered, SyncPart},
-    rotation_monitor::Pace,
-    vote_store::Record,
+    message::{SyncPart, VoteMessage},
+    rotation_monitor::RotationMonitor,
+    vote_store::VoteStore,
 };
 pub(crate) use self::{lease::RingWatch, requests::ring_need};
 use crate::{
@@ -61,9 +61,9 @@ use crate::{
 pub(crate) struct Votequorum {
     this: NodeId,
     node: NodeVotes,
-    record: Record,
+    record: VoteStore,
     lease: QuorumLease,
-    pace: Pace,
+    pace: RotationMonitor,
     device: LocalDevice,
     configuration: Configuration,
     /// What the members have sent in this sync so far, and when it came.
@@ -137,9 +137,9 @@ impl Votequorum {
         Self {
             this,
             node: NodeVotes::new(settings, VoteHistory::FirstStart),
-            record: Record::new(lease.length()),
+            record: VoteStore::new(lease.length()),
             lease,
-            pace: Pace::default(),
+            pace: RotationMonitor::default(),
             device,
             configuration: Configuration { installed: None, ring: None, members: [].into(), current: false },
             staged: BTreeMap::new(),
@@ -252,7 +252,7 @@ impl Votequorum {
         let sync_timeout = settings.map_or(DeviceSettings::SYNC_TIMEOUT, |settings| settings.sync_timeout);
         self.device.await_poll(now + sync_timeout);
         if let Some(name) = self.device.registering().cloned() {
-            self.multicast(&Ordered::Register(name), out);
+            self.multicast(&VoteMessage::Register(name), out);
         }
         if self.node.own().device != self.device.state() {
             self.announce_device(out);
@@ -293,7 +293,7 @@ impl Votequorum {
         effectiveness: Effectiveness,
         out: &mut Outbox,
     ) -> bool {
-        let (ring, ordered) = match Ordered::decode(message) {
+        let (ring, ordered) = match VoteMessage::decode(message) {
             Ok(decoded) => decoded,
             Err(error) => {
                 warn!(node = %sender, %error, "change of votes dropped");
@@ -305,8 +305,8 @@ impl Votequorum {
             return true;
         }
         match ordered {
-            Ordered::Register(name) => self.on_register(sender, name, out),
-            Ordered::Change(change) => {
+            VoteMessage::Register(name) => self.on_register(sender, name, out),
+            VoteMessage::Change(change) => {
                 let own = sender == self.this && matches!(change, Change::Device(_));
                 if own && self.device.announced() {
                     self.announce_device(out);
@@ -365,7 +365,7 @@ impl Votequorum {
         self.node.postpone(listed);
         self.store_votes(out);
         if let Some(change) = self.node.removal() {
-            self.multicast(&Ordered::Change(change), out);
+            self.multicast(&VoteMessage::Change(change), out);
         }
     }
 
@@ -381,7 +381,7 @@ impl Votequorum {
         let has_other_device = self.device.configure(settings.device.as_ref());
         let change = self.node.reconfigure(settings);
         self.store_votes(out);
-        self.multicast(&Ordered::Change(change), out);
+        self.multicast(&VoteMessage::Change(change), out);
         if has_other_device {
             self.announce_device(out);
         }
@@ -389,7 +389,7 @@ impl Votequorum {
 
     /// An administrator ends waiting for all.
     pub(crate) fn cancel_wait_for_all(&mut self, out: &mut Outbox) {
-        self.multicast(&Ordered::Change(Change::CancelWaitForAll), out);
+        self.multicast(&VoteMessage::Change(Change::CancelWaitForAll), out);
     }
 
     /// Checks a number of expected votes that a program is about to write to the map.
@@ -407,7 +407,7 @@ impl Votequorum {
         for client in std::mem::take(&mut self.clients).into_keys() {
             out.disconnect(client, DisconnectCause::Leaving);
         }
-        self.multicast(&Ordered::Change(Change::Leaving), out);
+        self.multicast(&VoteMessage::Change(Change::Leaving), out);
     }
 
     /// Time has passed.
@@ -421,7 +421,7 @@ impl Votequorum {
         if self.window.is_some_and(|at| at <= now) {
             self.window = None;
             if let Some(change) = self.node.shrink() {
-                self.multicast(&Ordered::Change(change), out);
+                self.multicast(&VoteMessage::Change(change), out);
             }
         }
         if self.device.handle_timeout(now) {
@@ -485,7 +485,7 @@ impl Votequorum {
             && self.proposed != Some(next.number)
         {
             self.proposed = Some(next.number);
-            self.multicast(&Ordered::Change(change), out);
+            self.multicast(&VoteMessage::Change(change), out);
         }
         match self.node.settings().last_man_standing {
             Some(window) if self.node.can_shrink() => {
@@ -627,16 +627,21 @@ impl Votequorum {
 
     /// Sends a change of votes in the total order. Where no member may apply it before all have it, it is a safe
     /// message.
-    fn multicast(&self, ordered: &Ordered, out: &mut Outbox) {
+    fn multicast(&self, ordered: &VoteMessage, out: &mut Outbox) {
         let Some(ring) = self.configuration.installed else { return };
         let guarantee = match ordered {
-            Ordered::Register(_)
-            | Ordered::Change(Change::Device(_) | Change::Leaving | Change::Stored(_)) => Guarantee::Agreed,
-            Ordered::Change(_) => Guarantee::Safe,
+            VoteMessage::Register(_)
+            | VoteMessage::Change(Change::Device(_) | Change::Leaving | Change::Stored(_)) => {
+                Guarantee::Agreed
+            }
+            VoteMessage::Change(_) => Guarantee::Safe,
         };
         // While the end of the sync waits for the device, others are held back.
         let is_awaited = self.awaits_device()
-            && matches!(ordered, Ordered::Register(_) | Ordered::Change(Change::Device(_) | Change::Leaving));
+            && matches!(
+                ordered,
+                VoteMessage::Register(_) | VoteMessage::Change(Change::Device(_) | Change::Leaving)
+            );
         out.messages.push_back(OrderedMessage {
             class: if is_awaited { Class::Sync } else { Class::Control },
             guarantee,
@@ -654,7 +659,7 @@ impl Votequorum {
             return;
         }
         if let Some(state) = self.device.announce() {
-            self.multicast(&Ordered::Change(Change::Device(state)), out);
+            self.multicast(&VoteMessage::Change(Change::Device(state)), out);
         }
     }
 }

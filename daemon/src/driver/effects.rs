@@ -7,7 +7,7 @@ use config::{LogLevel, LoggingSettings};
 use protocol::Instant;
 use services::{
     event::StoredFiles,
-    executive::{CheckId, ConfigureReason, Done, Effect, Offer, Verbosity},
+    executive::{CheckId, ConfigureReason, Done, Effect, Proposal, Verbosity},
 };
 use tracing::{debug, error, info, warn};
 
@@ -79,8 +79,8 @@ impl Driver<'_> {
             Effect::Event(position, event) => self.observer.note(position, &event),
             Effect::History(step) => self.observer.carry_out(step),
             Effect::Check(check) => self.reload.check(check, None),
-            Effect::CheckKey(check, key) => self.reload.check(check, Some(Offer::Key(key))),
-            Effect::CheckFile(check, file) => self.reload.check(check, Some(Offer::File(file))),
+            Effect::CheckKey(check, key) => self.reload.check(check, Some(Proposal::Key(key))),
+            Effect::CheckFile(check, file) => self.reload.check(check, Some(Proposal::File(file))),
             Effect::KeepFile(check) => self.reload.keep(check),
             Effect::TakeFile(text) => self.reload.take_newer(text),
             Effect::Retire { by } => {
@@ -116,7 +116,7 @@ impl Driver<'_> {
                 error!("Killed by node {by} : {reason}");
                 self.ending = Some(Exit::Killed);
             }
-            Effect::Copied => {
+            Effect::Cloned => {
                 // The original may live.
                 self.crash_notifier.withdraw();
                 self.ending = Some(Exit::Copied);

@@ -12,7 +12,7 @@ use ipc::message::{
 use protocol::Instant;
 use services::{
     event::StoredFiles,
-    executive::{Checked, Done, SocketFigures},
+    executive::{Checked, Done, SocketStats},
 };
 
 use super::Driver;
@@ -107,7 +107,7 @@ impl Driver<'_> {
     }
 
     /// Whether each link has a socket, and how many datagrams the system has refused.
-    pub(super) fn socket_figures(&self) -> SocketFigures {
-        SocketFigures { links: self.entry.sockets.links(), unsent: self.endpoint.unsent() }
+    pub(super) fn socket_figures(&self) -> SocketStats {
+        SocketStats { links: self.entry.sockets.links(), unsent: self.endpoint.unsent() }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::message::ServerFigures;
+use ipc::message::ServerStats;
 use protocol::{
     Instant, NodeId,
     links::{LinkAddress, LinkStats, LinkStatus, PeerStatus, Quality, Traffic},
@@ -14,7 +14,7 @@ use protocol::{
 use services::{
     Executive,
     event::EventFacts,
-    executive::{ExecutiveStats, SocketFigures},
+    executive::{ExecutiveStats, SocketStats},
 };
 use votes::Verdict;
 
@@ -46,8 +46,8 @@ pub(crate) struct Snapshot {
 /// What the daemon around the node contributes.
 #[derive(Debug)]
 pub(crate) struct HostFigures {
-    pub(crate) server: ServerFigures,
-    pub(crate) sockets: SocketFigures,
+    pub(crate) server: ServerStats,
+    pub(crate) sockets: SocketStats,
 }
 
 /// What the observer has counted itself.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
-use ipc::message::{ClientFigures, ClientId, ServerFigures, Service};
+use ipc::message::{ClientId, ClientStats, ServerStats, Service};
 use protocol::{
     BootId, RingSeq,
     crypto::Fingerprint,
@@ -11,7 +11,7 @@ use protocol::{
 };
 use services::{
     event::{DeviceLoss, PeerLink, PreviousRun, SocketObstacle, WaitEnd},
-    executive::{Done, Effect, SocketFigures},
+    executive::{Done, Effect, SocketStats},
 };
 
 use super::*;
@@ -52,7 +52,7 @@ fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
         observer.note(EventPosition::default(), event);
     }
     let links = [(protocol::links::LinkId::default(), true)].into();
-    let client = ClientFigures {
+    let client = ClientStats {
         client: ClientId(1),
         service: Service::Cpg,
         pid: 1,
@@ -69,8 +69,8 @@ fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
         queued_bytes: 0,
     };
     let host = HostFigures {
-        server: ServerFigures { clients: vec![client], closed: 0 },
-        sockets: SocketFigures { links, unsent: Vec::new() },
+        server: ServerStats { clients: vec![client], closed: 0 },
+        sockets: SocketStats { links, unsent: Vec::new() },
     };
     let text = observer.take(Instant::ZERO, &node, host).text();
     // The thread writes into the directory until then.

@@ -4,9 +4,9 @@ use super::{Encode, Incoming, MessageError, Service};
 
 /// Bytes of a message, with methods to set fields at offsets.
 #[derive(Clone)]
-pub(super) struct Hand(pub(super) Vec<u8>);
+pub(super) struct Fixture(pub(super) Vec<u8>);
 
-impl Hand {
+impl Fixture {
     /// A message of `bytes` bytes, all with this value.
     pub(super) fn filled(bytes: usize, filler: u8) -> Self {
         Self(vec![filler; bytes])

@@ -4,7 +4,7 @@ use super::{ClientId, Service};
 
 /// The statistics of one connected client.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct ClientFigures {
+pub struct ClientStats {
     /// The number of the connection.
     pub client: ClientId,
     /// The service that the client is connected to.
@@ -37,9 +37,9 @@ pub struct ClientFigures {
 
 /// The statistics of all clients of a server.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
-pub struct ServerFigures {
+pub struct ServerStats {
     /// The connected clients, in ascending order of their numbers.
-    pub clients: Vec<ClientFigures>,
+    pub clients: Vec<ClientStats>,
     /// Number of connections that have ended since the start.
     pub closed: u64,
 }

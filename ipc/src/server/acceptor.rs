@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! connect -> share -> quota, turn -> hello -> access rules -> files, answer -> client maps the files -> Admitted -> loop
-//!                                                                                  Order::Close <- loop
+//!                                                                        AcceptorCommand::Close <- loop
 //! ```
 
 use std::{
@@ -34,22 +34,22 @@ use super::{
     AccessRules, Credentials, Limits, ServerSettings,
     listener::{BindError, Holder, Listener},
     mailbox::{Receiver, Sender, mailbox},
-    pending::{Greeting, Progress, Stage, Visitor},
-    quota::{ConnectionQuota, Owner},
+    pending::{Greeting, HelloProgress, PendingConnection, Stage},
+    quota::{ConnectionQuota, QuotaOwner},
     slots::PLACES,
     stream::{Closer, Descriptors},
     transport::ClientChannel,
 };
 use crate::{
     message::Service,
-    setup::{Transport, Welcome, socket_name},
+    setup::{HelloReply, Transport, socket_name},
     shm::{Protection, SharedMemory, peer_credentials, remove_leftovers},
 };
 
 /// The loop's ends of the queues to and from the thread. The thread ends when this value is dropped.
 #[derive(Debug)]
 pub(super) struct AcceptorHandle {
-    orders: Sender<Order>,
+    commands: Sender<AcceptorCommand>,
     admitted: Receiver<Admitted>,
     /// What descriptors the clients' sockets can hold.
     pub(super) descriptors: Descriptors,
@@ -59,7 +59,7 @@ pub(super) struct AcceptorHandle {
 
 /// What the loop wants done.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum AcceptorCommand {
     /// Whether clients are admitted, or asked to connect again later.
     SetAccepting(bool),
     /// These rules apply to all clients that connect from now on.
@@ -75,7 +75,7 @@ pub(super) enum Order {
 pub(super) struct Admitted {
     pub(super) service: Service,
     pub(super) credentials: Credentials,
-    pub(super) owner: Owner,
+    pub(super) owner: QuotaOwner,
     /// The name of its process. Empty if it is not known.
     pub(super) name: String,
     pub(super) socket: OwnedFd,
@@ -85,15 +85,15 @@ pub(super) struct Admitted {
 /// What is left of a connection.
 #[derive(Debug)]
 pub(super) struct Ended {
-    pub(super) owner: Owner,
+    pub(super) owner: QuotaOwner,
     pub(super) socket: OwnedFd,
     pub(super) channel: ClientChannel,
 }
 
 impl AcceptorHandle {
     /// Sends an order to the thread.
-    pub(super) fn order(&self, order: Order) {
-        self.orders.send(order);
+    pub(super) fn command(&self, command: AcceptorCommand) {
+        self.commands.send(command);
     }
 
     /// The next client that was admitted.
@@ -116,7 +116,7 @@ impl AsFd for AcceptorHandle {
 
 impl Drop for AcceptorHandle {
     fn drop(&mut self) {
-        self.orders.send(Order::End);
+        self.commands.send(AcceptorCommand::End);
         // The thread removes the clients' files and frees the sockets' names.
         let _ = self.ended.recv_timeout(END_MAX);
     }
@@ -137,7 +137,7 @@ pub(super) struct Acceptor {
     bind_at: Instant,
     /// No connections are accepted until this time.
     paused_until: Option<Instant>,
-    orders: Receiver<Order>,
+    commands: Receiver<AcceptorCommand>,
     admitted: Sender<Admitted>,
     shared: SharedMemory,
     transport: Transport,
@@ -147,7 +147,7 @@ pub(super) struct Acceptor {
     quota: ConnectionQuota,
     closer: Closer,
     descriptors: Descriptors,
-    visitors: BTreeMap<u64, Visitor>,
+    visitors: BTreeMap<u64, PendingConnection>,
     /// The number of the last visitor.
     last: u64,
     /// Connections that were refused since the last pause.
@@ -160,7 +160,7 @@ pub(super) struct Acceptor {
 }
 
 /// How a visitor goes on.
-enum Step {
+enum SetupStep {
     Wait,
     Admit,
     Refuse(Errno),
@@ -195,7 +195,7 @@ impl Acceptor {
         }
         let (listeners, taken) = bind_all(instance.as_deref(), &services)?;
         let descriptors = descriptors_of(&listeners);
-        let (orders, from_loop) = mailbox().map_err(BindError::System)?;
+        let (commands, from_loop) = mailbox().map_err(BindError::System)?;
         let (to_loop, admitted) = mailbox().map_err(BindError::System)?;
         let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(|error| BindError::System(error.into()))?;
         let mut acceptor = Self {
@@ -207,7 +207,7 @@ impl Acceptor {
             taken,
             bind_at: Instant::now(),
             paused_until: None,
-            orders: from_loop,
+            commands: from_loop,
             admitted: to_loop,
             shared,
             transport,
@@ -235,14 +235,14 @@ impl Acceptor {
             drop(ends);
         };
         thread::Builder::new().name("acceptor".to_owned()).spawn(run).map_err(BindError::System)?;
-        Ok(AcceptorHandle { orders, admitted, descriptors, ended })
+        Ok(AcceptorHandle { commands, admitted, descriptors, ended })
     }
 
     fn watch(&self, listeners: &[Listener]) -> Result<(), Errno> {
         let add = |socket: BorrowedFd<'_>, key| {
             epoll::add(&self.epoll, socket, EventData::new_u64(key), EventFlags::IN)
         };
-        add(self.orders.as_fd(), ORDERS_KEY)?;
+        add(self.commands.as_fd(), ORDERS_KEY)?;
         for (place, listener) in listeners.iter().enumerate() {
             add(listener.socket.as_fd(), place as u64)?;
         }
@@ -286,24 +286,24 @@ impl Acceptor {
     }
 
     fn take_orders(&mut self) {
-        while let Some(order) = self.orders.take() {
-            match order {
-                Order::SetAccepting(accepting) => self.accepting = accepting,
-                Order::SetRules(rules) => self.rules = rules,
-                Order::Close(ended) => {
+        while let Some(command) = self.commands.take() {
+            match command {
+                AcceptorCommand::SetAccepting(accepting) => self.accepting = accepting,
+                AcceptorCommand::SetRules(rules) => self.rules = rules,
+                AcceptorCommand::Close(ended) => {
                     let Ended { owner, socket, channel } = *ended;
                     self.close_channel(channel);
                     self.closer.close(socket);
                     self.quota.left(Instant::now(), owner);
                 }
-                Order::End => self.is_ending = true,
+                AcceptorCommand::End => self.is_ending = true,
             }
         }
     }
 
     /// Handles everything whose time has come.
     fn on_time(&mut self, now: Instant) {
-        let is_due = |(_, visitor): &(&u64, &Visitor)| visitor.due.min(visitor.until) <= now;
+        let is_due = |(_, visitor): &(&u64, &PendingConnection)| visitor.due.min(visitor.until) <= now;
         let due: Vec<u64> = self.visitors.iter().filter(is_due).map(|(id, _)| *id).collect();
         for id in due {
             self.advance(id, now, false);
@@ -368,13 +368,14 @@ impl Acceptor {
     /// Admits a connection to the visitors, whose hellos are read, or closes it. This must take as little time as possible.
     fn enter(&mut self, socket: OwnedFd, service: Service, now: Instant) {
         let Ok(credentials) = peer_credentials(socket.as_fd()) else { return self.closer.close(socket) };
-        let owner = Owner::of(credentials, &self.rules);
+        let owner = QuotaOwner::of(credentials, &self.rules);
         match self.quota.enter(now, owner, &socket, &self.limits) {
             Ok(turn) => {
                 self.last += 1;
                 let until = turn + self.limits.handshake_timeout;
                 let stage = Stage::Queued;
-                let visitor = Visitor { service, credentials, owner, socket, stage, due: turn, until };
+                let visitor =
+                    PendingConnection { service, credentials, owner, socket, stage, due: turn, until };
                 self.visitors.insert(self.last, visitor);
             }
             Err(reason) => {
@@ -392,51 +393,51 @@ impl Acceptor {
     fn advance(&mut self, id: u64, now: Instant, has_hung_up: bool) {
         let Some(mut visitor) = self.visitors.remove(&id) else { return };
         match self.next_step(id, &mut visitor, now) {
-            Step::Admit => self.admit(visitor),
-            Step::Refuse(errno) => self.refuse(visitor, errno),
-            Step::Wait if !has_hung_up && now < visitor.until => {
+            SetupStep::Admit => self.admit(visitor),
+            SetupStep::Refuse(errno) => self.refuse(visitor, errno),
+            SetupStep::Wait if !has_hung_up && now < visitor.until => {
                 self.visitors.insert(id, visitor);
             }
-            Step::Wait | Step::Close => self.dismiss(visitor),
+            SetupStep::Wait | SetupStep::Close => self.dismiss(visitor),
         }
     }
 
-    fn next_step(&mut self, id: u64, visitor: &mut Visitor, now: Instant) -> Step {
+    fn next_step(&mut self, id: u64, visitor: &mut PendingConnection, now: Instant) -> SetupStep {
         if matches!(visitor.stage, Stage::Queued) {
             if now < visitor.due {
-                return Step::Wait;
+                return SetupStep::Wait;
             }
             if epoll::add(&self.epoll, &visitor.socket, EventData::new_u64(id), VISITOR_EVENTS).is_err() {
-                return Step::Close;
+                return SetupStep::Close;
             }
             visitor.stage = Stage::Greeting(Greeting::default());
             visitor.due = visitor.until;
         }
         if let Stage::Greeting(greeting) = &mut visitor.stage {
             match greeting.receive(&visitor.socket, self.descriptors) {
-                Progress::Wait => return Step::Wait,
-                Progress::Nonsense => return Step::Close,
-                Progress::TooBig => return Step::Refuse(Errno::MSGSIZE),
-                Progress::Introduced => {}
+                HelloProgress::Wait => return SetupStep::Wait,
+                HelloProgress::Nonsense => return SetupStep::Close,
+                HelloProgress::TooBig => return SetupStep::Refuse(Errno::MSGSIZE),
+                HelloProgress::Introduced => {}
             }
             match self.create_channel(visitor, now) {
                 Ok(()) => {}
                 // The client is gone.
-                Err(Errno::PIPE) => return Step::Close,
-                Err(errno) => return Step::Refuse(errno),
+                Err(Errno::PIPE) => return SetupStep::Close,
+                Err(errno) => return SetupStep::Refuse(errno),
             }
         }
-        if visitor.is_attached(now) { Step::Admit } else { Step::Wait }
+        if visitor.is_attached(now) { SetupStep::Admit } else { SetupStep::Wait }
     }
 
-    fn create_channel(&mut self, visitor: &mut Visitor, now: Instant) -> Result<(), Errno> {
+    fn create_channel(&mut self, visitor: &mut PendingConnection, now: Instant) -> Result<(), Errno> {
         // A client may have changed the rules just before it connected.
         self.take_orders();
         if !self.accepting {
             return Err(Errno::AGAIN);
         }
-        let owner = Owner::of(visitor.credentials, &self.rules);
-        if owner == Owner::Unauthorised {
+        let owner = QuotaOwner::of(visitor.credentials, &self.rules);
+        if owner == QuotaOwner::Unauthorised {
             return Err(Errno::ACCESS);
         }
         if owner != visitor.owner {
@@ -458,8 +459,8 @@ impl Acceptor {
     }
 
     /// Hands a client over to the loop.
-    fn admit(&mut self, visitor: Visitor) {
-        let Visitor { service, credentials, owner, socket, stage, .. } = visitor;
+    fn admit(&mut self, visitor: PendingConnection) {
+        let PendingConnection { service, credentials, owner, socket, stage, .. } = visitor;
         let Stage::Attaching { channel, directory, .. } = stage else {
             unreachable!("only a client with a channel is attached");
         };
@@ -491,9 +492,9 @@ impl Acceptor {
         }
     }
 
-    fn refuse(&mut self, visitor: Visitor, errno: Errno) {
+    fn refuse(&mut self, visitor: PendingConnection, errno: Errno) {
         let Credentials { uid, gid, pid } = visitor.credentials;
-        visitor.answer(&Welcome::Refused(errno));
+        visitor.answer(&HelloReply::Refused(errno));
         if errno == Errno::AGAIN {
             debug!(uid, gid, pid, "asked a client to connect again later");
         } else if let Some(suppressed) = self.refused_log.admit(Instant::now(), ()) {
@@ -503,8 +504,8 @@ impl Acceptor {
     }
 
     /// Closes a connection that has not reached the loop.
-    fn dismiss(&mut self, visitor: Visitor) {
-        let Visitor { owner, socket, stage, .. } = visitor;
+    fn dismiss(&mut self, visitor: PendingConnection) {
+        let PendingConnection { owner, socket, stage, .. } = visitor;
         if let Stage::Attaching { channel, directory, .. } = stage {
             drop(directory);
             self.close_channel(*channel);

@@ -14,14 +14,14 @@ use rustix::{
 use super::{
     Credentials, GoneCause, Input, Limits,
     acceptor::{Admitted, Ended},
-    quota::Owner,
+    quota::QuotaOwner,
     stream::{Descriptors, Received, receive},
     transport::{BufferPool, ClientChannel, Sent},
 };
 use crate::{
     message::{
-        ClientFigures, ClientId, CsError, Encode, Event, Incoming, MESSAGE_BYTES_MAX, Reply, Request,
-        Service, Sink,
+        ClientId, ClientStats, CsError, Encode, Event, Incoming, MESSAGE_BYTES_MAX, Reply, Request, Service,
+        Sink,
         cpg::{self, ZeroCopy},
     },
     socket::Read,
@@ -33,13 +33,13 @@ pub(super) struct Connection {
     pub(super) id: ClientId,
     pub(super) service: Service,
     pub(super) credentials: Credentials,
-    pub(super) owner: Owner,
+    pub(super) owner: QuotaOwner,
     pub(super) socket: OwnedFd,
     pub(super) channel: ClientChannel,
     pub(super) state: State,
     /// Whether it is in the server's list of clients with requests.
     pub(super) is_ready: bool,
-    /// Whether its last turn ended with [`Turn::Held`].
+    /// Whether its last turn ended with [`TurnEnd::Held`].
     pub(super) is_blocked: bool,
     /// Whether it is in the server's list of clients with doorbells to ring.
     pub(super) is_dirty: bool,
@@ -64,7 +64,7 @@ pub(super) struct Connection {
     /// Whether it has sent a message in fragments. Such a client is then slowed down by "try again" replies, not by
     /// the flow-control word, if its own events are queued.
     sends_fragments: bool,
-    figures: ClientFigures,
+    figures: ClientStats,
 }
 
 /// An event that waits for room.
@@ -75,7 +75,7 @@ enum Queued {
     Encoded(Box<[u8]>),
     /// A large value of the map, or a large message. It has memory of its own, and all clients that wait for it share that.
     /// A message in pieces can keep up to twice its length, which the limits do not count.
-    Shared(Box<Event>),
+    SharedResources(Box<Event>),
 }
 
 /// The events that a client has not read when its connection ends. The clients of one user can leave millions together. To
@@ -137,7 +137,7 @@ impl Budget {
 }
 
 /// The server's resources that all connections use.
-pub(super) struct Shared<'a> {
+pub(super) struct SharedResources<'a> {
     pub(super) memory: &'a mut BufferPool,
     pub(super) limits: &'a Limits,
     /// Bytes of queued events that may still be copied in this turn of the loop.
@@ -150,7 +150,7 @@ pub(super) struct Shared<'a> {
 
 /// Why a client's turn ended.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Turn {
+pub(super) enum TurnEnd {
     /// No requests are left.
     Drained,
     /// The budget is spent. There may be more requests.
@@ -164,7 +164,7 @@ pub(super) enum Turn {
 impl Connection {
     pub(super) fn new(id: ClientId, admitted: Admitted) -> Self {
         let Admitted { service, credentials, owner, name, socket, channel } = admitted;
-        let figures = ClientFigures {
+        let figures = ClientStats {
             client: id,
             service,
             pid: credentials.pid,
@@ -212,9 +212,9 @@ impl Connection {
     }
 
     /// The statistics of this client.
-    pub(super) fn figures(&self) -> ClientFigures {
+    pub(super) fn figures(&self) -> ClientStats {
         let queued_events = u32::try_from(self.queue.len()).unwrap_or(u32::MAX);
-        ClientFigures { queued_events, queued_bytes: self.queue_bytes as u64, ..self.figures.clone() }
+        ClientStats { queued_events, queued_bytes: self.queue_bytes as u64, ..self.figures.clone() }
     }
 
     /// Sets the flow-control value that applies to all clients. Unread events of this client can limit it further.
@@ -276,16 +276,16 @@ impl Connection {
     /// Reads requests until none are left or the budget is spent.
     pub(super) fn take_turn(
         &mut self,
-        shared: &mut Shared<'_>,
+        shared: &mut SharedResources<'_>,
         poll: &mut Budget,
         inputs: &mut Vec<Input>,
-    ) -> Result<Turn, GoneCause> {
+    ) -> Result<TurnEnd, GoneCause> {
         let limits = shared.limits;
         let mut turn = Budget { requests: limits.turn_requests_max, bytes: limits.turn_bytes_max };
         while !turn.is_spent() && !poll.is_spent() {
             if self.is_held() || shared.holds_multicasts {
                 match self.channel.next_id() {
-                    Some(id) if self.service.is_multicast(id) => return Ok(Turn::Held),
+                    Some(id) if self.service.is_multicast(id) => return Ok(TurnEnd::Held),
                     Some(_) => {}
                     // A request that arrives after this look may be a multicast.
                     None => return self.drained(),
@@ -294,7 +294,7 @@ impl Connection {
             let message = match self.channel.read_request(self.service, shared.memory)? {
                 Read::Request(message) => message,
                 Read::Nothing => return self.drained(),
-                Read::Later => return Ok(Turn::MoreToCome),
+                Read::Later => return Ok(TurnEnd::MoreToCome),
                 Read::WithDescriptors => return Err(GoneCause::Descriptors),
             };
             turn.spend(message.len());
@@ -315,16 +315,16 @@ impl Connection {
                     self.reply(&Reply::Refused(CsError::TryAgain), shared.memory)?;
                 }
                 Incoming::Request(request) => inputs.push(Input::Request { client, request }),
-                Incoming::ZeroCopy(request) => return Ok(Turn::Buffer(request)),
+                Incoming::ZeroCopy(request) => return Ok(TurnEnd::Buffer(request)),
             }
         }
-        Ok(Turn::MoreToCome)
+        Ok(TurnEnd::MoreToCome)
     }
 
-    fn drained(&self) -> Result<Turn, GoneCause> {
+    fn drained(&self) -> Result<TurnEnd, GoneCause> {
         match self.state {
             State::HungUp { .. } => Err(GoneCause::Closed),
-            State::Open | State::Closing => Ok(Turn::Drained),
+            State::Open | State::Closing => Ok(TurnEnd::Drained),
         }
     }
 
@@ -367,7 +367,7 @@ impl Connection {
         &mut self,
         event: &Event,
         now: impl FnOnce() -> Instant,
-        shared: &mut Shared<'_>,
+        shared: &mut SharedResources<'_>,
     ) -> Result<(), GoneCause> {
         if self.state != State::Open {
             return Ok(());
@@ -388,7 +388,12 @@ impl Connection {
         Ok(())
     }
 
-    fn enqueue(&mut self, event: &Event, bytes: usize, shared: &mut Shared<'_>) -> Result<(), GoneCause> {
+    fn enqueue(
+        &mut self,
+        event: &Event,
+        bytes: usize,
+        shared: &mut SharedResources<'_>,
+    ) -> Result<(), GoneCause> {
         let cost = bytes + EVENT_OVERHEAD_BYTES;
         let limits = shared.limits;
         let (bytes_own, max) = (self.queue_bytes + cost, limits.event_queue_bytes_max);
@@ -403,7 +408,7 @@ impl Connection {
         let shared_from =
             if matches!(event, Event::Cmap(_)) { VALUE_BYTES_SHARED } else { MESSAGE_BYTES_SHARED };
         self.queue.push_back(if bytes >= shared_from {
-            Queued::Shared(Box::new(event.clone()))
+            Queued::SharedResources(Box::new(event.clone()))
         } else {
             let mut encoded = Vec::with_capacity(bytes);
             event.encode(&mut encoded);
@@ -418,7 +423,7 @@ impl Connection {
     }
 
     /// Sends queued events, as many as the client has room for.
-    pub(super) fn retry(&mut self, now: Instant, shared: &mut Shared<'_>) -> Result<(), GoneCause> {
+    pub(super) fn retry(&mut self, now: Instant, shared: &mut SharedResources<'_>) -> Result<(), GoneCause> {
         let Some(retry) = self.retry.filter(|retry| retry.at <= now && self.state == State::Open) else {
             return Ok(());
         };
@@ -474,14 +479,14 @@ impl Encode for Queued {
     fn encoded_bytes(&self) -> usize {
         match self {
             Self::Encoded(bytes) => bytes.len(),
-            Self::Shared(event) => event.encoded_bytes(),
+            Self::SharedResources(event) => event.encoded_bytes(),
         }
     }
 
     fn encode(&self, sink: &mut impl Sink) {
         match self {
             Self::Encoded(bytes) => sink.put(bytes),
-            Self::Shared(event) => event.encode(sink),
+            Self::SharedResources(event) => event.encode(sink),
         }
     }
 }

@@ -13,22 +13,22 @@ use rustix::{
 
 use super::{
     Credentials,
-    quota::Owner,
+    quota::QuotaOwner,
     stream::{Descriptors, Received, receive},
     transport::ClientChannel,
 };
 use crate::{
     message::{MESSAGE_BYTES_MAX, Service},
-    setup::{Hello, Transport, Welcome},
-    shm::{Directory, Place},
+    setup::{Hello, HelloReply, Transport},
+    shm::{Directory, Location},
 };
 
 /// A connection on its way to the loop.
 #[derive(Debug)]
-pub(super) struct Visitor {
+pub(super) struct PendingConnection {
     pub(super) service: Service,
     pub(super) credentials: Credentials,
-    pub(super) owner: Owner,
+    pub(super) owner: QuotaOwner,
     pub(super) socket: OwnedFd,
     pub(super) stage: Stage,
     /// When to continue without an event on the socket.
@@ -64,7 +64,7 @@ pub(super) struct Greeting {
 
 /// The state of a hello.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Progress {
+pub(super) enum HelloProgress {
     /// It is not complete.
     Wait,
     /// It is complete and valid.
@@ -75,7 +75,7 @@ pub(super) enum Progress {
     Nonsense,
 }
 
-impl Visitor {
+impl PendingConnection {
     /// Creates the channel of an authorised client, and tells the client how to reach it.
     ///
     /// # Errors
@@ -84,7 +84,7 @@ impl Visitor {
         &mut self,
         now: Instant,
         transport: Transport,
-        place: &Place,
+        place: &Location,
     ) -> Result<(), Errno> {
         let errno = |error: io::Error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM);
         let mut directory =
@@ -101,7 +101,7 @@ impl Visitor {
 
     /// Sends the answer in one piece, as the libraries require. Returns `false` if it did not fit. It always fits on a
     /// socket that nothing was sent to before.
-    pub(super) fn answer(&self, welcome: &Welcome) -> bool {
+    pub(super) fn answer(&self, welcome: &HelloReply) -> bool {
         let bytes = welcome.encode();
         let sent = send(&self.socket, &bytes, SendFlags::NOSIGNAL | SendFlags::DONTWAIT);
         sent == Ok(bytes.len())
@@ -120,20 +120,20 @@ impl Visitor {
 }
 
 impl Greeting {
-    pub(super) fn receive(&mut self, socket: &OwnedFd, descriptors: Descriptors) -> Progress {
+    pub(super) fn receive(&mut self, socket: &OwnedFd, descriptors: Descriptors) -> HelloProgress {
         while self.have < Hello::BYTES {
             match receive(socket, &mut self.bytes[self.have..], descriptors) {
-                Ok(Received::Bytes(0) | Received::WithDescriptors) => return Progress::Nonsense,
+                Ok(Received::Bytes(0) | Received::WithDescriptors) => return HelloProgress::Nonsense,
                 Ok(Received::Bytes(some)) => self.have += some,
-                Err(Errno::AGAIN) => return Progress::Wait,
+                Err(Errno::AGAIN) => return HelloProgress::Wait,
                 Err(Errno::INTR) => {}
-                Err(_) => return Progress::Nonsense,
+                Err(_) => return HelloProgress::Nonsense,
             }
         }
         match Hello::decode(&self.bytes) {
-            Some(hello) if hello.message_bytes_max as usize > MESSAGE_BYTES_MAX => Progress::TooBig,
-            Some(_) => Progress::Introduced,
-            None => Progress::Nonsense,
+            Some(hello) if hello.message_bytes_max as usize > MESSAGE_BYTES_MAX => HelloProgress::TooBig,
+            Some(_) => HelloProgress::Introduced,
+            None => HelloProgress::Nonsense,
         }
     }
 }

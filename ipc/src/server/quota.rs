@@ -12,7 +12,7 @@ use super::{AccessRules, Credentials, Limits, settings::is_privileged};
 
 /// Whose connections are counted together.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Owner {
+pub(super) enum QuotaOwner {
     /// User 0, or the server's own user.
     Privileged,
     /// Another user who may connect.
@@ -21,7 +21,7 @@ pub(super) enum Owner {
     Unauthorised,
 }
 
-impl Owner {
+impl QuotaOwner {
     /// The owner of this client's connections.
     pub(super) fn of(client: Credentials, rules: &AccessRules) -> Self {
         if is_privileged(client.uid) {
@@ -38,7 +38,7 @@ impl Owner {
 #[derive(Debug, Default)]
 pub(super) struct ConnectionQuota {
     /// All owners but the privileged one.
-    owners: BTreeMap<Owner, Usage>,
+    owners: BTreeMap<QuotaOwner, Usage>,
     connections: usize,
 }
 
@@ -54,14 +54,14 @@ impl ConnectionQuota {
     pub(super) fn enter(
         &mut self,
         now: Instant,
-        owner: Owner,
+        owner: QuotaOwner,
         socket: &OwnedFd,
         limits: &Limits,
     ) -> Result<Instant, &'static str> {
         if self.connections >= limits.connections_max {
             return Err("too many connections");
         }
-        if owner == Owner::Privileged {
+        if owner == QuotaOwner::Privileged {
             self.connections += 1;
             return Ok(now);
         }
@@ -77,9 +77,9 @@ impl ConnectionQuota {
         Ok(now + before.duration_since(now).saturating_sub(BURST * limits.connect_interval))
     }
 
-    fn check(&self, owner: Owner, descriptor: i32, limits: &Limits) -> Result<(), &'static str> {
+    fn check(&self, owner: QuotaOwner, descriptor: i32, limits: &Limits) -> Result<(), &'static str> {
         let connections = self.owners.get(&owner).map_or(0, |usage| usage.connections);
-        if owner == Owner::Unauthorised && connections >= limits.unauthorised_max {
+        if owner == QuotaOwner::Unauthorised && connections >= limits.unauthorised_max {
             Err("too many connections of users who may not connect")
         } else if connections >= limits.connections_per_user_max {
             Err("too many connections of one user")
@@ -94,14 +94,14 @@ impl ConnectionQuota {
 
     /// Creating the files for a connection has taken this CPU time. The owner's next connections begin later if it was
     /// long, so that they use 1/[`PART`] of a CPU at most.
-    pub(super) fn charge(&mut self, owner: Owner, used: Duration, limits: &Limits) {
+    pub(super) fn charge(&mut self, owner: QuotaOwner, used: Duration, limits: &Limits) {
         if let Some(usage) = self.owners.get_mut(&owner) {
             usage.busy_until += (used * PART).saturating_sub(limits.connect_interval);
         }
     }
 
     /// A connection of this owner is closed.
-    pub(super) fn left(&mut self, now: Instant, owner: Owner) {
+    pub(super) fn left(&mut self, now: Instant, owner: QuotaOwner) {
         self.connections = self.connections.saturating_sub(1);
         let Some(usage) = self.owners.get_mut(&owner) else { return };
         usage.connections = usage.connections.saturating_sub(1);
@@ -135,9 +135,9 @@ mod tests {
 
     /// The tests run as another user.
     const UID: u32 = 4_000_000_000;
-    const ONE: Owner = Owner::User(UID);
+    const ONE: QuotaOwner = QuotaOwner::User(UID);
 
-    fn quota(owner: Owner, connections: usize, total: usize) -> ConnectionQuota {
+    fn quota(owner: QuotaOwner, connections: usize, total: usize) -> ConnectionQuota {
         let usage = Usage { connections, busy_until: Instant::now() };
         ConnectionQuota { owners: BTreeMap::from([(owner, usage)]), connections: total }
     }
@@ -148,7 +148,7 @@ mod tests {
         let check = |quota: ConnectionQuota, owner| quota.check(owner, 10, &limits);
         assert_eq!(check(quota(ONE, 63, 63), ONE), Ok(()));
         assert_eq!(check(quota(ONE, 64, 64), ONE), Err("too many connections of one user"));
-        assert_eq!(check(quota(ONE, 64, 64), Owner::User(1)), Ok(()));
+        assert_eq!(check(quota(ONE, 64, 64), QuotaOwner::User(1)), Ok(()));
         let crowd = limits.connections_max - PRIVILEGED_RESERVE;
         assert_eq!(check(quota(ONE, 0, crowd), ONE), Err("the remaining connections are reserved"));
     }
@@ -156,16 +156,16 @@ mod tests {
     #[test]
     fn however_many_ids_a_person_has_those_who_may_not_connect_share_few_connections() {
         let rules = AccessRules { uids: BTreeSet::from([UID]), gids: BTreeSet::from([190]) };
-        let owner = |uid, gid| Owner::of(Credentials { pid: 1, uid, gid }, &rules);
-        assert_eq!((owner(0, 5), owner(UID, 5)), (Owner::Privileged, ONE));
-        assert_eq!(owner(UID + 1, 190), Owner::User(UID + 1));
-        assert_eq!(owner(UID + 1, 0), Owner::User(UID + 1));
+        let owner = |uid, gid| QuotaOwner::of(Credentials { pid: 1, uid, gid }, &rules);
+        assert_eq!((owner(0, 5), owner(UID, 5)), (QuotaOwner::Privileged, ONE));
+        assert_eq!(owner(UID + 1, 190), QuotaOwner::User(UID + 1));
+        assert_eq!(owner(UID + 1, 0), QuotaOwner::User(UID + 1));
         let (mut quota, limits) = (ConnectionQuota::default(), Limits::default());
         let socket = OwnedFd::from(UnixDatagram::unbound().expect("a socket"));
         let mut enter = |owner| quota.enter(Instant::now(), owner, &socket, &limits).is_ok();
         let entered = (UID + 1..UID + 100).filter(|uid| enter(owner(*uid, *uid))).count();
         assert_eq!(entered, limits.unauthorised_max);
-        assert!(enter(ONE) && enter(owner(UID + 1, 190)) && enter(Owner::Privileged));
+        assert!(enter(ONE) && enter(owner(UID + 1, 190)) && enter(QuotaOwner::Privileged));
     }
 
     #[test]
@@ -191,7 +191,7 @@ mod tests {
         let waits: Vec<_> = (0..100).map(|_| enter(ONE, start)).collect();
         assert!(waits[..64].iter().all(Duration::is_zero), "{waits:?}");
         assert_eq!(waits[99] - waits[98], limits.connect_interval);
-        assert!((0..100).all(|_| enter(Owner::Privileged, start).is_zero()));
+        assert!((0..100).all(|_| enter(QuotaOwner::Privileged, start).is_zero()));
         assert!(enter(ONE, start + Duration::from_secs(10)).is_zero());
     }
 

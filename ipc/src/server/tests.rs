@@ -27,7 +27,7 @@ use super::*;
 use crate::{
     client::{Connection as Client, ConnectionError, Sent, Urgency},
     message::{Service, cmap, cpg::GroupName},
-    setup::{Hello, Welcome, abstract_address},
+    setup::{Hello, HelloReply, abstract_address},
     shm::{ClientRings, RingPaths},
     socket::{ClientSockets, SocketNames},
 };
@@ -183,19 +183,19 @@ fn dial(instance: &str) -> Result<OwnedFd, Errno> {
 }
 
 /// Sends a hello and waits for the answer. Does not open any file.
-fn greet(socket: &OwnedFd) -> Option<Welcome> {
+fn greet(socket: &OwnedFd) -> Option<HelloReply> {
     net::send(socket, &Hello::USUAL.encode(), SendFlags::NOSIGNAL).ok()?;
-    let mut data = vec![0; Welcome::BYTES];
+    let mut data = vec![0; HelloReply::BYTES];
     let wait = Timespec::try_from(LONG).ok()?;
     retry_on_intr(|| poll(&mut [PollFd::new(socket, PollFlags::IN)], Some(&wait))).ok()?;
     let (bytes, _) = net::recv(socket, &mut data[..], RecvFlags::WAITALL).ok()?;
-    Welcome::decode(&data[..bytes])
+    HelloReply::decode(&data[..bytes])
 }
 
 /// Connects over the socket transport, as far as the server's answer.
 fn half_open(instance: &str) -> (OwnedFd, SocketNames) {
     let stream = dial(instance).expect("it listens");
-    let Some(Welcome::Granted { request, response, .. }) = greet(&stream) else { panic!("refused") };
+    let Some(HelloReply::Granted { request, response, .. }) = greet(&stream) else { panic!("refused") };
     (stream, SocketNames { control: request, base: response })
 }
 
@@ -265,7 +265,9 @@ fn a_client_is_served_over_both_transports() {
 fn files_lose_their_names_when_the_client_has_mapped_them() {
     let running = Running::start("names", Transport::SharedMemory, Limits::default());
     let socket = dial(&running.instance).expect("it listens");
-    let Some(Welcome::Granted { request, response, event, .. }) = greet(&socket) else { panic!("refused") };
+    let Some(HelloReply::Granted { request, response, event, .. }) = greet(&socket) else {
+        panic!("refused")
+    };
     let file = PathBuf::from(format!("{event}-data"));
     assert!(file.exists());
     let rings = ClientRings::attach(&RingPaths { request, response, event }).expect("mapped");
@@ -351,7 +353,7 @@ fn no_user_can_open_the_files_of_another_one() {
     let running = Running::start("files", Transport::SharedMemory, Limits::default());
     let connect = || {
         let socket = dial(&running.instance).expect("it listens");
-        let Some(Welcome::Granted { event, .. }) = greet(&socket) else { panic!("refused") };
+        let Some(HelloReply::Granted { event, .. }) = greet(&socket) else { panic!("refused") };
         (socket, format!("{event}-data"))
     };
     let Some((_socket, file)) = as_user(FRIEND, connect) else { return };
@@ -366,7 +368,7 @@ fn a_client_can_neither_list_nor_change_the_directories_of_clients() {
     let running = Running::start("directory", Transport::SharedMemory, Limits::default());
     let errors = as_user(FRIEND, || {
         let socket = dial(&running.instance).expect("it listens");
-        let Some(Welcome::Granted { event, .. }) = greet(&socket) else { panic!("refused") };
+        let Some(HelloReply::Granted { event, .. }) = greet(&socket) else { panic!("refused") };
         let file = PathBuf::from(format!("{event}-data"));
         assert!(File::options().read(true).write(true).open(&file).is_ok(), "it is the client's");
         let directory = file.parent().expect("a directory");

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 use super::{Credentials, GoneCause};
 use crate::{
     message::{Encode, Service},
-    setup::{Transport, Welcome},
+    setup::{HelloReply, Transport},
     shm::{Directory, RingError, ServerRings, WriteError},
     socket::{Read, Scratch, ServerSockets},
 };
@@ -49,17 +49,17 @@ impl ClientChannel {
         directory: &mut Directory,
         service: Service,
         client: Credentials,
-    ) -> io::Result<(Self, Welcome)> {
+    ) -> io::Result<(Self, HelloReply)> {
         match transport {
             Transport::SharedMemory => {
                 let (rings, paths) = ServerRings::create(directory, service, client)?;
                 let (request, response, event) = (paths.request, paths.response, paths.event);
-                Ok((Self::Rings(rings), Welcome::Granted { transport, request, response, event }))
+                Ok((Self::Rings(rings), HelloReply::Granted { transport, request, response, event }))
             }
             Transport::Socket => {
                 let (sockets, names) = ServerSockets::create(directory, service, client)?;
                 let (request, response, event) = (names.control, names.base, String::new());
-                Ok((Self::Sockets(sockets), Welcome::Granted { transport, request, response, event }))
+                Ok((Self::Sockets(sockets), HelloReply::Granted { transport, request, response, event }))
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::quota::Owner;
+use super::quota::QuotaOwner;
 use crate::message::ClientId;
 
 /// The clients with requests, in the order of their turns.
@@ -13,14 +13,14 @@ use crate::message::ClientId;
 pub(super) struct Turns {
     order: VecDeque<Next>,
     /// The clients behind [`Next::OneOf`].
-    shared: BTreeMap<Owner, VecDeque<ClientId>>,
+    shared: BTreeMap<QuotaOwner, VecDeque<ClientId>>,
     len: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Next {
     Client(ClientId),
-    OneOf(Owner),
+    OneOf(QuotaOwner),
 }
 
 impl Turns {
@@ -39,9 +39,9 @@ impl Turns {
     }
 
     /// Adds a client of this owner behind all others.
-    pub(super) fn push(&mut self, client: ClientId, owner: Owner) {
+    pub(super) fn push(&mut self, client: ClientId, owner: QuotaOwner) {
         self.len += 1;
-        if owner == Owner::Privileged {
+        if owner == QuotaOwner::Privileged {
             return self.order.push_back(Next::Client(client));
         }
         let clients = self.shared.entry(owner).or_default();
@@ -79,9 +79,9 @@ mod tests {
     fn a_user_with_many_connections_has_as_many_turns_as_one_with_a_single_connection() {
         let mut turns = Turns::default();
         let owner = |client: ClientId| match client.0 {
-            1..=30 => Owner::User(1000),
-            31 => Owner::User(1001),
-            _ => Owner::Privileged,
+            1..=30 => QuotaOwner::User(1000),
+            31 => QuotaOwner::User(1001),
+            _ => QuotaOwner::Privileged,
         };
         (1..=33).for_each(|number| turns.push(ClientId(number), owner(ClientId(number))));
         assert_eq!((turns.len(), turns.clients().count()), (33, 33));

@@ -43,12 +43,12 @@ use crate::{
 /// The thread that accesses the buffers. It ends when this value is dropped.
 #[derive(Debug)]
 pub(super) struct BufferThread {
-    orders: Sender<Order>,
-    results: Receiver<(ClientId, Outcome)>,
+    jobs: Sender<ZeroCopyJob>,
+    results: Receiver<(ClientId, ZeroCopyOutcome)>,
 }
 
 #[derive(Debug)]
-enum Order {
+enum ZeroCopyJob {
     Handle(ClientId, Credentials, ZeroCopy),
     /// The client is gone.
     Forget(ClientId),
@@ -57,7 +57,7 @@ enum Order {
 
 /// The result of a request.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Outcome {
+pub(super) enum ZeroCopyOutcome {
     /// The reply for the client.
     Reply(cpg::Reply),
     /// The multicast that a buffer held.
@@ -67,38 +67,38 @@ pub(super) enum Outcome {
 impl BufferThread {
     /// Starts the thread. Each client may have `buffers_max` buffers.
     pub(super) fn start(buffers_max: usize) -> io::Result<Self> {
-        let (orders, mut received) = mailbox()?;
+        let (jobs, mut received) = mailbox()?;
         let (sender, results) = mailbox()?;
         let run = move || {
             leave_descriptors(&[received.as_fd(), sender.as_fd()]);
             let mut clients = BTreeMap::<ClientId, Buffers>::new();
             loop {
                 match received.wait() {
-                    Order::Handle(client, credentials, request) => {
+                    ZeroCopyJob::Handle(client, credentials, request) => {
                         let buffers = clients.entry(client).or_default();
                         sender.send((client, buffers.handle(credentials, &request, buffers_max)));
                     }
-                    Order::Forget(client) => drop(clients.remove(&client)),
-                    Order::End => return,
+                    ZeroCopyJob::Forget(client) => drop(clients.remove(&client)),
+                    ZeroCopyJob::End => return,
                 }
             }
         };
         thread::Builder::new().name("buffers".to_owned()).spawn(run)?;
-        Ok(Self { orders, results })
+        Ok(Self { jobs, results })
     }
 
     /// Begins to handle a request. [`Self::next_result`] returns its outcome later.
     pub(super) fn handle(&self, client: ClientId, credentials: Credentials, request: ZeroCopy) {
-        self.orders.send(Order::Handle(client, credentials, request));
+        self.jobs.send(ZeroCopyJob::Handle(client, credentials, request));
     }
 
     /// Closes the buffers of a client that is gone.
     pub(super) fn forget(&self, client: ClientId) {
-        self.orders.send(Order::Forget(client));
+        self.jobs.send(ZeroCopyJob::Forget(client));
     }
 
     /// The next outcome.
-    pub(super) fn next_result(&mut self) -> Option<(ClientId, Outcome)> {
+    pub(super) fn next_result(&mut self) -> Option<(ClientId, ZeroCopyOutcome)> {
         self.results.take()
     }
 
@@ -117,7 +117,7 @@ impl AsFd for BufferThread {
 
 impl Drop for BufferThread {
     fn drop(&mut self) {
-        self.orders.send(Order::End);
+        self.jobs.send(ZeroCopyJob::End);
     }
 }
 
@@ -136,15 +136,15 @@ struct Buffer {
 }
 
 impl Buffers {
-    fn handle(&mut self, client: Credentials, request: &ZeroCopy, buffers_max: usize) -> Outcome {
+    fn handle(&mut self, client: Credentials, request: &ZeroCopy, buffers_max: usize) -> ZeroCopyOutcome {
         let code = |result: Result<(), CsError>| result.err().unwrap_or(CsError::Ok);
-        Outcome::Reply(match request {
+        ZeroCopyOutcome::Reply(match request {
             ZeroCopy::Allocate { map_bytes, path } => {
                 cpg::Reply::ZeroCopyBuffer(code(self.allocate(client, *map_bytes, path, buffers_max)))
             }
             ZeroCopy::Free { token } => cpg::Reply::ZeroCopyBuffer(code(self.free(*token))),
             ZeroCopy::Execute { token } => match self.execute(*token) {
-                Ok(request) => return Outcome::Request(request),
+                Ok(request) => return ZeroCopyOutcome::Request(request),
                 Err(error) => cpg::Reply::ZeroCopyExecute(error),
             },
         })

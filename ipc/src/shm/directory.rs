@@ -29,21 +29,21 @@ use crate::message::Service;
 /// No other user can list it. A user who lists a directory can hold its lock for as long as he wants. Nothing can then be
 /// created or deleted there, and a thread that tries waits in the kernel, where nothing can end it.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Location {
     directory: Arc<OwnedFd>,
     path: Arc<str>,
 }
 
-impl Place {
+impl Location {
     fn open(path: &str) -> Result<Self, Errno> {
         Ok(Self { directory: Arc::new(directory_at(path)?), path: path.into() })
     }
 }
 
-/// Finds the [`Place`].
+/// Finds the [`Location`].
 #[derive(Debug)]
 pub(crate) struct SharedMemory {
-    place: Option<Place>,
+    place: Option<Location>,
     /// Where the thread that looks for a place in [`PUBLIC`] sends its path.
     search: Option<mpsc::Receiver<Result<String, Errno>>>,
 }
@@ -52,7 +52,8 @@ impl SharedMemory {
     /// Takes [`PRIVATE`] if it is a memory file system of its own that other users can neither list nor fill. Otherwise,
     /// [`Self::find`] looks for a place in [`PUBLIC`].
     pub(crate) fn open() -> io::Result<Self> {
-        let place = Place::open(PRIVATE).ok().filter(|place| is_private(&place.directory).unwrap_or(false));
+        let place =
+            Location::open(PRIVATE).ok().filter(|place| is_private(&place.directory).unwrap_or(false));
         if place.is_none() {
             directory_at(PUBLIC)?;
         }
@@ -71,7 +72,7 @@ impl SharedMemory {
     ///
     /// # Errors
     /// `AGAIN`: it is not there yet. Or it cannot be created; the next call tries again.
-    pub(crate) fn find(&mut self, patience: Duration) -> Result<Place, Errno> {
+    pub(crate) fn find(&mut self, patience: Duration) -> Result<Location, Errno> {
         if let Some(place) = &self.place {
             return Ok(place.clone());
         }
@@ -80,7 +81,7 @@ impl SharedMemory {
             None => search().map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?,
         };
         match search.recv_timeout(patience) {
-            Ok(found) => Ok(self.place.insert(Place::open(&found?)?).clone()),
+            Ok(found) => Ok(self.place.insert(Location::open(&found?)?).clone()),
             Err(RecvTimeoutError::Timeout) => {
                 self.search = Some(search);
                 Err(Errno::AGAIN)
@@ -210,7 +211,7 @@ fn remove_leftover(place: &OwnedFd, name: &str, services: &[Service]) -> Result<
 /// One connection's directory. Removed with its files when dropped.
 #[derive(Debug)]
 pub(crate) struct Directory {
-    parent: Place,
+    parent: Location,
     name: String,
     own: OwnedFd,
     files: Vec<File>,
@@ -236,7 +237,7 @@ pub(crate) enum Protection {
 
 impl Directory {
     /// Creates a directory for the files of one client.
-    pub(crate) fn new(parent: &Place, client: u32, descriptor: i32) -> io::Result<Self> {
+    pub(crate) fn new(parent: &Location, client: u32, descriptor: i32) -> io::Result<Self> {
         let server = std::process::id();
         let name = format!("qb-{server}-{client}-{descriptor}-{}", random_name()?);
         fs::mkdirat(&parent.directory, &name, Mode::RWXU)?;

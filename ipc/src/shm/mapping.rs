@@ -21,7 +21,7 @@ use super::fault::Listed;
 /// One mapped file, or the used part of it.
 #[derive(Clone, Debug)]
 pub(super) struct Area {
-    map: Arc<Map>,
+    map: Arc<Mapping>,
     offset: usize,
     bytes: usize,
 }
@@ -39,7 +39,7 @@ impl Area {
             end += bytes.next_multiple_of(rustix::param::page_size());
             (offset, bytes)
         });
-        let map = Arc::new(Map::reserve(end)?);
+        let map = Arc::new(Mapping::reserve(end)?);
         for ((file, _), (offset, bytes)) in files.iter().zip(places) {
             map.place(*file, offset, bytes)?;
         }
@@ -109,7 +109,7 @@ impl Area {
 
 /// A range of address space that files are mapped into.
 #[derive(Debug)]
-struct Map {
+struct Mapping {
     base: NonNull<u8>,
     bytes: usize,
     listed: Listed,
@@ -117,11 +117,11 @@ struct Map {
 
 // SAFETY: the memory is accessed only through atomics and copies, which any thread may do. The last owner unmaps
 // it.
-unsafe impl Send for Map {}
+unsafe impl Send for Mapping {}
 // SAFETY: as for `Send`.
-unsafe impl Sync for Map {}
+unsafe impl Sync for Mapping {}
 
-impl Map {
+impl Mapping {
     fn reserve(bytes: usize) -> io::Result<Self> {
         // SAFETY: the kernel chooses the address of a new mapping, so it overlaps no memory in use.
         let base = unsafe {
@@ -161,7 +161,7 @@ impl Map {
     }
 }
 
-impl Drop for Map {
+impl Drop for Mapping {
     fn drop(&mut self) {
         // Retired first: after `munmap`, another thread may get the same addresses, and its faults must not be
         // handled here.

@@ -20,7 +20,7 @@ use ipc::message::{
 use protocol::{Instant, Member, NodeId};
 use tracing::warn;
 
-use super::{message::Ordered, published};
+use super::{message::CfgMessage, published};
 use crate::{
     cmap::Map,
     event::NodeEvent,
@@ -29,8 +29,8 @@ use crate::{
 
 /// One member's record of announced pauses.
 #[derive(Debug, Default)]
-pub(super) struct Pauses {
-    asked: Option<Asked>,
+pub(super) struct PauseAnnouncements {
+    pending: Option<PendingPause>,
     /// The announcement that was delivered last, until it is settled.
     delivered: Option<ExpectedPause>,
     /// The member for which the others wait.
@@ -39,7 +39,7 @@ pub(super) struct Pauses {
 
 /// A request of a program of this node that has no answer yet.
 #[derive(Debug)]
-struct Asked {
+struct PendingPause {
     client: ClientId,
     target: Member,
     until: Instant,
@@ -48,7 +48,7 @@ struct Asked {
 /// How long the ring may take to deliver an announcement.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-impl Pauses {
+impl PauseAnnouncements {
     /// Announces the pause of a member. The reply follows.
     ///
     /// # Errors
@@ -67,17 +67,17 @@ impl Pauses {
         if seconds == 0 && self.awaited != Some(target) {
             return Err(CsError::NotExist);
         }
-        if self.asked.is_some() || self.awaited.is_some_and(|awaited| awaited != target) {
+        if self.pending.is_some() || self.awaited.is_some_and(|awaited| awaited != target) {
             return Err(CsError::Busy);
         }
-        self.asked = Some(Asked { client, target, until: now + ANSWER_MAX });
-        out.messages.push_back(Ordered::ExpectPause { target, seconds }.send());
+        self.pending = Some(PendingPause { client, target, until: now + ANSWER_MAX });
+        out.messages.push_back(CfgMessage::ExpectPause { target, seconds }.send());
         Ok(())
     }
 
     /// Removes a program whose connection is gone. The announcement counts all the same.
     pub(super) fn forget(&mut self, client: ClientId) {
-        self.asked.take_if(|asked| asked.client == client);
+        self.pending.take_if(|pending| pending.client == client);
     }
 
     /// An announcement was delivered. It waits for [`settle`](Self::settle).
@@ -133,20 +133,20 @@ impl Pauses {
 
     /// Ends a request that the ring has not delivered in time.
     pub(super) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
-        if self.asked.as_ref().is_some_and(|asked| asked.until <= now) {
+        if self.pending.as_ref().is_some_and(|pending| pending.until <= now) {
             self.reply(CsError::Timeout, out, |_| true);
         }
     }
 
     /// When to call [`Self::handle_timeout`] next.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.asked.as_ref().map(|asked| asked.until)
+        self.pending.as_ref().map(|pending| pending.until)
     }
 
     /// Answers the program that waits, if it has announced the pause of such a member.
     fn reply(&mut self, answer: CsError, out: &mut Outbox, is_it: impl Fn(Member) -> bool) {
-        if let Some(asked) = self.asked.take_if(|asked| is_it(asked.target)) {
-            out.reply(asked.client, AnyReply::Cfg(Reply::Command(Command::ExpectPause, answer)));
+        if let Some(pending) = self.pending.take_if(|pending| is_it(pending.target)) {
+            out.reply(pending.client, AnyReply::Cfg(Reply::Command(Command::ExpectPause, answer)));
         }
     }
 }

@@ -73,7 +73,7 @@ pub(crate) struct ConfigSync {
     version: u64,
     text: Bytes,
     /// Nodes with a session.
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, SyncPeer>,
     /// The earliest announcement of all peers.
     due: Option<Instant>,
     /// The newer file that is on its way to this node.
@@ -84,7 +84,7 @@ pub(crate) struct ConfigSync {
 }
 
 #[derive(Debug)]
-struct Peer {
+struct SyncPeer {
     /// The largest frame that reaches it, in bytes.
     frame_bytes: usize,
     /// The next announcement to it.
@@ -153,7 +153,7 @@ impl ConfigSync {
     /// The largest frame that reaches a node has changed. This comes before [`handle_up`](Self::handle_up), too.
     pub(crate) fn handle_path(&mut self, node: NodeId, frame_bytes: usize) {
         let frame_bytes = frame_bytes.clamp(FRAME_BYTES_MIN, FRAME_BYTES_MAX);
-        let peer = self.peers.entry(node).or_insert(Peer { frame_bytes, news_at: None, quick_left: 0 });
+        let peer = self.peers.entry(node).or_insert(SyncPeer { frame_bytes, news_at: None, quick_left: 0 });
         peer.frame_bytes = frame_bytes;
     }
 
@@ -288,7 +288,7 @@ impl ConfigSync {
     }
 }
 
-impl Peer {
+impl SyncPeer {
     fn announce(&mut self, at: Instant) {
         (self.news_at, self.quick_left) = (Some(at), NEWS_QUICK);
     }

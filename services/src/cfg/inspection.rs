@@ -19,7 +19,7 @@ use ipc::message::{
 };
 use protocol::{Instant, NodeId};
 
-use super::{message::Ordered, published};
+use super::{message::CfgMessage, published};
 use crate::{
     cmap::Map,
     node::{effect::Effect, outbox::Outbox},
@@ -28,13 +28,13 @@ use crate::{
 /// The inspection that programs of this node have requested.
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
-    round: Option<Round>,
+    round: Option<InspectionRound>,
     /// When the last round ended.
     ended: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Round {
+struct InspectionRound {
     /// The programs that wait for the reply.
     clients: BTreeSet<ClientId>,
     /// Members that have not reported.
@@ -74,9 +74,9 @@ impl Inspection {
         if is_alone {
             out.effects.push_back(Effect::Inspect);
         } else {
-            out.messages.push_back(Ordered::Inspect.send());
+            out.messages.push_back(CfgMessage::Inspect.send());
         }
-        self.round = Some(Round {
+        self.round = Some(InspectionRound {
             clients: BTreeSet::from([client]),
             missing: members.iter().copied().chain([me]).collect(),
             reported: BTreeSet::new(),

@@ -27,8 +27,8 @@
 //! | 2..10  | number  | the sender's counter of reload requests                    |
 //! | 10     | offer   | only with an offer: 0 a new cluster key, 1 the same, and   |
 //! |        |         | nodes may be absent, 2 a new configuration file            |
-//! | 11..35 | base    | only with a file: [`FileOffer::base`], 8 bytes each       |
-//! | ..     | content | [`KeyOffer::wrapped`], or the text of the file             |
+//! | 11..35 | base    | only with a file: [`FileProposal::base`], 8 bytes each       |
+//! | ..     | content | [`KeyProposal::wrapped`], or the text of the file             |
 //! |        |         | *good* and *bad*: a verdict                                |
 //! | 2..10  | seq     | ring id: sequence of the ring that delivered the request   |
 //! | 10..14 | rep     | ring id: representative                                    |
@@ -48,7 +48,7 @@ use protocol::{
 };
 
 use crate::node::{
-    effect::{FileOffer, KeyOffer, Offer},
+    effect::{FileProposal, KeyProposal, Proposal},
     outbox::{OrderedMessage, Topic},
     settings::{CommonSettings, SEPARATOR},
 };
@@ -61,7 +61,7 @@ pub(super) const FACTS_BYTES_MAX: usize = 8 * 1024;
 
 /// A decoded message.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Ordered {
+pub(super) enum CfgMessage {
     /// The daemon of this incarnation must end at once. A later incarnation of the node is not affected.
     Kill {
         /// Node and incarnation.
@@ -89,14 +89,14 @@ pub(super) enum Ordered {
         /// The sender's counter of reload requests.
         number: u64,
         /// What the nodes shall use in place of their key files or configuration files.
-        offer: Option<Offer>,
+        offer: Option<Proposal>,
     },
     /// Result of the sender's own check.
-    Verdict {
+    CheckVerdict {
         /// The reload to which the verdict belongs.
         round: RoundId,
         /// Whether the sender can apply its configuration.
-        verdict: Verdict,
+        verdict: CheckVerdict,
     },
 }
 
@@ -113,7 +113,7 @@ pub(super) struct RoundId {
 
 /// The result of a node's check of its own configuration.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Verdict {
+pub(super) enum CheckVerdict {
     /// The configuration can be applied, if these settings are the same on all nodes.
     Good(CommonSettings),
     /// The configuration cannot be applied. The lines give the reasons.
@@ -151,12 +151,12 @@ const OFFER_KEY: u8 = 0;
 const OFFER_KEY_ABSENT: u8 = 1;
 const OFFER_FILE: u8 = 2;
 
-impl Ordered {
+impl CfgMessage {
     /// Wraps the message for the ring. A verdict is sent as a safe message: a node that acts on the last verdict then
     /// knows that all members hold it. The same holds for a pause: it may begin as soon as its announcement is delivered.
     pub(super) fn send(&self) -> OrderedMessage {
         let guarantee = match self {
-            Self::Verdict { .. } | Self::ExpectPause { .. } => Guarantee::Safe,
+            Self::CheckVerdict { .. } | Self::ExpectPause { .. } => Guarantee::Safe,
             _ => Guarantee::Agreed,
         };
         OrderedMessage {
@@ -204,10 +204,12 @@ impl Ordered {
                 bytes.put_u64(*number);
                 let (kind, content) = match offer {
                     None => return bytes.freeze(),
-                    Some(Offer::Unknown(kind)) => (*kind, &Bytes::new()),
-                    Some(Offer::Key(KeyOffer { wrapped, allows_absent: false })) => (OFFER_KEY, wrapped),
-                    Some(Offer::Key(KeyOffer { wrapped, .. })) => (OFFER_KEY_ABSENT, wrapped),
-                    Some(Offer::File(FileOffer { text, base })) => {
+                    Some(Proposal::Unknown(kind)) => (*kind, &Bytes::new()),
+                    Some(Proposal::Key(KeyProposal { wrapped, allows_absent: false })) => {
+                        (OFFER_KEY, wrapped)
+                    }
+                    Some(Proposal::Key(KeyProposal { wrapped, .. })) => (OFFER_KEY_ABSENT, wrapped),
+                    Some(Proposal::File(FileProposal { text, base })) => {
                         bytes.put_u8(OFFER_FILE);
                         base.iter().for_each(|hash| bytes.put_u64(*hash));
                         bytes.put_slice(text);
@@ -217,22 +219,22 @@ impl Ordered {
                 bytes.put_u8(kind);
                 bytes.put_slice(content);
             }
-            Self::Verdict { round, verdict } => {
-                bytes.put_u8(if matches!(verdict, Verdict::Good(_)) { KIND_GOOD } else { KIND_BAD });
+            Self::CheckVerdict { round, verdict } => {
+                bytes.put_u8(if matches!(verdict, CheckVerdict::Good(_)) { KIND_GOOD } else { KIND_BAD });
                 bytes.put_u64(round.ring.seq.0);
                 bytes.put_u32(round.ring.rep.get());
                 bytes.put_u32(round.ring.nonce);
                 bytes.put_u32(round.by.get());
                 bytes.put_u64(round.number);
                 match verdict {
-                    Verdict::Good(common) => {
+                    CheckVerdict::Good(common) => {
                         let count = u16::try_from(common.nodes.len()).unwrap_or(u16::MAX);
                         bytes.put_u16(count);
                         common.nodes.iter().take(count.into()).for_each(|node| bytes.put_u32(node.get()));
                         let line = |(name, value)| format!("{name}{SEPARATOR}{value}");
                         bytes.put_slice(text(&common.values.iter().map(line).collect::<Vec<_>>()).as_bytes());
                     }
-                    Verdict::Bad(lines) => bytes.put_slice(text(lines).as_bytes()),
+                    CheckVerdict::Bad(lines) => bytes.put_slice(text(lines).as_bytes()),
                 }
             }
         }
@@ -270,13 +272,15 @@ impl Ordered {
                     None => None,
                     Some((&OFFER_FILE, mut text)) => {
                         let base = [text.try_get_u64()?, text.try_get_u64()?, text.try_get_u64()?];
-                        Some(Offer::File(FileOffer { text: message.slice_ref(text), base }))
+                        Some(Proposal::File(FileProposal { text: message.slice_ref(text), base }))
                     }
-                    Some((&kind @ (OFFER_KEY | OFFER_KEY_ABSENT), wrapped)) => Some(Offer::Key(KeyOffer {
-                        wrapped: message.slice_ref(wrapped),
-                        allows_absent: kind == OFFER_KEY_ABSENT,
-                    })),
-                    Some((&kind, _)) => Some(Offer::Unknown(kind)),
+                    Some((&kind @ (OFFER_KEY | OFFER_KEY_ABSENT), wrapped)) => {
+                        Some(Proposal::Key(KeyProposal {
+                            wrapped: message.slice_ref(wrapped),
+                            allows_absent: kind == OFFER_KEY_ABSENT,
+                        }))
+                    }
+                    Some((&kind, _)) => Some(Proposal::Unknown(kind)),
                 };
                 Self::Reload { number, offer }
             }
@@ -299,11 +303,11 @@ impl Ordered {
                         let (name, value) = line.split_once(SEPARATOR).unwrap_or((line, ""));
                         (name.to_owned(), value.to_owned())
                     };
-                    Verdict::Good(CommonSettings { nodes, values: lines.map(pair).collect() })
+                    CheckVerdict::Good(CommonSettings { nodes, values: lines.map(pair).collect() })
                 } else {
-                    Verdict::Bad(lines.map(str::to_owned).collect())
+                    CheckVerdict::Bad(lines.map(str::to_owned).collect())
                 };
-                Self::Verdict { round, verdict }
+                Self::CheckVerdict { round, verdict }
             }
             kind => return Err(CfgMessageError::UnknownKind(kind)),
         })
@@ -344,31 +348,31 @@ mod tests {
         RoundId { ring, by: node(5), number: 6 }
     }
 
-    fn bad(lines: &[String]) -> Ordered {
-        Ordered::Verdict { round: round(), verdict: Verdict::Bad(lines.to_vec()) }
+    fn bad(lines: &[String]) -> CfgMessage {
+        CfgMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Bad(lines.to_vec()) }
     }
 
     #[test]
     fn bytes_are_where_the_table_says() {
         let target = Member { node: node(0x0a0b), boot: BootId(7) };
-        let kill = Ordered::Kill { target, reason: "why".into() };
+        let kill = CfgMessage::Kill { target, reason: "why".into() };
         assert_eq!(kill.encode()[..], *b"\x04\x01\0\0\x0a\x0b\0\0\0\0\0\0\0\x07why");
-        let (restart, answer) = (Ordered::Restart(target), Ordered::RestartAnswer(CsError::Busy));
+        let (restart, answer) = (CfgMessage::Restart(target), CfgMessage::RestartAnswer(CsError::Busy));
         assert_eq!(restart.encode()[..], *b"\x04\x0c\0\0\x0a\x0b\0\0\0\0\0\0\0\x07");
         assert_eq!(answer.encode()[..], *b"\x04\x0d\x0a");
-        let pause = Ordered::ExpectPause { target, seconds: 30 };
+        let pause = CfgMessage::ExpectPause { target, seconds: 30 };
         assert_eq!(pause.encode()[..], *b"\x04\x0a\0\0\x0a\x0b\0\0\0\0\0\0\0\x07\0\0\0\x1e");
         assert_eq!(pause.send().guarantee, Guarantee::Safe);
-        let (inspect, facts) = (Ordered::Inspect, Ordered::Facts("version 1\n".to_owned()));
+        let (inspect, facts) = (CfgMessage::Inspect, CfgMessage::Facts("version 1\n".to_owned()));
         assert_eq!(inspect.encode()[..], *b"\x04\x08");
         assert_eq!(facts.encode()[..], *b"\x04\x09version 1\n");
-        let reload = Ordered::Reload { number: 9, offer: None };
+        let reload = CfgMessage::Reload { number: 9, offer: None };
         assert_eq!(reload.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09");
-        let key = KeyOffer { wrapped: Bytes::from_static(b"secret"), allows_absent: true };
-        let rotation = Ordered::Reload { number: 9, offer: Some(Offer::Key(key)) };
+        let key = KeyProposal { wrapped: Bytes::from_static(b"secret"), allows_absent: true };
+        let rotation = CfgMessage::Reload { number: 9, offer: Some(Proposal::Key(key)) };
         assert_eq!(rotation.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09\x01secret");
-        let file = Offer::File(FileOffer { text: Bytes::from_static(b"[totem]"), base: [1, 2, 3] });
-        let distribution = Ordered::Reload { number: 9, offer: Some(file) };
+        let file = Proposal::File(FileProposal { text: Bytes::from_static(b"[totem]"), base: [1, 2, 3] });
+        let distribution = CfgMessage::Reload { number: 9, offer: Some(file) };
         let base = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03";
         let head = b"\x04\x02\0\0\0\0\0\0\0\x09\x02";
         assert_eq!(distribution.encode()[..], [&head[..], base, b"[totem]"].concat());
@@ -376,7 +380,7 @@ mod tests {
         let head = b"\0\0\0\0\0\0\x01\x02\0\0\0\x03\0\0\0\x04\0\0\0\x05\0\0\0\0\0\0\0\x06";
         let values = [("a", "1"), ("b", "2 ms")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         let common = CommonSettings { nodes: vec![node(1), node(0x0203)], values: values.into() };
-        let good = Ordered::Verdict { round: round(), verdict: Verdict::Good(common) };
+        let good = CfgMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Good(common) };
         let common = b"\0\x02\0\0\0\x01\0\0\x02\x03a = 1\nb = 2 ms\n";
         assert_eq!(good.encode()[..], [&b"\x04\x03"[..], head, common].concat());
         assert_eq!(good.send().guarantee, Guarantee::Safe);
@@ -385,21 +389,21 @@ mod tests {
 
         let others = [pause, restart, answer, inspect, facts, reload, rotation, distribution];
         for message in others.into_iter().chain([kill, good, bad(&lines), bad(&[])]) {
-            assert_eq!(Ordered::decode(&message.encode()), Ok(message));
+            assert_eq!(CfgMessage::decode(&message.encode()), Ok(message));
         }
     }
 
     #[test]
     fn what_is_too_short_or_unknown_is_named() {
         let common = CommonSettings { nodes: vec![node(1)], ..CommonSettings::default() };
-        let bytes = Ordered::Verdict { round: round(), verdict: Verdict::Good(common) }.encode();
+        let bytes = CfgMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Good(common) }.encode();
         for len in 1..bytes.len() {
-            assert_eq!(Ordered::decode(&bytes.slice(..len)), Err(CfgMessageError::Truncated), "{len}");
+            assert_eq!(CfgMessage::decode(&bytes.slice(..len)), Err(CfgMessageError::Truncated), "{len}");
         }
-        let decode = |bytes: &'static [u8]| Ordered::decode(&Bytes::from_static(bytes));
+        let decode = |bytes: &'static [u8]| CfgMessage::decode(&Bytes::from_static(bytes));
         assert_eq!(decode(b"\x04\x0f"), Err(CfgMessageError::UnknownKind(15)));
         let later = b"\x04\x02\0\0\0\0\0\0\0\x09\x03what";
-        assert_eq!(decode(later), Ok(Ordered::Reload { number: 9, offer: Some(Offer::Unknown(3)) }));
+        assert_eq!(decode(later), Ok(CfgMessage::Reload { number: 9, offer: Some(Proposal::Unknown(3)) }));
         assert_eq!(decode(&[4, 1, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1]), Err(CfgMessageError::NoNode));
     }
 
@@ -408,7 +412,9 @@ mod tests {
         let lines: Vec<String> = (0..10_000).map(|number| format!("line {number}")).collect();
         let message = bad(&lines).encode();
         assert!(message.len() <= 30 + LINES_BYTES_MAX, "{}", message.len());
-        let Ok(Ordered::Verdict { verdict: Verdict::Bad(told), .. }) = Ordered::decode(&message) else {
+        let Ok(CfgMessage::CheckVerdict { verdict: CheckVerdict::Bad(told), .. }) =
+            CfgMessage::decode(&message)
+        else {
             panic!("a verdict");
         };
         assert_eq!(told[..told.len() - 1], lines[..told.len() - 1]);

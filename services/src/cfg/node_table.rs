@@ -13,17 +13,17 @@ use protocol::{
 
 /// All configured nodes, as this node sees them.
 #[derive(Debug)]
-pub(super) struct Nodes {
+pub(super) struct NodeTable {
     node: NodeId,
     addresses: Addresses,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, PeerLinks>,
 }
 
 /// The links to another node of the configuration.
-type Peer = BTreeMap<LinkId, Link>;
+type PeerLinks = BTreeMap<LinkId, LinkState>;
 
 #[derive(Clone, Copy, Debug)]
-struct Link {
+struct LinkState {
     address: IpAddr,
     /// The largest frame that the link carries, in bytes; `None` while it is not connected.
     frame_bytes: Option<u32>,
@@ -32,12 +32,12 @@ struct Link {
 /// The MTU that knet reports for a node's link to itself.
 const LOOPBACK_MTU: u32 = 65_535;
 
-impl Nodes {
+impl NodeTable {
     /// The local node, reached at `addresses`, and its peers. All links start as disconnected.
     pub(super) fn new(addresses: &Addresses, links: &LinkSettings) -> Self {
         let peer = |addresses: &Addresses| {
             let link = |(link, address): (_, std::net::SocketAddr)| {
-                (link, Link { address: address.ip(), frame_bytes: None })
+                (link, LinkState { address: address.ip(), frame_bytes: None })
             };
             addresses.iter().map(link).collect()
         };
@@ -87,9 +87,9 @@ impl Nodes {
     /// Status of the links that this node has.
     pub(super) fn interfaces(&self) -> Vec<Interface> {
         let interface = |(link, address): (LinkId, std::net::SocketAddr)| {
-            let status = |peer: &Peer| match peer.get(&link) {
+            let status = |peer: &PeerLinks| match peer.get(&link) {
                 // corosync's digits: bit 0 is "enabled", bit 1 is "connected".
-                Some(Link { frame_bytes: Some(_), .. }) => '3',
+                Some(LinkState { frame_bytes: Some(_), .. }) => '3',
                 Some(_) => '1',
                 // The node does not have this link.
                 None => 'd',
@@ -111,7 +111,7 @@ impl Nodes {
         let own;
         let peer = if node == self.node {
             let link = |(link, address): (_, std::net::SocketAddr)| {
-                (link, Link { address: address.ip(), frame_bytes: Some(LOOPBACK_MTU) })
+                (link, LinkState { address: address.ip(), frame_bytes: Some(LOOPBACK_MTU) })
             };
             own = self.addresses.iter().map(link).collect();
             &own
@@ -119,7 +119,7 @@ impl Nodes {
             self.peers.get(&node).ok_or(CsError::FailedOperation)?
         };
         let status = |link: LinkId| {
-            let Link { address, frame_bytes } = *peer.get(&link)?;
+            let LinkState { address, frame_bytes } = *peer.get(&link)?;
             let source = self.addresses.on(link)?.ip();
             // The MTU is unknown before the link is connected.
             let (connected, mtu) = (frame_bytes.is_some(), frame_bytes.unwrap_or_default());

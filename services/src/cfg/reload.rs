@@ -23,7 +23,7 @@
 //! No node waits without limit. A node that cannot finish its check in time sends a negative verdict. A node that is
 //! lost ends the configuration, and with it the round.
 //!
-//! A request can carry an [`Offer`]: a new cluster key (`corosyncctl key rotate`) or a new configuration file
+//! A request can carry an [`Proposal`]: a new cluster key (`corosyncctl key rotate`) or a new configuration file
 //! (`corosyncctl config`). Then each node stores that before its verdict, and uses it in place of its own file. Such a
 //! request has a round of its own, because it can be refused although all present files are good. For example, a node
 //! that is absent would keep the old key, and would stay outside.
@@ -41,9 +41,9 @@ use std::{
 use ipc::message::{ClientId, cfg::Command};
 use protocol::{Instant, NodeId, RingId};
 
-use super::message::{Ordered, RoundId, Verdict};
+use super::message::{CfgMessage, CheckVerdict, RoundId};
 use crate::node::{
-    effect::{CheckId, Checked, Effect, Offer},
+    effect::{CheckId, Checked, Effect, Proposal},
     outbox::Outbox,
     settings::{CommonSettings, ExecutiveSettings},
 };
@@ -77,11 +77,11 @@ pub(super) struct Reload {
     /// Number of checks started, for [`CheckId`].
     checks: u64,
     /// This node's request, until it is answered.
-    asked: Option<Asked>,
+    asked: Option<PendingReload>,
     /// The clients of this node's next request. They came after the round for the present one began, or the present one
     /// has an offer.
     next: Option<Vec<ClientId>>,
-    round: Option<Round>,
+    round: Option<ReloadRound>,
     /// Requests that were delivered during the round, by node.
     queued: BTreeMap<NodeId, Delivered>,
     /// Members that the new node list lacks. The new configuration waits until one of them has left.
@@ -103,17 +103,17 @@ pub(super) struct Delivered {
     /// Its number.
     pub(super) number: u64,
     /// What it brings to all nodes.
-    pub(super) offer: Option<Offer>,
+    pub(super) offer: Option<Proposal>,
 }
 
 /// A reload request of this node that has no result yet.
 #[derive(Debug)]
-struct Asked {
+struct PendingReload {
     number: u64,
-    offer: Option<Offer>,
+    offer: Option<Proposal>,
     /// The clients that wait for the result. A signal, or a client that has disconnected, is not among them.
     clients: Vec<ClientId>,
-    progress: Progress,
+    progress: RequestProgress,
     /// How often it was sent.
     attempts: u8,
     /// Whether quorum was lost since the request.
@@ -121,7 +121,7 @@ struct Asked {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Progress {
+enum RequestProgress {
     /// Sent, or waiting for the next ring. It times out at `until`.
     Sent { until: Instant },
     /// Delivered during the round of another request.
@@ -134,14 +134,14 @@ enum Progress {
 
 /// The round in progress.
 #[derive(Debug)]
-struct Round {
+struct ReloadRound {
     id: RoundId,
     /// The requests that get its result, by their numbers.
     served: BTreeMap<NodeId, u64>,
-    offer: Option<Offer>,
+    offer: Option<Proposal>,
     check: CheckId,
     /// Verdict of each member, `None` until it is delivered.
-    verdicts: BTreeMap<NodeId, Option<Verdict>>,
+    verdicts: BTreeMap<NodeId, Option<CheckVerdict>>,
     /// At this time the node sends a negative verdict, if its check is not finished. `None` after it has sent its
     /// verdict.
     until: Option<Instant>,
@@ -158,12 +158,12 @@ pub(super) struct Finished {
     pub(super) command: Command,
     /// The node that sent the request.
     pub(super) by: NodeId,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: ReloadOutcome,
 }
 
 /// Result of a reload.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum ReloadOutcome {
     /// All files are valid and agree. These settings apply from now on.
     Applied(Box<ExecutiveSettings>),
     /// All files are valid and agree, but their node list lacks these members. It applies when they have left.
@@ -185,7 +185,7 @@ impl Reload {
         &mut self,
         now: Instant,
         client: Option<ClientId>,
-        offer: Option<Offer>,
+        offer: Option<Proposal>,
         out: &mut Outbox,
     ) -> bool {
         let mut waiting =
@@ -197,7 +197,7 @@ impl Reload {
             None => self.send(now, (client.into_iter().collect(), offer), 1, out),
             Some(_) if offer.is_some() => return false,
             // The files are read later, so they already have what this client wants to apply.
-            Some(asked) if asked.offer.is_none() && asked.progress != Progress::Checking => {
+            Some(asked) if asked.offer.is_none() && asked.progress != RequestProgress::Checking => {
                 asked.clients.extend(client);
             }
             Some(_) => self.next.get_or_insert_default().extend(client),
@@ -208,15 +208,21 @@ impl Reload {
     fn send(
         &mut self,
         now: Instant,
-        (clients, offer): (Vec<ClientId>, Option<Offer>),
+        (clients, offer): (Vec<ClientId>, Option<Proposal>),
         attempts: u8,
         out: &mut Outbox,
     ) {
         self.requests += 1;
-        let (number, progress) = (self.requests, Progress::Sent { until: now + ORDER_MAX });
-        self.asked =
-            Some(Asked { number, offer: offer.clone(), clients, progress, attempts, lost_quorum: false });
-        out.messages.push_back(Ordered::Reload { number, offer }.send());
+        let (number, progress) = (self.requests, RequestProgress::Sent { until: now + ORDER_MAX });
+        self.asked = Some(PendingReload {
+            number,
+            offer: offer.clone(),
+            clients,
+            progress,
+            attempts,
+            lost_quorum: false,
+        });
+        out.messages.push_back(CfgMessage::Reload { number, offer }.send());
     }
 
     /// Sends the request that has waited for the end of the last one.
@@ -243,9 +249,9 @@ impl Reload {
         out: &mut Outbox,
     ) {
         let (progress, starts) = match (&ring, &self.round) {
-            (None, _) => (Progress::Interrupted, false),
-            (Some(_), Some(_)) => (Progress::Queued, false),
-            (Some(_), None) => (Progress::Checking, true),
+            (None, _) => (RequestProgress::Interrupted, false),
+            (Some(_), Some(_)) => (RequestProgress::Queued, false),
+            (Some(_), None) => (RequestProgress::Checking, true),
         };
         if let Some(asked) = self.asked.as_mut().filter(|asked| by == me && asked.number == request.number) {
             asked.progress = progress;
@@ -253,13 +259,13 @@ impl Reload {
         if let (Some((ring, members)), true) = (ring, starts) {
             let served = (BTreeMap::from([(by, request.number)]), request.offer);
             self.begin(now, ring, members, served, (me, out));
-        } else if progress == Progress::Queued {
+        } else if progress == RequestProgress::Queued {
             self.queued.insert(by, request);
         }
     }
 
     /// Takes the queued requests that one round can serve: all without an offer, or else the first one with an offer.
-    fn take_queued(&mut self) -> (BTreeMap<NodeId, u64>, Option<Offer>) {
+    fn take_queued(&mut self) -> (BTreeMap<NodeId, u64>, Option<Proposal>) {
         let queued = std::mem::take(&mut self.queued).into_iter();
         let (plain, mut others): (BTreeMap<_, _>, BTreeMap<_, _>) =
             queued.partition(|(_, request)| request.offer.is_none());
@@ -277,7 +283,7 @@ impl Reload {
         now: Instant,
         ring: RingId,
         members: &[NodeId],
-        (served, offer): (BTreeMap<NodeId, u64>, Option<Offer>),
+        (served, offer): (BTreeMap<NodeId, u64>, Option<Proposal>),
         (me, out): (NodeId, &mut Outbox),
     ) {
         let Some((&by, &number)) = served.first_key_value() else { return };
@@ -287,7 +293,7 @@ impl Reload {
             served.len() == 1 && own.is_some() && self.asked.as_ref().map(|asked| asked.number) != own;
         self.checks += 1;
         let check = CheckId(self.checks);
-        self.round = Some(Round {
+        self.round = Some(ReloadRound {
             id: RoundId { ring, by, number },
             served,
             offer: offer.clone(),
@@ -300,18 +306,18 @@ impl Reload {
         let refusal = match &offer {
             Some(_) if asked.is_some_and(|asked| asked.lost_quorum) => LOST_QUORUM,
             _ if is_given_up => "the request was delivered after its timeout",
-            Some(Offer::Unknown(_)) => {
+            Some(Proposal::Unknown(_)) => {
                 "this node's version does not know what the request brings: upgrade it first"
             }
             _ => "",
         };
         if !refusal.is_empty() {
-            return self.speak(Verdict::Bad(vec![refusal.to_owned()]), out);
+            return self.speak(CheckVerdict::Bad(vec![refusal.to_owned()]), out);
         }
         out.effects.push_back(match offer {
-            Some(Offer::Key(key)) => Effect::CheckKey(check, key),
-            Some(Offer::File(file)) => Effect::CheckFile(check, file),
-            Some(Offer::Unknown(_)) | None => Effect::Check(check),
+            Some(Proposal::Key(key)) => Effect::CheckKey(check, key),
+            Some(Proposal::File(file)) => Effect::CheckFile(check, file),
+            Some(Proposal::Unknown(_)) | None => Effect::Check(check),
         });
     }
 
@@ -325,11 +331,11 @@ impl Reload {
             Checked::Good(settings) => {
                 let common = CommonSettings::of(&settings);
                 round.settings = Some(settings);
-                Verdict::Good(common)
+                CheckVerdict::Good(common)
             }
-            Checked::Bad(lines) => Verdict::Bad(lines),
+            Checked::Bad(lines) => CheckVerdict::Bad(lines),
             // This node agrees to be removed.
-            Checked::Unlisted => Verdict::Good(CommonSettings::default()),
+            Checked::Unlisted => CheckVerdict::Good(CommonSettings::default()),
         };
         self.speak(verdict, out);
     }
@@ -339,7 +345,7 @@ impl Reload {
         &mut self,
         now: Instant,
         sender: NodeId,
-        (id, verdict): (RoundId, Verdict),
+        (id, verdict): (RoundId, CheckVerdict),
         me: NodeId,
         out: &mut Outbox,
     ) -> Option<Finished> {
@@ -356,19 +362,19 @@ impl Reload {
         let members: Vec<NodeId> = round.verdicts.keys().copied().collect();
         let outcome = round.outcome();
         out.effects.push_back(match &outcome {
-            Outcome::Applied(_) => Effect::Apply(check),
-            Outcome::Removed(leaving) if leaving.contains(&me) => Effect::Retire { by: id.by },
-            Outcome::Removed(_) => Effect::KeepFile(check),
+            ReloadOutcome::Applied(_) => Effect::Apply(check),
+            ReloadOutcome::Removed(leaving) if leaving.contains(&me) => Effect::Retire { by: id.by },
+            ReloadOutcome::Removed(_) => Effect::KeepFile(check),
             _ => Effect::DropCheck(check),
         });
         match &outcome {
-            Outcome::Postponed(leaving) | Outcome::Removed(leaving) => {
+            ReloadOutcome::Postponed(leaving) | ReloadOutcome::Removed(leaving) => {
                 self.leaving.clone_from(leaving);
-                self.leaving_agreed = matches!(outcome, Outcome::Removed(_));
+                self.leaving_agreed = matches!(outcome, ReloadOutcome::Removed(_));
                 out.postponed = listed.filter(|_| !leaving.contains(&me));
                 self.staying = members.iter().copied().filter(|node| !leaving.contains(node)).collect();
             }
-            Outcome::Applied(_) => self.leaving.clear(),
+            ReloadOutcome::Applied(_) => self.leaving.clear(),
             // A node list that waits for a member is in the files. What was refused is not.
             _ if has_offer => {}
             _ => self.leaving.retain(|node| members.contains(node)),
@@ -381,7 +387,7 @@ impl Reload {
         let queued = self.take_queued();
         let own = queued.0.get(&me).copied();
         if let Some(asked) = self.asked.as_mut().filter(|asked| Some(asked.number) == own) {
-            asked.progress = Progress::Checking;
+            asked.progress = RequestProgress::Checking;
         }
         self.begin(now, id.ring, &members, queued, (me, out));
         Some(Finished::new(asked, id.by, outcome))
@@ -405,9 +411,9 @@ impl Reload {
         if let Some(asked) = self
             .asked
             .as_mut()
-            .filter(|asked| [Progress::Queued, Progress::Checking].contains(&asked.progress))
+            .filter(|asked| [RequestProgress::Queued, RequestProgress::Checking].contains(&asked.progress))
         {
-            asked.progress = Progress::Interrupted;
+            asked.progress = RequestProgress::Interrupted;
             if asked.offer.is_none() {
                 asked.clients.extend(self.next.take().into_iter().flatten());
             }
@@ -428,14 +434,14 @@ impl Reload {
         let has_left = self.leaving.iter().any(|node| !members.contains(node));
         self.staying.retain(|node| survivors.contains(node));
         let mut finished = None;
-        if let Some(asked) = self.asked.take_if(|asked| asked.progress == Progress::Interrupted) {
+        if let Some(asked) = self.asked.take_if(|asked| asked.progress == RequestProgress::Interrupted) {
             if asked.offer.is_some() && asked.lost_quorum {
                 self.send_next(now, out);
                 let reasons = BTreeMap::from([(me, vec![LOST_QUORUM.to_owned()])]);
-                finished = Some(Finished::new(Some(asked), me, Outcome::Refused(reasons)));
+                finished = Some(Finished::new(Some(asked), me, ReloadOutcome::Refused(reasons)));
             } else if asked.attempts == ATTEMPTS_MAX {
                 self.send_next(now, out);
-                finished = Some(Finished::new(Some(asked), me, Outcome::Interrupted));
+                finished = Some(Finished::new(Some(asked), me, ReloadOutcome::Interrupted));
             } else {
                 self.send(now, (asked.clients, asked.offer), asked.attempts + 1, out);
             }
@@ -453,98 +459,100 @@ impl Reload {
         if self.round.as_ref().and_then(|round| round.until).is_some_and(|until| until <= now) {
             let line =
                 format!("this node could not check its configuration within {} s", CHECK_MAX.as_secs());
-            self.speak(Verdict::Bad(vec![line]), out);
+            self.speak(CheckVerdict::Bad(vec![line]), out);
         }
-        let is_late = |asked: &mut Asked| asked.until().is_some_and(|until| until <= now);
+        let is_late = |asked: &mut PendingReload| asked.until().is_some_and(|until| until <= now);
         let asked = self.asked.take_if(is_late)?;
         self.send_next(now, out);
-        Some(Finished::new(Some(asked), me, Outcome::GivenUp))
+        Some(Finished::new(Some(asked), me, ReloadOutcome::GivenUp))
     }
 
     /// When to call [`Self::handle_timeout`] next.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
         let check = self.round.as_ref().and_then(|round| round.until);
-        let order = self.asked.as_ref().and_then(Asked::until);
+        let order = self.asked.as_ref().and_then(PendingReload::until);
         [check, order].into_iter().flatten().min()
     }
 
     /// Sends this node's verdict.
-    fn speak(&mut self, verdict: Verdict, out: &mut Outbox) {
+    fn speak(&mut self, verdict: CheckVerdict, out: &mut Outbox) {
         let Some(round) = &mut self.round else { return };
         round.until = None;
-        out.messages.push_back(Ordered::Verdict { round: round.id, verdict }.send());
+        out.messages.push_back(CfgMessage::CheckVerdict { round: round.id, verdict }.send());
     }
 }
 
 impl Finished {
     /// `asked`: this node's request that has this outcome, if it is one of its own.
-    fn new(asked: Option<Asked>, by: NodeId, outcome: Outcome) -> Self {
+    fn new(asked: Option<PendingReload>, by: NodeId, outcome: ReloadOutcome) -> Self {
         let command = match asked.as_ref().and_then(|asked| asked.offer.as_ref()) {
-            Some(Offer::Key(_)) => Command::RotateKey,
-            Some(Offer::File(_)) => Command::ReplaceConfig,
-            Some(Offer::Unknown(_)) | None => Command::ReloadConfig,
+            Some(Proposal::Key(_)) => Command::RotateKey,
+            Some(Proposal::File(_)) => Command::ReplaceConfig,
+            Some(Proposal::Unknown(_)) | None => Command::ReloadConfig,
         };
         Self { clients: asked.map(|asked| asked.clients).unwrap_or_default(), command, by, outcome }
     }
 }
 
-impl Asked {
+impl PendingReload {
     fn until(&self) -> Option<Instant> {
         match self.progress {
-            Progress::Sent { until } => Some(until),
+            RequestProgress::Sent { until } => Some(until),
             _ => None,
         }
     }
 }
 
-impl Round {
+impl ReloadRound {
     /// Evaluates the verdicts. All members come to the same result, because they have the same verdicts. Each then
     /// applies its own settings.
-    fn outcome(self) -> Outcome {
+    fn outcome(self) -> ReloadOutcome {
         let leaving = self.leaving();
-        let objects = |node: &NodeId| matches!(self.verdicts.get(node), Some(Some(Verdict::Bad(_))));
+        let objects = |node: &NodeId| matches!(self.verdicts.get(node), Some(Some(CheckVerdict::Bad(_))));
         match &self.offer {
             _ if leaving.is_empty() => {}
-            None => return Outcome::Postponed(leaving),
+            None => return ReloadOutcome::Postponed(leaving),
             // All nodes have the same file, so the verdicts of those that leave count, too.
-            Some(Offer::File(_)) if !leaving.iter().any(objects) => return Outcome::Removed(leaving),
+            Some(Proposal::File(_)) if !leaving.iter().any(objects) => {
+                return ReloadOutcome::Removed(leaving);
+            }
             Some(_) => {}
         }
-        let is_unlisted = |verdict: &&Option<Verdict>| matches!(verdict, Some(Verdict::Good(common)) if common.nodes.is_empty());
+        let is_unlisted = |verdict: &&Option<CheckVerdict>| matches!(verdict, Some(CheckVerdict::Good(common)) if common.nodes.is_empty());
         let are_too_many = 2 * self.verdicts.values().filter(is_unlisted).count() > self.verdicts.len();
         let mut reasons = self.absent();
         let mut first: Option<(NodeId, CommonSettings)> = None;
         for (node, verdict) in self.verdicts {
             match (verdict, &first) {
-                (Some(Verdict::Bad(lines)), _) => {
+                (Some(CheckVerdict::Bad(lines)), _) => {
                     reasons.insert(node, lines);
                 }
-                (Some(Verdict::Good(common)), _) if common.nodes.is_empty() => {
+                (Some(CheckVerdict::Good(common)), _) if common.nodes.is_empty() => {
                     // Otherwise another node has refused the file, and has its reasons.
                     if are_too_many {
                         reasons.insert(node, vec![TOO_MANY.to_owned()]);
                     }
                 }
-                (Some(Verdict::Good(common)), None) => first = Some((node, common)),
-                (Some(Verdict::Good(common)), Some((other, expected))) if common != *expected => {
+                (Some(CheckVerdict::Good(common)), None) => first = Some((node, common)),
+                (Some(CheckVerdict::Good(common)), Some((other, expected))) if common != *expected => {
                     reasons.insert(node, common.differences(*other, expected));
                 }
-                (Some(Verdict::Good(_)) | None, _) => {}
+                (Some(CheckVerdict::Good(_)) | None, _) => {}
             }
         }
         match self.settings {
-            Some(settings) if reasons.is_empty() => Outcome::Applied(settings),
-            _ => Outcome::Refused(reasons),
+            Some(settings) if reasons.is_empty() => ReloadOutcome::Applied(settings),
+            _ => ReloadOutcome::Refused(reasons),
         }
     }
 
     /// The nodes that would miss a new cluster key, each with the reason why they must not.
     fn absent(&self) -> BTreeMap<NodeId, Vec<String>> {
-        if !matches!(&self.offer, Some(Offer::Key(key)) if !key.allows_absent) {
+        if !matches!(&self.offer, Some(Proposal::Key(key)) if !key.allows_absent) {
             return BTreeMap::new();
         }
         let listed = self.verdicts.values().filter_map(|verdict| match verdict {
-            Some(Verdict::Good(common)) => Some(&common.nodes),
+            Some(CheckVerdict::Good(common)) => Some(&common.nodes),
             _ => None,
         });
         let absent = listed.flatten().filter(|node| !self.verdicts.contains_key(node));
@@ -560,10 +568,10 @@ impl Round {
         };
         let agree = |common: &CommonSettings, leaving: &BTreeSet<NodeId>| {
             let mut staying = self.verdicts.iter().filter(|(node, _)| !leaving.contains(node));
-            staying.all(|(_, verdict)| matches!(verdict, Some(Verdict::Good(other)) if other == common))
+            staying.all(|(_, verdict)| matches!(verdict, Some(CheckVerdict::Good(other)) if other == common))
         };
         let good = self.verdicts.values().filter_map(|verdict| match verdict {
-            Some(Verdict::Good(common)) => Some(common),
+            Some(CheckVerdict::Good(common)) => Some(common),
             _ => None,
         });
         good.map(|common| (common, lacks(common)))

@@ -18,7 +18,7 @@ use ipc::message::{
 };
 use protocol::{Instant, Member, NodeId};
 
-use super::message::Ordered;
+use super::message::CfgMessage;
 use crate::node::outbox::Outbox;
 
 /// One member's record of restarts.
@@ -26,14 +26,14 @@ use crate::node::outbox::Outbox;
 pub(super) struct Restarts {
     /// A service manager starts this daemon again.
     is_possible: bool,
-    asked: Option<Asked>,
+    pending: Option<PendingRestart>,
     /// The member that restarts, and how long the others wait for it.
     away: Option<(Member, Instant)>,
 }
 
 /// A request of a program of this node that has no answer yet.
 #[derive(Debug)]
-struct Asked {
+struct PendingRestart {
     client: ClientId,
     target: Member,
     until: Instant,
@@ -62,17 +62,17 @@ impl Restarts {
         target: Member,
         out: &mut Outbox,
     ) -> Result<(), CsError> {
-        if self.asked.is_some() {
+        if self.pending.is_some() {
             return Err(CsError::Exist);
         }
-        self.asked = Some(Asked { client, target, until: now + ANSWER_MAX });
-        out.messages.push_back(Ordered::Restart(target).send());
+        self.pending = Some(PendingRestart { client, target, until: now + ANSWER_MAX });
+        out.messages.push_back(CfgMessage::Restart(target).send());
         Ok(())
     }
 
     /// Removes a program whose connection is gone. The restart continues.
     pub(super) fn forget(&mut self, client: ClientId) {
-        self.asked.take_if(|asked| asked.client == client);
+        self.pending.take_if(|pending| pending.client == client);
     }
 
     /// Handles a delivered request for a member of the ring. `objects`: programs of this node want to be asked before it
@@ -100,7 +100,7 @@ impl Restarts {
         } else {
             CsError::Ok
         };
-        out.messages.push_back(Ordered::RestartAnswer(answer).send());
+        out.messages.push_back(CfgMessage::RestartAnswer(answer).send());
     }
 
     /// Handles a delivered answer. Returns whether this node has agreed, and must leave now.
@@ -125,7 +125,7 @@ impl Restarts {
             members.iter().any(|member| member.node == away.node && member.boot != away.boot)
         });
         // The member has left, and its answer is lost.
-        let target = self.asked.as_ref().map(|asked| asked.target);
+        let target = self.pending.as_ref().map(|pending| pending.target);
         if let Some(target) = target.filter(|target| !members.contains(target)) {
             self.reply(target.node, CsError::Ok, out);
         }
@@ -133,20 +133,20 @@ impl Restarts {
 
     /// Ends a request that no member has answered in time.
     pub(super) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
-        if let Some(asked) = self.asked.as_ref().filter(|asked| asked.until <= now) {
-            self.reply(asked.target.node, CsError::Timeout, out);
+        if let Some(pending) = self.pending.as_ref().filter(|pending| pending.until <= now) {
+            self.reply(pending.target.node, CsError::Timeout, out);
         }
     }
 
     /// When to call [`Self::handle_timeout`] next.
     pub(super) fn poll_timeout(&self) -> Option<Instant> {
-        self.asked.as_ref().map(|asked| asked.until)
+        self.pending.as_ref().map(|pending| pending.until)
     }
 
     /// Answers the program that waits for this node.
     fn reply(&mut self, node: NodeId, answer: CsError, out: &mut Outbox) {
-        if let Some(asked) = self.asked.take_if(|asked| asked.target.node == node) {
-            out.reply(asked.client, AnyReply::Cfg(Reply::Command(Command::RestartNode, answer)));
+        if let Some(pending) = self.pending.take_if(|pending| pending.target.node == node) {
+            out.reply(pending.client, AnyReply::Cfg(Reply::Command(Command::RestartNode, answer)));
         }
     }
 }

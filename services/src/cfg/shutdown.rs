@@ -19,7 +19,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_millis(5_000);
 
 /// A shutdown request that waits for answers.
 #[derive(Debug)]
-pub(super) struct Conversation {
+pub(super) struct ShutdownPoll {
     asker: ClientId,
     /// The node stops even if clients object. It only gives them time to answer.
     regardless: bool,
@@ -31,7 +31,7 @@ pub(super) struct Conversation {
 
 /// The result of a shutdown request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Decision {
+pub(super) struct ShutdownDecision {
     /// The client that requested the shutdown.
     pub(super) asker: ClientId,
     /// Whether the node stops.
@@ -40,7 +40,7 @@ pub(super) struct Decision {
     pub(super) objections: usize,
 }
 
-impl Conversation {
+impl ShutdownPoll {
     /// A request of `asker`. `others` are the tracking clients; the asker itself is not asked.
     pub(super) fn new(
         asker: ClientId,
@@ -70,12 +70,12 @@ impl Conversation {
     }
 
     /// The result, if all clients have answered or the time is over.
-    pub(super) fn decision(&self, now: Instant) -> Option<Decision> {
+    pub(super) fn decision(&self, now: Instant) -> Option<ShutdownDecision> {
         if !self.waiting.is_empty() && now < self.until {
             return None;
         }
         let objections = self.objections + self.waiting.len();
-        Some(Decision { asker: self.asker, stops: self.regardless || objections == 0, objections })
+        Some(ShutdownDecision { asker: self.asker, stops: self.regardless || objections == 0, objections })
     }
 
     /// When missing answers become objections.
@@ -96,11 +96,11 @@ mod tests {
         Instant::ZERO + Duration::from_millis(ms)
     }
 
-    fn conversation(kind: Shutdown) -> Conversation {
-        Conversation::new(ASKER, kind, [ASKER, A, B], at(100))
+    fn conversation(kind: Shutdown) -> ShutdownPoll {
+        ShutdownPoll::new(ASKER, kind, [ASKER, A, B], at(100))
     }
 
-    fn stops(conversation: &Conversation, ms: u64) -> Option<bool> {
+    fn stops(conversation: &ShutdownPoll, ms: u64) -> Option<bool> {
         conversation.decision(at(ms)).map(|decision| decision.stops)
     }
 
@@ -116,7 +116,7 @@ mod tests {
         one_objects.answer(A, false);
         assert_eq!(stops(&one_objects, 0), None, "the other one has not spoken");
         one_objects.answer(B, true);
-        let decision = Decision { asker: ASKER, stops: false, objections: 1 };
+        let decision = ShutdownDecision { asker: ASKER, stops: false, objections: 1 };
         assert_eq!(one_objects.decision(at(0)), Some(decision));
     }
 
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn without_programs_to_ask_it_ends_at_once() {
-        let alone = Conversation::new(ASKER, Shutdown::Request, [ASKER], at(100));
+        let alone = ShutdownPoll::new(ASKER, Shutdown::Request, [ASKER], at(100));
         assert_eq!(stops(&alone, 0), Some(true));
     }
 }

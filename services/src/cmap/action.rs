@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use ipc::message::cmap::{Key, Value};
 
 use super::{
-    map::{Author, Map, Record},
+    map::{Author, JournalEntry, Map},
     well_known,
 };
 use crate::node::{
@@ -49,7 +49,7 @@ pub(super) fn requested(key: &str, value: &Value) -> Option<Action> {
 }
 
 /// The action that a change triggers, also one by the configuration file.
-pub(super) fn of(record: &Record) -> Option<Action> {
+pub(super) fn of(record: &JournalEntry) -> Option<Action> {
     let key = record.key.as_str();
     if key.starts_with("uidgid.") && record.author != Author::Node {
         return Some(Action::Authorise);

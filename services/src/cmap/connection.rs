@@ -7,14 +7,14 @@ use ipc::message::{
     cmap::{Key, MapId, Name, Value, track},
 };
 
-use super::map::{Map, Record};
+use super::map::{JournalEntry, Map};
 
 /// A client's connection. Its walks and trackings end with it.
 #[derive(Debug, Default)]
 pub(super) struct Connection {
     /// The map that the client's requests use.
     pub(super) map: MapId,
-    walks: BTreeMap<u64, Walk>,
+    walks: BTreeMap<u64, KeyIteration>,
     trackings: BTreeMap<u64, Tracking>,
 }
 
@@ -30,7 +30,7 @@ pub(super) const OVERLAPS_MAX: usize = 8;
 
 /// An iteration over the keys. It sees changes that are made while it is open.
 #[derive(Debug)]
-struct Walk {
+struct KeyIteration {
     /// `None`: the prefix cannot start a key, so the walk is empty.
     prefix: Option<String>,
     /// The key that the last step returned.
@@ -68,7 +68,7 @@ impl Connection {
         if self.walks.len() >= WALKS_MAX {
             return Err(CsError::NoResources);
         }
-        self.walks.insert(handle, Walk { prefix: prefix.as_str().map(str::to_owned), place: None });
+        self.walks.insert(handle, KeyIteration { prefix: prefix.as_str().map(str::to_owned), place: None });
         Ok(handle)
     }
 
@@ -152,14 +152,14 @@ impl Connection {
     }
 
     /// The client's numbers of the trackings that match this change, oldest first.
-    pub(super) fn interested<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = u64> + 'a {
+    pub(super) fn interested<'a>(&'a self, record: &'a JournalEntry) -> impl Iterator<Item = u64> + 'a {
         let wants = move |tracking: &&Tracking| tracking.wants(record);
         self.trackings.values().filter(wants).map(|tracking| tracking.instance)
     }
 }
 
 impl Tracking {
-    fn wants(&self, record: &Record) -> bool {
+    fn wants(&self, record: &JournalEntry) -> bool {
         self.covers(record.key.as_str().as_bytes()) && self.track_type & record.change.bit() != 0
     }
 

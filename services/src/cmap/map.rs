@@ -12,15 +12,15 @@ use ipc::message::cmap::{Change, Key, Value};
 /// node has finished its current input.
 #[derive(Debug, Default)]
 pub(crate) struct Map {
-    entries: BTreeMap<Key, Entry>,
+    entries: BTreeMap<Key, Slot>,
     /// Changes that clients were not notified of yet, in order.
-    journal: Vec<Record>,
+    journal: Vec<JournalEntry>,
     /// Space that clients' values use.
-    usage: Usage,
+    usage: ClientUsage,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct Slot {
     value: Value,
     author: Author,
 }
@@ -38,7 +38,7 @@ pub(crate) enum Author {
 
 /// A change and its origin.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) struct Record {
+pub(crate) struct JournalEntry {
     pub(crate) key: Key,
     pub(crate) change: Change,
     pub(crate) author: Author,
@@ -46,7 +46,7 @@ pub(crate) struct Record {
 
 /// Keys and bytes whose last author is a client.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-struct Usage {
+struct ClientUsage {
     keys: usize,
     /// Bytes of keys and values.
     bytes: usize,
@@ -103,7 +103,7 @@ impl Map {
     /// restart.
     pub(crate) fn configure(&mut self, entries: impl IntoIterator<Item = (Key, Value)>) {
         let new: BTreeMap<Key, Value> = entries.into_iter().collect();
-        let is_stale = |(key, entry): (&Key, &Entry)| {
+        let is_stale = |(key, entry): (&Key, &Slot)| {
             let configured = match entry.author {
                 Author::Configuration => true,
                 Author::Client => CONFIGURED.iter().any(|prefix| key.as_str().starts_with(prefix)),
@@ -144,7 +144,7 @@ impl Map {
     }
 
     /// The changes since the last call, in order.
-    pub(super) fn take_journal(&mut self) -> Vec<Record> {
+    pub(super) fn take_journal(&mut self) -> Vec<JournalEntry> {
         std::mem::take(&mut self.journal)
     }
 
@@ -162,26 +162,26 @@ impl Map {
             self.usage.keys += 1;
             self.usage.bytes += cost(&key, &value);
         }
-        let old = self.entries.insert(key.clone(), Entry { value: value.clone(), author });
+        let old = self.entries.insert(key.clone(), Slot { value: value.clone(), author });
         if !same {
             let change = match old {
                 None => Change::Added(value),
-                Some(Entry { value: old, .. }) => Change::Modified { old, new: value },
+                Some(Slot { value: old, .. }) => Change::Modified { old, new: value },
             };
-            self.journal.push(Record { key, change, author });
+            self.journal.push(JournalEntry { key, change, author });
         }
     }
 
     fn erase(&mut self, key: &str, author: Author) -> bool {
         let Some((key, entry)) = self.entries.remove_entry(key) else { return false };
         self.usage.remove(&key, &entry);
-        self.journal.push(Record { key, change: Change::Deleted(entry.value), author });
+        self.journal.push(JournalEntry { key, change: Change::Deleted(entry.value), author });
         true
     }
 }
 
-impl Usage {
-    fn remove(&mut self, key: &Key, entry: &Entry) {
+impl ClientUsage {
+    fn remove(&mut self, key: &Key, entry: &Slot) {
         if entry.author == Author::Client {
             self.keys -= 1;
             self.bytes -= cost(key, &entry.value);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[derive(Clone, Debug)]
-    enum Step {
+    enum Operation {
         Set(Author, String, u8),
         Delete(Author, String),
         Configure(Vec<(String, u8)>),
@@ -283,25 +283,25 @@ mod tests {
         "(totem\\.|aa|ab)[ab]{1,2}"
     }
 
-    fn steps() -> impl Strategy<Value = Step> {
+    fn steps() -> impl Strategy<Value = Operation> {
         let author = || prop_oneof![Just(Author::Node), Just(Author::Client)];
         prop_oneof![
-            6 => (author(), names(), 0u8..3).prop_map(|(author, name, value)| Step::Set(author, name, value)),
-            3 => (author(), names()).prop_map(|(author, name)| Step::Delete(author, name)),
-            1 => prop::collection::vec((names(), 0u8..3), 0..4).prop_map(Step::Configure),
+            6 => (author(), names(), 0u8..3).prop_map(|(author, name, value)| Operation::Set(author, name, value)),
+            3 => (author(), names()).prop_map(|(author, name)| Operation::Delete(author, name)),
+            1 => prop::collection::vec((names(), 0u8..3), 0..4).prop_map(Operation::Configure),
         ]
     }
 
-    fn apply(map: &mut Map, step: &Step) {
+    fn apply(map: &mut Map, step: &Operation) {
         let key = |name: &String| Key::new(name.clone()).expect("a key");
         match step {
-            Step::Set(Author::Client, name, value) => {
+            Operation::Set(Author::Client, name, value) => {
                 map.set_by_client(key(name), Value::U8(*value)).expect("few");
             }
-            Step::Set(_, name, value) => map.set(key(name), *value),
-            Step::Delete(Author::Client, name) => _ = map.delete_by_client(name),
-            Step::Delete(_, name) => _ = map.delete(name),
-            Step::Configure(entries) => {
+            Operation::Set(_, name, value) => map.set(key(name), *value),
+            Operation::Delete(Author::Client, name) => _ = map.delete_by_client(name),
+            Operation::Delete(_, name) => _ = map.delete(name),
+            Operation::Configure(entries) => {
                 map.configure(entries.iter().map(|(name, value)| (key(name), Value::U8(*value))));
             }
         }
@@ -316,10 +316,10 @@ mod tests {
             let mut model: BTreeMap<String, Value> = BTreeMap::new();
             for step in &steps {
                 apply(&mut map, step);
-                if let Step::Set(_, name, value) = step {
+                if let Operation::Set(_, name, value) = step {
                     prop_assert_eq!(map.get(name), Some(&Value::U8(*value)));
                 }
-                for Record { key, change, .. } in map.take_journal() {
+                for JournalEntry { key, change, .. } in map.take_journal() {
                     let key = key.to_string();
                     let old = model.remove(&key);
                     prop_assert_eq!(old.as_ref(), change.old_value());
@@ -339,7 +339,7 @@ mod tests {
                 prop_assert_eq!(walked, expected);
             }
             let clients = map.entries.iter().filter(|(_, entry)| entry.author == Author::Client);
-            let usage = clients.fold(Usage::default(), |usage, (key, entry)| Usage {
+            let usage = clients.fold(ClientUsage::default(), |usage, (key, entry)| ClientUsage {
                 keys: usage.keys + 1,
                 bytes: usage.bytes + cost(key, &entry.value),
             });

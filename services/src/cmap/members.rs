@@ -14,7 +14,7 @@ use crate::node::{outbox::Topic, sync::Completion};
 #[derive(Debug, Default)]
 pub(super) struct Members {
     addresses: BTreeMap<NodeId, Addresses>,
-    seen: BTreeMap<NodeId, Seen>,
+    seen: BTreeMap<NodeId, KnownMember>,
     /// Versions that members have sent in the current round of the sync.
     staged: BTreeMap<NodeId, u64>,
 }
@@ -23,7 +23,7 @@ pub(super) struct Members {
 const VERSION: u8 = 1;
 
 #[derive(Debug)]
-struct Seen {
+struct KnownMember {
     /// Its incarnation in the current ring. `None`: the node is not a member.
     life: Option<Member>,
     joins: u32,
@@ -64,7 +64,7 @@ impl Members {
                 map.set(well_known::member(node, "ip"), links(addresses));
             }
             map.set(well_known::member(node, "config_version"), 0u64);
-            Seen { life: None, joins: 0 }
+            KnownMember { life: None, joins: 0 }
         });
         // A node may restart so fast that the others never lost it. Its new incarnation is a new member and is counted.
         if seen.life != Some(member) {

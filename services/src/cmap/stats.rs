@@ -13,12 +13,12 @@ use std::{
     time::Duration,
 };
 
-use ipc::message::{ClientId, CsError, ServerFigures, cmap::Key};
+use ipc::message::{ClientId, CsError, ServerStats, cmap::Key};
 use protocol::Instant;
 
-pub(crate) use snapshot::NodeFigures;
-pub use snapshot::SocketFigures;
-use snapshot::{Figure, Figures, connection};
+pub(crate) use snapshot::NodeStats;
+pub use snapshot::SocketStats;
+use snapshot::{Stat, StatsSnapshot, connection};
 
 use super::map::Map;
 use crate::node::effect::ClientChange;
@@ -61,7 +61,7 @@ struct Counter {
 #[derive(Clone, Debug, Default)]
 struct World {
     at: Option<Instant>,
-    server: ServerFigures,
+    server: ServerStats,
     /// Time since 1970, at `at`.
     unix_time: Duration,
 }
@@ -80,7 +80,7 @@ impl Stats {
     }
 
     /// Stores the daemon's values at `now`, and updates the connections in the map.
-    pub(super) fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerFigures) {
+    pub(super) fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
         self.world = World { at: Some(now), server, unix_time };
         self.connections_changed = false;
         self.update_connections();
@@ -97,7 +97,7 @@ impl Stats {
     /// are until the next refresh.
     fn update_connections(&mut self) {
         let mut gone = std::mem::take(&mut self.connections);
-        let mut new = Figures::default();
+        let mut new = StatsSnapshot::default();
         for client in &self.world.server.clients {
             let prefix = gone.remove(&client.client).unwrap_or_else(|| {
                 new.client(client);
@@ -139,7 +139,7 @@ impl Stats {
     }
 
     /// Updates the map. Keys of objects that no longer exist are deleted.
-    pub(super) fn refresh(&mut self, now: Instant, node: &NodeFigures<'_>) {
+    pub(super) fn refresh(&mut self, now: Instant, node: &NodeStats<'_>) {
         self.refreshed = Some(now);
         let figures = self.figures(now, node);
         let gone = |key: &&Key| !figures.contains_key(*key);
@@ -155,15 +155,15 @@ impl Stats {
         }
     }
 
-    fn write(&mut self, figures: BTreeMap<Key, Figure>) {
+    fn write(&mut self, figures: BTreeMap<Key, Stat>) {
         for (key, figure) in figures {
             match figure {
-                Figure::Value(value) => self.map.set(key, value),
-                Figure::Count(count) => {
+                Stat::Value(value) => self.map.set(key, value),
+                Stat::Count(count) => {
                     let shown = self.count(&key, count);
                     self.map.set(key, shown);
                 }
-                Figure::Count32(count) => {
+                Stat::Count32(count) => {
                     let shown = self.count(&key, u64::from(count));
                     self.map.set(key, u32::try_from(shown).unwrap_or(u32::MAX));
                 }
@@ -204,8 +204,8 @@ impl Stats {
         count.wrapping_sub(counter.zero)
     }
 
-    fn figures(&self, now: Instant, node: &NodeFigures<'_>) -> BTreeMap<Key, Figure> {
-        let mut figures = Figures::default();
+    fn figures(&self, now: Instant, node: &NodeStats<'_>) -> BTreeMap<Key, Stat> {
+        let mut figures = StatsSnapshot::default();
         figures.ring(now, node);
         figures.links(now, node);
         figures.clients(&self.world.server);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use ipc::message::{ClientId, cpg::GroupName};
 
-use super::{iteration::Iterations, overrun::Reading, process::Assembly};
-use crate::node::rights::{Caller, Standing};
+use super::{iteration::Iterations, overrun::ReadProgress, process::FragmentCheck};
+use crate::node::rights::{Caller, Priority};
 
 /// One connection of a local client.
 #[derive(Debug)]
@@ -13,13 +13,13 @@ pub(super) struct Connection {
     /// The program, as the kernel reports it.
     pub(super) caller: Caller,
     /// Joins and leaves take effect when the ring delivers them, so the state lags behind the requests.
-    pub(super) state: State,
+    pub(super) state: JoinState,
     /// Progress of a message that the client sends in fragments. `None` also after the group has changed: the client
     /// must then start the message again.
-    pub(super) upload: Option<Assembly>,
+    pub(super) upload: Option<FragmentCheck>,
     pub(super) iterations: Iterations,
     /// How the client reads the messages of its group.
-    pub(super) reading: Reading,
+    pub(super) reading: ReadProgress,
 }
 
 /// All connections of local clients, ascending by client number.
@@ -27,7 +27,7 @@ pub(super) type Connections = BTreeMap<ClientId, Connection>;
 
 /// Membership state of a connection. A connection is in at most one group at a time.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) enum State {
+pub(super) enum JoinState {
     /// The connection is in no group.
     #[default]
     Unjoined,
@@ -55,10 +55,10 @@ impl Connection {
     pub(super) fn new(caller: Caller) -> Self {
         Self {
             caller,
-            state: State::Unjoined,
+            state: JoinState::Unjoined,
             upload: None,
             iterations: Iterations::default(),
-            reading: Reading::default(),
+            reading: ReadProgress::default(),
         }
     }
 
@@ -70,7 +70,7 @@ impl Connection {
     /// [`displaces`](Self::displaces) limits the harm.
     pub(super) fn process_id(&self, requested: u32) -> u32 {
         match self.caller.program.pid {
-            pid if pid != 0 && self.caller.standing == Standing::Guest => pid,
+            pid if pid != 0 && self.caller.priority == Priority::Unprivileged => pid,
             _ => requested,
         }
     }
@@ -80,13 +80,13 @@ impl Connection {
     pub(super) fn displaces(&self, holder: &Self) -> bool {
         let (own, other) = (self.caller, holder.caller);
         // Two guests with one id from the kernel: the holder's process has ended, and a child keeps its connection.
-        let is_successor = own.standing == Standing::Guest && own.program.pid != 0;
+        let is_successor = own.priority == Priority::Unprivileged && own.program.pid != 0;
         own.program.uid != other.program.uid
-            && (own.standing > other.standing || own.standing == other.standing && is_successor)
+            && (own.priority > other.priority || own.priority == other.priority && is_successor)
     }
 }
 
-impl State {
+impl JoinState {
     /// The membership in any state but [`Unjoined`](Self::Unjoined).
     pub(super) fn membership(&self) -> Option<&Membership> {
         match self {

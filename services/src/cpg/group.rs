@@ -90,7 +90,7 @@ impl Group {
     pub(super) fn listen(&mut self, client: ClientId) {
         if let Err(place) = self.listeners.binary_search(&client) {
             self.listeners.insert(place, client);
-            let sending = self.members.iter().filter(|member| member.assembly.is_some());
+            let sending = self.members.iter().filter(|member| member.fragments.is_some());
             self.latecomers.extend(sending.map(|member| (member.id, client)));
         }
     }

@@ -84,12 +84,12 @@ impl Iteration {
 /// Generates iteration handles. The lower 32 bits are a counter; the upper 32 bits depend on the secret seed. A handle
 /// is valid only on its own connection, so a guessed handle gives no access to other clients' iterations.
 #[derive(Debug)]
-pub(super) struct Handles {
+pub(super) struct HandleSource {
     seed: u64,
     count: u64,
 }
 
-impl Handles {
+impl HandleSource {
     pub(super) fn new(seed: u64) -> Self {
         Self { seed, count: 0 }
     }
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn handles_differ_in_both_halves_and_between_seeds() {
-        let (mut one, mut other) = (Handles::new(1), Handles::new(2));
+        let (mut one, mut other) = (HandleSource::new(1), HandleSource::new(2));
         let (a, b, c) = (one.next(), one.next(), other.next());
         assert_eq!((a & 0xffff_ffff, b & 0xffff_ffff), (1, 2));
         assert_ne!(a >> 32, b >> 32);

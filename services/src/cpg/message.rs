@@ -13,7 +13,7 @@
 //! | then, in kinds 1–3 | client  | 8 bytes: the connection's number on its own node             |
 //! | then, in kinds 5–7 | total   | 4 bytes: length of the whole message, all fragments together |
 //! | then, in kinds 4–7 | payload | the rest of the message                                       |
-//! | then, in kind 8    | rank    | 1 byte: the [`Standing`] of the process                      |
+//! | then, in kind 8    | rank    | 1 byte: the [`Priority`] of the process                      |
 //!
 //! A later version may append fields to kinds 1 to 3 and 8.
 
@@ -23,11 +23,11 @@ use ipc::message::{
     cpg::{Fragment, GroupName},
 };
 
-use crate::node::{outbox::Topic, rights::Standing};
+use crate::node::{outbox::Topic, rights::Priority};
 
 /// What an ordered message reports about one process of the sending node.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum Content {
+pub(super) enum CpgContent {
     /// The process joined the group. The client number identifies the connection on its own node. The process id
     /// cannot: a new connection may use the process id of one that has ended.
     Join(ClientId),
@@ -47,15 +47,15 @@ pub(super) enum Content {
         payload: Bytes,
     },
     /// The process cannot read as fast as the group's members send; see [`super::overrun`].
-    Overrun(Standing),
+    Overrun(Priority),
 }
 
 /// A decoded message. `group` is the name, borrowed from the message.
 #[derive(Debug, Eq, PartialEq)]
-pub(super) struct Ordered<'a> {
+pub(super) struct CpgMessage<'a> {
     pub(super) pid: u32,
     pub(super) group: &'a [u8],
-    pub(super) content: Content,
+    pub(super) content: CpgContent,
 }
 
 /// Why a message was dropped. The groups are unchanged.
@@ -81,7 +81,7 @@ impl From<TryGetError> for MessageError {
 pub(crate) const HEAD_BYTES_MAX: usize = 7 + GroupName::BYTES_MAX + 8;
 
 /// Decodes a message. The payload is not copied: it shares the memory of `message`.
-pub(super) fn decode(message: &Bytes) -> Result<Ordered<'_>, MessageError> {
+pub(super) fn decode(message: &Bytes) -> Result<CpgMessage<'_>, MessageError> {
     let mut rest: &[u8] = message;
     rest.try_get_u8()?; // The topic: the caller has dispatched on it.
     let kind = rest.try_get_u8()?;
@@ -94,35 +94,35 @@ pub(super) fn decode(message: &Bytes) -> Result<Ordered<'_>, MessageError> {
         return Err(MessageError::Truncated { need: usize::from(len), have: rest.len() });
     };
     let content = match kind {
-        KIND_JOIN => Content::Join(decode_client(rest)?),
-        KIND_LEAVE => Content::Leave(decode_client(rest)?),
-        KIND_DOWN => Content::Down(decode_client(rest)?),
-        KIND_MESSAGE => Content::Message(message.slice_ref(rest)),
+        KIND_JOIN => CpgContent::Join(decode_client(rest)?),
+        KIND_LEAVE => CpgContent::Leave(decode_client(rest)?),
+        KIND_DOWN => CpgContent::Down(decode_client(rest)?),
+        KIND_MESSAGE => CpgContent::Message(message.slice_ref(rest)),
         KIND_FIRST => decode_fragment(message, rest, Fragment::First)?,
         KIND_CONTINUED => decode_fragment(message, rest, Fragment::Continued)?,
         KIND_LAST => decode_fragment(message, rest, Fragment::Last)?,
-        KIND_OVERRUN => Content::Overrun(decode_rank(rest)?),
+        KIND_OVERRUN => CpgContent::Overrun(decode_rank(rest)?),
         _ => return Err(MessageError::UnknownKind(kind)),
     };
-    Ok(Ordered { pid, group, content })
+    Ok(CpgMessage { pid, group, content })
 }
 
 fn decode_client(mut rest: &[u8]) -> Result<ClientId, MessageError> {
     Ok(ClientId(rest.try_get_u64()?))
 }
 
-fn decode_rank(mut rest: &[u8]) -> Result<Standing, MessageError> {
+fn decode_rank(mut rest: &[u8]) -> Result<Priority, MessageError> {
     let rank = rest.try_get_u8()?;
     match rank {
-        RANK_PACEMAKER => Ok(Standing::Pacemaker),
-        RANK_MANAGER => Ok(Standing::Manager),
+        RANK_PACEMAKER => Ok(Priority::Pacemaker),
+        RANK_MANAGER => Ok(Priority::Manager),
         _ => Err(MessageError::UnknownRank(rank)),
     }
 }
 
-fn decode_fragment(message: &Bytes, mut rest: &[u8], kind: Fragment) -> Result<Content, MessageError> {
+fn decode_fragment(message: &Bytes, mut rest: &[u8], kind: Fragment) -> Result<CpgContent, MessageError> {
     let message_bytes = rest.try_get_u32()?;
-    Ok(Content::Fragment { kind, message_bytes, payload: message.slice_ref(rest) })
+    Ok(CpgContent::Fragment { kind, message_bytes, payload: message.slice_ref(rest) })
 }
 
 /// Encodes heads into shared buffers, so that most messages need no allocation of their own.
@@ -136,7 +136,7 @@ impl HeadPool {
     const BUFFER_BYTES: usize = 16 * 1024;
 
     /// Returns the head of a message with this content, and its payload.
-    pub(super) fn encode(&mut self, pid: u32, group: &GroupName, content: Content) -> (Bytes, Bytes) {
+    pub(super) fn encode(&mut self, pid: u32, group: &GroupName, content: CpgContent) -> (Bytes, Bytes) {
         if self.buffer.capacity() < HEAD_BYTES_MAX {
             self.buffer.reserve(Self::BUFFER_BYTES);
         }
@@ -147,20 +147,20 @@ impl HeadPool {
         self.buffer.put_u8(u8::try_from(name.len()).expect("a group's name has at most 128 bytes"));
         self.buffer.put_slice(name);
         let body = match content {
-            Content::Join(client) | Content::Leave(client) | Content::Down(client) => {
+            CpgContent::Join(client) | CpgContent::Leave(client) | CpgContent::Down(client) => {
                 self.buffer.put_u64(client.0);
                 Bytes::new()
             }
-            Content::Overrun(standing) => {
-                self.buffer.put_u8(match standing {
+            CpgContent::Overrun(priority) => {
+                self.buffer.put_u8(match priority {
                     // Guests are not protected, and send none.
-                    Standing::Guest | Standing::Pacemaker => RANK_PACEMAKER,
-                    Standing::Manager => RANK_MANAGER,
+                    Priority::Unprivileged | Priority::Pacemaker => RANK_PACEMAKER,
+                    Priority::Manager => RANK_MANAGER,
                 });
                 Bytes::new()
             }
-            Content::Message(payload) => payload,
-            Content::Fragment { message_bytes, payload, .. } => {
+            CpgContent::Message(payload) => payload,
+            CpgContent::Fragment { message_bytes, payload, .. } => {
                 self.buffer.put_u32(message_bytes);
                 payload
             }
@@ -169,7 +169,7 @@ impl HeadPool {
     }
 }
 
-impl Content {
+impl CpgContent {
     fn kind(&self) -> u8 {
         match self {
             Self::Join(_) => KIND_JOIN,
@@ -202,7 +202,7 @@ mod tests {
 
     use super::*;
 
-    fn whole(content: Content) -> Bytes {
+    fn whole(content: CpgContent) -> Bytes {
         let (head, body) =
             HeadPool::default().encode(0x0102_0304, &GroupName::new(b"ab\0").expect("short"), content);
         [head, body].concat().into()
@@ -211,15 +211,15 @@ mod tests {
     #[test]
     fn layouts_are_as_documented() {
         assert_eq!(
-            whole(Content::Join(ClientId(0x0a))),
+            whole(CpgContent::Join(ClientId(0x0a))),
             &b"\x02\x01\x01\x02\x03\x04\x03ab\0\0\0\0\0\0\0\0\x0a"[..]
         );
         assert_eq!(
-            whole(Content::Message(Bytes::from_static(b"xyz"))),
+            whole(CpgContent::Message(Bytes::from_static(b"xyz"))),
             &b"\x02\x04\x01\x02\x03\x04\x03ab\0xyz"[..]
         );
         assert_eq!(
-            whole(Content::Fragment {
+            whole(CpgContent::Fragment {
                 kind: Fragment::Last,
                 message_bytes: 0x0020_0000,
                 payload: Bytes::from_static(b"z")
@@ -230,26 +230,27 @@ mod tests {
 
     #[test]
     fn every_content_comes_back_as_it_was() {
-        let fragment = |kind| Content::Fragment { kind, message_bytes: 7, payload: Bytes::from_static(b"p") };
+        let fragment =
+            |kind| CpgContent::Fragment { kind, message_bytes: 7, payload: Bytes::from_static(b"p") };
         for content in [
-            Content::Join(ClientId(1)),
-            Content::Leave(ClientId(2)),
-            Content::Down(ClientId(u64::MAX)),
-            Content::Message(Bytes::new()),
+            CpgContent::Join(ClientId(1)),
+            CpgContent::Leave(ClientId(2)),
+            CpgContent::Down(ClientId(u64::MAX)),
+            CpgContent::Message(Bytes::new()),
             fragment(Fragment::First),
             fragment(Fragment::Continued),
             fragment(Fragment::Last),
-            Content::Overrun(Standing::Pacemaker),
-            Content::Overrun(Standing::Manager),
+            CpgContent::Overrun(Priority::Pacemaker),
+            CpgContent::Overrun(Priority::Manager),
         ] {
             let message = whole(content.clone());
-            assert_eq!(decode(&message), Ok(Ordered { pid: 0x0102_0304, group: b"ab\0", content }));
+            assert_eq!(decode(&message), Ok(CpgMessage { pid: 0x0102_0304, group: b"ab\0", content }));
         }
     }
 
     #[test]
     fn every_cut_of_a_join_is_an_error_and_fields_of_a_later_version_are_ignored() {
-        let message = whole(Content::Join(ClientId(1)));
+        let message = whole(CpgContent::Join(ClientId(1)));
         for len in 0..message.len() {
             assert!(decode(&message.slice(..len)).is_err(), "{len} bytes");
         }

@@ -1,7 +1,7 @@
 //! Protects programs from members of their group that send faster than they can read.
 //!
 //! The server cuts off a client whose unread events exceed its memory. A member of the group could cause that on all
-//! nodes: it only has to send. For programs of one [`Standing`], nothing here changes that: either side could be at
+//! nodes: it only has to send. For programs of one [`Priority`], nothing here changes that: either side could be at
 //! fault, and a slow reader must not get rid of the senders. But a guest must not cost a node its resource manager.
 //!
 //! ```text
@@ -13,12 +13,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::message::{ClientFigures, ServerFigures};
+use ipc::message::{ClientStats, ServerStats};
 use protocol::{Instant, ring::Guarantee};
 use tracing::{info, warn};
 
-use super::{Cpg, message::Content, process::ProcessId};
-use crate::node::{effect::DisconnectCause, outbox::Outbox, rights::Standing};
+use super::{Cpg, message::CpgContent, process::ProcessId};
+use crate::node::{effect::DisconnectCause, outbox::Outbox, rights::Priority};
 
 /// After this many bytes, the server's figures are needed. Until then, no client can get far behind.
 const LOOK_BYTES: u64 = 8 << 20;
@@ -34,7 +34,7 @@ const SHARE: u64 = 16;
 
 /// How a client reads its group's messages, as far as the server's figures show.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Reading {
+pub(super) struct ReadProgress {
     /// Events that it had read at the last look.
     read: u64,
     /// When it was last seen to have read something.
@@ -42,9 +42,9 @@ pub(super) struct Reading {
     reported_at: Option<Instant>,
 }
 
-impl Reading {
+impl ReadProgress {
     /// Takes the figures of the server. Returns whether the client is overrun, at most once in [`STOPPED_AFTER`].
-    fn look(&mut self, now: Instant, figures: &ClientFigures) -> bool {
+    fn look(&mut self, now: Instant, figures: &ClientStats) -> bool {
         let read = figures.events.saturating_sub(u64::from(figures.queued_events));
         if read > self.read || self.read_at.is_none() {
             self.read_at = Some(now);
@@ -62,23 +62,23 @@ impl Reading {
 
 impl Cpg {
     /// Whether so much was delivered to local clients that the server's figures are needed.
-    pub(crate) fn wants_figures(&self) -> bool {
+    pub(crate) fn wants_stats(&self) -> bool {
         self.unwatched >= LOOK_BYTES
     }
 
     /// Looks how the clients read, and reports those that are overrun.
-    pub(crate) fn handle_figures(&mut self, now: Instant, server: &ServerFigures, out: &mut Outbox) {
+    pub(crate) fn handle_server_stats(&mut self, now: Instant, server: &ServerStats, out: &mut Outbox) {
         self.unwatched = 0;
         for figures in &server.clients {
             let Some(connection) = self.connections.get_mut(&figures.client) else { continue };
             let Some(&membership) = connection.state.sender() else { continue };
-            let standing = connection.caller.standing;
-            if connection.reading.look(now, figures) && standing > Standing::Guest {
+            let priority = connection.caller.priority;
+            if connection.reading.look(now, figures) && priority > Priority::Unprivileged {
                 info!(
                     client = figures.client.0, pid = membership.pid, group = %membership.group,
                     "a program cannot read as fast as its group's members send"
                 );
-                self.send(&membership, Guarantee::Agreed, None, Content::Overrun(standing), out);
+                self.send(&membership, Guarantee::Agreed, None, CpgContent::Overrun(priority), out);
             }
         }
     }
@@ -89,7 +89,7 @@ impl Cpg {
         &mut self,
         reader: ProcessId,
         name: &[u8],
-        standing: Standing,
+        priority: Priority,
         out: &mut Outbox,
     ) -> bool {
         let Some(group) = self.groups.group(name).filter(|group| group.contains(reader)) else {
@@ -98,7 +98,7 @@ impl Cpg {
         let mut senders: BTreeMap<u32, (u64, Vec<_>)> = BTreeMap::new();
         for (&client, connection) in &self.connections {
             let Some(membership) = connection.state.sender() else { continue };
-            if membership.group != *group.name() || connection.caller.standing >= standing {
+            if membership.group != *group.name() || connection.caller.priority >= priority {
                 continue;
             }
             let sent = group.recent_of(ProcessId { node: self.node, pid: membership.pid });
@@ -127,12 +127,12 @@ mod tests {
     use super::*;
     use crate::{
         bus::{Bus, Client},
-        node::effect::Program,
+        node::effect::ClientProcess,
     };
 
     /// The queued events have 64 KiB each.
-    fn figures(client: Client, events: u64, queued_events: u32) -> ClientFigures {
-        ClientFigures {
+    fn figures(client: Client, events: u64, queued_events: u32) -> ClientStats {
+        ClientStats {
             client: client.id,
             service: Service::Cpg,
             pid: 0,
@@ -152,7 +152,7 @@ mod tests {
 
     /// A program of this user, in the group.
     fn member(bus: &mut Bus, node: u32, uid: u32, pid: u32) -> Client {
-        let client = bus.connect_as(node, Service::Cpg, Program { pid, uid, gid: uid });
+        let client = bus.connect_as(node, Service::Cpg, ClientProcess { pid, uid, gid: uid });
         assert_eq!(bus.join(client, "g", pid), CsError::Ok);
         bus.settle();
         client
@@ -172,13 +172,13 @@ mod tests {
         let mut bus = Bus::ring_of(&[1, 2]);
         let (reader, quiet) = (member(&mut bus, 1, 0, 10), member(&mut bus, 2, 1001, 11));
         let flood = [12, 13].map(|pid| member(&mut bus, 2, 1000, pid));
-        bus.submit_figures(1, 0, vec![figures(reader, 4, 0)]);
+        bus.submit_stats(1, 0, vec![figures(reader, 4, 0)]);
         for client in flood {
             send(&mut bus, client, 15);
         }
         assert!(!bus.is_disconnected(flood[0]), "no figures show yet how much the reader has left");
         // 480 events came, and 460 of them are unread.
-        bus.submit_figures(1, 100, vec![figures(reader, 484, 460)]);
+        bus.submit_stats(1, 100, vec![figures(reader, 484, 460)]);
         bus.settle();
         assert!(flood.into_iter().all(|client| bus.is_disconnected(client)));
         assert!(!bus.is_disconnected(reader) && !bus.is_disconnected(quiet));
@@ -191,9 +191,9 @@ mod tests {
             let mut bus = Bus::ring_of(&[1, 2]);
             let reader = member(&mut bus, 1, reader_uid, 10);
             let sender = member(&mut bus, 2, sender_uid, 12);
-            bus.submit_figures(1, 0, vec![figures(reader, 2, 0)]);
+            bus.submit_stats(1, 0, vec![figures(reader, 2, 0)]);
             send(&mut bus, sender, 30);
-            bus.submit_figures(1, 2_000, vec![figures(reader, 482, queued)]);
+            bus.submit_stats(1, 2_000, vec![figures(reader, 482, queued)]);
             bus.settle();
             assert!(!bus.is_disconnected(sender), "{reader_uid} {sender_uid}");
         }
@@ -202,13 +202,13 @@ mod tests {
     #[test]
     fn the_size_of_the_unread_events_counts_and_not_their_number() {
         let client = Client { node: 1, id: ClientId(1) };
-        let queued = |events, queued_events, mebibytes: u64| ClientFigures {
+        let queued = |events, queued_events, mebibytes: u64| ClientStats {
             queued_bytes: mebibytes << 20,
             ..figures(client, events, queued_events)
         };
-        let mut reading = Reading::default();
+        let mut reading = ReadProgress::default();
         let mut look =
-            |ms, figures: ClientFigures| reading.look(Instant::ZERO + Duration::from_millis(ms), &figures);
+            |ms, figures: ClientStats| reading.look(Instant::ZERO + Duration::from_millis(ms), &figures);
         assert!(!look(0, queued(10, 0, 0)));
         assert!(!look(10, queued(50_000, 40_000, 4)), "they are small");
         assert!(look(20, queued(50_040, 30, 30)), "these are large, although few");

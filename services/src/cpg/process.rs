@@ -22,14 +22,14 @@ impl ProcessId {
 pub(super) struct Process {
     pub(super) id: ProcessId,
     /// Progress of a fragmented message from this process. `None`: no first fragment was delivered here.
-    pub(super) assembly: Option<Assembly>,
+    pub(super) fragments: Option<FragmentCheck>,
     /// Its part of [`Group::recent`](super::group::Group::recent).
     pub(super) recent: u64,
 }
 
 impl Process {
     pub(super) fn new(id: ProcessId) -> Self {
-        Self { id, assembly: None, recent: 0 }
+        Self { id, fragments: None, recent: 0 }
     }
 }
 
@@ -39,7 +39,7 @@ impl Process {
 /// would overflow that buffer. So the sum is checked at the sender, which can return an error to the client, and at
 /// every receiver, because a peer may be faulty.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Assembly {
+pub(super) struct FragmentCheck {
     message_bytes: u32,
     received: u32,
 }
@@ -53,21 +53,21 @@ pub(super) enum FragmentError {
     WrongSize,
 }
 
-impl Assembly {
-    /// Adds a fragment of `len` bytes. After an error `assembly` is `None`: the sender must start with a first
+impl FragmentCheck {
+    /// Adds a fragment of `len` bytes. After an error `fragments` is `None`: the sender must start with a first
     /// fragment.
     pub(super) fn add(
-        assembly: &mut Option<Self>,
+        fragments: &mut Option<Self>,
         kind: Fragment,
         message_bytes: u32,
         len: usize,
     ) -> Result<(), FragmentError> {
         let begun = match kind {
             Fragment::First => {
-                *assembly = None;
+                *fragments = None;
                 Self { message_bytes, received: 0 }
             }
-            Fragment::Continued | Fragment::Last => assembly.take().ok_or(FragmentError::NotBegun)?,
+            Fragment::Continued | Fragment::Last => fragments.take().ok_or(FragmentError::NotBegun)?,
         };
         let received = u32::try_from(len)
             .ok()
@@ -75,7 +75,7 @@ impl Assembly {
             .filter(|&received| received <= begun.message_bytes && message_bytes == begun.message_bytes)
             .ok_or(FragmentError::WrongSize)?;
         match kind {
-            Fragment::First | Fragment::Continued => *assembly = Some(Self { received, ..begun }),
+            Fragment::First | Fragment::Continued => *fragments = Some(Self { received, ..begun }),
             Fragment::Last if received < begun.message_bytes => return Err(FragmentError::WrongSize),
             Fragment::Last => {}
         }
@@ -89,8 +89,8 @@ mod tests {
 
     #[test]
     fn fragments_fit_exactly_or_not_at_all() {
-        let mut assembly = None;
-        let mut add = |kind, len| Assembly::add(&mut assembly, kind, 10, len);
+        let mut fragments = None;
+        let mut add = |kind, len| FragmentCheck::add(&mut fragments, kind, 10, len);
         assert_eq!(add(Fragment::Continued, 1), Err(FragmentError::NotBegun));
         assert_eq!(add(Fragment::First, 4), Ok(()));
         assert_eq!(add(Fragment::Continued, 4), Ok(()));
@@ -100,14 +100,20 @@ mod tests {
 
     #[test]
     fn a_sum_other_than_announced_ends_the_assembly() {
-        let mut assembly = None;
-        assert_eq!(Assembly::add(&mut assembly, Fragment::First, 10, 11), Err(FragmentError::WrongSize));
-        assert_eq!(Assembly::add(&mut assembly, Fragment::First, 10, 9), Ok(()));
-        assert_eq!(Assembly::add(&mut assembly, Fragment::Continued, 10, 2), Err(FragmentError::WrongSize));
-        assert_eq!(Assembly::add(&mut assembly, Fragment::Last, 10, 1), Err(FragmentError::NotBegun));
-        assert_eq!(Assembly::add(&mut assembly, Fragment::First, 10, 8), Ok(()));
-        assert_eq!(Assembly::add(&mut assembly, Fragment::Last, 10, 1), Err(FragmentError::WrongSize));
-        assert_eq!(Assembly::add(&mut assembly, Fragment::First, 10, 8), Ok(()));
-        assert_eq!(Assembly::add(&mut assembly, Fragment::Last, 11, 3), Err(FragmentError::WrongSize));
+        let mut fragments = None;
+        assert_eq!(
+            FragmentCheck::add(&mut fragments, Fragment::First, 10, 11),
+            Err(FragmentError::WrongSize)
+        );
+        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::First, 10, 9), Ok(()));
+        assert_eq!(
+            FragmentCheck::add(&mut fragments, Fragment::Continued, 10, 2),
+            Err(FragmentError::WrongSize)
+        );
+        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::Last, 10, 1), Err(FragmentError::NotBegun));
+        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::First, 10, 8), Ok(()));
+        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::Last, 10, 1), Err(FragmentError::WrongSize));
+        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::First, 10, 8), Ok(()));
+        assert_eq!(FragmentCheck::add(&mut fragments, Fragment::Last, 11, 3), Err(FragmentError::WrongSize));
     }
 }

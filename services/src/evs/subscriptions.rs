@@ -10,7 +10,7 @@ pub(super) struct Subscriptions {
     clients: BTreeMap<ClientId, Joined>,
     /// The clients by their places. `None`: the place is free.
     places: Vec<Option<ClientId>>,
-    listeners: BTreeMap<Group, Places>,
+    listeners: BTreeMap<Group, SlotSet>,
 }
 
 /// The joins of one client. A group that was joined twice must be left twice.
@@ -24,7 +24,7 @@ struct Joined {
 /// A set of clients, with one bit for the place of each. A message can name a thousand groups, and each of them can have
 /// many listeners. So finding all listeners must take few steps for each group.
 #[derive(Debug, Default)]
-struct Places(Vec<u64>);
+struct SlotSet(Vec<u64>);
 
 impl Subscriptions {
     /// Most joins that one client may have at a time.
@@ -106,7 +106,7 @@ impl Subscriptions {
 
     /// Calls `tell` once for each client that has joined at least one of the groups, ascending.
     pub(super) fn each_listener(&self, groups: &[[u8; Group::BYTES]], tell: impl FnMut(ClientId)) {
-        let mut all = Places::default();
+        let mut all = SlotSet::default();
         for listeners in groups.iter().filter_map(|key| self.listeners.get(&Group(*key))) {
             all.add(listeners);
         }
@@ -126,7 +126,7 @@ impl Subscriptions {
     }
 }
 
-impl Places {
+impl SlotSet {
     fn insert(&mut self, place: usize) {
         let (word, bit) = (place / 64, place % 64);
         if self.0.len() <= word {

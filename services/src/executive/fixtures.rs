@@ -98,5 +98,5 @@ pub fn completed(executive: &Executive, event: NodeEvent) -> NodeEvent {
 
 /// Whether this request would refresh the statistics in cmap.
 pub fn refreshes_stats(executive: &Executive, now: Instant, client: ClientId, request: &Request) -> bool {
-    executive.services.wants_figures(now, client, request)
+    executive.services.wants_stats(now, client, request)
 }

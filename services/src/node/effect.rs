@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ipc::message::{ClientId, Event, Reply, Service, cfg::Invitation};
 use protocol::{NodeId, RingSeq, links::LinkAddress};
 
-pub use crate::node::rights::{Access, Accounts, Denial, Program, Right};
+pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
 use crate::{
     event::{EventPosition, NodeEvent},
     node::settings::ExecutiveSettings,
@@ -23,7 +23,7 @@ pub struct Received<'a> {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ClientChange {
     /// This program has connected to this service and was authorised.
-    Joined(Service, Program),
+    Joined(Service, ClientProcess),
     /// The connection has ended: closed, crashed or cut off.
     Gone,
 }
@@ -38,7 +38,7 @@ pub enum Done {
     /// [`Effect::Check`], [`Effect::CheckKey`] or [`Effect::CheckFile`]: the configuration was checked.
     Checked(CheckId, Checked),
     /// [`Effect::DrawKey`]: a new cluster key, or `None` if the cluster has no key.
-    KeyDrawn(ClientId, Option<KeyOffer>),
+    KeyDrawn(ClientId, Option<KeyProposal>),
     /// [`HistoryStep::Read`]: the rows of this node's history, as they are to reach the other node.
     HistoryRead(HistoryRequest, Bytes),
     /// [`Effect::Inspect`]: facts about this node and its machine, one line `name value` for each.
@@ -47,7 +47,7 @@ pub enum Done {
 
 /// A new cluster key on its way to all nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct KeyOffer {
+pub struct KeyProposal {
     /// The key, encrypted with the present one: see [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
     pub wrapped: Bytes,
     /// Whether nodes of the node list may be absent. They keep the old key.
@@ -56,7 +56,7 @@ pub struct KeyOffer {
 
 /// A new configuration file on its way to all nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub struct FileOffer {
+pub struct FileProposal {
     /// Its text.
     pub text: Bytes,
     /// What [`common_digest`](crate::executive::ExecutiveSettings::common_digest) is for the settings that the node of the change
@@ -66,11 +66,11 @@ pub struct FileOffer {
 
 /// What a reload brings to all nodes, so that all of them have it before any of them uses it.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Offer {
+pub enum Proposal {
     /// A new cluster key.
-    Key(KeyOffer),
+    Key(KeyProposal),
     /// A new configuration file, in place of the files that the nodes have.
-    File(FileOffer),
+    File(FileProposal),
     /// Something that only a later version knows, by its number. This node refuses the reload.
     Unknown(u8),
 }
@@ -250,10 +250,10 @@ pub enum Effect {
     /// The same with this new cluster key, in place of the one in the key file. Store the key before the result is handed
     /// in, but do not replace the key file yet. Hand the settings to [`Executive::offer_key`](crate::Executive::offer_key)
     /// before the result.
-    CheckKey(CheckId, KeyOffer),
+    CheckKey(CheckId, KeyProposal),
     /// Check the text of a configuration file that all nodes shall get, as [`Check`](Self::Check) does with the present
     /// file, and store it beside that file before the result is handed in.
-    CheckFile(CheckId, FileOffer),
+    CheckFile(CheckId, FileProposal),
     /// Put the text of this check into the configuration file, but do not apply it yet. A reload follows, and must find
     /// it.
     KeepFile(CheckId),
@@ -273,7 +273,7 @@ pub enum Effect {
     DrawKey {
         /// The client.
         client: ClientId,
-        /// To be copied into the [`KeyOffer`].
+        /// To be copied into the [`KeyProposal`].
         allows_absent: bool,
     },
     /// The key of the last [`Effect::CheckKey`], or the one that was found stored at the start, is in use: replace the key
@@ -304,7 +304,7 @@ pub enum Effect {
     },
     /// End at once, so that a new incarnation of this node starts: the memory of this one was set back to a snapshot, or
     /// copied.
-    Copied,
+    Cloned,
     /// The node has left; the daemon may end.
     Left,
     /// End: another node uses this node's number.

@@ -67,7 +67,7 @@ pub struct Accounts {
 
 /// The process behind a client's connection. All ids are the kernel's, at the time of the connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Program {
+pub struct ClientProcess {
     /// Process id as the daemon sees it. 0: the process is in a namespace that the daemon cannot see.
     pub pid: u32,
     /// Effective user id.
@@ -76,7 +76,7 @@ pub struct Program {
     pub gid: u32,
 }
 
-impl Program {
+impl ClientProcess {
     /// A program of root whose process id is not known.
     pub const ROOT: Self = Self { pid: 0, uid: 0, gid: 0 };
 }
@@ -85,7 +85,7 @@ impl Program {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Denial {
     /// The program.
-    pub program: Program,
+    pub program: ClientProcess,
     /// The library call that sends such a request.
     pub call: &'static str,
     /// The right that the program has.
@@ -98,9 +98,9 @@ pub struct Denial {
 
 /// How far a program is trusted with its process id, and which of two programs gives way.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Standing {
+pub(crate) enum Priority {
     /// It may use the cluster, or only look at it.
-    Guest,
+    Unprivileged,
     /// It belongs to pacemaker's group.
     Pacemaker,
     /// It manages the cluster.
@@ -110,9 +110,9 @@ pub(crate) enum Standing {
 /// A connected program and what it may do.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Caller {
-    pub(crate) program: Program,
+    pub(crate) program: ClientProcess,
     pub(crate) right: Right,
-    pub(crate) standing: Standing,
+    pub(crate) priority: Priority,
 }
 
 /// The rights of all connected programs.
@@ -129,7 +129,7 @@ pub(crate) struct Admission {
 
 /// Whether a client may send a request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Verdict {
+pub(crate) enum Permission {
     /// It may.
     Granted,
     /// It lacks the right. With what to log, at most once a second for each call.
@@ -172,7 +172,7 @@ impl Admission {
     }
 
     /// Adds a client that has connected.
-    pub(crate) fn connect(&mut self, client: ClientId, program: Program) -> Caller {
+    pub(crate) fn connect(&mut self, client: ClientId, program: ClientProcess) -> Caller {
         let right = self.right_of(program).unwrap_or_else(|| {
             // The rules have changed since the server has admitted it.
             self.reduced.push(client);
@@ -197,29 +197,29 @@ impl Admission {
     }
 
     /// Decides whether a client may send a request.
-    pub(crate) fn judge(&mut self, now: Instant, client: ClientId, request: &Request) -> Verdict {
+    pub(crate) fn check(&mut self, now: Instant, client: ClientId, request: &Request) -> Permission {
         let Some(&Caller { program, right: has, .. }) = self.callers.get(&client) else {
-            return Verdict::Gone;
+            return Permission::Gone;
         };
         let (needs, call) = rule(request);
         if has >= needs {
-            return Verdict::Granted;
+            return Permission::Granted;
         }
         let denial = |suppressed| Denial { program, call, has, needs, suppressed };
-        Verdict::Denied(self.denials.admit(now, call).map(denial))
+        Permission::Denied(self.denials.admit(now, call).map(denial))
     }
 
-    fn caller(&self, program: Program, right: Right) -> Caller {
-        let standing = match right {
-            Right::Manage | Right::Own => Standing::Manager,
-            _ if self.accounts.pacemaker_gid == Some(program.gid) => Standing::Pacemaker,
-            _ => Standing::Guest,
+    fn caller(&self, program: ClientProcess, right: Right) -> Caller {
+        let priority = match right {
+            Right::Manage | Right::Own => Priority::Manager,
+            _ if self.accounts.pacemaker_gid == Some(program.gid) => Priority::Pacemaker,
+            _ => Priority::Unprivileged,
         };
-        Caller { program, right, standing }
+        Caller { program, right, priority }
     }
 
     /// The highest right that the program's user or group has. `None`: it may not connect.
-    fn right_of(&self, Program { uid, gid, .. }: Program) -> Option<Right> {
+    fn right_of(&self, ClientProcess { uid, gid, .. }: ClientProcess) -> Option<Right> {
         if uid == 0 || uid == self.accounts.own_uid {
             return Some(Right::Own);
         }

@@ -44,16 +44,16 @@ pub(crate) struct Barrier {
     /// was in another ring.
     survivors: Vec<Member>,
     configuration: Option<(RingId, usize)>,
-    phase: Phase,
+    phase: SyncPhase,
 }
 
 /// The progress of a configuration's sync.
 #[derive(Debug)]
-enum Phase {
+enum SyncPhase {
     /// Before the first configuration, or after an aborted round.
     Waiting,
     /// The members are sending their contributions.
-    Running(Round),
+    Running(SyncRound),
     /// All members have sent their contributions. The services have not activated this new state yet.
     Deciding(Completion),
     /// The current configuration's round has completed.
@@ -65,7 +65,7 @@ enum Phase {
 /// What a delivered message means to the services.
 #[derive(Debug, Eq, PartialEq)]
 #[must_use]
-pub(crate) enum Step {
+pub(crate) enum SyncOutput {
     Nothing,
     /// A part of the sender's state. The service keeps it until the round is complete.
     Part {
@@ -89,14 +89,14 @@ pub(crate) struct Completion {
 }
 
 #[derive(Debug)]
-struct Round {
+struct SyncRound {
     ring: RingId,
-    progress: Vec<Progress>,
+    progress: Vec<Contribution>,
 }
 
 /// What one member has contributed so far.
 #[derive(Debug)]
-struct Progress {
+struct Contribution {
     member: Member,
     parts: u32,
     void: bool,
@@ -106,36 +106,36 @@ struct Progress {
 impl Barrier {
     /// A barrier that waits for its first configuration.
     pub(crate) fn new() -> Self {
-        Self { survivors: Vec::new(), configuration: None, phase: Phase::Waiting }
+        Self { survivors: Vec::new(), configuration: None, phase: SyncPhase::Waiting }
     }
 
     /// Whether the round of the current configuration has completed, and no other is coming.
     pub(crate) fn is_complete(&self) -> bool {
-        matches!(self.phase, Phase::Complete)
+        matches!(self.phase, SyncPhase::Complete)
     }
 
     /// Whether a client's message may be delivered now: after the round has completed, and until the next regular
     /// configuration.
     pub(crate) fn admits_clients(&self) -> bool {
-        matches!(self.phase, Phase::Complete | Phase::Ending)
+        matches!(self.phase, SyncPhase::Complete | SyncPhase::Ending)
     }
 
     /// Whether changes of votes may be delivered now.
     pub(crate) fn admits_votes(&self) -> bool {
-        self.admits_clients() || matches!(self.phase, Phase::Deciding(_))
+        self.admits_clients() || matches!(self.phase, SyncPhase::Deciding(_))
     }
 
     /// Whether a message that is delivered now may not have reached all members, because the configuration is ending.
     pub(crate) fn is_ending(&self) -> bool {
-        !matches!(self.phase, Phase::Complete | Phase::Deciding(_))
+        !matches!(self.phase, SyncPhase::Complete | SyncPhase::Deciding(_))
     }
 
     /// Ends the round, after all members have contributed. Returns the new state, which the services activate now.
     pub(crate) fn finish(&mut self) -> Option<Completion> {
-        let Phase::Deciding(completion) = &self.phase else { return None };
+        let SyncPhase::Deciding(completion) = &self.phase else { return None };
         let completion = completion.clone();
         self.survivors.clone_from(&completion.members);
-        self.phase = Phase::Complete;
+        self.phase = SyncPhase::Complete;
         Some(completion)
     }
 
@@ -148,12 +148,12 @@ impl Barrier {
     pub(crate) fn interrupt(&mut self, members: &[Member]) {
         self.survivors.retain(|member| members.contains(member));
         self.phase = match self.phase {
-            Phase::Waiting => Phase::Waiting,
-            Phase::Running(_) | Phase::Deciding(_) => {
+            SyncPhase::Waiting => SyncPhase::Waiting,
+            SyncPhase::Running(_) | SyncPhase::Deciding(_) => {
                 debug!("sync aborted");
-                Phase::Waiting
+                SyncPhase::Waiting
             }
-            Phase::Complete | Phase::Ending => Phase::Ending,
+            SyncPhase::Complete | SyncPhase::Ending => SyncPhase::Ending,
         };
     }
 
@@ -173,56 +173,56 @@ impl Barrier {
         out.push_back(ordered(encode(&ring, count, None), Bytes::new()));
 
         self.configuration = Some((ring, members.len()));
-        let progress = members.into_iter().map(Progress::new).collect();
-        self.phase = Phase::Running(Round { ring, progress });
+        let progress = members.into_iter().map(Contribution::new).collect();
+        self.phase = SyncPhase::Running(SyncRound { ring, progress });
     }
 
     /// A message of the barrier was delivered.
-    pub(crate) fn handle_message(&mut self, sender: NodeId, message: &Bytes) -> Step {
+    pub(crate) fn handle_message(&mut self, sender: NodeId, message: &Bytes) -> SyncOutput {
         let (ring, frame) = match decode(message) {
             Ok(decoded) => decoded,
             Err(error) => {
                 trace!(node = %sender, %error, "message of the sync dropped");
-                return Step::Nothing;
+                return SyncOutput::Nothing;
             }
         };
         // A message that names another ring belongs to an aborted round: its sender had queued it before the
         // configuration changed.
-        let Phase::Running(round) = &mut self.phase else { return Step::Nothing };
+        let SyncPhase::Running(round) = &mut self.phase else { return SyncOutput::Nothing };
         if round.ring != ring && !mutant!(AbortedRoundCounts) {
-            return Step::Nothing;
+            return SyncOutput::Nothing;
         }
         let step = round.handle_frame(sender, frame);
-        let done = |progress: &Progress| progress.done;
+        let done = |progress: &Contribution| progress.done;
         let all =
             round.progress.iter().all(done) || mutant!(BarrierEndsEarly) && round.progress.iter().any(done);
         if !all {
             return step;
         }
         let completion = round.complete(&self.survivors);
-        self.phase = Phase::Deciding(completion.clone());
-        Step::Completed(completion)
+        self.phase = SyncPhase::Deciding(completion.clone());
+        SyncOutput::Completed(completion)
     }
 }
 
-impl Round {
-    fn handle_frame(&mut self, sender: NodeId, frame: Frame) -> Step {
+impl SyncRound {
+    fn handle_frame(&mut self, sender: NodeId, frame: SyncMessage) -> SyncOutput {
         let Some(progress) = self.progress.iter_mut().find(|p| p.member.node == sender && !p.done) else {
-            return Step::Nothing;
+            return SyncOutput::Nothing;
         };
         progress.void |= frame.count() != progress.parts;
         match frame {
-            Frame::Part { service: Some(service), data, .. } if !progress.void => {
+            SyncMessage::Part { service: Some(service), data, .. } if !progress.void => {
                 progress.parts = progress.parts.saturating_add(1);
-                Step::Part { service, data }
+                SyncOutput::Part { service, data }
             }
-            Frame::Part { .. } => {
+            SyncMessage::Part { .. } => {
                 progress.parts = progress.parts.saturating_add(1);
-                Step::Nothing
+                SyncOutput::Nothing
             }
-            Frame::Done { .. } => {
+            SyncMessage::Done { .. } => {
                 progress.done = true;
-                Step::Nothing
+                SyncOutput::Nothing
             }
         }
     }
@@ -238,7 +238,7 @@ impl Round {
     }
 }
 
-impl Progress {
+impl Contribution {
     fn new(member: Member) -> Self {
         Self { member, parts: 0, void: false, done: false }
     }
@@ -249,7 +249,7 @@ const HEAD_BYTES: usize = 23;
 const KIND_PART: u8 = 1;
 const KIND_DONE: u8 = 2;
 
-enum Frame {
+enum SyncMessage {
     /// `service` is `None` if this version does not know the service. The part is counted and dropped.
     Part {
         count: u32,
@@ -261,7 +261,7 @@ enum Frame {
     },
 }
 
-impl Frame {
+impl SyncMessage {
     fn count(&self) -> u32 {
         match self {
             Self::Part { count, .. } | Self::Done { count } => *count,
@@ -301,7 +301,7 @@ impl From<TryGetError> for SyncMessageError {
     }
 }
 
-fn decode(message: &Bytes) -> Result<(RingId, Frame), SyncMessageError> {
+fn decode(message: &Bytes) -> Result<(RingId, SyncMessage), SyncMessageError> {
     let mut rest: &[u8] = message;
     rest.try_get_u8()?; // The topic, which the caller has checked.
     let kind = rest.try_get_u8()?;
@@ -312,9 +312,13 @@ fn decode(message: &Bytes) -> Result<(RingId, Frame), SyncMessageError> {
     let frame = match kind {
         KIND_PART => {
             let service = rest.try_get_u8()?;
-            Frame::Part { count, service: Service::from_number(service), data: message.slice(HEAD_BYTES..) }
+            SyncMessage::Part {
+                count,
+                service: Service::from_number(service),
+                data: message.slice(HEAD_BYTES..),
+            }
         }
-        KIND_DONE => Frame::Done { count },
+        KIND_DONE => SyncMessage::Done { count },
         _ => return Err(SyncMessageError::UnknownKind(kind)),
     };
     Ok((RingId { seq, rep, nonce }, frame))

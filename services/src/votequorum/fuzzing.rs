@@ -2,7 +2,7 @@
 
 use votes::{Effectiveness, VoteState};
 
-use super::message::{Ordered, SyncPart};
+use super::message::{SyncPart, VoteMessage};
 
 /// Decodes a part of the sync. If that succeeds, it survives encoding and decoding, and can be judged.
 pub fn part(bytes: &[u8]) -> Option<VoteState> {
@@ -13,9 +13,9 @@ pub fn part(bytes: &[u8]) -> Option<VoteState> {
 
 /// Decodes a change. If that succeeds, it survives encoding and decoding, and can be applied.
 pub fn change(vote_state: Option<VoteState>, bytes: &[u8]) {
-    let Ok((ring, ordered)) = Ordered::decode(bytes) else { return };
-    assert_eq!(Ordered::decode(&ordered.encode(&ring)), Ok((ring, ordered.clone())));
-    if let (Some(mut vote_state), Ordered::Change(change)) = (vote_state, ordered) {
+    let Ok((ring, ordered)) = VoteMessage::decode(bytes) else { return };
+    assert_eq!(VoteMessage::decode(&ordered.encode(&ring)), Ok((ring, ordered.clone())));
+    if let (Some(mut vote_state), VoteMessage::Change(change)) = (vote_state, ordered) {
         for effectiveness in [Effectiveness::Uncertain, Effectiveness::Certain] {
             // The change may be refused, but must not panic.
             let _ = vote_state.apply(ring.rep.get(), &change, effectiveness);

@@ -31,7 +31,7 @@ pub(crate) struct RingWatch {
 
 /// What may be announced about the configuration.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Decision {
+enum LeaseDecision {
     /// The configuration has ended, or its verdict is not final yet.
     Open,
     /// No quorum.
@@ -45,7 +45,7 @@ enum Decision {
 /// The lease of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct QuorumLease {
-    decision: Decision,
+    decision: LeaseDecision,
     /// The last notification to clients was "quorate".
     announced: bool,
     /// When the lease expires, unless it is renewed before. `None`: never, in a ring of one.
@@ -100,7 +100,7 @@ pub(crate) struct Notification {
 impl QuorumLease {
     pub(crate) fn new(token_timeout: Duration, device_wait: Duration) -> Self {
         Self {
-            decision: Decision::Open,
+            decision: LeaseDecision::Open,
             announced: false,
             expires: None,
             entered: false,
@@ -156,12 +156,12 @@ impl QuorumLease {
     /// The ring is installed, as far as this node knows; the others may have gone on already. A lease that has expired
     /// is granted again when the token is back.
     fn renew(&mut self, now: Instant, visits: Option<Visits>) -> Option<Notification> {
-        if matches!(self.decision, Decision::Quorate | Decision::Delayed(_)) {
+        if matches!(self.decision, LeaseDecision::Quorate | LeaseDecision::Delayed(_)) {
             let expires = visits.map(|visits| visits.previous + self.usual_length());
             let stands = expires.is_none_or(|at| now < at);
             if self.announced {
                 self.expires = expires;
-            } else if stands && self.decision == Decision::Quorate {
+            } else if stands && self.decision == LeaseDecision::Quorate {
                 (self.announced, self.expires) = (true, expires);
                 return Some(Notification { quorate: true });
             }
@@ -181,7 +181,7 @@ impl QuorumLease {
         (self.up, self.entered) = (false, false);
         if was_there {
             self.last_visit = Some(visits.last);
-            let was_open = std::mem::replace(&mut self.decision, Decision::Open) == Decision::Open;
+            let was_open = std::mem::replace(&mut self.decision, LeaseDecision::Open) == LeaseDecision::Open;
             if self.announced && !(was_open && self.expires.is_some()) {
                 self.expires = Some(visits.previous + self.length());
             }
@@ -208,7 +208,7 @@ impl QuorumLease {
         match announced_from.filter(|from| quorate && now < *from) {
             Some(from) => {
                 let word = self.handle_timeout(now);
-                self.decision = Decision::Delayed(from);
+                self.decision = LeaseDecision::Delayed(from);
                 word
             }
             None => Some(self.tell(quorate)),
@@ -217,7 +217,7 @@ impl QuorumLease {
 
     /// The verdict is not final: the last announcement stays until its lease expires.
     pub(crate) fn leave_open(&mut self, now: Instant) -> Option<Notification> {
-        self.decision = Decision::Open;
+        self.decision = LeaseDecision::Open;
         if self.announced {
             let last = self.last_visit.unwrap_or(now);
             self.expires.get_or_insert(last + self.usual_length());
@@ -232,7 +232,7 @@ impl QuorumLease {
             self.announced = false;
             return Some(Notification { quorate: false });
         }
-        if let Decision::Delayed(from) = self.decision
+        if let LeaseDecision::Delayed(from) = self.decision
             && from <= now
         {
             return Some(self.tell(true));
@@ -248,12 +248,12 @@ impl QuorumLease {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let held = if let Decision::Delayed(from) = self.decision { Some(from) } else { None };
+        let held = if let LeaseDecision::Delayed(from) = self.decision { Some(from) } else { None };
         [held, self.expires].into_iter().flatten().min()
     }
 
     fn tell(&mut self, quorate: bool) -> Notification {
-        self.decision = if quorate { Decision::Quorate } else { Decision::Inquorate };
+        self.decision = if quorate { LeaseDecision::Quorate } else { LeaseDecision::Inquorate };
         self.announced = quorate;
         self.expires = None;
         Notification { quorate }
@@ -261,7 +261,7 @@ impl QuorumLease {
 
     /// Whether there is quorum in a new view that is not announced yet.
     pub(crate) fn is_delayed(&self) -> bool {
-        matches!(self.decision, Decision::Delayed(_))
+        matches!(self.decision, LeaseDecision::Delayed(_))
     }
 
     /// Whether programs may rely on quorum now.

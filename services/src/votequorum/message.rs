@@ -55,7 +55,7 @@ pub(crate) struct SyncPart {
 
 /// A message in the total order.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(crate) enum Ordered {
+pub(crate) enum VoteMessage {
     /// A change of votes.
     Change(Change),
     /// The sender's device wants to be registered under this name.
@@ -152,7 +152,7 @@ fn milliseconds(time: Duration) -> u32 {
     u32::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u32::MAX)
 }
 
-impl Ordered {
+impl VoteMessage {
     pub(crate) fn encode(&self, ring: &RingId) -> Bytes {
         let mut out = BytesMut::new();
         out.put_u8(Topic::Votequorum as u8);
@@ -427,7 +427,7 @@ mod tests {
         RingId { seq: RingSeq(12), rep: NodeId::new(1).expect("not zero"), nonce: 0x0a0b_0c0d }
     }
 
-    fn all() -> Vec<Ordered> {
+    fn all() -> Vec<VoteMessage> {
         let reconfigured = Change::Reconfigured { listed: voter_set(0), wait_for_all: true, device_votes: 4 };
         let changes = [
             Change::Device(get_device(bit::ALIVE | bit::POLLED, 1)),
@@ -440,20 +440,20 @@ mod tests {
             Change::Stored(8),
         ];
         let name = DeviceName::new(b"Qdevice").expect("a name");
-        changes.map(Ordered::Change).into_iter().chain([Ordered::Register(name)]).collect()
+        changes.map(VoteMessage::Change).into_iter().chain([VoteMessage::Register(name)]).collect()
     }
 
     #[test]
     fn what_is_encoded_is_decoded_to_the_same() {
         assert_eq!(SyncPart::decode(&part().encode()), Ok(part()));
         for message in all() {
-            assert_eq!(Ordered::decode(&message.encode(&ring())), Ok((ring(), message)));
+            assert_eq!(VoteMessage::decode(&message.encode(&ring())), Ok((ring(), message)));
         }
     }
 
     #[test]
     fn bytes_are_where_the_tables_say() {
-        let bytes = Ordered::Change(Change::Votes { node: 1, votes: 2 }).encode(&ring());
+        let bytes = VoteMessage::Change(Change::Votes { node: 1, votes: 2 }).encode(&ring());
         let hand =
             [3, 5, 0, 0, 0, 0, 0, 0, 0, 12, 0, 0, 0, 1, 0x0a, 0x0b, 0x0c, 0x0d, 0, 0, 0, 1, 0, 0, 0, 2];
         assert_eq!(bytes[..], hand);
@@ -471,18 +471,22 @@ mod tests {
         for message in all() {
             let whole = message.encode(&ring());
             for len in 0..whole.len() {
-                assert_eq!(Ordered::decode(&whole[..len]), Err(MessageError::Truncated), "{message:?} {len}");
+                assert_eq!(
+                    VoteMessage::decode(&whole[..len]),
+                    Err(MessageError::Truncated),
+                    "{message:?} {len}"
+                );
             }
-            assert_eq!(Ordered::decode(&[&whole[..], b"more"].concat()), Ok((ring(), message)));
+            assert_eq!(VoteMessage::decode(&[&whole[..], b"more"].concat()), Ok((ring(), message)));
         }
     }
 
     #[test]
     fn numbers_that_stand_for_nothing_are_refused() {
-        let mut bytes = Ordered::Change(Change::Leaving).encode(&ring()).to_vec();
+        let mut bytes = VoteMessage::Change(Change::Leaving).encode(&ring()).to_vec();
         bytes[1] = 99;
         let error = MessageError::Value { field: "kind of change", value: 99 };
-        assert_eq!(Ordered::decode(&bytes), Err(error));
+        assert_eq!(VoteMessage::decode(&bytes), Err(error));
         let mut bytes = part().encode().to_vec();
         bytes[3] = 0;
         assert_eq!(SyncPart::decode(&bytes), Err(MessageError::Value { field: "node", value: 0 }));

@@ -8,7 +8,7 @@ use protocol::{Instant, NodeId};
 use tracing::{debug, info};
 use votes::{Change, Device, DeviceSettings, Refusal, Verdict};
 
-use super::{Announcement, Votequorum, client_ring, message::Ordered, status};
+use super::{Announcement, Votequorum, client_ring, message::VoteMessage, status};
 use crate::node::outbox::{Outbox, RingNeed};
 
 impl Votequorum {
@@ -85,7 +85,7 @@ impl Votequorum {
     pub(super) fn change(&mut self, change: Change, out: &mut Outbox) -> CsError {
         match self.check(&change) {
             Ok(()) => {
-                self.multicast(&Ordered::Change(change), out);
+                self.multicast(&VoteMessage::Change(change), out);
                 CsError::Ok
             }
             Err(error) => error,
@@ -118,7 +118,7 @@ impl Votequorum {
         let name = self.device.register(name.ok_or(CsError::InvalidParam)?, client)?;
         // During a sync the registration is held back; [`Votequorum::activate`] sends it.
         if self.configuration.current {
-            self.multicast(&Ordered::Register(name), out);
+            self.multicast(&VoteMessage::Register(name), out);
         }
         Ok(())
     }
@@ -141,7 +141,7 @@ impl Votequorum {
                 self.device.check(old.as_ref())?;
                 let new = new.clone().ok_or(CsError::InvalidParam)?;
                 self.device.rename(new.clone());
-                self.multicast(&Ordered::Register(new), out);
+                self.multicast(&VoteMessage::Register(new), out);
             }
             Request::QdevicePoll { name, cast_vote, ring } => {
                 if self.device.name().is_none() {

@@ -9,13 +9,13 @@ use protocol::{Instant, ring::Visits};
 
 /// The token's rotations in one ring.
 #[derive(Debug, Default)]
-pub(crate) struct Pace {
+pub(crate) struct RotationMonitor {
     last: Option<Instant>,
     /// Number of rotations in a row that were too slow.
     slow: u32,
 }
 
-impl Pace {
+impl RotationMonitor {
     /// Checks the ring's last rotation; `visits` is `None` if no ring is up. After [`SLOW_MAX`] slow rotations in a row
     /// it returns the time of the last one, once for each ring. Fewer prove nothing, because nodes pause and tokens are
     /// lost.
@@ -43,7 +43,7 @@ mod tests {
     const TOKEN: Duration = Duration::from_millis(1_000);
 
     /// Number of warnings for `rotations` rotations that take `rotation_ms` each.
-    fn said(pace: &mut Pace, rotation_ms: u64, rotations: u64) -> usize {
+    fn said(pace: &mut RotationMonitor, rotation_ms: u64, rotations: u64) -> usize {
         let at = |count| Instant::ZERO + Duration::from_millis(rotation_ms * count);
         let visits = (1..=rotations).map(|count| Visits { previous: at(count - 1), last: at(count) });
         // Each visit is checked twice.
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn only_a_ring_that_is_always_too_slow_is_spoken_of_and_once() {
-        let mut pace = Pace::default();
+        let mut pace = RotationMonitor::default();
         assert_eq!(said(&mut pace, 499, 100), 0);
         assert_eq!(said(&mut pace, 501, 19), 0);
         assert_eq!(said(&mut pace, 400, 1), 0);

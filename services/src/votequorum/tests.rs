@@ -26,7 +26,7 @@ use crate::{
     cmap::Cmap,
     dispatch::Services,
     node::{
-        effect::{ClientChange, Effect, Program as Process, RecordId},
+        effect::{ClientChange, ClientProcess, Effect, RecordId},
         settings::Digest,
     },
 };
@@ -53,7 +53,7 @@ struct Host {
     out: Outbox,
     sync: VecDeque<OrderedMessage>,
     client: VecDeque<OrderedMessage>,
-    programs: BTreeMap<ClientId, Program>,
+    programs: BTreeMap<ClientId, Inbox>,
     disk: Disk,
 }
 
@@ -68,7 +68,7 @@ struct Disk {
 }
 
 #[derive(Default)]
-struct Program {
+struct Inbox {
     told: Vec<String>,
     answers: Vec<AnyReply>,
 }
@@ -234,8 +234,13 @@ impl Cluster {
         let id = ClientId(self.clients);
         let now = self.now;
         let host = self.host(node);
-        host.programs.insert(id, Program::default());
-        host.services.handle_client(now, id, ClientChange::Joined(service, Process::ROOT), &mut host.out);
+        host.programs.insert(id, Inbox::default());
+        host.services.handle_client(
+            now,
+            id,
+            ClientChange::Joined(service, ClientProcess::ROOT),
+            &mut host.out,
+        );
         Client(node, id)
     }
 
@@ -321,7 +326,7 @@ impl Host {
         self.collect();
     }
 
-    fn program(&mut self, client: Client) -> &mut Program {
+    fn program(&mut self, client: Client) -> &mut Inbox {
         self.programs.get_mut(&client.1).expect("it has connected")
     }
 

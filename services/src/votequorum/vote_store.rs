@@ -12,7 +12,7 @@ use std::time::Duration;
 use protocol::{Instant, mutant};
 use votes::{Change, NodeVotes, StoredVotes, VoteHistory};
 
-use super::{Votequorum, device::LocalDevice, message::Ordered};
+use super::{Votequorum, device::LocalDevice, message::VoteMessage};
 use crate::node::{
     effect::{Effect, RecordId},
     outbox::Outbox,
@@ -20,7 +20,7 @@ use crate::node::{
 
 /// The last record of votes, and whether it is on stable storage.
 #[derive(Debug, Default)]
-pub(super) struct Record {
+pub(super) struct VoteStore {
     /// The votes in the last record, or those that were on disk when the node started.
     latest: Option<StoredVotes>,
     number: u64,
@@ -36,7 +36,7 @@ pub(super) struct Record {
     lease: Duration,
 }
 
-impl Record {
+impl VoteStore {
     /// Nothing is stored. `lease`: the length of a lease by the configuration file.
     pub(super) fn new(lease: Duration) -> Self {
         Self { lease, ..Self::default() }
@@ -116,7 +116,7 @@ impl Votequorum {
         let Some(number) = elected.filter(|_| self.record.stored == self.record.number) else { return };
         if self.configuration.current && self.record.announced != Some(number) {
             self.record.announced = Some(number);
-            self.multicast(&Ordered::Change(Change::Stored(number)), out);
+            self.multicast(&VoteMessage::Change(Change::Stored(number)), out);
         }
     }
 }

@@ -6,7 +6,7 @@ use ipc::message::{ClientId, Encode, Event, Incoming, Reply, Request, Service, c
 use protocol::{BootId, Instant, RingSeq, ring::Boot, crypto::Salt};
 use services::{
     Executive,
-    executive::{ClientChange, Done, Effect, Program},
+    executive::{ClientChange, Done, Effect, ClientProcess},
 };
 
 use crate::{input::Input, ipc_message::sized, memory};
@@ -82,7 +82,7 @@ impl Node {
                 let client = ClientId(self.next);
                 self.next += 1;
                 self.clients[place] = Some((service, client));
-                self.executive.handle_client(self.now, client, ClientChange::Joined(service, Program::ROOT));
+                self.executive.handle_client(self.now, client, ClientChange::Joined(service, ClientProcess::ROOT));
                 self.drain();
             }
             (_, Some((service, client))) => self.request(place, service, client, input),

@@ -134,7 +134,11 @@ impl Net {
 
     fn connect(&mut self, node: u32, client: u64) {
         self.with(node, |executive, now| {
-            executive.handle_client(now, ClientId(client), ClientChange::Joined(Service::Cpg, Program::ROOT));
+            executive.handle_client(
+                now,
+                ClientId(client),
+                ClientChange::Joined(Service::Cpg, ClientProcess::ROOT),
+            );
         });
     }
 
@@ -215,7 +219,7 @@ fn a_node_outside_answers_programs_and_forms_a_ring_only_when_it_may_enter() {
     net.connect(1, 1);
     net.ask(1, 1, join());
     net.with(1, |executive, now| {
-        executive.handle_client(now, ClientId(2), ClientChange::Joined(Service::Quorum, Program::ROOT));
+        executive.handle_client(now, ClientId(2), ClientChange::Joined(Service::Quorum, ClientProcess::ROOT));
         executive.handle_request(now, ClientId(2), Request::Quorum(quorum::Request::GetQuorate));
     });
     let effects = net.take(1);
@@ -417,7 +421,7 @@ fn a_cfg_client_is_told_of_the_links_as_they_are() {
     let mut net = Net::new(3);
     net.run_for(Duration::from_secs(1));
     net.with(1, |executive, now| {
-        executive.handle_client(now, ClientId(5), ClientChange::Joined(Service::Cfg, Program::ROOT));
+        executive.handle_client(now, ClientId(5), ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
     });
     net.take(1);
     let status = |net: &mut Net| {

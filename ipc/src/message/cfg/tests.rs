@@ -3,7 +3,7 @@
 use super::*;
 use crate::message::{
     self, Encode, Incoming, MessageError, Service,
-    fixtures::{Hand, encoded},
+    fixtures::{Fixture, encoded},
 };
 
 fn asked(request: Request) -> Incoming {
@@ -16,30 +16,30 @@ fn ip(text: &str) -> IpAddr {
 
 #[test]
 fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
-    let reason = Hand::request(2, 288).u32(16, 3).bytes(24, &[7, 0]).bytes(26, b"broken\0");
+    let reason = Fixture::request(2, 288).u32(16, 3).bytes(24, &[7, 0]).bytes(26, b"broken\0");
     let cases = [
-        (Hand::request(0, 16), Request::RingStatusGet),
-        (Hand::request(1, 16), Request::RingReenable),
+        (Fixture::request(0, 16), Request::RingStatusGet),
+        (Fixture::request(1, 16), Request::RingReenable),
         (reason, Request::KillNode { nodeid: 3, reason: "broken".into() }),
-        (Hand::request(3, 24).u32(16, 0), Request::TryShutdown { flags: 0 }),
-        (Hand::request(3, 24).u32(16, 1), Request::TryShutdown { flags: 1 }),
-        (Hand::request(3, 24).u32(16, 2), Request::TryShutdown { flags: 2 }),
-        (Hand::request(4, 24).u32(16, 1), Request::ReplyToShutdown { agrees: true }),
-        (Hand::request(4, 24).u32(16, 0), Request::ReplyToShutdown { agrees: false }),
-        (Hand::request(5, 24).u32(16, 7), Request::GetNodeAddrs { nodeid: 7 }),
-        (Hand::request(6, 16), Request::LocalGet),
-        (Hand::request(7, 16), Request::ReloadConfig),
-        (Hand::request(8, 16), Request::ReopenLogFiles),
-        (Hand::request(9, 32).u32(16, 3).u32(24, 1), Request::NodeStatusGet { nodeid: 3, version: 1 }),
-        (Hand::request(10, 24).bytes(16, &[9]), Request::TrackStart { flags: 9 }),
-        (Hand::request(11, 16), Request::TrackStop),
-        (Hand::request(100, 24).u32(16, 1), Request::RotateKey { allows_absent: true }),
+        (Fixture::request(3, 24).u32(16, 0), Request::TryShutdown { flags: 0 }),
+        (Fixture::request(3, 24).u32(16, 1), Request::TryShutdown { flags: 1 }),
+        (Fixture::request(3, 24).u32(16, 2), Request::TryShutdown { flags: 2 }),
+        (Fixture::request(4, 24).u32(16, 1), Request::ReplyToShutdown { agrees: true }),
+        (Fixture::request(4, 24).u32(16, 0), Request::ReplyToShutdown { agrees: false }),
+        (Fixture::request(5, 24).u32(16, 7), Request::GetNodeAddrs { nodeid: 7 }),
+        (Fixture::request(6, 16), Request::LocalGet),
+        (Fixture::request(7, 16), Request::ReloadConfig),
+        (Fixture::request(8, 16), Request::ReopenLogFiles),
+        (Fixture::request(9, 32).u32(16, 3).u32(24, 1), Request::NodeStatusGet { nodeid: 3, version: 1 }),
+        (Fixture::request(10, 24).bytes(16, &[9]), Request::TrackStart { flags: 9 }),
+        (Fixture::request(11, 16), Request::TrackStop),
+        (Fixture::request(100, 24).u32(16, 1), Request::RotateKey { allows_absent: true }),
         (
-            Hand::request(101, 24).bytes(16, b"[totem]\n"),
+            Fixture::request(101, 24).bytes(16, b"[totem]\n"),
             Request::ReplaceConfig { text: Bytes::from_static(b"[totem]\n") },
         ),
         (
-            Hand::request(102, 58).u32(16, 60).bytes(24, &[7; 16]).bytes(40, b"delta\n10.0.0.4 ::4"),
+            Fixture::request(102, 58).u32(16, 60).bytes(24, &[7; 16]).bytes(40, b"delta\n10.0.0.4 ::4"),
             Request::Invite(Invitation {
                 seconds: 60,
                 secret: InvitationSecret([7; 16]),
@@ -47,12 +47,12 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
                 addresses: "10.0.0.4 ::4".into(),
             }),
         ),
-        (Hand::request(110, 16), Request::Inspect),
-        (Hand::request(111, 32).u32(16, 3).u32(24, 30), Request::ExpectPause { nodeid: 3, seconds: 30 }),
-        (Hand::request(120, 24).u32(16, 3), Request::RestartNode { nodeid: 3 }),
+        (Fixture::request(110, 16), Request::Inspect),
+        (Fixture::request(111, 32).u32(16, 3).u32(24, 30), Request::ExpectPause { nodeid: 3, seconds: 30 }),
+        (Fixture::request(120, 24).u32(16, 3), Request::RestartNode { nodeid: 3 }),
     ];
-    for (hand, request) in cases {
-        assert_eq!(hand.decode(Service::Cfg), Ok(asked(request.clone())));
+    for (fixture, request) in cases {
+        assert_eq!(fixture.decode(Service::Cfg), Ok(asked(request.clone())));
         let own = encoded(&request);
         assert_eq!(Incoming::decode(Service::Cfg, own.into()), Ok(asked(request)));
     }
@@ -61,8 +61,8 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
 #[test]
 fn a_reason_is_as_long_as_it_says_and_ends_at_its_first_zero() {
     let kill = |length: u16, text: &[u8]| {
-        let hand = Hand::request(2, 288).u32(16, 1).bytes(24, &length.to_le_bytes()).bytes(26, text);
-        match hand.decode(Service::Cfg) {
+        let fixture = Fixture::request(2, 288).u32(16, 1).bytes(24, &length.to_le_bytes()).bytes(26, text);
+        match fixture.decode(Service::Cfg) {
             Ok(Incoming::Request(message::Request::Cfg(Request::KillNode { reason, .. }))) => Ok(reason),
             Err(error) => Err(error),
             other => panic!("{other:?}"),
@@ -88,7 +88,7 @@ fn a_number_without_a_meaning_is_neither_a_shutdown_nor_a_yes() {
     for number in [3, 4, u32::MAX] {
         assert_eq!(Shutdown::from_number(number), None);
         let expected = Ok(asked(Request::ReplyToShutdown { agrees: false }));
-        assert_eq!(Hand::request(4, 24).u32(16, number).decode(Service::Cfg), expected);
+        assert_eq!(Fixture::request(4, 24).u32(16, number).decode(Service::Cfg), expected);
     }
 }
 
@@ -96,7 +96,7 @@ fn a_number_without_a_meaning_is_neither_a_shutdown_nor_a_yes() {
 fn an_id_that_the_service_does_not_have_is_unknown() {
     for id in [12, 99, u32::MAX] {
         assert_eq!(
-            Hand::request(id, 16).decode(Service::Cfg),
+            Fixture::request(id, 16).decode(Service::Cfg),
             Ok(Incoming::Request(message::Request::Unknown))
         );
     }
@@ -108,7 +108,7 @@ fn requests_shorter_than_their_structure_are_refused() {
         [(2, 280), (3, 16), (4, 16), (5, 16), (9, 24), (10, 16), (100, 16), (102, 24), (111, 24), (120, 16)]
     {
         let have = bytes as usize;
-        let error = Hand::request(id, bytes).decode(Service::Cfg).expect_err("too short");
+        let error = Fixture::request(id, bytes).decode(Service::Cfg).expect_err("too short");
         assert!(matches!(error, MessageError::Truncated { have: had, .. } if had == have), "{id}: {error}");
     }
 }
@@ -116,13 +116,13 @@ fn requests_shorter_than_their_structure_are_refused() {
 #[test]
 fn the_reply_with_addresses_has_sixteen_bytes_for_each() {
     let reply = Reply::GetNodeAddrs(Ok(vec![ip("10.1.2.3"), ip("10.1.2.4")]));
-    let hand = Hand::response(11, 64, 1).u32(24, 2).u32(28, 2);
-    let hand = hand.bytes(32, &[10, 1, 2, 3]).bytes(48, &[10, 1, 2, 4]);
-    assert_eq!(encoded(&reply), hand.0);
+    let fixture = Fixture::response(11, 64, 1).u32(24, 2).u32(28, 2);
+    let fixture = fixture.bytes(32, &[10, 1, 2, 3]).bytes(48, &[10, 1, 2, 4]);
+    assert_eq!(encoded(&reply), fixture.0);
 
     let reply = Reply::GetNodeAddrs(Ok(vec![ip("fd00::7")]));
-    let hand = Hand::response(11, 48, 1).u32(24, 10).u32(28, 1).bytes(32, &[0xfd]).bytes(47, &[7]);
-    assert_eq!(encoded(&reply), hand.0);
+    let fixture = Fixture::response(11, 48, 1).u32(24, 10).u32(28, 1).bytes(32, &[0xfd]).bytes(47, &[7]);
+    assert_eq!(encoded(&reply), fixture.0);
 
     let mixed = Reply::GetNodeAddrs(Ok(vec![ip("10.1.2.3"), ip("fd00::7")]));
     assert_eq!(encoded(&mixed), encoded(&Reply::GetNodeAddrs(Ok(vec![ip("10.1.2.3")]))));
@@ -132,12 +132,12 @@ fn the_reply_with_addresses_has_sixteen_bytes_for_each() {
 fn an_unknown_node_s_reply_has_neither_family_nor_number() {
     // The library reads both values even if there is an error.
     let reply = Reply::GetNodeAddrs(Err(CsError::NotExist));
-    assert_eq!(encoded(&reply), Hand::response(11, 32, 12).0);
+    assert_eq!(encoded(&reply), Fixture::response(11, 32, 12).0);
 }
 
 #[test]
 fn the_local_node_stands_behind_the_header() {
-    assert_eq!(encoded(&Reply::LocalGet { nodeid: 9 }), Hand::response(12, 32, 1).u32(24, 9).0);
+    assert_eq!(encoded(&Reply::LocalGet { nodeid: 9 }), Fixture::response(12, 32, 1).u32(24, 9).0);
 }
 
 #[test]
@@ -146,9 +146,9 @@ fn the_ring_status_is_texts_at_fixed_places() {
         Interface { name: "0 10.0.0.1".into(), status: "n31".into() },
         Interface { name: "1 10.1.0.1".into(), status: "n33".into() },
     ]);
-    let hand = Hand::response(0, 10_272, 1).u32(24, 2);
-    let hand = hand.bytes(32, b"0 10.0.0.1").bytes(160, b"1 10.1.0.1");
-    assert_eq!(encoded(&reply), hand.bytes(2080, b"n31").bytes(2592, b"n33").0);
+    let fixture = Fixture::response(0, 10_272, 1).u32(24, 2);
+    let fixture = fixture.bytes(32, b"0 10.0.0.1").bytes(160, b"1 10.1.0.1");
+    assert_eq!(encoded(&reply), fixture.bytes(2080, b"n31").bytes(2592, b"n33").0);
 }
 
 #[test]
@@ -165,18 +165,18 @@ fn texts_and_lists_too_long_for_the_ring_status_are_cut() {
 fn a_node_status_has_room_for_eight_links() {
     let link = LinkStatus { connected: true, mtu: 1428, source: ip("10.0.0.1"), destination: ip("10.0.0.2") };
     let status = NodeStatus { nodeid: 2, reachable: true, links: vec![Some(link), None, Some(link)] };
-    let mut hand = Hand::response(16, 4200, 1).u32(24, 1).u32(28, 2).bytes(32, &[1]);
+    let mut fixture = Fixture::response(16, 4200, 1).u32(24, 1).u32(28, 2).bytes(32, &[1]);
     for start in [40, 40 + 2 * 520] {
-        hand = hand.bytes(start, &[1, 1]).u32(start + 4, 1428);
-        hand = hand.bytes(start + 8, b"10.0.0.1").bytes(start + 264, b"10.0.0.2");
+        fixture = fixture.bytes(start, &[1, 1]).u32(start + 4, 1428);
+        fixture = fixture.bytes(start + 8, b"10.0.0.1").bytes(start + 264, b"10.0.0.2");
     }
-    assert_eq!(encoded(&Reply::NodeStatusGet(Ok(status))), hand.0);
+    assert_eq!(encoded(&Reply::NodeStatusGet(Ok(status))), fixture.0);
 }
 
 #[test]
 fn a_node_status_that_cannot_be_given_is_short_and_has_a_version() {
     let reply = Reply::NodeStatusGet(Err(CsError::FailedOperation));
-    assert_eq!(encoded(&reply), Hand::response(16, 32, 21).u32(24, 1).0);
+    assert_eq!(encoded(&reply), Fixture::response(16, 32, 21).u32(24, 1).0);
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn each_command_s_answer_has_its_own_id() {
     let ids = [1, 8, 9, 13, 14, 15, 2, 3, 100, 101, 102, 110, 111, 120];
     for (command, id) in Command::ALL.into_iter().zip(ids) {
         let reply = Reply::Command(command, CsError::NotSupported);
-        assert_eq!(encoded(&reply), Hand::response(id, 24, 19).0, "{command:?}");
+        assert_eq!(encoded(&reply), Fixture::response(id, 24, 19).0, "{command:?}");
     }
 }
 
@@ -216,7 +216,7 @@ fn what_is_encoded_is_decoded_to_the_same() {
 #[test]
 fn a_refusal_is_told_from_every_answer() {
     for request in [Request::RingStatusGet, Request::LocalGet, Request::ReloadConfig] {
-        let bytes = Hand::response(0, 24, 6).0.into();
+        let bytes = Fixture::response(0, 24, 6).0.into();
         let refused = message::Reply::Refused(CsError::TryAgain);
         assert_eq!(message::Reply::decode_cfg(&request, bytes), Ok(refused));
     }
@@ -225,28 +225,28 @@ fn a_refusal_is_told_from_every_answer() {
 #[test]
 fn replies_that_contradict_themselves_are_errors() {
     let addresses = Request::GetNodeAddrs { nodeid: 1 };
-    let decode = |request: &Request, hand: Hand| message::Reply::decode_cfg(request, hand.0.into());
-    let many = Hand::response(11, 48, 1).u32(24, 2).u32(28, u32::MAX);
+    let decode = |request: &Request, fixture: Fixture| message::Reply::decode_cfg(request, fixture.0.into());
+    let many = Fixture::response(11, 48, 1).u32(24, 2).u32(28, u32::MAX);
     assert!(matches!(decode(&addresses, many), Err(MessageError::Truncated { .. })));
-    let strange = Hand::response(11, 48, 1).u32(24, 5).u32(28, 1);
+    let strange = Fixture::response(11, 48, 1).u32(24, 5).u32(28, 1);
     let expected = MessageError::Value { id: 11, field: "address family", value: 5 };
     assert_eq!(decode(&addresses, strange), Err(expected));
-    let short = Hand::response(12, 24, 1);
+    let short = Fixture::response(12, 24, 1);
     assert!(matches!(decode(&Request::LocalGet, short), Err(MessageError::Truncated { .. })));
     let status = Request::NodeStatusGet { nodeid: 1, version: 1 };
-    let no_address = Hand::response(16, 4200, 1).u32(24, 1).bytes(40, &[1]).bytes(48, b"here");
+    let no_address = Fixture::response(16, 4200, 1).u32(24, 1).bytes(40, &[1]).bytes(48, b"here");
     assert!(matches!(decode(&status, no_address), Err(MessageError::Value { field: "address", .. })));
 }
 
 #[test]
 fn the_one_event_is_a_question_before_a_shutdown() {
-    let bytes = Hand::response(10, 32, 1).u32(24, 1).0;
+    let bytes = Fixture::response(10, 32, 1).u32(24, 1).0;
     let event = message::Event::Cfg(Event::ShutdownTest { flags: 1 });
     let mut encoded = Vec::new();
     event.encode(&mut encoded);
     assert_eq!(encoded, bytes);
     assert_eq!(message::Event::decode(Service::Cfg, bytes.into()), Ok(event));
-    let other = Hand::response(11, 32, 1).0;
+    let other = Fixture::response(11, 32, 1).0;
     let decoded = message::Event::decode(Service::Cfg, other.into());
     assert_eq!(decoded, Err(MessageError::UnknownId { id: 11 }));
 }

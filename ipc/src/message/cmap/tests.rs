@@ -5,10 +5,10 @@ use bytes::Bytes;
 use super::*;
 use crate::message::{
     self, Incoming, MessageError, Service,
-    fixtures::{Hand, encoded},
+    fixtures::{Fixture, encoded},
 };
 
-impl Hand {
+impl Fixture {
     fn name(self, offset: usize, name: &str) -> Self {
         let length = u16::try_from(name.len()).expect("short");
         self.bytes(offset, &length.to_le_bytes()).bytes(offset + 8, name.as_bytes())
@@ -26,8 +26,8 @@ fn key(name: &'static str) -> Key {
 /// Decodes a request that sets `aaa.b` to these bytes, with this number as type.
 fn set(kind: u8, bytes: &[u8]) -> Result<Value, ValueError> {
     let length = u32::try_from(bytes.len()).expect("short");
-    let hand = Hand::request(0, 296 + length).name(16, "aaa.b").u64(280, length.into());
-    match hand.bytes(288, &[kind]).bytes(296, bytes).decode(Service::Cmap) {
+    let fixture = Fixture::request(0, 296 + length).name(16, "aaa.b").u64(280, length.into());
+    match fixture.bytes(288, &[kind]).bytes(296, bytes).decode(Service::Cmap) {
         Ok(Incoming::Request(message::Request::Cmap(Request::Set { key, value }))) => {
             assert_eq!(key, Name::from("aaa.b"));
             value
@@ -56,25 +56,25 @@ fn every_value() -> Vec<(Value, Vec<u8>)> {
 #[test]
 fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
     let name = Name::from("totem.token");
-    let named = |id, bytes| Hand::request(id, bytes).name(16, "totem.token");
+    let named = |id, bytes| Fixture::request(id, bytes).name(16, "totem.token");
     let handle = 0x1122_3344_5566_7788;
     let cases = [
         (named(1, 280), Request::Delete { key: name.clone() }),
         (named(2, 288).u64(280, 7), Request::Get { key: name.clone(), room: 7 }),
         (named(3, 288).u32(280, u32::MAX), Request::AdjustInt { key: name.clone(), step: -1 }),
         (named(4, 280), Request::IterInit { prefix: name.clone() }),
-        (Hand::request(4, 280).name(16, ""), Request::IterInit { prefix: Name::default() }),
-        (Hand::request(5, 24).u64(16, handle), Request::IterNext { handle }),
-        (Hand::request(6, 24).u64(16, handle), Request::IterFinalize { handle }),
+        (Fixture::request(4, 280).name(16, ""), Request::IterInit { prefix: Name::default() }),
+        (Fixture::request(5, 24).u64(16, handle), Request::IterNext { handle }),
+        (Fixture::request(6, 24).u64(16, handle), Request::IterFinalize { handle }),
         (
             named(7, 296).u32(280, 15).u64(288, handle),
             Request::TrackAdd { name, track_type: 15, instance: handle },
         ),
-        (Hand::request(8, 24).u64(16, handle), Request::TrackDelete { handle }),
-        (Hand::request(9, 24).u32(16, 1), Request::SetCurrentMap { map: 1 }),
+        (Fixture::request(8, 24).u64(16, handle), Request::TrackDelete { handle }),
+        (Fixture::request(9, 24).u32(16, 1), Request::SetCurrentMap { map: 1 }),
     ];
-    for (hand, request) in cases {
-        assert_eq!(hand.decode(Service::Cmap), Ok(asked(request.clone())));
+    for (fixture, request) in cases {
+        assert_eq!(fixture.decode(Service::Cmap), Ok(asked(request.clone())));
         let own = encoded(&request);
         assert_eq!(Incoming::decode(Service::Cmap, own.into()), Ok(asked(request)));
     }
@@ -117,8 +117,8 @@ fn what_is_no_value_is_named_and_does_not_cost_the_connection() {
 #[test]
 fn a_value_longer_than_its_message_ends_the_connection() {
     for length in [9, u64::from(u32::MAX), u64::MAX] {
-        let hand = Hand::request(0, 304).name(16, "aaa.b").u64(280, length).bytes(288, &[12]);
-        assert!(matches!(hand.decode(Service::Cmap), Err(MessageError::Truncated { .. })), "{length}");
+        let fixture = Fixture::request(0, 304).name(16, "aaa.b").u64(280, length).bytes(288, &[12]);
+        assert!(matches!(fixture.decode(Service::Cmap), Err(MessageError::Truncated { .. })), "{length}");
     }
 }
 
@@ -127,16 +127,20 @@ fn requests_shorter_than_their_structure_are_refused() {
     for (id, bytes) in
         [(0, 288), (1, 272), (2, 280), (3, 280), (4, 272), (5, 16), (6, 16), (7, 288), (8, 16), (9, 16)]
     {
-        let error = Hand::request(id, bytes).decode(Service::Cmap).expect_err("too short");
+        let error = Fixture::request(id, bytes).decode(Service::Cmap).expect_err("too short");
         assert!(matches!(error, MessageError::Truncated { .. }), "{id}: {error}");
     }
-    assert_eq!(Hand::request(10, 16).decode(Service::Cmap), Ok(Incoming::Request(message::Request::Unknown)));
+    assert_eq!(
+        Fixture::request(10, 16).decode(Service::Cmap),
+        Ok(Incoming::Request(message::Request::Unknown))
+    );
 }
 
 #[test]
 fn a_name_that_says_it_is_longer_than_its_field_is_no_key() {
-    let hand = Hand::request(1, 280).bytes(16, &[0xff; 2]).bytes(24, &[b'a'; 256]);
-    let Ok(Incoming::Request(message::Request::Cmap(Request::Delete { key }))) = hand.decode(Service::Cmap)
+    let fixture = Fixture::request(1, 280).bytes(16, &[0xff; 2]).bytes(24, &[b'a'; 256]);
+    let Ok(Incoming::Request(message::Request::Cmap(Request::Delete { key }))) =
+        fixture.decode(Service::Cmap)
     else {
         panic!("it is a request to delete");
     };
@@ -162,27 +166,30 @@ fn replies_lie_at_corosyncs_offsets() {
     let hello = || Found::Value(Value::from("hello"));
     let size = Found::Size { kind: Kind::String, bytes: 6 };
     let cases = [
-        (Reply::Set(CsError::Access), Hand::response(0, 24, 11)),
-        (Reply::Delete(CsError::NotExist), Hand::response(1, 24, 12)),
-        (Reply::Get(Ok(hello())), Hand::response(2, 46, 1).u64(24, 6).bytes(32, &[11]).bytes(40, b"hello\0")),
-        (Reply::Get(Ok(size)), Hand::response(2, 40, 1).u64(24, 6).bytes(32, &[11])),
-        (Reply::Get(Err(CsError::NotExist)), Hand::response(2, 40, 12)),
-        (Reply::AdjustInt(CsError::Ok), Hand::response(3, 24, 1)),
-        (Reply::IterInit(Ok(handle)), Hand::response(4, 32, 1).u64(24, handle)),
+        (Reply::Set(CsError::Access), Fixture::response(0, 24, 11)),
+        (Reply::Delete(CsError::NotExist), Fixture::response(1, 24, 12)),
+        (
+            Reply::Get(Ok(hello())),
+            Fixture::response(2, 46, 1).u64(24, 6).bytes(32, &[11]).bytes(40, b"hello\0"),
+        ),
+        (Reply::Get(Ok(size)), Fixture::response(2, 40, 1).u64(24, 6).bytes(32, &[11])),
+        (Reply::Get(Err(CsError::NotExist)), Fixture::response(2, 40, 12)),
+        (Reply::AdjustInt(CsError::Ok), Fixture::response(3, 24, 1)),
+        (Reply::IterInit(Ok(handle)), Fixture::response(4, 32, 1).u64(24, handle)),
         (
             Reply::IterNext(Ok(entry)),
-            Hand::response(5, 304, 1).name(24, "totem.token").u64(288, 4).bytes(296, &[6]),
+            Fixture::response(5, 304, 1).name(24, "totem.token").u64(288, 4).bytes(296, &[6]),
         ),
-        (Reply::IterNext(Err(CsError::NoSections)), Hand::response(5, 304, 27)),
-        (Reply::IterFinalize(CsError::BadHandle), Hand::response(6, 24, 9)),
-        (Reply::TrackAdd(Ok(handle)), Hand::response(7, 32, 1).u64(24, handle)),
-        (Reply::TrackDelete(Ok(handle)), Hand::response(8, 32, 1).u64(24, handle)),
-        (Reply::TrackDelete(Err(CsError::BadHandle)), Hand::response(8, 32, 9)),
-        (Reply::SetCurrentMap(CsError::Busy), Hand::response(10, 24, 10)),
+        (Reply::IterNext(Err(CsError::NoSections)), Fixture::response(5, 304, 27)),
+        (Reply::IterFinalize(CsError::BadHandle), Fixture::response(6, 24, 9)),
+        (Reply::TrackAdd(Ok(handle)), Fixture::response(7, 32, 1).u64(24, handle)),
+        (Reply::TrackDelete(Ok(handle)), Fixture::response(8, 32, 1).u64(24, handle)),
+        (Reply::TrackDelete(Err(CsError::BadHandle)), Fixture::response(8, 32, 9)),
+        (Reply::SetCurrentMap(CsError::Busy), Fixture::response(10, 24, 10)),
     ];
-    for (reply, hand) in cases {
-        assert_eq!(encoded(&reply), hand.0, "{reply:?}");
-        assert_eq!(Reply::decode(&request_of(&reply), &hand.0.into()), Ok(reply));
+    for (reply, fixture) in cases {
+        assert_eq!(encoded(&reply), fixture.0, "{reply:?}");
+        assert_eq!(Reply::decode(&request_of(&reply), &fixture.0.into()), Ok(reply));
     }
 }
 
@@ -205,7 +212,7 @@ fn request_of(reply: &Reply) -> Request {
 
 #[test]
 fn a_refusal_is_told_from_the_answer_to_a_set() {
-    let bare = || Bytes::from(Hand::response(0, 24, 6).0);
+    let bare = || Bytes::from(Fixture::response(0, 24, 6).0);
     let get = request_of(&Reply::Get(Err(CsError::Ok)));
     let set = request_of(&Reply::Set(CsError::Ok));
     assert_eq!(message::Reply::decode_cmap(&get, bare()), Ok(message::Reply::Refused(CsError::TryAgain)));
@@ -216,12 +223,12 @@ fn a_refusal_is_told_from_the_answer_to_a_set() {
 #[test]
 fn events_have_the_new_and_then_the_old_value_without_a_gap() {
     let (old, new) = (Value::from("no"), Value::U32(7));
-    let hand = |bytes, event| Hand::response(9, bytes, 1).u64(24, 5).name(32, "a.key").u32(296, event);
+    let fixture = |bytes, event| Fixture::response(9, bytes, 1).u64(24, 5).name(32, "a.key").u32(296, event);
     let cases = [
-        (Change::Added(new.clone()), hand(340, 4).bytes(304, &[6]).u64(320, 4).bytes(336, &[7, 0, 0, 0])),
+        (Change::Added(new.clone()), fixture(340, 4).bytes(304, &[6]).u64(320, 4).bytes(336, &[7, 0, 0, 0])),
         (
             Change::Modified { old: old.clone(), new },
-            hand(343, 2)
+            fixture(343, 2)
                 .bytes(304, &[6])
                 .bytes(312, &[11])
                 .u64(320, 4)
@@ -229,19 +236,19 @@ fn events_have_the_new_and_then_the_old_value_without_a_gap() {
                 .bytes(336, &[7, 0, 0, 0])
                 .bytes(340, b"no\0"),
         ),
-        (Change::Deleted(old), hand(339, 1).bytes(312, &[11]).u64(328, 3).bytes(336, b"no\0")),
+        (Change::Deleted(old), fixture(339, 1).bytes(312, &[11]).u64(328, 3).bytes(336, b"no\0")),
     ];
-    for (change, hand) in cases {
+    for (change, fixture) in cases {
         let event = Event { instance: 5, key: key("a.key"), change };
-        assert_eq!(encoded(&event), hand.0, "{event:?}");
-        assert_eq!(message::Event::decode(Service::Cmap, hand.0.into()), Ok(message::Event::Cmap(event)));
+        assert_eq!(encoded(&event), fixture.0, "{event:?}");
+        assert_eq!(message::Event::decode(Service::Cmap, fixture.0.into()), Ok(message::Event::Cmap(event)));
     }
 }
 
 #[test]
 fn events_and_answers_that_contradict_themselves_are_refused() {
-    let event = || Hand::response(9, 344, 1).name(32, "a.key").u32(296, 4).bytes(304, &[6]);
-    let decode = |hand: Hand| message::Event::decode(Service::Cmap, hand.0.into());
+    let event = || Fixture::response(9, 344, 1).name(32, "a.key").u32(296, 4).bytes(304, &[6]);
+    let decode = |fixture: Fixture| message::Event::decode(Service::Cmap, fixture.0.into());
     assert!(decode(event().u64(320, 4)).is_ok());
     assert!(decode(event().u64(320, u64::MAX)).is_err());
     assert!(decode(event().u64(320, 3)).is_err());
@@ -250,7 +257,7 @@ fn events_and_answers_that_contradict_themselves_are_refused() {
     let modified = event().u32(296, 2).bytes(312, &[6]).u64(328, 4).u64(320, u64::MAX - 330);
     assert!(decode(modified).is_err());
     let get = request_of(&Reply::Get(Err(CsError::Ok)));
-    let answer = Hand::response(2, 48, 1).u64(24, 9).bytes(32, &[12]);
+    let answer = Fixture::response(2, 48, 1).u64(24, 9).bytes(32, &[12]);
     assert!(message::Reply::decode_cmap(&get, answer.0.into()).is_err());
 }
 

@@ -3,10 +3,10 @@
 use super::*;
 use crate::message::{
     self, Encode, Incoming, MessageError, Service,
-    fixtures::{Hand, encoded},
+    fixtures::{Fixture, encoded},
 };
 
-impl Hand {
+impl Fixture {
     fn event(self) -> Result<message::Event, MessageError> {
         message::Event::decode(Service::Evs, self.0.into())
     }
@@ -29,22 +29,22 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
     let (a, b) = (group("a"), Group([0xFF; 32]));
     let cases = [
         (
-            Hand::request(0, 96).u64(24, 2).bytes(32, &a.0).bytes(64, &b.0),
+            Fixture::request(0, 96).u64(24, 2).bytes(32, &a.0).bytes(64, &b.0),
             Request::Join { groups: vec![a, b] },
         ),
-        (Hand::request(1, 32).u64(24, 0), Request::Leave { groups: Vec::new() }),
+        (Fixture::request(1, 32).u64(24, 0), Request::Leave { groups: Vec::new() }),
         (
-            Hand::request(2, 43).u32(24, 3).u64(32, 3).bytes(40, b"abc"),
+            Fixture::request(2, 43).u32(24, 3).u64(32, 3).bytes(40, b"abc"),
             Request::MulticastJoined { guarantee: 3, message: payload() },
         ),
         (
-            Hand::request(3, 83).u32(24, 2).u64(32, 3).u64(40, 1).bytes(48, &b.0).bytes(80, b"abc"),
+            Fixture::request(3, 83).u32(24, 2).u64(32, 3).u64(40, 1).bytes(48, &b.0).bytes(80, b"abc"),
             Request::MulticastGroups { guarantee: 2, groups: vec![b], message: payload() },
         ),
-        (Hand::request(4, 16), Request::MembershipGet),
+        (Fixture::request(4, 16), Request::MembershipGet),
     ];
-    for (hand, request) in cases {
-        assert_eq!(hand.decode(Service::Evs), asked(request.clone()));
+    for (fixture, request) in cases {
+        assert_eq!(fixture.decode(Service::Evs), asked(request.clone()));
         assert_eq!(Incoming::decode(Service::Evs, encoded(&request).into()), asked(request));
     }
 }
@@ -52,10 +52,10 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
 #[test]
 fn requests_are_written_at_corosyncs_offsets() {
     let a = group("a");
-    let expected = Hand(vec![0; 83]).u32(0, 3).u32(8, 83).u32(24, 2).u64(32, 3).u64(40, 1).bytes(48, &a.0);
+    let expected = Fixture(vec![0; 83]).u32(0, 3).u32(8, 83).u32(24, 2).u64(32, 3).u64(40, 1).bytes(48, &a.0);
     let groups = Request::MulticastGroups { guarantee: 2, groups: vec![a], message: payload() };
     assert_eq!(encoded(&groups), expected.bytes(80, b"abc").0);
-    let expected = Hand(vec![0; 64]).u32(0, 1).u32(8, 64).u64(24, 1).bytes(32, &a.0);
+    let expected = Fixture(vec![0; 64]).u32(0, 1).u32(8, 64).u64(24, 1).bytes(32, &a.0);
     assert_eq!(encoded(&Request::Leave { groups: vec![a] }), expected.0);
 }
 
@@ -71,21 +71,21 @@ fn a_message_in_pieces_is_the_message() {
 
 #[test]
 fn a_count_or_length_beyond_the_message_is_refused() {
-    for hand in [
-        Hand::request(0, 64).u64(24, 2),
-        Hand::request(0, 64).u64(24, u64::MAX),
-        Hand::request(1, 64).u64(24, 1 << 59),
-        Hand::request(2, 40).u64(32, 1),
-        Hand::request(2, 40).u64(32, u64::MAX),
-        Hand::request(3, 80).u64(32, 0).u64(40, u64::MAX / 32),
-        Hand::request(3, 80).u64(32, u64::MAX).u64(40, 1),
-        Hand::request(3, 80).u64(32, 1).u64(40, 1),
+    for fixture in [
+        Fixture::request(0, 64).u64(24, 2),
+        Fixture::request(0, 64).u64(24, u64::MAX),
+        Fixture::request(1, 64).u64(24, 1 << 59),
+        Fixture::request(2, 40).u64(32, 1),
+        Fixture::request(2, 40).u64(32, u64::MAX),
+        Fixture::request(3, 80).u64(32, 0).u64(40, u64::MAX / 32),
+        Fixture::request(3, 80).u64(32, u64::MAX).u64(40, 1),
+        Fixture::request(3, 80).u64(32, 1).u64(40, 1),
     ] {
-        let refused = hand.decode(Service::Evs);
+        let refused = fixture.decode(Service::Evs);
         assert!(matches!(refused, Err(MessageError::Truncated { .. })), "{refused:?}");
     }
     for (id, bytes) in [(0, 24), (1, 31), (2, 39), (3, 47)] {
-        let refused = Hand::request(id, bytes).decode(Service::Evs);
+        let refused = Fixture::request(id, bytes).decode(Service::Evs);
         assert!(matches!(refused, Err(MessageError::Truncated { .. })), "{refused:?}");
     }
 }
@@ -94,7 +94,7 @@ fn a_count_or_length_beyond_the_message_is_refused() {
 fn an_id_that_the_service_does_not_have_is_unknown() {
     for id in [5, 99, u32::MAX] {
         assert_eq!(
-            Hand::request(id, 24).decode(Service::Evs),
+            Fixture::request(id, 24).decode(Service::Evs),
             Ok(Incoming::Request(message::Request::Unknown))
         );
     }
@@ -116,7 +116,7 @@ fn replies_lie_at_corosyncs_offsets() {
         (4, Reply::MulticastJoined(CsError::TooManyGroups)),
         (5, Reply::MulticastGroups(CsError::TooManyGroups)),
     ] {
-        assert_eq!(encoded(&reply), Hand::response(id, 24, 1).u32(16, 30).0);
+        assert_eq!(encoded(&reply), Fixture::response(id, 24, 1).u32(16, 30).0);
     }
     let read = message::Reply::decode_evs(&request(), encoded(&Reply::Join(CsError::Ok)).into());
     assert_eq!(read, Ok(message::Reply::Evs(Reply::Join(CsError::Ok))));
@@ -128,24 +128,24 @@ fn replies_lie_at_corosyncs_offsets() {
 #[test]
 fn the_membership_lies_at_corosyncs_offsets() {
     let reply = Reply::MembershipGet { local: 7, members: vec![3, 7] };
-    let hand = Hand::response(6, 1576, 1).u32(24, 7).u32(28, 3).u32(32, 7).u64(1568, 2);
-    assert_eq!(encoded(&reply), hand.0);
-    let read = message::Reply::decode_evs(&Request::MembershipGet, hand.clone().0.into());
+    let fixture = Fixture::response(6, 1576, 1).u32(24, 7).u32(28, 3).u32(32, 7).u64(1568, 2);
+    assert_eq!(encoded(&reply), fixture.0);
+    let read = message::Reply::decode_evs(&Request::MembershipGet, fixture.clone().0.into());
     assert_eq!(read, Ok(message::Reply::Evs(reply)));
     for wrong in [385, u64::MAX] {
-        let hand = hand.clone().u64(1568, wrong);
-        assert!(message::Reply::decode_evs(&Request::MembershipGet, hand.0.into()).is_err());
+        let fixture = fixture.clone().u64(1568, wrong);
+        assert!(message::Reply::decode_evs(&Request::MembershipGet, fixture.0.into()).is_err());
     }
 }
 
 #[test]
 fn a_delivery_lies_at_corosyncs_offsets() {
     let event = Event::Deliver { nodeid: 9, message: payload() };
-    let hand = Hand::response(0, 43, 1).u32(24, 9).u64(32, 3).bytes(40, b"abc");
-    assert_eq!(encoded(&event), hand.0);
-    assert_eq!(hand.clone().event(), Ok(message::Event::Evs(event)));
-    assert!(hand.clone().u64(32, 4).event().is_err());
-    assert!(hand.u64(32, u64::MAX).event().is_err());
+    let fixture = Fixture::response(0, 43, 1).u32(24, 9).u64(32, 3).bytes(40, b"abc");
+    assert_eq!(encoded(&event), fixture.0);
+    assert_eq!(fixture.clone().event(), Ok(message::Event::Evs(event)));
+    assert!(fixture.clone().u64(32, 4).event().is_err());
+    assert!(fixture.u64(32, u64::MAX).event().is_err());
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_configuration_lies_at_corosyncs_offsets_and_says_more_where_it_had_zeros() 
         left: vec![2],
         joined: vec![4, 5, 6],
     };
-    let old = Hand::response(1, 4656, 1)
+    let old = Fixture::response(1, 4656, 1)
         .u64(24, 2)
         .u64(32, 1)
         .u64(40, 3)

@@ -4,7 +4,7 @@ use super::*;
 use crate::message::{self, Incoming, MessageError, Service, fixtures::encoded};
 
 /// A message of `bytes` bytes, with 32-bit fields at these offsets and `filler` in all other bytes.
-fn hand(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
+fn fixture(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
     let mut data = vec![filler; bytes as usize];
     for &(offset, value) in [(0, id), (8, bytes)].iter().chain(fields) {
         data[offset..offset + 4].copy_from_slice(&value.to_ne_bytes());
@@ -13,7 +13,7 @@ fn hand(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
 }
 
 fn response(id: u32, bytes: u32, error: u32, fields: &[(usize, u32)]) -> Vec<u8> {
-    hand(0, id, bytes, &[&[(16, error)], fields].concat())
+    fixture(0, id, bytes, &[&[(16, error)], fields].concat())
 }
 
 fn decoded(bytes: Vec<u8>) -> Result<Incoming, MessageError> {
@@ -31,11 +31,11 @@ const REQUESTS: [Request; 5] = [
 #[test]
 fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
     let bytes = [
-        hand(0xA5, 0, 16, &[]),
-        hand(0xA5, 1, 24, &[(16, 3)]),
-        hand(0xA5, 2, 16, &[]),
-        hand(0xA5, 3, 16, &[]),
-        hand(0xA5, 4, 24, &[(16, 1)]),
+        fixture(0xA5, 0, 16, &[]),
+        fixture(0xA5, 1, 24, &[(16, 3)]),
+        fixture(0xA5, 2, 16, &[]),
+        fixture(0xA5, 3, 16, &[]),
+        fixture(0xA5, 4, 24, &[(16, 1)]),
     ];
     for (request, bytes) in REQUESTS.into_iter().zip(bytes) {
         let asked = Ok(Incoming::Request(message::Request::Quorum(request)));
@@ -47,10 +47,10 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
 #[test]
 fn an_id_that_the_service_does_not_have_is_unknown_and_a_short_request_is_refused() {
     for id in [5, 99, u32::MAX] {
-        assert_eq!(decoded(hand(0, id, 16, &[])), Ok(Incoming::Request(message::Request::Unknown)));
+        assert_eq!(decoded(fixture(0, id, 16, &[])), Ok(Incoming::Request(message::Request::Unknown)));
     }
     for id in [1, 4] {
-        assert!(matches!(decoded(hand(0, id, 16, &[])), Err(MessageError::Truncated { need: 24, .. })));
+        assert!(matches!(decoded(fixture(0, id, 16, &[])), Err(MessageError::Truncated { need: 24, .. })));
     }
 }
 

@@ -4,7 +4,7 @@ use super::*;
 use crate::message::{self, Incoming, MessageError, Service, fixtures::encoded};
 
 /// A message of `bytes` bytes, with 32-bit fields at these offsets and `filler` in all other bytes.
-fn hand(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
+fn fixture(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
     let mut data = vec![filler; bytes as usize];
     for &(offset, value) in [(0, id), (8, bytes)].iter().chain(fields) {
         data[offset..offset + 4].copy_from_slice(&value.to_ne_bytes());
@@ -13,11 +13,11 @@ fn hand(filler: u8, id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
 }
 
 fn request(id: u32, bytes: u32, fields: &[(usize, u32)]) -> Vec<u8> {
-    hand(0xA5, id, bytes, fields)
+    fixture(0xA5, id, bytes, fields)
 }
 
 fn response(id: u32, bytes: u32, error: u32, fields: &[(usize, u32)]) -> Vec<u8> {
-    hand(0, id, bytes, &[&[(16, error)], fields].concat())
+    fixture(0, id, bytes, &[&[(16, error)], fields].concat())
 }
 
 /// Writes a text with its terminating zero at this offset.
@@ -86,10 +86,10 @@ fn names_that_are_empty_or_do_not_end_are_none() {
 #[test]
 fn an_id_that_the_service_does_not_have_is_unknown_and_a_short_request_is_refused() {
     for id in [10, 99, u32::MAX] {
-        assert_eq!(decoded(hand(0, id, 16, &[])), Ok(Incoming::Request(message::Request::Unknown)));
+        assert_eq!(decoded(fixture(0, id, 16, &[])), Ok(Incoming::Request(message::Request::Unknown)));
     }
     for (id, need) in [(0, 24), (1, 24), (2, 24), (3, 32), (5, 272), (6, 272), (7, 528), (8, 296), (9, 280)] {
-        let error = decoded(hand(0, id, need - 8, &[])).expect_err("too short");
+        let error = decoded(fixture(0, id, need - 8, &[])).expect_err("too short");
         assert!(
             matches!(error, MessageError::Truncated { need: n, .. } if n == need as usize),
             "{id}: {error}"

@@ -49,7 +49,7 @@ impl Member2 {
 
 fn announcement(nodeid: u32, seconds: u32) -> Bytes {
     let target = Member { node: node(nodeid), boot: BootId(u64::from(nodeid) + 100) };
-    Ordered::ExpectPause { target, seconds }.send().head
+    CfgMessage::ExpectPause { target, seconds }.send().head
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn inspect(ring: Option<&[u32]>) -> (Cfg, Map, Outbox) {
 }
 
 /// Delivers a message of this node.
-fn deliver(cfg: &mut Cfg, ms: u64, from: u32, ordered: &Ordered, map: &mut Map) -> Outbox {
+fn deliver(cfg: &mut Cfg, ms: u64, from: u32, ordered: &CfgMessage, map: &mut Map) -> Outbox {
     let mut out = Outbox::default();
     let message = ordered.send().head;
     assert!(cfg.handle_message(at(ms), node(from), &message, Effectiveness::Certain, (map, &mut out)));
@@ -25,16 +25,16 @@ fn facts(map: &Map) -> Vec<(&str, &str)> {
     entries.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?))).collect()
 }
 
-fn said(text: &str) -> Ordered {
-    Ordered::Facts(text.to_owned())
+fn said(text: &str) -> CfgMessage {
+    CfgMessage::Facts(text.to_owned())
 }
 
 #[test]
 fn a_program_is_answered_when_all_members_have_reported() {
     let (mut cfg, mut map, mut out) = inspect(Some(&[1, 2]));
-    assert_eq!(out.messages.pop_front(), Some(Ordered::Inspect.send()));
+    assert_eq!(out.messages.pop_front(), Some(CfgMessage::Inspect.send()));
     assert!(out.effects.is_empty());
-    let delivered = deliver(&mut cfg, 1, 2, &Ordered::Inspect, &mut map);
+    let delivered = deliver(&mut cfg, 1, 2, &CfgMessage::Inspect, &mut map);
     assert!(matches!(delivered.effects.iter().collect::<Vec<_>>()[..], [Effect::Inspect]));
 
     let mut out = Outbox::default();

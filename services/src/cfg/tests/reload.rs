@@ -128,7 +128,7 @@ impl Cluster {
 
     /// The daemon of a node has drawn a new cluster key for the client.
     fn rotate(&mut self, number: u32, allows_absent: bool) {
-        let (now, key) = (self.now, KeyOffer { wrapped: Bytes::from_static(b"a key"), allows_absent });
+        let (now, key) = (self.now, KeyProposal { wrapped: Bytes::from_static(b"a key"), allows_absent });
         self.with(number, |cfg, out| cfg.handle_key(now, ASKER, Some(key), out));
     }
 

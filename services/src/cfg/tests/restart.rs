@@ -99,7 +99,7 @@ fn a_member_that_must_not_stop_or_would_not_come_back_stays() {
     let mut ring = Ring::new();
     ring.member(2).restarts = Restarts::default();
     assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, CsError::NotSupported)], vec![]));
-    ring.member(3).clients.insert(CLIENT, Tracking::On);
+    ring.member(3).clients.insert(CLIENT, ShutdownTracking::On);
     assert_eq!(ring.restart(&[(1, 3)]), (vec![(1, CsError::Busy)], vec![]), "pacemaker wants to be asked");
     assert_eq!(ring.restart(&[(2, 1)]).1, [1], "a refusal keeps no other member from a restart");
 }

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ipc::message::{
-    ClientFigures, ServerFigures,
+    ClientStats, ServerStats,
     cmap::{Key, Value},
 };
 use protocol::{
@@ -17,11 +17,11 @@ use crate::{event::Reporter, node::counters::ExecutiveStats};
 
 /// The sources of a node's statistics.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct NodeFigures<'a> {
+pub(crate) struct NodeStats<'a> {
     pub(crate) node: NodeId,
     pub(crate) ring: &'a Ring,
     pub(crate) links: &'a Links,
-    pub(crate) sockets: &'a SocketFigures,
+    pub(crate) sockets: &'a SocketStats,
     /// Knows whose packets are refused.
     pub(crate) reporter: &'a Reporter,
     /// Bytes that wait for a place in the ring's queue.
@@ -31,14 +31,14 @@ pub(crate) struct NodeFigures<'a> {
 
 /// Figures of the daemon's sockets. A node without a daemon has none.
 #[derive(Clone, Debug, Default)]
-pub struct SocketFigures {
+pub struct SocketStats {
     /// The links of this node, and whether each has a socket.
     pub links: BTreeMap<LinkId, bool>,
     /// The number of datagrams to each address that the system has refused to send, since the start.
     pub unsent: Vec<(LinkAddress, u64)>,
 }
 
-impl SocketFigures {
+impl SocketStats {
     /// The links of this node; link 0 if nothing is known.
     fn own_links(&self) -> impl Iterator<Item = (LinkId, bool)> {
         let unknown = self.links.is_empty().then_some((LinkId::default(), true));
@@ -52,7 +52,7 @@ impl SocketFigures {
 
 /// The value of one key.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Figure {
+pub(super) enum Stat {
     /// A value that is shown without changes.
     Value(Value),
     /// A counter, shown as the difference to its value at the last reset.
@@ -63,7 +63,7 @@ pub(super) enum Figure {
 
 /// The statistics by key.
 #[derive(Debug, Default)]
-pub(super) struct Figures(BTreeMap<Key, Figure>);
+pub(super) struct StatsSnapshot(BTreeMap<Key, Stat>);
 
 /// A node that was refused for its release, and is still there, is refused again within this time.
 const REFUSED_MAX: Duration = Duration::from_secs(30);
@@ -71,13 +71,13 @@ const REFUSED_MAX: Duration = Duration::from_secs(30);
 /// The MTU that knet reports for a node's link to itself.
 const LOOPBACK_MTU: u32 = 65_535;
 
-impl Figures {
-    pub(super) fn take(self) -> BTreeMap<Key, Figure> {
+impl StatsSnapshot {
+    pub(super) fn take(self) -> BTreeMap<Key, Stat> {
         self.0
     }
 
     /// Adds `stats.srp` and `stats.pg`.
-    pub(super) fn ring(&mut self, now: Instant, node: &NodeFigures<'_>) {
+    pub(super) fn ring(&mut self, now: Instant, node: &NodeStats<'_>) {
         let stats = node.ring.stats();
         let (sent, received) = (stats.sent, stats.received);
         let malformed = node.stats.frames_malformed;
@@ -123,7 +123,7 @@ impl Figures {
     }
 
     /// Adds `stats.knet`.
-    pub(super) fn links(&mut self, now: Instant, node: &NodeFigures<'_>) {
+    pub(super) fn links(&mut self, now: Instant, node: &NodeStats<'_>) {
         let links = node.links;
         for (link, is_open) in node.sockets.own_links() {
             // knet has a link from each node to itself, which carries nothing here.
@@ -224,7 +224,7 @@ impl Figures {
     }
 
     /// Adds `stats.ipcs`.
-    pub(super) fn clients(&mut self, server: &ServerFigures) {
+    pub(super) fn clients(&mut self, server: &ServerStats) {
         self.value("stats.ipcs.global", "active", server.clients.len() as u64);
         self.count("stats.ipcs.global", "closed", server.closed);
         for client in &server.clients {
@@ -233,7 +233,7 @@ impl Figures {
     }
 
     /// Adds the keys of one client.
-    pub(super) fn client(&mut self, client: &ClientFigures) {
+    pub(super) fn client(&mut self, client: &ClientStats) {
         let prefix = &connection(client);
         self.value(prefix, "procname", client.name.as_str());
         self.count(prefix, "requests", client.requests);
@@ -261,20 +261,20 @@ impl Figures {
     }
 
     fn value(&mut self, prefix: &str, name: &str, value: impl Into<Value>) {
-        self.0.insert(well_known::built(format!("{prefix}.{name}")), Figure::Value(value.into()));
+        self.0.insert(well_known::built(format!("{prefix}.{name}")), Stat::Value(value.into()));
     }
 
     fn count(&mut self, prefix: &str, name: &str, count: u64) {
-        self.0.insert(well_known::built(format!("{prefix}.{name}")), Figure::Count(count));
+        self.0.insert(well_known::built(format!("{prefix}.{name}")), Stat::Count(count));
     }
 
     fn count32(&mut self, prefix: &str, name: &str, count: u32) {
-        self.0.insert(well_known::built(format!("{prefix}.{name}")), Figure::Count32(count));
+        self.0.insert(well_known::built(format!("{prefix}.{name}")), Stat::Count32(count));
     }
 }
 
 /// What the keys of a client's connection begin with, before the last dot.
-pub(super) fn connection(client: &ClientFigures) -> String {
+pub(super) fn connection(client: &ClientStats) -> String {
     format!("stats.ipcs.service{}.{}.{:#x}", client.service as u8, client.pid, client.client.0)
 }
 

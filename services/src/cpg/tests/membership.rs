@@ -3,7 +3,7 @@
 use ipc::message::Service;
 
 use super::*;
-use crate::{bus::Client, node::effect::Program};
+use crate::{bus::Client, node::effect::ClientProcess};
 
 #[test]
 fn a_join_is_answered_at_once_and_takes_place_in_the_order() {
@@ -161,7 +161,7 @@ fn names_are_bytes_and_may_be_empty() {
 
 /// A program in cpg with these ids from the kernel.
 fn program(bus: &mut Bus, pid: u32, uid: u32) -> Client {
-    bus.connect_as(1, Service::Cpg, Program { pid, uid, gid: uid })
+    bus.connect_as(1, Service::Cpg, ClientProcess { pid, uid, gid: uid })
 }
 
 #[test]

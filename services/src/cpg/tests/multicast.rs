@@ -27,7 +27,7 @@ fn messages_of_other_groups_and_of_strangers_are_not_delivered() {
     let (a, b) = (bus.member(1, "g", 10), bus.member(2, "h", 20));
     bus.forget();
     bus.multicast(b, "in h");
-    let stranger = Content::Message(Bytes::from_static(b"spoof"));
+    let stranger = CpgContent::Message(Bytes::from_static(b"spoof"));
     let (head, body) = HeadPool::default().encode(10, &group("g").expect("short"), stranger);
     bus.deliver(2, [head, body].concat().into());
     bus.settle();
@@ -141,7 +141,7 @@ fn fragments_that_do_not_add_up_are_refused_and_never_reach_a_library() {
     // A faulty node sends fragments that exceed the announced length.
     for (kind, text) in [(Fragment::First, "ab"), (Fragment::Continued, "cdefgh"), (Fragment::Last, "i")] {
         let content =
-            Content::Fragment { kind, message_bytes: 4, payload: Bytes::from_static(text.as_bytes()) };
+            CpgContent::Fragment { kind, message_bytes: 4, payload: Bytes::from_static(text.as_bytes()) };
         let (head, body) = HeadPool::default().encode(10, &group("g").expect("short"), content);
         bus.deliver(1, [head, body].concat().into());
     }

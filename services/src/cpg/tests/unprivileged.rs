@@ -3,16 +3,16 @@
 use ipc::message::Service;
 
 use super::*;
-use crate::{bus::Client, node::effect::Program};
+use crate::{bus::Client, node::effect::ClientProcess};
 
 fn guest(bus: &mut Bus) -> Client {
-    bus.connect_as(1, Service::Cpg, Program { pid: 4711, uid: 1000, gid: 1000 })
+    bus.connect_as(1, Service::Cpg, ClientProcess { pid: 4711, uid: 1000, gid: 1000 })
 }
 
 #[test]
 fn guests_leave_room_in_the_list_of_members() {
     let mut bus = Bus::ring_of(&[1]);
-    for pid in 0..u32::try_from(GUEST_GROUP_MAX).expect("small") {
+    for pid in 0..u32::try_from(UNPRIVILEGED_GROUP_MAX).expect("small") {
         bus.member(1, "crmd", 10 + pid);
     }
     let guest = guest(&mut bus);
@@ -29,5 +29,5 @@ fn guests_announce_no_message_that_exhausts_the_memory_of_the_members() {
     bus.settle();
     let mut send = |client, bytes| bus.call(client, fragment(Fragment::First, bytes, ""));
     assert_eq!(send(guest, u32::MAX), Reply::PartialMulticast(CsError::TooBig));
-    assert_eq!(send(guest, GUEST_MESSAGE_BYTES_MAX), Reply::PartialMulticast(CsError::Ok));
+    assert_eq!(send(guest, UNPRIVILEGED_MESSAGE_BYTES_MAX), Reply::PartialMulticast(CsError::Ok));
 }

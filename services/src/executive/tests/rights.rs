@@ -29,7 +29,7 @@ fn node() -> Single {
 
 impl Single {
     fn connect_as(&mut self, client: ClientId, service: Service, uid: u32, gid: u32) {
-        let program = Program { pid: 4711, uid, gid };
+        let program = ClientProcess { pid: 4711, uid, gid };
         self.with(|node, now| node.handle_client(now, client, ClientChange::Joined(service, program)));
         self.take();
     }
@@ -189,7 +189,7 @@ fn refusals_are_reported_once_a_second_with_their_number() {
         }
         single.run_for(Duration::from_secs(1));
     }
-    let program = Program { pid: 4711, uid: 1002, gid: 1000 };
+    let program = ClientProcess { pid: 4711, uid: 1002, gid: 1000 };
     let (has, needs) = (Right::Use, Right::Manage);
     let first = Denial { program, call: "corosync_cfg_reload_config", has, needs, suppressed: 0 };
     assert_eq!(denials, [first, Denial { suppressed: 9, ..first }]);

@@ -31,7 +31,7 @@ fn part(seq: u64, count: u32, data: &[u8]) -> Bytes {
 /// Delivers the last message of a round, and ends the round.
 fn complete(barrier: &mut Barrier, sender: NodeId, message: &Bytes) -> Completion {
     match barrier.handle_message(sender, message) {
-        Step::Completed(completion) => {
+        SyncOutput::Completed(completion) => {
             assert!(barrier.admits_votes() && !barrier.is_ending() && !barrier.is_complete());
             assert_eq!(barrier.finish(), Some(completion.clone()));
             completion
@@ -62,14 +62,14 @@ fn the_last_done_completes_the_round_and_no_earlier_one() {
     let mut barrier = Barrier::new();
     let members = [member(1, 1), member(2, 2), member(3, 3)];
     begin(&mut barrier, 4, &members, &[]);
-    assert_eq!(barrier.handle_message(id(2), &done(4, 0)), Step::Nothing);
-    assert_eq!(barrier.handle_message(id(2), &done(4, 0)), Step::Nothing, "it was done before");
-    assert_eq!(barrier.handle_message(id(9), &done(4, 0)), Step::Nothing, "it is no member");
+    assert_eq!(barrier.handle_message(id(2), &done(4, 0)), SyncOutput::Nothing);
+    assert_eq!(barrier.handle_message(id(2), &done(4, 0)), SyncOutput::Nothing, "it was done before");
+    assert_eq!(barrier.handle_message(id(9), &done(4, 0)), SyncOutput::Nothing, "it is no member");
     assert_eq!(
         barrier.handle_message(id(3), &part(4, 0, b"x")),
-        Step::Part { service: Service::Cpg, data: Bytes::from_static(b"x") }
+        SyncOutput::Part { service: Service::Cpg, data: Bytes::from_static(b"x") }
     );
-    assert_eq!(barrier.handle_message(id(3), &done(4, 1)), Step::Nothing);
+    assert_eq!(barrier.handle_message(id(3), &done(4, 1)), SyncOutput::Nothing);
     assert!(!barrier.is_complete());
     let completed = complete(&mut barrier, id(1), &done(4, 0));
     assert_eq!(completed.members, members);
@@ -83,11 +83,11 @@ fn messages_of_another_ring_are_ignored() {
     let mut barrier = Barrier::new();
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     begin(&mut barrier, 8, &[member(1, 1)], &[]);
-    assert_eq!(barrier.handle_message(id(1), &part(4, 0, b"old")), Step::Nothing);
-    assert_eq!(barrier.handle_message(id(1), &done(4, 1)), Step::Nothing);
+    assert_eq!(barrier.handle_message(id(1), &part(4, 0, b"old")), SyncOutput::Nothing);
+    assert_eq!(barrier.handle_message(id(1), &done(4, 1)), SyncOutput::Nothing);
     let mut other_nonce = done(8, 0).to_vec();
     other_nonce[17] ^= 1;
-    assert_eq!(barrier.handle_message(id(1), &other_nonce.into()), Step::Nothing);
+    assert_eq!(barrier.handle_message(id(1), &other_nonce.into()), SyncOutput::Nothing);
     assert_eq!(complete(&mut barrier, id(1), &done(8, 0)).ring, ring(8));
 }
 
@@ -96,7 +96,7 @@ fn a_transitional_configuration_aborts_a_round_and_ends_a_completed_one_softly()
     let mut barrier = Barrier::new();
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     barrier.interrupt(&[member(1, 1)]);
-    assert_eq!(barrier.handle_message(id(1), &done(4, 0)), Step::Nothing);
+    assert_eq!(barrier.handle_message(id(1), &done(4, 0)), SyncOutput::Nothing);
     assert!(!barrier.is_complete() && !barrier.admits_clients());
 
     begin(&mut barrier, 8, &[member(1, 1)], &[]);
@@ -116,7 +116,7 @@ fn a_round_that_ends_while_the_services_wait_for_a_device_was_none() {
     complete(&mut barrier, id(1), &done(4, 0));
     begin(&mut barrier, 8, &[a, b], &[]);
     let _ = barrier.handle_message(id(1), &done(8, 0));
-    assert!(matches!(barrier.handle_message(id(2), &done(8, 0)), Step::Completed(_)));
+    assert!(matches!(barrier.handle_message(id(2), &done(8, 0)), SyncOutput::Completed(_)));
     assert!(!barrier.admits_clients());
     barrier.interrupt(&[a, b]);
     assert!(!barrier.admits_votes() && barrier.finish().is_none());
@@ -155,11 +155,11 @@ fn survivors_are_the_members_of_every_configuration_in_between() {
 fn a_contribution_with_a_gap_is_void_and_does_not_stop_the_round() {
     let mut barrier = Barrier::new();
     begin(&mut barrier, 4, &[member(1, 1), member(2, 2), member(3, 3)], &[]);
-    assert_eq!(barrier.handle_message(id(2), &part(4, 1, b"x")), Step::Nothing, "part 0 is missing");
-    assert_eq!(barrier.handle_message(id(2), &part(4, 1, b"x")), Step::Nothing);
-    assert_eq!(barrier.handle_message(id(2), &done(4, 2)), Step::Nothing);
+    assert_eq!(barrier.handle_message(id(2), &part(4, 1, b"x")), SyncOutput::Nothing, "part 0 is missing");
+    assert_eq!(barrier.handle_message(id(2), &part(4, 1, b"x")), SyncOutput::Nothing);
+    assert_eq!(barrier.handle_message(id(2), &done(4, 2)), SyncOutput::Nothing);
     let _ = barrier.handle_message(id(3), &part(4, 0, b"x"));
-    assert_eq!(barrier.handle_message(id(3), &done(4, 2)), Step::Nothing, "one part is missing");
+    assert_eq!(barrier.handle_message(id(3), &done(4, 2)), SyncOutput::Nothing, "one part is missing");
     assert_eq!(complete(&mut barrier, id(1), &done(4, 0)).void, [id(2), id(3)]);
 }
 
@@ -169,11 +169,15 @@ fn cut_messages_are_ignored() {
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     for message in [part(4, 0, b""), done(4, 0)] {
         for len in 0..message.len() {
-            assert_eq!(barrier.handle_message(id(1), &message.slice(..len)), Step::Nothing, "{len} bytes");
+            assert_eq!(
+                barrier.handle_message(id(1), &message.slice(..len)),
+                SyncOutput::Nothing,
+                "{len} bytes"
+            );
         }
     }
     let mut unknown = done(4, 0).to_vec();
     unknown[1] = 3;
-    assert_eq!(barrier.handle_message(id(1), &unknown.into()), Step::Nothing);
+    assert_eq!(barrier.handle_message(id(1), &unknown.into()), SyncOutput::Nothing);
     complete(&mut barrier, id(1), &done(4, 0));
 }

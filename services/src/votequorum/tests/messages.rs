@@ -19,7 +19,7 @@ fn a_vote_report_that_makes_no_sense_counts_for_nothing() {
 fn a_message_of_another_configuration_changes_nothing() {
     let mut cluster = Cluster::of(options(3));
     let ring = cluster.nodes[&1].ring.expect("it is in one");
-    let stale = Ordered::Change(Change::Expected(5)).encode(&RingId { nonce: 8, ..ring });
+    let stale = VoteMessage::Change(Change::Expected(5)).encode(&RingId { nonce: 8, ..ring });
     let now = cluster.now;
     let host = cluster.host(1);
     let sender = host.member.node;
@@ -36,7 +36,7 @@ fn a_device_with_more_votes_than_can_be_counted_breaks_no_other_node() {
     let mut cluster = Cluster::of(options(3));
     let ring = cluster.nodes[&1].ring.expect("it is in one");
     let device = votes::Device { registered: true, votes: u32::MAX, ..votes::Device::default() };
-    let message = Ordered::Change(Change::Device(device)).encode(&ring);
+    let message = VoteMessage::Change(Change::Device(device)).encode(&ring);
     let (now, sender) = (cluster.now, cluster.nodes[&2].member.node);
     let host = cluster.host(1);
     let delivery = Delivery { sender, guarantee: Guarantee::Agreed, message, rest: Vec::new() };

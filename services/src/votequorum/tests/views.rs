@@ -232,7 +232,7 @@ fn quorum_that_members_may_have_heard_of_and_this_node_never_is_waited_for() {
     cluster.settle();
     cluster.pass(milliseconds(2_100));
     let ring = cluster.nodes[&1].ring.expect("it is in one");
-    let change = Ordered::Change(Change::Votes { node: 1, votes: 3 }).encode(&ring);
+    let change = VoteMessage::Change(Change::Votes { node: 1, votes: 3 }).encode(&ring);
     let now = cluster.now;
     let host = cluster.host(1);
     let sender = host.member.node;

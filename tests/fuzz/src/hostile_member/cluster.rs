@@ -10,7 +10,7 @@ use protocol::{
 };
 use services::{
     Executive,
-    executive::{Checked, ClientChange, Done, Effect, ExecutiveSettings, HistoryStep, Program, Received},
+    executive::{Checked, ClientChange, Done, Effect, ExecutiveSettings, HistoryStep, ClientProcess, Received},
 };
 
 use super::lies::Known;
@@ -181,7 +181,7 @@ impl Cluster {
         self.lives += 1;
         let client = ClientId(lives);
         node.client = Some(client);
-        node.executive.handle_client(now, client, ClientChange::Joined(Service::Cpg, Program::ROOT));
+        node.executive.handle_client(now, client, ClientChange::Joined(Service::Cpg, ClientProcess::ROOT));
         self.drain(index);
         let join = cpg::Request::Join { group: cpg::GroupName::new(b"g"), pid: 7, flags: 1 };
         self.request(index, Request::Cpg(join));
@@ -272,7 +272,7 @@ impl Cluster {
                 Effect::Disconnect { client, .. } => {
                     self.nodes[index].client.take_if(|connected| *connected == client);
                 }
-                Effect::Left | Effect::Refused | Effect::Copied | Effect::Killed { .. } => {
+                Effect::Left | Effect::Refused | Effect::Cloned | Effect::Killed { .. } => {
                     self.nodes[index].over = true;
                 }
                 effect => {

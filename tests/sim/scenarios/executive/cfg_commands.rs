@@ -18,7 +18,7 @@ impl Net {
         net.run_for(Duration::from_secs(1));
         for node in 1..=nodes {
             net.with(node, |executive, now| {
-                executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, Program::ROOT));
+                executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
             });
             net.take(node);
         }

@@ -1,7 +1,7 @@
 //! The map of a whole node: the state of the ring, counters, and keys that request an action.
 
 use ipc::message::{
-    ClientFigures, ServerFigures,
+    ClientStats, ServerStats,
     cmap::{self, Found, Name, track},
 };
 
@@ -16,7 +16,11 @@ fn world(nodes: u32) -> Net {
     net.run_for(Duration::from_secs(2));
     for client in [A, B] {
         net.with(1, |node, now| {
-            node.handle_client(now, ClientId(client), ClientChange::Joined(Service::Cmap, Program::ROOT));
+            node.handle_client(
+                now,
+                ClientId(client),
+                ClientChange::Joined(Service::Cmap, ClientProcess::ROOT),
+            );
         });
     }
     net.ask_map(B, cmap::Request::SetCurrentMap { map: 1 });
@@ -104,7 +108,7 @@ fn versions_of_the_configuration_are_exchanged_when_a_ring_forms_and_after_a_rel
     }
     net.run_for(Duration::from_secs(2));
     net.with(1, |node, now| {
-        node.handle_client(now, ClientId(A), ClientChange::Joined(Service::Cmap, Program::ROOT));
+        node.handle_client(now, ClientId(A), ClientChange::Joined(Service::Cmap, ClientProcess::ROOT));
     });
     assert_eq!(net.get(A, "runtime.members.1.config_version"), Some(7u64.into()));
     assert_eq!(net.get(A, "runtime.members.2.config_version"), Some(8u64.into()));
@@ -184,7 +188,7 @@ fn figures_are_true() {
     assert!(sent <= sum && sum <= links.stats().sent.bytes, "{sent} {sum}");
     let frames = net.count("stats.srp.mcast_rx");
     net.with(2, |node, now| {
-        node.handle_client(now, ClientId(5), ClientChange::Joined(Service::Cpg, Program::ROOT));
+        node.handle_client(now, ClientId(5), ClientChange::Joined(Service::Cpg, ClientProcess::ROOT));
     });
     net.with(2, |node, now| node.handle_request(now, ClientId(5), Request::Cpg(join())));
     net.run_for(Duration::from_secs(1));
@@ -277,8 +281,8 @@ fn tracked_figures_are_told_every_one_and_a_half_seconds() {
 }
 
 /// The figures of a program with this client number.
-fn program(client: u64) -> ClientFigures {
-    ClientFigures {
+fn program(client: u64) -> ClientStats {
+    ClientStats {
         client: ClientId(client),
         service: Service::Cpg,
         pid: 77,
@@ -301,7 +305,7 @@ fn clients_appear_in_the_figures_while_they_are_connected() {
     let mut net = world(1);
     net.run_for(Duration::from_secs(1));
     assert!(net.executive(1).wants_host_stats(net.now()));
-    let server = ServerFigures { clients: vec![program(16)], closed: 8 };
+    let server = ServerStats { clients: vec![program(16)], closed: 8 };
     net.with(1, |node, now| node.handle_host_stats(now, Duration::from_secs(1_000), server));
     assert!(!net.executive(1).wants_host_stats(net.now()));
     assert_eq!(net.get(B, "stats.ipcs.service2.77.0x10.procname"), Some("prog".into()));
@@ -310,7 +314,7 @@ fn clients_appear_in_the_figures_while_they_are_connected() {
     assert_eq!(net.count("stats.ipcs.global.closed"), 8);
     net.run_for(Duration::from_secs(1));
     net.with(1, |node, now| {
-        node.handle_host_stats(now, Duration::from_secs(1_001), ServerFigures::default());
+        node.handle_host_stats(now, Duration::from_secs(1_001), ServerStats::default());
     });
     assert_eq!(net.get(B, "stats.ipcs.service2.77.0x10.requests"), None);
     assert_eq!(net.count("stats.ipcs.global.active"), 0);
@@ -319,7 +323,7 @@ fn clients_appear_in_the_figures_while_they_are_connected() {
 #[test]
 fn a_client_that_selects_the_figures_again_and_again_does_not_refresh_them_more_often() {
     let mut net = world(1);
-    let server = ServerFigures { clients: vec![program(B)], closed: 0 };
+    let server = ServerStats { clients: vec![program(B)], closed: 0 };
     net.with(1, |node, now| node.handle_host_stats(now, Duration::from_secs(1_000), server));
     assert_eq!(net.count("stats.ipcs.global.active"), 1);
     let read = Request::Cmap(cmap::Request::Get { key: "stats.srp.mcast_rx".into(), room: 8 });
@@ -337,10 +341,10 @@ fn a_client_that_selects_the_figures_again_and_again_does_not_refresh_them_more_
 #[test]
 fn a_client_that_tracks_connections_hears_of_short_ones_and_of_none_that_was_there_before() {
     let mut net = world(1);
-    let submit = |net: &mut Net, clients: Vec<ClientFigures>| {
+    let submit = |net: &mut Net, clients: Vec<ClientStats>| {
         net.with(1, |node, now| {
             assert!(node.wants_host_stats(now));
-            let server = ServerFigures { clients, closed: 0 };
+            let server = ServerStats { clients, closed: 0 };
             node.handle_host_stats(now, Duration::from_secs(1_000), server);
         });
     };
@@ -349,9 +353,9 @@ fn a_client_that_tracks_connections_hears_of_short_ones_and_of_none_that_was_the
     assert!(net.told(B).is_empty());
 
     // Client 17 comes and goes within the same moment. Client 16 has sent requests meanwhile.
-    let busy = || ClientFigures { requests: 99, ..program(16) };
+    let busy = || ClientStats { requests: 99, ..program(16) };
     net.with(1, |node, now| {
-        node.handle_client(now, ClientId(17), ClientChange::Joined(Service::Cpg, Program::ROOT));
+        node.handle_client(now, ClientId(17), ClientChange::Joined(Service::Cpg, ClientProcess::ROOT));
     });
     submit(&mut net, vec![busy(), program(17)]);
     let told = net.told(B);
@@ -373,7 +377,7 @@ fn pauses_are_remembered_with_the_time_of_day() {
     net.pause(1, Duration::from_millis(1_800));
     net.run_for(Duration::from_secs(2));
     net.with(1, |node, now| {
-        node.handle_host_stats(now, Duration::from_secs(1_000), ServerFigures::default());
+        node.handle_host_stats(now, Duration::from_secs(1_000), ServerStats::default());
     });
     net.set(B, "stats.clear.knet", 1u8);
     let Some(Value::Float(delay)) = net.get(B, "stats.schedmiss.0.delay") else { panic!("no delay") };

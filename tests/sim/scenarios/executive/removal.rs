@@ -52,7 +52,7 @@ fn nodes_that_start_again_before_removed_ones_have_stopped_have_no_quorum_beside
     let mut net = Net::of(5, |node, _| voting(node, 1));
     net.run_for(Duration::from_secs(3));
     net.with(3, |executive, now| {
-        executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, Program::ROOT));
+        executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
         executive.handle_request(now, ADMIN, Request::Cfg(cfg::Request::ReloadConfig));
     });
     net.run_for(Duration::from_millis(200));
@@ -85,7 +85,7 @@ fn a_node_that_was_cut_off_does_not_change_the_configuration_alone() {
     net.isolate(1);
     let text = "a new file".into();
     net.with(1, |executive, now| {
-        executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, Program::ROOT));
+        executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
         executive.handle_request(now, ADMIN, Request::Cfg(cfg::Request::ReplaceConfig { text }));
     });
     let mut answer = None;

@@ -9,8 +9,8 @@ use ipc::message::{
 };
 use protocol::{Instant, crypto::Salt, links::LinkAddress};
 use services::executive::{
-    Checked, ClientChange, Done, Effect, Executive, ExecutiveSettings, FlowControl, KeyOffer, Program,
-    Received,
+    Checked, ClientChange, ClientProcess, Done, Effect, Executive, ExecutiveSettings, FlowControl,
+    KeyProposal, Received,
 };
 
 use super::{Event, World, settings};
@@ -177,14 +177,18 @@ impl World {
             match input {
                 ClientInput::Joined(client) => {
                     let cpg = Service::Cpg;
-                    executive.handle_client(now, client, ClientChange::Joined(cpg, Program::ROOT));
+                    executive.handle_client(now, client, ClientChange::Joined(cpg, ClientProcess::ROOT));
                 }
                 ClientInput::Operator(request) => {
                     let service = match request {
                         Request::Cfg(_) => Service::Cfg,
                         _ => Service::Votequorum,
                     };
-                    executive.handle_client(now, OPERATOR, ClientChange::Joined(service, Program::ROOT));
+                    executive.handle_client(
+                        now,
+                        OPERATOR,
+                        ClientChange::Joined(service, ClientProcess::ROOT),
+                    );
                     executive.handle_request(now, OPERATOR, request);
                     executive.handle_client(now, OPERATOR, ClientChange::Gone);
                 }
@@ -192,7 +196,7 @@ impl World {
                     executive.handle_client(
                         now,
                         LISTENER,
-                        ClientChange::Joined(Service::Quorum, Program::ROOT),
+                        ClientChange::Joined(Service::Quorum, ClientProcess::ROOT),
                     );
                     let flags = TrackFlags::CHANGES;
                     for request in
@@ -298,7 +302,7 @@ impl World {
                 // A simulated key is a single number, see `Identity::key`.
                 Effect::DrawKey { client, allows_absent } => {
                     let next = self.nodes[index].identity.key.wrapping_add(1);
-                    let offer = KeyOffer { wrapped: vec![next].into(), allows_absent };
+                    let offer = KeyProposal { wrapped: vec![next].into(), allows_absent };
                     self.nodes[index].done.push_back(Done::KeyDrawn(client, Some(offer)));
                 }
                 Effect::CheckKey(check, offer) => {
@@ -333,7 +337,7 @@ impl World {
                 Effect::History(_) | Effect::Event(..) => {}
                 Effect::Leaving => {}
                 // No simulated machine is copied.
-                Effect::Killed { .. } | Effect::Copied => return Running::No(End::Crashed),
+                Effect::Killed { .. } | Effect::Cloned => return Running::No(End::Crashed),
                 Effect::Left => return Running::No(End::Left),
                 Effect::Refused => return Running::No(End::Refused),
             }
