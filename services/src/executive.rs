@@ -4,38 +4,43 @@
 //! services send go through back-pressure to the ring. Everything for the daemon comes out as one ordered stream of
 //! effects.
 
+mod address_book;
 mod backpressure;
 mod control_limit;
-mod drops;
-mod entry;
-mod files;
+mod departure;
+mod drop_log;
 #[cfg(any(test, feature = "fixtures"))]
 pub mod fixtures;
-mod leave;
-mod moves;
-mod pause;
-mod queue;
+mod pause_detector;
+mod pause_wait;
+mod send_queue;
+mod status_line;
 
-use std::{collections::BTreeMap, mem::Discriminant, time::Duration};
+use std::time::Duration;
 
+use bytes::Bytes;
 pub use ipc::message::ClientId;
 use ipc::message::{
     CsError, Reply, Request, ServerStats,
     cmap::{Key, Value},
 };
 use protocol::{
-    Instant, Member, NodeId, RingId,
+    Instant, Member, NodeId, RingId, RingSeq,
     crypto::Salt,
-    links::{Addresses, CrashNotice, DatagramError, DownCause, LinkAddress, LinkEvent, Links, TransmitBatch},
+    links::{CrashNotice, Destination, DownCause, LinkAddress, LinkEvent, Links, Routing, TransmitBatch},
     mutant,
     ring::{Boot, Configuration, Delivery, Output, PeerChange, Ring, Trace as RingTrace},
-    wire::FrameError,
 };
-use throttle::Throttle;
-use tracing::warn;
+use tracing::{info, warn};
 
 use self::{
-    backpressure::Backpressure, control_limit::ControlLimit, leave::Leaving, moves::Move, queue::RingQueue,
+    address_book::AddressBook,
+    departure::Departure,
+    drop_log::DropLog,
+    pause_detector::{DelayKind, PauseDetector},
+    pause_wait::PauseWait,
+    send_queue::{SendQueue, SendState},
+    status_line::StatusLine,
 };
 use crate::{
     cfg::{
@@ -45,10 +50,7 @@ use crate::{
     cmap::{Cmap, NodeStats},
     dispatch::{Services, has_reply},
     event::{NodeEvent, Reporter},
-    node::{
-        outbox::{ExpectedPause, Outbox},
-        settings::Digest,
-    },
+    node::{outbox::Outbox, settings::Digest},
     votequorum::{RingWatch, Votequorum},
 };
 pub use crate::{
@@ -89,39 +91,26 @@ pub struct Executive {
     links: Links,
     /// Where the links open a frame that has come in several datagrams.
     train: Vec<u8>,
-    /// The addresses of all nodes, after the last reload.
-    addresses: BTreeMap<NodeId, Addresses>,
-    next_move: Option<Move>,
+    addresses: AddressBook,
     /// Brings the configuration file to nodes that have an older one.
     config_sync: ConfigSync,
     ring: Ring,
     services: Services,
-    backpressure: Backpressure,
-    control: ControlLimit,
+    send_queue: SendQueue,
     /// Messages and effects of the services. The executive queues its own effects here, too.
     out: Outbox,
     /// An [`Effect::Transmit`] is among the queued effects.
     transmit_announced: bool,
-    /// The ring may number clients' messages in the installed configuration.
-    clients_released: bool,
     /// The first sync has completed.
     ready: bool,
-    /// The time of the last event.
-    latest: Instant,
-    /// How long the other members wait for the token.
-    token_timeout: Duration,
     /// After a long pause, the configuration has ended without this node, and the next one is not installed yet.
     away: bool,
-    /// The announced pause of a member, and until when the others wait for it at most.
-    awaited: Option<(ExpectedPause, Instant)>,
-    /// What the node waits for before it looks for a ring. `None`: it has begun to look.
-    waits_for: Option<String>,
-    status: String,
-    leaving: Leaving,
-    datagram_errors: Throttle<Instant, Discriminant<DatagramError>>,
-    frame_errors: Throttle<Instant, Discriminant<FrameError>>,
+    pause_detector: PauseDetector,
+    pause_wait: PauseWait,
+    departure: Departure,
+    status: StatusLine,
+    drops: DropLog,
     reporter: Reporter,
-    stats: ExecutiveStats,
     sockets: SocketStats,
 }
 
@@ -149,33 +138,75 @@ impl Executive {
             nodes_configured: settings.links.peers.len() + 1,
             links: Links::new(links, boot.id, boot.seed, now),
             train: Vec::new(),
-            addresses,
-            next_move: None,
+            addresses: AddressBook::new(node, addresses),
             config_sync: ConfigSync::default(),
-            backpressure: Backpressure::new(&settings.ring),
-            control: ControlLimit::default(),
-            token_timeout: settings.ring.token_timeout,
-            latest: now,
+            send_queue: SendQueue::new(&settings.ring),
             away: false,
-            awaited: None,
-            waits_for: None,
             ring,
             services: Services::new(node, boot.seed, cfg, cmap, votequorum).with_accounts(settings.accounts),
             out: Outbox::default(),
             transmit_announced: false,
-            clients_released: false,
             ready: false,
-            status: String::new(),
-            leaving: Leaving::No,
-            datagram_errors: Throttle::default(),
-            frame_errors: Throttle::default(),
+            pause_detector: PauseDetector::new(now, token_timeout),
+            pause_wait: PauseWait::default(),
+            departure: Departure::Staying,
+            status: StatusLine::default(),
+            drops: DropLog::default(),
             reporter: Reporter::default(),
-            stats: ExecutiveStats::default(),
             sockets: SocketStats::default(),
         };
         executive.update_status();
         executive.settle(now);
         executive
+    }
+
+    /// A node that cannot look for a ring yet, because its address or its stored state is missing. It answers programs,
+    /// and has no quorum. Until [`enter`](Self::enter), drop its datagrams and hand in none.
+    pub fn outside(settings: ExecutiveSettings, boot: Boot, now: Instant) -> Self {
+        let ring = Ring::outside(settings.ring.clone(), boot, now);
+        Self::with(settings, ring, boot, now)
+    }
+
+    /// Says what a node [`outside`](Self::outside) waits for: in the status line, and to programs.
+    pub fn wait_for(&mut self, now: Instant, what: &str) {
+        self.status.set_waiting(Some(what));
+        self.services.tell_waiting(Some(what));
+        self.update_status();
+        self.settle(now);
+    }
+
+    /// Lets a node [`outside`](Self::outside) look for a ring. `stored`: the highest ring sequence on stable storage.
+    /// It replaces that of [`Boot`].
+    pub fn enter(&mut self, now: Instant, stored: RingSeq) {
+        self.notice_pause(now);
+        if !self.departure.has_started() {
+            self.status.set_waiting(None);
+            self.services.tell_waiting(None);
+            self.update_status();
+            // The peers got no hello so far. As after a pause, the next one is due now.
+            self.links.handle_pause(now);
+            self.ring.start(now, stored);
+        }
+        self.settle(now);
+    }
+
+    /// Lets programs restart this node ([`Effect::Restart`]). Call this only if a service manager
+    /// starts the daemon again.
+    pub fn allow_restarts(&mut self) {
+        self.services.allow_restarts();
+    }
+
+    /// Hands in the votes that earlier incarnations of this node have stored. If quorum is judged, call this before the
+    /// node looks for a ring.
+    pub fn restore_votes(&mut self, history: votes::VoteHistory) {
+        self.services.restore_votes(history);
+    }
+
+    /// This node uses a configuration file with this text. `version`: its `totem.config_version`, 0 without one. Call
+    /// this when the node starts, and when a reload is applied. Nodes with an older file get this one.
+    pub fn keep_file(&mut self, now: Instant, version: u64, text: Bytes) {
+        self.config_sync.keep(now, version, text);
+        self.settle(now);
     }
 
     /// Datagrams from the network, in the order in which they came.
@@ -194,15 +225,24 @@ impl Executive {
             }
             match opened {
                 Ok(Some(opened)) if opened.frame.first() == Some(&config_sync::KIND) => {
-                    self.on_note(now, opened.from.node, opened.frame);
+                    if let Err(error) = self.config_sync.handle_frame(now, opened.from.node, opened.frame) {
+                        self.drops.on_config_sync_error(opened.from.node, error);
+                    }
                 }
                 Ok(Some(opened)) => {
                     if let Err(error) = self.ring.handle_frame(now, opened.from, opened.frame) {
-                        self.on_frame_error(now, opened.from.node, error);
+                        self.drops.on_frame_error(now, opened.from.node, error);
                     }
                 }
                 Ok(None) => {}
-                Err(error) => self.on_datagram_error(now, received.source, error),
+                Err(error) => {
+                    let (addresses, reporter) = (&self.addresses, &mut self.reporter);
+                    if let Some(event) =
+                        self.drops.on_datagram_error(now, received.source, error, addresses, reporter)
+                    {
+                        self.report(event);
+                    }
+                }
             }
         }
         self.train = train;
@@ -244,9 +284,10 @@ impl Executive {
     pub fn handle_request(&mut self, now: Instant, client: ClientId, request: Request) {
         self.notice_pause(now);
         self.watch(now);
+        let state = self.send_state();
         if !self.services.permits(now, client, &request, &mut self.out) {
             // It is refused, whatever the ring could take.
-        } else if has_reply(&request) && !self.admits(client, &request) {
+        } else if has_reply(&request) && !self.send_queue.admits(client, &request, &self.ring, state) {
             self.out.reply(client, Reply::Refused(CsError::TryAgain));
         } else {
             if self.services.wants_stats(now, client, &request) {
@@ -262,12 +303,12 @@ impl Executive {
     /// A client has connected or disconnected.
     pub fn handle_client(&mut self, now: Instant, client: ClientId, change: ClientChange) {
         self.notice_pause(now);
-        if matches!(change, ClientChange::Joined(..)) && self.leaving != Leaving::No {
+        if matches!(change, ClientChange::Joined(..)) && self.departure.has_started() {
             self.out.disconnect(client, DisconnectCause::Leaving);
             return;
         }
         if change == ClientChange::Gone {
-            self.control.forget(client);
+            self.send_queue.forget(client);
         }
         self.services.handle_client(now, client, change, &mut self.out);
         self.settle(now);
@@ -317,7 +358,7 @@ impl Executive {
     /// Time has passed.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.notice_pause(now);
-        self.move_links(now);
+        self.addresses.handle_timeout(now, &mut self.links);
         self.config_sync.handle_timeout(now);
         self.links.handle_timeout(now);
         self.ring.handle_timeout(now);
@@ -330,10 +371,35 @@ impl Executive {
     /// Makes all nodes reload their configuration, as if a client had requested it. The result is logged.
     pub fn reload(&mut self, now: Instant) {
         self.notice_pause(now);
-        if self.leaving == Leaving::No {
+        if !self.departure.has_started() {
             self.services.reload(now, &mut self.out);
         }
         self.settle(now);
+    }
+
+    /// Stops the node: disconnects all clients, announces the exits of their processes, and leaves the ring.
+    /// [`Effect::Left`] is the last effect.
+    pub fn leave(&mut self, now: Instant) {
+        if self.departure.has_started() {
+            return;
+        }
+        self.notice_pause(now);
+        info!(node = %self.node, "leaving");
+        self.departure = Departure::start(now);
+        self.out.effects.push_back(Effect::Leaving);
+        self.services.shut_down(&mut self.out);
+        self.settle(now);
+    }
+
+    /// Whether clients multicast several messages at once. If so, the daemon may read their requests now and then, instead
+    /// of one by one.
+    pub fn is_streaming(&self) -> bool {
+        self.ring.is_streaming()
+    }
+
+    /// Clients are about to multicast several messages, although only one is here yet.
+    pub fn expect_multicasts(&mut self, now: Instant) {
+        self.ring.expect_messages(now);
     }
 
     /// The next thing to do.
@@ -365,14 +431,11 @@ impl Executive {
     pub fn poll_timeout(&self) -> Option<(Instant, Wake)> {
         let never = Instant::NEVER;
         let ring = self.ring.poll_timeout();
-        let next_move = self.next_move.as_ref().map_or(never, |next| next.at);
-        let next_note = self.config_sync.poll_timeout().unwrap_or(never);
-        let links = self.links.poll_timeout().unwrap_or(never).min(next_move).min(next_note);
+        let next_move = self.addresses.poll_timeout().unwrap_or(never);
+        let config_sync = self.config_sync.poll_timeout().unwrap_or(never);
+        let links = self.links.poll_timeout().unwrap_or(never).min(next_move).min(config_sync);
         let services = self.services.poll_timeout().unwrap_or(never);
-        let leave = match self.leaving {
-            Leaving::AnnouncesUntil(at) | Leaving::GoesAt(at) => at,
-            Leaving::No | Leaving::Left => never,
-        };
+        let leave = self.departure.poll_timeout().unwrap_or(never);
         let at = ring.map_or(never, |(at, _)| at).min(links).min(services).min(leave);
         let wake = match ring {
             _ if at == never => return None,
@@ -405,6 +468,11 @@ impl Executive {
         self.links.crash_notice(salt)
     }
 
+    /// When the links switch to the addresses of the last reload. `None`: they use them already.
+    pub fn next_move(&self) -> Option<Instant> {
+        self.addresses.poll_timeout()
+    }
+
     /// The node's links, for their figures.
     pub fn links(&self) -> &Links {
         &self.links
@@ -417,7 +485,7 @@ impl Executive {
 
     /// Bytes of clients' messages that wait for a place in the ring's queue.
     pub fn waiting_bytes(&self) -> usize {
-        self.backpressure.waiting_bytes()
+        self.send_queue.waiting_bytes()
     }
 
     /// The verdict on the votes of the present members. `None`: without a quorum provider, or before the first ring.
@@ -437,7 +505,11 @@ impl Executive {
 
     /// Counters of dropped frames and messages, and of pauses.
     pub fn stats(&self) -> ExecutiveStats {
-        ExecutiveStats { messages: self.services.dropped(), ..self.stats }
+        ExecutiveStats {
+            messages: self.services.dropped(),
+            frames_malformed: self.drops.frames_malformed(),
+            ..self.pause_detector.stats()
+        }
     }
 
     /// The configuration for which programs have quorum at this moment. `None` without quorum, and without a quorum
@@ -462,26 +534,60 @@ impl Executive {
         }
         loop {
             self.carry_out(now);
-            if !self.submit(now) {
+            if !self.send_queue.submit(now, &mut self.ring, &mut self.services, &mut self.out) {
                 break;
             }
         }
         self.watch(now);
         self.ring.set_stake(now, self.services.stake(self.nodes_configured));
         self.publish(now);
-        let synchronised = self.services.synchronised() && !self.away;
-        let queue = RingQueue { ring: &mut self.ring, now };
-        if let Some(flow) = self.backpressure.assess(&queue, synchronised) {
-            self.out.effects.push_back(Effect::FlowControl(flow));
-        }
-        while let Some((client, flow)) = self.backpressure.assess_client(&queue) {
-            self.out.effects.push_back(Effect::ClientFlowControl { client, flow });
-        }
+        let state = self.send_state();
+        self.send_queue.update_flow_control(now, &mut self.ring, state, &mut self.out);
         if std::mem::take(&mut self.out.leave) {
             self.leave(now);
         }
-        self.leave_if_announced(now);
+        let is_announcing = || {
+            self.ring.queued_bytes() > 0 || !self.send_queue.is_empty() || self.services.processes_local() > 0
+        };
+        if self.departure.advance(now, &self.ring, is_announcing) {
+            self.ring.leave(now);
+            self.carry_out(now);
+        }
         self.report_services();
+    }
+
+    fn send_state(&self) -> SendState {
+        SendState {
+            is_synchronised: self.services.synchronised() && !self.away,
+            is_leaving: self.departure.has_started(),
+        }
+    }
+
+    /// Detects that this node runs again after a pause: a timeout should have been handled long ago. Heartbeats make
+    /// sure that one is always near.
+    ///
+    /// The cause may be a virtual machine that was stopped, a suspend, or a machine that is too busy. The datagrams
+    /// that wait in the sockets were meant for a node that was running. So the ring handles the pause before them:
+    /// after a long pause, no client gets a reply in the name of a configuration that has ended without this node. If the
+    /// pause was announced, the node stays in the ring, but without its quorum lease, until the others answer.
+    fn notice_pause(&mut self, now: Instant) {
+        let Some(before) = self.pause_detector.on_input(now) else { return };
+        let late = self.poll_timeout().map_or(Duration::ZERO, |(at, _)| now.since(at.max(before)));
+        if let Some(event) = self.reporter.on_late(now, late) {
+            self.report(event);
+        }
+        let kind = self.pause_detector.record(now, late, self.pause_wait.is_for(self.node));
+        if kind == DelayKind::Jitter {
+            return;
+        }
+        self.report(NodeEvent::Paused { late });
+        self.services.on_miss(now, late);
+        self.links.handle_pause(now);
+        if kind == DelayKind::LongPause {
+            self.ring.handle_pause(now);
+            self.away = !self.ring.is_operational() && self.services.configuration().is_some();
+        }
+        self.settle(now);
     }
 
     /// Something has happened to the node.
@@ -509,19 +615,8 @@ impl Executive {
         self.services.forget(self.out.disconnected.drain(..));
     }
 
-    /// Whether clients multicast several messages at once. If so, the daemon may read their requests now and then, instead
-    /// of one by one.
-    pub fn is_streaming(&self) -> bool {
-        self.ring.is_streaming()
-    }
-
-    /// Clients are about to multicast several messages, although only one is here yet.
-    pub fn expect_multicasts(&mut self, now: Instant) {
-        self.ring.expect_messages(now);
-    }
-
     fn watch(&mut self, now: Instant) {
-        self.watch_wait(now);
+        self.pause_wait.watch(now, &self.ring, &mut self.services, &mut self.out);
         self.links.handle_rotation(now, self.ring.rotation());
         self.ring.handle_spare_links(self.links.has_spares());
         let ring = RingWatch { operational: self.ring.is_operational(), visits: self.ring.presence() };
@@ -572,7 +667,7 @@ impl Executive {
         if let Some(settings) = self.out.reconfigure.take() {
             self.reconfigure(now, &settings);
         }
-        self.follow_announcement(now);
+        self.pause_wait.on_delivery(now, &mut self.ring, &mut self.services, &mut self.out);
         if self.services.synchronised() != before {
             self.update_status();
             if !std::mem::replace(&mut self.ready, true) {
@@ -584,15 +679,15 @@ impl Executive {
     /// Applies checked settings to all parts, at the place of the reload in the total order.
     fn reconfigure(&mut self, now: Instant, settings: &ExecutiveSettings) {
         self.nodes_configured = settings.links.peers.len() + 1;
-        self.token_timeout = settings.ring.token_timeout;
-        self.reconfigure_links(now, settings);
+        self.pause_detector.set_token_timeout(settings.ring.token_timeout);
+        self.addresses.reconfigure(now, settings, &mut self.links);
         self.ring.reconfigure(&settings.ring);
         self.services.reconfigure(settings, self.ring.token_timeout(), &mut self.out);
         self.update_status();
     }
 
     fn on_configuration(&mut self, now: Instant, configuration: Configuration) {
-        self.clients_released = false;
+        self.send_queue.on_configuration();
         let regular = matches!(configuration, Configuration::Regular { .. });
         if regular {
             // The length of this node's quorum lease follows from it, and the sync sends that length to the others.
@@ -636,6 +731,16 @@ impl Executive {
         }
     }
 
+    fn on_config_sync(&mut self, now: Instant, output: config_sync::Output) {
+        match output {
+            config_sync::Output::Send(node, frame) => {
+                self.links.send(now, Destination::Node(node), Routing::Usual, &frame);
+                self.announce_transmits();
+            }
+            config_sync::Output::Take(text) => self.out.effects.push_back(Effect::TakeFile(text)),
+        }
+    }
+
     fn on_peer(&mut self, now: Instant, member: Member, change: PeerChange) {
         match change {
             PeerChange::Up => self.config_sync.handle_up(now, member.node),
@@ -659,26 +764,14 @@ impl Executive {
             links: &self.links,
             sockets: &self.sockets,
             reporter: &self.reporter,
-            waiting_bytes: self.backpressure.waiting_bytes(),
-            stats: ExecutiveStats { messages: self.services.dropped(), ..self.stats },
+            waiting_bytes: self.send_queue.waiting_bytes(),
+            stats: self.stats(),
         };
         self.services.refresh_stats(now, &figures, &mut self.out);
     }
 
     fn update_status(&mut self) {
-        let total = self.nodes_configured;
-        let status = match (&self.waits_for, self.services.configuration()) {
-            (Some(what), _) => format!("waiting for {what}"),
-            (None, None) => format!("0 of {total} nodes, no ring yet"),
-            (None, Some((ring, members))) => {
-                let state = if self.services.synchronised() { "synchronised" } else { "synchronising" };
-                format!("{members} of {total} nodes, ring {ring}, {state}")
-            }
-        };
-        if self.status != status {
-            self.status.clone_from(&status);
-            self.out.effects.push_back(Effect::Status(status));
-        }
+        self.status.update(self.nodes_configured, &self.services, &mut self.out);
     }
 }
 

@@ -1,9 +1,9 @@
-//! Links that get other addresses while the node runs.
+//! The addresses of all nodes, and address changes at run time.
 //!
 //! A node applies a reload when it has the last verdict, and the others do so up to one rotation of the token later. They
 //! must hear the token until then. If two nodes keep a connected link with its addresses, they do. If this node has no such
 //! link to a peer, all its links keep their old addresses for one more token timeout. The peer comes to the same result, so
-//! both change at about the same time, and their session goes on.
+//! both change at about the same time, and their session survives.
 //!
 //! ```text
 //!   last verdict       all nodes have it              addresses change
@@ -15,53 +15,72 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     Instant, NodeId,
-    links::{Addresses, LinkId, LinkSettings, Links, PeerSettings},
+    links::{Addresses, LinkAddress, LinkId, LinkSettings, Links, PeerSettings},
 };
 
-use super::{Executive, ExecutiveSettings};
+use crate::node::settings::ExecutiveSettings;
 
-/// A change of addresses that is due.
+/// The configured addresses. The links use them, except while a change is scheduled.
 #[derive(Debug)]
-pub(super) struct Move {
-    pub(super) at: Instant,
+pub(super) struct AddressBook {
+    node: NodeId,
+    /// As of the last reload.
+    addresses: BTreeMap<NodeId, Addresses>,
+    next_move: Option<Move>,
+}
+
+/// A scheduled change of addresses.
+#[derive(Debug)]
+struct Move {
+    at: Instant,
     peers: Vec<PeerSettings>,
 }
 
-impl Executive {
-    /// When the links get the addresses of the last reload. `None`: they have them.
-    pub fn next_move(&self) -> Option<Instant> {
+impl AddressBook {
+    pub(super) fn new(node: NodeId, addresses: BTreeMap<NodeId, Addresses>) -> Self {
+        Self { node, addresses, next_move: None }
+    }
+
+    /// The node that is configured with this address.
+    pub(super) fn node_at(&self, source: LinkAddress) -> Option<NodeId> {
+        let mut nodes = self.addresses.iter();
+        nodes.find(|(_, known)| known.on(source.link) == Some(source.address)).map(|(&node, _)| node)
+    }
+
+    /// When the scheduled change is due.
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
         self.next_move.as_ref().map(|next| next.at)
     }
 
-    /// Applies the settings of the links, perhaps without the addresses.
-    pub(super) fn reconfigure_links(&mut self, now: Instant, settings: &ExecutiveSettings) {
-        let (links, addresses) = (settings.usable_links(), settings.addresses_by_node());
+    /// Applies new settings to the links. New addresses are applied later if they would disconnect a peer.
+    pub(super) fn reconfigure(&mut self, now: Instant, settings: &ExecutiveSettings, links: &mut Links) {
+        let (usable, addresses) = (settings.usable_links(), settings.addresses_by_node());
         let later = now + settings.ring.token_timeout;
         let at = match &self.next_move {
             // Often each node requests a reload.
             Some(next) if addresses == self.addresses => Some(next.at),
             Some(_) => Some(later),
-            None if self.stays_linked(&addresses) => None,
+            None if self.stays_linked(&addresses, links) => None,
             None => Some(later),
         };
         self.addresses = addresses;
         let Some(at) = at else {
-            self.links.reconfigure(now, &links);
+            links.reconfigure(now, &usable);
             return;
         };
-        let until_then = with_present_addresses(&links, &self.links);
-        self.links.reconfigure(now, &until_then);
-        self.next_move = Some(Move { at, peers: links.peers });
+        let until_then = with_present_addresses(&usable, links);
+        links.reconfigure(now, &until_then);
+        self.next_move = Some(Move { at, peers: usable.peers });
     }
 
     /// Whether each connected peer has a connected link on which both nodes keep their address.
-    fn stays_linked(&self, addresses: &BTreeMap<NodeId, Addresses>) -> bool {
+    fn stays_linked(&self, addresses: &BTreeMap<NodeId, Addresses>, links: &Links) -> bool {
         let stays = |node: NodeId, link: LinkId| {
             let on = |all: &BTreeMap<NodeId, Addresses>| all.get(&node).and_then(|known| known.on(link));
             on(&self.addresses) == on(addresses)
         };
         let (mut connected, mut kept) = (BTreeSet::new(), BTreeSet::new());
-        for link in self.links.links().filter(|link| link.is_connected) {
+        for link in links.links().filter(|link| link.is_connected) {
             connected.insert(link.node);
             if stays(link.node, link.link) && stays(self.node, link.link) {
                 kept.insert(link.node);
@@ -71,9 +90,9 @@ impl Executive {
     }
 
     /// Changes the addresses of links if that is due.
-    pub(super) fn move_links(&mut self, now: Instant) {
+    pub(super) fn handle_timeout(&mut self, now: Instant, links: &mut Links) {
         if let Some(Move { peers, .. }) = self.next_move.take_if(|next| next.at <= now) {
-            self.links.change_addresses(now, &peers);
+            links.change_addresses(now, &peers);
         }
     }
 }

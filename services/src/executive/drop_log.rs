@@ -1,0 +1,83 @@
+//! Rate-limited logging and counting of the datagrams and frames that this node drops.
+
+use std::{
+    fmt::Display,
+    mem::{Discriminant, discriminant},
+};
+
+use protocol::{
+    Instant, NodeId,
+    crypto::OpenError,
+    links::{DatagramError, LinkAddress, LinkFrameError},
+    wire::FrameError,
+};
+use throttle::Throttle;
+use tracing::{debug, trace, warn};
+
+use super::address_book::AddressBook;
+use crate::event::{NodeEvent, Reporter};
+
+/// Logs each kind of error at most once a second.
+#[derive(Debug, Default)]
+pub(super) struct DropLog {
+    datagram_errors: Throttle<Instant, Discriminant<DatagramError>>,
+    frame_errors: Throttle<Instant, Discriminant<FrameError>>,
+    frames_malformed: u64,
+}
+
+impl DropLog {
+    /// Malformed frames that peers have sent since the node started.
+    pub(super) fn frames_malformed(&self) -> u64 {
+        self.frames_malformed
+    }
+
+    /// The links rejected a datagram. Returns the event to report, if any.
+    pub(super) fn on_datagram_error(
+        &mut self,
+        now: Instant,
+        source: LinkAddress,
+        error: DatagramError,
+        addresses: &AddressBook,
+        reporter: &mut Reporter,
+    ) -> Option<NodeEvent> {
+        let suppressed = self.datagram_errors.admit(now, discriminant(&error))?;
+        if let Some(event) = reporter.on_datagram_error(now, source.address, addresses.node_at(source), error)
+        {
+            return Some(event);
+        }
+        let source = source.address;
+        match error {
+            // Networks that duplicate datagrams and nodes that restart cause these errors.
+            DatagramError::Unproven { .. }
+            | DatagramError::Stale { .. }
+            | DatagramError::Open { cause: OpenError::Replay(_), .. } => {
+                debug!(%source, cause = %error, suppressed, "datagram dropped");
+            }
+            // A node of another release tries again for ever, and one of the next release may send what is new.
+            DatagramError::OtherVersion { .. } => {}
+            DatagramError::LinkFrame { cause: LinkFrameError::Kind { .. }, .. } => {
+                debug!(%source, cause = %error, suppressed, "datagram dropped");
+            }
+            _ => warn!(%source, cause = %error, suppressed, "datagram dropped"),
+        }
+        None
+    }
+
+    /// The config sync rejected a frame.
+    pub(super) fn on_config_sync_error(&mut self, node: NodeId, error: impl Display) {
+        debug!(%node, %error, "config sync frame dropped");
+        self.frames_malformed += 1;
+    }
+
+    /// The ring rejected a frame.
+    pub(super) fn on_frame_error(&mut self, now: Instant, node: NodeId, error: FrameError) {
+        if let FrameError::UnknownKind(_) = error {
+            // A node of the next release may send it.
+            return trace!(%node, cause = %error, "frame dropped");
+        }
+        self.frames_malformed += 1;
+        if let Some(suppressed) = self.frame_errors.admit(now, discriminant(&error)) {
+            warn!(%node, cause = %error, suppressed, "frame dropped");
+        }
+    }
+}

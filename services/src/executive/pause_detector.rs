@@ -1,0 +1,68 @@
+//! Detects that this node was not scheduled when it had work to do.
+
+use std::time::Duration;
+
+use protocol::Instant;
+
+use crate::{event::DELAY_MIN, node::counters::ExecutiveStats};
+
+/// Measures how late timeouts are handled. A delay of half the token timeout or more is a pause.
+#[derive(Debug)]
+pub(super) struct PauseDetector {
+    /// The time of the last input.
+    latest: Instant,
+    /// How long the other members wait for the token.
+    token_timeout: Duration,
+    pauses: u64,
+    late: Duration,
+    last_pause: Option<(Instant, Duration)>,
+}
+
+/// The consequence of a delay.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum DelayKind {
+    /// Less than half of the token timeout: harmless.
+    Jitter,
+    /// Up to the token timeout: the ring survives it.
+    ShortPause,
+    /// More than the token timeout: the others may have formed a ring without this node.
+    LongPause,
+}
+
+impl PauseDetector {
+    pub(super) fn new(now: Instant, token_timeout: Duration) -> Self {
+        Self { latest: now, token_timeout, pauses: 0, late: Duration::ZERO, last_pause: None }
+    }
+
+    pub(super) fn set_token_timeout(&mut self, token_timeout: Duration) {
+        self.token_timeout = token_timeout;
+    }
+
+    /// Notes an input. Returns the time of the previous one, if that was long enough ago for a timeout to be late.
+    /// This check saves a look at all timers for every batch of datagrams.
+    pub(super) fn on_input(&mut self, now: Instant) -> Option<Instant> {
+        let before = std::mem::replace(&mut self.latest, now);
+        (now.since(before) >= DELAY_MIN.min(self.token_timeout / 2)).then_some(before)
+    }
+
+    /// Counts a timeout that is `late`. `is_announced`: the cluster expected this node to be paused.
+    pub(super) fn record(&mut self, now: Instant, late: Duration, is_announced: bool) -> DelayKind {
+        if late >= DELAY_MIN {
+            self.late += late;
+        }
+        if late < self.token_timeout / 2 {
+            return DelayKind::Jitter;
+        }
+        self.pauses = self.pauses.wrapping_add(1);
+        if !is_announced {
+            self.last_pause = Some((now, late));
+        }
+        if late > self.token_timeout { DelayKind::LongPause } else { DelayKind::ShortPause }
+    }
+
+    /// The counters of delays and pauses. All others are zero.
+    pub(super) fn stats(&self) -> ExecutiveStats {
+        let Self { pauses, late, last_pause, .. } = *self;
+        ExecutiveStats { pauses, late, last_pause, ..ExecutiveStats::default() }
+    }
+}

@@ -1,0 +1,70 @@
+//! Waiting for a member whose pause was announced, for example during a live migration.
+
+use std::time::Duration;
+
+use protocol::{Instant, NodeId, ring::Ring};
+
+use crate::{
+    dispatch::Services,
+    event::{NodeEvent, WaitEnd},
+    node::outbox::{ExpectedPause, Outbox},
+};
+
+/// Keeps the ring and the services in agreement on which member is waited for, and reports why each wait ended.
+#[derive(Debug, Default)]
+pub(super) struct PauseWait {
+    /// The announced pause, and the deadline of the wait.
+    awaited: Option<(ExpectedPause, Instant)>,
+}
+
+impl PauseWait {
+    /// Whether a pause of this node was announced.
+    pub(super) fn is_for(&self, node: NodeId) -> bool {
+        self.awaited.is_some_and(|(pause, _)| pause.member.node == node)
+    }
+
+    /// A message was delivered. It may have announced the pause of a member, or revoked that; or votes have changed, and
+    /// without that member the others have no majority any more.
+    pub(super) fn on_delivery(
+        &mut self,
+        now: Instant,
+        ring: &mut Ring,
+        services: &mut Services,
+        out: &mut Outbox,
+    ) {
+        if let Some(pause) = out.pause.take() {
+            ring.expect_pause(now, pause.ring, pause.member, pause.lasts);
+            if !pause.lasts.is_zero() {
+                self.awaited = Some((pause, now + pause.lasts));
+            } else if self.awaited.is_some_and(|(awaited, _)| awaited.member == pause.member) {
+                self.end(WaitEnd::Revoked, services, out);
+            }
+        }
+        if let Some((pause, _)) = self.awaited
+            && !services.stands_without(pause.member.node)
+        {
+            ring.expect_pause(now, pause.ring, pause.member, Duration::ZERO);
+            self.end(WaitEnd::Needed, services, out);
+        }
+    }
+
+    /// Notices that the ring no longer waits for a member.
+    pub(super) fn watch(&mut self, now: Instant, ring: &Ring, services: &mut Services, out: &mut Outbox) {
+        let Some((_, until)) = self.awaited.filter(|_| ring.awaited().is_none()) else { return };
+        let cause = if !ring.is_operational() {
+            WaitEnd::RingEnded
+        } else if until <= now {
+            WaitEnd::TimeOver
+        } else {
+            WaitEnd::Returned
+        };
+        self.end(cause, services, out);
+    }
+
+    fn end(&mut self, cause: WaitEnd, services: &mut Services, out: &mut Outbox) {
+        if let Some((pause, _)) = self.awaited.take() {
+            services.end_pause();
+            out.events.push(NodeEvent::PauseOver { node: pause.member.node, cause });
+        }
+    }
+}

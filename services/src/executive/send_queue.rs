@@ -1,0 +1,164 @@
+//! Admission to the ring's send queue, and the flow control that follows from it.
+
+use ipc::message::{ClientId, Request};
+use protocol::{
+    Instant,
+    ring::{Class, Ring, RingSettings},
+};
+
+use super::{
+    backpressure::{Backpressure, Overflow, Queue},
+    control_limit::ControlLimit,
+};
+use crate::{
+    dispatch::{Services, ring_need},
+    node::{
+        effect::{ClientChange, Effect, FlowControl},
+        outbox::{OrderedMessage, Outbox, RingNeed},
+    },
+};
+
+/// The only path from the services to the ring's send queue.
+#[derive(Debug)]
+pub(super) struct SendQueue {
+    backpressure: Backpressure,
+    control: ControlLimit,
+    /// The ring may sequence client messages in the installed configuration.
+    clients_released: bool,
+}
+
+impl SendQueue {
+    pub(super) fn new(settings: &RingSettings) -> Self {
+        Self {
+            backpressure: Backpressure::new(settings),
+            control: ControlLimit::default(),
+            clients_released: false,
+        }
+    }
+
+    /// Bytes of client messages that wait for room in the ring's queue.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.backpressure.waiting_bytes()
+    }
+
+    /// Whether no message waits for room in the ring's queue.
+    pub(super) fn is_empty(&self) -> bool {
+        self.backpressure.is_empty()
+    }
+
+    /// A client has disconnected.
+    pub(super) fn forget(&mut self, client: ClientId) {
+        self.control.forget(client);
+    }
+
+    /// The ring holds client messages again, until the next sync is complete.
+    pub(super) fn on_configuration(&mut self) {
+        self.clients_released = false;
+    }
+
+    /// Whether the ring can take the messages that this request would send.
+    pub(super) fn admits(
+        &mut self,
+        client: ClientId,
+        request: &Request,
+        ring: &Ring,
+        node: SendState,
+    ) -> bool {
+        let need = ring_need(request);
+        let ready = match need {
+            RingNeed::Nothing => return true,
+            RingNeed::Multicast => {
+                return !node.is_leaving && self.backpressure.flow_of(client) == FlowControl::Open;
+            }
+            RingNeed::Control => true,
+            RingNeed::Configuration => node.is_synchronised,
+        };
+        let (visits, waiting_bytes) = (ring.visits(), ring.control_bytes());
+        ready && !node.is_leaving && self.control.admit(client, visits, waiting_bytes)
+    }
+
+    /// Submits the messages of the services and of waiting clients to the ring. Returns whether there were any.
+    pub(super) fn submit(
+        &mut self,
+        now: Instant,
+        ring: &mut Ring,
+        services: &mut Services,
+        out: &mut Outbox,
+    ) -> bool {
+        let mut queue = RingQueue { ring, now };
+        let mut moved = self.backpressure.flush(&mut queue);
+        while let Some(message) = out.messages.pop_front() {
+            moved = true;
+            services.count_sent(&message.head);
+            let result = match message.class {
+                Class::Sync => {
+                    queue.push(message);
+                    Ok(())
+                }
+                Class::Control | Class::Client => self.backpressure.submit(message, &mut queue),
+            };
+            if let Err(Overflow { client, cause }) = result {
+                services.handle_client(now, client, ClientChange::Gone, out);
+                out.disconnect(client, cause);
+            }
+        }
+        // All outputs of the ring are handled, so the services are in the ring's present configuration. Before that, a
+        // sync could be complete although the next configuration was already waiting.
+        if services.synchronised() && !self.clients_released {
+            self.clients_released = true;
+            queue.ring.release_clients(now);
+            moved = true;
+        }
+        moved
+    }
+
+    /// Emits the changes of flow control, for all clients and for single ones.
+    pub(super) fn update_flow_control(
+        &mut self,
+        now: Instant,
+        ring: &mut Ring,
+        node: SendState,
+        out: &mut Outbox,
+    ) {
+        let queue = RingQueue { ring, now };
+        if let Some(flow) = self.backpressure.assess(&queue, node.is_synchronised) {
+            out.effects.push_back(Effect::FlowControl(flow));
+        }
+        while let Some((client, flow)) = self.backpressure.assess_client(&queue) {
+            out.effects.push_back(Effect::ClientFlowControl { client, flow });
+        }
+    }
+}
+
+/// The state of the node, as far as it decides what clients may send.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct SendState {
+    /// The sync is complete, and the configuration has not ended during a pause.
+    pub(super) is_synchronised: bool,
+    pub(super) is_leaving: bool,
+}
+
+/// The ring's send queue, with the present time.
+struct RingQueue<'a> {
+    ring: &'a mut Ring,
+    now: Instant,
+}
+
+impl Queue for RingQueue<'_> {
+    fn queued_bytes(&self) -> usize {
+        self.ring.queued_bytes()
+    }
+
+    fn queued_by(&self, program: u64) -> usize {
+        self.ring.queued_by(program)
+    }
+
+    fn push(&mut self, message: OrderedMessage) {
+        let program = message.program();
+        let OrderedMessage { class, guarantee, head, body, .. } = message;
+        let result = self.ring.multicast(self.now, class, program, guarantee, head, body);
+        result.expect(
+            "the ring always takes sync and control messages, and clients' messages were checked to fit",
+        );
+    }
+}

@@ -1,0 +1,36 @@
+//! The node's state in one line, for `systemctl status`.
+
+use crate::{
+    dispatch::Services,
+    node::{effect::Effect, outbox::Outbox},
+};
+
+/// Emits the line only when it changes.
+#[derive(Debug, Default)]
+pub(super) struct StatusLine {
+    /// What the node needs before it can look for a ring. `None`: nothing.
+    waits_for: Option<String>,
+    emitted: String,
+}
+
+impl StatusLine {
+    pub(super) fn set_waiting(&mut self, what: Option<&str>) {
+        self.waits_for = what.map(str::to_owned);
+    }
+
+    /// `total`: the number of configured nodes.
+    pub(super) fn update(&mut self, total: usize, services: &Services, out: &mut Outbox) {
+        let status = match (&self.waits_for, services.configuration()) {
+            (Some(what), _) => format!("waiting for {what}"),
+            (None, None) => format!("0 of {total} nodes, no ring yet"),
+            (None, Some((ring, members))) => {
+                let state = if services.synchronised() { "synchronised" } else { "synchronising" };
+                format!("{members} of {total} nodes, ring {ring}, {state}")
+            }
+        };
+        if self.emitted != status {
+            self.emitted.clone_from(&status);
+            out.effects.push_back(Effect::Status(status));
+        }
+    }
+}
