@@ -29,7 +29,7 @@ mod process;
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientId, CsError, Reply as AnyReply, RingId,
+    ClientId, CsError, Reply as AnyReply, RingId, ServerStats,
     cpg::{
         Address, Event, Fragment, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF, Reason, Reply, Request,
     },
@@ -47,7 +47,7 @@ use self::{
     join_limit::JoinLimit,
     joinlist::Staging,
     message::{CpgContent, CpgMessage, HeadPool},
-    overrun::ReadProgress,
+    overrun::{ReadProgress, SenderTally},
     payload::Payload,
     process::{FragmentCheck, FragmentError, ProcessId},
 };
@@ -589,6 +589,58 @@ impl Cpg {
             }
         }
         self.groups.prune(name);
+        true
+    }
+}
+
+/// Protection of slow readers: see [`overrun`].
+impl Cpg {
+    /// Whether so much was delivered to local clients that the server's figures are needed.
+    pub(crate) fn wants_stats(&self) -> bool {
+        self.unwatched >= overrun::CHECK_BYTES
+    }
+
+    /// Looks how the clients read, and reports those that are overrun.
+    pub(crate) fn handle_server_stats(&mut self, now: Instant, server: &ServerStats, out: &mut Outbox) {
+        self.unwatched = 0;
+        for figures in &server.clients {
+            let Some(connection) = self.connections.get_mut(&figures.client) else { continue };
+            let Some(&membership) = connection.state.sender() else { continue };
+            let priority = connection.caller.priority;
+            if connection.reading.is_overrun(now, figures) && priority > Priority::Unprivileged {
+                info!(
+                    client = figures.client.0, pid = membership.pid, group = %membership.group,
+                    "a program cannot read as fast as its group's members send"
+                );
+                self.send(&membership, Guarantee::Agreed, None, CpgContent::Overrun(priority), out);
+            }
+        }
+    }
+
+    /// A member cannot keep up. Disconnects the local user of lower standing that has sent most of the group's latest
+    /// messages, if that was a large part of them.
+    fn on_overrun(&mut self, reader: ProcessId, name: &[u8], priority: Priority, out: &mut Outbox) -> bool {
+        let Some(group) = self.groups.group(name).filter(|group| group.contains(reader)) else {
+            return false;
+        };
+        let mut senders = SenderTally::default();
+        for (&client, connection) in &self.connections {
+            let Some(membership) = connection.state.sender() else { continue };
+            if membership.group != *group.name() || connection.caller.priority >= priority {
+                continue;
+            }
+            let sent = group.recent_of(ProcessId { node: self.node, pid: membership.pid });
+            senders.add(connection.caller.program.uid, client, sent);
+        }
+        let Some((uid, (sent, clients))) = senders.culprit(group.recent) else {
+            return true;
+        };
+        let cause = DisconnectCause::OverrunsGroup;
+        warn!(uid, sent, group = %group.name(), reader.node = %reader.node, reader.pid, "a user's clients overrun a reader of their group");
+        for client in clients {
+            self.disconnect(client, out);
+            out.disconnect(client, cause);
+        }
         true
     }
 }

@@ -11,10 +11,12 @@ mod holders;
 mod lease;
 mod message;
 mod published;
-mod requests;
+mod roster;
 mod rotation_monitor;
+mod stake;
 #[cfg(test)]
 mod tests;
+mod trackers;
 mod vote_store;
 
 use std::{
@@ -26,7 +28,7 @@ use std::{
 use bytes::Bytes;
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply, RingId as ClientRingId,
-    votequorum::{DeviceName, Event, Node as NodeEntry, NodeState, Reply},
+    votequorum::{DeviceName, Event, Reply, Request},
 };
 use protocol::{
     Instant, Member, NodeId, RingId, mutant,
@@ -35,23 +37,28 @@ use protocol::{
 };
 use tracing::{debug, info, warn};
 use votes::{
-    Change, DeviceSettings, Effectiveness, NodeVotes, Reason, Settings, VoteHistory, VoteReport, VoterSet,
+    Change, DeviceSettings, Effectiveness, NodeVotes, Reason, Refusal, Settings, VoteHistory, VoteReport,
+    VoterSet,
 };
 
+pub(crate) use self::lease::RingWatch;
 use self::{
     device::LocalDevice,
     holders::LeaseHolders,
     lease::{Notification, QuorumLease},
     message::{SyncPart, VoteMessage},
+    published::QuorumKeys,
+    roster::Roster,
     rotation_monitor::RotationMonitor,
+    trackers::Trackers,
     vote_store::VoteStore,
 };
-pub(crate) use self::{lease::RingWatch, requests::ring_need};
 use crate::{
+    cmap::Map,
     event::NodeEvent,
     node::{
-        effect::DisconnectCause,
-        outbox::{OrderedMessage, Outbox},
+        effect::RecordId,
+        outbox::{OrderedMessage, Outbox, RingNeed},
         sync::Completion,
     },
 };
@@ -61,20 +68,16 @@ use crate::{
 pub(crate) struct Votequorum {
     this: NodeId,
     node: NodeVotes,
-    record: VoteStore,
+    store: VoteStore,
     lease: QuorumLease,
-    pace: RotationMonitor,
+    rotations: RotationMonitor,
     device: LocalDevice,
     configuration: Configuration,
     /// What the members have sent in this sync so far, and when it came.
     staged: BTreeMap<NodeId, (SyncPart, Instant)>,
     holders: LeaseHolders,
-    /// Every node ever seen.
-    seen: BTreeMap<u32, (NodeState, VoteReport)>,
-    /// The devices that nodes have registered.
-    names: BTreeMap<NodeId, DeviceName>,
-    /// Connected programs; with a context, if they track changes.
-    clients: BTreeMap<ClientId, Option<u64>>,
+    roster: Roster,
+    clients: Trackers,
     /// When `last_man_standing` lowers the expected votes, unless the configuration changes before.
     window: Option<Instant>,
     /// The number of the last voter set that this node has proposed in this configuration.
@@ -137,16 +140,15 @@ impl Votequorum {
         Self {
             this,
             node: NodeVotes::new(settings, VoteHistory::FirstStart),
-            record: VoteStore::new(lease.length()),
+            store: VoteStore::new(lease.length()),
             lease,
-            pace: RotationMonitor::default(),
+            rotations: RotationMonitor::default(),
             device,
             configuration: Configuration { installed: None, ring: None, members: [].into(), current: false },
             staged: BTreeMap::new(),
             holders: LeaseHolders::default(),
-            seen: BTreeMap::new(),
-            names: BTreeMap::new(),
-            clients: BTreeMap::new(),
+            roster: Roster::new(this),
+            clients: Trackers::default(),
             window: None,
             proposed: None,
             quorate: None,
@@ -158,6 +160,21 @@ impl Votequorum {
         }
     }
 
+    /// Restores the votes that earlier incarnations of this node have stored. Call this before anything else.
+    pub(crate) fn restore_votes(&mut self, history: VoteHistory) {
+        self.store.restore(&history);
+        let mut settings = self.node.settings().clone();
+        settings.wait_for_all &= !mutant!(RestartForgetsToWait);
+        self.node = NodeVotes::new(settings, history);
+        self.device = LocalDevice::new(self.node.settings().device.as_ref());
+    }
+
+    /// A record of votes is on stable storage.
+    pub(crate) fn handle_stored(&mut self, record: RecordId, out: &mut Outbox) {
+        self.store.handle_stored(record);
+        self.announce_stored(out);
+    }
+
     /// Renews the lease from the token's visits. Called in every turn, and before a program is answered.
     pub(crate) fn watch(&mut self, now: Instant, ring: RingWatch, out: &mut Outbox) {
         let notification = self.lease.watch(now, ring);
@@ -165,7 +182,7 @@ impl Votequorum {
         out.events.extend(self.device.news());
         let visits = ring.visits.filter(|_| ring.operational);
         let token_timeout = self.lease.token_timeout();
-        if let Some(rotation) = self.pace.watch(visits, token_timeout) {
+        if let Some(rotation) = self.rotations.watch(visits, token_timeout) {
             out.events.push(NodeEvent::SlowToken { rotation, limit: token_timeout, slowest: None });
         }
     }
@@ -196,7 +213,8 @@ impl Votequorum {
             let voter_sets = [&self.node.settings().voter_set, &self.node.own().voter_set];
             let voters = voter_sets.into_iter().flat_map(|voter_set| voter_set.voters());
             let others = voters.filter(|voter| voter.node != self.this.get());
-            let until = now + lease::with_margin(self.longest_lease());
+            // Other nodes may hold leases as long as those of the last incarnation.
+            let until = now + lease::with_margin(self.store.lease().max(self.lease.length()));
             self.holders.assume(others.filter_map(|voter| NodeId::new(voter.node)), until);
         }
         self.rings.push_back(*ring);
@@ -204,7 +222,10 @@ impl Votequorum {
         let lease_holders = self.holders.retire(now, self.this, &self.lease, members);
         self.lease.begin();
         self.lease.set_device_wait(lease::device_wait(self.node.settings()));
-        self.store_longer_lease(out);
+        // Store a longer lease now: no member has quorum before the end of the sync.
+        if self.lease.length() > self.store.lease() {
+            self.store_votes(out);
+        }
         self.device.ask_again();
         let vote_report = VoteReport { device: self.device.state(), ..self.node.vote_report() };
         let device = self.device.name().cloned();
@@ -235,17 +256,14 @@ impl Votequorum {
         self.configuration.current = true;
         self.holders.unite(now, &completion.members, &staged);
         self.revoke_stale_lease(&staged, out);
-        self.names = staged
-            .iter()
-            .filter_map(|(node, (part, _))| part.device.clone().map(|name| (*node, name)))
-            .collect();
+        self.roster
+            .set_devices(staged.iter().filter_map(|(node, (part, _))| Some((*node, part.device.clone()?))));
         self.node.assemble(staged.into_values().map(|(part, _)| part.vote_report).collect());
         self.proposed = None;
         self.quorate = None;
-        self.record.begin();
-        self.measure_leases(now);
+        self.store.begin(self.holders.longest(now));
         self.store_votes(out);
-        self.record_members();
+        self.roster.record_members(&self.node);
 
         self.announce_members(out);
         let settings = self.node.settings().device;
@@ -272,18 +290,6 @@ impl Votequorum {
         }
     }
 
-    /// Records the state of each member; it is still reported when the member is gone.
-    fn record_members(&mut self) {
-        for (state, _) in self.seen.values_mut() {
-            *state = NodeState::Dead;
-        }
-        let members = self.node.vote_state().map_or(&[][..], |vote_state| vote_state.members());
-        for vote_report in members {
-            let state = if vote_report.leaving { NodeState::Leaving } else { NodeState::Member };
-            self.seen.insert(vote_report.node, (state, vote_report.clone()));
-        }
-    }
-
     /// Handles a message at its place in the total order. `false`: it is malformed.
     pub(crate) fn handle_message(
         &mut self,
@@ -305,7 +311,7 @@ impl Votequorum {
             return true;
         }
         match ordered {
-            VoteMessage::Register(name) => self.on_register(sender, name, out),
+            VoteMessage::Register(name) => self.on_register(sender, &name, out),
             VoteMessage::Change(change) => {
                 let own = sender == self.this && matches!(change, Change::Device(_));
                 if own && self.device.announced() {
@@ -317,17 +323,16 @@ impl Votequorum {
         true
     }
 
-    fn on_register(&mut self, sender: NodeId, name: DeviceName, out: &mut Outbox) {
-        let taken = self.names.iter().any(|(node, known)| *node != sender && *known != name);
+    fn on_register(&mut self, sender: NodeId, name: &DeviceName, out: &mut Outbox) {
+        let taken = !self.roster.register_device(sender, name);
         if sender == self.this {
-            if let Some(client) = self.device.registered(&name, taken) {
+            if let Some(client) = self.device.registered(name, taken) {
                 status(client, if taken { CsError::Exist } else { CsError::Ok }, out);
             }
             self.announce_device(out);
         }
         if !taken {
             info!(node = %sender, device = %name, "quorum device registered");
-            self.names.insert(sender, name);
         }
     }
 
@@ -347,7 +352,7 @@ impl Votequorum {
             self.holders.depart(sender);
         }
         self.store_votes(out);
-        self.record_members();
+        self.roster.record_members(&self.node);
         if effectiveness == Effectiveness::Certain {
             self.settle(now, out);
         }
@@ -404,9 +409,7 @@ impl Votequorum {
 
     /// The node is about to leave.
     pub(crate) fn shut_down(&mut self, out: &mut Outbox) {
-        for client in std::mem::take(&mut self.clients).into_keys() {
-            out.disconnect(client, DisconnectCause::Leaving);
-        }
+        self.clients.shut_down(out);
         self.multicast(&VoteMessage::Change(Change::Leaving), out);
     }
 
@@ -443,9 +446,8 @@ impl Votequorum {
         let (verdict, pending) = (vote_state.verdict(), vote_state.is_pending());
         let quorate = verdict.is_quorate();
         if verdict.expected != std::mem::replace(&mut self.expected, verdict.expected) {
-            for (client, context) in listeners(&self.clients) {
-                out.notify(client, Event::ExpectedVotes { context, expected_votes: verdict.expected });
-            }
+            self.clients
+                .notify(out, |context| Event::ExpectedVotes { context, expected_votes: verdict.expected });
         }
         if pending {
             self.quorate = None;
@@ -497,10 +499,8 @@ impl Votequorum {
 
     fn notify(&mut self, notification: Option<Notification>, out: &mut Outbox) {
         let Some(Notification { quorate }) = notification else { return };
-        let nodes = self.entries();
-        for (client, context) in listeners(&self.clients) {
-            out.notify(client, Event::Quorum { quorate, context, nodes: Arc::clone(&nodes) });
-        }
+        let nodes = self.roster.entries(&self.device);
+        self.clients.notify(out, |context| Event::Quorum { quorate, context, nodes: Arc::clone(&nodes) });
         let members = Arc::clone(&self.configuration.members);
         self.view = self.configuration.ring.filter(|_| quorate).map(|ring| View { ring, members });
         self.announcement = Some(self.latest(quorate));
@@ -559,30 +559,39 @@ impl Votequorum {
 
     fn announce_members(&self, out: &mut Outbox) {
         let Announcement { ring, members, .. } = self.latest(false);
-        for (client, context) in listeners(&self.clients) {
-            out.notify(client, Event::NodeList { context, ring, members: Arc::clone(&members) });
+        self.clients.notify(out, |context| Event::NodeList { context, ring, members: Arc::clone(&members) });
+    }
+
+    /// The votes that this node brings into a ring.
+    pub(crate) fn stake(&self) -> Stake {
+        stake::of(&self.node)
+    }
+
+    /// Updates the service's keys in cmap.
+    pub(crate) fn write_keys(&self, map: &mut Map) {
+        let keys = QuorumKeys {
+            this: self.this,
+            node: &self.node,
+            device: &self.device,
+            members: &self.configuration.members,
+            is_quorate: self.view.is_some(),
+            is_decided: self.quorate.is_some(),
+            delayed_by: self.lease.is_delayed().then_some(&self.holders),
+        };
+        keys.write(map);
+    }
+
+    /// Stores the votes if they or the leases have changed.
+    fn store_votes(&mut self, out: &mut Outbox) {
+        if self.store.write(&self.node, self.lease.length(), out) {
+            self.announce_stored(out);
         }
     }
 
-    /// The votes that this node brings into a ring, in halves of a vote: the tie-breaker has one half more. While the
-    /// node waits for all, only a ring of all nodes has quorum. With `two_node` a ring still prefers both nodes.
-    pub(crate) fn stake(&self) -> Stake {
-        let own = self.node.own();
-        let verdict = self.node.vote_state().map(votes::VoteState::verdict);
-        let expected = verdict.map_or(0, |verdict| verdict.expected).max(own.voter_set.expected);
-        let expected = u64::from(expected);
-        // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring seems to have quorum
-        // that has none.
-        let scale = (2 * expected).div_ceil(u16::MAX.into()).max(1);
-        let fit = |halves: u64| u16::try_from(halves).unwrap_or(u16::MAX);
-        let halves = |votes: u32| fit(2 * u64::from(votes) / scale);
-        let decides = own.voter_set.tie_breaker_node() == Some(own.node);
-        let device = if own.device.registered && own.device.alive { own.device.votes } else { 0 };
-        let needed = if own.is_waiting { 2 * expected } else { expected + 1 };
-        Stake {
-            votes: halves(own.voter_set.votes(own.node).unwrap_or(0)).saturating_add(decides.into()),
-            device: halves(device),
-            needed: fit(needed.div_ceil(scale)),
+    fn announce_stored(&mut self, out: &mut Outbox) {
+        let Some(number) = self.node.vote_state().and_then(votes::VoteState::elected) else { return };
+        if self.configuration.current && self.store.take_announcement(number) {
+            self.multicast(&VoteMessage::Change(Change::Stored(number)), out);
         }
     }
 
@@ -611,18 +620,6 @@ impl Votequorum {
     /// The configuration that was announced as quorate, while its lease is valid.
     pub(crate) fn quorate_in(&self, now: Instant) -> Option<RingId> {
         self.view.as_ref().filter(|_| self.lease.is_valid(now)).map(|view| view.ring)
-    }
-
-    /// All nodes ever seen, and the device if one is registered here.
-    fn entries(&self) -> Arc<[NodeEntry]> {
-        let node = |(nodeid, (state, _)): (&u32, &(NodeState, VoteReport))| NodeEntry {
-            nodeid: *nodeid,
-            state: *state,
-        };
-        let alive = self.device.state().alive;
-        let state = if alive { NodeState::Member } else { NodeState::Dead };
-        let device = self.device.name().map(|_| NodeEntry { nodeid: 0, state });
-        self.seen.iter().map(node).chain(device).collect()
     }
 
     /// Sends a change of votes in the total order. Where no member may apply it before all have it, it is a safe
@@ -664,9 +661,183 @@ impl Votequorum {
     }
 }
 
-/// Programs that track changes, with their contexts.
-fn listeners(clients: &BTreeMap<ClientId, Option<u64>>) -> impl Iterator<Item = (ClientId, u64)> {
-    clients.iter().filter_map(|(client, context)| context.map(|context| (*client, context)))
+/// Requests of clients.
+impl Votequorum {
+    /// A client has connected.
+    pub(crate) fn connect(&mut self, client: ClientId) {
+        self.clients.connect(client);
+    }
+
+    /// A client has disconnected. A device that it has registered stays until it misses a poll.
+    pub(crate) fn disconnect(&mut self, client: ClientId) {
+        self.clients.disconnect(client);
+        self.device.forget(client);
+    }
+
+    /// Handles a client's request. A client that is not connected gets no reply.
+    pub(crate) fn handle_request(
+        &mut self,
+        now: Instant,
+        client: ClientId,
+        request: Request,
+        out: &mut Outbox,
+    ) {
+        if !self.clients.contains(client) {
+            debug!(client = client.0, "request of a client that is not connected to votequorum dropped");
+            return;
+        }
+        let answer = match request {
+            Request::GetInfo { nodeid } => {
+                let is_quorate = self.lease.is_valid(now);
+                let info =
+                    self.roster.info(nodeid, &self.node, &self.device, is_quorate).ok_or(CsError::NotExist);
+                return out.reply(client, AnyReply::Votequorum(Reply::GetInfo(info)));
+            }
+            Request::SetExpected { expected_votes } => self.change(Change::Expected(expected_votes), out),
+            Request::SetVotes { nodeid, votes } => {
+                let node = if nodeid == 0 { self.this.get() } else { nodeid };
+                self.change(Change::Votes { node, votes }, out)
+            }
+            Request::TrackStart { context, flags } => {
+                if flags.wants_current() {
+                    self.tell_current(now, client, context, out);
+                }
+                self.clients.track(client, flags.wants_changes().then_some(context))
+            }
+            Request::TrackStop => self.clients.untrack(client),
+            Request::QdeviceRegister { name } => match self.register(client, name, out) {
+                Ok(()) => return,
+                Err(answer) => answer,
+            },
+            request => self.on_device_request(now, &request, out).err().unwrap_or(CsError::Ok),
+        };
+        status(client, answer, out);
+    }
+
+    /// Sends a client the present state. The members are those of the last synchronised configuration, which tracking
+    /// clients have received, too.
+    fn tell_current(&self, now: Instant, client: ClientId, context: u64, out: &mut Outbox) {
+        let quorate = self.lease.is_valid(now);
+        let Announcement { ring, members, .. } = self.latest(quorate);
+        out.notify(client, Event::NodeList { context, ring, members });
+        out.notify(client, Event::Quorum { quorate, context, nodes: self.roster.entries(&self.device) });
+    }
+
+    /// Sends a change of votes that an administrator has requested. It is checked here, and again by all members when
+    /// it is delivered.
+    fn change(&mut self, change: Change, out: &mut Outbox) -> CsError {
+        match self.check(&change) {
+            Ok(()) => {
+                self.multicast(&VoteMessage::Change(change), out);
+                CsError::Ok
+            }
+            Err(error) => error,
+        }
+    }
+
+    /// Checks a change of votes on this node.
+    fn check(&self, change: &Change) -> Result<(), CsError> {
+        if !self.configuration.current {
+            return Err(CsError::TryAgain);
+        }
+        self.node.check(change).map_err(|refusal| {
+            info!(%refusal, "change of votes refused");
+            if matches!(refusal, Refusal::UnknownNode(_)) {
+                CsError::NameNotFound
+            } else {
+                CsError::InvalidParam
+            }
+        })
+    }
+
+    /// Registers a quorum device. `Ok`: the reply follows when the registration is delivered.
+    fn register(
+        &mut self,
+        client: ClientId,
+        name: Option<DeviceName>,
+        out: &mut Outbox,
+    ) -> Result<(), CsError> {
+        self.device_allowed()?;
+        let name = self.device.register(name.ok_or(CsError::InvalidParam)?, client)?;
+        // During a sync the registration is held back; `activate` sends it.
+        if self.configuration.current {
+            self.multicast(&VoteMessage::Register(name), out);
+        }
+        Ok(())
+    }
+
+    fn on_device_request(
+        &mut self,
+        now: Instant,
+        request: &Request,
+        out: &mut Outbox,
+    ) -> Result<(), CsError> {
+        self.device_allowed()?;
+        match request {
+            Request::QdeviceUnregister { name } => {
+                self.device.check(name.as_ref())?;
+                self.device.unregister();
+                self.roster.unregister_own_device();
+                self.announce_device(out);
+            }
+            Request::QdeviceUpdate { old, new } => {
+                self.device.check(old.as_ref())?;
+                let new = new.clone().ok_or(CsError::InvalidParam)?;
+                self.device.rename(new.clone());
+                self.multicast(&VoteMessage::Register(new), out);
+            }
+            Request::QdevicePoll { name, cast_vote, ring } => {
+                if self.device.name().is_none() {
+                    return Err(CsError::NotExist);
+                }
+                let installed = self.configuration.installed.as_ref().map(client_ring);
+                if installed != Some(*ring) {
+                    return Err(CsError::MessageError);
+                }
+                self.device.check(name.as_ref())?;
+                let settings = self.node.settings().device;
+                let timeout = settings.map_or(DeviceSettings::TIMEOUT, |settings| settings.timeout);
+                if self.device.poll(now, *cast_vote, timeout) {
+                    self.announce_device(out);
+                }
+            }
+            Request::QdeviceMasterWins { name, allow } => {
+                self.device.check(name.as_ref())?;
+                if self.device.set_master_wins(*allow) {
+                    self.announce_device(out);
+                }
+            }
+            _ => return Err(CsError::InvalidParam),
+        }
+        Ok(())
+    }
+
+    /// Refuses a quorum device if `two_node`, `auto_tie_breaker`, `last_man_standing` or `allow_downscale` is set: they
+    /// cannot be combined with a device.
+    fn device_allowed(&self) -> Result<(), CsError> {
+        let settings = self.node.settings();
+        let excluded = settings.voter_set.two_node
+            || settings.voter_set.tie_breaker.is_some()
+            || settings.last_man_standing.is_some()
+            || settings.downscale_floor.is_some();
+        if excluded { Err(CsError::Access) } else { Ok(()) }
+    }
+}
+
+/// What a request needs of the ring. Registrations and device states need no limit: only one message of each is on its
+/// way at a time.
+pub(crate) fn ring_need(request: &Request) -> RingNeed {
+    match request {
+        Request::SetExpected { .. } | Request::SetVotes { .. } => RingNeed::Configuration,
+        Request::QdeviceUpdate { .. } => RingNeed::Control,
+        Request::GetInfo { .. }
+        | Request::TrackStart { .. }
+        | Request::TrackStop
+        | Request::QdeviceRegister { .. }
+        | Request::QdeviceUnregister { .. }
+        | Request::QdevicePoll { .. }
+        | Request::QdeviceMasterWins { .. } => RingNeed::Nothing,
+    }
 }
 
 fn status(client: ClientId, error: CsError, out: &mut Outbox) {

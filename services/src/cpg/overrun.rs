@@ -1,7 +1,7 @@
 //! Protects programs from members of their group that send faster than they can read.
 //!
 //! The server cuts off a client whose unread events exceed its memory. A member of the group could cause that on all
-//! nodes: it only has to send. For programs of one [`Priority`], nothing here changes that: either side could be at
+//! nodes: it only has to send. For programs of one [`Priority`](crate::node::rights::Priority), nothing here changes that: either side could be at
 //! fault, and a slow reader must not get rid of the senders. But a guest must not cost a node its resource manager.
 //!
 //! ```text
@@ -13,15 +13,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::message::{ClientStats, ServerStats};
-use protocol::{Instant, ring::Guarantee};
-use tracing::{info, warn};
-
-use super::{Cpg, message::CpgContent, process::ProcessId};
-use crate::node::{effect::DisconnectCause, outbox::Outbox, rights::Priority};
+use ipc::message::{ClientId, ClientStats};
+use protocol::Instant;
 
 /// After this many bytes, the server's figures are needed. Until then, no client can get far behind.
-const LOOK_BYTES: u64 = 8 << 20;
+pub(super) const CHECK_BYTES: u64 = 8 << 20;
 
 /// A client with more unread bytes is overrun. The server cuts it off at 64 MiB.
 const BEHIND_BYTES: u64 = 24 << 20;
@@ -44,7 +40,7 @@ pub(super) struct ReadProgress {
 
 impl ReadProgress {
     /// Takes the figures of the server. Returns whether the client is overrun, at most once in [`STOPPED_AFTER`].
-    fn look(&mut self, now: Instant, figures: &ClientStats) -> bool {
+    pub(super) fn is_overrun(&mut self, now: Instant, figures: &ClientStats) -> bool {
         let read = figures.events.saturating_sub(u64::from(figures.queued_events));
         if read > self.read || self.read_at.is_none() {
             self.read_at = Some(now);
@@ -60,69 +56,26 @@ impl ReadProgress {
     }
 }
 
-impl Cpg {
-    /// Whether so much was delivered to local clients that the server's figures are needed.
-    pub(crate) fn wants_stats(&self) -> bool {
-        self.unwatched >= LOOK_BYTES
+/// What each local user has recently sent to one group, and through which clients.
+#[derive(Debug, Default)]
+pub(super) struct SenderTally(BTreeMap<u32, (u64, Vec<ClientId>)>);
+
+impl SenderTally {
+    pub(super) fn add(&mut self, uid: u32, client: ClientId, sent: u64) {
+        let (sum, clients) = self.0.entry(uid).or_default();
+        *sum += sent;
+        clients.push(client);
     }
 
-    /// Looks how the clients read, and reports those that are overrun.
-    pub(crate) fn handle_server_stats(&mut self, now: Instant, server: &ServerStats, out: &mut Outbox) {
-        self.unwatched = 0;
-        for figures in &server.clients {
-            let Some(connection) = self.connections.get_mut(&figures.client) else { continue };
-            let Some(&membership) = connection.state.sender() else { continue };
-            let priority = connection.caller.priority;
-            if connection.reading.look(now, figures) && priority > Priority::Unprivileged {
-                info!(
-                    client = figures.client.0, pid = membership.pid, group = %membership.group,
-                    "a program cannot read as fast as its group's members send"
-                );
-                self.send(&membership, Guarantee::Agreed, None, CpgContent::Overrun(priority), out);
-            }
-        }
-    }
-
-    /// A member cannot keep up. Disconnects the local user of lower standing that has sent most of the group's latest
-    /// messages, if that was a large part of them.
-    pub(super) fn on_overrun(
-        &mut self,
-        reader: ProcessId,
-        name: &[u8],
-        priority: Priority,
-        out: &mut Outbox,
-    ) -> bool {
-        let Some(group) = self.groups.group(name).filter(|group| group.contains(reader)) else {
-            return false;
-        };
-        let mut senders: BTreeMap<u32, (u64, Vec<_>)> = BTreeMap::new();
-        for (&client, connection) in &self.connections {
-            let Some(membership) = connection.state.sender() else { continue };
-            if membership.group != *group.name() || connection.caller.priority >= priority {
-                continue;
-            }
-            let sent = group.recent_of(ProcessId { node: self.node, pid: membership.pid });
-            let (sum, clients) = senders.entry(connection.caller.program.uid).or_default();
-            *sum += sent;
-            clients.push(client);
-        }
-        let most = senders.into_iter().max_by_key(|(_, (sent, _))| *sent);
-        let Some((uid, (sent, clients))) = most.filter(|(_, (sent, _))| *sent > group.recent / SHARE) else {
-            return true;
-        };
-        let cause = DisconnectCause::OverrunsGroup;
-        warn!(uid, sent, group = %group.name(), reader.node = %reader.node, reader.pid, "a user's clients overrun a reader of their group");
-        for client in clients {
-            self.disconnect(client, out);
-            out.disconnect(client, cause);
-        }
-        true
+    /// The user that sent most, if that is a large share of the group's `total`.
+    pub(super) fn culprit(self, total: u64) -> Option<(u32, (u64, Vec<ClientId>))> {
+        self.0.into_iter().max_by_key(|(_, (sent, _))| *sent).filter(|(_, (sent, _))| *sent > total / SHARE)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use ipc::message::{ClientId, CsError, Service};
+    use ipc::message::{CsError, Service};
 
     use super::*;
     use crate::{
@@ -207,8 +160,9 @@ mod tests {
             ..figures(client, events, queued_events)
         };
         let mut reading = ReadProgress::default();
-        let mut look =
-            |ms, figures: ClientStats| reading.look(Instant::ZERO + Duration::from_millis(ms), &figures);
+        let mut look = |ms, figures: ClientStats| {
+            reading.is_overrun(Instant::ZERO + Duration::from_millis(ms), &figures)
+        };
         assert!(!look(0, queued(10, 0, 0)));
         assert!(!look(10, queued(50_000, 40_000, 4)), "they are small");
         assert!(look(20, queued(50_040, 30, 30)), "these are large, although few");

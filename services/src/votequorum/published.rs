@@ -1,25 +1,40 @@
-//! The service's keys in the map.
+//! The keys that votequorum publishes in cmap.
 
 use ipc::message::cmap::Key;
+use protocol::NodeId;
+use votes::NodeVotes;
 
-use super::Votequorum;
+use super::{device::LocalDevice, holders::LeaseHolders};
 use crate::cmap::{Map, well_known::QUORUM_PENDING};
 
-impl Votequorum {
+/// The state that the keys show.
+pub(super) struct QuorumKeys<'a> {
+    pub(super) this: NodeId,
+    pub(super) node: &'a NodeVotes,
+    pub(super) device: &'a LocalDevice,
+    /// Ascending.
+    pub(super) members: &'a [u32],
+    /// Clients were told that there is quorum.
+    pub(super) is_quorate: bool,
+    /// The present votes have a verdict.
+    pub(super) is_decided: bool,
+    /// The lost nodes whose leases delay the verdict, if it is delayed.
+    pub(super) delayed_by: Option<&'a LeaseHolders>,
+}
+
+impl QuorumKeys<'_> {
     /// Why a verdict is not announced yet; empty if it is.
     fn pending(&self) -> String {
-        if self.quorate.is_none() && self.node.vote_state().is_some() {
+        if !self.is_decided && self.node.vote_state().is_some() {
             return "a change of votes is not confirmed by all members yet".to_owned();
         }
-        if !self.lease.is_delayed() {
-            return String::new();
-        }
-        let nodes: Vec<String> = self.holders.nodes().map(|node| node.to_string()).collect();
+        let Some(holders) = self.delayed_by else { return String::new() };
+        let nodes: Vec<String> = holders.nodes().map(|node| node.to_string()).collect();
         format!("the leases of lost nodes have not expired yet: {}", nodes.join(" "))
     }
 
     /// Updates the keys in `runtime.votequorum`, which corosync has, too, and in `runtime.quorum`, which explain the verdict.
-    pub(crate) fn write_keys(&self, map: &mut Map) {
+    pub(super) fn write(&self, map: &mut Map) {
         const THIS_NODE: Key = Key::constant("runtime.votequorum.this_node_id");
         const TWO_NODE: Key = Key::constant("runtime.votequorum.two_node");
         const FLOOR: Key = Key::constant("runtime.votequorum.ev_barrier");
@@ -40,9 +55,7 @@ impl Votequorum {
             map.set(TRACKED, self.node.expected_max());
         }
         map.set(FLOOR, settings.downscale_floor.unwrap_or(settings.voter_set.expected));
-        if let (Some(lowest), Some(highest)) =
-            (self.configuration.members.first(), self.configuration.members.last())
-        {
+        if let (Some(lowest), Some(highest)) = (self.members.first(), self.members.last()) {
             map.set(LOWEST, *lowest);
             map.set(HIGHEST, *highest);
         }
@@ -56,7 +69,7 @@ impl Votequorum {
         if self.device.name().is_some() {
             map.set(DEVICE_MASTER, u8::from(self.device.state().master_wins));
         }
-        map.set(QUORATE, u8::from(self.view.is_some()));
+        map.set(QUORATE, u8::from(self.is_quorate));
         if let Some(vote_state) = self.node.vote_state() {
             let verdict = vote_state.verdict();
             map.set(REASON, verdict.reason.to_string().as_str());

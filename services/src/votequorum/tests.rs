@@ -12,7 +12,7 @@ use ipc::message::{
     Event as AnyEvent, Request as AnyRequest, Service,
     cmap::Key,
     quorum,
-    votequorum::{Info, InfoFlags, Request, TrackFlags},
+    votequorum::{Info, InfoFlags, NodeState, Request, TrackFlags},
 };
 use protocol::{
     BootId, RingSeq,

@@ -1,6 +1,6 @@
 //! Votes on stable storage, and the announcement that they are stored.
 //!
-//! A new voter set is pending until all members have announced that they have stored it ([`Change::Stored`]). So
+//! A new voter set is pending until all members have announced that they have stored it ([`Change::Stored`](votes::Change::Stored)). So
 //! quorum never rests on votes that nodes would forget if they crashed together. A node that cannot write to its disk
 //! announces nothing. Then quorum still needs a majority of both the old and the new voter set.
 //!
@@ -9,10 +9,8 @@
 
 use std::time::Duration;
 
-use protocol::{Instant, mutant};
-use votes::{Change, NodeVotes, StoredVotes, VoteHistory};
+use votes::{NodeVotes, StoredVotes, VoteHistory};
 
-use super::{Votequorum, device::LocalDevice, message::VoteMessage};
 use crate::node::{
     effect::{Effect, RecordId},
     outbox::Outbox,
@@ -42,81 +40,52 @@ impl VoteStore {
         Self { lease, ..Self::default() }
     }
 
-    /// Starts a new record if the votes have changed, and returns its number.
-    fn renew(&mut self, votes: &StoredVotes) -> Option<RecordId> {
-        if self.latest.as_ref() == Some(votes) {
-            return None;
+    /// Takes the votes that earlier incarnations of this node have stored.
+    pub(super) fn restore(&mut self, history: &VoteHistory) {
+        if let VoteHistory::Stored(votes) = history {
+            self.latest = Some(votes.clone());
+            self.lease = self.lease.max(votes.lease);
         }
-        self.latest = Some(votes.clone());
-        self.number += 1;
-        Some(RecordId(self.number))
+        self.unreadable = *history == VoteHistory::Unreadable;
     }
 
-    /// A configuration begins: this node has to announce again what it has stored.
-    pub(super) fn begin(&mut self) {
+    /// A configuration starts, so this node must announce again what it has stored. `lease`: the longest lease of the members
+    /// and of lost nodes.
+    pub(super) fn begin(&mut self, lease: Duration) {
         self.announced = None;
+        self.lease = lease;
     }
-}
 
-impl Votequorum {
-    /// Hands in the votes that earlier incarnations of this node have stored. Call this before anything else.
-    pub(crate) fn restore_votes(&mut self, history: VoteHistory) {
-        if let VoteHistory::Stored(votes) = &history {
-            self.record.latest = Some(votes.clone());
-            self.record.lease = self.record.lease.max(votes.lease);
+    /// The lease length that the next incarnation of this node would expect.
+    pub(super) fn lease(&self) -> Duration {
+        self.lease
+    }
+
+    /// Writes a new record if the votes have changed or `lease` is longer. `false`: the stored votes are unreadable and must
+    /// not be overwritten yet.
+    pub(super) fn write(&mut self, node: &NodeVotes, lease: Duration, out: &mut Outbox) -> bool {
+        self.unreadable &= node.own().history_lost;
+        if self.unreadable {
+            return false;
         }
-        self.record.unreadable = history == VoteHistory::Unreadable;
-        let mut settings = self.node.settings().clone();
-        settings.wait_for_all &= !mutant!(RestartForgetsToWait);
-        self.node = NodeVotes::new(settings, history);
-        self.device = LocalDevice::new(self.node.settings().device.as_ref());
-    }
-
-    /// This record and all earlier ones are done: its votes are on stable storage.
-    pub(crate) fn handle_stored(&mut self, record: RecordId, out: &mut Outbox) {
-        self.record.stored = self.record.stored.max(record.0);
-        self.announce_stored(out);
-    }
-
-    /// The longest lease of the present ring and of those before, as far as it is known. When the node starts, other nodes may
-    /// hold leases of this length.
-    pub(super) fn longest_lease(&self) -> Duration {
-        self.record.lease.max(self.lease.length())
-    }
-
-    /// A configuration begins. If its leases are longer than the next incarnation of this node would expect, that is stored
-    /// now: no member has quorum before the end of the sync.
-    pub(super) fn store_longer_lease(&mut self, out: &mut Outbox) {
-        if self.lease.length() > self.record.lease {
-            self.store_votes(out);
+        self.lease = self.lease.max(lease);
+        let votes = node.stored_votes(self.lease);
+        if self.latest.as_ref() != Some(&votes) {
+            self.latest = Some(votes.clone());
+            self.number += 1;
+            out.effects
+                .push_back(Effect::StoreVotes { record: RecordId(self.number), votes: Box::new(votes) });
         }
+        true
     }
 
-    /// The members have sent the lengths of their leases, and what they know of lost members.
-    pub(super) fn measure_leases(&mut self, now: Instant) {
-        self.record.lease = self.holders.longest(now);
+    /// This record is on stable storage, and replaces all earlier ones.
+    pub(super) fn handle_stored(&mut self, record: RecordId) {
+        self.stored = self.stored.max(record.0);
     }
 
-    /// Stores the votes if they or the leases have changed.
-    pub(super) fn store_votes(&mut self, out: &mut Outbox) {
-        self.record.unreadable &= self.node.own().history_lost;
-        if self.record.unreadable {
-            return;
-        }
-        self.record.lease = self.longest_lease();
-        let votes = self.node.stored_votes(self.record.lease);
-        if let Some(record) = self.record.renew(&votes) {
-            out.effects.push_back(Effect::StoreVotes { record, votes: Box::new(votes) });
-        }
-        self.announce_stored(out);
-    }
-
-    fn announce_stored(&mut self, out: &mut Outbox) {
-        let elected = self.node.vote_state().and_then(votes::VoteState::elected);
-        let Some(number) = elected.filter(|_| self.record.stored == self.record.number) else { return };
-        if self.configuration.current && self.record.announced != Some(number) {
-            self.record.announced = Some(number);
-            self.multicast(&VoteMessage::Change(Change::Stored(number)), out);
-        }
+    /// Whether the voter set with this number must be announced as stored now. `true` once in each configuration.
+    pub(super) fn take_announcement(&mut self, number: u64) -> bool {
+        self.stored == self.number && self.announced.replace(number) != Some(number)
     }
 }
