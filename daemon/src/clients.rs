@@ -132,12 +132,12 @@ impl Clients {
 
     /// Statistics of the client connections.
     pub(crate) fn figures(&self) -> ServerStats {
-        self.server.figures()
+        self.server.stats()
     }
 
     /// The process of a client.
     pub(crate) fn pid(&self, client: ClientId) -> Option<u32> {
-        let figures = self.server.figures();
+        let figures = self.server.stats();
         figures.clients.iter().find(|figures| figures.client == client).map(|figures| figures.pid)
     }
 
@@ -194,7 +194,7 @@ impl AsFd for Clients {
 
 /// Logs that a program has requested more than its user may do.
 pub(crate) fn log_denial(denial: Denial) {
-    let Denial { program: ClientProcess { pid, uid, gid }, call, has, needs, suppressed } = denial;
+    let Denial { process: ClientProcess { pid, uid, gid }, call, has, needs, suppressed } = denial;
     // The program chooses this name, so it is quoted.
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     if needs == Right::Own {

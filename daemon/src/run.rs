@@ -203,7 +203,7 @@ fn start(
     let sched_rr = config.system.sched_rr;
     let mut reload = Reload::new(file.to_owned(), config);
     if let Some(settings) = reload.stored_offer() {
-        node.offer_key(now, &settings);
+        node.propose_key(now, &settings);
     }
     let handles = DriverIo {
         clock,

@@ -313,8 +313,8 @@ impl Server {
     }
 
     /// The statistics of all clients.
-    pub fn figures(&self) -> ServerStats {
-        let mut clients: Vec<_> = self.slots.values().map(|connection| connection.figures()).collect();
+    pub fn stats(&self) -> ServerStats {
+        let mut clients: Vec<_> = self.slots.values().map(|connection| connection.stats()).collect();
         clients.sort_by_key(|figures| figures.client);
         ServerStats { clients, closed: self.closed }
     }

@@ -378,14 +378,14 @@ impl Inbox {
             match &mut self.view {
                 Some(view) => {
                     for process in left {
-                        assert!(view.remove(&place(process)), "{process:?} left but was no member");
+                        assert!(view.remove(&index(process)), "{process:?} left but was no member");
                     }
                     for process in joined {
-                        assert!(view.insert(place(process)), "{process:?} joined but was a member");
+                        assert!(view.insert(index(process)), "{process:?} joined but was a member");
                     }
                 }
                 // A full list may not contain all members.
-                None if members.len() < 128 => self.view = Some(members.iter().map(place).collect()),
+                None if members.len() < 128 => self.view = Some(members.iter().map(index).collect()),
                 None => {}
             }
             if let Some(view) = &self.view
@@ -394,14 +394,14 @@ impl Inbox {
                 && joined.len() < 128
                 && left.len() < 128
             {
-                assert!(members.iter().map(place).eq(view.iter().copied()), "{members:?} are not {view:?}");
+                assert!(members.iter().map(index).eq(view.iter().copied()), "{members:?} are not {view:?}");
             }
         }
         self.events.push_back(event);
     }
 }
 
-fn place(address: &Address) -> (u32, u32) {
+fn index(address: &Address) -> (u32, u32) {
     (address.nodeid, address.pid)
 }
 

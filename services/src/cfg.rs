@@ -310,8 +310,8 @@ impl Cfg {
             }
             Request::ReplaceConfig { text } => {
                 info!("a client requests a new configuration file on all nodes");
-                let offer = FileProposal { text, base: self.digest.parts() };
-                if self.reload.ask(now, Some(client), Some(Proposal::File(offer)), out) {
+                let proposal = FileProposal { text, base: self.digest.parts() };
+                if self.reload.ask(now, Some(client), Some(Proposal::File(proposal)), out) {
                     return;
                 }
                 Reply::Command(Command::ReplaceConfig, CsError::Busy)
@@ -342,8 +342,8 @@ impl Cfg {
     }
 
     /// Whether the present members have quorum, and whether others may have it.
-    pub(crate) fn judge(&mut self, quorate: bool, others: bool) {
-        self.reload.judge(quorate, others);
+    pub(crate) fn set_quorum(&mut self, quorate: bool, others: bool) {
+        self.reload.set_quorum(quorate, others);
     }
 
     /// Sends a new cluster key to all nodes. `None`: the cluster has none.
@@ -477,8 +477,8 @@ impl Cfg {
                 self.inspection.handle_facts(now, (sender, &facts), map, out);
                 None
             }
-            CfgMessage::Reload { number, offer } => {
-                let brings = match &offer {
+            CfgMessage::Reload { number, proposal } => {
+                let brings = match &proposal {
                     None => "nothing",
                     Some(Proposal::Key(_)) => "a cluster key",
                     Some(Proposal::File(_)) => "a configuration file",
@@ -490,7 +490,7 @@ impl Cfg {
                     .ring_id()
                     .filter(|_| effectiveness == Effectiveness::Certain)
                     .map(|ring| (ring, members.as_slice()));
-                self.reload.on_request(now, (sender, Delivered { number, offer }), ring, me, out);
+                self.reload.on_request(now, (sender, Delivered { number, proposal }), ring, me, out);
                 None
             }
             CfgMessage::CheckVerdict { round, verdict } => {

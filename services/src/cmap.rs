@@ -199,13 +199,13 @@ impl Cmap {
             self.counted = Some(now);
             self.traffic.write(&mut self.map);
         }
-        self.figures_due().is_some_and(|at| at <= now)
+        self.refresh_due().is_some_and(|at| at <= now)
     }
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let changes_due = (!self.changes.is_empty()).then_some(Instant::ZERO);
-        let due = [changes_due, self.counts_due(), self.figures_due(), self.connections_due()];
+        let due = [changes_due, self.counts_due(), self.refresh_due(), self.connections_due()];
         due.into_iter().flatten().min()
     }
 
@@ -228,7 +228,7 @@ impl Cmap {
         self.counts_are_tracked = self.connections.values().any(tracks);
     }
 
-    fn figures_due(&self) -> Option<Instant> {
+    fn refresh_due(&self) -> Option<Instant> {
         let tracks = |client: &ClientId| self.connections.get(client).is_some_and(Connection::is_tracking);
         self.stats.clients.iter().any(tracks).then(|| self.stats.tracked_until())
     }
@@ -372,7 +372,7 @@ impl Cmap {
             Request::AdjustInt { key, step } => Reply::AdjustInt(code(adjust(map, &key, step))),
             Request::IterInit { prefix } => {
                 self.handles += 1;
-                Reply::IterInit(connection.begin_walk(self.handles, &prefix))
+                Reply::IterInit(connection.start_iteration(self.handles, &prefix))
             }
             Request::IterNext { handle } => {
                 let entry = |(key, value): (&Key, &Value)| Entry {
@@ -382,7 +382,7 @@ impl Cmap {
                 };
                 Reply::IterNext(connection.step(handle, map).map(entry))
             }
-            Request::IterFinalize { handle } => Reply::IterFinalize(code(connection.end_walk(handle))),
+            Request::IterFinalize { handle } => Reply::IterFinalize(code(connection.end_iteration(handle))),
             Request::TrackAdd { name, track_type, instance } => {
                 self.handles += 1;
                 Reply::TrackAdd(connection.track(self.handles, name, track_type, instance))

@@ -344,7 +344,7 @@ impl Cpg {
             }
             info!(
                 client = holder.0,
-                uid = other.caller.program.uid,
+                uid = other.caller.process.uid,
                 pid,
                 "client cut off: the process id is another's"
             );
@@ -372,12 +372,12 @@ impl Cpg {
         if joined.max(self.groups.memberships(self.node)) >= Groups::NODE_MEMBERSHIPS_MAX {
             return CsError::NoResources;
         }
-        let Caller { program, priority, .. } = connection.caller;
+        let (uid, priority) = (connection.caller.process.uid, connection.caller.priority);
         let is_full = |group: &Group| group.len() >= UNPRIVILEGED_GROUP_MAX;
         if priority == Priority::Unprivileged && self.groups.group(group.as_bytes()).is_some_and(is_full) {
             return CsError::NoResources;
         }
-        if priority == Priority::Unprivileged && !self.joins.admit(now, program.uid) {
+        if priority == Priority::Unprivileged && !self.joins.admit(now, uid) {
             return CsError::TryAgain;
         }
         let membership = Membership { group, pid, flags };
@@ -603,13 +603,13 @@ impl Cpg {
     /// Looks how the clients read, and reports those that are overrun.
     pub(crate) fn handle_server_stats(&mut self, now: Instant, server: &ServerStats, out: &mut Outbox) {
         self.unwatched = 0;
-        for figures in &server.clients {
-            let Some(connection) = self.connections.get_mut(&figures.client) else { continue };
+        for stats in &server.clients {
+            let Some(connection) = self.connections.get_mut(&stats.client) else { continue };
             let Some(&membership) = connection.state.sender() else { continue };
             let priority = connection.caller.priority;
-            if connection.reading.is_overrun(now, figures) && priority > Priority::Unprivileged {
+            if connection.reading.is_overrun(now, stats) && priority > Priority::Unprivileged {
                 info!(
-                    client = figures.client.0, pid = membership.pid, group = %membership.group,
+                    client = stats.client.0, pid = membership.pid, group = %membership.group,
                     "a program cannot read as fast as its group's members send"
                 );
                 self.send(&membership, Guarantee::Agreed, None, CpgContent::Overrun(priority), out);
@@ -630,7 +630,7 @@ impl Cpg {
                 continue;
             }
             let sent = group.recent_of(ProcessId { node: self.node, pid: membership.pid });
-            senders.add(connection.caller.program.uid, client, sent);
+            senders.add(connection.caller.process.uid, client, sent);
         }
         let Some((uid, (sent, clients))) = senders.culprit(group.recent) else {
             return true;

@@ -244,8 +244,8 @@ impl Services {
         out: &mut Outbox,
     ) {
         match change {
-            ClientChange::Joined(service, program) => {
-                let caller = self.admission.connect(client, program);
+            ClientChange::Joined(service, process) => {
+                let caller = self.admission.connect(client, process);
                 match service {
                     Service::Cfg => self.cfg.connect(client),
                     Service::Cmap => self.cmap.connect(client),
@@ -321,7 +321,7 @@ impl Services {
         let Some(access) = self.admission.set_access(self.cmap.access()) else { return };
         // A program that has granted a right relies on it as soon as it has the reply. So the rules go before the reply.
         let earlier = out.effects.iter().rposition(|effect| matches!(effect, Effect::Authorise(_)));
-        out.effects.insert(earlier.map_or(0, |place| place + 1), Effect::Authorise(access));
+        out.effects.insert(earlier.map_or(0, |index| index + 1), Effect::Authorise(access));
     }
 
     /// Handles a client's request. [`Self::permits`] has permitted it.
@@ -641,7 +641,7 @@ impl Services {
 
     fn announce_quorum(&mut self, out: &mut Outbox) {
         if let Some(votequorum) = &self.votequorum {
-            self.cfg.judge(votequorum.is_quorate(), votequorum.others_may_have_quorum());
+            self.cfg.set_quorum(votequorum.is_quorate(), votequorum.others_may_have_quorum());
         }
         if let Some(announcement) = self.votequorum.as_mut().and_then(Votequorum::take_announcement) {
             self.quorum.announce(&announcement, out);

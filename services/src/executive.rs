@@ -338,7 +338,7 @@ impl Executive {
 
     /// Another node has distributed the cluster key of `settings`, and it is stored here. From now on this node accepts it,
     /// and changes to it when a reload is applied or a peer uses it ([`Effect::KeyAdopted`]).
-    pub fn offer_key(&mut self, now: Instant, settings: &ExecutiveSettings) {
+    pub fn propose_key(&mut self, now: Instant, settings: &ExecutiveSettings) {
         self.links.propose_key(now, &settings.links);
     }
 
@@ -758,7 +758,7 @@ impl Executive {
     }
 
     fn refresh_stats(&mut self, now: Instant) {
-        let figures = NodeStats {
+        let stats = NodeStats {
             node: self.node,
             ring: &self.ring,
             links: &self.links,
@@ -767,7 +767,7 @@ impl Executive {
             waiting_bytes: self.send_queue.waiting_bytes(),
             stats: self.stats(),
         };
-        self.services.refresh_stats(now, &figures, &mut self.out);
+        self.services.refresh_stats(now, &stats, &mut self.out);
     }
 
     fn update_status(&mut self) {

@@ -458,7 +458,7 @@ impl Votequorum {
             let (total, quorum, expected) = (verdict.total, verdict.quorum, verdict.expected);
             info!(quorate, reason = %verdict.reason, total, quorum, expected, "quorum");
             let announced_from = self.announced_from(now, verdict.reason);
-            let notification = self.lease.judge(now, quorate, announced_from);
+            let notification = self.lease.decide(now, quorate, announced_from);
             if let (Some(from), None) = (announced_from, notification) {
                 let (wait_ms, keeps) = (from.since(now).as_millis(), self.lease.is_valid(now));
                 info!(

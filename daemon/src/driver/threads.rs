@@ -54,7 +54,7 @@ impl Driver<'_> {
     fn take_checked(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
         let Poll::Ready((check, checked)) = self.reload.poll_checked(cx) else { return false };
         if let (Checked::Good(settings), true) = (&checked, self.reload.has_offer(check)) {
-            self.node.offer_key(now, settings);
+            self.node.propose_key(now, settings);
         }
         self.node.handle_done(now, Done::Checked(check, checked));
         self.carry_out(now);

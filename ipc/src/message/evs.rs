@@ -54,11 +54,11 @@ pub const PAYLOAD_BYTES_MAX: usize = 1_048_576 - 2048;
 pub const CALL_GROUPS_MAX: usize = 50;
 
 /// Size of the node lists in messages, in entries.
-const LIST_PLACES: usize = 384;
+const LIST_SLOTS: usize = 384;
 
 /// Largest number of nodes in a list. A ring has fewer nodes, and the ring id takes the last 4 entries of the last
 /// list.
-pub const MEMBERS_MAX: usize = LIST_PLACES - 4;
+pub const MEMBERS_MAX: usize = LIST_SLOTS - 4;
 
 /// A client's requests.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -36,7 +36,7 @@ use super::{
     mailbox::{Receiver, Sender, mailbox},
     pending::{Greeting, HelloProgress, PendingConnection, Stage},
     quota::{ConnectionQuota, QuotaOwner},
-    slots::PLACES,
+    slots::SLOTS,
     stream::{Closer, Descriptors},
     transport::ClientChannel,
 };
@@ -147,7 +147,7 @@ pub(super) struct Acceptor {
     quota: ConnectionQuota,
     closer: Closer,
     descriptors: Descriptors,
-    visitors: BTreeMap<u64, PendingConnection>,
+    pending_connections: BTreeMap<u64, PendingConnection>,
     /// The number of the last visitor.
     last: u64,
     /// Connections that were refused since the last pause.
@@ -177,7 +177,7 @@ impl Acceptor {
     /// Another daemon is running, or the system refuses something.
     pub(super) fn start(settings: ServerSettings) -> Result<AcceptorHandle, BindError> {
         let ServerSettings { services, instance, transport, rules, limits } = settings;
-        let limits = Limits { connections_max: limits.connections_max.min(PLACES), ..limits };
+        let limits = Limits { connections_max: limits.connections_max.min(SLOTS), ..limits };
         remove_leftovers(services.clone()).map_err(BindError::System)?;
         let mut shared = SharedMemory::open().map_err(BindError::SharedMemory)?;
         if shared.is_public() {
@@ -217,8 +217,8 @@ impl Acceptor {
             quota: ConnectionQuota::default(),
             closer: Closer::new(descriptors),
             descriptors,
-            visitors: BTreeMap::new(),
-            last: VISITOR_FIRST,
+            pending_connections: BTreeMap::new(),
+            last: PENDING_KEY_FIRST,
             refused: 0,
             is_ending: false,
             has_told_open: false,
@@ -243,8 +243,8 @@ impl Acceptor {
             epoll::add(&self.epoll, socket, EventData::new_u64(key), EventFlags::IN)
         };
         add(self.commands.as_fd(), ORDERS_KEY)?;
-        for (place, listener) in listeners.iter().enumerate() {
-            add(listener.socket.as_fd(), place as u64)?;
+        for (index, listener) in listeners.iter().enumerate() {
+            add(listener.socket.as_fd(), index as u64)?;
         }
         Ok(())
     }
@@ -268,9 +268,10 @@ impl Acceptor {
     }
 
     fn next_due(&self) -> Option<Instant> {
-        let visitors = self.visitors.values().map(|visitor| visitor.due.min(visitor.until));
+        let pending_connections =
+            self.pending_connections.values().map(|pending| pending.due.min(pending.until));
         let bind = (!self.taken.is_empty()).then_some(self.bind_at);
-        visitors.chain(self.paused_until).chain(bind).min()
+        pending_connections.chain(self.paused_until).chain(bind).min()
     }
 
     fn on_event(&mut self, key: u64, flags: EventFlags) {
@@ -278,7 +279,7 @@ impl Acceptor {
         if key == ORDERS_KEY {
             return;
         }
-        if key < VISITOR_FIRST {
+        if key < PENDING_KEY_FIRST {
             return self.waiting.push_back(key as usize);
         }
         let has_hung_up = flags.intersects(EventFlags::HUP | EventFlags::RDHUP | EventFlags::ERR);
@@ -303,8 +304,8 @@ impl Acceptor {
 
     /// Handles everything whose time has come.
     fn on_time(&mut self, now: Instant) {
-        let is_due = |(_, visitor): &(&u64, &PendingConnection)| visitor.due.min(visitor.until) <= now;
-        let due: Vec<u64> = self.visitors.iter().filter(is_due).map(|(id, _)| *id).collect();
+        let is_due = |(_, pending): &(&u64, &PendingConnection)| pending.due.min(pending.until) <= now;
+        let due: Vec<u64> = self.pending_connections.iter().filter(is_due).map(|(id, _)| *id).collect();
         for id in due {
             self.advance(id, now, false);
         }
@@ -325,9 +326,9 @@ impl Acceptor {
             return;
         }
         let (start, mut used) = (cpu_time(), Duration::ZERO);
-        while let Some(place) = self.waiting.pop_front() {
-            if self.accept_some(place, now) {
-                self.waiting.push_back(place);
+        while let Some(index) = self.waiting.pop_front() {
+            if self.accept_some(index, now) {
+                self.waiting.push_back(index);
             }
             used = cpu_time().saturating_sub(start);
             if used >= SLICE {
@@ -346,9 +347,9 @@ impl Acceptor {
     }
 
     /// Accepts some connections from one socket. Returns whether more may wait there.
-    fn accept_some(&mut self, place: usize, now: Instant) -> bool {
+    fn accept_some(&mut self, index: usize, now: Instant) -> bool {
         for _ in 0..ACCEPTS_MAX {
-            let Some(listener) = self.listeners.get(place) else { return false };
+            let Some(listener) = self.listeners.get(index) else { return false };
             match listener.accept() {
                 Ok(socket) => self.enter(socket, listener.service, now),
                 Err(Errno::AGAIN) => return false,
@@ -374,9 +375,9 @@ impl Acceptor {
                 self.last += 1;
                 let until = turn + self.limits.handshake_timeout;
                 let stage = Stage::Queued;
-                let visitor =
+                let pending =
                     PendingConnection { service, credentials, owner, socket, stage, due: turn, until };
-                self.visitors.insert(self.last, visitor);
+                self.pending_connections.insert(self.last, pending);
             }
             Err(reason) => {
                 self.refused += 1;
@@ -391,64 +392,64 @@ impl Acceptor {
 
     /// Takes a visitor as far as it gets now.
     fn advance(&mut self, id: u64, now: Instant, has_hung_up: bool) {
-        let Some(mut visitor) = self.visitors.remove(&id) else { return };
-        match self.next_step(id, &mut visitor, now) {
-            SetupStep::Admit => self.admit(visitor),
-            SetupStep::Refuse(errno) => self.refuse(visitor, errno),
-            SetupStep::Wait if !has_hung_up && now < visitor.until => {
-                self.visitors.insert(id, visitor);
+        let Some(mut pending) = self.pending_connections.remove(&id) else { return };
+        match self.next_step(id, &mut pending, now) {
+            SetupStep::Admit => self.admit(pending),
+            SetupStep::Refuse(errno) => self.refuse(pending, errno),
+            SetupStep::Wait if !has_hung_up && now < pending.until => {
+                self.pending_connections.insert(id, pending);
             }
-            SetupStep::Wait | SetupStep::Close => self.dismiss(visitor),
+            SetupStep::Wait | SetupStep::Close => self.dismiss(pending),
         }
     }
 
-    fn next_step(&mut self, id: u64, visitor: &mut PendingConnection, now: Instant) -> SetupStep {
-        if matches!(visitor.stage, Stage::Queued) {
-            if now < visitor.due {
+    fn next_step(&mut self, id: u64, pending: &mut PendingConnection, now: Instant) -> SetupStep {
+        if matches!(pending.stage, Stage::Queued) {
+            if now < pending.due {
                 return SetupStep::Wait;
             }
-            if epoll::add(&self.epoll, &visitor.socket, EventData::new_u64(id), VISITOR_EVENTS).is_err() {
+            if epoll::add(&self.epoll, &pending.socket, EventData::new_u64(id), PENDING_EVENTS).is_err() {
                 return SetupStep::Close;
             }
-            visitor.stage = Stage::Greeting(Greeting::default());
-            visitor.due = visitor.until;
+            pending.stage = Stage::Greeting(Greeting::default());
+            pending.due = pending.until;
         }
-        if let Stage::Greeting(greeting) = &mut visitor.stage {
-            match greeting.receive(&visitor.socket, self.descriptors) {
+        if let Stage::Greeting(greeting) = &mut pending.stage {
+            match greeting.receive(&pending.socket, self.descriptors) {
                 HelloProgress::Wait => return SetupStep::Wait,
                 HelloProgress::Nonsense => return SetupStep::Close,
                 HelloProgress::TooBig => return SetupStep::Refuse(Errno::MSGSIZE),
                 HelloProgress::Introduced => {}
             }
-            match self.create_channel(visitor, now) {
+            match self.create_channel(pending, now) {
                 Ok(()) => {}
                 // The client is gone.
                 Err(Errno::PIPE) => return SetupStep::Close,
                 Err(errno) => return SetupStep::Refuse(errno),
             }
         }
-        if visitor.is_attached(now) { SetupStep::Admit } else { SetupStep::Wait }
+        if pending.is_attached(now) { SetupStep::Admit } else { SetupStep::Wait }
     }
 
-    fn create_channel(&mut self, visitor: &mut PendingConnection, now: Instant) -> Result<(), Errno> {
+    fn create_channel(&mut self, pending: &mut PendingConnection, now: Instant) -> Result<(), Errno> {
         // A client may have changed the rules just before it connected.
         self.take_orders();
         if !self.accepting {
             return Err(Errno::AGAIN);
         }
-        let owner = QuotaOwner::of(visitor.credentials, &self.rules);
+        let owner = QuotaOwner::of(pending.credentials, &self.rules);
         if owner == QuotaOwner::Unauthorised {
             return Err(Errno::ACCESS);
         }
-        if owner != visitor.owner {
+        if owner != pending.owner {
             // The rules have changed since it has connected.
-            self.quota.enter(now, owner, &visitor.socket, &self.limits).map_err(|_| Errno::AGAIN)?;
-            self.quota.left(now, visitor.owner);
-            visitor.owner = owner;
+            self.quota.enter(now, owner, &pending.socket, &self.limits).map_err(|_| Errno::AGAIN)?;
+            self.quota.left(now, pending.owner);
+            pending.owner = owner;
         }
-        let place = self.shared.find(Duration::ZERO)?;
+        let location = self.shared.find(Duration::ZERO)?;
         let start = cpu_time();
-        let created = visitor.create_channel(now, self.transport, &place);
+        let created = pending.create_channel(now, self.transport, &location);
         self.quota.charge(owner, cpu_time().saturating_sub(start), &self.limits);
         if created == Err(Errno::NOENT) {
             // The place was deleted. There will be another one when the client tries again.
@@ -459,8 +460,8 @@ impl Acceptor {
     }
 
     /// Hands a client over to the loop.
-    fn admit(&mut self, visitor: PendingConnection) {
-        let PendingConnection { service, credentials, owner, socket, stage, .. } = visitor;
+    fn admit(&mut self, pending: PendingConnection) {
+        let PendingConnection { service, credentials, owner, socket, stage, .. } = pending;
         let Stage::Attaching { channel, directory, .. } = stage else {
             unreachable!("only a client with a channel is attached");
         };
@@ -492,20 +493,20 @@ impl Acceptor {
         }
     }
 
-    fn refuse(&mut self, visitor: PendingConnection, errno: Errno) {
-        let Credentials { uid, gid, pid } = visitor.credentials;
-        visitor.answer(&HelloReply::Refused(errno));
+    fn refuse(&mut self, pending: PendingConnection, errno: Errno) {
+        let Credentials { uid, gid, pid } = pending.credentials;
+        pending.answer(&HelloReply::Refused(errno));
         if errno == Errno::AGAIN {
             debug!(uid, gid, pid, "asked a client to connect again later");
         } else if let Some(suppressed) = self.refused_log.admit(Instant::now(), ()) {
             warn!(uid, gid, pid, cause = %errno, suppressed, "Denied connection attempt");
         }
-        self.dismiss(visitor);
+        self.dismiss(pending);
     }
 
     /// Closes a connection that has not reached the loop.
-    fn dismiss(&mut self, visitor: PendingConnection) {
-        let PendingConnection { owner, socket, stage, .. } = visitor;
+    fn dismiss(&mut self, pending: PendingConnection) {
+        let PendingConnection { owner, socket, stage, .. } = pending;
         if let Stage::Attaching { channel, directory, .. } = stage {
             drop(directory);
             self.close_channel(*channel);
@@ -527,8 +528,8 @@ impl Acceptor {
     }
 
     fn watch_listeners(&self, flags: EventFlags) {
-        for (place, listener) in self.listeners.iter().enumerate() {
-            let key = EventData::new_u64(place as u64);
+        for (index, listener) in self.listeners.iter().enumerate() {
+            let key = EventData::new_u64(index as u64);
             if let Err(error) = epoll::modify(&self.epoll, &listener.socket, key, flags) {
                 warn!(%error, service = %listener.service, "cannot watch a listening socket");
             }
@@ -628,11 +629,11 @@ fn process_name(pid: u32) -> String {
 }
 
 /// The socket is read until it is empty, so only changes are reported.
-const VISITOR_EVENTS: EventFlags = EventFlags::IN.union(EventFlags::RDHUP).union(EventFlags::ET);
+const PENDING_EVENTS: EventFlags = EventFlags::IN.union(EventFlags::RDHUP).union(EventFlags::ET);
 /// The epoll key of the queue of orders.
 const ORDERS_KEY: u64 = u64::MAX;
 /// The keys of visitors begin behind this number. Smaller keys are places in the list of listeners.
-const VISITOR_FIRST: u64 = 1 << 16;
+const PENDING_KEY_FIRST: u64 = 1 << 16;
 /// Most connections that are accepted from one socket before the next one has its turn.
 const ACCEPTS_MAX: usize = 64;
 /// CPU time after which connections of clients that were accepted go on.

@@ -212,7 +212,7 @@ impl Connection {
     }
 
     /// The statistics of this client.
-    pub(super) fn figures(&self) -> ClientStats {
+    pub(super) fn stats(&self) -> ClientStats {
         let queued_events = u32::try_from(self.queue.len()).unwrap_or(u32::MAX);
         ClientStats { queued_events, queued_bytes: self.queue_bytes as u64, ..self.figures.clone() }
     }

@@ -84,11 +84,11 @@ impl PendingConnection {
         &mut self,
         now: Instant,
         transport: Transport,
-        place: &Location,
+        location: &Location,
     ) -> Result<(), Errno> {
         let errno = |error: io::Error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM);
         let mut directory =
-            Directory::new(place, self.credentials.pid, self.socket.as_raw_fd()).map_err(errno)?;
+            Directory::new(location, self.credentials.pid, self.socket.as_raw_fd()).map_err(errno)?;
         let (channel, welcome) =
             ClientChannel::create(transport, &mut directory, self.service, self.credentials)
                 .map_err(errno)?;

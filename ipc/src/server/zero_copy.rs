@@ -182,8 +182,8 @@ impl Buffers {
 
     /// Closes a buffer.
     fn free(&mut self, token: u64) -> Result<(), CsError> {
-        let place = self.held.iter().position(|buffer| buffer.token == token).ok_or(CsError::NotExist)?;
-        self.held.remove(place);
+        let index = self.held.iter().position(|buffer| buffer.token == token).ok_or(CsError::NotExist)?;
+        self.held.remove(index);
         Ok(())
     }
 

@@ -43,7 +43,7 @@ impl Location {
 /// Finds the [`Location`].
 #[derive(Debug)]
 pub(crate) struct SharedMemory {
-    place: Option<Location>,
+    location: Option<Location>,
     /// Where the thread that looks for a place in [`PUBLIC`] sends its path.
     search: Option<mpsc::Receiver<Result<String, Errno>>>,
 }
@@ -52,17 +52,17 @@ impl SharedMemory {
     /// Takes [`PRIVATE`] if it is a memory file system of its own that other users can neither list nor fill. Otherwise,
     /// [`Self::find`] looks for a place in [`PUBLIC`].
     pub(crate) fn open() -> io::Result<Self> {
-        let place =
-            Location::open(PRIVATE).ok().filter(|place| is_private(&place.directory).unwrap_or(false));
-        if place.is_none() {
+        let location =
+            Location::open(PRIVATE).ok().filter(|location| is_private(&location.directory).unwrap_or(false));
+        if location.is_none() {
             directory_at(PUBLIC)?;
         }
-        Ok(Self { place, search: None })
+        Ok(Self { location, search: None })
     }
 
     /// Whether other users can fill the place.
     pub(crate) fn is_public(&self) -> bool {
-        self.place.as_ref().is_none_or(|place| *place.path != *PRIVATE)
+        self.location.as_ref().is_none_or(|location| *location.path != *PRIVATE)
     }
 
     /// Returns the place, or waits at most this long for it.
@@ -73,15 +73,15 @@ impl SharedMemory {
     /// # Errors
     /// `AGAIN`: it is not there yet. Or it cannot be created; the next call tries again.
     pub(crate) fn find(&mut self, patience: Duration) -> Result<Location, Errno> {
-        if let Some(place) = &self.place {
-            return Ok(place.clone());
+        if let Some(location) = &self.location {
+            return Ok(location.clone());
         }
         let search = match self.search.take() {
             Some(search) => search,
             None => search().map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?,
         };
         match search.recv_timeout(patience) {
-            Ok(found) => Ok(self.place.insert(Location::open(&found?)?).clone()),
+            Ok(found) => Ok(self.location.insert(Location::open(&found?)?).clone()),
             Err(RecvTimeoutError::Timeout) => {
                 self.search = Some(search);
                 Err(Errno::AGAIN)
@@ -92,7 +92,7 @@ impl SharedMemory {
 
     /// The place was deleted. The next call of [`Self::find`] looks for another one.
     pub(crate) fn forget(&mut self) {
-        self.place = None;
+        self.location = None;
     }
 }
 
@@ -101,7 +101,7 @@ fn search() -> io::Result<mpsc::Receiver<Result<String, Errno>>> {
     let (sender, found) = mpsc::channel();
     let run = move || {
         leave_descriptors(&[]);
-        let usual = usual_place();
+        let usual = usual_location();
         let path = claim(&usual).map(|()| usual.clone()).or_else(|_| {
             // It fails if another user has taken the name.
             let other = format!("{usual}-{}", random_name().map_err(|_| Errno::IO)?);
@@ -116,7 +116,7 @@ fn search() -> io::Result<mpsc::Receiver<Result<String, Errno>>> {
 
 /// The directory in [`PUBLIC`] that all servers of this user share. It stays when they end: the next one finds it although
 /// another user holds the lock of [`PUBLIC`].
-fn usual_place() -> String {
+fn usual_location() -> String {
     format!("{PUBLIC}/corosync-{}", geteuid().as_raw())
 }
 
@@ -152,11 +152,11 @@ fn directory_at(path: &str) -> Result<OwnedFd, Errno> {
 
 /// Whether this is the root of a memory file system, and only this process's user can list it and write to it. A plain
 /// directory in `/run` does not count, because clients could fill `/run`.
-fn is_private(place: &OwnedFd) -> Result<bool, Errno> {
-    let (own, parent) = (fs::fstat(place)?, fs::statat(place, "..", AtFlags::empty())?);
+fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
+    let (own, parent) = (fs::fstat(location)?, fs::statat(location, "..", AtFlags::empty())?);
     // Fails for a file system that is read-only here.
-    fs::accessat(place, ".", Access::WRITE_OK, AtFlags::empty())?;
-    Ok(is_closed(&own) && own.st_dev != parent.st_dev && fs::fstatfs(place)?.f_type == TMPFS_MAGIC)
+    fs::accessat(location, ".", Access::WRITE_OK, AtFlags::empty())?;
+    Ok(is_closed(&own) && own.st_dev != parent.st_dev && fs::fstatfs(location)?.f_type == TMPFS_MAGIC)
 }
 
 /// Removes the files that dead daemons have left behind for these services, on a thread of its own. Another user who
@@ -167,28 +167,30 @@ fn is_private(place: &OwnedFd) -> Result<bool, Errno> {
 pub(crate) fn remove_leftovers(services: Vec<Service>) -> io::Result<()> {
     let run = move || {
         leave_descriptors(&[]);
-        let usual = usual_place();
-        [PRIVATE, PUBLIC, usual.as_str()].iter().for_each(|place| remove_leftovers_in(place, &services));
+        let usual = usual_location();
+        [PRIVATE, PUBLIC, usual.as_str()]
+            .iter()
+            .for_each(|location| remove_leftovers_in(location, &services));
     };
     thread::Builder::new().name("leftovers".to_owned()).spawn(run).map(drop)
 }
 
 /// A directory is removed only if it holds nothing but files of these services. An error in one directory does not stop
 /// the removal of the others.
-fn remove_leftovers_in(place: &str, services: &[Service]) {
-    let Ok(place) = directory_at(place) else { return };
-    let Ok(entries) = fs::Dir::read_from(&place) else { return };
+fn remove_leftovers_in(location: &str, services: &[Service]) {
+    let Ok(location) = directory_at(location) else { return };
+    let Ok(entries) = fs::Dir::read_from(&location) else { return };
     for entry in entries.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
         if server_of(&name).is_some_and(is_dead) {
-            let _ = remove_leftover(&place, &name, services);
+            let _ = remove_leftover(&location, &name, services);
         }
     }
 }
 
-fn remove_leftover(place: &OwnedFd, name: &str, services: &[Service]) -> Result<(), Errno> {
+fn remove_leftover(location: &OwnedFd, name: &str, services: &[Service]) -> Result<(), Errno> {
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let directory = fs::openat(place, name, flags, Mode::empty())?;
+    let directory = fs::openat(location, name, flags, Mode::empty())?;
     // The lock fails if the server is alive. A process id alone does not prove this: the server may be in another
     // process namespace.
     fs::flock(&directory, FlockOperation::NonBlockingLockExclusive)?;
@@ -205,7 +207,7 @@ fn remove_leftover(place: &OwnedFd, name: &str, services: &[Service]) -> Result<
     for file in found {
         fs::unlinkat(&directory, file, AtFlags::empty())?;
     }
-    fs::unlinkat(place, name, AtFlags::REMOVEDIR)
+    fs::unlinkat(location, name, AtFlags::REMOVEDIR)
 }
 
 /// One connection's directory. Removed with its files when dropped.
@@ -387,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_found_again_and_no_other_user_can_list_it() {
+    fn the_base_directory_is_found_again_and_no_other_user_can_list_it() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name).to_str().expect("text").to_owned();
         for _ in 0..2 {
@@ -402,10 +404,10 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_another_user_delays_is_not_waited_for() {
+    fn a_base_directory_that_another_user_delays_is_not_waited_for() {
         let (found, search) = mpsc::channel();
-        let mut shared = SharedMemory { place: None, search: Some(search) };
-        let look = |shared: &mut SharedMemory| shared.find(Duration::ZERO).map(|place| place.path);
+        let mut shared = SharedMemory { location: None, search: Some(search) };
+        let look = |shared: &mut SharedMemory| shared.find(Duration::ZERO).map(|location| location.path);
         assert_eq!(look(&mut shared), Err(Errno::AGAIN));
         assert_eq!(look(&mut shared), Err(Errno::AGAIN));
         found.send(Ok("/".to_owned())).expect("it still waits");

@@ -34,16 +34,16 @@ impl Area {
     /// The errors of `mmap`.
     pub(super) fn map<const N: usize>(files: [(BorrowedFd<'_>, usize); N]) -> io::Result<[Self; N]> {
         let mut end = 0;
-        let places = files.map(|(_, bytes)| {
+        let ranges = files.map(|(_, bytes)| {
             let offset = end;
             end += bytes.next_multiple_of(rustix::param::page_size());
             (offset, bytes)
         });
         let map = Arc::new(Mapping::reserve(end)?);
-        for ((file, _), (offset, bytes)) in files.iter().zip(places) {
-            map.place(*file, offset, bytes)?;
+        for ((file, _), (offset, bytes)) in files.iter().zip(ranges) {
+            map.map_at(*file, offset, bytes)?;
         }
-        Ok(places.map(|(offset, bytes)| Self { map: Arc::clone(&map), offset, bytes }))
+        Ok(ranges.map(|(offset, bytes)| Self { map: Arc::clone(&map), offset, bytes }))
     }
 
     /// Whether a file was truncated after it was mapped. If it was, all data read from it is invalid.
@@ -144,7 +144,7 @@ impl Mapping {
         }
     }
 
-    fn place(&self, file: BorrowedFd<'_>, offset: usize, bytes: usize) -> io::Result<()> {
+    fn map_at(&self, file: BorrowedFd<'_>, offset: usize, bytes: usize) -> io::Result<()> {
         assert!(offset + bytes <= self.bytes, "the file's place was reserved");
         // SAFETY: the range lies in what `reserve` mapped for this purpose, and there are no areas yet.
         unsafe {

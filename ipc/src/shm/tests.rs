@@ -46,7 +46,7 @@ fn ends() -> (Files, Writer, Reader) {
 }
 
 fn pattern(bytes: usize) -> Vec<u8> {
-    (0..bytes).map(|place| (place * 7 + bytes) as u8).collect()
+    (0..bytes).map(|location| (location * 7 + bytes) as u8).collect()
 }
 
 #[test]
@@ -217,7 +217,7 @@ fn a_fault_that_is_not_ours_still_kills() {
         let _ends = ends();
         let file = memfd_create("other", MemfdFlags::CLOEXEC).expect("memory");
         // SAFETY: a new mapping at an address that the kernel chooses.
-        let place = unsafe {
+        let location = unsafe {
             rustix::mm::mmap(
                 std::ptr::null_mut(),
                 4096,
@@ -228,7 +228,7 @@ fn a_fault_that_is_not_ours_still_kills() {
             )
         };
         // SAFETY: mapped just now. The test needs the fault.
-        let _ = unsafe { place.expect("mapped").cast::<u8>().read_volatile() };
+        let _ = unsafe { location.expect("mapped").cast::<u8>().read_volatile() };
         return;
     }
     let program = std::env::current_exe().expect("a path");

@@ -153,7 +153,7 @@ fn a_client_that_is_held_alone_waits_and_others_do_not() {
         (0..10).for_each(|_| assert_eq!(one.local_get().expect("an answer"), 1));
         let (one, id) = daemon.with(move |server| {
             one.multicast(Guarantee::Agreed, b"held").expect("sent");
-            let clients = server.figures().clients.into_iter();
+            let clients = server.stats().clients.into_iter();
             let id = clients.max_by_key(|client| client.requests).expect("two clients").client;
             server.set_client_flow_control(id, 2);
             (one, id)

@@ -89,7 +89,7 @@ pub(super) enum CfgMessage {
         /// The sender's counter of reload requests.
         number: u64,
         /// What the nodes shall use in place of their key files or configuration files.
-        offer: Option<Proposal>,
+        proposal: Option<Proposal>,
     },
     /// Result of the sender's own check.
     CheckVerdict {
@@ -147,9 +147,9 @@ const KIND_RELOAD: u8 = 2;
 const KIND_GOOD: u8 = 3;
 const KIND_BAD: u8 = 4;
 
-const OFFER_KEY: u8 = 0;
-const OFFER_KEY_ABSENT: u8 = 1;
-const OFFER_FILE: u8 = 2;
+const PROPOSAL_KEY: u8 = 0;
+const PROPOSAL_KEY_ABSENT: u8 = 1;
+const PROPOSAL_FILE: u8 = 2;
 
 impl CfgMessage {
     /// Wraps the message for the ring. A verdict is sent as a safe message: a node that acts on the last verdict then
@@ -199,18 +199,18 @@ impl CfgMessage {
                 bytes.put_u8(KIND_FACTS);
                 bytes.put_slice(cut(lines, FACTS_BYTES_MAX).as_bytes());
             }
-            Self::Reload { number, offer } => {
+            Self::Reload { number, proposal } => {
                 bytes.put_u8(KIND_RELOAD);
                 bytes.put_u64(*number);
-                let (kind, content) = match offer {
+                let (kind, content) = match proposal {
                     None => return bytes.freeze(),
                     Some(Proposal::Unknown(kind)) => (*kind, &Bytes::new()),
                     Some(Proposal::Key(KeyProposal { wrapped, allows_absent: false })) => {
-                        (OFFER_KEY, wrapped)
+                        (PROPOSAL_KEY, wrapped)
                     }
-                    Some(Proposal::Key(KeyProposal { wrapped, .. })) => (OFFER_KEY_ABSENT, wrapped),
+                    Some(Proposal::Key(KeyProposal { wrapped, .. })) => (PROPOSAL_KEY_ABSENT, wrapped),
                     Some(Proposal::File(FileProposal { text, base })) => {
-                        bytes.put_u8(OFFER_FILE);
+                        bytes.put_u8(PROPOSAL_FILE);
                         base.iter().for_each(|hash| bytes.put_u64(*hash));
                         bytes.put_slice(text);
                         return bytes.freeze();
@@ -268,21 +268,21 @@ impl CfgMessage {
             KIND_FACTS => Self::Facts(cut(&String::from_utf8_lossy(rest), FACTS_BYTES_MAX).to_owned()),
             KIND_RELOAD => {
                 let number = rest.try_get_u64()?;
-                let offer = match rest.split_first() {
+                let proposal = match rest.split_first() {
                     None => None,
-                    Some((&OFFER_FILE, mut text)) => {
+                    Some((&PROPOSAL_FILE, mut text)) => {
                         let base = [text.try_get_u64()?, text.try_get_u64()?, text.try_get_u64()?];
                         Some(Proposal::File(FileProposal { text: message.slice_ref(text), base }))
                     }
-                    Some((&kind @ (OFFER_KEY | OFFER_KEY_ABSENT), wrapped)) => {
+                    Some((&kind @ (PROPOSAL_KEY | PROPOSAL_KEY_ABSENT), wrapped)) => {
                         Some(Proposal::Key(KeyProposal {
                             wrapped: message.slice_ref(wrapped),
-                            allows_absent: kind == OFFER_KEY_ABSENT,
+                            allows_absent: kind == PROPOSAL_KEY_ABSENT,
                         }))
                     }
                     Some((&kind, _)) => Some(Proposal::Unknown(kind)),
                 };
-                Self::Reload { number, offer }
+                Self::Reload { number, proposal }
             }
             KIND_GOOD | KIND_BAD => {
                 let seq = RingSeq(rest.try_get_u64()?);
@@ -366,13 +366,13 @@ mod tests {
         let (inspect, facts) = (CfgMessage::Inspect, CfgMessage::Facts("version 1\n".to_owned()));
         assert_eq!(inspect.encode()[..], *b"\x04\x08");
         assert_eq!(facts.encode()[..], *b"\x04\x09version 1\n");
-        let reload = CfgMessage::Reload { number: 9, offer: None };
+        let reload = CfgMessage::Reload { number: 9, proposal: None };
         assert_eq!(reload.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09");
         let key = KeyProposal { wrapped: Bytes::from_static(b"secret"), allows_absent: true };
-        let rotation = CfgMessage::Reload { number: 9, offer: Some(Proposal::Key(key)) };
+        let rotation = CfgMessage::Reload { number: 9, proposal: Some(Proposal::Key(key)) };
         assert_eq!(rotation.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09\x01secret");
         let file = Proposal::File(FileProposal { text: Bytes::from_static(b"[totem]"), base: [1, 2, 3] });
-        let distribution = CfgMessage::Reload { number: 9, offer: Some(file) };
+        let distribution = CfgMessage::Reload { number: 9, proposal: Some(file) };
         let base = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03";
         let head = b"\x04\x02\0\0\0\0\0\0\0\x09\x02";
         assert_eq!(distribution.encode()[..], [&head[..], base, b"[totem]"].concat());
@@ -403,7 +403,7 @@ mod tests {
         let decode = |bytes: &'static [u8]| CfgMessage::decode(&Bytes::from_static(bytes));
         assert_eq!(decode(b"\x04\x0f"), Err(CfgMessageError::UnknownKind(15)));
         let later = b"\x04\x02\0\0\0\0\0\0\0\x09\x03what";
-        assert_eq!(decode(later), Ok(CfgMessage::Reload { number: 9, offer: Some(Proposal::Unknown(3)) }));
+        assert_eq!(decode(later), Ok(CfgMessage::Reload { number: 9, proposal: Some(Proposal::Unknown(3)) }));
         assert_eq!(decode(&[4, 1, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1]), Err(CfgMessageError::NoNode));
     }
 

@@ -103,14 +103,14 @@ pub(super) struct Delivered {
     /// Its number.
     pub(super) number: u64,
     /// What it brings to all nodes.
-    pub(super) offer: Option<Proposal>,
+    pub(super) proposal: Option<Proposal>,
 }
 
 /// A reload request of this node that has no result yet.
 #[derive(Debug)]
 struct PendingReload {
     number: u64,
-    offer: Option<Proposal>,
+    proposal: Option<Proposal>,
     /// The clients that wait for the result. A signal, or a client that has disconnected, is not among them.
     clients: Vec<ClientId>,
     progress: RequestProgress,
@@ -138,7 +138,7 @@ struct ReloadRound {
     id: RoundId,
     /// The requests that get its result, by their numbers.
     served: BTreeMap<NodeId, u64>,
-    offer: Option<Proposal>,
+    proposal: Option<Proposal>,
     check: CheckId,
     /// Verdict of each member, `None` until it is delivered.
     verdicts: BTreeMap<NodeId, Option<CheckVerdict>>,
@@ -185,7 +185,7 @@ impl Reload {
         &mut self,
         now: Instant,
         client: Option<ClientId>,
-        offer: Option<Proposal>,
+        proposal: Option<Proposal>,
         out: &mut Outbox,
     ) -> bool {
         let mut waiting =
@@ -194,10 +194,10 @@ impl Reload {
             return false;
         }
         match &mut self.asked {
-            None => self.send(now, (client.into_iter().collect(), offer), 1, out),
-            Some(_) if offer.is_some() => return false,
+            None => self.send(now, (client.into_iter().collect(), proposal), 1, out),
+            Some(_) if proposal.is_some() => return false,
             // The files are read later, so they already have what this client wants to apply.
-            Some(asked) if asked.offer.is_none() && asked.progress != RequestProgress::Checking => {
+            Some(asked) if asked.proposal.is_none() && asked.progress != RequestProgress::Checking => {
                 asked.clients.extend(client);
             }
             Some(_) => self.next.get_or_insert_default().extend(client),
@@ -208,7 +208,7 @@ impl Reload {
     fn send(
         &mut self,
         now: Instant,
-        (clients, offer): (Vec<ClientId>, Option<Proposal>),
+        (clients, proposal): (Vec<ClientId>, Option<Proposal>),
         attempts: u8,
         out: &mut Outbox,
     ) {
@@ -216,13 +216,13 @@ impl Reload {
         let (number, progress) = (self.requests, RequestProgress::Sent { until: now + ORDER_MAX });
         self.asked = Some(PendingReload {
             number,
-            offer: offer.clone(),
+            proposal: proposal.clone(),
             clients,
             progress,
             attempts,
             lost_quorum: false,
         });
-        out.messages.push_back(CfgMessage::Reload { number, offer }.send());
+        out.messages.push_back(CfgMessage::Reload { number, proposal }.send());
     }
 
     /// Sends the request that has waited for the end of the last one.
@@ -257,7 +257,7 @@ impl Reload {
             asked.progress = progress;
         }
         if let (Some((ring, members)), true) = (ring, starts) {
-            let served = (BTreeMap::from([(by, request.number)]), request.offer);
+            let served = (BTreeMap::from([(by, request.number)]), request.proposal);
             self.begin(now, ring, members, served, (me, out));
         } else if progress == RequestProgress::Queued {
             self.queued.insert(by, request);
@@ -268,11 +268,11 @@ impl Reload {
     fn take_queued(&mut self) -> (BTreeMap<NodeId, u64>, Option<Proposal>) {
         let queued = std::mem::take(&mut self.queued).into_iter();
         let (plain, mut others): (BTreeMap<_, _>, BTreeMap<_, _>) =
-            queued.partition(|(_, request)| request.offer.is_none());
+            queued.partition(|(_, request)| request.proposal.is_none());
         let first = if plain.is_empty() { others.pop_first() } else { None };
         self.queued = others;
         match first {
-            Some((node, request)) => (BTreeMap::from([(node, request.number)]), request.offer),
+            Some((node, request)) => (BTreeMap::from([(node, request.number)]), request.proposal),
             None => (plain.into_iter().map(|(node, request)| (node, request.number)).collect(), None),
         }
     }
@@ -283,7 +283,7 @@ impl Reload {
         now: Instant,
         ring: RingId,
         members: &[NodeId],
-        (served, offer): (BTreeMap<NodeId, u64>, Option<Proposal>),
+        (served, proposal): (BTreeMap<NodeId, u64>, Option<Proposal>),
         (me, out): (NodeId, &mut Outbox),
     ) {
         let Some((&by, &number)) = served.first_key_value() else { return };
@@ -296,14 +296,14 @@ impl Reload {
         self.round = Some(ReloadRound {
             id: RoundId { ring, by, number },
             served,
-            offer: offer.clone(),
+            proposal: proposal.clone(),
             check,
             verdicts: members.iter().map(|&member| (member, None)).collect(),
             until: Some(now + CHECK_MAX),
             settings: None,
         });
         let asked = self.asked.as_ref().filter(|asked| own == Some(asked.number));
-        let refusal = match &offer {
+        let refusal = match &proposal {
             Some(_) if asked.is_some_and(|asked| asked.lost_quorum) => LOST_QUORUM,
             _ if is_given_up => "the request was delivered after its timeout",
             Some(Proposal::Unknown(_)) => {
@@ -314,7 +314,7 @@ impl Reload {
         if !refusal.is_empty() {
             return self.speak(CheckVerdict::Bad(vec![refusal.to_owned()]), out);
         }
-        out.effects.push_back(match offer {
+        out.effects.push_back(match proposal {
             Some(Proposal::Key(key)) => Effect::CheckKey(check, key),
             Some(Proposal::File(file)) => Effect::CheckFile(check, file),
             Some(Proposal::Unknown(_)) | None => Effect::Check(check),
@@ -350,13 +350,13 @@ impl Reload {
         out: &mut Outbox,
     ) -> Option<Finished> {
         let round = self.round.as_mut().filter(|round| round.id == id)?;
-        let place = round.verdicts.get_mut(&sender).filter(|place| place.is_none())?;
-        *place = Some(verdict);
+        let index = round.verdicts.get_mut(&sender).filter(|index| index.is_none())?;
+        *index = Some(verdict);
         if round.verdicts.values().any(Option::is_none) {
             return None;
         }
         let round = self.round.take()?;
-        let (check, served, has_offer) = (round.check, round.served.clone(), round.offer.is_some());
+        let (check, served, has_proposal) = (round.check, round.served.clone(), round.proposal.is_some());
         let quorum = round.settings.as_ref().and_then(|settings| settings.quorum.as_ref());
         let listed = quorum.map(|quorum| Arc::clone(&quorum.voter_set));
         let members: Vec<NodeId> = round.verdicts.keys().copied().collect();
@@ -376,7 +376,7 @@ impl Reload {
             }
             ReloadOutcome::Applied(_) => self.leaving.clear(),
             // A node list that waits for a member is in the files. What was refused is not.
-            _ if has_offer => {}
+            _ if has_proposal => {}
             _ => self.leaving.retain(|node| members.contains(node)),
         }
         let own = served.get(&me).copied();
@@ -394,7 +394,7 @@ impl Reload {
     }
 
     /// Whether the present members have quorum, and whether others may have it.
-    pub(super) fn judge(&mut self, quorate: bool, others: bool) {
+    pub(super) fn set_quorum(&mut self, quorate: bool, others: bool) {
         self.others_may_have_quorum = others;
         if std::mem::replace(&mut self.quorate, quorate) && !quorate {
             self.asked.iter_mut().for_each(|asked| asked.lost_quorum = true);
@@ -414,7 +414,7 @@ impl Reload {
             .filter(|asked| [RequestProgress::Queued, RequestProgress::Checking].contains(&asked.progress))
         {
             asked.progress = RequestProgress::Interrupted;
-            if asked.offer.is_none() {
+            if asked.proposal.is_none() {
                 asked.clients.extend(self.next.take().into_iter().flatten());
             }
         }
@@ -435,7 +435,7 @@ impl Reload {
         self.staying.retain(|node| survivors.contains(node));
         let mut finished = None;
         if let Some(asked) = self.asked.take_if(|asked| asked.progress == RequestProgress::Interrupted) {
-            if asked.offer.is_some() && asked.lost_quorum {
+            if asked.proposal.is_some() && asked.lost_quorum {
                 self.send_next(now, out);
                 let reasons = BTreeMap::from([(me, vec![LOST_QUORUM.to_owned()])]);
                 finished = Some(Finished::new(Some(asked), me, ReloadOutcome::Refused(reasons)));
@@ -443,7 +443,7 @@ impl Reload {
                 self.send_next(now, out);
                 finished = Some(Finished::new(Some(asked), me, ReloadOutcome::Interrupted));
             } else {
-                self.send(now, (asked.clients, asked.offer), asked.attempts + 1, out);
+                self.send(now, (asked.clients, asked.proposal), asked.attempts + 1, out);
             }
         }
         // Also behind a repeated request, because that can be refused.
@@ -485,7 +485,7 @@ impl Reload {
 impl Finished {
     /// `asked`: this node's request that has this outcome, if it is one of its own.
     fn new(asked: Option<PendingReload>, by: NodeId, outcome: ReloadOutcome) -> Self {
-        let command = match asked.as_ref().and_then(|asked| asked.offer.as_ref()) {
+        let command = match asked.as_ref().and_then(|asked| asked.proposal.as_ref()) {
             Some(Proposal::Key(_)) => Command::RotateKey,
             Some(Proposal::File(_)) => Command::ReplaceConfig,
             Some(Proposal::Unknown(_)) | None => Command::ReloadConfig,
@@ -509,7 +509,7 @@ impl ReloadRound {
     fn outcome(self) -> ReloadOutcome {
         let leaving = self.leaving();
         let objects = |node: &NodeId| matches!(self.verdicts.get(node), Some(Some(CheckVerdict::Bad(_))));
-        match &self.offer {
+        match &self.proposal {
             _ if leaving.is_empty() => {}
             None => return ReloadOutcome::Postponed(leaving),
             // All nodes have the same file, so the verdicts of those that leave count, too.
@@ -548,7 +548,7 @@ impl ReloadRound {
 
     /// The nodes that would miss a new cluster key, each with the reason why they must not.
     fn absent(&self) -> BTreeMap<NodeId, Vec<String>> {
-        if !matches!(&self.offer, Some(Proposal::Key(key)) if !key.allows_absent) {
+        if !matches!(&self.proposal, Some(Proposal::Key(key)) if !key.allows_absent) {
             return BTreeMap::new();
         }
         let listed = self.verdicts.values().filter_map(|verdict| match verdict {

@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn only_programs_that_were_asked_can_answer_and_only_once() {
+    fn only_clients_that_were_asked_can_answer_and_only_once() {
         let mut conversation = conversation(Shutdown::Request);
         assert!(!conversation.answer(ClientId(9), false));
         assert!(!conversation.answer(ASKER, false));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn without_programs_to_ask_it_ends_at_once() {
+    fn without_clients_to_ask_it_ends_at_once() {
         let alone = ShutdownPoll::new(ASKER, Shutdown::Request, [ASKER], at(100));
         assert_eq!(stops(&alone, 0), Some(true));
     }

@@ -14,12 +14,12 @@ use super::map::{JournalEntry, Map};
 pub(super) struct Connection {
     /// The map that the client's requests use.
     pub(super) map: MapId,
-    walks: BTreeMap<u64, KeyIteration>,
+    iterations: BTreeMap<u64, KeyIteration>,
     trackings: BTreeMap<u64, Tracking>,
 }
 
 /// Most walks that one connection may have open.
-pub(super) const WALKS_MAX: usize = 64;
+pub(super) const ITERATIONS_MAX: usize = 64;
 
 /// Most trackings that one connection may have open.
 pub(super) const TRACKINGS_MAX: usize = 128;
@@ -34,7 +34,7 @@ struct KeyIteration {
     /// `None`: the prefix cannot start a key, so the walk is empty.
     prefix: Option<String>,
     /// The key that the last step returned.
-    place: Option<Key>,
+    index: Option<Key>,
 }
 
 /// A client's request to receive changes of a key or a prefix.
@@ -53,7 +53,7 @@ impl Connection {
     /// `NotExist`: there is no such map. `Busy`: a walk or a tracking is open.
     pub(super) fn set_map(&mut self, number: i32) -> Result<(), CsError> {
         let map = MapId::from_number(number).ok_or(CsError::NotExist)?;
-        if !self.walks.is_empty() || !self.trackings.is_empty() {
+        if !self.iterations.is_empty() || !self.trackings.is_empty() {
             return Err(CsError::Busy);
         }
         self.map = map;
@@ -63,12 +63,13 @@ impl Connection {
     /// Starts a walk under `handle`.
     ///
     /// # Errors
-    /// The connection already has [`WALKS_MAX`].
-    pub(super) fn begin_walk(&mut self, handle: u64, prefix: &Name) -> Result<u64, CsError> {
-        if self.walks.len() >= WALKS_MAX {
+    /// The connection already has [`ITERATIONS_MAX`].
+    pub(super) fn start_iteration(&mut self, handle: u64, prefix: &Name) -> Result<u64, CsError> {
+        if self.iterations.len() >= ITERATIONS_MAX {
             return Err(CsError::NoResources);
         }
-        self.walks.insert(handle, KeyIteration { prefix: prefix.as_str().map(str::to_owned), place: None });
+        self.iterations
+            .insert(handle, KeyIteration { prefix: prefix.as_str().map(str::to_owned), index: None });
         Ok(handle)
     }
 
@@ -77,10 +78,10 @@ impl Connection {
     /// # Errors
     /// `BadHandle`: there is no such walk. `NoSections`: the walk is at its end.
     pub(super) fn step<'a>(&mut self, handle: u64, map: &'a Map) -> Result<(&'a Key, &'a Value), CsError> {
-        let walk = self.walks.get_mut(&handle).ok_or(CsError::BadHandle)?;
-        let next = walk.prefix.as_deref().and_then(|prefix| map.next(prefix, walk.place.as_ref()));
+        let iteration = self.iterations.get_mut(&handle).ok_or(CsError::BadHandle)?;
+        let next = iteration.prefix.as_deref().and_then(|prefix| map.next(prefix, iteration.index.as_ref()));
         let (key, value) = next.ok_or(CsError::NoSections)?;
-        walk.place = Some(key.clone());
+        iteration.index = Some(key.clone());
         Ok((key, value))
     }
 
@@ -88,8 +89,8 @@ impl Connection {
     ///
     /// # Errors
     /// There is no such walk.
-    pub(super) fn end_walk(&mut self, handle: u64) -> Result<(), CsError> {
-        self.walks.remove(&handle).map(|_| ()).ok_or(CsError::BadHandle)
+    pub(super) fn end_iteration(&mut self, handle: u64) -> Result<(), CsError> {
+        self.iterations.remove(&handle).map(|_| ()).ok_or(CsError::BadHandle)
     }
 
     /// Starts to send changes to the client, under `handle`.

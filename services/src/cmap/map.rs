@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_find_no_room_behind_the_last_key() {
+    fn clients_find_no_room_behind_the_last_key() {
         let mut map = Map::default();
         let name = |number| Key::new(format!("test.{number}")).expect("a key");
         for number in 0..Map::CLIENT_KEYS_MAX {
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_find_no_room_behind_the_last_byte() {
+    fn clients_find_no_room_behind_the_last_byte() {
         let mut map = Map::default();
         let large = || Value::from("x".repeat(Value::BYTES_MAX));
         let fits = Map::CLIENT_BYTES_MAX / (Value::BYTES_MAX + 1 + "test.100".len());
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_replaces_the_one_before_and_what_programs_made_of_it() {
+    fn a_configuration_replaces_the_one_before_and_what_clients_made_of_it() {
         let mut map = Map::default();
         map.set(key("runtime.x"), 7u8);
         map.configure([(key("totem.token"), Value::U32(1)), (key("logging.debug"), Value::from("on"))]);

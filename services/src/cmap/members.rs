@@ -124,7 +124,7 @@ impl Members {
 
 /// corosync's format for a list of links. It counts them, whatever their numbers are.
 fn links(addresses: &Addresses) -> String {
-    let link = |(place, (_, address)): (usize, (_, SocketAddr))| format!("r({place}) ip({}) ", address.ip());
+    let link = |(index, (_, address)): (usize, (_, SocketAddr))| format!("r({index}) ip({}) ", address.ip());
     addresses.iter().enumerate().map(link).collect()
 }
 

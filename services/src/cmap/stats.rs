@@ -141,11 +141,11 @@ impl Stats {
     /// Updates the map. Keys of objects that no longer exist are deleted.
     pub(super) fn refresh(&mut self, now: Instant, node: &NodeStats<'_>) {
         self.refreshed = Some(now);
-        let figures = self.figures(now, node);
-        let gone = |key: &&Key| !figures.contains_key(*key);
+        let snapshot = self.snapshot(now, node);
+        let gone = |key: &&Key| !snapshot.contains_key(*key);
         let gone: Vec<Key> = self.map.iter("").map(|(key, _)| key).filter(gone).cloned().collect();
         self.delete(gone);
-        self.write(figures);
+        self.write(snapshot);
     }
 
     fn delete(&mut self, keys: Vec<Key>) {
@@ -155,9 +155,9 @@ impl Stats {
         }
     }
 
-    fn write(&mut self, figures: BTreeMap<Key, Stat>) {
-        for (key, figure) in figures {
-            match figure {
+    fn write(&mut self, snapshot: BTreeMap<Key, Stat>) {
+        for (key, stat) in snapshot {
+            match stat {
                 Stat::Value(value) => self.map.set(key, value),
                 Stat::Count(count) => {
                     let shown = self.count(&key, count);
@@ -204,15 +204,15 @@ impl Stats {
         count.wrapping_sub(counter.zero)
     }
 
-    fn figures(&self, now: Instant, node: &NodeStats<'_>) -> BTreeMap<Key, Stat> {
-        let mut figures = StatsSnapshot::default();
-        figures.ring(now, node);
-        figures.links(now, node);
-        figures.clients(&self.world.server);
-        for (place, miss) in self.misses.iter().enumerate() {
+    fn snapshot(&self, now: Instant, node: &NodeStats<'_>) -> BTreeMap<Key, Stat> {
+        let mut snapshot = StatsSnapshot::default();
+        snapshot.ring(now, node);
+        snapshot.links(now, node);
+        snapshot.clients(&self.world.server);
+        for (index, miss) in self.misses.iter().enumerate() {
             let ago = self.world.at.map_or(Duration::ZERO, |at| at.since(miss.at));
-            figures.miss(place, self.world.unix_time.saturating_sub(ago), miss.delay);
+            snapshot.miss(index, self.world.unix_time.saturating_sub(ago), miss.delay);
         }
-        figures.take()
+        snapshot.take()
     }
 }

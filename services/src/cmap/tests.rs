@@ -59,7 +59,7 @@ impl Desk {
         }
     }
 
-    fn walk(&mut self, client: ClientId, prefix: &str) -> Result<u64, CsError> {
+    fn iteration(&mut self, client: ClientId, prefix: &str) -> Result<u64, CsError> {
         match self.ask(client, Request::IterInit { prefix: prefix.into() }) {
             Reply::IterInit(result) => result,
             other => panic!("{other:?}"),
@@ -161,27 +161,27 @@ fn integers_are_adjusted_and_nothing_else_is() {
 }
 
 #[test]
-fn a_walk_sees_the_keys_as_they_are_when_it_comes_by() {
+fn an_iteration_sees_the_current_keys() {
     let mut desk = Desk::new();
     for name in ["test.b", "test.d", "test.f", "tesu.a"] {
         desk.set(A, name, 1u8);
     }
-    let walk = desk.walk(A, "test.").expect("room");
-    assert_eq!(desk.step(A, walk), Ok("test.b".to_owned()));
+    let iteration = desk.iteration(A, "test.").expect("room");
+    assert_eq!(desk.step(A, iteration), Ok("test.b".to_owned()));
     desk.set(B, "test.a", 1u8);
     desk.set(B, "test.c", 1u8);
     desk.delete(B, "test.d");
     desk.delete(B, "test.b");
-    assert_eq!(desk.step(A, walk), Ok("test.c".to_owned()));
-    assert_eq!(desk.step(A, walk), Ok("test.f".to_owned()));
-    assert_eq!(desk.step(A, walk), Err(CsError::NoSections));
-    assert_eq!(desk.step(A, walk), Err(CsError::NoSections));
-    assert_eq!(desk.step(B, walk), Err(CsError::BadHandle), "walks are their connection's");
-    assert_eq!(desk.ask(A, Request::IterFinalize { handle: walk }), Reply::IterFinalize(CsError::Ok));
-    assert_eq!(desk.step(A, walk), Err(CsError::BadHandle));
-    let again = Request::IterFinalize { handle: walk };
+    assert_eq!(desk.step(A, iteration), Ok("test.c".to_owned()));
+    assert_eq!(desk.step(A, iteration), Ok("test.f".to_owned()));
+    assert_eq!(desk.step(A, iteration), Err(CsError::NoSections));
+    assert_eq!(desk.step(A, iteration), Err(CsError::NoSections));
+    assert_eq!(desk.step(B, iteration), Err(CsError::BadHandle), "walks are their connection's");
+    assert_eq!(desk.ask(A, Request::IterFinalize { handle: iteration }), Reply::IterFinalize(CsError::Ok));
+    assert_eq!(desk.step(A, iteration), Err(CsError::BadHandle));
+    let again = Request::IterFinalize { handle: iteration };
     assert_eq!(desk.ask(A, again), Reply::IterFinalize(CsError::BadHandle));
-    let nothing = desk.walk(A, "nothing").expect("room");
+    let nothing = desk.iteration(A, "nothing").expect("room");
     assert_eq!(desk.step(A, nothing), Err(CsError::NoSections));
     let Reply::IterInit(Ok(odd)) = desk.ask(A, Request::IterInit { prefix: Name::new(&[0xff; 9]) }) else {
         panic!("a walk begins with any prefix");
@@ -260,9 +260,9 @@ fn each_connection_is_about_one_map_and_keeps_it_while_something_is_open() {
     assert_eq!(desk.set_map(A, 1), CsError::Ok);
     assert_eq!(desk.get(A, "test.x", 0), Err(CsError::NotExist));
     assert_eq!(desk.set_map(A, 0), CsError::Ok);
-    let walk = desk.walk(A, "").expect("room");
+    let iteration = desk.iteration(A, "").expect("room");
     assert_eq!(desk.set_map(A, 1), CsError::Busy);
-    desk.ask(A, Request::IterFinalize { handle: walk });
+    desk.ask(A, Request::IterFinalize { handle: iteration });
     let tracking = desk.track(A, "test.x", track::ADD, 5).expect("room");
     assert_eq!(desk.set_map(A, 1), CsError::Busy);
     desk.ask(A, Request::TrackDelete { handle: tracking });
@@ -270,22 +270,22 @@ fn each_connection_is_about_one_map_and_keeps_it_while_something_is_open() {
 }
 
 #[test]
-fn a_connection_has_a_bounded_number_of_walks_and_trackings_and_they_die_with_it() {
+fn a_connection_has_a_bounded_number_of_iterations_and_trackings_and_they_die_with_it() {
     let mut desk = Desk::new();
-    for _ in 0..WALKS_MAX {
-        desk.walk(A, "").expect("room");
+    for _ in 0..ITERATIONS_MAX {
+        desk.iteration(A, "").expect("room");
     }
-    assert_eq!(desk.walk(A, ""), Err(CsError::NoResources));
+    assert_eq!(desk.iteration(A, ""), Err(CsError::NoResources));
     for number in 0..TRACKINGS_MAX {
         desk.track(A, &format!("test.{number}."), track::ALL, 5).expect("room");
     }
     assert_eq!(desk.track(A, "test.x.", track::ALL, 5), Err(CsError::NoResources));
-    assert!(desk.walk(B, "").is_ok(), "others have their own");
+    assert!(desk.iteration(B, "").is_ok(), "others have their own");
     desk.cmap.disconnect(A);
     desk.set(B, "test.x", 1u8);
     assert!(desk.told().is_empty());
     desk.cmap.connect(A);
-    assert!(desk.walk(A, "").is_ok());
+    assert!(desk.iteration(A, "").is_ok());
 }
 
 #[test]

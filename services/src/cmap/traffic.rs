@@ -63,8 +63,8 @@ impl Traffic {
             // It belongs to no service that programs connect to.
             Topic::History => return None,
         };
-        let place = Service::ALL.iter().position(|&other| other == service)?;
+        let index = Service::ALL.iter().position(|&other| other == service)?;
         self.changed = true;
-        self.counts.get_mut(place)?.get_mut(usize::from(kind))
+        self.counts.get_mut(index)?.get_mut(usize::from(kind))
     }
 }

@@ -69,7 +69,7 @@ impl Connection {
     /// another program's id, so a guest gets the kernel's. Without one (0), only the requested id is left;
     /// [`displaces`](Self::displaces) limits the harm.
     pub(super) fn process_id(&self, requested: u32) -> u32 {
-        match self.caller.program.pid {
+        match self.caller.process.pid {
             pid if pid != 0 && self.caller.priority == Priority::Unprivileged => pid,
             _ => requested,
         }
@@ -80,8 +80,8 @@ impl Connection {
     pub(super) fn displaces(&self, holder: &Self) -> bool {
         let (own, other) = (self.caller, holder.caller);
         // Two guests with one id from the kernel: the holder's process has ended, and a child keeps its connection.
-        let is_successor = own.priority == Priority::Unprivileged && own.program.pid != 0;
-        own.program.uid != other.program.uid
+        let is_successor = own.priority == Priority::Unprivileged && own.process.pid != 0;
+        own.process.uid != other.process.uid
             && (own.priority > other.priority || own.priority == other.priority && is_successor)
     }
 }

@@ -55,25 +55,25 @@ impl Group {
 
     /// Counts a message of a member. `None`: the process is not in this group. Otherwise returns its entry.
     pub(super) fn count(&mut self, id: ProcessId, payload_bytes: usize) -> Option<&mut Process> {
-        let place = self.place(id).ok()?;
+        let index = self.index(id).ok()?;
         let bytes = cost(payload_bytes);
         self.recent += bytes;
-        self.members.get_mut(place)?.recent += bytes;
+        self.members.get_mut(index)?.recent += bytes;
         if self.recent > RECENT_MAX {
             self.members.iter_mut().for_each(|member| member.recent /= 2);
             self.recent = self.members.iter().map(|member| member.recent).sum();
         }
-        self.members.get_mut(place)
+        self.members.get_mut(index)
     }
 
     /// Memory of the member's latest messages in bytes.
     pub(super) fn recent_of(&self, id: ProcessId) -> u64 {
-        self.place(id).ok().and_then(|place| self.members.get(place)).map_or(0, |member| member.recent)
+        self.index(id).ok().and_then(|index| self.members.get(index)).map_or(0, |member| member.recent)
     }
 
     /// Whether the process is a member.
     pub(super) fn contains(&self, id: ProcessId) -> bool {
-        self.place(id).is_ok()
+        self.index(id).is_ok()
     }
 
     /// The first `max` members, in the form that events use.
@@ -88,8 +88,8 @@ impl Group {
 
     /// Adds a listener. Adding it a second time has no effect.
     pub(super) fn listen(&mut self, client: ClientId) {
-        if let Err(place) = self.listeners.binary_search(&client) {
-            self.listeners.insert(place, client);
+        if let Err(index) = self.listeners.binary_search(&client) {
+            self.listeners.insert(index, client);
             let sending = self.members.iter().filter(|member| member.fragments.is_some());
             self.latecomers.extend(sending.map(|member| (member.id, client)));
         }
@@ -115,10 +115,10 @@ impl Group {
     }
 
     fn insert(&mut self, id: ProcessId) -> bool {
-        match self.place(id) {
+        match self.index(id) {
             Ok(_) => false,
-            Err(place) => {
-                self.members.insert(place, Process::new(id));
+            Err(index) => {
+                self.members.insert(index, Process::new(id));
                 true
             }
         }
@@ -126,10 +126,10 @@ impl Group {
 
     fn remove(&mut self, id: ProcessId) -> bool {
         self.latecomers.retain(|&(member, _)| member != id);
-        self.place(id).map(|place| self.members.remove(place)).is_ok()
+        self.index(id).map(|index| self.members.remove(index)).is_ok()
     }
 
-    fn place(&self, id: ProcessId) -> Result<usize, usize> {
+    fn index(&self, id: ProcessId) -> Result<usize, usize> {
         self.members.binary_search_by_key(&id, |process| process.id)
     }
 }

@@ -42,13 +42,13 @@ pub(super) struct Iteration {
     names: Vec<GroupName>,
     /// Ascending. The first part is an index into `names`. The process is `None` if the client asked for names only.
     entries: Vec<(usize, Option<ProcessId>)>,
-    place: usize,
+    index: usize,
 }
 
 impl Iteration {
     /// Takes a snapshot of `groups`. Only [`IterationKind::OneGroup`] uses `group`.
     pub(super) fn new(groups: &Groups, kind: IterationKind, group: Option<&GroupName>) -> Self {
-        let mut iteration = Self { names: Vec::new(), entries: Vec::new(), place: 0 };
+        let mut iteration = Self { names: Vec::new(), entries: Vec::new(), index: 0 };
         match kind {
             IterationKind::NameOnly => {
                 for group in groups.iter() {
@@ -66,8 +66,8 @@ impl Iteration {
 
     /// The next entry. `None`: the iteration is at its end.
     pub(super) fn next(&mut self) -> Option<(GroupName, Address)> {
-        let &(name, process) = self.entries.get(self.place)?;
-        self.place += 1;
+        let &(name, process) = self.entries.get(self.index)?;
+        self.index += 1;
         let none = Address { nodeid: 0, pid: 0, reason: Reason::Undefined };
         let address = process.map_or(none, |id| id.address(Reason::Undefined));
         Some((*self.names.get(name)?, address))

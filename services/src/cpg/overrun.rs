@@ -40,14 +40,14 @@ pub(super) struct ReadProgress {
 
 impl ReadProgress {
     /// Takes the figures of the server. Returns whether the client is overrun, at most once in [`STOPPED_AFTER`].
-    pub(super) fn is_overrun(&mut self, now: Instant, figures: &ClientStats) -> bool {
-        let read = figures.events.saturating_sub(u64::from(figures.queued_events));
+    pub(super) fn is_overrun(&mut self, now: Instant, stats: &ClientStats) -> bool {
+        let read = stats.events.saturating_sub(u64::from(stats.queued_events));
         if read > self.read || self.read_at.is_none() {
             self.read_at = Some(now);
         }
         self.read = read;
         let within = |at: Option<Instant>| at.is_some_and(|at| now.since(at) < STOPPED_AFTER);
-        let is_behind = figures.queued_bytes > BEHIND_BYTES;
+        let is_behind = stats.queued_bytes > BEHIND_BYTES;
         let overrun = is_behind && within(self.read_at) && !within(self.reported_at);
         if overrun {
             self.reported_at = Some(now);
@@ -84,7 +84,7 @@ mod tests {
     };
 
     /// The queued events have 64 KiB each.
-    fn figures(client: Client, events: u64, queued_events: u32) -> ClientStats {
+    fn stats(client: Client, events: u64, queued_events: u32) -> ClientStats {
         ClientStats {
             client: client.id,
             service: Service::Cpg,
@@ -121,32 +121,32 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_that_sends_more_than_roots_program_can_read_is_cut_off_in_its_place() {
+    fn an_unprivileged_sender_that_overruns_a_root_client_is_disconnected() {
         let mut bus = Bus::ring_of(&[1, 2]);
         let (reader, quiet) = (member(&mut bus, 1, 0, 10), member(&mut bus, 2, 1001, 11));
         let flood = [12, 13].map(|pid| member(&mut bus, 2, 1000, pid));
-        bus.submit_stats(1, 0, vec![figures(reader, 4, 0)]);
+        bus.submit_stats(1, 0, vec![stats(reader, 4, 0)]);
         for client in flood {
             send(&mut bus, client, 15);
         }
         assert!(!bus.is_disconnected(flood[0]), "no figures show yet how much the reader has left");
         // 480 events came, and 460 of them are unread.
-        bus.submit_stats(1, 100, vec![figures(reader, 484, 460)]);
+        bus.submit_stats(1, 100, vec![stats(reader, 484, 460)]);
         bus.settle();
         assert!(flood.into_iter().all(|client| bus.is_disconnected(client)));
         assert!(!bus.is_disconnected(reader) && !bus.is_disconnected(quiet));
     }
 
     #[test]
-    fn a_reader_that_does_not_read_or_has_no_higher_standing_cuts_off_no_sender() {
+    fn a_reader_that_does_not_read_or_has_no_higher_priority_disconnects_no_sender() {
         // The reader's user, the sender's user, and the reader's events that are unread after the second look.
         for (reader_uid, sender_uid, queued) in [(0, 1000, 480), (1001, 1000, 460), (1000, 0, 460)] {
             let mut bus = Bus::ring_of(&[1, 2]);
             let reader = member(&mut bus, 1, reader_uid, 10);
             let sender = member(&mut bus, 2, sender_uid, 12);
-            bus.submit_stats(1, 0, vec![figures(reader, 2, 0)]);
+            bus.submit_stats(1, 0, vec![stats(reader, 2, 0)]);
             send(&mut bus, sender, 30);
-            bus.submit_stats(1, 2_000, vec![figures(reader, 482, queued)]);
+            bus.submit_stats(1, 2_000, vec![stats(reader, 482, queued)]);
             bus.settle();
             assert!(!bus.is_disconnected(sender), "{reader_uid} {sender_uid}");
         }
@@ -157,12 +157,11 @@ mod tests {
         let client = Client { node: 1, id: ClientId(1) };
         let queued = |events, queued_events, mebibytes: u64| ClientStats {
             queued_bytes: mebibytes << 20,
-            ..figures(client, events, queued_events)
+            ..stats(client, events, queued_events)
         };
         let mut reading = ReadProgress::default();
-        let mut look = |ms, figures: ClientStats| {
-            reading.is_overrun(Instant::ZERO + Duration::from_millis(ms), &figures)
-        };
+        let mut look =
+            |ms, stats: ClientStats| reading.is_overrun(Instant::ZERO + Duration::from_millis(ms), &stats);
         assert!(!look(0, queued(10, 0, 0)));
         assert!(!look(10, queued(50_000, 40_000, 4)), "they are small");
         assert!(look(20, queued(50_040, 30, 30)), "these are large, although few");

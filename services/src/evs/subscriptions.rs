@@ -9,14 +9,14 @@ use ipc::message::{ClientId, CsError, evs::Group};
 pub(super) struct Subscriptions {
     clients: BTreeMap<ClientId, Joined>,
     /// The clients by their places. `None`: the place is free.
-    places: Vec<Option<ClientId>>,
+    slots: Vec<Option<ClientId>>,
     listeners: BTreeMap<Group, SlotSet>,
 }
 
 /// The joins of one client. A group that was joined twice must be left twice.
 #[derive(Debug)]
 struct Joined {
-    place: usize,
+    slot: usize,
     times: BTreeMap<Group, usize>,
     entries: usize,
 }
@@ -33,22 +33,22 @@ impl Subscriptions {
     /// Adds a client without groups.
     pub(super) fn insert(&mut self, client: ClientId) {
         let Entry::Vacant(entry) = self.clients.entry(client) else { return };
-        let place = self.places.iter().position(Option::is_none).unwrap_or(self.places.len());
-        match self.places.get_mut(place) {
+        let slot = self.slots.iter().position(Option::is_none).unwrap_or(self.slots.len());
+        match self.slots.get_mut(slot) {
             Some(free) => *free = Some(client),
-            None => self.places.push(Some(client)),
+            None => self.slots.push(Some(client)),
         }
-        entry.insert(Joined { place, times: BTreeMap::new(), entries: 0 });
+        entry.insert(Joined { slot, times: BTreeMap::new(), entries: 0 });
     }
 
     /// Removes a client and its joins.
     pub(super) fn remove(&mut self, client: ClientId) {
         let Some(joined) = self.clients.remove(&client) else { return };
         for group in joined.times.into_keys() {
-            self.unlisten(group, joined.place);
+            self.unlisten(group, joined.slot);
         }
-        if let Some(place) = self.places.get_mut(joined.place) {
-            *place = None;
+        if let Some(slot) = self.slots.get_mut(joined.slot) {
+            *slot = None;
         }
     }
 
@@ -75,7 +75,7 @@ impl Subscriptions {
         joined.entries += groups.len();
         for &group in groups {
             *joined.times.entry(group).or_default() += 1;
-            self.listeners.entry(group).or_default().insert(joined.place);
+            self.listeners.entry(group).or_default().insert(joined.slot);
         }
         CsError::Ok
     }
@@ -97,9 +97,9 @@ impl Subscriptions {
                 ended.push(group);
             }
         }
-        let place = joined.place;
+        let slot = joined.slot;
         for group in ended {
-            self.unlisten(group, place);
+            self.unlisten(group, slot);
         }
         result
     }
@@ -110,15 +110,15 @@ impl Subscriptions {
         for listeners in groups.iter().filter_map(|key| self.listeners.get(&Group(*key))) {
             all.add(listeners);
         }
-        let client = |place: usize| self.places.get(place).copied().flatten();
+        let client = |slot: usize| self.slots.get(slot).copied().flatten();
         let mut clients: Vec<ClientId> = all.iter().filter_map(client).collect();
         clients.sort_unstable();
         clients.into_iter().for_each(tell);
     }
 
-    fn unlisten(&mut self, group: Group, place: usize) {
+    fn unlisten(&mut self, group: Group, slot: usize) {
         if let Entry::Occupied(mut listeners) = self.listeners.entry(group) {
-            listeners.get_mut().remove(place);
+            listeners.get_mut().remove(slot);
             if listeners.get().is_empty() {
                 listeners.remove();
             }
@@ -127,8 +127,8 @@ impl Subscriptions {
 }
 
 impl SlotSet {
-    fn insert(&mut self, place: usize) {
-        let (word, bit) = (place / 64, place % 64);
+    fn insert(&mut self, slot: usize) {
+        let (word, bit) = (slot / 64, slot % 64);
         if self.0.len() <= word {
             self.0.resize(word + 1, 0);
         }
@@ -137,8 +137,8 @@ impl SlotSet {
         }
     }
 
-    fn remove(&mut self, place: usize) {
-        let (word, bit) = (place / 64, place % 64);
+    fn remove(&mut self, slot: usize) {
+        let (word, bit) = (slot / 64, slot % 64);
         if let Some(bits) = self.0.get_mut(word) {
             *bits &= !(1 << bit);
         }

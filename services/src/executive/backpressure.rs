@@ -30,7 +30,7 @@ pub(crate) trait Queue {
     /// Bytes that wait for the token.
     fn queued_bytes(&self) -> usize;
     /// Bytes of clients' messages that wait for the token and come from this [program](OrderedMessage::program).
-    fn queued_by(&self, program: u64) -> usize;
+    fn queued_by(&self, sender_id: u64) -> usize;
     /// Queues a message. The caller has checked that there is room.
     fn push(&mut self, message: OrderedMessage);
 }
@@ -122,7 +122,7 @@ impl Backpressure {
         }
         message.class = Class::Client;
         if (self.waiting.is_empty() || mutant!(FullQueueOvertaken)) && self.fits(&message, queue) {
-            self.latest = message.origin.map(|client| (client, message.program()));
+            self.latest = message.origin.map(|client| (client, message.sender_id()));
             queue.push(message);
             return Ok(());
         }
@@ -166,15 +166,15 @@ impl Backpressure {
     /// client and its new state.
     pub(crate) fn assess_client(&mut self, queue: &impl Queue) -> Option<(ClientId, FlowControl)> {
         let free = self.hold_above.saturating_sub(queue.queued_bytes());
-        if let Some((client, program)) = self.latest.take()
-            && queue.queued_by(program) > (2 * free).max(SHARE_BYTES_MIN)
-            && self.held.insert(client, program).is_none()
+        if let Some((client, sender_id)) = self.latest.take()
+            && queue.queued_by(sender_id) > (2 * free).max(SHARE_BYTES_MIN)
+            && self.held.insert(client, sender_id).is_none()
         {
             return Some((client, FlowControl::MulticastsHeld));
         }
         let open_at = free.max(SHARE_BYTES_MIN / 2);
         let mut held = self.held.iter();
-        let (&client, _) = held.find(|&(_, &program)| queue.queued_by(program) <= open_at)?;
+        let (&client, _) = held.find(|&(_, &sender_id)| queue.queued_by(sender_id) <= open_at)?;
         self.held.remove(&client);
         Some((client, FlowControl::Open))
     }
@@ -187,7 +187,7 @@ impl Backpressure {
     /// Whether the process that sends this message has others that are not numbered yet.
     fn follows(&self, message: &OrderedMessage, queue: &impl Queue) -> bool {
         message.process.is_some()
-            && (queue.queued_by(message.program()) > 0
+            && (queue.queued_by(message.sender_id()) > 0
                 || self.waiting.iter().any(|earlier| earlier.process == message.process))
     }
 }
@@ -213,8 +213,8 @@ mod tests {
             self.0.iter().map(OrderedMessage::len).sum()
         }
 
-        fn queued_by(&self, program: u64) -> usize {
-            let own = |one: &&OrderedMessage| one.class == Class::Client && one.program() == program;
+        fn queued_by(&self, sender_id: u64) -> usize {
+            let own = |one: &&OrderedMessage| one.class == Class::Client && one.sender_id() == sender_id;
             self.0.iter().filter(own).map(OrderedMessage::len).sum()
         }
 
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_fills_the_queue_is_held_alone_and_leaves_room_for_others() {
+    fn a_client_that_fills_the_queue_is_held_alone_and_leaves_room_for_others() {
         const MIB: usize = 1 << 20;
         let mut admission = admission();
         // As with the daemon's settings.
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_steers_goes_past_all_but_the_messages_of_its_own_process() {
+    fn control_messages_overtake_all_but_the_messages_of_its_own_process() {
         let (mut admission, mut queue) = (admission(), Waiting::default());
         let mut submit = |queue: &mut Waiting, message| admission.submit(message, queue).unwrap();
         // The last message does not fit.

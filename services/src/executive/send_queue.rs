@@ -149,14 +149,14 @@ impl Queue for RingQueue<'_> {
         self.ring.queued_bytes()
     }
 
-    fn queued_by(&self, program: u64) -> usize {
-        self.ring.queued_by(program)
+    fn queued_by(&self, sender_id: u64) -> usize {
+        self.ring.queued_by(sender_id)
     }
 
     fn push(&mut self, message: OrderedMessage) {
-        let program = message.program();
+        let sender_id = message.sender_id();
         let OrderedMessage { class, guarantee, head, body, .. } = message;
-        let result = self.ring.multicast(self.now, class, program, guarantee, head, body);
+        let result = self.ring.multicast(self.now, class, sender_id, guarantee, head, body);
         result.expect(
             "the ring always takes sync and control messages, and clients' messages were checked to fit",
         );

@@ -248,7 +248,7 @@ pub enum Effect {
     /// earlier check.
     Check(CheckId),
     /// The same with this new cluster key, in place of the one in the key file. Store the key before the result is handed
-    /// in, but do not replace the key file yet. Hand the settings to [`Executive::offer_key`](crate::Executive::offer_key)
+    /// in, but do not replace the key file yet. Hand the settings to [`Executive::propose_key`](crate::Executive::propose_key)
     /// before the result.
     CheckKey(CheckId, KeyProposal),
     /// Check the text of a configuration file that all nodes shall get, as [`Check`](Self::Check) does with the present

@@ -92,7 +92,7 @@ impl OrderedMessage {
 
     /// The number of the program for the ring's queue: that of the process, or one for each client if the process is
     /// unknown. The node's own messages have 0.
-    pub(crate) fn program(&self) -> u64 {
+    pub(crate) fn sender_id(&self) -> u64 {
         // Numbers of clients are small, so their complements are no numbers of processes.
         let client = self.origin.map_or(0, |client| !client.0);
         self.process.map_or(client, u64::from)

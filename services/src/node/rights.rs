@@ -85,7 +85,7 @@ impl ClientProcess {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Denial {
     /// The program.
-    pub program: ClientProcess,
+    pub process: ClientProcess,
     /// The library call that sends such a request.
     pub call: &'static str,
     /// The right that the program has.
@@ -110,7 +110,7 @@ pub(crate) enum Priority {
 /// A connected program and what it may do.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Caller {
-    pub(crate) program: ClientProcess,
+    pub(crate) process: ClientProcess,
     pub(crate) right: Right,
     pub(crate) priority: Priority,
 }
@@ -162,8 +162,8 @@ impl Admission {
         self.access = Some(access.clone());
         let mut callers = std::mem::take(&mut self.callers);
         for (&client, caller) in &mut callers {
-            match self.right_of(caller.program) {
-                Some(right) if right >= caller.right => *caller = self.caller(caller.program, right),
+            match self.right_of(caller.process) {
+                Some(right) if right >= caller.right => *caller = self.caller(caller.process, right),
                 _ => self.reduced.push(client),
             }
         }
@@ -172,13 +172,13 @@ impl Admission {
     }
 
     /// Adds a client that has connected.
-    pub(crate) fn connect(&mut self, client: ClientId, program: ClientProcess) -> Caller {
-        let right = self.right_of(program).unwrap_or_else(|| {
+    pub(crate) fn connect(&mut self, client: ClientId, process: ClientProcess) -> Caller {
+        let right = self.right_of(process).unwrap_or_else(|| {
             // The rules have changed since the server has admitted it.
             self.reduced.push(client);
             Right::Read
         });
-        let caller = self.caller(program, right);
+        let caller = self.caller(process, right);
         self.callers.insert(client, caller);
         caller
     }
@@ -198,24 +198,24 @@ impl Admission {
 
     /// Decides whether a client may send a request.
     pub(crate) fn check(&mut self, now: Instant, client: ClientId, request: &Request) -> Permission {
-        let Some(&Caller { program, right: has, .. }) = self.callers.get(&client) else {
+        let Some(&Caller { process, right: has, .. }) = self.callers.get(&client) else {
             return Permission::Gone;
         };
         let (needs, call) = rule(request);
         if has >= needs {
             return Permission::Granted;
         }
-        let denial = |suppressed| Denial { program, call, has, needs, suppressed };
+        let denial = |suppressed| Denial { process, call, has, needs, suppressed };
         Permission::Denied(self.denials.admit(now, call).map(denial))
     }
 
-    fn caller(&self, program: ClientProcess, right: Right) -> Caller {
+    fn caller(&self, process: ClientProcess, right: Right) -> Caller {
         let priority = match right {
             Right::Manage | Right::Own => Priority::Manager,
-            _ if self.accounts.pacemaker_gid == Some(program.gid) => Priority::Pacemaker,
+            _ if self.accounts.pacemaker_gid == Some(process.gid) => Priority::Pacemaker,
             _ => Priority::Unprivileged,
         };
-        Caller { program, right, priority }
+        Caller { process, right, priority }
     }
 
     /// The highest right that the program's user or group has. `None`: it may not connect.

@@ -59,7 +59,7 @@ fn ids(events: &[Event]) -> Vec<u32> {
 }
 
 #[test]
-fn a_program_hears_at_once_how_things_are_if_it_asks_for_that() {
+fn a_client_hears_at_once_how_things_are_if_it_asks_for_that() {
     for (model, flags, expected) in [
         (0, 0, &[][..]),
         (0, 1, &[3]),

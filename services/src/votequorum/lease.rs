@@ -196,7 +196,7 @@ impl QuorumLease {
     /// There is a verdict on the configuration. Quorum in a configuration that has ended is void. `announced_from`: the
     /// new view must not be announced before; the old one stays meanwhile. Returns the notification for clients, if
     /// there is one.
-    pub(crate) fn judge(
+    pub(crate) fn decide(
         &mut self,
         now: Instant,
         quorate: bool,
@@ -298,7 +298,7 @@ mod tests {
     fn quorate() -> QuorumLease {
         let mut lease = begun();
         assert_eq!(lease.watch(at(0), up(0, 0)), None);
-        assert_eq!(lease.judge(at(0), true, None), Some(Notification { quorate: true }));
+        assert_eq!(lease.decide(at(0), true, None), Some(Notification { quorate: true }));
         assert_eq!(lease.watch(at(200), up(100, 200)), None);
         lease
     }
@@ -341,7 +341,7 @@ mod tests {
         assert_eq!(lease.poll_timeout(), Some(at(15_100)));
         assert!(lease.is_valid(at(15_099)));
         let mut other = lease.clone();
-        assert_eq!(other.judge(at(9_000), false, None), Some(Notification { quorate: false }));
+        assert_eq!(other.decide(at(9_000), false, None), Some(Notification { quorate: false }));
         assert_eq!(lease.handle_timeout(at(15_100)), Some(Notification { quorate: false }));
     }
 
@@ -366,7 +366,7 @@ mod tests {
         );
         lease.begin();
         assert_eq!(lease.watch(at(400), up(400, 400)), None);
-        assert_eq!(lease.judge(at(400), true, Some(at(2_232))), None);
+        assert_eq!(lease.decide(at(400), true, Some(at(2_232))), None);
         for now in (500..2_200).step_by(100) {
             assert_eq!(lease.watch(at(now), up(now - 100, now)), None);
             assert!(lease.is_valid(at(now)), "the lease for the old view is renewed by the new ring");
@@ -382,7 +382,7 @@ mod tests {
         lease.watch(at(300), down(100, 200));
         lease.begin();
         lease.watch(at(400), up(400, 400));
-        lease.judge(at(400), true, Some(at(2_232)));
+        lease.decide(at(400), true, Some(at(2_232)));
         assert_eq!(lease.watch(at(600), up(500, 600)), None);
         assert_eq!(lease.watch(at(700), down(500, 600)), None);
         assert_eq!(lease.handle_timeout(at(2_499)), None);
@@ -393,7 +393,7 @@ mod tests {
     fn a_node_without_a_word_gets_none_before_the_new_view_is_announced() {
         let mut lease = begun();
         assert_eq!(lease.watch(at(400), up(400, 400)), None);
-        assert_eq!(lease.judge(at(400), true, Some(at(2_000))), None);
+        assert_eq!(lease.decide(at(400), true, Some(at(2_000))), None);
         assert_eq!(lease.watch(at(1_000), up(900, 1_000)), None);
         assert!(!lease.is_valid(at(1_000)));
         assert_eq!(lease.handle_timeout(at(2_000)), Some(Notification { quorate: true }));
@@ -412,7 +412,7 @@ mod tests {
         let mut lease = begun();
         let alone = RingWatch { operational: true, visits: None };
         assert_eq!(lease.watch(at(0), alone), None);
-        assert_eq!(lease.judge(at(0), true, None), Some(Notification { quorate: true }));
+        assert_eq!(lease.decide(at(0), true, None), Some(Notification { quorate: true }));
         assert!(lease.is_valid(at(1_000_000)));
     }
 
@@ -424,7 +424,7 @@ mod tests {
         assert_eq!(lease.watch(at(400), up(400, 400)), None);
         assert_eq!(lease.leave_open(at(400)), None);
         assert_eq!(lease.handle_timeout(at(2_100)), Some(Notification { quorate: false }));
-        assert_eq!(lease.judge(at(2_300), true, None), Some(Notification { quorate: true }));
+        assert_eq!(lease.decide(at(2_300), true, None), Some(Notification { quorate: true }));
     }
 
     #[test]
@@ -435,12 +435,12 @@ mod tests {
         let mut lease = begun();
         assert_eq!(lease.watch(at(200), up(100, 200)), None);
         assert_eq!(lease.watch(at(300), down(100, 200)), None);
-        assert_eq!(lease.judge(at(400), true, None), None, "as if the old ring were still there");
+        assert_eq!(lease.decide(at(400), true, None), None, "as if the old ring were still there");
         lease.interrupt(at(400));
         lease.begin();
         assert_eq!(lease.watch(at(400), up(400, 400)), None);
         assert!(!lease.is_valid(at(400)), "the new one has not been judged");
-        assert_eq!(lease.judge(at(450), true, None), Some(Notification { quorate: true }));
+        assert_eq!(lease.decide(at(450), true, None), Some(Notification { quorate: true }));
         assert!(lease.is_valid(at(450)));
     }
 
@@ -473,7 +473,7 @@ mod tests {
     fn losing_quorum_is_told_at_once() {
         let mut lease = quorate();
         assert_eq!(lease.watch(at(300), down(100, 200)), None);
-        assert_eq!(lease.judge(at(400), false, None), Some(Notification { quorate: false }));
+        assert_eq!(lease.decide(at(400), false, None), Some(Notification { quorate: false }));
         assert_eq!(lease.poll_timeout(), None);
     }
 }

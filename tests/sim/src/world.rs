@@ -430,7 +430,7 @@ impl World {
         node.latest = now;
         let mut executive = create(boot, now);
         executive.restore_votes(self.nodes[index].disk.votes());
-        self.offer_key(index, &mut executive);
+        self.propose_key(index, &mut executive);
         self.nodes[index].executive = Some(Box::new(executive));
         self.nodes[index].addresses = self.nodes[index].identity.addresses.clone();
         self.nodes[index].came = self.health.as_ref().map(|_| HashSet::new());

@@ -109,9 +109,9 @@ impl Fields<'_> {
         use ring_status::{NAME_BYTES, NAMES, STATUS_BYTES, STATUSES};
         let count = self.u32(24).min(INTERFACES_MAX as u32) as usize;
         (0..count)
-            .map(|place| Interface {
-                name: self.text(NAMES + place * NAME_BYTES, NAME_BYTES),
-                status: self.text(STATUSES + place * STATUS_BYTES, STATUS_BYTES),
+            .map(|index| Interface {
+                name: self.text(NAMES + index * NAME_BYTES, NAME_BYTES),
+                status: self.text(STATUSES + index * STATUS_BYTES, STATUS_BYTES),
             })
             .collect()
     }
@@ -136,7 +136,7 @@ impl Fields<'_> {
     }
 
     fn node_status(self) -> Result<NodeStatus, MessageError> {
-        let link = |place| self.link_status(40 + place * LinkStatus::BYTES);
+        let link = |index| self.link_status(40 + index * LinkStatus::BYTES);
         let mut links = (0..NodeStatus::LINKS_MAX).map(link).collect::<Result<Vec<_>, _>>()?;
         let used = links.iter().rposition(Option::is_some).map_or(0, |last| last + 1);
         links.truncate(used);

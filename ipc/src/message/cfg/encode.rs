@@ -174,10 +174,10 @@ fn put_ring_status(interfaces: &[Interface], sink: &mut impl Sink) {
     let interfaces = interfaces.get(..INTERFACES_MAX).unwrap_or(interfaces);
     let mut fixed = Fixed::<BYTES>::response(id::REPLY_RING_STATUS_GET, BYTES, CsError::Ok)
         .u32(24, length(interfaces.len()));
-    for (place, interface) in interfaces.iter().enumerate() {
+    for (index, interface) in interfaces.iter().enumerate() {
         fixed = fixed
-            .bytes(NAMES + place * NAME_BYTES, text(&interface.name, NAME_BYTES))
-            .bytes(STATUSES + place * STATUS_BYTES, text(&interface.status, STATUS_BYTES));
+            .bytes(NAMES + index * NAME_BYTES, text(&interface.name, NAME_BYTES))
+            .bytes(STATUSES + index * STATUS_BYTES, text(&interface.status, STATUS_BYTES));
     }
     fixed.put(sink);
 }
@@ -190,9 +190,9 @@ fn put_node_status(status: &NodeStatus, sink: &mut impl Sink) {
         // use knet.
         .bytes(32, &[status.reachable.into()])
         .put(sink);
-    for place in 0..NodeStatus::LINKS_MAX {
+    for index in 0..NodeStatus::LINKS_MAX {
         let fixed = Fixed::<{ LinkStatus::BYTES }>::new();
-        match status.links.get(place).copied().flatten() {
+        match status.links.get(index).copied().flatten() {
             Some(link) => fixed
                 .bytes(0, &[1, link.connected.into()])
                 .u32(4, link.mtu)

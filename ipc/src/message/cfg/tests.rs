@@ -141,7 +141,7 @@ fn the_local_node_stands_behind_the_header() {
 }
 
 #[test]
-fn the_ring_status_is_texts_at_fixed_places() {
+fn the_ring_status_is_texts_at_fixed_offsets() {
     let reply = Reply::RingStatusGet(vec![
         Interface { name: "0 10.0.0.1".into(), status: "n31".into() },
         Interface { name: "1 10.1.0.1".into(), status: "n33".into() },

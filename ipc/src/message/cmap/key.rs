@@ -19,12 +19,12 @@ pub enum KeyError {
         bytes: usize,
     },
     /// The name contains a byte that is not allowed in a key.
-    #[error("byte {byte:#04x} at position {place} is not allowed in a key")]
+    #[error("byte {byte:#04x} at position {position} is not allowed in a key")]
     Byte {
         /// The byte found.
         byte: u8,
         /// Its position, counted from 0.
-        place: usize,
+        position: usize,
     },
 }
 
@@ -63,13 +63,13 @@ const fn check(name: &[u8]) -> Result<(), KeyError> {
     if name.len() < Key::BYTES_MIN || name.len() > Key::BYTES_MAX {
         return Err(KeyError::Length { bytes: name.len() });
     }
-    let mut place = 0;
-    while place < name.len() {
-        let byte = name[place];
+    let mut position = 0;
+    while position < name.len() {
+        let byte = name[position];
         if !matches!(byte, b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'.' | b'_' | b'-' | b'/' | b':') {
-            return Err(KeyError::Byte { byte, place });
+            return Err(KeyError::Byte { byte, position });
         }
-        place += 1;
+        position += 1;
     }
     Ok(())
 }

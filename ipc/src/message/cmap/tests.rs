@@ -155,7 +155,7 @@ fn keys_have_three_to_255_bytes_of_few_kinds() {
     assert_eq!(Name::new(&[b'z'; 256]).key(), Err(KeyError::Length { bytes: 256 }));
     assert!(Name::from("aZ09._-/:").key().is_ok());
     for (name, byte) in [("aa ", b' '), ("aa*", b'*'), ("aa\0", 0), ("aa\u{e9}", 0xc3)] {
-        assert_eq!(Name::from(name).key(), Err(KeyError::Byte { byte, place: 2 }));
+        assert_eq!(Name::from(name).key(), Err(KeyError::Byte { byte, position: 2 }));
     }
 }
 

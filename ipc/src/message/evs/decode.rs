@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{
-    Configuration, ConfigurationKind, Event, Group, LIST_PLACES, MEMBERS_MAX, Reply, Request, configuration,
+    Configuration, ConfigurationKind, Event, Group, LIST_SLOTS, MEMBERS_MAX, Reply, Request, configuration,
     id, membership,
 };
 use crate::message::{Incoming, MessageError, fields::Fields};
@@ -89,7 +89,7 @@ impl Fields<'_> {
     /// A list of nodes in a field of 384 entries.
     fn nodes(self, offset: usize, entries: u64) -> Result<Vec<u32>, MessageError> {
         match u32::try_from(entries) {
-            Ok(entries) if entries as usize <= LIST_PLACES => self.u32s(offset, entries),
+            Ok(entries) if entries as usize <= LIST_SLOTS => self.u32s(offset, entries),
             _ => {
                 let value = u32::try_from(entries).unwrap_or(u32::MAX);
                 Err(MessageError::Value { id: self.id, field: "count of nodes", value })

@@ -67,8 +67,8 @@ impl<const N: usize> Fixed<N> {
     /// A list of nodes with its length. It is truncated to [`MEMBERS_MAX`], which no ring reaches.
     fn nodes(mut self, offset: usize, count_offset: usize, nodes: &[u32]) -> Self {
         let nodes = nodes.get(..MEMBERS_MAX).unwrap_or(nodes);
-        for (place, node) in nodes.iter().enumerate() {
-            self = self.u32(offset + 4 * place, *node);
+        for (index, node) in nodes.iter().enumerate() {
+            self = self.u32(offset + 4 * index, *node);
         }
         self.u64(count_offset, nodes.len() as u64)
     }

@@ -175,9 +175,9 @@ fn a_configuration_lies_at_corosyncs_offsets_and_says_more_where_it_had_zeros() 
     let unnamed =
         Configuration { kind: ConfigurationKind::Unknown, ring: RingId::default(), ..configuration };
     assert_eq!(old.event(), Ok(message::Event::Evs(Event::Configuration(unnamed))));
-    for place in [24, 32, 40] {
-        assert!(new.clone().u64(place, 385).event().is_err());
-        assert!(new.clone().u64(place, u64::MAX).event().is_err());
+    for index in [24, 32, 40] {
+        assert!(new.clone().u64(index, 385).event().is_err());
+        assert!(new.clone().u64(index, u64::MAX).event().is_err());
     }
 }
 

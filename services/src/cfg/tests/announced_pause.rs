@@ -53,7 +53,7 @@ fn announcement(nodeid: u32, seconds: u32) -> Bytes {
 }
 
 #[test]
-fn a_program_is_answered_when_all_members_have_the_announcement() {
+fn a_client_is_answered_when_all_members_have_the_announcement() {
     let mut member = Member2::new();
     let (reply, messages) = member.announce(3, 30);
     assert_eq!((reply, messages.as_slice()), (None, &[announcement(3, 30)][..]));
@@ -91,7 +91,7 @@ fn the_others_do_not_wait_for_a_node_that_they_need() {
 }
 
 #[test]
-fn the_announcement_of_another_node_answers_no_program_here() {
+fn the_announcement_of_another_node_answers_no_client_here() {
     let mut member = Member2::new();
     let (_, messages) = member.announce(3, 30);
     assert!(member.deliver(1, &announcement(3, 20), true).replies.is_empty());
@@ -119,7 +119,7 @@ fn what_cannot_be_announced_is_refused_at_once() {
 }
 
 #[test]
-fn a_program_is_answered_although_the_ring_does_not_deliver_its_announcement() {
+fn a_client_is_answered_although_the_ring_does_not_deliver_its_announcement() {
     for is_lost in [false, true] {
         let mut member = Member2::new();
         assert_eq!(member.announce(3, 30).1.len(), 1);

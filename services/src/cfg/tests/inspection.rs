@@ -30,7 +30,7 @@ fn said(text: &str) -> CfgMessage {
 }
 
 #[test]
-fn a_program_is_answered_when_all_members_have_reported() {
+fn a_client_is_answered_when_all_members_have_reported() {
     let (mut cfg, mut map, mut out) = inspect(Some(&[1, 2]));
     assert_eq!(out.messages.pop_front(), Some(CfgMessage::Inspect.send()));
     assert!(out.effects.is_empty());
@@ -80,7 +80,7 @@ fn a_node_reports_alone_in_no_ring_and_where_the_ring_delivers_nothing() {
 }
 
 #[test]
-fn a_program_that_asks_again_and_again_causes_few_inspections() {
+fn a_client_that_asks_again_and_again_causes_few_inspections() {
     let (mut cfg, mut map, _) = inspect(None);
     let asked = ask(&mut cfg, CLIENT, Request::Inspect);
     assert!(asked.effects.is_empty(), "it shares the present one");

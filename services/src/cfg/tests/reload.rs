@@ -431,7 +431,7 @@ fn an_asker_that_goes_away_changes_nothing_for_the_others() {
 }
 
 #[test]
-fn a_signal_reloads_as_a_program_does() {
+fn a_signal_reloads_as_a_client_does() {
     let mut cluster = Cluster::new();
     cluster.with(2, |cfg, out| cfg.reload(at(0), out));
     cluster.order();
@@ -600,7 +600,7 @@ fn a_change_that_is_refused_while_a_member_leaves_does_not_keep_that_member_in_t
 }
 
 #[test]
-fn a_node_whose_programs_want_to_be_asked_is_not_removed() {
+fn a_node_whose_clients_want_to_be_asked_is_not_removed() {
     let mut cluster = Cluster::new();
     cluster.with(3, |cfg, out| {
         cfg.handle_request(at(0), OTHER, Request::TrackStart { flags: 0 }, out);

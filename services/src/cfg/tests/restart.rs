@@ -105,7 +105,7 @@ fn a_member_that_must_not_stop_or_would_not_come_back_stays() {
 }
 
 #[test]
-fn a_program_is_answered_although_the_member_does_not_answer() {
+fn a_client_is_answered_although_the_member_does_not_answer() {
     for leaves in [false, true] {
         let mut cfg = service();
         activate(&mut cfg, &completion(&[1, 2, 3]));

@@ -39,7 +39,7 @@ fn reply(cfg: &mut Cfg, client: ClientId, agrees: bool) -> Outbox {
 }
 
 #[test]
-fn without_programs_that_track_the_node_stops_at_once() {
+fn without_clients_that_track_the_node_stops_at_once() {
     let mut cfg = service();
     let out = ask(&mut cfg, CLIENT, shut(Shutdown::Request));
     assert_eq!(errors(&out), [(7, CsError::Ok)]);
@@ -47,14 +47,14 @@ fn without_programs_that_track_the_node_stops_at_once() {
 }
 
 #[test]
-fn the_program_that_asks_is_not_asked_even_if_it_tracks() {
+fn the_client_that_asks_is_not_asked_even_if_it_tracks() {
     let mut cfg = service();
     ask(&mut cfg, CLIENT, Request::TrackStart { flags: 0 });
     assert!(ask(&mut cfg, CLIENT, shut(Shutdown::Request)).leave);
 }
 
 #[test]
-fn all_programs_that_track_are_asked_and_the_last_yes_stops_the_node() {
+fn all_clients_that_track_are_asked_and_the_last_yes_stops_the_node() {
     let mut cfg = tracked();
     let out = ask(&mut cfg, ASKER, shut(Shutdown::Request));
     assert_eq!((asked(&out), errors(&out), out.leave), (vec![(2, 0), (3, 0)], vec![], false));
@@ -119,7 +119,7 @@ fn there_is_one_conversation_at_a_time_and_it_ends_with_the_asker() {
 }
 
 #[test]
-fn an_immediate_shutdown_asks_no_program() {
+fn an_immediate_shutdown_asks_no_client() {
     let mut cfg = tracked();
     ask(&mut cfg, ASKER, shut(Shutdown::Request));
     let out = ask(&mut cfg, CLIENT, shut(Shutdown::Immediate));

@@ -253,8 +253,8 @@ impl StatsSnapshot {
     }
 
     /// Adds a key to `stats.schedmiss`: the daemon was not scheduled for `delay`, until `unix_time` (since 1970).
-    pub(super) fn miss(&mut self, place: usize, unix_time: Duration, delay: Duration) {
-        let prefix = &format!("stats.schedmiss.{place}");
+    pub(super) fn miss(&mut self, index: usize, unix_time: Duration, delay: Duration) {
+        let prefix = &format!("stats.schedmiss.{index}");
         let timestamp = u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX);
         self.value(prefix, "timestamp", timestamp);
         self.value(prefix, "delay", delay.as_secs_f32() * 1_000.0);

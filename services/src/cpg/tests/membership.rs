@@ -71,7 +71,7 @@ fn a_leave_that_comes_before_the_join_is_delivered_follows_it() {
 }
 
 #[test]
-fn a_program_that_waits_for_the_first_ring_is_not_made_to_repeat_at_once() {
+fn a_client_that_waits_for_the_first_ring_is_not_made_to_repeat_at_once() {
     let mut bus = Bus::ring_of(&[1]);
     bus.start(2);
     let a = bus.connect(2);
@@ -165,23 +165,23 @@ fn program(bus: &mut Bus, pid: u32, uid: u32) -> Client {
 }
 
 #[test]
-fn a_guest_is_listed_under_its_own_process_id_whatever_it_requests() {
+fn an_unprivileged_client_is_listed_under_its_own_process_id_whatever_it_requests() {
     let mut bus = Bus::ring_of(&[1, 2]);
-    let guest = program(&mut bus, 4711, 1000);
-    assert_eq!(bus.join(guest, "g", 10), CsError::Ok);
+    let unprivileged = program(&mut bus, 4711, 1000);
+    assert_eq!(bus.join(unprivileged, "g", 10), CsError::Ok);
     bus.settle();
-    assert_eq!(bus.members(guest, "g"), [(1, 4711)]);
+    assert_eq!(bus.members(unprivileged, "g"), [(1, 4711)]);
     let root = program(&mut bus, 10, 0);
     assert_eq!(bus.join(root, "g", 10), CsError::Ok, "its process id is free");
     // Root's programs in a container have another view of their process id, and look for that one.
     let contained = program(&mut bus, 4712, 0);
     assert_eq!(bus.join(contained, "g", 7), CsError::Ok);
     bus.settle();
-    assert_eq!(bus.members(guest, "g"), [(1, 7), (1, 10), (1, 4711)]);
+    assert_eq!(bus.members(unprivileged, "g"), [(1, 7), (1, 10), (1, 4711)]);
 }
 
 #[test]
-fn a_guest_that_joins_and_leaves_without_end_must_wait_and_roots_program_need_not() {
+fn only_unprivileged_clients_have_a_join_rate_limit() {
     for (uid, expected) in [(1000, CsError::TryAgain), (0, CsError::Ok)] {
         let mut bus = Bus::ring_of(&[1]);
         let client = program(&mut bus, 10, uid);
@@ -196,7 +196,7 @@ fn a_guest_that_joins_and_leaves_without_end_must_wait_and_roots_program_need_no
 }
 
 #[test]
-fn a_process_id_that_the_kernel_does_not_confirm_gives_way_to_roots_program() {
+fn a_process_id_that_the_kernel_does_not_confirm_gives_way_to_roots_client() {
     let mut bus = Bus::ring_of(&[1]);
     let hidden = program(&mut bus, 0, 1000);
     assert_eq!(bus.join(hidden, "g", 10), CsError::Ok);

@@ -105,7 +105,7 @@ fn a_change_of_the_group_interrupts_a_message_in_fragments() {
 }
 
 #[test]
-fn a_program_that_joins_during_a_message_in_fragments_gets_none_of_them() {
+fn a_client_that_joins_during_a_message_in_fragments_gets_none_of_them() {
     let mut bus = Bus::ring_of(&[1, 2]);
     let (a, b) = (bus.member(1, "g", 10), bus.member(2, "g", 20));
     bus.call(a, fragment(Fragment::First, 4, "ab"));

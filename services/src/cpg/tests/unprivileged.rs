@@ -5,29 +5,29 @@ use ipc::message::Service;
 use super::*;
 use crate::{bus::Client, node::effect::ClientProcess};
 
-fn guest(bus: &mut Bus) -> Client {
+fn unprivileged(bus: &mut Bus) -> Client {
     bus.connect_as(1, Service::Cpg, ClientProcess { pid: 4711, uid: 1000, gid: 1000 })
 }
 
 #[test]
-fn guests_leave_room_in_the_list_of_members() {
+fn unprivileged_clients_leave_room_in_the_list_of_members() {
     let mut bus = Bus::ring_of(&[1]);
     for pid in 0..u32::try_from(UNPRIVILEGED_GROUP_MAX).expect("small") {
         bus.member(1, "crmd", 10 + pid);
     }
-    let guest = guest(&mut bus);
-    assert_eq!(bus.join(guest, "crmd", 4711), CsError::NoResources);
+    let unprivileged = unprivileged(&mut bus);
+    assert_eq!(bus.join(unprivileged, "crmd", 4711), CsError::NoResources);
     bus.member(1, "crmd", 5);
-    assert_eq!(bus.join(guest, "other", 4711), CsError::Ok);
+    assert_eq!(bus.join(unprivileged, "other", 4711), CsError::Ok);
 }
 
 #[test]
-fn guests_announce_no_message_that_exhausts_the_memory_of_the_members() {
+fn unprivileged_clients_cannot_announce_a_message_that_exhausts_memory() {
     let mut bus = Bus::ring_of(&[1]);
-    let guest = guest(&mut bus);
-    assert_eq!(bus.join(guest, "g", 4711), CsError::Ok);
+    let unprivileged = unprivileged(&mut bus);
+    assert_eq!(bus.join(unprivileged, "g", 4711), CsError::Ok);
     bus.settle();
     let mut send = |client, bytes| bus.call(client, fragment(Fragment::First, bytes, ""));
-    assert_eq!(send(guest, u32::MAX), Reply::PartialMulticast(CsError::TooBig));
-    assert_eq!(send(guest, UNPRIVILEGED_MESSAGE_BYTES_MAX), Reply::PartialMulticast(CsError::Ok));
+    assert_eq!(send(unprivileged, u32::MAX), Reply::PartialMulticast(CsError::TooBig));
+    assert_eq!(send(unprivileged, UNPRIVILEGED_MESSAGE_BYTES_MAX), Reply::PartialMulticast(CsError::Ok));
 }

@@ -34,7 +34,7 @@ fn a_majority_that_loses_a_node_has_quorum_throughout_and_a_new_view_when_the_lo
 }
 
 #[test]
-fn a_program_that_begins_to_listen_before_the_new_view_is_announced_hears_what_the_others_have_heard() {
+fn a_client_that_begins_to_listen_before_the_new_view_is_announced_hears_what_the_others_have_heard() {
     let mut cluster = Cluster::of(options(3));
     cluster.form(&[1, 2]);
     cluster.settle();
@@ -48,7 +48,7 @@ fn a_program_that_begins_to_listen_before_the_new_view_is_announced_hears_what_t
 }
 
 #[test]
-fn a_program_that_begins_to_listen_while_the_token_is_late_is_told_what_the_others_were() {
+fn a_client_that_begins_to_listen_while_the_token_is_late_is_told_what_the_others_were() {
     // If the token does arrive, for example after a short pause of this node, no further event follows.
     let mut cluster = Cluster::of(options(3));
     let (_, earlier) = cluster.listen(1);

@@ -309,7 +309,7 @@ impl World {
                     let key = offer.wrapped.first().copied();
                     self.nodes[index].offered_key = key;
                     self.nodes[index].changes_key = true;
-                    self.offer_key(index, executive);
+                    self.propose_key(index, executive);
                     let settings = Box::new(self.settings_with(index, key.unwrap_or_default()));
                     self.nodes[index].done.push_back(Done::Checked(check, Checked::Good(settings)));
                 }
@@ -346,9 +346,9 @@ impl World {
     }
 
     /// Hands a node the cluster key that is stored beside its key file, if there is one.
-    pub(super) fn offer_key(&self, index: usize, executive: &mut Executive) {
+    pub(super) fn propose_key(&self, index: usize, executive: &mut Executive) {
         if let Some(key) = self.nodes[index].offered_key {
-            executive.offer_key(self.nodes[index].latest, &self.settings_with(index, key));
+            executive.propose_key(self.nodes[index].latest, &self.settings_with(index, key));
         }
     }
 
