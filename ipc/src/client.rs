@@ -71,7 +71,7 @@ pub enum ConnectionError {
     #[error("the daemon sent an invalid message: {0}")]
     Message(#[from] MessageError),
     /// The shared memory holds invalid data.
-    #[error("the shared memory is broken: {0}")]
+    #[error("the shared memory is corrupt: {0}")]
     Ring(#[from] RingError),
     /// A system call failed.
     #[error(transparent)]

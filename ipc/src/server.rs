@@ -382,7 +382,7 @@ impl Server {
     fn connect(&mut self, admitted: Admitted) {
         let Admitted { service, credentials, .. } = admitted;
         let inserted = self.slots.insert(|id| Box::new(Connection::new(id, admitted)));
-        let client = inserted.expect("the acceptor admits fewer clients than there are places");
+        let client = inserted.expect("the acceptor admits fewer clients than there are slots");
         let Some(connection) = self.slots.get_mut(client) else { return };
         connection.set_flow_control(self.flow_control);
         let key = EventData::new_u64(client.0);

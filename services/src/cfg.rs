@@ -83,8 +83,8 @@ enum ShutdownTracking {
 }
 
 /// Why a node is not removed at present.
-const OBJECTION: &str = "programs on this node want to be asked before it stops, as pacemaker does: stop them first (`systemctl \
-                         stop pacemaker`), or stop the whole node";
+const OBJECTION: &str = "clients on this node, such as pacemaker, must approve a shutdown: stop them first (`systemctl \
+ stop pacemaker`), or stop the whole node";
 
 /// Which part of the ring's queue a request needs.
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
@@ -254,7 +254,7 @@ impl Cfg {
         out: &mut Outbox,
     ) {
         if !self.clients.contains_key(&client) {
-            trace!(client = client.0, "request of a client that is not connected to cfg dropped");
+            trace!(client = client.0, "request dropped: the client is not connected to cfg");
             return;
         }
         let reply = match request {
@@ -305,11 +305,11 @@ impl Cfg {
                 return self.inspection.ask(now, client, (self.nodes.node(), &members), out);
             }
             Request::RotateKey { allows_absent } => {
-                info!("a client requests a new cluster key");
+                info!("key rotation requested by a client");
                 return out.effects.push_back(Effect::DrawKey { client, allows_absent });
             }
             Request::ReplaceConfig { text } => {
-                info!("a client requests a new configuration file on all nodes");
+                info!("cluster-wide configuration change requested by a client");
                 let proposal = FileProposal { text, base: self.digest.parts() };
                 if self.reload.ask(now, Some(client), Some(Proposal::File(proposal)), out) {
                     return;
@@ -370,7 +370,7 @@ impl Cfg {
 
     fn kill(&self, nodeid: u32, reason: String, out: &mut Outbox) -> CsError {
         let Some(target) = self.member(nodeid) else { return CsError::NotExist };
-        info!(node = nodeid, reason, "client requests to kill a node");
+        info!(node = nodeid, reason, "node kill requested by a client");
         out.messages.push_back(CfgMessage::Kill { target, reason }.send());
         CsError::Ok
     }
@@ -381,7 +381,7 @@ impl Cfg {
             return out.reply(client, answer(CsError::InvalidParam));
         };
         if kind == Shutdown::Immediate {
-            info!("shutdown requested by a client, without asking others");
+            info!("immediate shutdown requested by a client");
             out.reply(client, answer(CsError::Ok));
             out.leave = true;
             return;
@@ -581,7 +581,7 @@ impl Cfg {
                 let nodes = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
                 warn!(
                     nodes,
-                    "reload: nodes that are not in the new node list still run; the new configuration takes effect \
+                    "reload: nodes that are not in the new node list are still running; the new configuration takes effect \
                      when corosync has stopped on them"
                 );
                 published::postponed(map, &nodes);
@@ -606,7 +606,7 @@ impl Cfg {
                 published::refused(map, error, &reasons);
             }
             ReloadOutcome::Interrupted => {
-                warn!("reload refused: the membership changed again and again; configuration unchanged");
+                warn!("reload refused: the membership kept changing; configuration unchanged");
                 published::refused(map, error, &BTreeMap::new());
             }
             ReloadOutcome::GivenUp => {

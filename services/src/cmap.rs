@@ -293,7 +293,7 @@ impl Cmap {
         out: &mut Outbox,
     ) {
         if !self.connections.contains_key(&client) {
-            trace!(client = client.0, "request of a client that is not connected to cmap dropped");
+            trace!(client = client.0, "request dropped: the client is not connected to cmap");
             return;
         }
         if !matches!(request, Request::Set { .. } | Request::Delete { .. }) {
@@ -360,7 +360,7 @@ impl Cmap {
                         client = client.0,
                         key,
                         suppressed,
-                        "programs cannot change this key: change the configuration file on all nodes and reload it"
+                        "clients cannot change this key: change the configuration file on all nodes and reload it"
                     );
                 }
                 Reply::Set(code(result))

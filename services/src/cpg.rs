@@ -173,7 +173,7 @@ impl Cpg {
         out: &mut Outbox,
     ) {
         if !self.connections.contains_key(&client) {
-            trace!(client = client.0, "request of a client that is not connected to cpg dropped");
+            trace!(client = client.0, "request dropped: the client is not connected to cpg");
             return;
         }
         let reply = match request {
@@ -333,7 +333,7 @@ impl Cpg {
         if pid != requested_pid {
             debug!(
                 client = client.0,
-                requested_pid, pid, "the group's members see the process id of the kernel"
+                requested_pid, pid, "using the pid that the kernel reports instead of the requested one"
             );
         }
         let same = |membership: &Membership| membership.pid == pid && Some(membership.group) == group;
@@ -610,7 +610,7 @@ impl Cpg {
             if connection.reading.is_overrun(now, stats) && priority > Priority::Unprivileged {
                 info!(
                     client = stats.client.0, pid = membership.pid, group = %membership.group,
-                    "a program cannot read as fast as its group's members send"
+                    "client cannot keep up with the senders in its group"
                 );
                 self.send(&membership, Guarantee::Agreed, None, CpgContent::Overrun(priority), out);
             }

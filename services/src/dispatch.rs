@@ -179,7 +179,7 @@ impl Services {
             }
             Some(Topic::Cpg) => {
                 self.dropped.unsynchronised += 1;
-                trace!(node = %delivery.sender, "message of a client before the end of the sync dropped");
+                trace!(node = %delivery.sender, "client message dropped: sync is not complete");
             }
             Some(Topic::Sync) => self.on_sync_message(now, &delivery, out),
             // This service has no state to synchronise, so its messages are always delivered at once.
@@ -300,7 +300,7 @@ impl Services {
                 false
             }
             Permission::Gone => {
-                trace!(client = client.0, "request of a disconnected client dropped");
+                trace!(client = client.0, "request from a disconnected client dropped");
                 false
             }
         }
@@ -548,7 +548,7 @@ impl Services {
     /// Time has passed.
     ///
     /// Returns whether the node's figures must be refreshed, because a client tracks them.
-    #[must_use = "a client waits for the figures"]
+    #[must_use = "a client waits for the statistics"]
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         self.cfg.handle_timeout(now, self.cmap.map(), out);
         self.history.handle_timeout(now, out);

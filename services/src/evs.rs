@@ -92,7 +92,7 @@ impl Evs {
     /// Handles a client's request. A request of a client that is not connected to evs is dropped without a reply.
     pub(crate) fn handle_request(&mut self, client: ClientId, request: Request, out: &mut Outbox) {
         if !self.subscriptions.contains(client) {
-            trace!(client = client.0, "request of a client that is not connected to evs dropped");
+            trace!(client = client.0, "request dropped: the client is not connected to evs");
             return;
         }
         let reply = match request {

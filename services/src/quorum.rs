@@ -108,7 +108,7 @@ impl Quorum {
     ) {
         let (kind, latest) = (self.kind, (self.ring, numbers(&self.members)));
         let Some(connection) = self.clients.get_mut(&client) else {
-            trace!(client = client.0, "request of a client that is not connected to quorum dropped");
+            trace!(client = client.0, "request dropped: the client is not connected to quorum");
             return;
         };
         let reply = match request {

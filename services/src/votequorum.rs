@@ -241,7 +241,7 @@ impl Votequorum {
                 self.staged.insert(sender, (part, now));
             }
             Ok(part) => {
-                warn!(node = %sender, claimed = part.vote_report.node, "vote report of another node dropped");
+                warn!(node = %sender, claimed = part.vote_report.node, "vote report dropped: it names another node");
             }
             Err(error) => warn!(node = %sender, %error, "vote report dropped"),
         }
@@ -302,12 +302,12 @@ impl Votequorum {
         let (ring, ordered) = match VoteMessage::decode(message) {
             Ok(decoded) => decoded,
             Err(error) => {
-                warn!(node = %sender, %error, "change of votes dropped");
+                warn!(node = %sender, %error, "vote change dropped");
                 return false;
             }
         };
         if self.configuration.installed != Some(ring) {
-            debug!(node = %sender, "change of votes for another configuration dropped");
+            debug!(node = %sender, "vote change for another configuration dropped");
             return true;
         }
         match ordered {
@@ -683,7 +683,7 @@ impl Votequorum {
         out: &mut Outbox,
     ) {
         if !self.clients.contains(client) {
-            debug!(client = client.0, "request of a client that is not connected to votequorum dropped");
+            debug!(client = client.0, "request dropped: the client is not connected to votequorum");
             return;
         }
         let answer = match request {

@@ -182,15 +182,15 @@ impl Acceptor {
         let mut shared = SharedMemory::open().map_err(BindError::SharedMemory)?;
         if shared.is_public() {
             info!(
-                "memory of local clients is in /dev/shm: if another user fills it, no client can connect; \
-                 run-corosync-ipc.mount provides a place of its own"
+                "IPC shared memory is in /dev/shm: if another user fills it, no client can connect; \
+                 enable run-corosync-ipc.mount to use a dedicated file system"
             );
         }
         if let Err(error) = shared.find(FIND_MAX) {
             warn!(
                 %error,
-                "cannot create a directory in /dev/shm yet: no client can connect until this succeeds; another user may \
-                 prevent it, and run-corosync-ipc.mount provides a place of its own"
+                "cannot create a directory in /dev/shm yet, so no client can connect; another user may be blocking it: \
+                 enable run-corosync-ipc.mount to use a dedicated file system"
             );
         }
         let (listeners, taken) = bind_all(instance.as_deref(), &services)?;
@@ -487,8 +487,8 @@ impl Acceptor {
     fn tell_open(&mut self) {
         if !std::mem::replace(&mut self.has_told_open, true) {
             info!(
-                "cannot protect shared memory from its clients: a client can delay this node for as long as it returns \
-                 memory to the system; protection needs Linux 6.0 and CAP_LINUX_IMMUTABLE"
+                "cannot protect shared memory from its clients: a client can stall this node by releasing \
+                 mapped memory; protection needs Linux 6.0 and CAP_LINUX_IMMUTABLE"
             );
         }
     }
@@ -606,8 +606,8 @@ fn descriptors_of(listeners: &[Listener]) -> Descriptors {
 }
 
 fn tell_taken(name: &str, holder: Result<Holder, Errno>) {
-    const WHAT: &str = "another program has taken a socket name of this daemon: clients cannot connect to the \
-                        service until that program ends";
+    const WHAT: &str = "another process has bound an IPC socket name of this daemon: clients cannot connect to the \
+     service until that process exits";
     match holder {
         Ok(Holder { pid: Some(pid), uid, .. }) => {
             warn!(socket = name, pid, program = process_name(pid), uid, "{WHAT}");

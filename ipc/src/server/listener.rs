@@ -110,8 +110,8 @@ impl fmt::Display for Holder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.pid, self.uid) {
             (Some(pid), _) => write!(f, "process {pid}"),
-            (None, Some(uid)) => write!(f, "a program of user {uid}"),
-            (None, None) => f.write_str("a program that does not answer"),
+            (None, Some(uid)) => write!(f, "a process of user {uid}"),
+            (None, None) => f.write_str("an unresponsive process"),
         }
     }
 }

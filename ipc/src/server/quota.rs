@@ -80,9 +80,9 @@ impl ConnectionQuota {
     fn check(&self, owner: QuotaOwner, descriptor: i32, limits: &Limits) -> Result<(), &'static str> {
         let connections = self.owners.get(&owner).map_or(0, |usage| usage.connections);
         if owner == QuotaOwner::Unauthorised && connections >= limits.unauthorised_max {
-            Err("too many connections of users who may not connect")
+            Err("too many connections from unauthorised users")
         } else if connections >= limits.connections_per_user_max {
-            Err("too many connections of one user")
+            Err("too many connections from one user")
         } else if is_reserved(descriptor, limits) {
             Err("the remaining descriptors are reserved")
         } else if self.connections + PRIVILEGED_RESERVE >= limits.connections_max {
@@ -147,7 +147,7 @@ mod tests {
         let limits = Limits::default();
         let check = |quota: ConnectionQuota, owner| quota.check(owner, 10, &limits);
         assert_eq!(check(quota(ONE, 63, 63), ONE), Ok(()));
-        assert_eq!(check(quota(ONE, 64, 64), ONE), Err("too many connections of one user"));
+        assert_eq!(check(quota(ONE, 64, 64), ONE), Err("too many connections from one user"));
         assert_eq!(check(quota(ONE, 64, 64), QuotaOwner::User(1)), Ok(()));
         let crowd = limits.connections_max - PRIVILEGED_RESERVE;
         assert_eq!(check(quota(ONE, 0, crowd), ONE), Err("the remaining connections are reserved"));

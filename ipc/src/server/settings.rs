@@ -169,13 +169,13 @@ pub enum GoneCause {
     #[error("the client does not read its replies")]
     RepliesUnread,
     /// The client's shared memory holds invalid data.
-    #[error("the client's shared memory is broken: {0}")]
+    #[error("the client's shared memory is corrupt: {0}")]
     Ring(#[from] RingError),
     /// The client's request is invalid.
     #[error("invalid request: {0}")]
     Message(#[from] MessageError),
     /// The client sends descriptors. The protocol has none, and closing them can take long.
-    #[error("the client sends descriptors")]
+    #[error("the client sent file descriptors")]
     Descriptors,
     /// A system call on the client's socket failed.
     #[error("the client's socket failed: {0}")]

@@ -297,7 +297,10 @@ impl Directory {
             // A block has 512 bytes.
             let allocated = u64::try_from(stat.st_blocks).unwrap_or(0) * 512;
             if allocated.min(stat.st_size as u64) < *bytes {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "the client has cut its files"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "the client truncated its shared memory files",
+                ));
             }
         }
         Ok(protection)

@@ -145,7 +145,7 @@ impl Mapping {
     }
 
     fn map_at(&self, file: BorrowedFd<'_>, offset: usize, bytes: usize) -> io::Result<()> {
-        assert!(offset + bytes <= self.bytes, "the file's place was reserved");
+        assert!(offset + bytes <= self.bytes, "the file's address range was reserved");
         // SAFETY: the range lies in what `reserve` mapped for this purpose, and there are no areas yet.
         unsafe {
             rustix::mm::mmap(

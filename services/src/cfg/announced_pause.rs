@@ -104,7 +104,7 @@ impl PauseAnnouncements {
         if !takes_effect {
             warn!(
                 %node, by = %pause.by,
-                "a pause of node {node} was announced, and the others will not wait: without it they have no majority"
+                "announced pause of node {node} refused: the other nodes have no majority without it"
             );
         } else if !lasts.is_zero() {
             published::pause(map, Some((node, lasts)));

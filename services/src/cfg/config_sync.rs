@@ -124,9 +124,9 @@ pub(crate) enum Note {
 /// Why a frame was dropped.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum NoteError {
-    #[error("it ends too early")]
+    #[error("message is truncated")]
     Truncated,
-    #[error("its format {0} or its content {1} is unknown")]
+    #[error("unknown format {0} or content type {1}")]
     Unknown(u8, u8),
 }
 

@@ -127,7 +127,7 @@ pub(super) enum CfgMessageError {
     Truncated,
     #[error("unknown message kind {0}")]
     UnknownKind(u8),
-    #[error("message contains node number 0")]
+    #[error("message contains node id 0")]
     NoNode,
 }
 

@@ -55,16 +55,16 @@ const CHECK_MAX: Duration = Duration::from_secs(10);
 const ORDER_MAX: Duration = Duration::from_secs(10);
 
 /// Why a cluster key is not replaced while nodes are absent.
-const ABSENT: &str = "it is not in the ring, and would stay outside with the old key: start it first, remove it from the node \
+const ABSENT: &str = "it is not in the ring, and could not rejoin with the old key: start it first, remove it from the node \
                       list, or use --force and copy the key file to it before it starts";
 
 /// Why a member is not removed.
 const TOO_MANY: &str =
-    "the new list lacks this node and at least half of the members: remove one node after the other";
+    "the new list lacks this node and at least half of the members: remove nodes one at a time";
 
 /// Why a request that brings something is refused after a partition. Otherwise this node would change its configuration
 /// alone, and report success.
-const LOST_QUORUM: &str = "quorum was lost after the request: repeat it when the cluster has quorum";
+const LOST_QUORUM: &str = "quorum was lost after the request: retry when the cluster has quorum";
 
 /// A request that changes of the ring have ended this many times is not repeated any more.
 const ATTEMPTS_MAX: u8 = 5;
@@ -307,7 +307,7 @@ impl Reload {
             Some(_) if asked.is_some_and(|asked| asked.lost_quorum) => LOST_QUORUM,
             _ if is_given_up => "the request was delivered after its timeout",
             Some(Proposal::Unknown(_)) => {
-                "this node's version does not know what the request brings: upgrade it first"
+                "this node's version does not support the proposed change: upgrade it first"
             }
             _ => "",
         };

@@ -155,19 +155,19 @@ pub enum DisconnectCause {
     Finalized,
     /// The client went on multicasting while multicasts were held, beyond what is queued for it. Multicasts have no
     /// reply, so the client can learn of a lost one only in this way.
-    #[error("the client multicasts although multicasts are held")]
+    #[error("the client ignored flow control")]
     IgnoresFlowControl,
     /// The message is larger than the ring's settings allow.
-    #[error("the client's message is larger than the ring carries")]
+    #[error("the client's message exceeds the maximum message size")]
     MessageTooBig,
     /// Its user's programs have sent so much to a group that a program of higher standing could not read all of it.
-    #[error("the user's programs send more than the cluster's own programs can read")]
+    #[error("the user's clients send faster than privileged clients can read")]
     OverrunsGroup,
     /// Its user or group has lost rights. The program may connect again, with the rights that are left.
     #[error("the rights of the client's user were reduced")]
     RightsReduced,
     /// Another program with this process id joins the same group, and has the better claim to the id.
-    #[error("the client was in a group under the process id of another program")]
+    #[error("the client joined a group with the pid of another process")]
     ProcessIdClaimed,
     /// The node leaves the ring; all clients are disconnected before.
     #[error("the node is leaving")]

@@ -182,7 +182,7 @@ impl Barrier {
         let (ring, frame) = match decode(message) {
             Ok(decoded) => decoded,
             Err(error) => {
-                trace!(node = %sender, %error, "message of the sync dropped");
+                trace!(node = %sender, %error, "sync message dropped");
                 return SyncOutput::Nothing;
             }
         };
@@ -231,7 +231,7 @@ impl SyncRound {
         let members: Vec<Member> = self.progress.iter().map(|p| p.member).collect();
         let void: Vec<NodeId> = self.progress.iter().filter(|p| p.void).map(|p| p.member.node).collect();
         for node in &void {
-            warn!(%node, "the node's part of the sync is incomplete: treated as empty");
+            warn!(%node, "incomplete sync data from the node: treated as empty");
         }
         let survivors = survivors.iter().copied().filter(|m| members.contains(m)).collect();
         Completion { ring: self.ring, members, survivors, void }
@@ -287,11 +287,11 @@ fn encode(ring: &RingId, count: u32, service: Option<Service>) -> Bytes {
 /// Why a message of the barrier was dropped.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 enum SyncMessageError {
-    #[error("it ends too early")]
+    #[error("message is truncated")]
     Truncated,
-    #[error("kind {0} is unknown")]
+    #[error("unknown message kind {0}")]
     UnknownKind(u8),
-    #[error("the representative of its ring is node 0")]
+    #[error("invalid ring representative: node id 0")]
     NoRepresentative,
 }
 

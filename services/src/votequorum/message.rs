@@ -68,7 +68,7 @@ const LEASE_HOLDERS_MAX: usize = 4_096;
 /// Why a message was dropped.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 pub(crate) enum MessageError {
-    #[error("it ends too early")]
+    #[error("message is truncated")]
     Truncated,
     #[error("{value} is not a valid {field}")]
     Value { field: &'static str, value: u32 },
