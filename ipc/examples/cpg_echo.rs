@@ -1,12 +1,12 @@
 //! A test cpg service: a cluster of one node, which orders messages as they arrive.
 //!
 //! ```text
-//! cpg_echo [--socket] [--instance NAME] [PROGRAM [ARGUMENT...]]
+//! cpg_echo [--socket] [--instance NAME] [Client [ARGUMENT...]]
 //! ```
 //!
-//! The service runs until the program ends, and exits with the program's exit code. Without a program it runs for
-//! ever. Without an instance name it uses the socket names of corosync's client library. If a real daemon may be
-//! running, use a separate network namespace (`unshare -n`).
+//! The service runs until the client ends, and exits with the client's exit code. Without a client it runs forever.
+//! Without an instance name it uses the socket names of corosync's client library. If a real daemon may be running, use a
+//! separate network namespace (`unshare -n`).
 
 use std::{
     io::Write,

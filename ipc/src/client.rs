@@ -47,7 +47,7 @@ pub enum ConnectionError {
     /// No daemon listens on this abstract socket.
     #[error("no daemon listens on @{0}")]
     NotRunning(String),
-    /// Another user's program listens on the daemon's socket. Nothing was sent to it.
+    /// Another user's client listens on the daemon's socket. Nothing was sent to it.
     #[error(transparent)]
     Impostor(#[from] Impostor),
     /// The daemon runs, but its node is not part of a ring yet.
@@ -105,7 +105,7 @@ impl Connection {
     ///
     /// # Errors
     /// [`ConnectionError::NotRunning`], also if the daemon does not offer this service.
-    /// [`ConnectionError::Impostor`], if the daemon is neither root's nor this program's own user's.
+    /// [`ConnectionError::Impostor`], if the daemon is neither root's nor this client's own user's.
     /// [`ConnectionError::NotReady`], [`ConnectionError::Refused`], or a system call failed.
     pub fn open(instance: Option<&str>, service: Service) -> Result<Self, ConnectionError> {
         let name = socket_name(instance, service);

@@ -1,7 +1,7 @@
 //! libqb's client protocol, compatible byte for byte: message layouts, connection set-up, and the shared-memory and
 //! socket transports. Also the daemon's server and a Rust client.
 //!
-//! [`message`] does no input or output. The services crate uses only that module.
+//! [`message`] does no I/O. The services crate uses only that module.
 
 #![deny(unsafe_code)]
 

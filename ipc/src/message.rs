@@ -1,6 +1,6 @@
 //! Requests, replies and events as values, and their byte layouts.
 //!
-//! This module does no input or output. [`Incoming::decode`] and the `decode` functions of the client's side accept
+//! This module does no I/O. [`Incoming::decode`] and the `decode` functions of the client's side accept
 //! any bytes: invalid input results in a [`MessageError`]. The layouts are those of corosync 3.1 on 64-bit Linux.
 
 pub mod cfg;
@@ -34,7 +34,7 @@ pub const REQUEST_HEADER_BYTES: usize = 16;
 pub const RESPONSE_HEADER_BYTES: usize = 24;
 
 /// Size of the largest request, reply or event in bytes. The buffers of the client libraries have this size. A
-/// larger event would block their ring for ever.
+/// larger event would block their ring forever.
 pub const MESSAGE_BYTES_MAX: usize = 1_048_576;
 
 /// Why bytes are not a valid message. The sender violates the protocol.
@@ -147,7 +147,7 @@ impl std::fmt::Display for Service {
 pub enum Request {
     /// A request to the cfg service.
     Cfg(cfg::Request),
-    /// A request to the cmap service.
+    /// A request to cmap service.
     Cmap(cmap::Request),
     /// A request to the cpg service.
     Cpg(cpg::Request),
@@ -162,7 +162,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// Whether the request sends a program's message or a fragment of one. Flow control applies to these requests.
+    /// Whether the request sends a client's message or a fragment of one. Flow control applies to these requests.
     pub fn is_multicast(&self) -> bool {
         match self {
             Self::Cpg(request) => request.is_multicast(),

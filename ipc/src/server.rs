@@ -4,8 +4,8 @@
 //! [`Server::poll`]. It then processes the inputs and calls [`Server::flush`]. Clients are untrusted: a faulty
 //! client can harm only its own connection.
 //!
-//! All work whose duration others choose is done by threads of ordinary priority, in the modules `acceptor` and
-//! `zero_copy`.
+//! All work whose duration an untrusted process can influence is done by threads of ordinary priority, in the modules
+//! `acceptor` and `zero_copy`.
 
 mod acceptor;
 mod alarm;
@@ -206,8 +206,8 @@ impl Server {
         }
     }
 
-    /// Whether the client has events to read. This is a hint: it is the client that says so, and clients without shared memory
-    /// never do.
+    /// Whether the client has events to read. This is a hint: it is the client that says so, and clients without shared
+    /// memory never do.
     pub fn has_unread_events(&self, client: ClientId) -> bool {
         self.slots.get(client).is_some_and(|connection| connection.channel.has_unread_events())
     }
@@ -218,8 +218,8 @@ impl Server {
         !self.left.is_empty()
     }
 
-    /// Sends events that were left, as many as one call may. [`Self::poll`] does the same. An owner that does not always poll
-    /// calls this in each turn of its loop.
+    /// Sends events that were left, as many as one call may. [`Self::poll`] does the same. An owner that does not always
+    /// poll calls this in each turn of its loop.
     pub fn catch_up(&mut self) {
         self.event_budget = COPY_BYTES_MAX;
         while self.event_budget > 0 {
@@ -371,7 +371,7 @@ impl Server {
         }
     }
 
-    /// Begins to serve the clients that the acceptor has admitted.
+    /// Starts to serve the clients that the acceptor has admitted.
     fn take_admitted(&mut self) {
         for _ in 0..ADMITTED_MAX {
             let Some(admitted) = self.acceptor.next_admitted() else { return };

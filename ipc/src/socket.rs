@@ -122,8 +122,8 @@ impl ServerSockets {
         self.requests.as_fd()
     }
 
-    /// The id of the next datagram, or -1 if it is too short for one. It may come from another user's process: such a datagram is
-    /// dropped when it is read.
+    /// The id of the next datagram, or -1 if it is too short for one. It may come from another user's process: such a
+    /// datagram is dropped when it is read.
     pub(crate) fn next_id(&self) -> Option<i32> {
         let mut id = [0; 4];
         let (bytes, _) = net::recv(&self.requests, &mut id, RecvFlags::DONTWAIT | RecvFlags::PEEK).ok()?;

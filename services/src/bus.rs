@@ -1,6 +1,6 @@
 //! A total order for tests: the services of several nodes, joined by hand into rings.
 //!
-//! The bus orders one message at a time and delivers it to all members at once. As the ring does, it holds clients'
+//! The bus orders one message at a time and delivers it to all members at once. As the ring does, it holds client
 //! messages until their node is synchronised, and keeps messages that are not ordered yet when the configuration
 //! changes. The test chooses which node sends next.
 
@@ -204,14 +204,14 @@ impl Bus {
         }
     }
 
-    /// Hands in a client's request; nothing is ordered yet.
+    /// Submits a client's request; nothing is ordered yet.
     pub(crate) fn ask(&mut self, client: Client, request: cpg::Request) {
         let node = self.nodes.get_mut(&client.node).expect("the client's node runs");
         node.services.handle_request(Instant::ZERO, client.id, Request::Cpg(request), &mut node.out);
         node.collect();
     }
 
-    /// Hands in a client's request and returns the reply; nothing is ordered yet.
+    /// Submits a client's request and returns the reply; nothing is ordered yet.
     pub(crate) fn call(&mut self, client: Client, request: cpg::Request) -> cpg::Reply {
         self.ask(client, request);
         match self.program(client).replies.pop_front().expect("it is answered at once") {
@@ -220,7 +220,7 @@ impl Bus {
         }
     }
 
-    /// Hands in a request for the service to which the client is connected; nothing is ordered yet. Returns the reply,
+    /// Submits a request for the service to which the client is connected; nothing is ordered yet. Returns the reply,
     /// or `None` if there is none so far.
     pub(crate) fn request(&mut self, client: Client, request: Request) -> Option<Reply> {
         let node = self.nodes.get_mut(&client.node).expect("the client's node runs");
@@ -283,7 +283,7 @@ impl Bus {
         self.program(client).events.drain(..).collect()
     }
 
-    /// Hands in the server's figures of a node's clients at this time.
+    /// Submits the server's statistics of a node's clients at this time.
     pub(crate) fn submit_stats(&mut self, node: u32, milliseconds: u64, clients: Vec<ClientStats>) {
         let node = self.nodes.get_mut(&node).expect("it runs");
         let now = Instant::ZERO + Duration::from_millis(milliseconds);

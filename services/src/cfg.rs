@@ -1,9 +1,9 @@
 //! The cfg service: addresses and links of the nodes, and commands to the daemons.
 //!
-//! Requests for information are answered at once from local data. Before a shutdown, the clients that track are asked
+//! Requests for information are answered immediately from local data. Before a shutdown, the clients that track are asked
 //! ([`shutdown`]). Killing a node and reloading the configuration are ordered messages; a reload takes two rounds
-//! ([`reload`]). Members report facts about themselves when a program requests that ([`inspection`]), and restart one after
-//! the other ([`restart`]). They wait for a member whose pause was announced ([`announced_pause`]).
+//! ([`reload`]). Members report facts about themselves when a client requests that ([`inspection`]), and restart one at a
+//! time ([`restart`]). They wait for a member whose pause was announced ([`announced_pause`]).
 
 mod announced_pause;
 pub(crate) mod config_sync;
@@ -341,7 +341,7 @@ impl Cfg {
         self.reload.ask(now, None, None, out);
     }
 
-    /// Whether the present members have quorum, and whether others may have it.
+    /// Whether the current members have quorum, and whether others may have it.
     pub(crate) fn set_quorum(&mut self, quorate: bool, others: bool) {
         self.reload.set_quorum(quorate, others);
     }
@@ -501,7 +501,7 @@ impl Cfg {
         true
     }
 
-    /// The announced pause that was delivered just now. Hand it back to [`settle_pause`](Self::settle_pause).
+    /// The announced pause that was delivered just now. Pass it back to [`settle_pause`](Self::settle_pause).
     pub(crate) fn take_pause(&mut self) -> Option<ExpectedPause> {
         self.pauses.take_delivered()
     }
@@ -533,8 +533,8 @@ impl Cfg {
         self.reload.on_checked(check, checked, out);
     }
 
-    /// Takes the facts that the daemon has collected about this node, and sends them to the other members. They also count if
-    /// no ring delivers them.
+    /// Takes the facts that the daemon has collected about this node, and sends them to the other members. They also
+    /// count if no ring delivers them.
     pub(crate) fn handle_inspected(&mut self, now: Instant, facts: String, map: &mut Map, out: &mut Outbox) {
         self.inspection.handle_facts(now, (self.nodes.node(), &facts), map, out);
         if self.ring.is_some() {
@@ -632,7 +632,7 @@ impl Cfg {
         self.ring.as_ref().is_some_and(|ring| ring.members.contains(&member))
     }
 
-    /// Whether programs want to be asked before the node stops. They object while they have work on it.
+    /// Whether clients want to be asked before the node stops. They object while they have work on it.
     fn is_tracked(&self) -> bool {
         self.clients.values().any(|tracking| *tracking == ShutdownTracking::On)
     }

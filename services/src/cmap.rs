@@ -56,7 +56,8 @@ pub(crate) struct Cmap {
     traffic: Traffic,
     /// When the message counters were last written to the map for clients that track them.
     counted: Option<Instant>,
-    /// Whether there are such clients. The node asks for its next deadline in each turn, and there may be a thousand clients.
+    /// Whether there are such clients. The node asks for its next deadline in each turn, and there may be a thousand
+    /// clients.
     counts_are_tracked: bool,
     /// Triggered actions that the node has not executed yet.
     actions: Vec<Action>,
@@ -64,8 +65,8 @@ pub(crate) struct Cmap {
     changes: VecDeque<(MapId, JournalEntry)>,
     refusals: Throttle<Instant>,
     connections: BTreeMap<ClientId, Connection>,
-    /// The last handle of a walk or a tracking. A handle is valid only on its own connection, so it need not be hard to
-    /// guess.
+    /// The last handle of an iteration or a tracking. A handle is valid only on its own connection, so it need not be
+    /// hard to guess.
     handles: u64,
 }
 
@@ -222,7 +223,7 @@ impl Cmap {
         self.counts_are_tracked.then(due)
     }
 
-    /// Call this when a tracking has begun or ended.
+    /// Call this when a tracking has started or ended.
     fn note_trackings(&mut self) {
         let tracks = |open: &Connection| open.map == MapId::Icmap && open.tracks("runtime.services.");
         self.counts_are_tracked = self.connections.values().any(tracks);

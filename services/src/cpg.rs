@@ -1,8 +1,8 @@
-//! Closed process groups: local processes join named groups and multicast to them. All members receive the same
+//! Closed process groups (cpg): local processes join named groups and multicast to them. All members receive the same
 //! messages and membership changes in the same order.
 //!
-//! All nodes share the [`Groups`]. Only ordered messages and completed syncs change them. So all nodes of a
-//! configuration have the same groups at the same place in the order. The connections of clients are local to each
+//! All nodes share the [`Groups`]. Only ordered messages and completed syncs change them, so all nodes of a
+//! configuration have the same groups at the same position in the order. The connections of clients are local to each
 //! node. A request changes its connection and sends an ordered message; the delivery of that message changes the groups
 //! on every node.
 //!
@@ -10,7 +10,7 @@
 //! which no client can have relied upon:
 //!
 //! - A connection may join again after its leave was delivered.
-//! - The process id of a member is the kernel's, unless the program manages the cluster or belongs to pacemaker.
+//! - The process id of a member is the kernel's, unless the client manages the cluster or belongs to pacemaker.
 //! - A user that neither manages the cluster nor belongs to pacemaker may join a limited number of times in a second.
 //! - A leave request leaves the group that the connection joined. The group and process in the request are ignored.
 //! - Fragments must add up to the length that the first fragment announced.
@@ -80,7 +80,7 @@ pub(crate) struct Cpg {
     heads: HeadPool,
     handles: HandleSource,
     joins: JoinLimit,
-    /// Bytes that were delivered to local clients since the last look at how they read.
+    /// Bytes that were delivered to local clients since the last check of their progress.
     unwatched: u64,
 }
 
@@ -91,11 +91,11 @@ struct SyncedRing {
     members: Vec<u32>,
 }
 
-/// Maximum length of a message in fragments from a program of a user other than root and pacemaker.
+/// Maximum length of a message in fragments from a client of a user other than root and pacemaker.
 const UNPRIVILEGED_MESSAGE_BYTES_MAX: u32 = 64 << 20;
 
-/// A program of a user other than root and pacemaker cannot join a group that has this many members. Events list only
-/// [`EVENT_LIST_MAX`], and a program of pacemaker gives up if it is not among them.
+/// A client of a user other than root and pacemaker cannot join a group that has this many members. Events list only
+/// [`EVENT_LIST_MAX`], and a client of pacemaker gives up if it is not among them.
 const UNPRIVILEGED_GROUP_MAX: usize = EVENT_LIST_MAX / 2;
 
 /// Which part of the ring's queue a request needs. Leaves need no check: there is at most one for each join, and joins
@@ -143,7 +143,7 @@ impl Cpg {
     }
 
     /// Removes a client whose connection is gone. If the client was in a group, all nodes are informed that the process
-    /// ended. A client that was already leaving is skipped, so that each membership ends with one reason only.
+    /// exited. A client that was already leaving is skipped, so that each membership ends with one reason only.
     pub(crate) fn disconnect(&mut self, client: ClientId, out: &mut Outbox) {
         let Some(connection) = self.connections.remove(&client) else { return };
         let Some(membership) = connection.state.membership() else { return };
@@ -359,13 +359,13 @@ impl Cpg {
             // An earlier connection had this membership. Its leave or down message is not delivered yet.
             return CsError::TryAgain;
         }
-        // Connections are counted too, because joins that are not delivered yet also need a place.
+        // Connections are counted too, because joins that are not delivered yet also need a slot.
         let joined = self.connections.values().filter(|other| other.state.membership().is_some()).count();
         let Some(connection) = self.connections.get_mut(&client) else { return CsError::BadHandle };
         match connection.state {
             JoinState::Unjoined => {}
             JoinState::JoinStarted(_) | JoinState::Joined(_) => return CsError::Exist,
-            // libcpg repeats a busy request at once. Before the first ring, that could take long.
+            // libcpg repeats a busy request immediately. Before the first ring, that could take long.
             JoinState::LeaveStarted(_) if self.ring.members.is_empty() => return CsError::TryAgain,
             JoinState::LeaveStarted(_) => return CsError::Busy,
         }
@@ -391,8 +391,8 @@ impl Cpg {
         let Some(connection) = self.connections.get_mut(&client) else { return CsError::BadHandle };
         match connection.state {
             JoinState::Unjoined | JoinState::LeaveStarted(_) => CsError::NotExist,
-            // The leave follows the join. corosync is busy here, and libcpg repeats a busy request at once. The join of a node
-            // that waits for its network could take long.
+            // The leave follows the join. corosync is busy here, and libcpg repeats a busy request immediately. The join
+            // of a node that waits for its network could take long.
             JoinState::JoinStarted(membership) | JoinState::Joined(membership) => {
                 connection.state = JoinState::LeaveStarted(membership);
                 connection.upload = None;
@@ -595,12 +595,12 @@ impl Cpg {
 
 /// Protection of slow readers: see [`overrun`].
 impl Cpg {
-    /// Whether so much was delivered to local clients that the server's figures are needed.
+    /// Whether so much was delivered to local clients that the server's statistics are needed.
     pub(crate) fn wants_stats(&self) -> bool {
         self.unwatched >= overrun::CHECK_BYTES
     }
 
-    /// Looks how the clients read, and reports those that are overrun.
+    /// Checks how the clients read, and reports those that are overrun.
     pub(crate) fn handle_server_stats(&mut self, now: Instant, server: &ServerStats, out: &mut Outbox) {
         self.unwatched = 0;
         for stats in &server.clients {
@@ -617,7 +617,7 @@ impl Cpg {
         }
     }
 
-    /// A member cannot keep up. Disconnects the local user of lower standing that has sent most of the group's latest
+    /// A member cannot keep up. Disconnects the local user of lower priority that has sent most of the group's latest
     /// messages, if that was a large part of them.
     fn on_overrun(&mut self, reader: ProcessId, name: &[u8], priority: Priority, out: &mut Outbox) -> bool {
         let Some(group) = self.groups.group(name).filter(|group| group.contains(reader)) else {

@@ -1,8 +1,7 @@
-//! The services of one node as one value. Deliveries, configurations and client requests go in; ordered messages and
+//! Routes inputs to the services of one node. Deliveries, configurations and client requests go in; ordered messages and
 //! effects come out.
 //!
-//! The ring and its queue are elsewhere ([`crate::executive`]). So the services can be tested
-//! with any source of a total order.
+//! The ring and its queue belong to [`crate::executive`], so the services can be tested with any source of a total order.
 
 use std::time::Duration;
 
@@ -52,7 +51,7 @@ pub(crate) struct Services {
     /// The quorum provider, if one is configured.
     votequorum: Option<Votequorum>,
     dropped: DroppedMessages,
-    /// A program has requested that the ring is formed again.
+    /// A client has requested that the ring is formed again.
     wants_gather: bool,
 }
 
@@ -84,14 +83,14 @@ impl Services {
         self.cfg.allow_restarts();
     }
 
-    /// Hands in the votes that earlier incarnations of this node have stored.
+    /// Submits the votes that earlier incarnations of this node have stored.
     pub(crate) fn restore_votes(&mut self, history: votes::VoteHistory) {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.restore_votes(history);
         }
     }
 
-    /// Tells programs what the node waits for before it looks for a ring. `None`: it has begun to look.
+    /// Tells clients what the node waits for before it starts membership. `None`: it has started.
     pub(crate) fn tell_waiting(&mut self, what: Option<&str>) {
         match what {
             Some(what) => self.cmap.map().set(well_known::QUORUM_PENDING, format!("waiting for {what}")),
@@ -108,8 +107,8 @@ impl Services {
         }
     }
 
-    /// Whether the sync of the present configuration is complete, and no other configuration is coming. Otherwise
-    /// clients' messages must not be numbered.
+    /// Whether the sync of the current configuration is complete, and no other configuration is coming. Otherwise
+    /// client messages must not be sequenced.
     pub(crate) fn synchronised(&self) -> bool {
         self.barrier.is_complete()
     }
@@ -129,7 +128,7 @@ impl Services {
         self.dropped
     }
 
-    /// Takes a configuration at its place among the deliveries.
+    /// Takes a configuration at its position among the deliveries.
     pub(crate) fn handle_configuration(
         &mut self,
         now: Instant,
@@ -166,7 +165,7 @@ impl Services {
         }
     }
 
-    /// Takes a message at its place in the total order.
+    /// Takes a message at its position in the total order.
     pub(crate) fn handle_delivery(&mut self, now: Instant, delivery: Delivery, out: &mut Outbox) {
         self.cmap.traffic().received(&delivery.message);
         let topic = Topic::of(&delivery.message);
@@ -182,7 +181,7 @@ impl Services {
                 trace!(node = %delivery.sender, "client message dropped: sync is not complete");
             }
             Some(Topic::Sync) => self.on_sync_message(now, &delivery, out),
-            // This service has no state to synchronise, so its messages are always delivered at once.
+            // This service has no state to synchronise, so its messages are always delivered immediately.
             Some(Topic::Evs) => {
                 let fits = self.evs.handle_message(delivery.sender, &delivery.message, out);
                 self.dropped.unfit += u64::from(!fits);
@@ -316,10 +315,10 @@ impl Services {
         self.admission.take_reduced()
     }
 
-    /// Applies the rights in the map.
+    /// Applies the rights in cmap.
     fn authorise(&mut self, out: &mut Outbox) {
         let Some(access) = self.admission.set_access(self.cmap.access()) else { return };
-        // A program that has granted a right relies on it as soon as it has the reply. So the rules go before the reply.
+        // A client that has granted a right relies on it as soon as it has the reply, so the rules go before the reply.
         let earlier = out.effects.iter().rposition(|effect| matches!(effect, Effect::Authorise(_)));
         out.effects.insert(earlier.map_or(0, |index| index + 1), Effect::Authorise(access));
     }
@@ -353,7 +352,7 @@ impl Services {
         }
     }
 
-    /// Why an action that a client requests through the map is impossible.
+    /// Why an action that a client requests through cmap is impossible.
     fn objection(&self, request: &ipc::message::cmap::Request) -> Option<CsError> {
         match (self.cmap.requested(request)?, &self.votequorum) {
             (Action::ExpectedVotes(votes), Some(votequorum)) => votequorum.check_expected(votes).err(),
@@ -362,7 +361,7 @@ impl Services {
         }
     }
 
-    /// The node is about to leave: disconnects all clients and announces the end of their processes.
+    /// The node is about to leave: disconnects all clients and announces the exit of their processes.
     pub(crate) fn shut_down(&mut self, out: &mut Outbox) {
         self.cfg.shut_down(out);
         self.cmap.shut_down(out);
@@ -374,7 +373,7 @@ impl Services {
         }
     }
 
-    /// Notifies clients of changes in the map, and carries out what a key requests. Call this after an event is handled
+    /// Notifies clients of changes in cmap, and carries out what a key requests. Call this after an event is handled
     /// completely, so that clients see all its changes together.
     pub(crate) fn publish(&mut self, out: &mut Outbox) {
         self.cmap.publish(out);
@@ -403,17 +402,17 @@ impl Services {
         }
     }
 
-    /// Whether this request needs figures that are out of date.
+    /// Whether this request needs statistics that are out of date.
     pub(crate) fn wants_stats(&self, now: Instant, client: ClientId, request: &Request) -> bool {
         matches!(request, Request::Cmap(request) if self.cmap.wants_stats(now, client, request))
     }
 
-    /// Whether a client needs figures that only the daemon has, or the node must know how its clients read.
+    /// Whether a client needs statistics that only the daemon has, or the node must know how its clients read.
     pub(crate) fn wants_host_stats(&self, now: Instant) -> bool {
         self.cmap.wants_host_stats(now) || self.cpg.wants_stats()
     }
 
-    /// Hands in the daemon's figures: the time since 1970, and the counters of its server.
+    /// Submits the daemon's statistics: the time since 1970, and the counters of its server.
     pub(crate) fn handle_host_stats(
         &mut self,
         now: Instant,
@@ -426,7 +425,7 @@ impl Services {
         self.publish(out);
     }
 
-    /// Updates the figures of the ring and the links in the map. Clients are notified at once: a client that begins to
+    /// Updates the statistics of the ring and the links in cmap. Clients are notified immediately: a client that starts to
     /// track with its next request must not hear of keys that existed before.
     pub(crate) fn refresh_stats(&mut self, now: Instant, node: &NodeStats<'_>, out: &mut Outbox) {
         self.cmap.refresh(now, node);
@@ -438,7 +437,7 @@ impl Services {
         self.cmap.on_miss(now, delay);
     }
 
-    /// Whether a program has requested since the last call that the ring is formed again.
+    /// Whether a client has requested since the last call that the ring is formed again.
     pub(crate) fn take_gather(&mut self) -> bool {
         std::mem::take(&mut self.wants_gather)
     }
@@ -460,7 +459,7 @@ impl Services {
         if let Some(votequorum) = &self.votequorum {
             votequorum.write_keys(self.cmap.map());
         }
-        // This follows a sync that is under way: this node's part of that sync may have an older version.
+        // This follows a sync that is in progress: this node's part of that sync may have an older version.
         if reason == ConfigureReason::Reload {
             out.messages.push_back(self.cmap.version_message());
         }
@@ -481,7 +480,7 @@ impl Services {
         self.cfg.handle_checked(check, checked, out);
     }
 
-    /// The daemon has drawn a new cluster key for a client. `None`: the cluster has none.
+    /// The daemon has generated a new cluster key for a client. `None`: the cluster has none.
     pub(crate) fn handle_key(
         &mut self,
         now: Instant,
@@ -512,7 +511,7 @@ impl Services {
         self.history.handle_read(request, rows, out);
     }
 
-    /// The verdict on the votes of the present members. `None`: without a quorum provider, or before the first ring.
+    /// The verdict on the votes of the current members. `None`: without a quorum provider, or before the first ring.
     pub(crate) fn verdict(&self) -> Option<votes::Verdict> {
         self.votequorum.as_ref().and_then(Votequorum::verdict)
     }
@@ -527,8 +526,8 @@ impl Services {
         self.cfg.reload(now, out);
     }
 
-    /// Applies new settings, at the place of the reload in the total order. `token_timeout`: how long the ring waits for its
-    /// token with them.
+    /// Applies new settings, at the position of the reload in the total order. `token_timeout`: how long the ring waits
+    /// for its token with them.
     pub(crate) fn reconfigure(
         &mut self,
         settings: &ExecutiveSettings,
@@ -545,9 +544,9 @@ impl Services {
         }
     }
 
-    /// Time has passed.
+    /// Handles the timers that have expired.
     ///
-    /// Returns whether the node's figures must be refreshed, because a client tracks them.
+    /// Returns whether the node's statistics must be refreshed, because a client tracks them.
     #[must_use = "a client waits for the statistics"]
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         self.cfg.handle_timeout(now, self.cmap.map(), out);
@@ -560,7 +559,7 @@ impl Services {
     }
 
     /// Renews the quorum lease from the token's visits. Call this in every turn, and before a client is answered: the
-    /// answer is only as recent as the last look at the ring.
+    /// answer is only as recent as the last check of the ring.
     pub(crate) fn watch(&mut self, now: Instant, ring: RingWatch, out: &mut Outbox) {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.watch(now, ring, out);
@@ -568,7 +567,7 @@ impl Services {
         self.announce_quorum(out);
     }
 
-    /// The configuration for which programs have quorum. A later ring may be installed already.
+    /// The configuration for which clients have quorum. A later ring may be installed already.
     pub(crate) fn quorate_in(&self, now: Instant) -> Option<RingId> {
         self.votequorum.as_ref().and_then(|votequorum| votequorum.quorate_in(now))
     }
@@ -610,9 +609,9 @@ impl Services {
         self.follow_votes(now, out);
     }
 
-    /// The votes may have changed. Ends the sync, unless a quorum device has to vote first. Meanwhile programs have the old
-    /// configuration: otherwise pacemaker would fence the nodes of the other half, on either side. All members come here at the
-    /// same place in the total order.
+    /// The votes may have changed. Ends the sync, unless a quorum device has to vote first. Meanwhile clients have the old
+    /// configuration: otherwise pacemaker would fence the nodes of the other half, on either side. All members come here
+    /// at the same position in the total order.
     fn follow_votes(&mut self, now: Instant, out: &mut Outbox) {
         let is_open = self.votequorum.as_ref().is_some_and(Votequorum::awaits_device);
         let completion = if is_open { None } else { self.barrier.finish() };

@@ -5,10 +5,10 @@
 //! Configurations list nodes, not processes, and every client receives them.
 //!
 //! The nodes share no state here, so there is nothing to synchronise when a ring forms. Messages and configurations
-//! therefore do not wait for the sync, as those of cpg do: they are passed on at once. Between a regular and a
+//! therefore do not wait for the sync, as those of cpg do: they are passed on immediately. Between a regular and a
 //! transitional configuration, a client receives the messages that all members of the ring have received or will
 //! receive. Between a transitional configuration and the next regular one, it receives the last messages of the old
-//! ring that its remaining members must still deliver. New messages are numbered only after the sync, like those of all
+//! ring that its remaining members must still deliver. New messages are sequenced only after the sync, like those of all
 //! clients. Until then, a multicast returns `CS_ERR_TRY_AGAIN`.
 //!
 //! Behaviour towards clients is that of corosync 1.4 (evs_overview(8) of its manual, and the pages it names), with
@@ -194,7 +194,7 @@ fn multicast(client: ClientId, guarantee: u32, groups: Vec<Group>, body: Bytes, 
     CsError::Ok
 }
 
-/// Node numbers of the members that are not in `others`.
+/// Node ids of the members that are not in `others`.
 fn without(members: &[Member], others: &[Member]) -> Vec<u32> {
     members.iter().filter(|member| !others.contains(member)).map(|member| member.node.get()).collect()
 }

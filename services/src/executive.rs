@@ -1,4 +1,4 @@
-//! One whole node as one value.
+//! The state machine of a whole node.
 //!
 //! Datagrams go through the links to the ring. Messages that the ring delivers go to the services. Messages that the
 //! services send go through back-pressure to the ring. Everything for the daemon comes out as one ordered stream of
@@ -79,7 +79,7 @@ pub enum Wake {
     Leave,
 }
 
-/// A node as one value.
+/// The state machine of a whole node. It does no I/O.
 ///
 /// After each `handle_*` and [`leave`](Self::leave), and after [`new`](Self::new), call
 /// [`poll_effect`](Self::poll_effect) until it returns `None`, carrying out each effect before asking
@@ -89,7 +89,7 @@ pub struct Executive {
     node: NodeId,
     nodes_configured: usize,
     links: Links,
-    /// Where the links open a frame that has come in several datagrams.
+    /// Where the links decrypt a segmented frame.
     train: Vec<u8>,
     addresses: AddressBook,
     /// Brings the configuration file to nodes that have an older one.
@@ -115,7 +115,7 @@ pub struct Executive {
 }
 
 impl Executive {
-    /// A node that has just started. Without peers it forms a ring of one at once.
+    /// A node that has just started. Without peers it immediately forms a singleton ring.
     ///
     /// `settings.ring.message_bytes_max` should be at least [`MESSAGE_BYTES_MAX`](crate::MESSAGE_BYTES_MAX), and
     /// `settings.ring.send_queue_bytes_max` several times that. A client that sends a message above either limit is
@@ -160,14 +160,14 @@ impl Executive {
         executive
     }
 
-    /// A node that cannot look for a ring yet, because its address or its stored state is missing. It answers programs,
-    /// and has no quorum. Until [`enter`](Self::enter), drop its datagrams and hand in none.
+    /// A node that cannot start membership yet, because its address or its stored state is missing. It answers clients,
+    /// and has no quorum. Until [`enter`](Self::enter), drop its datagrams and submit none.
     pub fn outside(settings: ExecutiveSettings, boot: Boot, now: Instant) -> Self {
         let ring = Ring::outside(settings.ring.clone(), boot, now);
         Self::with(settings, ring, boot, now)
     }
 
-    /// Says what a node [`outside`](Self::outside) waits for: in the status line, and to programs.
+    /// Says what a node [`outside`](Self::outside) waits for: in the status line, and to clients.
     pub fn wait_for(&mut self, now: Instant, what: &str) {
         self.status.set_waiting(Some(what));
         self.services.tell_waiting(Some(what));
@@ -175,7 +175,7 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Lets a node [`outside`](Self::outside) look for a ring. `stored`: the highest ring sequence on stable storage.
+    /// Lets a node [`outside`](Self::outside) start membership. `stored`: the highest ring sequence on stable storage.
     /// It replaces that of [`Boot`].
     pub fn enter(&mut self, now: Instant, stored: RingSeq) {
         self.notice_pause(now);
@@ -190,14 +190,14 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Lets programs restart this node ([`Effect::Restart`]). Call this only if a service manager
+    /// Lets clients restart this node ([`Effect::Restart`]). Call this only if a service manager
     /// starts the daemon again.
     pub fn allow_restarts(&mut self) {
         self.services.allow_restarts();
     }
 
-    /// Hands in the votes that earlier incarnations of this node have stored. If quorum is judged, call this before the
-    /// node looks for a ring.
+    /// Submits the votes that earlier incarnations of this node have stored. If a quorum provider is configured, call
+    /// this before the node starts membership.
     pub fn restore_votes(&mut self, history: votes::VoteHistory) {
         self.services.restore_votes(history);
     }
@@ -209,7 +209,7 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Datagrams from the network, in the order in which they came.
+    /// Datagrams from the network, in the order in which they arrived.
     pub fn handle_datagrams(&mut self, now: Instant, datagrams: &mut [Received<'_>]) {
         self.notice_pause(now);
         if mutant!(TimersBeforeInputs) {
@@ -250,7 +250,7 @@ impl Executive {
         self.settle(now);
     }
 
-    /// The network reports that `address` is unreachable; `quoted` is the beginning of the datagram that it returned.
+    /// The network reports that `address` is unreachable; `quoted` is the start of the datagram that it returned.
     /// Such a report can be forged. So it is only a hint: it shortens a wait and decides nothing.
     pub fn handle_unreachable(&mut self, now: Instant, address: LinkAddress, quoted: &[u8]) {
         self.notice_pause(now);
@@ -265,7 +265,7 @@ impl Executive {
         self.settle(now);
     }
 
-    /// A router drops IP packets above `mtu` bytes that go to `address`; `quoted` is the beginning of the datagram
+    /// A router drops IP packets above `mtu` bytes that go to `address`; `quoted` is the start of the datagram
     /// that it returned.
     pub fn handle_packet_too_big(&mut self, now: Instant, address: LinkAddress, mtu: usize, quoted: &[u8]) {
         self.notice_pause(now);
@@ -294,7 +294,7 @@ impl Executive {
                 self.refresh_stats(now);
             }
             // A multicast has no reply, so it cannot be refused. The client may have sent it before it could know that
-            // multicasts are held. Back-pressure finds a place for it.
+            // multicasts are held. Back-pressure queues it.
             self.services.handle_request(now, client, request, &mut self.out);
         }
         self.settle(now);
@@ -314,7 +314,7 @@ impl Executive {
         self.settle(now);
     }
 
-    /// An effect that takes time has finished.
+    /// An asynchronous effect has completed.
     pub fn handle_done(&mut self, now: Instant, done: Done) {
         self.notice_pause(now);
         match done {
@@ -355,7 +355,7 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Time has passed.
+    /// Handles the timers that have expired.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.notice_pause(now);
         self.addresses.handle_timeout(now, &mut self.links);
@@ -391,8 +391,7 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Whether clients multicast several messages at once. If so, the daemon may read their requests now and then, instead
-    /// of one by one.
+    /// Whether clients multicast several messages at once. If so, the daemon may read their requests in batches.
     pub fn is_streaming(&self) -> bool {
         self.ring.is_streaming()
     }
@@ -402,7 +401,7 @@ impl Executive {
         self.ring.expect_messages(now);
     }
 
-    /// The next thing to do.
+    /// Returns the next effect to carry out.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         let effect = self.out.effects.pop_front()?;
         if matches!(effect, Effect::Transmit) {
@@ -411,18 +410,18 @@ impl Executive {
         Some(effect)
     }
 
-    /// Whether a client needs figures that only the daemon has. If so, call
+    /// Whether a client needs statistics that only the daemon has. If so, call
     /// [`handle_host_stats`](Self::handle_host_stats) before anything else.
     pub fn wants_host_stats(&self, now: Instant) -> bool {
         self.services.wants_host_stats(now)
     }
 
-    /// Hands in the daemon's figures: the time since 1970, and the counters of the server for local programs.
+    /// Submits the daemon's statistics: the time since 1970, and the counters of the server for local clients.
     pub fn handle_host_stats(&mut self, now: Instant, unix_time: Duration, server: ServerStats) {
         self.services.handle_host_stats(now, unix_time, server, &mut self.out);
     }
 
-    /// Hands in figures of the daemon's sockets. Call this before [`handle_host_stats`](Self::handle_host_stats).
+    /// Submits statistics of the daemon's sockets. Call this before [`handle_host_stats`](Self::handle_host_stats).
     pub fn handle_socket_stats(&mut self, sockets: SocketStats) {
         self.sockets = sockets;
     }
@@ -447,10 +446,10 @@ impl Executive {
         Some((at, wake))
     }
 
-    /// Datagrams that wait to be sent, sealed with this salt. The daemon sends and clears them when it carries out
+    /// Datagrams that wait to be sent, encrypted with this salt. The daemon sends and clears them when it carries out
     /// [`Effect::Transmit`].
     ///
-    /// Draw the salt from the kernel for each call, after all other calls. Only then is it safe to restore a snapshot of
+    /// Get the salt from the kernel for each call, after all other calls. Only then is it safe to restore a snapshot of
     /// this machine: see [`protocol::crypto`].
     pub fn transmits(&mut self, salt: Salt) -> &mut TransmitBatch {
         self.links.seal(salt);
@@ -462,8 +461,8 @@ impl Executive {
         self.links.wants_crash_notice()
     }
 
-    /// The datagram that tells the other nodes that this daemon has crashed, for the crash notifier process. Draw the salt as for
-    /// [`transmits`](Self::transmits).
+    /// The datagram that tells the other nodes that this daemon has crashed, for the crash notifier process. Get the salt
+    /// as for [`transmits`](Self::transmits).
     pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
         self.links.crash_notice(salt)
     }
@@ -473,22 +472,22 @@ impl Executive {
         self.addresses.poll_timeout()
     }
 
-    /// The node's links, for their figures.
+    /// The node's links, for their statistics.
     pub fn links(&self) -> &Links {
         &self.links
     }
 
-    /// The node's ring, for its figures.
+    /// The node's ring, for its statistics.
     pub fn ring(&self) -> &Ring {
         &self.ring
     }
 
-    /// Bytes of clients' messages that wait for a place in the ring's queue.
+    /// Bytes of client messages that wait for room in the ring's queue.
     pub fn waiting_bytes(&self) -> usize {
         self.send_queue.waiting_bytes()
     }
 
-    /// The verdict on the votes of the present members. `None`: without a quorum provider, or before the first ring.
+    /// The verdict on the votes of the current members. `None`: without a quorum provider, or before the first ring.
     pub fn verdict(&self) -> Option<votes::Verdict> {
         self.services.verdict()
     }
@@ -498,7 +497,7 @@ impl Executive {
         self.services.device_votes()
     }
 
-    /// The journal of the ring's inner events, for tests.
+    /// The trace of the ring's internal events, for tests.
     pub fn ring_trace(&mut self) -> &mut RingTrace {
         self.ring.trace()
     }
@@ -512,7 +511,7 @@ impl Executive {
         }
     }
 
-    /// The configuration for which programs have quorum at this moment. `None` without quorum, and without a quorum
+    /// The configuration for which clients have quorum at this moment. `None` without quorum, and without a quorum
     /// provider.
     pub fn quorate_in(&self, now: Instant) -> Option<RingId> {
         self.services.quorate_in(now)
@@ -564,7 +563,7 @@ impl Executive {
     }
 
     /// Detects that this node runs again after a pause: a timeout should have been handled long ago. Heartbeats make
-    /// sure that one is always near.
+    /// sure that one is always due soon.
     ///
     /// The cause may be a virtual machine that was stopped, a suspend, or a machine that is too busy. The datagrams
     /// that wait in the sockets were meant for a node that was running. So the ring handles the pause before them:
@@ -590,19 +589,19 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Something has happened to the node.
+    /// Emits an event.
     fn report(&mut self, event: NodeEvent) {
         self.out.effects.push_back(Effect::Event(self.reporter.position(), Box::new(event)));
     }
 
-    /// Hands out the events of the services. Call this before the place in the total order changes.
+    /// Emits the events of the services. Call this before the position in the total order changes.
     fn report_services(&mut self) {
         for event in std::mem::take(&mut self.out.events) {
             self.report(Reporter::complete(event, &self.links));
         }
     }
 
-    /// Notifies clients of changes in the map, carries out what a key requests, and disconnects clients whose rights
+    /// Notifies clients of changes in cmap, carries out what a key requests, and disconnects clients whose rights
     /// were reduced.
     fn publish(&mut self, now: Instant) {
         self.services.publish(&mut self.out);
@@ -676,7 +675,7 @@ impl Executive {
         }
     }
 
-    /// Applies checked settings to all parts, at the place of the reload in the total order.
+    /// Applies checked settings to all parts, at the position of the reload in the total order.
     fn reconfigure(&mut self, now: Instant, settings: &ExecutiveSettings) {
         self.nodes_configured = settings.links.peers.len() + 1;
         self.pause_detector.set_token_timeout(settings.ring.token_timeout);
@@ -749,7 +748,7 @@ impl Executive {
         self.ring.handle_peer(now, member, change);
     }
 
-    /// A transmission has its place among the effects: it precedes the effects of its own messages.
+    /// A transmission has its position among the effects: it precedes the effects of its own messages.
     fn announce_transmits(&mut self) {
         if !self.transmit_announced && !self.links.transmits().is_empty() {
             self.transmit_announced = true;

@@ -1,10 +1,10 @@
-//! Collects the histories of all members for a program on one of them.
+//! Collects the event histories of all members for a local client.
 //!
 //! The node that wants them sends an ordered message. Each other member then reads its history and sends it in parts. A
-//! part follows when the one before it was delivered. So even long histories leave the ring to other messages. Members that
+//! part follows when the one before it was delivered, so even long histories do not starve other messages. Members that
 //! do not answer, for example because their version has no history, are named at the end.
 //!
-//! A message, integers with the most significant byte first:
+//! A message, with big-endian integers:
 //!
 //! | bytes | field  | note                                                        |
 //! |--------|--------|-------------------------------------------------------------|
@@ -85,7 +85,7 @@ impl HistoryExchange {
         }
     }
 
-    /// A ring of these members begins. What is on its way from members that stay comes in the new ring.
+    /// A ring of these members starts. What is in transit from members that stay comes in the new ring.
     pub(crate) fn enter(&mut self, members: &[Member], out: &mut Outbox) {
         self.members = members.iter().map(|member| member.node).collect();
         self.answers.retain(|answer| self.members.contains(&answer.to));
@@ -190,7 +190,7 @@ impl HistoryExchange {
         out.effects.push_back(Effect::History(HistoryStep::Complete { missing }));
     }
 
-    /// Sends the next part, unless one is on its way.
+    /// Sends the next part, unless one is in transit.
     fn send_next(&mut self, out: &mut Outbox) {
         if self.is_sending {
             return;
@@ -218,7 +218,7 @@ const KIND_PART: u8 = 2;
 const KIND_LAST: u8 = 3;
 
 impl HistoryMessage {
-    /// Wraps the message for the ring. It waits like the messages of programs, and behind those that steer the cluster.
+    /// Wraps the message for the ring. It waits like the messages of clients, and behind those that steer the cluster.
     fn send(self) -> OrderedMessage {
         let mut head = BytesMut::new();
         head.put_u8(Topic::History as u8);

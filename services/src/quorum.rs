@@ -1,6 +1,6 @@
 //! The quorum service: whether this partition may act, and which nodes are its members.
 //!
-//! The service does not judge quorum itself. If a provider (votequorum) is configured, it passes on what the provider
+//! The service does not decide quorum itself. If a provider (votequorum) is configured, it passes on what the provider
 //! announces. Without a provider, every partition is quorate, and a node that was in no ring yet is not.
 
 #[cfg(test)]
@@ -97,7 +97,7 @@ impl Quorum {
         }
     }
 
-    /// Handles a client's request. `announcement`: the present state of quorum. A client that is not connected gets no
+    /// Handles a client's request. `announcement`: the current state of quorum. A client that is not connected gets no
     /// reply.
     pub(crate) fn handle_request(
         &mut self,

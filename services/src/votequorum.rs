@@ -1,7 +1,7 @@
 //! The votequorum service: whether the configuration has quorum, and how clients learn of it.
 //!
-//! The crate [`votes`] counts. This service exchanges vote reports in the sync and changes of votes in the total order, and
-//! answers and notifies programs. [`lease`] says how long a verdict is valid, [`holders`] when a new one may be
+//! The crate [`votes`] computes quorum. This service exchanges vote reports in the sync and changes of votes in the total
+//! order, and answers and notifies clients. [`lease`] says how long a verdict is valid, [`holders`] when a new one may be
 //! announced.
 
 mod device;
@@ -73,7 +73,7 @@ pub(crate) struct Votequorum {
     rotations: RotationMonitor,
     device: LocalDevice,
     configuration: Configuration,
-    /// What the members have sent in this sync so far, and when it came.
+    /// What the members have sent in this sync so far, and when it arrived.
     staged: BTreeMap<NodeId, (SyncPart, Instant)>,
     holders: LeaseHolders,
     roster: Roster,
@@ -96,7 +96,7 @@ pub(crate) struct Votequorum {
     reported: Option<(bool, Option<Reason>)>,
 }
 
-/// The present configuration.
+/// The current configuration.
 #[derive(Debug)]
 struct Configuration {
     /// The last ring that was installed.
@@ -123,10 +123,10 @@ pub(crate) struct Announcement {
     pub(crate) members: Arc<[u32]>,
 }
 
-/// So many rings are remembered. Views are announced long before as many rings have formed.
+/// This many rings are remembered. Views are announced long before as many rings have formed.
 const RINGS_MAX: usize = 32;
 
-/// A ring id as programs see it.
+/// A ring id as clients see it.
 pub(crate) fn client_ring(ring: &RingId) -> ClientRingId {
     ClientRingId { nodeid: ring.rep.get(), seq: ring.seq.0 }
 }
@@ -175,7 +175,7 @@ impl Votequorum {
         self.announce_stored(out);
     }
 
-    /// Renews the lease from the token's visits. Called in every turn, and before a program is answered.
+    /// Renews the lease from the token's visits. Called in every turn, and before a client is answered.
     pub(crate) fn watch(&mut self, now: Instant, ring: RingWatch, out: &mut Outbox) {
         let notification = self.lease.watch(now, ring);
         self.notify(notification, out);
@@ -187,7 +187,7 @@ impl Votequorum {
         }
     }
 
-    /// The token timeout of the ring that begins.
+    /// The token timeout of the ring that starts.
     pub(crate) fn set_token_timeout(&mut self, token_timeout: Duration) {
         self.lease.set_token_timeout(token_timeout);
     }
@@ -200,7 +200,7 @@ impl Votequorum {
         self.window = None;
     }
 
-    /// A configuration of these members begins. Returns what this node sends them in the sync.
+    /// A configuration of these members starts. Returns what this node sends them in the sync.
     pub(crate) fn begin_sync(
         &mut self,
         now: Instant,
@@ -233,7 +233,7 @@ impl Votequorum {
         SyncPart { vote_report, lease: self.lease.length(), lease_holders, view, device }.encode()
     }
 
-    /// A member's part of the sync has come.
+    /// A member's part of the sync has arrived.
     pub(crate) fn stage(&mut self, now: Instant, sender: NodeId, data: &[u8]) {
         match SyncPart::decode(data) {
             Ok(part) if part.vote_report.node == sender.get() => {
@@ -280,7 +280,7 @@ impl Votequorum {
     }
 
     /// Other members had quorum in a later view, from a ring without this node. They have waited until this node's
-    /// lease had expired. So if it still seems valid, this machine stood still and its clock did not count that.
+    /// lease had expired. So if it still seems valid, this machine was paused and its clock did not count that.
     fn revoke_stale_lease(&mut self, staged: &BTreeMap<NodeId, (SyncPart, Instant)>, out: &mut Outbox) {
         let Some(own) = self.view.as_ref().map(|view| view.ring.seq) else { return };
         let later = |view: &RingId| view.seq > own && !self.rings.contains(view);
@@ -290,7 +290,7 @@ impl Votequorum {
         }
     }
 
-    /// Handles a message at its place in the total order. `false`: it is malformed.
+    /// Handles a message at its position in the total order. `false`: it is malformed.
     pub(crate) fn handle_message(
         &mut self,
         now: Instant,
@@ -397,12 +397,12 @@ impl Votequorum {
         self.multicast(&VoteMessage::Change(Change::CancelWaitForAll), out);
     }
 
-    /// Checks a number of expected votes that a program is about to write to the map.
+    /// Checks a number of expected votes that a client is about to write to cmap.
     pub(crate) fn check_expected(&self, expected_votes: u32) -> Result<(), CsError> {
         self.check(&Change::Expected(expected_votes))
     }
 
-    /// A program has written the number of expected votes to the map.
+    /// A client has written the number of expected votes to cmap.
     pub(crate) fn set_expected(&mut self, expected_votes: u32, out: &mut Outbox) {
         self.change(Change::Expected(expected_votes), out);
     }
@@ -413,7 +413,7 @@ impl Votequorum {
         self.multicast(&VoteMessage::Change(Change::Leaving), out);
     }
 
-    /// Time has passed.
+    /// Handles the timers that have expired.
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
         let notification = self.lease.handle_timeout(now);
         // If the lease has expired, the event says so at warning level.
@@ -440,7 +440,7 @@ impl Votequorum {
 
 /// What follows from a change of votes.
 impl Votequorum {
-    /// The votes may have changed: judges again, notifies programs, and proposes a new voter set if one is due.
+    /// The votes may have changed: re-evaluates quorum, notifies clients, and proposes a new voter set if one is due.
     fn settle(&mut self, now: Instant, out: &mut Outbox) {
         let Some(vote_state) = self.node.vote_state() else { return };
         let (verdict, pending) = (vote_state.verdict(), vote_state.is_pending());
@@ -472,7 +472,7 @@ impl Votequorum {
         self.propose(now, out);
     }
 
-    /// When a new view may be announced, if not at once: lost members may still hold their leases.
+    /// When a new view may be announced, if not immediately: lost members may still hold their leases.
     fn announced_from(&self, now: Instant, reason: Reason) -> Option<Instant> {
         // With `two_node`, both nodes have quorum without the other one anyway.
         if !self.node.settings().lease || reason == Reason::TwoNode || mutant!(AnnouncedAtOnce) {
@@ -507,7 +507,7 @@ impl Votequorum {
         self.report(quorate, out);
     }
 
-    /// Reports that programs were told something new about quorum. A lease can expire before there is a verdict on the next
+    /// Reports that clients were told something new about quorum. A lease can expire before there is a verdict on the next
     /// ring. The reason follows with the verdict then.
     fn report(&mut self, quorate: bool, out: &mut Outbox) {
         let reason =
@@ -524,22 +524,22 @@ impl Votequorum {
         });
     }
 
-    /// The verdict on the votes of the present members; `None` before the first ring.
+    /// The verdict on the votes of the current members; `None` before the first ring.
     pub(crate) fn verdict(&self) -> Option<votes::Verdict> {
         self.node.vote_state().map(votes::VoteState::verdict)
     }
 
-    /// Whether the vote of the quorum device decides, and it has not voted for the present configuration yet.
+    /// Whether the vote of the quorum device decides, and it has not voted for the current configuration yet.
     pub(crate) fn awaits_device(&self) -> bool {
         self.node.vote_state().is_some_and(votes::VoteState::is_pending)
     }
 
-    /// Whether nodes outside of the present configuration may have quorum.
+    /// Whether nodes outside of the current configuration may have quorum.
     pub(crate) fn others_may_have_quorum(&self) -> bool {
         self.node.others_may_have_quorum()
     }
 
-    /// Whether the present members are known to have quorum. The vote of a quorum device may still be missing.
+    /// Whether the current members are known to have quorum. The vote of a quorum device may still be missing.
     pub(crate) fn is_quorate(&self) -> bool {
         self.quorate == Some(true)
     }
@@ -607,7 +607,7 @@ impl Votequorum {
         Announcement { quorate, ring, members: Arc::clone(members) }
     }
 
-    /// The answer for a program that asks or begins to track: the same view that was announced to the others.
+    /// The answer for a client that asks or starts to track: the same view that was announced to the others.
     pub(crate) fn current(&self, now: Instant) -> Announcement {
         match self.view.as_ref().filter(|_| self.lease.is_valid(now)) {
             Some(View { ring, members }) => {
@@ -649,8 +649,8 @@ impl Votequorum {
         });
     }
 
-    /// Sends the device's state to the others. If an earlier state is still on its way, this one follows it. During a sync, the
-    /// others would drop it: then it follows the sync.
+    /// Sends the device's state to the others. If an earlier state is still in transit, this one follows it. During a
+    /// sync, the others would drop it: then it follows the sync.
     fn announce_device(&mut self, out: &mut Outbox) {
         if !self.configuration.current {
             return;
@@ -714,7 +714,7 @@ impl Votequorum {
         status(client, answer, out);
     }
 
-    /// Sends a client the present state. The members are those of the last synchronised configuration, which tracking
+    /// Sends a client the current state. The members are those of the last synchronised configuration, which tracking
     /// clients have received, too.
     fn tell_current(&self, now: Instant, client: ClientId, context: u64, out: &mut Outbox) {
         let quorate = self.lease.is_valid(now);
@@ -824,8 +824,8 @@ impl Votequorum {
     }
 }
 
-/// What a request needs of the ring. Registrations and device states need no limit: only one message of each is on its
-/// way at a time.
+/// What a request needs of the ring. Registrations and device states need no limit: only one message of each is in
+/// transit at a time.
 pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
         Request::SetExpected { .. } | Request::SetVotes { .. } => RingNeed::Configuration,

@@ -64,7 +64,7 @@ impl Events {
                 // If the connection has ended, the stream is readable, so the caller's next wait returns at once.
                 Silence::Over => return self.try_read(),
                 // An event is written before its byte, so it must be in the ring now. If it is not, the server
-                // rang without an event. The byte is then consumed, or it would wake this client again and again.
+                // rang without an event. The byte is then consumed, or it would wake this client repeatedly.
                 Silence::Rung => match self.try_read()? {
                     Some(event) => return Ok(Some(event)),
                     None => self.doorbells_due += 1,

@@ -1,6 +1,6 @@
 //! Checks which user runs the server that answers on a daemon's socket.
 //!
-//! Every user can bind an abstract socket while no daemon holds its name. Such a program could tell clients that there is
+//! Every user can bind an abstract socket while no daemon holds its name. Such a process could tell clients that there is
 //! quorum, or read what they send. So a client talks only to a server of root or of its own user.
 
 use std::{

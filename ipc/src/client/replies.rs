@@ -30,7 +30,7 @@ impl Replies {
     ///
     /// # Errors
     /// No reply arrived, and the connection has ended. Use timeouts of a few hundred milliseconds: if the daemon
-    /// ends, the call still waits for the whole timeout.
+    /// exits, the call still waits for the whole timeout.
     pub fn wait(&mut self, timeout: Duration) -> Result<Option<Bytes>, ConnectionError> {
         let reply = match &mut self.channel {
             Channel::Ring(ring) => ring.wait(&mut self.pool, timeout)?,

@@ -63,9 +63,9 @@ pub enum Request {
     /// Id 11: no longer ask this client.
     TrackStop,
     /// Id 110, which corosync does not have: all members report facts about themselves. The reply is sent when they have,
-    /// or after one or two seconds at the latest. The facts are then in the map, as `runtime.facts.NODEID`.
+    /// or after one or two seconds at the latest. The facts are then in cmap, as `runtime.facts.NODEID`.
     Inspect,
-    /// Id 111, which corosync does not have: a member will stand still for a while, and the others wait for it. The reply is
+    /// Id 111, which corosync does not have: a member will be paused for a while, and the others wait for it. The reply is
     /// sent when all members know.
     ExpectPause {
         /// The member.
@@ -73,8 +73,8 @@ pub enum Request {
         /// How long the others wait for it at most, at most [`PAUSE_SECONDS_MAX`]. 0 revokes an earlier announcement.
         seconds: u32,
     },
-    /// Id 120, which corosync does not have: a member leaves the ring, and its daemon starts again. The reply is sent when the
-    /// member has agreed.
+    /// Id 120, which corosync does not have: a member leaves the ring, and its daemon starts again. The reply is sent
+    /// when the member has agreed.
     RestartNode {
         /// The member.
         nodeid: u32,
@@ -87,7 +87,7 @@ pub enum Request {
     /// Id 101, which corosync does not have: all nodes replace their configuration files by this text, and apply it.
     /// The reply is sent when they have.
     ReplaceConfig {
-        /// The new text, in the syntax of the present files.
+        /// The new text, in the syntax of the current files.
         text: Bytes,
     },
     /// Id 102, which corosync does not have: this node lets a new machine join, or does not any more.
@@ -247,7 +247,7 @@ pub enum Reply {
     RingStatusGet(Vec<Interface>),
     /// A node's addresses, all of one family. `NotExist` for a node that is not configured.
     GetNodeAddrs(Result<Vec<IpAddr>, CsError>),
-    /// This node's number.
+    /// This node's id.
     LocalGet {
         /// The node's number.
         nodeid: u32,
@@ -283,7 +283,7 @@ pub const INTERFACES_MAX: usize = 16;
 pub struct Interface {
     /// The link's number, a space, and this node's address. Only the first 127 bytes are sent.
     pub name: String,
-    /// One character for each node, in ascending order of node numbers: `n` for this node, `d` for a node without this
+    /// One character for each node, in ascending order of node ids: `n` for this node, `d` for a node without this
     /// link, otherwise a digit. The digit is the sum of 1 (enabled), 2 (connected) and 4 (connected dynamically). Only
     /// the first 511 bytes are sent.
     pub status: String,
@@ -394,7 +394,7 @@ mod family {
 /// Size of an address in a message, for both families.
 const ADDRESS_BYTES: usize = 16;
 
-/// The beginning of a text: as many whole characters as fit into this many bytes.
+/// The start of a text: as many whole characters as fit into this many bytes.
 fn beginning(text: &str, bytes_max: usize) -> &str {
     let fits = (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end));
     fits.unwrap_or_default()

@@ -67,7 +67,7 @@ pub enum Reason {
     NodeDown = 3,
     /// The process's node joined the ring.
     NodeUp = 4,
-    /// The process ended without leaving the group.
+    /// The process exited without leaving the group.
     ProcDown = 5,
 }
 
@@ -235,7 +235,7 @@ pub enum Reply {
     Leave(CsError),
     /// The members of a group, at most [`MEMBERSHIP_ADDRESSES_MAX`].
     MembershipGet(Vec<Address>),
-    /// This node's number.
+    /// This node's id.
     LocalGet {
         /// The node's number.
         nodeid: u32,

@@ -1,4 +1,4 @@
-//! The evs service's messages: extended virtual synchrony for client programs.
+//! The evs service's messages: extended virtual synchrony for clients.
 //!
 //! The layouts are those of corosync's evs service over libqb (version 1.99, the last one that had it), with one
 //! addition. A configuration change also contains its kind and its ring id, in bytes that were always zero before.
@@ -221,7 +221,7 @@ mod membership {
 /// | 48..1584   | members | 384 entries                                                                    |
 /// | 1584..3120 | left    | 384 entries                                                                    |
 /// | 3120..4640 | joined  | 380 entries                                                                    |
-/// | 4640..4656 | ring    | in place of corosync's last 4 entries: node at byte 0, sequence at byte 8    |
+/// | 4640..4656 | ring    | instead of corosync's last 4 entries: node at byte 0, sequence at byte 8    |
 mod configuration {
     pub(super) const BYTES: usize = 4656;
     pub(super) const KIND: usize = 20;

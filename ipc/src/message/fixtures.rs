@@ -1,4 +1,4 @@
-//! Messages written by hand, for the tests of the layouts.
+//! Hand-written messages for the tests of the layouts.
 
 use super::{Encode, Incoming, MessageError, Service};
 

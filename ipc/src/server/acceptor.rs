@@ -1,15 +1,15 @@
 //! The thread that accepts and closes connections, and works on the files of shared memory.
 //!
-//! Others decide how long such work takes: how often they connect, what they send along, and what they do with the
-//! files. So the loop, which must never wait, gets only clients that are admitted and whose files stand. It returns
+//! Untrusted processes decide how long such work takes: how often they connect, what they send along, and what they do
+//! with the files. So the loop, which must never wait, gets only clients that are admitted and whose files exist. It returns
 //! their connections when they have ended.
 //!
-//! The system has no means to refuse a user before its connection is accepted. So accepting has a share of a CPU.
+//! The system has no means to refuse a user before its connection is accepted, so accepting has a CPU budget.
 //! When it is used up, connections wait in the queues of the sockets, and clients are refused by the system when a queue
 //! is full. They can try again.
 //!
 //! ```text
-//! connect -> share -> quota, turn -> hello -> access rules -> files, answer -> client maps the files -> Admitted -> loop
+//! connect -> budget -> quota, turn -> hello -> access rules -> files, answer -> client maps the files -> Admitted -> loop
 //!                                                                        AcceptorCommand::Close <- loop
 //! ```
 
@@ -91,7 +91,7 @@ pub(super) struct Ended {
 }
 
 impl AcceptorHandle {
-    /// Sends an order to the thread.
+    /// Sends a command to the thread.
     pub(super) fn command(&self, command: AcceptorCommand) {
         self.commands.send(command);
     }
@@ -127,7 +127,7 @@ pub(super) struct Acceptor {
     epoll: OwnedFd,
     instance: Option<String>,
     listeners: Vec<Listener>,
-    /// Places in the list of listeners where connections wait.
+    /// Indexes in the list of listeners where connections wait.
     waiting: VecDeque<usize>,
     /// The CPU time for accepting connections.
     share: Share<Instant>,
@@ -148,7 +148,7 @@ pub(super) struct Acceptor {
     closer: Closer,
     descriptors: Descriptors,
     pending_connections: BTreeMap<u64, PendingConnection>,
-    /// The number of the last visitor.
+    /// The number of the last pending connection.
     last: u64,
     /// Connections that were refused since the last pause.
     refused: usize,
@@ -159,7 +159,7 @@ pub(super) struct Acceptor {
     taken_log: Throttle<Instant, Service>,
 }
 
-/// How a visitor goes on.
+/// The next step of a connection's set-up.
 enum SetupStep {
     Wait,
     Admit,
@@ -302,7 +302,7 @@ impl Acceptor {
         }
     }
 
-    /// Handles everything whose time has come.
+    /// Handles everything whose time has arrived.
     fn on_time(&mut self, now: Instant) {
         let is_due = |(_, pending): &(&u64, &PendingConnection)| pending.due.min(pending.until) <= now;
         let due: Vec<u64> = self.pending_connections.iter().filter(is_due).map(|(id, _)| *id).collect();
@@ -366,7 +366,8 @@ impl Acceptor {
         true
     }
 
-    /// Admits a connection to the visitors, whose hellos are read, or closes it. This must take as little time as possible.
+    /// Admits a connection to the pending connections, whose hellos are read, or closes it. This must take as little time
+    /// as possible.
     fn enter(&mut self, socket: OwnedFd, service: Service, now: Instant) {
         let Ok(credentials) = peer_credentials(socket.as_fd()) else { return self.closer.close(socket) };
         let owner = QuotaOwner::of(credentials, &self.rules);
@@ -390,7 +391,7 @@ impl Acceptor {
         }
     }
 
-    /// Takes a visitor as far as it gets now.
+    /// Takes a pending connection as far as it gets now.
     fn advance(&mut self, id: u64, now: Instant, has_hung_up: bool) {
         let Some(mut pending) = self.pending_connections.remove(&id) else { return };
         match self.next_step(id, &mut pending, now) {
@@ -452,14 +453,14 @@ impl Acceptor {
         let created = pending.create_channel(now, self.transport, &location);
         self.quota.charge(owner, cpu_time().saturating_sub(start), &self.limits);
         if created == Err(Errno::NOENT) {
-            // The place was deleted. There will be another one when the client tries again.
+            // The base directory was deleted. There will be another one when the client tries again.
             self.shared.forget();
             return Err(Errno::AGAIN);
         }
         created
     }
 
-    /// Hands a client over to the loop.
+    /// Passes a client to the loop.
     fn admit(&mut self, pending: PendingConnection) {
         let PendingConnection { service, credentials, owner, socket, stage, .. } = pending;
         let Stage::Attaching { channel, directory, .. } = stage else {
@@ -588,7 +589,7 @@ fn bind_all(
             Err(error) => return Err(socket(error)),
         }
     }
-    // Another daemon would have all names. If one was free, the unknown program is no daemon.
+    // Another daemon would have all names. If one was free, the unknown client is no daemon.
     match unknown {
         Some(in_use) if listeners.is_empty() => Err(in_use),
         _ => Ok((listeners, taken)),
@@ -632,11 +633,11 @@ fn process_name(pid: u32) -> String {
 const PENDING_EVENTS: EventFlags = EventFlags::IN.union(EventFlags::RDHUP).union(EventFlags::ET);
 /// The epoll key of the queue of orders.
 const ORDERS_KEY: u64 = u64::MAX;
-/// The keys of visitors begin behind this number. Smaller keys are places in the list of listeners.
+/// The keys of pending connections start after this number. Smaller keys are indexes in the list of listeners.
 const PENDING_KEY_FIRST: u64 = 1 << 16;
 /// Most connections that are accepted from one socket before the next one has its turn.
 const ACCEPTS_MAX: usize = 64;
-/// CPU time after which connections of clients that were accepted go on.
+/// CPU time after which connections of clients that were accepted continue.
 const SLICE: Duration = Duration::from_millis(5);
 /// How long no connections are accepted after the system had no descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -645,9 +646,10 @@ const FLOOD: usize = 32;
 /// How long connections then wait in the queues of the sockets. Accepting many at once takes less time than a wake-up for
 /// each. The queues should not get full meanwhile, because libqb's clients then fail.
 pub(super) const FLOOD_PAUSE: Duration = Duration::from_millis(10);
-/// Time between two attempts to bind a name that another program has taken.
+/// Time between two attempts to bind a name that another client has taken.
 const BIND_RETRY: Duration = Duration::from_millis(500);
-/// How long the server waits for the place of clients' files when it starts. Usually, this takes less than a millisecond.
+/// How long the server waits for the base directory of clients' files when it starts. Usually, this takes less than a
+/// millisecond.
 const FIND_MAX: Duration = Duration::from_secs(2);
 /// How long the server waits for the end of the thread.
 const END_MAX: Duration = Duration::from_secs(1);

@@ -73,13 +73,13 @@ enum Queued {
     /// Most events wait in encoded form. The event itself may hold a slice of a large buffer, which would then stay
     /// allocated.
     Encoded(Box<[u8]>),
-    /// A large value of the map, or a large message. It has memory of its own, and all clients that wait for it share that.
+    /// A large value of cmap, or a large message. It has memory of its own, and all clients that wait for it share that.
     /// A message in pieces can keep up to twice its length, which the limits do not count.
     SharedResources(Box<Event>),
 }
 
 /// The events that a client has not read when its connection ends. The clients of one user can leave millions together. To
-/// free them all at once takes longer than the loop may stand still.
+/// free them all at once takes longer than the loop may block.
 #[derive(Debug)]
 pub(super) struct Unread(VecDeque<Queued>);
 
@@ -240,7 +240,7 @@ impl Connection {
     /// "try again" until the queue is empty. All other requests still pass.
     ///
     /// The flow-control word is not used for a client that sends fragments. If flow control refuses a fragment,
-    /// libcpg repeats it for a whole second. Only then can the program read again, and more events are queued
+    /// libcpg repeats it for a whole second. Only then can the client read again, and more events are queued
     /// meanwhile. See [`Self::refuses_fragment`].
     fn set_behind(&mut self, is_behind: bool) {
         if self.is_behind != is_behind {
@@ -287,7 +287,7 @@ impl Connection {
                 match self.channel.next_id() {
                     Some(id) if self.service.is_multicast(id) => return Ok(TurnEnd::Held),
                     Some(_) => {}
-                    // A request that arrives after this look may be a multicast.
+                    // A request that arrives after this check may be a multicast.
                     None => return self.drained(),
                 }
             }
@@ -338,7 +338,7 @@ impl Connection {
     }
 
     /// A client that has too many unread events may not begin another large message. Its library returns this reply
-    /// to the program at once, so the program can read its events.
+    /// to the client at once, so the client can read its events.
     fn refuses_fragment(&mut self, request: &Request) -> bool {
         let Request::Cpg(cpg::Request::PartialMulticast { kind, .. }) = request else { return false };
         if !self.sends_fragments {
@@ -508,14 +508,14 @@ pub(super) enum Doorbells {
 }
 
 /// A client is behind if its queue holds more than 1/`BEHIND_SHARE` of the limit, until the queue is empty. The
-/// threshold is far above the bursts that programs send before they read: some programs repeat a refused multicast
+/// threshold is far above the bursts that clients send before they read: some clients repeat a refused multicast
 /// without reading in between.
 const BEHIND_SHARE: usize = 4;
 /// The flow-control value with which libraries still send all requests except cpg multicasts.
 const NO_MULTICASTS: u32 = 2;
-/// Size from which on an event with a value of the map is shared.
+/// Size from which on an event with a value of cmap is shared.
 const VALUE_BYTES_SHARED: usize = 1024;
-/// The same for an event with a message. A smaller one may lie in one buffer with others.
+/// The same for an event with a message. A smaller one may be in one buffer with others.
 const MESSAGE_BYTES_SHARED: usize = 64 * 1024;
 /// Memory that a queued event needs besides its bytes.
 const EVENT_OVERHEAD_BYTES: usize = 64;

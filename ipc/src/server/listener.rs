@@ -1,4 +1,4 @@
-//! The listening sockets, and the programs that have taken their names.
+//! The listening sockets, and detection of other processes that have bound their names.
 
 use std::{
     fmt,

@@ -1,6 +1,6 @@
 //! The users who have bound abstract socket names, as the kernel knows them: sock_diag(7).
 //!
-//! A program that binds a name and accepts no connections cannot be asked who it is.
+//! A process that binds a name and accepts no connections cannot be asked who it is.
 
 use std::iter::from_fn;
 

@@ -1,4 +1,4 @@
-//! A program that has connected and is not admitted yet.
+//! A client that has connected and is not admitted yet.
 
 use std::{
     io,
@@ -23,7 +23,7 @@ use crate::{
     shm::{Directory, Location},
 };
 
-/// A connection on its way to the loop.
+/// A connection in transit to the loop.
 #[derive(Debug)]
 pub(super) struct PendingConnection {
     pub(super) service: Service,
@@ -37,7 +37,7 @@ pub(super) struct PendingConnection {
     pub(super) until: Instant,
 }
 
-/// How far a visitor has got.
+/// How far a pending connection has got.
 #[derive(Debug)]
 pub(super) enum Stage {
     /// Its user has connected too often, and its turn comes later.
@@ -107,7 +107,7 @@ impl PendingConnection {
         sent == Ok(bytes.len())
     }
 
-    /// Whether the client has mapped its files. If not, the next look is due later.
+    /// Whether the client has mapped its files. If not, the next check is due later.
     pub(super) fn is_attached(&mut self, now: Instant) -> bool {
         let Stage::Attaching { channel, pause, .. } = &mut self.stage else { return false };
         if channel.is_attached() {

@@ -1,4 +1,4 @@
-//! Limits on the connections of each user. User 0 and the server's own user have none but the total.
+//! Limits on the connections of each user. Root and the server's own user have none but the total.
 
 use std::{
     collections::BTreeMap,

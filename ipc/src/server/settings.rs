@@ -84,9 +84,9 @@ impl Default for Limits {
     fn default() -> Self {
         const MIB: usize = 1024 * 1024;
         Self {
-            // For 1,000 programs with one connection to the quorum service and one to cmap, and a reserve of 200.
+            // For 1,000 clients with one connection to the quorum service and one to cmap, and a reserve of 200.
             connections_max: 2200,
-            // For some twenty programs that use several services.
+            // For some twenty clients that use several services.
             connections_per_user_max: 64,
             unauthorised_max: 16,
             // Creating the files for a connection takes about a millisecond. Where it takes longer, so does this.
@@ -99,7 +99,7 @@ impl Default for Limits {
             turn_requests_max: 64,
             turn_bytes_max: MIB / 4,
             poll_requests_max: 256,
-            // The ring's token waits while requests are copied, and all programs of the cluster with it. So only one of the
+            // The ring's token waits while requests are copied, and all clients of the cluster with it. So only one of the
             // largest messages is copied at a time.
             poll_bytes_max: MIB / 2,
         }
@@ -140,7 +140,7 @@ pub enum Input {
 /// Why a client's connection ended.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum GoneCause {
-    /// The client closed the connection, or its process ended.
+    /// The client closed the connection, or its process exited.
     #[error("the client closed the connection")]
     Closed,
     /// The client does not read its events.

@@ -1,8 +1,8 @@
-//! All connections, by a number that is never reused.
+//! The table of connections, by an id that is never reused.
 
 use crate::message::ClientId;
 
-/// A table whose places are reused under new numbers. The low bits of a number are the place. The high bits are a
+/// A table whose slots are reused under new numbers. The low bits of a number are the slot. The high bits are a
 /// serial number that starts at 1.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
@@ -18,12 +18,12 @@ impl<T> Default for Slots<T> {
 }
 
 impl<T> Slots<T> {
-    /// The number of places in use.
+    /// The number of slots in use.
     pub(super) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
     }
 
-    /// Stores the value that `make` returns for its number. `None` if all 65,536 places are in use.
+    /// Stores the value that `make` returns for its number. `None` if all 65,536 slots are in use.
     pub(super) fn insert(&mut self, make: impl FnOnce(ClientId) -> T) -> Option<ClientId> {
         let index = match self.free.pop() {
             Some(index) => index,

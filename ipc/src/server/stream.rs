@@ -1,7 +1,7 @@
 //! Reading clients' stream sockets, and closing all sockets of clients, without taking over descriptors that were sent
 //! along.
 //!
-//! From Linux 6.16 on, the kernel refuses such descriptors. On older kernels, the server looks before it reads.
+//! From Linux 6.16 on, the kernel refuses such descriptors. On older kernels, the server peeks before it reads.
 
 use std::{
     io::{self, IoSliceMut},
@@ -58,8 +58,8 @@ pub(super) fn receive(
     Ok(Received::Bytes(bytes))
 }
 
-/// Reads bytes of a program that may have sent descriptors along, without waiting. For servers of other protocols on Unix sockets,
-/// which close them with [`close_untrusted`].
+/// Reads bytes of a client that may have sent descriptors along, without waiting. For servers of other protocols on Unix
+/// sockets, which close them with [`close_untrusted`].
 ///
 /// # Errors
 /// There are descriptors, which are not received, or the socket has an error.
@@ -94,8 +94,8 @@ impl Closer {
         }
     }
 
-    /// Closes the datagram sockets of a connection. [`Self::finish`] must be called afterwards. Descriptors can be anywhere in
-    /// the queues, so this does not look for them.
+    /// Closes the datagram sockets of a connection. [`Self::finish`] must be called afterwards. Descriptors can be
+    /// anywhere in the queues, so this does not look for them.
     pub(super) fn close_datagrams(&mut self, sockets: [OwnedFd; 2]) {
         if self.descriptors == Descriptors::Possible {
             self.delayed.extend(sockets);
@@ -110,7 +110,7 @@ impl Closer {
     }
 }
 
-/// Closes a connection of a program that may have sent descriptors along. The kernel can take as long as that program wants
+/// Closes a connection of a client that may have sent descriptors along. The kernel can take as long as that client wants
 /// to close these, and this call does not wait for it. For servers of other protocols on Unix sockets.
 pub fn close_untrusted(socket: OwnedFd) {
     let mut closer = Closer::new(Descriptors::Possible);

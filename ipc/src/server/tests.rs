@@ -387,7 +387,7 @@ fn a_client_can_neither_list_nor_change_the_directories_of_clients() {
 
 #[test]
 fn a_name_that_another_user_has_taken_is_waited_for() {
-    // The other program accepts connections, lets them wait for ever, or does not even listen.
+    // The other client accepts connections, lets them wait forever, or does not even listen.
     for (number, backlog) in [Some(8), Some(0), None].into_iter().enumerate() {
         let instance = format!("u{}-taken{number}", std::process::id());
         let address = abstract_address(&format!("{instance}-cpg")).expect("short");
@@ -423,7 +423,7 @@ fn one_user_with_many_busy_clients_delays_no_other_user() {
     let Some(mut friends) = as_user(FRIEND, connect) else { return };
     let friend_ids = friends.each_ref().map(|_| running.joined());
     let (mut root, root_id) = running.join();
-    // The service stands still until all clients have sent their requests.
+    // The service is paused until all clients have sent their requests.
     let (standing, stands) = mpsc::channel();
     let (go_on, waits) = mpsc::channel();
     let (done, read) = mpsc::channel();

@@ -1,4 +1,4 @@
-//! Whose requests are read next.
+//! Round-robin scheduling of the clients that have requests.
 
 use std::collections::{BTreeMap, VecDeque};
 

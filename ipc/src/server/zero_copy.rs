@@ -11,7 +11,7 @@
 //! would raise SIGBUS. The payload is thus copied once, like that of all other messages, in spite of the name
 //! "zero-copy".
 //!
-//! A client can delay each access to its files, and other users can delay the removal of a name in `/dev/shm`, for ever. So
+//! A client can delay each access to its files, and other users can delay the removal of a name in `/dev/shm`, forever. So
 //! all this happens on a thread of its own, which has none of the daemon's sockets: not even SIGKILL ends a thread that
 //! waits there. The client's other requests wait meanwhile, as its library does.
 
@@ -87,7 +87,7 @@ impl BufferThread {
         Ok(Self { jobs, results })
     }
 
-    /// Begins to handle a request. [`Self::next_result`] returns its outcome later.
+    /// Starts to handle a request. [`Self::next_result`] returns its outcome later.
     pub(super) fn handle(&self, client: ClientId, credentials: Credentials, request: ZeroCopy) {
         self.jobs.send(ZeroCopyJob::Handle(client, credentials, request));
     }

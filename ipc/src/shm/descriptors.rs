@@ -52,7 +52,7 @@ pub(crate) fn close_without_waiting(sockets: Vec<OwnedFd>) {
 }
 
 /// Gives the calling thread a descriptor table of its own, with nothing but standard input, output and error, and these
-/// descriptors. If the thread waits in the kernel for ever, it keeps no socket open that the next daemon needs.
+/// descriptors. If the thread waits in the kernel forever, it keeps no socket open that the next daemon needs.
 ///
 /// The thread may use only these descriptors, and those that it opens afterwards. Linux before 5.9 cannot do this, and
 /// nothing changes.

@@ -24,7 +24,7 @@ use rustix::{
 use super::{Credentials, access_list, descriptors::leave_descriptors};
 use crate::message::Service;
 
-/// The place for the directories of all connections.
+/// The base directory for the directories of all connections.
 ///
 /// No other user can list it. A user who lists a directory can hold its lock for as long as he wants. Nothing can then be
 /// created or deleted there, and a thread that tries waits in the kernel, where nothing can end it.
@@ -44,13 +44,13 @@ impl Location {
 #[derive(Debug)]
 pub(crate) struct SharedMemory {
     location: Option<Location>,
-    /// Where the thread that looks for a place in [`PUBLIC`] sends its path.
+    /// Where the thread that looks for a base directory in [`PUBLIC`] sends its path.
     search: Option<mpsc::Receiver<Result<String, Errno>>>,
 }
 
 impl SharedMemory {
     /// Takes [`PRIVATE`] if it is a memory file system of its own that other users can neither list nor fill. Otherwise,
-    /// [`Self::find`] looks for a place in [`PUBLIC`].
+    /// [`Self::find`] looks for a base directory in [`PUBLIC`].
     pub(crate) fn open() -> io::Result<Self> {
         let location =
             Location::open(PRIVATE).ok().filter(|location| is_private(&location.directory).unwrap_or(false));
@@ -60,15 +60,15 @@ impl SharedMemory {
         Ok(Self { location, search: None })
     }
 
-    /// Whether other users can fill the place.
+    /// Whether other users can fill the base directory.
     pub(crate) fn is_public(&self) -> bool {
         self.location.as_ref().is_none_or(|location| *location.path != *PRIVATE)
     }
 
-    /// Returns the place, or waits at most this long for it.
+    /// Returns the base directory, or waits at most this long for it.
     ///
-    /// Others can hold the lock of [`PUBLIC`]. So a thread without descriptors looks for the place. If it waits for ever, it
-    /// keeps no socket open that the next daemon needs.
+    /// Others can hold the lock of [`PUBLIC`], so a thread without descriptors looks for the base directory. If it waits
+    /// forever, it keeps no socket open that the next daemon needs.
     ///
     /// # Errors
     /// `AGAIN`: it is not there yet. Or it cannot be created; the next call tries again.
@@ -90,13 +90,13 @@ impl SharedMemory {
         }
     }
 
-    /// The place was deleted. The next call of [`Self::find`] looks for another one.
+    /// The base directory was deleted. The next call of [`Self::find`] looks for another one.
     pub(crate) fn forget(&mut self) {
         self.location = None;
     }
 }
 
-/// Starts the thread that looks for a place in [`PUBLIC`].
+/// Starts the thread that looks for a base directory in [`PUBLIC`].
 fn search() -> io::Result<mpsc::Receiver<Result<String, Errno>>> {
     let (sender, found) = mpsc::channel();
     let run = move || {
@@ -160,7 +160,7 @@ fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
 }
 
 /// Removes the files that dead daemons have left behind for these services, on a thread of its own. Another user who
-/// lists `/dev/shm` can make that thread wait for ever.
+/// lists `/dev/shm` can make that thread wait forever.
 ///
 /// # Errors
 /// The thread cannot be started.

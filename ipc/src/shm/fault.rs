@@ -122,7 +122,7 @@ extern "C" fn on_sigbus(signal: c_int, info: *mut libc::siginfo_t, context: *mut
     }
 }
 
-/// Replaces the entry's mapping with zeros if the address lies in it.
+/// Replaces the entry's mapping with zeros if the address is in it.
 fn replace(entry: &Entry, address: usize) -> bool {
     let start = entry.start.load(Ordering::Acquire);
     let end = entry.end.load(Ordering::Relaxed);

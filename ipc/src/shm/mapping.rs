@@ -55,7 +55,7 @@ impl Area {
     pub(super) fn u32(&self, offset: usize) -> &AtomicU32 {
         let word = self.at(offset, 4).cast::<u32>();
         assert!(word.is_aligned(), "words are aligned");
-        // SAFETY: `at` checked that the word lies in the mapping, which lives as long as `self`; it
+        // SAFETY: `at` checked that the word is in the mapping, which lives as long as `self`; it
         // is aligned. The peer may write at any time, hence an atomic.
         unsafe { AtomicU32::from_ptr(word.as_ptr()) }
     }
@@ -101,7 +101,7 @@ impl Area {
             "{len} bytes at {offset} of {}",
             self.bytes
         );
-        // SAFETY: the sum lies within the mapping. It was just checked against the area, and an area lies within
+        // SAFETY: the sum is within the mapping. It was just checked against the area, and an area is within
         // its map.
         unsafe { self.map.base.add(self.offset + offset) }
     }
@@ -146,7 +146,7 @@ impl Mapping {
 
     fn map_at(&self, file: BorrowedFd<'_>, offset: usize, bytes: usize) -> io::Result<()> {
         assert!(offset + bytes <= self.bytes, "the file's address range was reserved");
-        // SAFETY: the range lies in what `reserve` mapped for this purpose, and there are no areas yet.
+        // SAFETY: the range is in what `reserve` mapped for this purpose, and there are no areas yet.
         unsafe {
             rustix::mm::mmap(
                 self.base.as_ptr().add(offset).cast(),

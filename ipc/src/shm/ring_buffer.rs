@@ -24,7 +24,7 @@ pub enum RingError {
     /// The ring's files were truncated.
     #[error("the ring's files were truncated")]
     Truncated,
-    /// The peer's index lies outside the ring.
+    /// The peer's index is outside the ring.
     #[error("index {index} is outside the ring of {words} words")]
     Index {
         /// The index, in words.

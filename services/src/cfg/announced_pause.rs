@@ -1,15 +1,15 @@
-//! Announced pauses: a member will stand still for a while, because its virtual machine moves to another host or the cloud
-//! maintains it. The others wait for it, and the ring and quorum stay.
+//! Announced pauses: a member will be paused for a while, because its virtual machine is live-migrated or the host is
+//! under maintenance. The others wait for it, so the ring and quorum are unchanged.
 //!
 //! ```text
-//!   program              its node                      all members
+//!   client              its node                      all members
 //!     | -- request -----> | -- Ordered::ExpectPause ---> |   wait from here on, at most for the announced time
 //!     | <-- reply ------- |   safe: all members have it
 //! ```
 //!
-//! The wait ends when the member is back after a pause, when the time is over, or with the ring: see
+//! The wait ends when the member is back after a pause, on a timeout, or with the ring: see
 //! [`protocol::ring::Ring::expect_pause`]. The members wait only if nobody else can have quorum meanwhile
-//! ([`votes::VoteState::stands_without`]). One announcement counts at a time, the last one.
+//! ([`votes::VoteState::stands_without`]). Only the last announcement applies.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ pub(super) struct PauseAnnouncements {
     awaited: Option<Member>,
 }
 
-/// A request of a program of this node that has no answer yet.
+/// A request of a client of this node that has no answer yet.
 #[derive(Debug)]
 struct PendingPause {
     client: ClientId,
@@ -52,7 +52,7 @@ impl PauseAnnouncements {
     /// Announces the pause of a member. The reply follows.
     ///
     /// # Errors
-    /// `InvalidParam`: the pause is too long. `Busy`: the members wait for another one, or a program of this node is
+    /// `InvalidParam`: the pause is too long. `Busy`: the members wait for another one, or a client of this node is
     /// announcing a pause at this moment. `NotExist`: there is nothing to revoke.
     pub(super) fn ask(
         &mut self,
@@ -75,7 +75,7 @@ impl PauseAnnouncements {
         Ok(())
     }
 
-    /// Removes a program whose connection is gone. The announcement counts all the same.
+    /// Removes a client whose connection is gone. The announcement counts all the same.
     pub(super) fn forget(&mut self, client: ClientId) {
         self.pending.take_if(|pending| pending.client == client);
     }
@@ -108,7 +108,7 @@ impl PauseAnnouncements {
             );
         } else if !lasts.is_zero() {
             published::pause(map, Some((node, lasts)));
-            // An announcement can be renewed again and again. That is one event.
+            // An announcement can be renewed repeatedly. That is one event.
             if self.awaited.replace(pause.member) != Some(pause.member) {
                 out.events.push(NodeEvent::PauseExpected { node, lasts });
             }
@@ -143,7 +143,7 @@ impl PauseAnnouncements {
         self.pending.as_ref().map(|pending| pending.until)
     }
 
-    /// Answers the program that waits, if it has announced the pause of such a member.
+    /// Answers the client that waits, if it has announced the pause of such a member.
     fn reply(&mut self, answer: CsError, out: &mut Outbox, is_it: impl Fn(Member) -> bool) {
         if let Some(pending) = self.pending.take_if(|pending| is_it(pending.target)) {
             out.reply(pending.client, AnyReply::Cfg(Reply::Command(Command::ExpectPause, answer)));

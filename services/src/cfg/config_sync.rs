@@ -1,12 +1,12 @@
-//! How a node that was away gets the newer configuration file.
+//! Config sync: brings a newer configuration file to a node that missed a change.
 //!
 //! Such a node may know too few nodes to enter their ring. So this does not use the ring, but single frames between two
-//! nodes that have a session. The node with the newer file begins, and the other one fetches the text piece by piece. A
-//! lost frame is made up for by the next announcement.
+//! nodes that have a session. The node with the newer file starts, and the other one fetches the text piece by piece. The
+//! next announcement recovers from a lost frame.
 //!
 //! ```text
 //!   newer                            older
-//!     | news 9 -----------------------> |    when the session begins, and then again until it has the file
+//!     | news 9 -----------------------> |    when the session starts, and then again until it has the file
 //!     | <------------------ ask 9 at 0  |
 //!     | piece of 9 at 0 --------------> |
 //!     | <------------------ ask 9 at .. |
@@ -17,7 +17,7 @@
 //! Versions are those of `totem.config_version`, which each distributed file raises. A file without a version is
 //! version 0 and is not announced.
 //!
-//! A frame, integers with the most significant byte first:
+//! A frame, with big-endian integers:
 //!
 //! | bytes | field   | note                                                                    |
 //! |--------|---------|-------------------------------------------------------------------------|
@@ -58,16 +58,16 @@ const FRAME_BYTES_MIN: usize = 400;
 const NEWS_INTERVAL: Duration = Duration::from_secs(1);
 const NEWS_QUICK: u8 = 30;
 
-/// Time between further announcements. The node cannot use the file, or has an older version of this program.
+/// Time between further announcements. The node cannot use the file, or has an older version of this client.
 const NEWS_INTERVAL_LONG: Duration = Duration::from_secs(60);
 
-/// After a change, the members of the ring have the new file, too. This is time for them to put it in place.
+/// After a change, the members of the ring have the new file, too. This is time for them to install it.
 const SETTLE: Duration = Duration::from_secs(2);
 
 /// A file that the daemon has got, but could not use, is fetched again after this time.
 const AGAIN: Duration = Duration::from_secs(50);
 
-/// What this node offers to others, and what it fetches.
+/// What this node serves to others, and what it fetches.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigSync {
     version: u64,
@@ -76,7 +76,7 @@ pub(crate) struct ConfigSync {
     peers: BTreeMap<NodeId, SyncPeer>,
     /// The earliest announcement of all peers.
     due: Option<Instant>,
-    /// The newer file that is on its way to this node.
+    /// The newer file that is in transit to this node.
     coming: Option<(u64, BytesMut)>,
     /// The last file that was complete, and when.
     taken: Option<(u64, Instant)>,
@@ -157,7 +157,7 @@ impl ConfigSync {
         peer.frame_bytes = frame_bytes;
     }
 
-    /// A session with a node has begun.
+    /// A session with a node has started.
     pub(crate) fn handle_up(&mut self, now: Instant, node: NodeId) {
         let is_versioned = self.version > 0;
         if let Some(peer) = self.peers.get_mut(&node).filter(|_| is_versioned) {
@@ -199,7 +199,7 @@ impl ConfigSync {
         self.due = self.peers.values().filter_map(|peer| peer.news_at).min();
     }
 
-    /// The next thing to do.
+    /// Returns the next effect to carry out.
     pub(crate) fn poll_output(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }
@@ -269,7 +269,7 @@ impl ConfigSync {
         let Some((_, text)) = self.coming.as_mut().filter(|(coming, _)| *coming == version) else { return };
         let is_next = bytes_u32(text.len()) == offset && !bytes.is_empty();
         if !is_next || total > TEXT_BYTES_MAX || text.len() + bytes.len() > total {
-            // A late copy, or a fault of the sender. The next announcement begins again here.
+            // A late duplicate, or a fault of the sender. The next announcement starts again here.
             debug!(node = %from, version, offset, "part of a configuration file dropped");
             return;
         }
@@ -323,7 +323,7 @@ impl Note {
         out.freeze()
     }
 
-    /// Decodes a frame that begins with [`KIND`].
+    /// Decodes a frame that starts with [`KIND`].
     pub(crate) fn decode(frame: &[u8]) -> Result<Self, NoteError> {
         let mut rest = frame;
         rest.try_get_u8()?;

@@ -1,15 +1,15 @@
-//! Inspections: all members report facts about themselves, so that a program on one node can judge the whole cluster.
+//! Inspections: all members report facts about themselves, so that a client on one node can check the whole cluster.
 //!
 //! ```text
-//!    program             its node              all members
+//!    client             its node              all members
 //!       | -- request ----> | -- Ordered::Inspect --> | each daemon collects its facts
 //!       | <-- reply ------ | <--- Ordered::Facts --- |
 //! ```
 //!
-//! Each node writes the facts of all members to its map ([`super::published`]). This service does not interpret them. The
-//! message has one place in the total order, so all members read their clocks at nearly the same moment.
+//! Each node writes the facts of all members to its cmap ([`super::published`]). This service does not interpret them. The
+//! message has one position in the total order, so all members read their clocks at nearly the same moment.
 //!
-//! Programs with the lowest right can request this. So a node has one inspection at a time, with a pause after each.
+//! Clients with the lowest right can request this. So a node has one inspection at a time, with a pause after each.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -25,7 +25,7 @@ use crate::{
     node::{effect::Effect, outbox::Outbox},
 };
 
-/// The inspection that programs of this node have requested.
+/// The inspection that clients of this node have requested.
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
     round: Option<InspectionRound>,
@@ -35,7 +35,7 @@ pub(super) struct Inspection {
 
 #[derive(Debug)]
 struct InspectionRound {
-    /// The programs that wait for the reply.
+    /// The clients that wait for the reply.
     clients: BTreeSet<ClientId>,
     /// Members that have not reported.
     missing: BTreeSet<NodeId>,
@@ -54,7 +54,7 @@ const REPORT_MAX: Duration = Duration::from_millis(800);
 const FRESH: Duration = Duration::from_millis(300);
 
 impl Inspection {
-    /// Starts an inspection for a program, or lets the program share the present one. `members`: those of the ring, empty if
+    /// Starts an inspection for a client, or lets the client share the current one. `members`: those of the ring, empty if
     /// there is none.
     pub(super) fn ask(
         &mut self,
@@ -85,14 +85,14 @@ impl Inspection {
         });
     }
 
-    /// Removes a program whose connection is gone. The round goes on: its facts are in the map for the next program.
+    /// Removes a client whose connection is gone. The round continues: its facts are in cmap for the next client.
     pub(super) fn forget(&mut self, client: ClientId) {
         if let Some(round) = &mut self.round {
             round.clients.remove(&client);
         }
     }
 
-    /// Writes the facts of a node to the map. When all members have reported, the round ends.
+    /// Writes the facts of a node to cmap. When all members have reported, the round ends.
     pub(super) fn handle_facts(
         &mut self,
         now: Instant,

@@ -12,7 +12,7 @@
 //! | 6..14  | boot    | its incarnation                                            |
 //! | 14..   | reason  | a text for the log                                         |
 //! |        |         | *expected pause*                                           |
-//! | 2..6   | node    | the node that will stand still                             |
+//! | 2..6   | node    | the node that will be paused                             |
 //! | 6..14  | boot    | its incarnation                                            |
 //! | 14..18 | seconds | how long the others wait at most; 0: they no longer do     |
 //! |        |         | *restart*                                                  |
@@ -25,7 +25,7 @@
 //! | 2..    | lines   | a text of at most [`FACTS_BYTES_MAX`]                      |
 //! |        |         | *reload*                                                   |
 //! | 2..10  | number  | the sender's counter of reload requests                    |
-//! | 10     | offer   | only with an offer: 0 a new cluster key, 1 the same, and   |
+//! | 10     | offer   | only with a proposal: 0 a new cluster key, 1 the same, and   |
 //! |        |         | nodes may be absent, 2 a new configuration file            |
 //! | 11..35 | base    | only with a file: [`FileProposal::base`], 8 bytes each       |
 //! | ..     | content | [`KeyProposal::wrapped`], or the text of the file             |
@@ -62,14 +62,14 @@ pub(super) const FACTS_BYTES_MAX: usize = 8 * 1024;
 /// A decoded message.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum CfgMessage {
-    /// The daemon of this incarnation must end at once. A later incarnation of the node is not affected.
+    /// The daemon of this incarnation must Exit immediately. A later incarnation of the node is not affected.
     Kill {
         /// Node and incarnation.
         target: Member,
         /// Text for the log.
         reason: String,
     },
-    /// This member will stand still, and the others wait for it.
+    /// This member will be paused, and the others wait for it.
     ExpectPause {
         /// Node and incarnation.
         target: Member,
@@ -88,7 +88,7 @@ pub(super) enum CfgMessage {
     Reload {
         /// The sender's counter of reload requests.
         number: u64,
-        /// What the nodes shall use in place of their key files or configuration files.
+        /// What the nodes are to use instead of their key files or configuration files.
         proposal: Option<Proposal>,
     },
     /// Result of the sender's own check.

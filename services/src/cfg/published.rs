@@ -1,4 +1,4 @@
-//! Writes the result of a reload to the cmap, where clients can read it.
+//! Writes the result of a reload to cmap, where clients can read it.
 //!
 //! | key                           | type   | value                                                                  |
 //! |-------------------------------|--------|------------------------------------------------------------------------|
@@ -9,7 +9,8 @@
 //!
 //! The reasons exist only if the last reload was refused.
 //!
-//! `runtime.facts.NODEID` (string) is what a member has reported about itself in the last inspection ([`super::inspection`]).
+//! `runtime.facts.NODEID` (string) is what a member has reported about itself in the last inspection
+//! ([`super::inspection`]).
 //!
 //! `runtime.pause_expected.NODEID` (u32) exists while the others wait for a member whose pause was announced
 //! ([`super::announced_pause`]). It is the announced time in seconds.
@@ -126,7 +127,7 @@ fn forget_reasons(map: &mut Map) {
     map.delete(ERROR_MESSAGE.as_str());
 }
 
-/// Cuts a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in the map cannot contain.
+/// Cuts a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in cmap cannot contain.
 fn text(text: &str) -> String {
     let text = text.replace('\0', " ");
     text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default().to_owned()

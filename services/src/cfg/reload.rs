@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   client       A                  B                  C
-//!     | request> | reload --------> | ---------------> |     ordered: the round starts at one place in the order
+//!     | request> | reload --------> | ---------------> |     ordered: the round starts at one position in the order
 //!     |        check              check              check   in a worker thread, at most CHECK_MAX
 //!     |          | verdict -------> | ---------------> |     ordered, safe
 //!     |          | <--------------- | verdict          |
@@ -18,18 +18,18 @@
 //! request in the next ring. Verdicts are safe messages: a node that applies its file knows that all members hold all
 //! verdicts. If a node loses the others at exactly that moment, it may apply its file while they refuse, or the
 //! reverse. No number of rounds can exclude this. So the nodes compare their settings each time they form a ring (see
-//! [`Digest`](super::Digest)).
+//! [`Digest`](crate::node::settings::Digest)).
 //!
 //! No node waits without limit. A node that cannot finish its check in time sends a negative verdict. A node that is
 //! lost ends the configuration, and with it the round.
 //!
-//! A request can carry an [`Proposal`]: a new cluster key (`corosyncctl key rotate`) or a new configuration file
-//! (`corosyncctl config`). Then each node stores that before its verdict, and uses it in place of its own file. Such a
+//! A request can carry a [`Proposal`]: a new cluster key (`corosyncctl key rotate`) or a new configuration file
+//! (`corosyncctl config`). Then each node stores that before its verdict, and uses it instead of its own file. Such a
 //! request has a round of its own, because it can be refused although all present files are good. For example, a node
-//! that is absent would keep the old key, and would stay outside.
+//! that is absent would keep the old key, and could not rejoin.
 //!
 //! If a new configuration file lacks a member, that member is removed (`corosyncctl node remove`). It agrees, unless
-//! its programs want to be asked before it stops. At the last verdict it leaves, and the others put the new file in
+//! its clients want to be asked before it stops. At the last verdict it leaves, and the others put the new file in
 //! place. They apply it by a plain reload when it has left.
 
 use std::{
@@ -78,15 +78,15 @@ pub(super) struct Reload {
     checks: u64,
     /// This node's request, until it is answered.
     asked: Option<PendingReload>,
-    /// The clients of this node's next request. They came after the round for the present one began, or the present one
-    /// has an offer.
+    /// The clients of this node's next request. They arrived after the round for the current one began, or the current one
+    /// has a proposal.
     next: Option<Vec<ClientId>>,
     round: Option<ReloadRound>,
     /// Requests that were delivered during the round, by node.
     queued: BTreeMap<NodeId, Delivered>,
     /// Members that the new node list lacks. The new configuration waits until one of them has left.
     leaving: BTreeSet<NodeId>,
-    /// They have agreed to leave. So they have no quorum afterwards.
+    /// They have agreed to leave, so they have no quorum afterwards.
     leaving_agreed: bool,
     /// The members that have recorded that and have been in the ring since, ascending. The lowest one requests the reload
     /// that is due then.
@@ -172,7 +172,7 @@ pub(super) enum ReloadOutcome {
     Removed(BTreeSet<NodeId>),
     /// At least one file is not valid, or the files differ. Reasons by node.
     Refused(BTreeMap<NodeId, Vec<String>>),
-    /// The membership changed again and again before all verdicts were delivered.
+    /// The membership changed repeatedly before all verdicts were delivered.
     Interrupted,
     /// The request was not delivered in time.
     GivenUp,
@@ -180,7 +180,7 @@ pub(super) enum ReloadOutcome {
 
 impl Reload {
     /// Requests a reload for a client, or for a signal. `false`: the client already waits for one, or this node has another
-    /// request under way and this one has an offer.
+    /// request in progress and this one has a proposal.
     pub(super) fn ask(
         &mut self,
         now: Instant,
@@ -264,7 +264,7 @@ impl Reload {
         }
     }
 
-    /// Takes the queued requests that one round can serve: all without an offer, or else the first one with an offer.
+    /// Takes the queued requests that one round can serve: all without a proposal, or else the first one with a proposal.
     fn take_queued(&mut self) -> (BTreeMap<NodeId, u64>, Option<Proposal>) {
         let queued = std::mem::take(&mut self.queued).into_iter();
         let (plain, mut others): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -287,7 +287,7 @@ impl Reload {
         (me, out): (NodeId, &mut Outbox),
     ) {
         let Some((&by, &number)) = served.first_key_value() else { return };
-        // This node's clients were told that their request has failed. So it must not be applied for them alone.
+        // This node's clients were told that their request has failed, so it must not be applied for them alone.
         let own = served.get(&me).copied();
         let is_given_up =
             served.len() == 1 && own.is_some() && self.asked.as_ref().map(|asked| asked.number) != own;
@@ -393,7 +393,7 @@ impl Reload {
         Some(Finished::new(asked, id.by, outcome))
     }
 
-    /// Whether the present members have quorum, and whether others may have it.
+    /// Whether the current members have quorum, and whether others may have it.
     pub(super) fn set_quorum(&mut self, quorate: bool, others: bool) {
         self.others_may_have_quorum = others;
         if std::mem::replace(&mut self.quorate, quorate) && !quorate {
@@ -407,7 +407,7 @@ impl Reload {
             out.effects.push_back(Effect::DropCheck(round.check));
         }
         self.queued.clear();
-        // A request that was not delivered yet is still on its way.
+        // A request that was not delivered yet is still in transit.
         if let Some(asked) = self
             .asked
             .as_mut()
@@ -421,8 +421,8 @@ impl Reload {
     }
 
     /// A ring with these members is complete: repeats an interrupted request. If a member has left that the postponed
-    /// node list lacks, another reload is due, unless that member may have quorum elsewhere. `survivors`: the members that have
-    /// been in the ring since the last call.
+    /// node list lacks, another reload is due, unless that member may have quorum elsewhere. `survivors`: the members
+    /// that have been in the ring since the last call.
     pub(super) fn resume(
         &mut self,
         now: Instant,

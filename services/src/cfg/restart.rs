@@ -1,14 +1,14 @@
-//! Restarts: a member leaves the ring, and the service manager of its machine starts the daemon again. So an administrator
-//! brings all nodes to a new release from one of them.
+//! Restarts: a member leaves the ring, and its service manager starts the daemon again. This lets an administrator run a
+//! rolling upgrade from one node.
 //!
 //! ```text
-//!   program             its node           all members               the member
+//!   client             its node           all members               the member
 //!     | -- request ----> | -- Ordered::Restart --> |                      |
 //!     | <-- reply ------ | <--------------------- Ordered::RestartAnswer - |   leaves if it has agreed
 //! ```
 //!
 //! All members receive the requests in one order. From the first one until that member is back, or a minute later, no other
-//! member agrees. So two members never restart at once, however many programs request it.
+//! member agrees. So two members never restart at the same time, however many clients request it.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub(super) struct Restarts {
     away: Option<(Member, Instant)>,
 }
 
-/// A request of a program of this node that has no answer yet.
+/// A request of a client of this node that has no answer yet.
 #[derive(Debug)]
 struct PendingRestart {
     client: ClientId,
@@ -54,7 +54,7 @@ impl Restarts {
     /// Requests that a member restarts. The reply follows.
     ///
     /// # Errors
-    /// `Exist`: a program of this node already waits for a restart.
+    /// `Exist`: a client of this node already waits for a restart.
     pub(super) fn ask(
         &mut self,
         now: Instant,
@@ -70,12 +70,12 @@ impl Restarts {
         Ok(())
     }
 
-    /// Removes a program whose connection is gone. The restart continues.
+    /// Removes a client whose connection is gone. The restart continues.
     pub(super) fn forget(&mut self, client: ClientId) {
         self.pending.take_if(|pending| pending.client == client);
     }
 
-    /// Handles a delivered request for a member of the ring. `objects`: programs of this node want to be asked before it
+    /// Handles a delivered request for a member of the ring. `objects`: clients of this node want to be asked before it
     /// stops.
     pub(super) fn on_request(
         &mut self,
@@ -143,7 +143,7 @@ impl Restarts {
         self.pending.as_ref().map(|pending| pending.until)
     }
 
-    /// Answers the program that waits for this node.
+    /// Answers the client that waits for this node.
     fn reply(&mut self, node: NodeId, answer: CsError, out: &mut Outbox) {
         if let Some(pending) = self.pending.take_if(|pending| pending.target.node == node) {
             out.reply(pending.client, AnyReply::Cfg(Reply::Command(Command::RestartNode, answer)));

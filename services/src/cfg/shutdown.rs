@@ -1,4 +1,4 @@
-//! The shutdown test: before the node stops, the clients that track may object.
+//! Shutdown veto: before the node stops, tracking clients may object.
 //!
 //! ```text
 //!   client             service               tracking clients

@@ -1,7 +1,7 @@
 //! Which keys clients may write.
 //!
 //! A write takes effect or fails. Most keys of the configuration can change only by a reload of its file, on all nodes at
-//! once. So a client that writes such a key learns at once that this has no effect.
+//! once. So a client that writes such a key learns immediately that this has no effect.
 
 use ipc::message::CsError;
 

@@ -1,4 +1,4 @@
-//! Open iterations (walks) and trackings of a connection to the cmap.
+//! Open iterations and trackings of a connection to cmap.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use ipc::message::{
 
 use super::map::{JournalEntry, Map};
 
-/// A client's connection. Its walks and trackings end with it.
+/// A client's connection. Its iterations and trackings end with it.
 #[derive(Debug, Default)]
 pub(super) struct Connection {
     /// The map that the client's requests use.
@@ -18,7 +18,7 @@ pub(super) struct Connection {
     trackings: BTreeMap<u64, Tracking>,
 }
 
-/// Most walks that one connection may have open.
+/// Most iterations that one connection may have open.
 pub(super) const ITERATIONS_MAX: usize = 64;
 
 /// Most trackings that one connection may have open.
@@ -31,7 +31,7 @@ pub(super) const OVERLAPS_MAX: usize = 8;
 /// An iteration over the keys. It sees changes that are made while it is open.
 #[derive(Debug)]
 struct KeyIteration {
-    /// `None`: the prefix cannot start a key, so the walk is empty.
+    /// `None`: the prefix cannot start a key, so the iteration is empty.
     prefix: Option<String>,
     /// The key that the last step returned.
     index: Option<Key>,
@@ -50,7 +50,7 @@ impl Connection {
     /// Selects another map.
     ///
     /// # Errors
-    /// `NotExist`: there is no such map. `Busy`: a walk or a tracking is open.
+    /// `NotExist`: there is no such map. `Busy`: an iteration or a tracking is open.
     pub(super) fn set_map(&mut self, number: i32) -> Result<(), CsError> {
         let map = MapId::from_number(number).ok_or(CsError::NotExist)?;
         if !self.iterations.is_empty() || !self.trackings.is_empty() {
@@ -60,7 +60,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Starts a walk under `handle`.
+    /// Starts an iteration under `handle`.
     ///
     /// # Errors
     /// The connection already has [`ITERATIONS_MAX`].
@@ -73,10 +73,10 @@ impl Connection {
         Ok(handle)
     }
 
-    /// The next key of a walk.
+    /// The next key of an iteration.
     ///
     /// # Errors
-    /// `BadHandle`: there is no such walk. `NoSections`: the walk is at its end.
+    /// `BadHandle`: there is no such iteration. `NoSections`: the iteration is at its end.
     pub(super) fn step<'a>(&mut self, handle: u64, map: &'a Map) -> Result<(&'a Key, &'a Value), CsError> {
         let iteration = self.iterations.get_mut(&handle).ok_or(CsError::BadHandle)?;
         let next = iteration.prefix.as_deref().and_then(|prefix| map.next(prefix, iteration.index.as_ref()));
@@ -85,10 +85,10 @@ impl Connection {
         Ok((key, value))
     }
 
-    /// Ends a walk.
+    /// Ends an iteration.
     ///
     /// # Errors
-    /// There is no such walk.
+    /// There is no such iteration.
     pub(super) fn end_iteration(&mut self, handle: u64) -> Result<(), CsError> {
         self.iterations.remove(&handle).map(|_| ()).ok_or(CsError::BadHandle)
     }
@@ -107,7 +107,7 @@ impl Connection {
         if track_type & !track::ALL != 0 {
             return Err(CsError::InvalidParam);
         }
-        // Keys of statistics appear and disappear with their objects. So a prefix must be tracked for both.
+        // Keys of statistics appear and disappear with their objects, so a prefix must be tracked for both.
         let both = track::ADD | track::DELETE;
         if self.map == MapId::Stats && track_type & track::PREFIX != 0 && track_type & both != both {
             return Err(CsError::NotSupported);
@@ -122,7 +122,7 @@ impl Connection {
 
     /// The most trackings that match the same key as this new one.
     fn overlaps(&self, new: &Tracking) -> usize {
-        // Between the names of two trackings, no tracking begins to match. So these names are enough.
+        // Between the names of two trackings, no tracking starts to match. So these names are enough.
         let names = self.trackings.values().map(|tracking| tracking.name.as_bytes());
         let common = names.filter(|name| new.covers(name)).chain([new.name.as_bytes()]);
         let matching = |name: &[u8]| self.trackings.values().filter(|tracking| tracking.covers(name)).count();

@@ -309,7 +309,7 @@ mod tests {
 
     proptest! {
         /// Applied to an empty model, the journal must produce the map: no change is missing or repeated, and old
-        /// values are correct. Walks and usage must agree with the model.
+        /// values are correct. Iterations and usage must agree with the model.
         #[test]
         fn the_journal_is_the_map(steps in prop::collection::vec(steps(), 0..60), prefix in names()) {
             let mut map = Map::default();

@@ -1,4 +1,4 @@
-//! `runtime.members`: the present and former members, and the version of each one's configuration file.
+//! `runtime.members`: the current and former members, and the version of each one's configuration file.
 
 use std::{collections::BTreeMap, net::SocketAddr};
 

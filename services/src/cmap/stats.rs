@@ -1,10 +1,10 @@
-//! The second map: statistics of the ring, the links and the clients.
+//! The `stats` map: statistics of the ring, the links and the clients.
 //!
 //! They are refreshed when a client reads them, at most once in each [`REFRESH_INTERVAL`]. While a client tracks them,
 //! they are refreshed every [`TRACK_INTERVAL`]. Clients cannot set them, but can reset the counters.
 //!
-//! Connections are no samples: they appear and disappear at once for clients that track them. Otherwise these would
-//! never hear of a program that connects for a second.
+//! Connections are not sampled: tracking clients see them appear and disappear immediately. Otherwise they would miss a
+//! client that connects for a second.
 
 mod snapshot;
 
@@ -43,7 +43,7 @@ pub(super) struct Stats {
     counters: BTreeMap<Key, Counter>,
     refreshed: Option<Instant>,
     world: World,
-    /// The connections in the map, with the beginning of their keys.
+    /// The connections in the map, with the start of their keys.
     connections: BTreeMap<ClientId, String>,
     /// The map lacks a connection, or has one that is gone.
     pub(super) connections_changed: bool,
@@ -118,7 +118,7 @@ impl Stats {
     }
 
     /// A client selects this map. If its own connection is not in it yet, the next read refreshes all values. Otherwise they
-    /// grow old as usual: a refresh takes milliseconds, and clients can select the map without end.
+    /// grow old as usual: a refresh takes milliseconds, and clients can select the map endlessly.
     pub(super) fn select(&mut self, client: ClientId) {
         self.clients.insert(client);
         if !self.connections.contains_key(&client) {

@@ -60,7 +60,7 @@ impl Traffic {
             Topic::Cfg => (Service::Cfg, *message.get(1)?),
             Topic::Evs => (Service::Evs, *message.get(1)?),
             Topic::Cmap => (Service::Cmap, *message.get(1)?),
-            // It belongs to no service that programs connect to.
+            // It belongs to no service that clients connect to.
             Topic::History => return None,
         };
         let index = Service::ALL.iter().position(|&other| other == service)?;

@@ -10,7 +10,7 @@ use crate::node::rights::{Caller, Priority};
 /// One connection of a local client.
 #[derive(Debug)]
 pub(super) struct Connection {
-    /// The program, as the kernel reports it.
+    /// The client, as the kernel reports it.
     pub(super) caller: Caller,
     /// Joins and leaves take effect when the ring delivers them, so the state lags behind the requests.
     pub(super) state: JoinState,
@@ -35,8 +35,8 @@ pub(super) enum JoinState {
     JoinStarted(Membership),
     /// The join was delivered. The client may send and receives the group's messages.
     Joined(Membership),
-    /// The leave was sent and is not delivered yet. The client may not send; from the delivery of its join on, it still receives
-    /// all messages.
+    /// The leave was sent and is not delivered yet. The client may not send; from the delivery of its join on, it still
+    /// receives all messages.
     LeaveStarted(Membership),
 }
 
@@ -62,12 +62,12 @@ impl Connection {
         }
     }
 
-    /// The process id for the group's members. `requested`: what the program calls its own.
+    /// The process id for the group's members. `requested`: what the client calls its own.
     ///
-    /// The two differ for a program in another process namespace, as containers have them, and for one that has forked
-    /// since it connected. A program looks for the requested id in the lists of members. But a guest could request
-    /// another program's id, so a guest gets the kernel's. Without one (0), only the requested id is left;
-    /// [`displaces`](Self::displaces) limits the harm.
+    /// The two differ for a client in another process namespace, as containers have them, and for one that has forked
+    /// since it connected. A client looks for the requested id in the lists of members. But an unprivileged client could
+    /// request another client's id, so an unprivileged client gets the kernel's. Without one (0), only the requested id
+    /// is left; [`displaces`](Self::displaces) limits the harm.
     pub(super) fn process_id(&self, requested: u32) -> u32 {
         match self.caller.process.pid {
             pid if pid != 0 && self.caller.priority == Priority::Unprivileged => pid,
@@ -75,11 +75,12 @@ impl Connection {
         }
     }
 
-    /// Whether this program gets the process id of `holder`, which is in the same group. Otherwise the first one keeps
+    /// Whether this client gets the process id of `holder`, which is in the same group. Otherwise the first one keeps
     /// it, as in corosync.
     pub(super) fn displaces(&self, holder: &Self) -> bool {
         let (own, other) = (self.caller, holder.caller);
-        // Two guests with one id from the kernel: the holder's process has ended, and a child keeps its connection.
+        // Two unprivileged clients with one id from the kernel: the holder's process has exited, and a child keeps its
+        // connection.
         let is_successor = own.priority == Priority::Unprivileged && own.process.pid != 0;
         own.process.uid != other.process.uid
             && (own.priority > other.priority || own.priority == other.priority && is_successor)

@@ -18,8 +18,8 @@ pub(super) struct Group {
     members: Vec<Process>,
     /// Local connections that receive the group's messages and membership changes, ascending.
     listeners: Vec<ClientId>,
-    /// Listeners that joined while a member was sending a message in fragments, with that member. They get none of its fragments:
-    /// libcpg copies them into the buffer that it has made for the first one.
+    /// Listeners that joined while a member was sending a message in fragments, with that member. They get none of its
+    /// fragments: libcpg copies them into the buffer that it has made for the first one.
     latecomers: Vec<(ProcessId, ClientId)>,
     /// Memory of the latest messages in bytes, between half of [`RECENT_MAX`] and all of it.
     pub(super) recent: u64,

@@ -1,13 +1,14 @@
-//! Limits how often a user's programs join groups.
+//! Limits how often a user's clients join groups.
 //!
-//! All members of a group learn of each join and each leave. A guest that joins and leaves without end would cause more
-//! events than pacemaker's programs can read, and the server would cut these off. [`super::overrun`] only sees messages.
+//! All members of a group learn of each join and each leave. An unprivileged client that joins and leaves endlessly would
+//! cause more events than pacemaker's clients can read, and the server would disconnect them. [`super::overrun`] only
+//! sees messages.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use protocol::Instant;
 
-/// The joins of guests, by user id.
+/// The joins of unprivileged clients, by user id.
 #[derive(Debug, Default)]
 pub(super) struct JoinLimit {
     /// When the joins of each user would end if each took [`INTERVAL`], one after the other.
@@ -21,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(30);
 pub(super) const BURST: u32 = 64;
 
 impl JoinLimit {
-    /// Whether a program of this user may join now. If it may, the join counts.
+    /// Whether a client of this user may join now. If it may, the join counts.
     pub(super) fn admit(&mut self, now: Instant, uid: u32) -> bool {
         self.busy_until.retain(|_, until| *until > now);
         let until = self.busy_until.entry(uid).or_insert(now);

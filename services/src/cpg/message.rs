@@ -33,7 +33,7 @@ pub(super) enum CpgContent {
     Join(ClientId),
     /// The process left the group.
     Leave(ClientId),
-    /// The process ended, or lost its connection, without leaving the group.
+    /// The process exited, or lost its connection, without leaving the group.
     Down(ClientId),
     /// The process sent this payload to the group.
     Message(Bytes),
@@ -153,7 +153,7 @@ impl HeadPool {
             }
             CpgContent::Overrun(priority) => {
                 self.buffer.put_u8(match priority {
-                    // Guests are not protected, and send none.
+                    // Unprivileged clients are not protected, and send none.
                     Priority::Unprivileged | Priority::Pacemaker => RANK_PACEMAKER,
                     Priority::Manager => RANK_MANAGER,
                 });

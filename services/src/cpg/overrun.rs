@@ -1,37 +1,38 @@
-//! Protects programs from members of their group that send faster than they can read.
+//! Protects clients from members of their group that send faster than they can read.
 //!
-//! The server cuts off a client whose unread events exceed its memory. A member of the group could cause that on all
-//! nodes: it only has to send. For programs of one [`Priority`](crate::node::rights::Priority), nothing here changes that: either side could be at
-//! fault, and a slow reader must not get rid of the senders. But a guest must not cost a node its resource manager.
+//! The server disconnects a client whose unread events exceed its memory. A member of the group could cause that on all
+//! nodes: it only has to send. For clients of one [`Priority`](crate::node::rights::Priority), nothing here changes that:
+//! either side could be at fault, and a slow reader must not get rid of the senders. But an unprivileged client must not
+//! cost a node its resource manager.
 //!
 //! ```text
 //!   a reader is behind, and reads        all nodes
-//!     | overrun (its standing) --------> | each disconnects its guests that sent most of the latest messages
+//!     | overrun (its priority) --------> | each disconnects its unprivileged clients that sent most of the latest messages
 //! ```
 //!
-//! A program that has stopped reading is at fault itself: it gets no protection.
+//! A client that has stopped reading is at fault itself: it gets no protection.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use ipc::message::{ClientId, ClientStats};
 use protocol::Instant;
 
-/// After this many bytes, the server's figures are needed. Until then, no client can get far behind.
+/// After this many bytes, the server's statistics are needed. Until then, no client can get far behind.
 pub(super) const CHECK_BYTES: u64 = 8 << 20;
 
-/// A client with more unread bytes is overrun. The server cuts it off at 64 MiB.
+/// A client with more unread bytes is overrun. The server disconnects it at 64 MiB.
 const BEHIND_BYTES: u64 = 24 << 20;
 
 /// A client that has read nothing for this long has stopped reading.
 const STOPPED_AFTER: Duration = Duration::from_secs(1);
 
-/// A user is at fault if its programs sent more than one `SHARE`th of a group's latest messages.
+/// A user is at fault if its clients sent more than one `SHARE`th of a group's latest messages.
 const SHARE: u64 = 16;
 
-/// How a client reads its group's messages, as far as the server's figures show.
+/// How a client reads its group's messages, as far as the server's statistics show.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ReadProgress {
-    /// Events that it had read at the last look.
+    /// Events that it had read at the last check.
     read: u64,
     /// When it was last seen to have read something.
     read_at: Option<Instant>,
@@ -39,7 +40,7 @@ pub(super) struct ReadProgress {
 }
 
 impl ReadProgress {
-    /// Takes the figures of the server. Returns whether the client is overrun, at most once in [`STOPPED_AFTER`].
+    /// Takes the statistics of the server. Returns whether the client is overrun, at most once in [`STOPPED_AFTER`].
     pub(super) fn is_overrun(&mut self, now: Instant, stats: &ClientStats) -> bool {
         let read = stats.events.saturating_sub(u64::from(stats.queued_events));
         if read > self.read || self.read_at.is_none() {
@@ -103,7 +104,7 @@ mod tests {
         }
     }
 
-    /// A program of this user, in the group.
+    /// A client of this user, in the group.
     fn member(bus: &mut Bus, node: u32, uid: u32, pid: u32) -> Client {
         let client = bus.connect_as(node, Service::Cpg, ClientProcess { pid, uid, gid: uid });
         assert_eq!(bus.join(client, "g", pid), CsError::Ok);
@@ -139,7 +140,7 @@ mod tests {
 
     #[test]
     fn a_reader_that_does_not_read_or_has_no_higher_priority_disconnects_no_sender() {
-        // The reader's user, the sender's user, and the reader's events that are unread after the second look.
+        // The reader's user, the sender's user, and the reader's events that are unread after the second check.
         for (reader_uid, sender_uid, queued) in [(0, 1000, 480), (1001, 1000, 460), (1000, 0, 460)] {
             let mut bus = Bus::ring_of(&[1, 2]);
             let reader = member(&mut bus, 1, reader_uid, 10);

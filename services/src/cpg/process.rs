@@ -3,7 +3,7 @@
 use ipc::message::cpg::{Address, Fragment, Reason};
 use protocol::NodeId;
 
-/// Node number and process id. Member lists are sorted in this order.
+/// Node id and process id. Member lists are sorted in this order.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct ProcessId {
     pub(super) node: NodeId,

@@ -1,4 +1,4 @@
-//! evs's ordered message, which carries a client's message to the clients of all nodes.
+//! evs's ordered message, which carries a client message to the clients of all nodes.
 //!
 //! Integers are big-endian.
 //!

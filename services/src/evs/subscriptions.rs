@@ -8,7 +8,7 @@ use ipc::message::{ClientId, CsError, evs::Group};
 #[derive(Debug, Default)]
 pub(super) struct Subscriptions {
     clients: BTreeMap<ClientId, Joined>,
-    /// The clients by their places. `None`: the place is free.
+    /// The clients by slot. `None`: the slot is free.
     slots: Vec<Option<ClientId>>,
     listeners: BTreeMap<Group, SlotSet>,
 }
@@ -21,7 +21,7 @@ struct Joined {
     entries: usize,
 }
 
-/// A set of clients, with one bit for the place of each. A message can name a thousand groups, and each of them can have
+/// A set of clients, with one bit for the slot of each. A message can name a thousand groups, and each of them can have
 /// many listeners. So finding all listeners must take few steps for each group.
 #[derive(Debug, Default)]
 struct SlotSet(Vec<u64>);

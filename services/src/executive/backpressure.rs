@@ -6,10 +6,10 @@
 //! the ring always takes them.
 //!
 //! Control messages do not wait here either. The exception is a join or leave of a process that has messages waiting:
-//! it must not overtake them, so it takes its place among clients' messages.
+//! it must not overtake them, so it takes its position among client messages.
 //!
-//! A program that sends without end is held alone, before the queue is full. So there is always room for others. Its limit
-//! is a multiple of the room that is left (dynamic thresholds, Choudhury and Hahne 1998): one program gets two thirds of
+//! A client that sends endlessly is held alone, before the queue is full. So there is always room for others. Its limit
+//! is a multiple of the room that is left (dynamic thresholds, Choudhury and Hahne 1998): one client gets two thirds of
 //! the queue, and several get equal shares.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -29,7 +29,7 @@ use crate::node::{
 pub(crate) trait Queue {
     /// Bytes that wait for the token.
     fn queued_bytes(&self) -> usize;
-    /// Bytes of clients' messages that wait for the token and come from this [program](OrderedMessage::program).
+    /// Bytes of client messages that wait for the token and come from this [client](OrderedMessage::program).
     fn queued_by(&self, sender_id: u64) -> usize;
     /// Queues a message. The caller has checked that there is room.
     fn push(&mut self, message: OrderedMessage);
@@ -55,9 +55,9 @@ pub(crate) struct Backpressure {
     /// They are held until no more bytes than this are left.
     open_at: usize,
     flow: FlowControl,
-    /// Clients that are held alone, with their [programs](OrderedMessage::program).
+    /// Clients that are held alone, with their [clients](OrderedMessage::program).
     held: BTreeMap<ClientId, u64>,
-    /// The client whose message the ring has taken last, with its program.
+    /// The client whose message the ring has taken last, with its client.
     latest: Option<(ClientId, u64)>,
     waiting: VecDeque<OrderedMessage>,
     waiting_bytes: usize,
@@ -67,7 +67,7 @@ pub(crate) struct Backpressure {
 /// once, and nothing more comes after clients were held.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A program with fewer bytes in the queue than this is not held alone. So few clients are.
+/// A client with fewer bytes in the queue than this is not held alone. So few clients are.
 const SHARE_BYTES_MIN: usize = 256 * 1024;
 
 impl Backpressure {
@@ -104,7 +104,7 @@ impl Backpressure {
         self.waiting.is_empty()
     }
 
-    /// Takes a message of [`Class::Client`] or [`Class::Control`]. A client's message goes to the ring at once or in a
+    /// Takes a message of [`Class::Client`] or [`Class::Control`]. A client message goes to the ring at once or in a
     /// later [`Self::flush`], and never overtakes another one on the way there.
     ///
     /// Messages of the node itself about joins and leaves are never dropped. Their number is bounded by the number of
@@ -139,7 +139,7 @@ impl Backpressure {
         Ok(())
     }
 
-    /// Hands waiting messages to the ring, as far as there is room. Returns whether there were any.
+    /// Submits waiting messages to the ring, as far as there is room. Returns whether there were any.
     pub(crate) fn flush(&mut self, queue: &mut impl Queue) -> bool {
         let before = self.waiting.len();
         while self.waiting.front().is_some_and(|message| self.fits(message, queue)) {
@@ -184,7 +184,7 @@ impl Backpressure {
             && queue.queued_bytes() + message.len() <= self.queue_bytes_max
     }
 
-    /// Whether the process that sends this message has others that are not numbered yet.
+    /// Whether the process that sends this message has others that are not sequenced yet.
     fn follows(&self, message: &OrderedMessage, queue: &impl Queue) -> bool {
         message.process.is_some()
             && (queue.queued_by(message.sender_id()) > 0

@@ -1,7 +1,7 @@
 //! Limits how many control messages clients may send.
 //!
-//! Control messages are numbered before the messages of clients
-//! ([`Class::Control`](protocol::ring::Class::Control)). Without a bound, a program could flood the ring with them
+//! Control messages are sequenced before the messages of clients
+//! ([`Class::Control`](protocol::ring::Class::Control)). Without a bound, a client could flood the ring with them
 //! and block all other messages.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use ipc::message::ClientId;
 use protocol::ring::Visits;
 
-/// Bounds the control messages that programs send.
+/// Bounds the control messages that clients send.
 #[derive(Debug, Default)]
 pub(crate) struct ControlLimit {
     /// How many requests of each client were admitted since the last of `visits`.

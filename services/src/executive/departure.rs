@@ -62,6 +62,6 @@ impl Departure {
 const ANNOUNCE_MAX: Duration = Duration::from_millis(200);
 
 /// Delay between announcing the exits of the processes and leaving the ring. Nodes that shut down together then cause
-/// one membership change instead of one each. It is enough for a rotation of the token that was delayed, which shows whether the
-/// other nodes have the last frames.
+/// one membership change instead of one each. It is enough for a rotation of the token that was delayed, which shows
+/// whether the other nodes have the last frames.
 const TOGETHER: Duration = Duration::from_millis(40);

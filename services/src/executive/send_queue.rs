@@ -138,7 +138,7 @@ pub(super) struct SendState {
     pub(super) is_leaving: bool,
 }
 
-/// The ring's send queue, with the present time.
+/// The ring's send queue, with the current time.
 struct RingQueue<'a> {
     ring: &'a mut Ring,
     now: Instant,

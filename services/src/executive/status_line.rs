@@ -8,7 +8,7 @@ use crate::{
 /// Emits the line only when it changes.
 #[derive(Debug, Default)]
 pub(super) struct StatusLine {
-    /// What the node needs before it can look for a ring. `None`: nothing.
+    /// What the node needs before it can start membership. `None`: nothing.
     waits_for: Option<String>,
     emitted: String,
 }

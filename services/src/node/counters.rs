@@ -13,19 +13,19 @@ pub struct ExecutiveStats {
     pub messages: DroppedMessages,
     /// How often this node did not run for half of the token timeout or longer although it had to.
     pub pauses: u64,
-    /// For how long, in all, this node did not run although it had to. Delays of some milliseconds are not counted.
+    /// For how long, in total, this node did not run although it had to. Delays of some milliseconds are not counted.
     pub late: Duration,
     /// The last of these pauses that was not announced: when it ended, and by how much the node was late.
     pub last_pause: Option<(Instant, Duration)>,
 }
 
 /// Ordered messages that were dropped. Peers hold the cluster's key, so the causes are faults in software and not
-/// attacks by strangers.
+/// attacks by unknown senders.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct DroppedMessages {
     /// Messages for a service that this version does not have.
     pub unknown: u64,
-    /// Clients' messages that were ordered before the configuration was synchronised.
+    /// Client messages that were ordered before the configuration was synchronised.
     pub unsynchronised: u64,
     /// Malformed messages, and messages that do not fit the state of the groups: from a process that is not a member,
     /// or a join of a process that is one. Some are harmless, such as a message of a process that has just been lost.

@@ -1,4 +1,4 @@
-//! What a node requests from the daemon, and what the daemon hands in.
+//! The interface to the daemon: the effects that a node emits, and the inputs that it takes.
 
 use bytes::Bytes;
 use ipc::message::{ClientId, Event, Reply, Service, cfg::Invitation};
@@ -10,10 +10,10 @@ use crate::{
     node::settings::ExecutiveSettings,
 };
 
-/// A datagram from the network. It is opened in place.
+/// A datagram from the network. It is decrypted in place.
 #[derive(Debug)]
 pub struct Received<'a> {
-    /// The link over which it came, and the sender's address, which may be forged.
+    /// The link over which it arrived, and the sender's address, which may be forged.
     pub source: LinkAddress,
     /// Its bytes.
     pub datagram: &'a mut [u8],
@@ -22,13 +22,13 @@ pub struct Received<'a> {
 /// A change of a client's connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ClientChange {
-    /// This program has connected to this service and was authorised.
+    /// This client has connected to this service and was authorised.
     Joined(Service, ClientProcess),
-    /// The connection has ended: closed, crashed or cut off.
+    /// The connection has ended: the client closed it or crashed, or the node closed it.
     Gone,
 }
 
-/// An effect that takes time has finished.
+/// An asynchronous effect has completed.
 #[derive(Clone, Debug)]
 pub enum Done {
     /// [`Effect::StoreRingSeq`]: this sequence is on stable storage.
@@ -45,22 +45,22 @@ pub enum Done {
     Inspected(String),
 }
 
-/// A new cluster key on its way to all nodes.
+/// A new cluster key in transit to all nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyProposal {
-    /// The key, encrypted with the present one: see [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
+    /// The key, encrypted with the current one: see [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
     pub wrapped: Bytes,
     /// Whether nodes of the node list may be absent. They keep the old key.
     pub allows_absent: bool,
 }
 
-/// A new configuration file on its way to all nodes.
+/// A new configuration file in transit to all nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct FileProposal {
     /// Its text.
     pub text: Bytes,
-    /// What [`common_digest`](crate::executive::ExecutiveSettings::common_digest) is for the settings that the node of the change
-    /// uses. The text was made from that node's file.
+    /// What [`common_digest`](crate::executive::ExecutiveSettings::common_digest) is for the settings that the node of
+    /// the change uses. The text was made from that node's file.
     pub base: [u64; 3],
 }
 
@@ -69,7 +69,7 @@ pub struct FileProposal {
 pub enum Proposal {
     /// A new cluster key.
     Key(KeyProposal),
-    /// A new configuration file, in place of the files that the nodes have.
+    /// A new configuration file, instead of the files that the nodes have.
     File(FileProposal),
     /// Something that only a later version knows, by its number. This node refuses the reload.
     Unknown(u8),
@@ -86,12 +86,12 @@ pub struct RecordId(pub u64);
 /// What a check of the configuration found.
 #[derive(Clone, Debug)]
 pub enum Checked {
-    /// The settings can replace the present ones while the node runs: only timeouts, nodes, addresses, the cluster key and quorum
-    /// settings may differ.
+    /// The settings can replace the current ones while the node runs: only timeouts, nodes, addresses, the cluster key
+    /// and quorum settings may differ.
     Good(Box<ExecutiveSettings>),
-    /// Faults, and changes that need a restart: one line for each, with its place in the file.
+    /// Faults, and changes that need a restart: one line for each, with its position in the file.
     Bad(Vec<String>),
-    /// The file that all nodes shall get is good, but its node list lacks this node. Only after [`Effect::CheckFile`].
+    /// The file that all nodes are to get is good, but its node list lacks this node. Only after [`Effect::CheckFile`].
     Unlisted,
 }
 
@@ -120,7 +120,7 @@ pub struct HistoryRequest {
 /// What the daemon has to do for a collection of histories.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum HistoryStep {
-    /// Read this node's history off the loop, and hand in [`Done::HistoryRead`].
+    /// Read this node's history off the event loop, and submit [`Done::HistoryRead`].
     Read(HistoryRequest),
     /// A member has sent a part of its history. Parts of one member come in order, and a row may extend over two.
     Part {
@@ -153,20 +153,20 @@ pub enum DisconnectCause {
     /// The client finalised; the connection closes after the reply.
     #[error("the client finalised its handle")]
     Finalized,
-    /// The client went on multicasting while multicasts were held, beyond what is queued for it. Multicasts have no
+    /// The client kept multicasting while multicasts were held, beyond what is queued for it. Multicasts have no
     /// reply, so the client can learn of a lost one only in this way.
     #[error("the client ignored flow control")]
     IgnoresFlowControl,
     /// The message is larger than the ring's settings allow.
     #[error("the client's message exceeds the maximum message size")]
     MessageTooBig,
-    /// Its user's programs have sent so much to a group that a program of higher standing could not read all of it.
+    /// Its user's clients have sent so much to a group that a client of higher priority could not read all of it.
     #[error("the user's clients send faster than privileged clients can read")]
     OverrunsGroup,
-    /// Its user or group has lost rights. The program may connect again, with the rights that are left.
+    /// Its user or group has lost rights. The client may connect again, with the rights that are left.
     #[error("the rights of the client's user were reduced")]
     RightsReduced,
-    /// Another program with this process id joins the same group, and has the better claim to the id.
+    /// Another client with this process id joins the same group, and has a higher priority.
     #[error("the client joined a group with the pid of another process")]
     ProcessIdClaimed,
     /// The node leaves the ring; all clients are disconnected before.
@@ -187,10 +187,10 @@ impl DisconnectCause {
 pub enum Effect {
     /// Datagrams wait in [`Executive::transmits`](crate::Executive::transmits): send them and clear it.
     Transmit,
-    /// Put the ring sequence on stable storage off the loop, then hand in [`Done::RingSeqStored`]. This and all other
-    /// effects that take time may never end: the node and the cluster go on.
+    /// Put the ring sequence on stable storage off the event loop, then submit [`Done::RingSeqStored`]. This and all other
+    /// asynchronous effects may never complete: the node and the cluster keep running.
     StoreRingSeq(RingSeq),
-    /// Put these votes on stable storage off the loop, in place of any earlier ones, then hand in
+    /// Put these votes on stable storage off the event loop, replacing any earlier ones, then submit
     /// [`Done::VotesStored`]. The next incarnation gets them by
     /// [`Executive::restore_votes`](crate::Executive::restore_votes). A later record may overtake this one.
     StoreVotes {
@@ -229,10 +229,10 @@ pub enum Effect {
         /// Its limit.
         flow: FlowControl,
     },
-    /// Let the programs of these users and groups connect from now on, besides root's. The node itself decides what a
-    /// connected program may request.
+    /// Let the clients of these users and groups connect from now on, besides root's. The node itself decides what a
+    /// connected client may request.
     Authorise(Access),
-    /// A program's request was refused, because its user lacks the right: log it.
+    /// A client's request was refused, because its user lacks the right: log it.
     Denied(Denial),
     /// Log at this level from now on.
     LogLevel(Verbosity),
@@ -244,20 +244,20 @@ pub enum Effect {
     Event(EventPosition, Box<NodeEvent>),
     /// A step of a collection of histories.
     History(HistoryStep),
-    /// Read the configuration again off the loop, change nothing, and hand in [`Done::Checked`]. This replaces any
+    /// Read the configuration again off the event loop, change nothing, and submit [`Done::Checked`]. This replaces any
     /// earlier check.
     Check(CheckId),
-    /// The same with this new cluster key, in place of the one in the key file. Store the key before the result is handed
-    /// in, but do not replace the key file yet. Hand the settings to [`Executive::propose_key`](crate::Executive::propose_key)
-    /// before the result.
+    /// The same with this new cluster key, instead of the one in the key file. Store the key before the result is
+    /// submitted, but do not replace the key file yet. Pass the settings to
+    /// [`Executive::propose_key`](crate::Executive::propose_key) before the result.
     CheckKey(CheckId, KeyProposal),
-    /// Check the text of a configuration file that all nodes shall get, as [`Check`](Self::Check) does with the present
-    /// file, and store it beside that file before the result is handed in.
+    /// Check the text of a configuration file that all nodes are to get, as [`Check`](Self::Check) does with the current
+    /// file, and store it beside that file before the result is submitted.
     CheckFile(CheckId, FileProposal),
     /// Put the text of this check into the configuration file, but do not apply it yet. A reload follows, and must find
     /// it.
     KeepFile(CheckId),
-    /// This node was removed from the cluster by a new configuration file, and is leaving. Before the daemon ends, move
+    /// This node was removed from the cluster by a new configuration file, and is leaving. Before the daemon exits, move
     /// its own file away, so that the node does not start again with it.
     Retire {
         /// The node on which that was requested.
@@ -269,7 +269,7 @@ pub enum Effect {
     /// Let a new machine join, or revoke that, and answer the client with
     /// [`Command::Invite`](ipc::message::cfg::Command).
     Invite(ClientId, Invitation),
-    /// Draw a new cluster key for this client, and hand in [`Done::KeyDrawn`].
+    /// Generate a new cluster key for this client, and submit [`Done::KeyDrawn`].
     DrawKey {
         /// The client.
         client: ClientId,
@@ -277,36 +277,36 @@ pub enum Effect {
         allows_absent: bool,
     },
     /// The key of the last [`Effect::CheckKey`], or the one that was found stored at the start, is in use: replace the key
-    /// file. Then hand the settings to [`Executive::adopt_key`](crate::Executive::adopt_key).
+    /// file. Then pass the settings to [`Executive::adopt_key`](crate::Executive::adopt_key).
     KeyAdopted,
     /// Apply the daemon's part of a configuration that was checked. The executive's own part has changed already. If the
     /// check was for a new cluster key or a new configuration file, replace that file.
     Apply(CheckId),
     /// The result of this check is not needed any more.
     DropCheck(CheckId),
-    /// Collect facts about this node and its machine off the loop, and hand in [`Done::Inspected`], within half a second. If
-    /// that is under way already, the facts that come then are enough.
+    /// Collect facts about this node and its machine off the event loop, and submit [`Done::Inspected`], within half a
+    /// second. If that is in progress already, the facts that come then are enough.
     Inspect,
     /// Open the log files again: they may have been moved away.
     ReopenLogs,
-    /// The node is leaving, because [`Executive::leave`](crate::Executive::leave) was called or a program has requested
+    /// The node is leaving, because [`Executive::leave`](crate::Executive::leave) was called or a client has requested
     /// it. Accept no new clients; [`Effect::Left`] follows.
     Leaving,
-    /// The node is leaving, because a program has requested that it restarts. When it has left, end so that the service
+    /// The node is leaving, because a client has requested that it restarts. When it has left, exit so that the service
     /// manager starts the daemon again.
     Restart,
-    /// End at once, without leaving the ring: a program on another node has requested it.
+    /// Exit immediately, without leaving the ring: a client on another node has requested it.
     Killed {
         /// That node.
         by: NodeId,
-        /// The reason, as the program has given it.
+        /// The reason, as the client has given it.
         reason: String,
     },
-    /// End at once, so that a new incarnation of this node starts: the memory of this one was set back to a snapshot, or
-    /// copied.
+    /// Exit immediately, so that a new incarnation of this node starts: the memory of this one was restored from a
+    /// snapshot, or cloned.
     Cloned,
-    /// The node has left; the daemon may end.
+    /// The node has left; the daemon may exit.
     Left,
-    /// End: another node uses this node's number.
+    /// Exit: another node uses this node's id.
     Refused,
 }

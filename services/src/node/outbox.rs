@@ -30,7 +30,7 @@ pub(crate) enum Topic {
     Votequorum = 3,
     /// Commands to all daemons.
     Cfg = 4,
-    /// Extended virtual synchrony for programs.
+    /// Extended virtual synchrony for clients.
     Evs = 5,
     /// Versions of the nodes' configurations.
     Cmap = 6,
@@ -61,16 +61,16 @@ pub(crate) enum RingNeed {
     Nothing,
     /// A control message. It can wait for the next configuration.
     Control,
-    /// A control message in the present configuration.
+    /// A control message in the current configuration.
     Configuration,
-    /// A client's message.
+    /// A client message.
     Multicast,
 }
 
-/// A message on its way to the ring.
+/// A message in transit to the ring.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct OrderedMessage {
-    /// When it may be numbered.
+    /// When it may be sequenced.
     pub(crate) class: Class,
     /// When it may be delivered.
     pub(crate) guarantee: Guarantee,
@@ -90,10 +90,10 @@ impl OrderedMessage {
         self.head.len() + self.body.len()
     }
 
-    /// The number of the program for the ring's queue: that of the process, or one for each client if the process is
+    /// The number of the client for the ring's queue: that of the process, or one for each client if the process is
     /// unknown. The node's own messages have 0.
     pub(crate) fn sender_id(&self) -> u64 {
-        // Numbers of clients are small, so their complements are no numbers of processes.
+        // Numbers of clients are small, so their complements are no process ids.
         let client = self.origin.map_or(0, |client| !client.0);
         self.process.map_or(client, u64::from)
     }
@@ -106,7 +106,7 @@ pub(crate) struct ExpectedPause {
     pub(crate) ring: RingId,
     /// The node that has sent it.
     pub(crate) by: NodeId,
-    /// The member that will stand still.
+    /// The member that will be paused.
     pub(crate) member: Member,
     /// How long the others wait at most. Zero: they no longer do.
     pub(crate) lasts: Duration,

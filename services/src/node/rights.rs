@@ -1,7 +1,7 @@
-//! What programs may do: the right that each request needs, and the rights of users and groups.
+//! Authorisation of clients: the right that each request needs, and the rights of users and groups.
 //!
-//! The IPC server only knows which users may connect. What a connected program may request is decided here, from the
-//! user and group that the kernel reports. corosync has no such levels: each program that may connect may stop nodes.
+//! The IPC server only knows which users may connect. What a connected client may request is decided here, from the
+//! user and group that the kernel reports. corosync has no such levels: each client that may connect may stop nodes.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +9,16 @@ use ipc::message::{ClientId, Request, cfg, cmap, cpg, evs, quorum, votequorum};
 use protocol::Instant;
 use throttle::Throttle;
 
-/// What the programs of a user or group may do. Each right includes those before it.
+/// What the clients of a user or group may do. Each right includes those before it.
 ///
 /// A section of the configuration can give all but the last one.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Right {
-    /// Look at members, links, quorum, the map and statistics.
+    /// Read members, links, quorum, cmap and statistics.
     Read,
-    /// Also join groups, and send and receive messages. Programs that run on a cluster need no more.
+    /// Also join groups, and send and receive messages. Clients that run on a cluster need no more.
     Use,
-    /// Also stop nodes, reload, change votes, vote as a quorum device, and write to the map.
+    /// Also stop nodes, reload, change votes, vote as a quorum device, and write to cmap.
     Manage,
     /// Also replace the configuration files of all nodes, and let machines join, which get the cluster key. Only root
     /// and the daemon's own user have this right: it is a right on the machines themselves.
@@ -29,7 +29,7 @@ impl Right {
     /// The rights that a section can give, the lowest first.
     pub const ALL: [Self; 3] = [Self::Read, Self::Use, Self::Manage];
 
-    /// The name in the configuration file and in the map.
+    /// The name in the configuration file and in cmap.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Read => "read",
@@ -45,7 +45,7 @@ impl Right {
     }
 }
 
-/// The users and groups whose programs may connect, besides root's.
+/// The users and groups whose clients may connect, besides root's.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Access {
     /// Rights by user id.
@@ -57,15 +57,15 @@ pub struct Access {
 /// Accounts of this machine that need no entry in [`Access`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Accounts {
-    /// The user that runs the daemon. Like root's, its programs have all rights.
+    /// The user that runs the daemon. Like root's, its clients have all rights.
     pub own_uid: u32,
-    /// The group of pacemaker's daemons, if this machine has it. Its programs may always [use](Right::Use) the cluster:
-    /// pacemakerd admits them through the map, but when the daemon restarts below them, they connect before that, and
-    /// would end for good if they were refused.
+    /// The group of pacemaker's daemons, if this machine has it. Its clients may always [use](Right::Use) the cluster:
+    /// pacemakerd admits them through cmap, but when the daemon restarts below them, they connect before that, and
+    /// would exit permanently if they were refused.
     pub pacemaker_gid: Option<u32>,
 }
 
-/// The process behind a client's connection. All ids are the kernel's, at the time of the connection.
+/// The process of a client's connection. All ids are the kernel's, at the time of the connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ClientProcess {
     /// Process id as the daemon sees it. 0: the process is in a namespace that the daemon cannot see.
@@ -77,18 +77,18 @@ pub struct ClientProcess {
 }
 
 impl ClientProcess {
-    /// A program of root whose process id is not known.
+    /// A client of root whose process id is not known.
     pub const ROOT: Self = Self { pid: 0, uid: 0, gid: 0 };
 }
 
-/// A request was refused, because the program's user lacks the right.
+/// A request was refused, because the client's user lacks the right.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Denial {
-    /// The program.
+    /// The client.
     pub process: ClientProcess,
     /// The library call that sends such a request.
     pub call: &'static str,
-    /// The right that the program has.
+    /// The right that the client has.
     pub has: Right,
     /// The right that the request needs.
     pub needs: Right,
@@ -96,10 +96,10 @@ pub struct Denial {
     pub suppressed: u64,
 }
 
-/// How far a program is trusted with its process id, and which of two programs gives way.
+/// How far a client is trusted with its process id, and which of two clients wins a conflict.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) enum Priority {
-    /// It may use the cluster, or only look at it.
+    /// It may use the cluster, or only read its state.
     Unprivileged,
     /// It belongs to pacemaker's group.
     Pacemaker,
@@ -107,7 +107,7 @@ pub(crate) enum Priority {
     Manager,
 }
 
-/// A connected program and what it may do.
+/// A connected client and what it may do.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Caller {
     pub(crate) process: ClientProcess,
@@ -115,7 +115,7 @@ pub(crate) struct Caller {
     pub(crate) priority: Priority,
 }
 
-/// The rights of all connected programs.
+/// The rights of all connected clients.
 #[derive(Debug, Default)]
 pub(crate) struct Admission {
     accounts: Accounts,
@@ -150,7 +150,7 @@ impl Admission {
         self.accounts = Accounts { pacemaker_gid, ..accounts };
     }
 
-    /// Applies new rights to all programs, also to connected ones. Returns the rules for the server if they have
+    /// Applies new rights to all clients, also to connected ones. Returns the rules for the server if they have
     /// changed.
     pub(crate) fn set_access(&mut self, mut access: Access) -> Option<Access> {
         if let Some(gid) = self.accounts.pacemaker_gid {
@@ -218,7 +218,7 @@ impl Admission {
         Caller { process, right, priority }
     }
 
-    /// The highest right that the program's user or group has. `None`: it may not connect.
+    /// The highest right that the client's user or group has. `None`: it may not connect.
     fn right_of(&self, ClientProcess { uid, gid, .. }: ClientProcess) -> Option<Right> {
         if uid == 0 || uid == self.accounts.own_uid {
             return Some(Right::Own);
@@ -226,7 +226,7 @@ impl Admission {
         let access = self.access.as_ref();
         let user = access.and_then(|access| access.uids.get(&uid));
         let group = access.and_then(|access| access.gids.get(&gid));
-        // corosync admits the group root, and pacemakerd relies on it where the map cannot be written.
+        // corosync admits the group root, and pacemakerd relies on it where cmap cannot be written.
         let root = (gid == 0).then_some(&Right::Use);
         [user, group, root].into_iter().flatten().max().copied()
     }
@@ -240,8 +240,8 @@ pub(crate) fn raise(rights: &mut BTreeMap<u32, Right>, id: u32, right: Right) {
 
 /// The right that a request needs, and the library call that sends it.
 ///
-/// Requests that only end what the program itself has begun need no more than [`Right::Read`]. The server handles the
-/// buffers of `cpg_zcb_alloc` and `cpg_zcb_free` itself: they are the program's own files.
+/// Requests that only end what the client itself has started need no more than [`Right::Read`]. The server handles the
+/// buffers of `cpg_zcb_alloc` and `cpg_zcb_free` itself: they are the client's own files.
 pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
     use Right::{Manage, Own, Read, Use};
     match request {
@@ -252,7 +252,7 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             cfg::Request::LocalGet => (Read, "corosync_cfg_local_get"),
             cfg::Request::TrackStop => (Read, "corosync_cfg_trackstop"),
             cfg::Request::Inspect => (Read, "corosyncctl doctor"),
-            // A program that tracks can object to a shutdown.
+            // A client that tracks can object to a shutdown.
             cfg::Request::TrackStart { .. } => (Manage, "corosync_cfg_trackstart"),
             cfg::Request::ReplyToShutdown { .. } => (Manage, "corosync_cfg_replyto_shutdown"),
             cfg::Request::TryShutdown { .. } => (Manage, "corosync_cfg_try_shutdown"),

@@ -2,8 +2,8 @@
 //!
 //! Nodes that come from different rings agree on the members, but not yet on the state of the services. So each node
 //! multicasts the state of its services in parts, and then DONE. The last DONE is the same message at all members. When
-//! it is delivered, they all activate the new state. Clients' messages are numbered only after it. If the votes are undecided
-//! until a quorum device has voted, only votequorum is activated at that place, and the others when the device has voted.
+//! it is delivered, they all activate the new state. Client messages are sequenced only after it. If the votes are undecided
+//! until a quorum device has voted, only votequorum is activated at that position, and the others when the device has voted.
 //!
 //! All services share one round, and all its messages carry the ring's id, whose nonce makes it unique. A round is
 //! aborted by forgetting it: its late messages name another ring and are ignored.
@@ -11,7 +11,7 @@
 //! If a peer leaves out a part or sends one twice, only the contribution of that peer is void. All members receive the
 //! same messages, so they all reach this result.
 //!
-//! A message, integers with the most significant byte first:
+//! A message, with big-endian integers:
 //!
 //! | bytes | field   | note                                               |
 //! |--------|---------|----------------------------------------------------|
@@ -114,7 +114,7 @@ impl Barrier {
         matches!(self.phase, SyncPhase::Complete)
     }
 
-    /// Whether a client's message may be delivered now: after the round has completed, and until the next regular
+    /// Whether a client message may be delivered now: after the round has completed, and until the next regular
     /// configuration.
     pub(crate) fn admits_clients(&self) -> bool {
         matches!(self.phase, SyncPhase::Complete | SyncPhase::Ending)
@@ -144,7 +144,7 @@ impl Barrier {
         self.configuration
     }
 
-    /// Handles a transitional configuration: aborts a round that is under way.
+    /// Handles a transitional configuration: aborts a round that is in progress.
     pub(crate) fn interrupt(&mut self, members: &[Member]) {
         self.survivors.retain(|member| members.contains(member));
         self.phase = match self.phase {

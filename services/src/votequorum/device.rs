@@ -1,4 +1,4 @@
-//! The quorum device of this node: a local program that registers, and must then poll regularly.
+//! The quorum device of this node: a local client that registers, and must then poll regularly.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ impl LocalDevice {
         device
     }
 
-    /// Takes over the device's votes, and `master_wins` if it has changed in the settings. Returns whether the device's state
-    /// has changed.
+    /// Takes over the device's votes, and `master_wins` if it has changed in the settings. Returns whether the device's
+    /// state has changed.
     pub(super) fn configure(&mut self, settings: Option<&DeviceSettings>) -> bool {
         let before = self.state;
         self.state.votes = settings.map_or(0, |settings| settings.votes);
@@ -106,7 +106,7 @@ impl LocalDevice {
     pub(super) fn unregister(&mut self) {
         self.name = None;
         self.deadline = None;
-        // The next device begins with the settings, as the first one did.
+        // The next device starts with the settings, as the first one did.
         self.state = Device { votes: self.state.votes, master_wins: self.master_wins, ..Device::default() };
     }
 
@@ -125,7 +125,7 @@ impl LocalDevice {
         std::mem::replace(&mut self.state.master_wins, allow) != allow
     }
 
-    /// The state to send to the others. `None` while an earlier one is on its way.
+    /// The state to send to the others. `None` while an earlier one is in transit.
     pub(super) fn announce(&mut self) -> Option<Device> {
         if self.announced.is_some() {
             return None;
@@ -139,7 +139,7 @@ impl LocalDevice {
         self.announced.take().is_some_and(|announced| announced != self.state)
     }
 
-    /// A new configuration begins. The device's last vote, and the state that was on its way, belong to the old one.
+    /// A new configuration starts. The device's last vote, and the state that was in transit, belong to the old one.
     pub(super) fn ask_again(&mut self) {
         self.announced = None;
         self.state.polled = false;

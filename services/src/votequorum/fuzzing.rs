@@ -4,7 +4,7 @@ use votes::{Effectiveness, VoteState};
 
 use super::message::{SyncPart, VoteMessage};
 
-/// Decodes a part of the sync. If that succeeds, it survives encoding and decoding, and can be judged.
+/// Decodes a part of the sync. If that succeeds, it survives encoding and decoding, and can be evaluated.
 pub fn part(bytes: &[u8]) -> Option<VoteState> {
     let part = SyncPart::decode(bytes).ok()?;
     assert_eq!(SyncPart::decode(&part.encode()).as_ref(), Ok(&part));

@@ -1,6 +1,6 @@
 //! The lease holders: lost members that may still have a valid quorum lease.
 //!
-//! When a member drops out of the ring, its programs may rely on the old view until its lease has expired. No new view
+//! When a member drops out of the ring, its clients may rely on the old view until its lease has expired. No new view
 //! is announced before that. Nodes learn of such leases from each other in the sync.
 
 use std::{
@@ -135,8 +135,9 @@ impl LeaseHolders {
     }
 }
 
-/// Whether the members whose last configuration had quorum have more than half of all votes. Then they know all lease holders
-/// together: each other configuration with quorum contained one of them. That is not so if a quorum device decides alone.
+/// Whether the members whose last configuration had quorum have more than half of all votes. Then they know all lease
+/// holders together: each other configuration with quorum contained one of them. That is not so if a quorum device
+/// decides alone.
 fn is_known_by_majority(parts: &BTreeMap<NodeId, (SyncPart, Instant)>) -> bool {
     let vote_reports = || parts.values().map(|(part, _)| &part.vote_report);
     let device = vote_reports().map(|vote_report| vote_report.device.votes).max().unwrap_or(0);

@@ -1,15 +1,16 @@
-//! The quorum lease: how long programs may rely on "quorate".
+//! The quorum lease: how long clients may rely on "quorate".
 //!
 //! A node learns later than others that its configuration has ended. So "quorate" is a lease: it is valid for two token
-//! timeouts from the second-to-last visit of the token, and each visit renews it. Programs that ask and programs that
+//! timeouts from the second-to-last visit of the token, and each visit renews it. Clients that ask and clients that
 //! track changes get the same answer. It names a *view*, the configuration for which it was announced:
 //!
 //! - If a change of the membership ends with quorum while the lease is valid, there is no gap: the old view stays
 //!   meanwhile.
-//! - If the new configuration has quorum and lacks members of the old one, the lease for the old view goes on, renewed
+//! - If the new configuration has quorum and lacks members of the old one, the lease for the old view continues, renewed
 //!   by the new ring's token. The new view is announced when the leases of the lost members have certainly expired. So
-//!   two partitions never have quorum in different views, and a majority that stays together always has quorum in one.
-//! - If the new configuration has no quorum, the lease ends at once.
+//!   two partitions never have quorum in different views (no split brain), and a majority that stays together always has
+//!   quorum in one.
+//! - If the new configuration has no quorum, the lease ends immediately.
 //! - If one of two nodes has to wait for the verdict of a quorum device, the lease lasts longer: see [`device_wait`].
 //!
 //! The lease counts from the second-to-last visit, and the wait for lost members from the last one: see [`Visits`].
@@ -50,7 +51,7 @@ pub(crate) struct QuorumLease {
     announced: bool,
     /// When the lease expires, unless it is renewed before. `None`: never, in a ring of one.
     expires: Option<Instant>,
-    /// Deliveries belong to the configuration of the present ring. After its end they do not: late messages of the old
+    /// Deliveries belong to the configuration of the current ring. After its end they do not: late messages of the old
     /// configuration are delivered when the next ring is already installed.
     entered: bool,
     /// The ring is installed.
@@ -73,18 +74,18 @@ pub(crate) fn without_margin(rest: Duration) -> Duration {
     lease - Duration::from_nanos(u64::from(lease.subsec_nanos() % 1_000_000))
 }
 
-/// The length of a lease. In a ring that lasts, the second-to-last visit of the token is older only if two rotations in a row
-/// take about a token timeout each.
+/// The length of a lease. In a ring that lasts, the second-to-last visit of the token is older only if two rotations in a
+/// row take about a token timeout each.
 pub(crate) fn length_for(token_timeout: Duration) -> Duration {
     token_timeout * 2
 }
 
 /// How long a lease may last at least after the end of a ring, if there are two nodes and a quorum device. Otherwise zero.
 ///
-/// If one machine loses power, its connection to corosync-qnetd stays open for up to 1.2 times the device's timeout. Only then does
-/// the device vote for the other node. Without this time, that node would lose quorum meanwhile, and pacemaker would stop all
-/// resources. In larger clusters, most losses leave a majority without the device, and a longer lease would only delay the new
-/// view.
+/// If one machine loses power, its connection to corosync-qnetd stays open for up to 1.2 times the device's timeout. Only
+/// then does the device vote for the other node. Without this time, that node would lose quorum meanwhile, and pacemaker
+/// would stop all resources. In larger clusters, most losses leave a majority without the device, and a longer lease
+/// would only delay the new view.
 pub(crate) fn device_wait(settings: &Settings) -> Duration {
     let device = settings.device.filter(|device| device.votes > 0 && settings.lease);
     let device = device.filter(|_| settings.voter_set.voters().len() == 2);
@@ -188,7 +189,7 @@ impl QuorumLease {
         }
     }
 
-    /// A configuration begins: from now on, deliveries belong to it.
+    /// A configuration starts: from now on, deliveries belong to it.
     pub(crate) fn begin(&mut self) {
         self.entered = true;
     }
@@ -225,7 +226,7 @@ impl QuorumLease {
         self.handle_timeout(now)
     }
 
-    /// Time has passed.
+    /// Handles the timers that have expired.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Option<Notification> {
         if self.expires.is_some_and(|at| at <= now) {
             self.expires = None;
@@ -264,7 +265,7 @@ impl QuorumLease {
         matches!(self.decision, LeaseDecision::Delayed(_))
     }
 
-    /// Whether programs may rely on quorum now.
+    /// Whether clients may rely on quorum now.
     pub(crate) fn is_valid(&self, now: Instant) -> bool {
         self.announced && self.expires.is_none_or(|at| now < at)
     }
@@ -305,8 +306,8 @@ mod tests {
 
     #[test]
     fn a_word_runs_out_although_the_ring_seems_to_be_up_and_comes_back_with_the_token() {
-        // The node was paused for less than the token timeout, and the others went on without it. Then its links were
-        // cut before it could learn of that. So its ring counts as installed until the links time out.
+        // The node was paused for less than the token timeout, and the others continued without it. Then its links were
+        // cut before it could learn of that, so its ring counts as installed until the links time out.
         let mut lease = quorate();
         assert_eq!(lease.watch(at(1_100), up(200, 1_100)), None);
         assert_eq!(lease.poll_timeout(), Some(at(2_200)));
@@ -429,9 +430,9 @@ mod tests {
 
     #[test]
     fn quorum_that_is_delivered_after_the_end_of_its_configuration_is_void() {
-        // Found by the swarm, seed 401201. A node that had been cut off got the last messages of its old ring from
-        // another member. One of them was the vote that made the old ring quorate. The node counted as quorate in the
-        // new ring until its sync.
+        // Found by the randomised simulation, seed 401201. A node that had been isolated got the last messages of its old
+        // ring from another member. One of them was the vote that made the old ring quorate. The node counted as quorate
+        // in the new ring until its sync.
         let mut lease = begun();
         assert_eq!(lease.watch(at(200), up(100, 200)), None);
         assert_eq!(lease.watch(at(300), down(100, 200)), None);

@@ -1,6 +1,6 @@
 //! Messages between nodes: each member's part of the sync, and changes of votes in the total order.
 //!
-//! Integers have their most significant byte first. A vote report:
+//! Integers are big-endian. A vote report:
 //!
 //! | bytes | field     | note                                                              |
 //! |--------|-----------|-------------------------------------------------------------------|
@@ -11,8 +11,8 @@
 //! | 14..   | voter sets | a count (1), then the voter sets                               |
 //!
 //! A voter set has a number (8), the expected votes (4), a count of voters (2), for each voter the node (4) and its votes
-//! (4), and the rule for an even split (1): 0 none, 1 lowest, 2 highest, 3 list, 4 `two_node`. A list has a count (2) and nodes
-//! (4 each). The first voter set of a vote report is in force, the others are pending.
+//! (4), and the rule for an even split (1): 0 none, 1 lowest, 2 highest, 3 list, 4 `two_node`. A list has a count (2) and
+//! nodes (4 each). The first voter set of a vote report is in force, the others are pending.
 //!
 //! A part of the sync consists of:
 //!
@@ -20,14 +20,15 @@
 //! - the length of the sender's lease in milliseconds (4),
 //! - the lease holders: a count (2), and for each the node (4), the incarnation (8) and the rest of its lease in
 //!   milliseconds (4),
-//! - the view in which the sender's programs have quorum (seq 8, rep 4, nonce 4; all zero if there is none),
+//! - the view in which the sender's clients have quorum (seq 8, rep 4, nonce 4; all zero if there is none),
 //! - the name of the sender's device: a count (1) and bytes.
 //!
 //! A change consists of the topic (1), the kind (1), the ring that it is for (seq 8, rep 4, nonce 4), and fields that
 //! depend on the kind.
 //!
-//! A later version may append fields to all of them. What this version does not know is ignored. A kind that it does not know
-//! is dropped, so a new kind of change needs a feature that all members offer: `docs/internals/protocol.md`, section 11.
+//! A later version may append fields to all of them. What this version does not know is ignored. A kind that it does not
+//! know is dropped, so a new kind of change needs a feature that all members support: `docs/internals/protocol.md`,
+//! section 11.
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,7 +48,7 @@ pub(crate) struct SyncPart {
     /// Lost members that may still hold a lease, and the rest of each lease. If the sender's own lease is valid, the
     /// sender is listed, too.
     pub(crate) lease_holders: Vec<(Member, Duration)>,
-    /// The view in which its programs have quorum.
+    /// The view in which its clients have quorum.
     pub(crate) view: Option<RingId>,
     /// The name of its device.
     pub(crate) device: Option<DeviceName>,

@@ -16,7 +16,7 @@ pub(super) struct QuorumKeys<'a> {
     pub(super) members: &'a [u32],
     /// Clients were told that there is quorum.
     pub(super) is_quorate: bool,
-    /// The present votes have a verdict.
+    /// The current votes have a verdict.
     pub(super) is_decided: bool,
     /// The lost nodes whose leases delay the verdict, if it is delayed.
     pub(super) delayed_by: Option<&'a LeaseHolders>,
@@ -33,7 +33,8 @@ impl QuorumKeys<'_> {
         format!("the leases of lost nodes have not expired yet: {}", nodes.join(" "))
     }
 
-    /// Updates the keys in `runtime.votequorum`, which corosync has, too, and in `runtime.quorum`, which explain the verdict.
+    /// Updates the keys in `runtime.votequorum`, which corosync has, too, and in `runtime.quorum`, which explain the
+    /// verdict.
     pub(super) fn write(&self, map: &mut Map) {
         const THIS_NODE: Key = Key::constant("runtime.votequorum.this_node_id");
         const TWO_NODE: Key = Key::constant("runtime.votequorum.two_node");

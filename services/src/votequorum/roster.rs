@@ -85,7 +85,7 @@ impl Roster {
         };
         let device = match state {
             NodeState::Dead => Device::default(),
-            // A program on this node sees the effect of its calls at once, not only when the ring has delivered them.
+            // A client on this node sees the effect of its calls immediately, not only when the ring has delivered them.
             _ if nodeid == self.this.get() => {
                 Device { votes: vote_report.device.votes, ..local_device.state() }
             }

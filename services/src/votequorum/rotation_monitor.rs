@@ -1,7 +1,7 @@
-//! Detects rings in which the token takes too long to come round.
+//! Detects rings in which the token takes too long for one rotation.
 //!
 //! A ring breaks if its token is away for the token timeout. If a rotation takes more than half of that, a few late
-//! packets are enough.
+//! packets can break it.
 
 use std::time::Duration;
 

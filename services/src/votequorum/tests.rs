@@ -265,7 +265,7 @@ impl Cluster {
         std::mem::take(&mut host.program(client).answers)
     }
 
-    /// Hands in a request and orders all messages. Returns the status in the reply.
+    /// Submits a request and orders all messages. Returns the status in the reply.
     fn ask(&mut self, client: Client, request: Request) -> CsError {
         let mut answers = self.ask_any(client, AnyRequest::Votequorum(request));
         self.settle();

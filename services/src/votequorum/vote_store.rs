@@ -1,10 +1,11 @@
 //! Votes on stable storage, and the announcement that they are stored.
 //!
-//! A new voter set is pending until all members have announced that they have stored it ([`Change::Stored`](votes::Change::Stored)). So
-//! quorum never rests on votes that nodes would forget if they crashed together. A node that cannot write to its disk
-//! announces nothing. Then quorum still needs a majority of both the old and the new voter set.
+//! A new voter set is pending until all members have announced that they have stored it
+//! ([`Change::Stored`](votes::Change::Stored)). So quorum never depends on votes that nodes would forget if they crashed
+//! together. A node that cannot write to its disk announces nothing. Then quorum still needs a majority of both the old
+//! and the new voter set.
 //!
-//! The record also holds how long other nodes may rely on quorum after this one has ended. Its next incarnation waits for
+//! The record also holds how long other nodes may rely on quorum after this one has stopped. Its next incarnation waits for
 //! that time. Leases are longer than usual in a ring that needs a poor link.
 
 use std::time::Duration;
@@ -25,7 +26,7 @@ pub(super) struct VoteStore {
     stored: u64,
     /// The last voter set that this node has announced as stored in this configuration.
     announced: Option<u64>,
-    /// The stored votes could not be read. They are not overwritten until this node has learnt the present votes from
+    /// The stored votes could not be read. They are not overwritten until this node has learnt the current votes from
     /// the others. Otherwise its next incarnation would use the votes in the configuration file, as if no others had
     /// ever been set.
     unreadable: bool,
@@ -49,8 +50,8 @@ impl VoteStore {
         self.unreadable = *history == VoteHistory::Unreadable;
     }
 
-    /// A configuration starts, so this node must announce again what it has stored. `lease`: the longest lease of the members
-    /// and of lost nodes.
+    /// A configuration starts, so this node must announce again what it has stored. `lease`: the longest lease of the
+    /// members and of lost nodes.
     pub(super) fn begin(&mut self, lease: Duration) {
         self.announced = None;
         self.lease = lease;

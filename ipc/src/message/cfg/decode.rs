@@ -21,7 +21,7 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
             Request::KillNode { nodeid: fields.u32(kill_node::NODEID), reason: fields.reason()? }
         }
         id::TRY_SHUTDOWN => Request::TryShutdown { flags: fields.need(24)?.u32(16) },
-        // Only 1 means consent: a program that sends an invalid answer does not stop a node.
+        // Only 1 means consent: a client that sends an invalid answer does not stop a node.
         id::REPLY_TO_SHUTDOWN => Request::ReplyToShutdown { agrees: fields.need(24)?.u32(16) == 1 },
         id::GET_NODE_ADDRS => Request::GetNodeAddrs { nodeid: fields.need(24)?.u32(16) },
         id::LOCAL_GET => Request::LocalGet,

@@ -44,7 +44,7 @@ impl Key {
         check(name.as_bytes()).map(|()| Self(name))
     }
 
-    /// A key that is fixed in the program.
+    /// A key that is fixed in the client.
     ///
     /// # Panics
     /// If the name is not a valid key. In a constant, this is a compile error.

@@ -102,7 +102,7 @@ impl LongEvent {
 }
 
 impl Event {
-    /// Writes the event. So many `more` bytes of its payload will follow.
+    /// Writes the event. `more` bytes of its payload will follow.
     fn encode_before(&self, more: usize, sink: &mut impl Sink) {
         let bytes = self.encoded_bytes() + more;
         match self {

@@ -1,4 +1,4 @@
-//! Announced pauses: who gets which answer, and what the map says.
+//! Announced pauses: who gets which answer, and what cmap says.
 
 use ipc::message::cmap::Value;
 
@@ -11,7 +11,7 @@ struct Outcome {
     takes_effect: bool,
 }
 
-/// Node 2 in a ring of nodes 1 to 3, with its map.
+/// Node 2 in a ring of nodes 1 to 3, with its cmap.
 struct Member2 {
     cfg: Cfg,
     map: Map,
@@ -24,7 +24,7 @@ impl Member2 {
         Self { cfg, map: Map::default() }
     }
 
-    /// A program of this node announces a pause. Returns its reply, if there is one already, and the messages.
+    /// A client of this node announces a pause. Returns its reply, if there is one already, and the messages.
     fn announce(&mut self, nodeid: u32, seconds: u32) -> (Option<CsError>, Vec<Bytes>) {
         let out = ask(&mut self.cfg, CLIENT, Request::ExpectPause { nodeid, seconds });
         let reply = errors(&out).pop().map(|(_, error)| error);

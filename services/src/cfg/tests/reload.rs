@@ -78,7 +78,7 @@ impl Cluster {
         this
     }
 
-    /// The present ring ends, and these nodes form another one.
+    /// The current ring ends, and these nodes form another one.
     fn form(&mut self, members: &[u32], nonce: u32) {
         self.form_with(members, nonce, members);
     }
@@ -126,7 +126,7 @@ impl Cluster {
         self.with(number, |cfg, out| cfg.handle_request(now, client, Request::ReloadConfig, out));
     }
 
-    /// The daemon of a node has drawn a new cluster key for the client.
+    /// The daemon of a node has generated a new cluster key for the client.
     fn rotate(&mut self, number: u32, allows_absent: bool) {
         let (now, key) = (self.now, KeyProposal { wrapped: Bytes::from_static(b"a key"), allows_absent });
         self.with(number, |cfg, out| cfg.handle_key(now, ASKER, Some(key), out));

@@ -1,4 +1,4 @@
-//! Restarts that a program requests: one member at a time.
+//! Restarts that a client requests: one member at a time.
 
 use std::collections::VecDeque;
 
@@ -26,7 +26,7 @@ impl Ring {
         &mut self.members[number as usize - 1]
     }
 
-    /// Programs request restarts at the same time: each pair is a node and the node that it names. Returns the replies, and
+    /// Clients request restarts at the same time: each pair is a node and the node that it names. Returns the replies, and
     /// the nodes that leave for a restart.
     fn restart(&mut self, requests: &[(u32, u32)]) -> (Vec<(u32, CsError)>, Vec<u32>) {
         let (now, mut queue) = (self.now, VecDeque::new());

@@ -24,12 +24,12 @@ pub(crate) struct NodeStats<'a> {
     pub(crate) sockets: &'a SocketStats,
     /// Knows whose packets are refused.
     pub(crate) reporter: &'a Reporter,
-    /// Bytes that wait for a place in the ring's queue.
+    /// Bytes that wait for room in the ring's queue.
     pub(crate) waiting_bytes: usize,
     pub(crate) stats: ExecutiveStats,
 }
 
-/// Figures of the daemon's sockets. A node without a daemon has none.
+/// Statistics of the daemon's sockets. A node without a daemon has none.
 #[derive(Clone, Debug, Default)]
 pub struct SocketStats {
     /// The links of this node, and whether each has a socket.
@@ -195,7 +195,7 @@ impl StatsSnapshot {
             self.count(prefix, &format!("{name}_packets"), count.datagrams);
             self.count(prefix, &format!("{name}_bytes"), count.bytes);
         }
-        // The kinds of refused datagrams are not told apart: all count as data. None is handed to the system twice; the
+        // The kinds of refused datagrams are not told apart: all count as data. None is passed to the system twice; the
         // ring repeats what is needed.
         self.count(prefix, "tx_total_errors", unsent);
         self.count(prefix, "rx_total_retries", 0);

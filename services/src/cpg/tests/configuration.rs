@@ -64,7 +64,7 @@ fn a_partition_with_changes_on_both_sides_merges_into_what_is_true() {
 #[test]
 fn a_node_that_comes_straight_from_the_old_ring_sees_the_others_go_and_come() {
     // Node 2 was alone for a while, and node 1 did not detect it: node 1 goes from one common ring to the next. Node 1
-    // cannot know what node 2 delivered in between. So the processes of node 2 leave and join again.
+    // cannot know what node 2 delivered in between, so the processes of node 2 leave and join again.
     let mut bus = Bus::ring_of(&[1, 2]);
     let (a, b) = (bus.member(1, "g", 10), bus.member(2, "g", 20));
     bus.member(2, "g", 21);
@@ -181,7 +181,7 @@ fn a_clients_message_that_is_ordered_within_a_sync_is_dropped() {
 
 #[test]
 fn processes_that_their_node_no_longer_reports_are_down() {
-    // Node 2's report is damaged on its way. All nodes treat it as empty.
+    // Node 2's report is damaged in transit. All nodes treat it as empty.
     let mut bus = Bus::ring_of(&[1, 2, 3]);
     let a = bus.member(1, "g", 10);
     bus.member(2, "g", 20);

@@ -159,7 +159,7 @@ fn names_are_bytes_and_may_be_empty() {
     assert_eq!(bus.members(empty, ""), [(1, 3)]);
 }
 
-/// A program in cpg with these ids from the kernel.
+/// A client in cpg with these ids from the kernel.
 fn program(bus: &mut Bus, pid: u32, uid: u32) -> Client {
     bus.connect_as(1, Service::Cpg, ClientProcess { pid, uid, gid: uid })
 }
@@ -173,7 +173,7 @@ fn an_unprivileged_client_is_listed_under_its_own_process_id_whatever_it_request
     assert_eq!(bus.members(unprivileged, "g"), [(1, 4711)]);
     let root = program(&mut bus, 10, 0);
     assert_eq!(bus.join(root, "g", 10), CsError::Ok, "its process id is free");
-    // Root's programs in a container have another view of their process id, and look for that one.
+    // Root's clients in a container have another view of their process id, and look for that one.
     let contained = program(&mut bus, 4712, 0);
     assert_eq!(bus.join(contained, "g", 7), CsError::Ok);
     bus.settle();

@@ -1,4 +1,4 @@
-//! What programs of users other than root and pacemaker cannot do to the others.
+//! What clients of users other than root and pacemaker cannot do to the others.
 
 use ipc::message::Service;
 

@@ -3,8 +3,8 @@
 //! A reload compares them in full, so that a refusal names each key with its values. When a ring forms, the nodes
 //! compare a hash of each section only.
 //!
-//! The release before does not have the keys that are new in this one. So leave out a new key as long as it has its default
-//! value: then nodes of both releases agree, and if it has another value, the refusal names the nodes that lack it.
+//! The previous release does not have the keys that are new in this one. So leave out a new key as long as it has its
+//! default value: then nodes of both releases agree, and if it has another value, the refusal names the nodes that lack it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -13,7 +13,7 @@ use votes::TieBreaker;
 
 use super::ExecutiveSettings;
 
-/// The common settings of one node, as names and values for people.
+/// The common settings of one node, as names and values for humans.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct CommonSettings {
     /// The nodes of the node list, ascending.

@@ -171,7 +171,7 @@ fn a_device_that_is_not_heard_of_loses_its_vote() {
 fn a_device_sees_what_it_has_set_before_the_ring_delivers_it() {
     let (mut cluster, first, second) = with_device();
     let ring = cluster.ring(1);
-    // Only one state is on its way at a time. The second change waits for the first.
+    // Only one state is in transit at a time. The second change waits for the first.
     cluster.ask_any(first, AnyRequest::Votequorum(poll(false, ring)));
     let master_wins = Request::QdeviceMasterWins { name: name("Q"), allow: true };
     cluster.ask_any(first, AnyRequest::Votequorum(master_wins));

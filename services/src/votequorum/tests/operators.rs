@@ -4,7 +4,7 @@ use ipc::message::cmap;
 
 use super::*;
 
-/// Writes a value to the map of the client's node, and waits until all nodes have handled the change.
+/// Writes a value to cmap of the client's node, and waits until all nodes have handled the change.
 fn set(cluster: &mut Cluster, client: Client, key: &'static str, value: cmap::Value) {
     let request = cmap::Request::Set { key: cmap::Name::from(&Key::constant(key)), value: Ok(value) };
     let now = cluster.now;

@@ -163,7 +163,7 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
     cluster.pass(milliseconds(2_100));
     assert!(cluster.quorate(1) && cluster.quorate(2) && !cluster.quorate(3));
 
-    // Node 2 restarts and finds node 3, while node 1 is cut off.
+    // Node 2 restarts and finds node 3, while node 1 is isolated.
     cluster.restart(2);
     cluster.lose(&[1]);
     cluster.form(&[2, 3]);
@@ -226,7 +226,7 @@ fn quorum_that_came_with_a_change_of_votes_is_waited_for_like_any_other() {
 
 #[test]
 fn quorum_that_members_may_have_heard_of_and_this_node_never_is_waited_for() {
-    // Node 1 delivers a change that gives quorum. Node 2 is cut off before it delivers it.
+    // Node 1 delivers a change that gives quorum. Node 2 is isolated before it delivers it.
     let mut cluster = Cluster::of(options(4));
     cluster.form(&[1, 2]);
     cluster.settle();
@@ -253,7 +253,8 @@ fn quorum_that_members_may_have_heard_of_and_this_node_never_is_waited_for() {
 
 #[test]
 fn quorum_that_others_had_after_a_sync_that_ended_without_this_node_is_waited_for() {
-    // Found by the swarm, seed 46389: node 1 was cut off before the last message of the sync that the others completed.
+    // Found by the randomised simulation, seed 46389: node 1 was isolated before the last message of the sync that the
+    // others completed.
     let mut cluster = Cluster::apart(Options { tie_breaker: Some(TieBreaker::Lowest), ..options(2) });
     cluster.form(&[1]);
     cluster.settle();
