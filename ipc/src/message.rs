@@ -248,7 +248,7 @@ impl Reply {
     /// The bytes are not a valid reply to this request.
     pub fn decode(request: &cpg::Request, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
-        let reply = cpg::Reply::decode(request, &message);
+        let reply = cpg::decode_reply(request, &message);
         // A refusal has id 0. Among the service's own replies, only the reply to a join has that id.
         let refusal = i32_at(&message, 0) == Some(0) && !matches!(request, cpg::Request::Join { .. });
         match i32_at(&message, 16).and_then(CsError::from_number) {
@@ -267,7 +267,7 @@ impl Reply {
         let refusal = i32_at(&message, 0) == Some(0) && message.len() == RESPONSE_HEADER_BYTES;
         match i32_at(&message, 16).and_then(CsError::from_number) {
             Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => cfg::Reply::decode(request, &message).map(Self::Cfg),
+            _ => cfg::decode_reply(request, &message).map(Self::Cfg),
         }
     }
 
@@ -282,7 +282,7 @@ impl Reply {
         let refusal = i32_at(&message, 0) == Some(0) && !matches!(request, cmap::Request::Set { .. });
         match i32_at(&message, 16).and_then(CsError::from_number) {
             Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => cmap::Reply::decode(request, &message).map(Self::Cmap),
+            _ => cmap::decode_reply(request, &message).map(Self::Cmap),
         }
     }
 
@@ -296,7 +296,7 @@ impl Reply {
         let refusal = i32_at(&message, 0) == Some(0) && message.len() == RESPONSE_HEADER_BYTES;
         match i32_at(&message, 16).and_then(CsError::from_number) {
             Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => quorum::Reply::decode(request, &message).map(Self::Quorum),
+            _ => quorum::decode_reply(request, &message).map(Self::Quorum),
         }
     }
 
@@ -311,7 +311,7 @@ impl Reply {
             i32_at(&message, 0) == Some(0) && matches!(request, votequorum::Request::GetInfo { .. });
         match i32_at(&message, 16).and_then(CsError::from_number) {
             Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => votequorum::Reply::decode(request, &message).map(Self::Votequorum),
+            _ => votequorum::decode_reply(request, &message).map(Self::Votequorum),
         }
     }
 
@@ -325,7 +325,7 @@ impl Reply {
         let refusal = i32_at(&message, 0) == Some(0);
         match i32_at(&message, 16).and_then(CsError::from_number) {
             Some(error) if refusal => Ok(Self::Refused(error)),
-            _ => evs::Reply::decode(request, &message).map(Self::Evs),
+            _ => evs::decode_reply(request, &message).map(Self::Evs),
         }
     }
 }
@@ -388,12 +388,12 @@ impl Event {
     pub fn decode(service: Service, message: Bytes) -> Result<Self, MessageError> {
         let message = trim(message, RESPONSE_HEADER_BYTES)?;
         match service {
-            Service::Cfg => cfg::Event::decode(&message).map(Self::Cfg),
-            Service::Cmap => cmap::Event::decode(&message).map(Self::Cmap),
-            Service::Cpg => cpg::Event::decode(&message).map(Self::Cpg),
-            Service::Evs => evs::Event::decode(&message).map(Self::Evs),
-            Service::Quorum => quorum::Event::decode(&message).map(Self::Quorum),
-            Service::Votequorum => votequorum::Event::decode(&message).map(Self::Votequorum),
+            Service::Cfg => cfg::decode_event(&message).map(Self::Cfg),
+            Service::Cmap => cmap::decode_event(&message).map(Self::Cmap),
+            Service::Cpg => cpg::decode_event(&message).map(Self::Cpg),
+            Service::Evs => evs::decode_event(&message).map(Self::Evs),
+            Service::Quorum => quorum::decode_event(&message).map(Self::Quorum),
+            Service::Votequorum => votequorum::decode_event(&message).map(Self::Votequorum),
         }
     }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::CsError;
 
-pub(super) use decode::decode;
+pub(super) use decode::{decode, decode_event, decode_reply};
 
 /// A client's requests.
 #[derive(Clone, Debug, Eq, PartialEq)]

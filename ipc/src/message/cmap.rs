@@ -11,7 +11,7 @@ mod value;
 
 use super::CsError;
 
-pub(super) use decode::decode;
+pub(super) use decode::{decode, decode_event, decode_reply};
 pub use key::{Key, KeyError, Name};
 pub use value::{Kind, Text, Value, ValueError};
 

@@ -9,9 +9,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{CsError, RingId};
+use super::{
+    CsError, Encode, RingId, Sink,
+    layout::{Fixed, length},
+};
 
-pub(super) use decode::decode;
+pub(super) use decode::{decode, decode_event, decode_reply};
 
 /// A group's name: up to 128 bytes. Names are ordered by length first, then by bytes. pacemaker counts the
 /// terminating NUL as part of the name. An empty name is valid.
@@ -71,6 +74,21 @@ pub enum Reason {
     ProcDown = 5,
 }
 
+impl Reason {
+    /// The reason with this number.
+    pub const fn from_number(number: u32) -> Option<Self> {
+        Some(match number {
+            0 => Self::Undefined,
+            1 => Self::Join,
+            2 => Self::Leave,
+            3 => Self::NodeDown,
+            4 => Self::NodeUp,
+            5 => Self::ProcDown,
+            _ => return None,
+        })
+    }
+}
+
 /// A process in a group, as messages list it.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Address {
@@ -94,6 +112,18 @@ pub enum Fragment {
     Last = 3,
 }
 
+impl Fragment {
+    /// The kind with this number.
+    pub const fn from_number(number: u32) -> Option<Self> {
+        Some(match number {
+            1 => Self::First,
+            2 => Self::Continued,
+            3 => Self::Last,
+            _ => return None,
+        })
+    }
+}
+
 /// The entries that an iteration returns.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u32)]
@@ -104,6 +134,18 @@ pub enum IterationKind {
     OneGroup = 2,
     /// All members of all groups.
     All = 3,
+}
+
+impl IterationKind {
+    /// The kind with this number.
+    pub const fn from_number(number: u32) -> Option<Self> {
+        Some(match number {
+            1 => Self::NameOnly,
+            2 => Self::OneGroup,
+            3 => Self::All,
+            _ => return None,
+        })
+    }
 }
 
 impl Address {
@@ -197,6 +239,20 @@ pub enum Request {
 }
 
 impl Request {
+    /// Size of a multicast with this payload, in bytes.
+    pub fn multicast_bytes(message: &[u8]) -> usize {
+        40 + message.len()
+    }
+
+    /// Encodes a multicast with a borrowed payload.
+    pub fn put_multicast(guarantee: u32, message: &[u8], sink: &mut impl Sink) {
+        Fixed::<40>::request(id::MULTICAST, Self::multicast_bytes(message))
+            .u32(24, guarantee)
+            .u32(32, length(message.len()))
+            .put(sink);
+        sink.put(message);
+    }
+
     /// Whether the request sends a message or a fragment of one.
     pub fn is_multicast(&self) -> bool {
         matches!(self, Self::Multicast { .. } | Self::ZeroCopyExecute { .. } | Self::PartialMulticast { .. })
@@ -313,6 +369,18 @@ pub struct LongEvent {
     pub event: Event,
     /// The other pieces.
     pub rest: Arc<[Bytes]>,
+}
+
+impl LongEvent {
+    /// The event as a client reads it.
+    ///
+    /// # Panics
+    /// If it has no payload.
+    pub fn joined(&self) -> Event {
+        let mut bytes = Vec::with_capacity(self.encoded_bytes());
+        self.encode(&mut bytes);
+        decode_event(&bytes.into()).expect("an event that has a payload is decoded as it was encoded")
+    }
 }
 
 /// Whether requests with this id are multicasts.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 
 use super::{CsError, RingId};
 
-pub(super) use decode::decode;
+pub(super) use decode::{decode, decode_event, decode_reply};
 pub use encode::Multicast;
 
 /// A group's key: 32 bytes, all of which are significant.

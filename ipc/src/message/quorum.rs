@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::{CsError, RingId};
 
-pub(super) use codec::decode;
+pub(super) use codec::{decode, decode_event, decode_reply};
 
 /// A client's requests.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]

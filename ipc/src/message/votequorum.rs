@@ -9,7 +9,7 @@ use std::sync::Arc;
 pub use super::quorum::TrackFlags;
 use super::{CsError, RingId};
 
-pub(super) use codec::decode;
+pub(super) use codec::{decode, decode_event, decode_reply};
 
 /// A client's requests.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -28,7 +28,7 @@ impl Encode for Request {
             Self::Set { key, value } => {
                 let kind = value.as_ref().map_or(0, |value| value.kind() as u8);
                 Fixed::<SET_BYTES>::request(id::SET, bytes)
-                    .map_name(16, key)
+                    .map_name(16, key.as_bytes())
                     .u64(280, (bytes - SET_BYTES) as u64)
                     .bytes(288, &[kind])
                     .put(sink);
@@ -36,20 +36,25 @@ impl Encode for Request {
                     value.put(sink);
                 }
             }
-            Self::Delete { key } => Fixed::<280>::request(id::DELETE, bytes).map_name(16, key).put(sink),
+            Self::Delete { key } => {
+                Fixed::<280>::request(id::DELETE, bytes).map_name(16, key.as_bytes()).put(sink)
+            }
             Self::Get { key, room } => {
-                Fixed::<288>::request(id::GET, bytes).map_name(16, key).u64(280, *room).put(sink);
+                Fixed::<288>::request(id::GET, bytes).map_name(16, key.as_bytes()).u64(280, *room).put(sink);
             }
             Self::AdjustInt { key, step } => {
-                Fixed::<288>::request(id::ADJUST_INT, bytes).map_name(16, key).i32(280, *step).put(sink);
+                Fixed::<288>::request(id::ADJUST_INT, bytes)
+                    .map_name(16, key.as_bytes())
+                    .i32(280, *step)
+                    .put(sink);
             }
             Self::IterInit { prefix } => {
-                Fixed::<280>::request(id::ITER_INIT, bytes).map_name(16, prefix).put(sink);
+                Fixed::<280>::request(id::ITER_INIT, bytes).map_name(16, prefix.as_bytes()).put(sink);
             }
             Self::IterNext { handle: number } => handle(id::ITER_NEXT, *number).put(sink),
             Self::IterFinalize { handle: number } => handle(id::ITER_FINALIZE, *number).put(sink),
             Self::TrackAdd { name, track_type, instance } => Fixed::<296>::request(id::TRACK_ADD, bytes)
-                .map_name(16, name)
+                .map_name(16, name.as_bytes())
                 .i32(280, *track_type)
                 .u64(288, *instance)
                 .put(sink),
@@ -114,7 +119,7 @@ fn put_entry(result: &Result<Entry, CsError>, sink: &mut impl Sink) {
     let fixed = |error| Fixed::<304>::response(id::ITER_NEXT, 304, error);
     match result {
         Ok(Entry { key, kind, bytes }) => fixed(CsError::Ok)
-            .map_name(24, &Name::from(key))
+            .map_name(24, Name::from(key).as_bytes())
             .u64(288, *bytes)
             .bytes(296, &[*kind as u8])
             .put(sink),
@@ -134,7 +139,7 @@ impl Encode for Event {
         let bytes = |value: Option<&Value>| value.map_or(0, Value::bytes) as u64;
         Fixed::<NOTIFY_BYTES>::response(id::EVENT_NOTIFY, self.encoded_bytes(), CsError::Ok)
             .u64(24, *instance)
-            .map_name(32, &Name::from(key))
+            .map_name(32, Name::from(key).as_bytes())
             .i32(296, change.bit())
             .bytes(304, &[kind(change.new_value())])
             .bytes(312, &[kind(change.old_value())])
@@ -144,14 +149,5 @@ impl Encode for Event {
         for value in [change.new_value(), change.old_value()].into_iter().flatten() {
             value.put(sink);
         }
-    }
-}
-
-impl<const N: usize> Fixed<N> {
-    /// A `mar_name_t`: the length at offset 0, and 256 bytes of name at offset 8.
-    fn map_name(self, offset: usize, name: &Name) -> Self {
-        let bytes = name.as_bytes();
-        let length = u16::try_from(bytes.len()).unwrap_or(u16::MAX);
-        self.bytes(offset, &length.to_ne_bytes()).bytes(offset + 8, bytes)
     }
 }

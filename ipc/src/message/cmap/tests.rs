@@ -189,7 +189,7 @@ fn replies_lie_at_corosyncs_offsets() {
     ];
     for (reply, fixture) in cases {
         assert_eq!(encoded(&reply), fixture.0, "{reply:?}");
-        assert_eq!(Reply::decode(&request_of(&reply), &fixture.0.into()), Ok(reply));
+        assert_eq!(super::decode_reply(&request_of(&reply), &fixture.0.into()), Ok(reply));
     }
 }
 

@@ -46,7 +46,7 @@ impl Encode for Reply {
                 Fixed::<32>::response(9, bytes, error).u64(24, handle).put(sink);
             }
             Self::IterationNext(Ok((group, address))) => Fixed::<168>::response(10, bytes, CsError::Ok)
-                .name(24, group)
+                .group_name(24, group.as_bytes())
                 .u32(160, address.nodeid)
                 .u32(164, address.pid)
                 .put(sink),
@@ -74,7 +74,7 @@ impl Encode for Event {
     }
 
     fn encode(&self, sink: &mut impl Sink) {
-        self.encode_before(0, sink);
+        encode_before(self, 0, sink);
     }
 }
 
@@ -84,75 +84,61 @@ impl Encode for LongEvent {
     }
 
     fn encode(&self, sink: &mut impl Sink) {
-        self.event.encode_before(self.encoded_bytes() - self.event.encoded_bytes(), sink);
+        encode_before(&self.event, self.encoded_bytes() - self.event.encoded_bytes(), sink);
         self.rest.iter().for_each(|piece| sink.put(piece));
     }
 }
 
-impl LongEvent {
-    /// The event as a client reads it.
-    ///
-    /// # Panics
-    /// If it has no payload.
-    pub fn joined(&self) -> Event {
-        let mut bytes = Vec::with_capacity(self.encoded_bytes());
-        self.encode(&mut bytes);
-        Event::decode(&bytes.into()).expect("an event that has a payload is decoded as it was encoded")
-    }
-}
-
-impl Event {
-    /// Writes the event. `more` bytes of its payload will follow.
-    fn encode_before(&self, more: usize, sink: &mut impl Sink) {
-        let bytes = self.encoded_bytes() + more;
-        match self {
-            Self::Deliver { group, nodeid, pid, message } => {
-                Fixed::<184>::response(id::EVENT_DELIVER, bytes, CsError::Ok)
-                    .name(24, group)
-                    .u32(160, length(message.len() + more))
-                    .u32(168, *nodeid)
-                    .u32(176, *pid)
-                    .put(sink);
-                sink.put(message);
+/// Writes the event. `more` bytes of its payload will follow.
+fn encode_before(event: &Event, more: usize, sink: &mut impl Sink) {
+    let bytes = event.encoded_bytes() + more;
+    match event {
+        Event::Deliver { group, nodeid, pid, message } => {
+            Fixed::<184>::response(id::EVENT_DELIVER, bytes, CsError::Ok)
+                .group_name(24, group.as_bytes())
+                .u32(160, length(message.len() + more))
+                .u32(168, *nodeid)
+                .u32(176, *pid)
+                .put(sink);
+            sink.put(message);
+        }
+        Event::PartialDeliver { group, nodeid, pid, message_bytes, kind, fragment } => {
+            Fixed::<200>::response(id::EVENT_PARTIAL_DELIVER, bytes, CsError::Ok)
+                .group_name(24, group.as_bytes())
+                .u32(160, *message_bytes)
+                .u32(168, length(fragment.len() + more))
+                .u32(176, *nodeid)
+                .u32(184, *pid)
+                .u32(192, *kind as u32)
+                .put(sink);
+            sink.put(fragment);
+        }
+        Event::ConfigurationChange { group, members, joined, left } => {
+            let [members, joined, left] = [members, joined, left].map(|list| first(list, MEMBERS_MAX));
+            Fixed::<184>::response(id::EVENT_CONFIGURATION_CHANGE, bytes, CsError::Ok)
+                .group_name(24, group.as_bytes())
+                .u32(160, length(members.len()))
+                .u32(168, length(joined.len()))
+                .u32(176, length(left.len()))
+                .put(sink);
+            // The order of the lists differs from that of the counts.
+            put_addresses(sink, members);
+            put_addresses(sink, left);
+            put_addresses(sink, joined);
+        }
+        Event::TotemConfigurationChange { ring, members } => {
+            let members = first(members, MEMBERS_MAX);
+            Fixed::<44>::response(id::EVENT_TOTEM_CONFIGURATION_CHANGE, bytes, CsError::Ok)
+                .u32(24, ring.nodeid)
+                .u64(32, ring.seq)
+                .u32(40, length(members.len()))
+                .put(sink);
+            for member in members {
+                sink.put(&member.to_ne_bytes());
             }
-            Self::PartialDeliver { group, nodeid, pid, message_bytes, kind, fragment } => {
-                Fixed::<200>::response(id::EVENT_PARTIAL_DELIVER, bytes, CsError::Ok)
-                    .name(24, group)
-                    .u32(160, *message_bytes)
-                    .u32(168, length(fragment.len() + more))
-                    .u32(176, *nodeid)
-                    .u32(184, *pid)
-                    .u32(192, *kind as u32)
-                    .put(sink);
-                sink.put(fragment);
-            }
-            Self::ConfigurationChange { group, members, joined, left } => {
-                let [members, joined, left] = [members, joined, left].map(|list| first(list, MEMBERS_MAX));
-                Fixed::<184>::response(id::EVENT_CONFIGURATION_CHANGE, bytes, CsError::Ok)
-                    .name(24, group)
-                    .u32(160, length(members.len()))
-                    .u32(168, length(joined.len()))
-                    .u32(176, length(left.len()))
-                    .put(sink);
-                // The order of the lists differs from that of the counts.
-                put_addresses(sink, members);
-                put_addresses(sink, left);
-                put_addresses(sink, joined);
-            }
-            Self::TotemConfigurationChange { ring, members } => {
-                let members = first(members, MEMBERS_MAX);
-                Fixed::<44>::response(id::EVENT_TOTEM_CONFIGURATION_CHANGE, bytes, CsError::Ok)
-                    .u32(24, ring.nodeid)
-                    .u64(32, ring.seq)
-                    .u32(40, length(members.len()))
-                    .put(sink);
-                for member in members {
-                    sink.put(&member.to_ne_bytes());
-                }
-                // The list starts in the padding of corosync's structure. corosync sends the padding as well, so
-                // there are 4 more bytes.
-                sink.put(&[0; 4]);
-            }
+            // The list starts in the padding of corosync's structure. corosync sends the padding as well, so
+            // there are 4 more bytes.
+            sink.put(&[0; 4]);
         }
     }
 }
@@ -214,22 +200,6 @@ impl Encode for Request {
     }
 }
 
-impl Request {
-    /// Size of a multicast with this payload, in bytes.
-    pub fn multicast_bytes(message: &[u8]) -> usize {
-        40 + message.len()
-    }
-
-    /// Encodes a multicast with a borrowed payload.
-    pub fn put_multicast(guarantee: u32, message: &[u8], sink: &mut impl Sink) {
-        Fixed::<40>::request(id::MULTICAST, Self::multicast_bytes(message))
-            .u32(24, guarantee)
-            .u32(32, length(message.len()))
-            .put(sink);
-        sink.put(message);
-    }
-}
-
 impl Encode for ZeroCopy {
     fn encoded_bytes(&self) -> usize {
         match self {
@@ -256,20 +226,12 @@ impl Encode for ZeroCopy {
     }
 }
 
-impl<const N: usize> Fixed<N> {
-    /// A `mar_cpg_name_t`: the length at offset 0, and 128 bytes of name at offset 8.
-    fn name(self, offset: usize, name: &GroupName) -> Self {
-        let bytes = name.as_bytes();
-        self.u32(offset, length(bytes.len())).bytes(offset + 8, bytes)
-    }
-}
-
 /// The fixed part of a request with a group's name after the header. If there is no name, the length field gets a
 /// value that is invalid for a name.
 fn group_request<const N: usize>(id: i32, group: Option<&GroupName>) -> Fixed<N> {
     let fixed = Fixed::request(id, N);
     match group {
-        Some(group) => fixed.name(16, group),
+        Some(group) => fixed.group_name(16, group.as_bytes()),
         None => fixed.u32(16, u32::MAX),
     }
 }

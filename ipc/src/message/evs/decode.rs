@@ -14,11 +14,11 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
     let request = match fields.id {
         id::JOIN => {
             let fields = fields.need(32)?;
-            Request::Join { groups: fields.groups(32, fields.u64(24))? }
+            Request::Join { groups: groups_in(fields, 32, fields.u64(24))? }
         }
         id::LEAVE => {
             let fields = fields.need(32)?;
-            Request::Leave { groups: fields.groups(32, fields.u64(24))? }
+            Request::Leave { groups: groups_in(fields, 32, fields.u64(24))? }
         }
         id::MULTICAST_JOINED => {
             let fields = fields.need(40)?;
@@ -29,7 +29,7 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
         }
         id::MULTICAST_GROUPS => {
             let fields = fields.need(48)?;
-            let groups = fields.groups(48, fields.u64(40))?;
+            let groups = groups_in(fields, 48, fields.u64(40))?;
             let message = fields.slice(48 + groups.len() * Group::BYTES, count(fields.u64(32)))?;
             Request::MulticastGroups { guarantee: fields.u32(24), groups, message }
         }
@@ -39,77 +39,72 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
     Ok(Incoming::Request(crate::message::Request::Evs(request)))
 }
 
-impl Reply {
-    /// Decodes the reply to `request`. The caller has checked the size.
-    pub(in crate::message) fn decode(request: &Request, message: &Bytes) -> Result<Self, MessageError> {
-        let fields = Fields::new(message).need(24)?;
-        let error = fields.error()?;
-        Ok(match request {
-            Request::Join { .. } => Self::Join(error),
-            Request::Leave { .. } => Self::Leave(error),
-            Request::MulticastJoined { .. } => Self::MulticastJoined(error),
-            Request::MulticastGroups { .. } => Self::MulticastGroups(error),
-            Request::MembershipGet => {
-                let fields = fields.need(membership::BYTES)?;
-                Self::MembershipGet {
-                    local: fields.u32(membership::LOCAL),
-                    members: fields.nodes(membership::MEMBERS, fields.u64(membership::COUNT))?,
-                }
+/// Decodes the reply to `request`. The caller has checked the size.
+pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Result<Reply, MessageError> {
+    let fields = Fields::new(message).need(24)?;
+    let error = fields.error()?;
+    Ok(match request {
+        Request::Join { .. } => Reply::Join(error),
+        Request::Leave { .. } => Reply::Leave(error),
+        Request::MulticastJoined { .. } => Reply::MulticastJoined(error),
+        Request::MulticastGroups { .. } => Reply::MulticastGroups(error),
+        Request::MembershipGet => {
+            let fields = fields.need(membership::BYTES)?;
+            Reply::MembershipGet {
+                local: fields.u32(membership::LOCAL),
+                members: nodes_in(fields, membership::MEMBERS, fields.u64(membership::COUNT))?,
             }
-        })
+        }
+    })
+}
+
+/// Decodes an event. The caller has checked the size.
+pub(in crate::message) fn decode_event(message: &Bytes) -> Result<Event, MessageError> {
+    let fields = Fields::new(message);
+    match fields.id {
+        id::EVENT_DELIVER => {
+            let fields = fields.need(40)?;
+            let message = fields.slice(40, count(fields.u64(32)))?;
+            Ok(Event::Deliver { nodeid: fields.u32(24), message })
+        }
+        id::EVENT_CONFIGURATION => {
+            configuration_in(fields.need(configuration::BYTES)?).map(Event::Configuration)
+        }
+        id => Err(MessageError::UnknownId { id }),
     }
 }
 
-impl Event {
-    /// Decodes an event. The caller has checked the size.
-    pub(in crate::message) fn decode(message: &Bytes) -> Result<Self, MessageError> {
-        let fields = Fields::new(message);
-        match fields.id {
-            id::EVENT_DELIVER => {
-                let fields = fields.need(40)?;
-                let message = fields.slice(40, count(fields.u64(32)))?;
-                Ok(Self::Deliver { nodeid: fields.u32(24), message })
-            }
-            id::EVENT_CONFIGURATION => {
-                fields.need(configuration::BYTES)?.configuration().map(Self::Configuration)
-            }
-            id => Err(MessageError::UnknownId { id }),
+/// Consecutive keys of groups.
+fn groups_in(fields: Fields<'_>, offset: usize, entries: u64) -> Result<Vec<Group>, MessageError> {
+    let bytes = fields.slice(offset, count(entries).saturating_mul(Group::BYTES))?;
+    let key = |bytes: &[u8]| Some(Group(bytes.try_into().ok()?));
+    Ok(bytes.chunks_exact(Group::BYTES).filter_map(key).collect())
+}
+
+/// A list of nodes in a field of 384 entries.
+fn nodes_in(fields: Fields<'_>, offset: usize, entries: u64) -> Result<Vec<u32>, MessageError> {
+    match u32::try_from(entries) {
+        Ok(entries) if entries as usize <= LIST_SLOTS => fields.u32s(offset, entries),
+        _ => {
+            let value = u32::try_from(entries).unwrap_or(u32::MAX);
+            Err(MessageError::Value { id: fields.id, field: "count of nodes", value })
         }
     }
 }
 
-impl Fields<'_> {
-    /// Consecutive keys of groups.
-    fn groups(self, offset: usize, entries: u64) -> Result<Vec<Group>, MessageError> {
-        let bytes = self.slice(offset, count(entries).saturating_mul(Group::BYTES))?;
-        let key = |bytes: &[u8]| Some(Group(bytes.try_into().ok()?));
-        Ok(bytes.chunks_exact(Group::BYTES).filter_map(key).collect())
-    }
-
-    /// A list of nodes in a field of 384 entries.
-    fn nodes(self, offset: usize, entries: u64) -> Result<Vec<u32>, MessageError> {
-        match u32::try_from(entries) {
-            Ok(entries) if entries as usize <= LIST_SLOTS => self.u32s(offset, entries),
-            _ => {
-                let value = u32::try_from(entries).unwrap_or(u32::MAX);
-                Err(MessageError::Value { id: self.id, field: "count of nodes", value })
-            }
-        }
-    }
-
-    fn configuration(self) -> Result<Configuration, MessageError> {
-        let [members, left, joined] = [0, 1, 2]
-            .map(|list: usize| self.nodes(configuration::LISTS[list], self.u64(configuration::COUNTS[list])));
-        let joined = joined?;
-        // If the list uses the last 4 entries, there is no room for the ring id: this daemon does not send it.
-        let (kind, ring) = if joined.len() > MEMBERS_MAX {
-            Default::default()
-        } else {
-            let kind = ConfigurationKind::from_number(self.u32(configuration::KIND));
-            (kind, self.ring(configuration::RING))
-        };
-        Ok(Configuration { kind, ring, members: members?, left: left?, joined })
-    }
+fn configuration_in(fields: Fields<'_>) -> Result<Configuration, MessageError> {
+    let [members, left, joined] = [0, 1, 2].map(|list: usize| {
+        nodes_in(fields, configuration::LISTS[list], fields.u64(configuration::COUNTS[list]))
+    });
+    let joined = joined?;
+    // If the list uses the last 4 entries, there is no room for the ring id: this daemon does not send it.
+    let (kind, ring) = if joined.len() > MEMBERS_MAX {
+        Default::default()
+    } else {
+        let kind = ConfigurationKind::from_number(fields.u32(configuration::KIND));
+        (kind, fields.ring(configuration::RING))
+    };
+    Ok(Configuration { kind, ring, members: members?, left: left?, joined })
 }
 
 /// A 64-bit length as `usize`. A length that does not fit becomes `usize::MAX`, which no message can have.

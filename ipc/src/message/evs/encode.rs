@@ -24,10 +24,14 @@ impl Encode for Reply {
             Self::MulticastGroups(error) => bare(id::REPLY_MULTICAST_GROUPS, *error).put(sink),
             Self::MembershipGet { local, members } => {
                 const BYTES: usize = membership::BYTES;
-                Fixed::<BYTES>::response(id::REPLY_MEMBERSHIP_GET, BYTES, CsError::Ok)
-                    .u32(membership::LOCAL, *local)
-                    .nodes(membership::MEMBERS, membership::COUNT, members)
-                    .put(sink);
+                with_nodes(
+                    Fixed::<BYTES>::response(id::REPLY_MEMBERSHIP_GET, BYTES, CsError::Ok)
+                        .u32(membership::LOCAL, *local),
+                    membership::MEMBERS,
+                    membership::COUNT,
+                    members,
+                )
+                .put(sink);
             }
         }
     }
@@ -55,7 +59,7 @@ impl Encode for Event {
                 let mut fixed = Fixed::<BYTES>::response(id::EVENT_CONFIGURATION, BYTES, CsError::Ok)
                     .u32(configuration::KIND, *kind as u32);
                 for (list, nodes) in [members, left, joined].into_iter().enumerate() {
-                    fixed = fixed.nodes(configuration::LISTS[list], configuration::COUNTS[list], nodes);
+                    fixed = with_nodes(fixed, configuration::LISTS[list], configuration::COUNTS[list], nodes);
                 }
                 fixed.u32(configuration::RING, ring.nodeid).u64(configuration::RING + 8, ring.seq).put(sink);
             }
@@ -63,15 +67,18 @@ impl Encode for Event {
     }
 }
 
-impl<const N: usize> Fixed<N> {
-    /// A list of nodes with its length. It is truncated to [`MEMBERS_MAX`], which no ring reaches.
-    fn nodes(mut self, offset: usize, count_offset: usize, nodes: &[u32]) -> Self {
-        let nodes = nodes.get(..MEMBERS_MAX).unwrap_or(nodes);
-        for (index, node) in nodes.iter().enumerate() {
-            self = self.u32(offset + 4 * index, *node);
-        }
-        self.u64(count_offset, nodes.len() as u64)
+/// Adds a list of nodes with its length. It is truncated to [`MEMBERS_MAX`], which no ring reaches.
+fn with_nodes<const N: usize>(
+    mut fixed: Fixed<N>,
+    offset: usize,
+    count_offset: usize,
+    nodes: &[u32],
+) -> Fixed<N> {
+    let nodes = nodes.get(..MEMBERS_MAX).unwrap_or(nodes);
+    for (index, node) in nodes.iter().enumerate() {
+        fixed = fixed.u32(offset + 4 * index, *node);
     }
+    fixed.u64(count_offset, nodes.len() as u64)
 }
 
 impl Encode for Request {

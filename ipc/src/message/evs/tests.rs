@@ -188,7 +188,7 @@ fn the_longest_lists_leave_the_ring_where_it_is() {
     let (members, left, joined) = (nodes.clone(), nodes.clone(), nodes);
     let kind = ConfigurationKind::Regular;
     let bytes = encoded(&Event::Configuration(Configuration { kind, ring, members, left, joined }));
-    let Ok(Event::Configuration(read)) = Event::decode(&bytes.into()) else { panic!("it is one") };
+    let Ok(Event::Configuration(read)) = super::decode_event(&bytes.into()) else { panic!("it is one") };
     assert_eq!((read.ring, read.kind), (ring, kind));
     assert_eq!([read.members.len(), read.left.len(), read.joined.len()], [MEMBERS_MAX; 3]);
 }

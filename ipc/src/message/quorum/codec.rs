@@ -37,22 +37,20 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
     Ok(Incoming::Request(crate::message::Request::Quorum(request)))
 }
 
-impl Reply {
-    /// Decodes the reply to `request`. The caller has checked the size.
-    pub(in crate::message) fn decode(request: &Request, message: &Bytes) -> Result<Self, MessageError> {
-        let fields = Fields::new(message).need(RESPONSE_HEADER_BYTES)?;
-        let error = fields.error()?;
-        Ok(match request {
-            Request::GetQuorate => Self::GetQuorate { quorate: fields.need(32)?.u32(24) != 0 },
-            Request::TrackStart { .. } => Self::TrackStart(error),
-            Request::TrackStop => Self::TrackStop(error),
-            Request::GetType => Self::GetType(quorum_type(fields)?),
-            Request::ModelGetType { .. } => Self::ModelGetType(match error {
-                CsError::Ok => Ok(quorum_type(fields)?),
-                error => Err(error),
-            }),
-        })
-    }
+/// Decodes the reply to `request`. The caller has checked the size.
+pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Result<Reply, MessageError> {
+    let fields = Fields::new(message).need(RESPONSE_HEADER_BYTES)?;
+    let error = fields.error()?;
+    Ok(match request {
+        Request::GetQuorate => Reply::GetQuorate { quorate: fields.need(32)?.u32(24) != 0 },
+        Request::TrackStart { .. } => Reply::TrackStart(error),
+        Request::TrackStop => Reply::TrackStop(error),
+        Request::GetType => Reply::GetType(quorum_type(fields)?),
+        Request::ModelGetType { .. } => Reply::ModelGetType(match error {
+            CsError::Ok => Ok(quorum_type(fields)?),
+            error => Err(error),
+        }),
+    })
 }
 
 fn quorum_type(fields: Fields<'_>) -> Result<QuorumType, MessageError> {
@@ -63,38 +61,36 @@ fn quorum_type(fields: Fields<'_>) -> Result<QuorumType, MessageError> {
     }
 }
 
-impl Event {
-    /// Decodes an event. The caller has checked the size.
-    pub(in crate::message) fn decode(message: &Bytes) -> Result<Self, MessageError> {
-        let fields = Fields::new(message);
-        let list = |offset, count| fields.u32s(offset, count).map(Arc::from);
-        match fields.id {
-            id::EVENT_NOTIFICATION => {
-                fields.need(LIST_V0)?;
-                Ok(Self::Notification {
-                    quorate: fields.i32(24) != 0,
-                    ring_seq: fields.u64(32),
-                    members: list(LIST_V0, fields.u32(40))?,
-                })
-            }
-            id::EVENT_QUORUM => {
-                fields.need(LIST_V1)?;
-                Ok(Self::QuorumNotification {
-                    quorate: fields.i32(24) != 0,
-                    ring: fields.ring(32),
-                    members: list(LIST_V1, fields.u32(48))?,
-                })
-            }
-            id::EVENT_NODE_LIST => {
-                fields.need(LISTS_NODE_LIST)?;
-                let members: Arc<[u32]> = list(LISTS_NODE_LIST, fields.u32(40))?;
-                let offset = LISTS_NODE_LIST + 4 * members.len();
-                let joined: Arc<[u32]> = list(offset, fields.u32(48))?;
-                let left = list(offset + 4 * joined.len(), fields.u32(56))?;
-                Ok(Self::NodeListNotification { ring: fields.ring(24), members, joined, left })
-            }
-            id => Err(MessageError::UnknownId { id }),
+/// Decodes an event. The caller has checked the size.
+pub(in crate::message) fn decode_event(message: &Bytes) -> Result<Event, MessageError> {
+    let fields = Fields::new(message);
+    let list = |offset, count| fields.u32s(offset, count).map(Arc::from);
+    match fields.id {
+        id::EVENT_NOTIFICATION => {
+            fields.need(LIST_V0)?;
+            Ok(Event::Notification {
+                quorate: fields.i32(24) != 0,
+                ring_seq: fields.u64(32),
+                members: list(LIST_V0, fields.u32(40))?,
+            })
         }
+        id::EVENT_QUORUM => {
+            fields.need(LIST_V1)?;
+            Ok(Event::QuorumNotification {
+                quorate: fields.i32(24) != 0,
+                ring: fields.ring(32),
+                members: list(LIST_V1, fields.u32(48))?,
+            })
+        }
+        id::EVENT_NODE_LIST => {
+            fields.need(LISTS_NODE_LIST)?;
+            let members: Arc<[u32]> = list(LISTS_NODE_LIST, fields.u32(40))?;
+            let offset = LISTS_NODE_LIST + 4 * members.len();
+            let joined: Arc<[u32]> = list(offset, fields.u32(48))?;
+            let left = list(offset + 4 * joined.len(), fields.u32(56))?;
+            Ok(Event::NodeListNotification { ring: fields.ring(24), members, joined, left })
+        }
+        id => Err(MessageError::UnknownId { id }),
     }
 }
 

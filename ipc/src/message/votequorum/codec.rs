@@ -26,7 +26,7 @@ const NEW_NAME: usize = NAME + DeviceName::FIELD_BYTES;
 /// Decodes a request. The caller has checked the header and the size.
 pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageError> {
     let fields = Fields::new(message);
-    let name = |bytes| Ok(fields.need(bytes)?.device(NAME));
+    let name = |bytes| Ok(device_in(fields.need(bytes)?, NAME));
     let request = match fields.id {
         id::GET_INFO => Request::GetInfo { nodeid: fields.need(24)?.u32(16) },
         id::SET_EXPECTED => Request::SetExpected { expected_votes: fields.need(24)?.u32(16) },
@@ -41,7 +41,7 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
         id::TRACK_STOP => Request::TrackStop,
         id::QDEVICE_REGISTER => Request::QdeviceRegister { name: name(272)? },
         id::QDEVICE_UNREGISTER => Request::QdeviceUnregister { name: name(272)? },
-        id::QDEVICE_UPDATE => Request::QdeviceUpdate { old: name(528)?, new: fields.device(NEW_NAME) },
+        id::QDEVICE_UPDATE => Request::QdeviceUpdate { old: name(528)?, new: device_in(fields, NEW_NAME) },
         id::QDEVICE_POLL => {
             Request::QdevicePoll { name: name(296)?, cast_vote: fields.i32(272) != 0, ring: fields.ring(280) }
         }
@@ -53,26 +53,22 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
     Ok(Incoming::Request(crate::message::Request::Votequorum(request)))
 }
 
-impl Fields<'_> {
-    /// A device's name. `None` if it is invalid or not terminated within its field.
-    fn device(self, offset: usize) -> Option<DeviceName> {
-        let field = self.bytes(offset, DeviceName::FIELD_BYTES);
-        let end = field.iter().position(|&byte| byte == 0)?;
-        DeviceName::new(field.get(..end)?)
-    }
+/// A device's name. `None` if it is invalid or not terminated within its field.
+fn device_in(fields: Fields<'_>, offset: usize) -> Option<DeviceName> {
+    let field = fields.bytes(offset, DeviceName::FIELD_BYTES);
+    let end = field.iter().position(|&byte| byte == 0)?;
+    DeviceName::new(field.get(..end)?)
 }
 
-impl Reply {
-    /// Decodes the reply to `request`. The caller has checked the size.
-    pub(in crate::message) fn decode(request: &Request, message: &Bytes) -> Result<Self, MessageError> {
-        let fields = Fields::new(message).need(RESPONSE_HEADER_BYTES)?;
-        let error = fields.error()?;
-        Ok(match (request, error) {
-            (Request::GetInfo { .. }, CsError::Ok) => Self::GetInfo(Ok(info(fields)?)),
-            (Request::GetInfo { .. }, error) => Self::GetInfo(Err(error)),
-            (_, error) => Self::Status(error),
-        })
-    }
+/// Decodes the reply to `request`. The caller has checked the size.
+pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Result<Reply, MessageError> {
+    let fields = Fields::new(message).need(RESPONSE_HEADER_BYTES)?;
+    let error = fields.error()?;
+    Ok(match (request, error) {
+        (Request::GetInfo { .. }, CsError::Ok) => Reply::GetInfo(Ok(info(fields)?)),
+        (Request::GetInfo { .. }, error) => Reply::GetInfo(Err(error)),
+        (_, error) => Reply::Status(error),
+    })
 }
 
 fn info(fields: Fields<'_>) -> Result<Info, MessageError> {
@@ -87,7 +83,7 @@ fn info(fields: Fields<'_>) -> Result<Info, MessageError> {
         quorum: fields.u32(48),
         flags: InfoFlags(fields.u32(52)),
         qdevice_votes: fields.u32(56),
-        qdevice_name: fields.device(60),
+        qdevice_name: device_in(fields, 60),
     })
 }
 
@@ -96,31 +92,29 @@ fn state(fields: Fields<'_>, offset: usize) -> Result<NodeState, MessageError> {
     NodeState::from_number(value).ok_or(MessageError::Value { id: fields.id, field: "node state", value })
 }
 
-impl Event {
-    /// Decodes an event. The caller has checked the size.
-    pub(in crate::message) fn decode(message: &Bytes) -> Result<Self, MessageError> {
-        let fields = Fields::new(message);
-        match fields.id {
-            id::EVENT_QUORUM => {
-                let fields = fields.need(QUORUM_BYTES)?;
-                let count = usize::try_from(fields.u32(40)).unwrap_or(usize::MAX);
-                let end = count.saturating_mul(8).saturating_add(QUORUM_BYTES);
-                fields.need(end)?;
-                let node = |at| Ok(Node { nodeid: fields.u32(at), state: state(fields, at + 4)? });
-                let nodes = (QUORUM_BYTES..end).step_by(8).map(node).collect::<Result<Arc<_>, _>>()?;
-                Ok(Self::Quorum { quorate: fields.u32(24) != 0, context: fields.u64(32), nodes })
-            }
-            id::EVENT_EXPECTED_VOTES => {
-                let fields = fields.need(EXPECTED_VOTES_BYTES)?;
-                Ok(Self::ExpectedVotes { context: fields.u64(24), expected_votes: fields.u32(32) })
-            }
-            id::EVENT_NODE_LIST => {
-                let fields = fields.need(NODE_LIST_BYTES)?;
-                let members = fields.u32s(NODE_LIST_BYTES, fields.u32(48))?.into();
-                Ok(Self::NodeList { context: fields.u64(24), ring: fields.ring(32), members })
-            }
-            id => Err(MessageError::UnknownId { id }),
+/// Decodes an event. The caller has checked the size.
+pub(in crate::message) fn decode_event(message: &Bytes) -> Result<Event, MessageError> {
+    let fields = Fields::new(message);
+    match fields.id {
+        id::EVENT_QUORUM => {
+            let fields = fields.need(QUORUM_BYTES)?;
+            let count = usize::try_from(fields.u32(40)).unwrap_or(usize::MAX);
+            let end = count.saturating_mul(8).saturating_add(QUORUM_BYTES);
+            fields.need(end)?;
+            let node = |at| Ok(Node { nodeid: fields.u32(at), state: state(fields, at + 4)? });
+            let nodes = (QUORUM_BYTES..end).step_by(8).map(node).collect::<Result<Arc<_>, _>>()?;
+            Ok(Event::Quorum { quorate: fields.u32(24) != 0, context: fields.u64(32), nodes })
         }
+        id::EVENT_EXPECTED_VOTES => {
+            let fields = fields.need(EXPECTED_VOTES_BYTES)?;
+            Ok(Event::ExpectedVotes { context: fields.u64(24), expected_votes: fields.u32(32) })
+        }
+        id::EVENT_NODE_LIST => {
+            let fields = fields.need(NODE_LIST_BYTES)?;
+            let members = fields.u32s(NODE_LIST_BYTES, fields.u32(48))?.into();
+            Ok(Event::NodeList { context: fields.u64(24), ring: fields.ring(32), members })
+        }
+        id => Err(MessageError::UnknownId { id }),
     }
 }
 
