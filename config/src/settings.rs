@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf, sync::Arc,
 
 use protocol::{
     NodeId,
+    crypto::{ClusterKey, Protection},
     links::Addresses,
-    seal::{ClusterKey, Protection},
 };
 use services::executive::{ExecutiveSettings, Right};
 
