@@ -1,4 +1,4 @@
-//! Tests of each feature. `tests/two_sides.rs` shows that two partitions never both have quorum.
+//! Tests of each feature. `tests/two_sides/main.rs` shows that two partitions never both have quorum.
 
 use std::{sync::Arc, time::Duration};
 

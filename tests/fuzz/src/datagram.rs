@@ -5,13 +5,13 @@ use std::{collections::BTreeSet, sync::LazyLock};
 use bytes::Bytes;
 use protocol::{
     BootId, Member, NodeId,
-    links::frame::LinkFrame,
     crypto::{
         Class, ClusterKey, ClusterSecret, Header, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer,
         Sealed, Sealer,
         replay::{ReplayError, ReplayWindow},
-        segmented::{self, Arrival, SegmentBuffer, Segment},
+        segmented::{self, Arrival, Segment, SegmentBuffer},
     },
+    links::frame::LinkFrame,
 };
 
 use crate::input::Input;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ipc::message::{ClientId, Encode, Event, Incoming, Reply, Request, Service, cfg, cpg, evs};
-use protocol::{BootId, Instant, RingSeq, ring::Boot, crypto::Salt};
+use protocol::{BootId, Instant, RingSeq, crypto::Salt, ring::Boot};
 use services::{
     Executive,
     executive::{ClientChange, Done, Effect, ClientProcess},

@@ -5,8 +5,8 @@ use std::{collections::VecDeque, net::SocketAddr, time::Duration};
 use ipc::message::{ClientId, Request, Service, cpg};
 use protocol::{
     BootId, Instant, NodeId, RingSeq,
-    ring::Boot,
     crypto::{Class, ClusterSecret, Header, Salt, Suite, TAG_BYTES},
+    ring::Boot,
 };
 use services::{
     Executive,
