@@ -100,7 +100,7 @@ impl fmt::Display for Row {
             None => write!(f, "{name:24} NOT DETECTED, {} runs, {took} ms", self.tried),
             Some((probe, Notice { property, story })) => {
                 let story: String = story.split_whitespace().collect::<Vec<_>>().join(" ");
-                let story: String = story.chars().take(STORY_CHARS).collect();
+                let story: String = story.chars().take(DESCRIPTION_CHARS).collect();
                 writeln!(f, "{name:24} {property:18} by {probe}, run {}, {took} ms", self.tried)?;
                 write!(f, "{:24} {story}", "")
             }
@@ -111,6 +111,6 @@ impl fmt::Display for Row {
 /// The number of random seeds that are tried before a rule counts as untested.
 const SEEDS_MAX: u64 = 40;
 /// The length of each violation's description in the table.
-const STORY_CHARS: usize = 140;
+const DESCRIPTION_CHARS: usize = 140;
 /// The number of rules that are tested in parallel.
 const THREADS: usize = 2;

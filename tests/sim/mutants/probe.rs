@@ -9,7 +9,7 @@ use std::{
 };
 
 use protocol::mutant::{self, Mutant};
-use sim::{case::Case, invariants::Violation, random};
+use sim::{case::Case, invariants::Violation, randomised};
 
 /// The run to start.
 #[derive(Clone, Copy)]
@@ -64,7 +64,7 @@ impl Notice {
 
 fn random_run(seed: u64) -> Vec<Violation> {
     let case = Case { seconds: BUSY.as_secs(), degraded: true, ..Case::default() };
-    random::run(case.seed(seed), &case).violations
+    randomised::run(case.seed(seed), &case).violations
 }
 
 impl fmt::Display for Probe {

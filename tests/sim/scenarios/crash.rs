@@ -25,7 +25,7 @@ fn a_member_that_dies_costs_one_change_whether_the_ring_is_idle_or_busy() {
         world.crash(victim);
         let took = world.run_until_operational();
         case.finish(&mut world);
-        if case.is_calm() {
+        if case.tolerates_loss() {
             assert!(took < case.change_max(), "{took:?}");
             assert_eq!(world.most_rings_since(&before, rest.iter().copied()), 1);
         }

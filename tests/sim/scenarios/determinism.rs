@@ -3,12 +3,12 @@
 use sim::{
     case::Case,
     effort::short_or,
-    random::{self, Outcome},
+    randomised::{self, Outcome},
 };
 
 fn run(seed: u64, seconds: u64) -> Outcome {
     let case = Case { seconds, ..Case::default() };
-    random::run(case.seed(seed), &case)
+    randomised::run(case.seed(seed), &case)
 }
 
 #[test]

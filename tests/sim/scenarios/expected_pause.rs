@@ -40,7 +40,7 @@ fn without(case: &Case, absent: &[&str]) -> Vec<&'static str> {
 
 /// How often programs on these nodes were told that quorum is lost.
 fn losses(world: &World, names: &[&str]) -> u32 {
-    names.iter().map(|name| world.nodes()[world.index(name)].words_lost).sum()
+    names.iter().map(|name| world.nodes()[world.index(name)].quorum_losses).sum()
 }
 
 #[test]

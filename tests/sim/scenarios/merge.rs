@@ -74,7 +74,7 @@ fn two_sides_go_on_under_traffic_and_become_one_ring_by_one_change() {
         let took = world.run_until_operational();
         world.each_sends(5, Guarantee::Safe);
         case.finish(&mut world);
-        if case.is_calm() {
+        if case.tolerates_loss() {
             assert!(took < case.change_max(), "{took:?}");
             assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 1);
         }
@@ -117,7 +117,7 @@ fn single_nodes_that_meet_at_once_become_one_ring_by_one_merge() {
         world.heal();
         let took = world.run_until_operational();
         case.finish(&mut world);
-        if case.is_calm() {
+        if case.tolerates_loss() {
             assert!(took < case.change_max(), "{took:?}");
             assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 1);
         }

@@ -11,15 +11,15 @@ use sim::rings::{Case, Fate, HOP, Rings, cases};
 
 /// Packets of all nodes so far. A frame with messages leaves its sender once for each other node.
 fn packets(rings: &Rings, nodes: u32) -> u64 {
-    let counts = rings.watch.counts;
+    let counts = rings.monitor.counts;
     let frames = (counts.data + counts.data_again) * u64::from(nodes - 1);
     frames + counts.tokens + counts.tokens_again + counts.other
 }
 
 /// The time from sending a message to its delivery at a node.
 fn wait(rings: &Rings, node: u32, id: u64) -> Duration {
-    let delivered = rings.watch.delivered_at(node, id).expect("it was delivered");
-    delivered.since(rings.watch.sent_message(id).expect("it was sent").at)
+    let delivered = rings.monitor.delivered_at(node, id).expect("it was delivered");
+    delivered.since(rings.monitor.sent_message(id).expect("it was sent").at)
 }
 
 /// The longest time that a token or frame takes to the next node, and the time that this node spends on it.
@@ -64,11 +64,11 @@ fn a_steady_sender_keeps_the_token_for_as_long_as_an_idle_ring_does() {
         let case = case.tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
         for interval in [1, 10, 20].map(Duration::from_millis) {
             let mut rings = Rings::formed(&case);
-            let (start, before) = (rings.now(), rings.watch.visits.len());
+            let (start, before) = (rings.now(), rings.monitor.visits.len());
             rings.run_for(interval * 200);
-            let (idle, before) = (rings.watch.visits.len() - before, rings.watch.visits.len());
+            let (idle, before) = (rings.monitor.visits.len() - before, rings.monitor.visits.len());
             send_steadily(&mut rings, 200, interval);
-            let visits = rings.watch.visits.len() - before;
+            let visits = rings.monitor.visits.len() - before;
             println!("{case:?}, {interval:?}: {idle} and {visits} visits in {:?}", rings.now().since(start));
             // The first message fetches the token, and is a single one.
             assert!(
@@ -222,7 +222,7 @@ fn streams_of_small_messages_share_the_token_fairly_and_let_each_visit_serve_man
     for case in cases([2, 3, 5]) {
         let nodes = case.nodes;
         let mut rings = Rings::formed(&case);
-        let (start, since) = (rings.now(), rings.watch.visits.len());
+        let (start, since) = (rings.now(), rings.monitor.visits.len());
         let mut ids = Vec::new();
         for _ in 0..1_000 {
             for sender in 1..=nodes {
@@ -231,7 +231,7 @@ fn streams_of_small_messages_share_the_token_fairly_and_let_each_visit_serve_man
             }
             rings.run_for(Duration::from_micros(50));
         }
-        let visits = (rings.watch.visits.len() - since) as f64 / rings.now().since(start).as_secs_f64();
+        let visits = (rings.monitor.visits.len() - since) as f64 / rings.now().since(start).as_secs_f64();
         rings.run_until_delivered(Duration::from_millis(10));
         let waits = (1..=nodes).map(|sender| {
             let own = ids.iter().filter(|(by, _)| *by == sender).map(|&(_, id)| wait(&rings, sender, id));
@@ -293,7 +293,7 @@ fn a_token_lost_on_its_way_to_its_rest_costs_the_next_message_some_milliseconds(
                 took <= Duration::from_millis(10),
                 "{nodes} nodes, {from} to its successor, {next}: {took:?}"
             );
-            assert_eq!(rings.watch.rings_most(), 1);
+            assert_eq!(rings.monitor.rings_most(), 1);
             rings.finish();
         }
     }
@@ -305,7 +305,7 @@ fn the_token_does_not_rest_while_a_member_lacks_a_frame_that_another_hides() {
     // When node 3 raises `aru` again, the token has already passed node 2.
     for case in cases([3]) {
         let mut rings = Rings::formed(&case);
-        let before = rings.watch.visits.last().map_or(0, |visit| visit.seq);
+        let before = rings.monitor.visits.last().map_or(0, |visit| visit.seq);
         let hits = Rc::new(Cell::new(0));
         let counter = Rc::clone(&hits);
         rings.fault(move |passing| {
@@ -318,10 +318,10 @@ fn the_token_does_not_rest_while_a_member_lacks_a_frame_that_another_hides() {
             counter.set(counter.get() + 1);
             fate
         });
-        let sent = rings.watch.counts.data;
+        let sent = rings.monitor.counts.data;
         rings.send(1, 100, Guarantee::Agreed);
         rings
-            .run_while(Duration::from_millis(1), |rings| rings.watch.counts.data == sent)
+            .run_while(Duration::from_millis(1), |rings| rings.monitor.counts.data == sent)
             .expect("it is sent");
         rings.send(1, 100, Guarantee::Agreed);
         let took = rings.run_until_delivered(Duration::from_secs(1));
@@ -338,12 +338,12 @@ fn one_token_serves_two_nodes_that_request_it_at_once() {
         let mut rings = Rings::formed(&case);
         rings.send(1, 100, Guarantee::Agreed);
         rings.run_for(Duration::from_millis(50));
-        let before = rings.watch.counts;
+        let before = rings.monitor.counts;
         rings.send(2, 100, Guarantee::Agreed);
         rings.send(nodes, 100, Guarantee::Agreed);
         rings.run_until_delivered(HOP_MAX * (nodes + 2));
         rings.run_for(Duration::from_millis(50));
-        let after = rings.watch.counts;
+        let after = rings.monitor.counts;
         let rotations = (after.tokens - before.tokens).div_ceil(u64::from(nodes));
         assert!(rotations <= 3, "{case:?}: {rotations} rotations");
         assert_eq!((after.other - before.other, after.tokens_again), (2, before.tokens_again), "{case:?}");
@@ -369,7 +369,7 @@ fn no_safe_message_is_delivered_too_soon_while_nodes_request_the_token_out_of_tu
                 rings.run_for(pause);
             }
             rings.run_until_delivered(Duration::from_secs(2));
-            assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+            assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
             rings.finish();
         }
     }

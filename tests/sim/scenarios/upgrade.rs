@@ -36,7 +36,7 @@ fn upgrade(world: &mut World, name: &str, to: u8) {
     let index = world.index(name);
     let lost = |world: &World| {
         let others = world.nodes().iter().enumerate().filter(|(other, _)| *other != index);
-        others.map(|(_, node)| node.words_lost).sum::<u32>()
+        others.map(|(_, node)| node.quorum_losses).sum::<u32>()
     };
     let before = lost(world);
     world.leave(name);

@@ -183,7 +183,7 @@ impl Trial {
         let needed = if matches!(self.degradation, Degradation::Link(_)) { majority } else { could.len() };
         let count = |has: &dyn Fn(usize) -> bool| could.iter().filter(|node| has(**node)).count();
         figures.asked.look(count(&|node| world.quorate_in(node).is_some()) >= needed, STEP);
-        figures.heard.look(count(&|node| world.nodes()[node].word.is_some()) >= needed, STEP);
+        figures.heard.look(count(&|node| world.nodes()[node].quorate_view.is_some()) >= needed, STEP);
     }
 }
 
@@ -244,7 +244,7 @@ pub fn deny(seed: Seed, nodes: usize, going: Going, events: usize) -> Denials {
         denials.events += 1;
         world.run_for(Duration::from_millis(37 * event as u64 % 300));
         let stayed: Vec<usize> = (0..nodes).filter(|node| *node != victim).collect();
-        let before: u32 = stayed.iter().map(|node| world.nodes()[*node].words_lost).sum();
+        let before: u32 = stayed.iter().map(|node| world.nodes()[*node].quorum_losses).sum();
         go(&mut world, victim, going);
         let mut gaps = vec![Duration::ZERO; nodes];
         let bound = world.options.timing.settle_max() * 2;
@@ -254,7 +254,7 @@ pub fn deny(seed: Seed, nodes: usize, going: Going, events: usize) -> Denials {
         come_back(&mut world, victim);
         noticed &= watch(&mut world, &stayed, bound, &mut gaps, &mut denials, whole);
         denials.not_noticed += usize::from(!noticed);
-        let after: u32 = stayed.iter().map(|node| world.nodes()[*node].words_lost).sum();
+        let after: u32 = stayed.iter().map(|node| world.nodes()[*node].quorum_losses).sum();
         denials.heard += (after - before) as usize;
     }
     denials

@@ -16,10 +16,10 @@ use protocol::{
 };
 
 use crate::{
+    digest::{self, Trace},
     payload,
     points::Points,
     ring_history::RingHistory,
-    trace::{self, Trace},
 };
 
 /// A process, as cpg identifies it.
@@ -401,7 +401,7 @@ impl History {
     pub fn delivered(&mut self, id: ClientId, from: Process, payload: &[u8], straddled: bool) {
         let content = match self.identify(id, from, payload) {
             Some(message) => Content::Sent(message),
-            None => Content::Foreign { len: payload.len(), digest: trace::digest(payload) },
+            None => Content::Foreign { len: payload.len(), digest: digest::digest(payload) },
         };
         self.saw(id, What::Delivered { from, content, straddled });
     }

@@ -27,11 +27,11 @@ pub mod total_order;
 pub mod virtual_synchrony;
 
 #[cfg(test)]
+mod fixtures;
+#[cfg(test)]
 mod ring_tests;
 mod segments;
-mod stays;
-#[cfg(test)]
-mod testing;
+mod spans;
 
 /// A property that does not hold in a run.
 #[derive(Clone, Debug, Eq, PartialEq)]

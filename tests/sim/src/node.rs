@@ -191,9 +191,9 @@ pub struct Node {
     /// The node accepts clients.
     pub ready: bool,
     /// The ring and its members, if the last notification to [`LISTENER`] was "quorate".
-    pub word: Option<(RingId, Arc<[u32]>)>,
+    pub quorate_view: Option<(RingId, Arc<[u32]>)>,
     /// How often [`LISTENER`] was notified of the loss of quorum, over all incarnations.
-    pub words_lost: u32,
+    pub quorum_losses: u32,
     /// The node has had no turn since its pause. Its programs cannot run before that turn.
     pub just_resumed: bool,
     /// The end of the current pause.
@@ -259,8 +259,8 @@ impl Node {
             flow: FlowControl::Open,
             held: BTreeSet::new(),
             ready: false,
-            word: None,
-            words_lost: 0,
+            quorate_view: None,
+            quorum_losses: 0,
             just_resumed: false,
             paused_until: None,
             stalled_since: None,
@@ -336,8 +336,8 @@ impl Node {
     /// Records a notification to [`LISTENER`].
     pub fn hear(&mut self, event: &Event) {
         if let Event::Quorum(quorum::Event::QuorumNotification { quorate, ring, members }) = event {
-            self.words_lost += u32::from(self.word.is_some() && !quorate);
-            self.word = quorate.then(|| (*ring, Arc::clone(members)));
+            self.quorum_losses += u32::from(self.quorate_view.is_some() && !quorate);
+            self.quorate_view = quorate.then(|| (*ring, Arc::clone(members)));
         }
     }
 
@@ -355,7 +355,7 @@ impl Node {
         self.flow = FlowControl::Open;
         self.held.clear();
         self.ready = false;
-        self.word = None;
+        self.quorate_view = None;
         self.paused_until = None;
         self.leaving = false;
         self.turn_at = None;

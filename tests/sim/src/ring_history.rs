@@ -94,7 +94,7 @@ impl Holding {
 
 /// The record of one ring.
 #[derive(Clone, Debug)]
-pub struct RingStory {
+pub struct RingRecord {
     /// The ring's name.
     pub id: RingId,
     /// The frames by place, from 1 on. Places are missing only if a node numbered wrongly.
@@ -111,7 +111,7 @@ pub struct RingStory {
 #[derive(Debug, Default)]
 pub struct RingHistory {
     /// The rings, by index.
-    pub rings: Vec<RingStory>,
+    pub rings: Vec<RingRecord>,
     /// The incarnations of all nodes, by index.
     pub lives: Vec<RingLife>,
     /// Violations that were detected during the run: the property and a description.
@@ -204,7 +204,7 @@ impl RingHistory {
         let next = self.rings.len();
         let index = *self.by_name.entry(id).or_insert(next);
         if index == next {
-            self.rings.push(RingStory {
+            self.rings.push(RingRecord {
                 id,
                 numbered: BTreeMap::new(),
                 holdings: BTreeMap::new(),

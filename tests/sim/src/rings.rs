@@ -5,7 +5,7 @@
 //! peer that can be reached again is reported soon.
 //!
 //! The [`world`](crate::world) runs whole nodes with random faults. This module tests what the ordering protocol itself
-//! guarantees, in virtual time and in numbers of frames. A [`Watch`] checks every step.
+//! guarantees, in virtual time and in numbers of frames. A [`Monitor`] checks every step.
 
 use std::{
     cell::Cell,
@@ -33,9 +33,9 @@ use crate::{
     world::{Options, settings},
 };
 
-mod watch;
+mod monitor;
 
-pub use watch::{Counts, Seen, Sent, Visit, Watch};
+pub use monitor::{FrameTotals, Monitor, RingEvent, SentMessage, Visit};
 
 /// The fault that one copy of a frame meets on its way to one node.
 #[derive(Clone, Debug)]
@@ -144,7 +144,7 @@ impl Case {
     }
 
     /// Whether a ring must survive this loss without a change.
-    pub fn is_calm(&self) -> bool {
+    pub fn tolerates_loss(&self) -> bool {
         self.loss <= effort::TOLERATED_LOSS
     }
 }
@@ -217,7 +217,7 @@ struct Interrupt {
 /// Several nodes' rings, and the frames between them.
 pub struct Rings {
     /// The record of everything that the nodes did.
-    pub watch: Watch,
+    pub monitor: Monitor,
     case: Case,
     now: Instant,
     nodes: BTreeMap<u32, Node>,
@@ -245,7 +245,7 @@ impl Rings {
         let jitter = if case.is_exact { Duration::ZERO } else { HOP / 4 };
         let quality = Quality { delay: HOP, jitter, loss: case.loss, ..Quality::default() };
         let mut rings = Self {
-            watch: Watch::default(),
+            monitor: Monitor::default(),
             case: case.clone(),
             now: Instant::ZERO,
             nodes: BTreeMap::new(),
@@ -274,7 +274,7 @@ impl Rings {
         let mut rings = Self::new(&Case { loss: 0, ..case.clone() });
         rings.run_for(Duration::from_millis(400));
         for node in 1..=case.nodes {
-            assert_eq!(rings.watch.members(node), (1..=case.nodes).collect::<Vec<_>>(), "{case:?}");
+            assert_eq!(rings.monitor.members(node), (1..=case.nodes).collect::<Vec<_>>(), "{case:?}");
         }
         let quality = Quality { loss: case.loss, ..rings.network.base() };
         rings.network.set_base(quality);
@@ -339,7 +339,7 @@ impl Rings {
         let (inbox, busy_until) = (VecDeque::new(), self.now);
         let node_value = Node { ring, member, inbox, inbox_bytes: 0, busy_until, work_at: None, phase: None };
         self.nodes.insert(node, node_value);
-        self.watch.started(member);
+        self.monitor.started(member);
         member
     }
 
@@ -358,7 +358,7 @@ impl Rings {
     pub fn crash(&mut self, node: u32) {
         self.dying.remove(&node);
         if let Some(gone) = self.nodes.remove(&node) {
-            self.watch.crashed(node);
+            self.monitor.crashed(node);
             if !self.case.is_exact {
                 self.schedule(self.now + DOWN_AFTER, Event::Down { member: gone.member });
             }
@@ -385,7 +385,7 @@ impl Rings {
     /// Removes a node and returns its ring, for tests that call the ring directly.
     pub fn take(&mut self, node: u32) -> Option<Ring> {
         let taken = self.nodes.remove(&node)?;
-        self.watch.crashed(node);
+        self.monitor.crashed(node);
         Some(taken.ring)
     }
 
@@ -409,13 +409,13 @@ impl Rings {
 
     fn try_send_by(&mut self, program: u64, node: u32, len: usize, guarantee: Guarantee) -> Option<u64> {
         let member = self.nodes.get(&node)?.member;
-        let (id, body) = self.watch.message(member, len, guarantee, self.now);
+        let (id, body) = self.monitor.message(member, len, guarantee, self.now);
         let mut taken = false;
         self.with(node, |ring, now| {
             taken = ring.multicast(now, Class::Client, program, guarantee, Bytes::new(), body).is_ok();
         });
         if !taken {
-            self.watch.refused(id);
+            self.monitor.refused(id);
         }
         taken.then_some(id)
     }
@@ -466,7 +466,7 @@ impl Rings {
     /// Sets an idle ring to the state after `base` frames. Its token must be in flight.
     pub fn skip_to(&mut self, base: Seq) {
         self.nodes.values_mut().for_each(|node| fixtures::skip_to(&mut node.ring, base));
-        self.watch.skipped_to(base);
+        self.monitor.skipped_to(base);
         let mut tokens = 0;
         for event in self.events.values_mut() {
             if let Event::Arrive { frame, .. } = event
@@ -518,11 +518,11 @@ impl Rings {
     pub fn run_until_delivered(&mut self, most: Duration) -> Duration {
         let looked = Cell::new(None);
         let took = self.run_while(most, |rings| {
-            let news = Some(rings.watch.news);
-            looked.replace(news) == news || !rings.watch.all_delivered()
+            let news = Some(rings.monitor.news);
+            looked.replace(news) == news || !rings.monitor.all_delivered()
         });
         took.unwrap_or_else(|| {
-            panic!("{:?}: not delivered after {most:?}: {}", self.case, self.watch.not_delivered())
+            panic!("{:?}: not delivered after {most:?}: {}", self.case, self.monitor.not_delivered())
         })
     }
 
@@ -535,14 +535,14 @@ impl Rings {
         self.network.heal(Quality { loss: 0, ..self.network.base() });
         let running = self.running();
         let one_ring = |rings: &Self| {
-            running.iter().all(|&node| rings.watch.members(node) == running)
+            running.iter().all(|&node| rings.monitor.members(node) == running)
                 && rings.nodes.values().all(|node| node.ring.is_operational())
         };
         // A node that does not detect a lost frame takes no action until the token timeout.
         self.run_for(Duration::from_secs(2));
-        let took = self.run_while(SETTLE_MAX, |rings| !one_ring(rings) || !rings.watch.all_delivered());
-        assert!(took.is_some(), "{:?}: {}", self.case, self.watch.not_delivered());
-        self.watch.check();
+        let took = self.run_while(SETTLE_MAX, |rings| !one_ring(rings) || !rings.monitor.all_delivered());
+        assert!(took.is_some(), "{:?}: {}", self.case, self.monitor.not_delivered());
+        self.monitor.check();
     }
 
     fn settings(&self, node: u32) -> RingSettings {
@@ -572,7 +572,7 @@ impl Rings {
                 let room = self.paces.get(&to).map_or(INBOX_BYTES, |&(_, bytes)| bytes);
                 let Some(node) = self.nodes.get_mut(&to) else { return };
                 if node.inbox_bytes + frame.len() > room {
-                    self.watch.overflowed += 1;
+                    self.monitor.overflowed += 1;
                     return;
                 }
                 node.inbox_bytes += frame.len();
@@ -650,7 +650,7 @@ impl Rings {
         node.busy_until = self.now + pace * u32::try_from(count).expect("a batch is small");
         let again = (!node.inbox.is_empty()).then_some(node.busy_until);
         for (from, frame) in batch {
-            self.watch.received(member, &frame);
+            self.monitor.received(member, &frame);
             self.with(id, |ring, now| {
                 // Frames of members are well-formed. Frames that a test has made may be invalid.
                 let _dropped = ring.handle_frame(now, from, &frame);
@@ -681,14 +681,14 @@ impl Rings {
             let Some(output) = node.ring.poll_output() else { break };
             match output {
                 Output::StoreRingSeq(seq) => node.ring.handle_stored(self.now, seq),
-                Output::Deliver(delivery) => self.watch.delivered(self.now, member, &delivery, &self.case),
+                Output::Deliver(delivery) => self.monitor.delivered(self.now, member, &delivery, &self.case),
                 Output::Configure(configuration) => {
                     if matches!(configuration, Configuration::Regular { .. }) {
                         node.ring.release_clients(self.now);
                     }
-                    self.watch.configured(member, configuration);
+                    self.monitor.configured(member, configuration);
                 }
-                Output::CompareLinks(peer) => self.watch.compares(member, peer.get()),
+                Output::CompareLinks(peer) => self.monitor.compares(member, peer.get()),
                 Output::Left => {}
                 Output::SendSegmented { .. } => unreachable!("trains need links, so these nodes offer none"),
                 Output::Send { to, frame, .. } => {
@@ -710,7 +710,7 @@ impl Rings {
             }
         }
         if node.ring.is_operational() {
-            self.watch.rested(id, &self.case);
+            self.monitor.rested(id, &self.case);
         }
     }
 
@@ -731,7 +731,7 @@ impl Rings {
 
     fn transmit(&mut self, from: Member, to: Destination, bytes: &Bytes) {
         let frame = Frame::decode(bytes).expect("what a node encodes is well formed");
-        let again = self.watch.sent(self.now, from, &frame, bytes, &self.case);
+        let again = self.monitor.sent(self.now, from, &frame, bytes, &self.case);
         let datagram: Rc<[u8]> = bytes.as_ref().into();
         let me = from.node.get();
         let all: BTreeSet<u32> = match to {

@@ -29,17 +29,17 @@ use crate::{
 };
 
 mod clients;
-mod health;
+mod health_checks;
+mod injection;
 mod links;
-mod manual;
+mod manual_mode;
 pub mod matrix;
-mod observe;
+mod queries;
 mod script;
 mod settings;
-mod strike;
 mod turn;
 
-pub use observe::{DeliveryGap, RingsTold};
+pub use queries::{DeliveryGap, RingsTold};
 pub use settings::{Release, Timing, settings};
 
 /// The seed of a run's randomness, and how to repeat the run.
@@ -55,7 +55,7 @@ impl Seed {
     /// The seed of the test at this path, `target::module::test`: the environment variable `SEED`, or a hash of the
     /// path. A hash of the line number would change with every edit above the test.
     pub fn of_test(path: &str) -> Self {
-        let own = crate::trace::digest(path.as_bytes()) >> 16;
+        let own = crate::digest::digest(path.as_bytes()) >> 16;
         let value = std::env::var("SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(own);
         let (target, test) = path.split_once("::").unwrap_or((path, ""));
         let test = test.trim_end_matches("::{{closure}}");
@@ -203,7 +203,7 @@ enum Event {
     /// A client connects to a node.
     Connect { node: usize, life: u64, group: Box<GroupName>, watcher: bool },
     /// A scheduled action, mostly a fault, is carried out.
-    Strike { action: Box<Action> },
+    Apply { action: Box<Action> },
 }
 
 /// An event with its time. The heap returns the greatest, so the earliest is the greatest; events of the same time are
@@ -270,7 +270,7 @@ pub struct World {
     operators_answer: Option<Reply>,
     faults_over: bool,
     /// The health of the nodes, if [`World::watch_health`] was called.
-    health: Option<health::Health>,
+    health: Option<health_checks::Health>,
     /// See [`World::manual`].
     is_manual: bool,
     verbose: bool,
@@ -599,7 +599,7 @@ impl World {
             | Event::Connect { .. } => {}
             Event::Act { client } => self.act(client),
             Event::Compose { client } => self.compose(client),
-            Event::Strike { action } => self.strike(*action),
+            Event::Apply { action } => self.apply(*action),
         }
     }
 

@@ -16,7 +16,7 @@ use super::ms;
 pub(crate) fn a_member_known_to_be_down_is_not_waited_for() {
     let mut rings = Rings::formed(&Case::of(3).tweak(|_, settings| settings.token_timeout = ms(1500)));
     rings.crash(3);
-    let took = rings.run_while(ms(6000), |rings| rings.watch.members(1) != [1, 2]).expect("1 and 2 go on");
+    let took = rings.run_while(ms(6000), |rings| rings.monitor.members(1) != [1, 2]).expect("1 and 2 go on");
     assert!(took < ms(1800), "it took {took:?}");
     rings.finish();
 }
@@ -53,11 +53,11 @@ pub(crate) fn what_members_said_before_the_installation_is_old() {
     rings.run_for(ms(5000));
     rings.fault(record);
     rings
-        .run_while(ms(5000), |rings| (1..=3).any(|node| rings.watch.members(node) != [1, 2, 3]))
+        .run_while(ms(5000), |rings| (1..=3).any(|node| rings.monitor.members(node) != [1, 2, 3]))
         .expect("they merge");
     rings.end_fault();
     rings.run_for(ms(2000));
-    let before = rings.watch.rings_most();
+    let before = rings.monitor.rings_most();
     let said = recorded.borrow().clone();
     assert!(said.len() > 3, "joins and merge-detects were recorded");
     for (from, to, frame) in said {
@@ -65,7 +65,7 @@ pub(crate) fn what_members_said_before_the_installation_is_old() {
         rings.run_for(ms(20));
     }
     rings.run_for(ms(3000));
-    assert_eq!(rings.watch.rings_most(), before, "an old frame changed the ring");
+    assert_eq!(rings.monitor.rings_most(), before, "an old frame changed the ring");
     rings.finish();
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn a_commit_token_of_an_earlier_ring_forms_none() {
         Fate::Pass
     });
     rings.run_for(ms(1000));
-    assert_eq!(rings.watch.members(1), [1, 2, 3]);
+    assert_eq!(rings.monitor.members(1), [1, 2, 3]);
     let old = recorded.borrow().clone().expect("a ring was formed");
     rings.fault(|passing| match passing.frame {
         Frame::Token(_) => Fate::Lose,

@@ -19,7 +19,7 @@ pub(crate) fn frames_that_the_token_overtakes_are_not_asked_for() {
         rings.run_for(ms(1));
     }
     rings.run_until_delivered(ms(1000));
-    assert_eq!(rings.watch.counts.data_again, 0, "frames sent again though none was lost");
+    assert_eq!(rings.monitor.counts.data_again, 0, "frames sent again though none was lost");
     rings.finish();
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn what_counts_as_held_by_all_is_held_by_all() {
         for (copies_one, copies_other) in (1..=4).flat_map(|i| (1..=4).map(move |j| (i, j))) {
             let mut rings = Rings::formed(&Case::of(3));
             let (mut left_one, mut left_other) = (copies_one, copies_other);
-            let first = rings.watch.visits.last().map_or(0, |visit| visit.seq);
+            let first = rings.monitor.visits.last().map_or(0, |visit| visit.seq);
             rings.fault(move |passing| {
                 let place = match passing.frame {
                     Frame::Token(_) => return Fate::Repeat(vec![HOP / 5]),
@@ -107,7 +107,7 @@ pub(crate) fn a_lost_request_for_the_token_is_repeated() {
     assert!(took < ms(30), "the message took {took:?}");
 }
 
-/// A join arrives between any two frames of an accelerated visit. The watch fails the run if a frame leaves for the
+/// A join arrives between any two frames of an accelerated visit. The monitor fails the run if a frame leaves for the
 /// first time while its sender gathers.
 pub(crate) fn a_visit_is_complete_before_a_gather() {
     for frames in 0..20 {
@@ -120,7 +120,7 @@ pub(crate) fn a_visit_is_complete_before_a_gather() {
         let join = fixtures::join(ring_seq, fixtures::next_serial(rings.ring_mut(1)), &members, &[]);
         rings.interrupt_after_frames(2, frames, members[0], join.freeze());
         rings.run_for(ms(3000));
-        assert_eq!(rings.watch.rings_most(), 2, "the join made them gather");
+        assert_eq!(rings.monitor.rings_most(), 2, "the join made them gather");
         rings.finish();
     }
 }
@@ -132,6 +132,6 @@ pub(crate) fn one_plain_member_makes_a_plain_ring() {
         rings.send(1, 1200, Guarantee::Agreed);
     }
     rings.run_until_delivered(ms(1000));
-    assert_eq!(rings.watch.counts.data_after_token, 0, "frames followed the token");
+    assert_eq!(rings.monitor.counts.data_after_token, 0, "frames followed the token");
     rings.finish();
 }

@@ -41,8 +41,8 @@ pub(crate) fn a_node_that_one_end_denies_is_left_out() {
     let mut rings = Rings::formed(&Case::of(3));
     rings.links_report(1, 3, PeerChange::Down);
     rings.run_for(ms(4000));
-    assert_eq!(rings.watch.members(1), [1, 2]);
-    assert_eq!(rings.watch.members(3), [3]);
+    assert_eq!(rings.monitor.members(1), [1, 2]);
+    assert_eq!(rings.monitor.members(3), [3]);
     rings.links_report(1, 3, PeerChange::Up);
     rings.run_for(ms(4000));
     rings.finish();
@@ -54,10 +54,10 @@ pub(crate) fn a_silent_node_is_left_out_until_its_frames_arrive() {
     let mut rings = Rings::formed(&Case::of(3));
     rings.fault(|passing| if passing.from == 3 { Fate::Lose } else { Fate::Pass });
     rings.run_for(ms(6000));
-    assert_eq!(rings.watch.members(1), [1, 2]);
+    assert_eq!(rings.monitor.members(1), [1, 2]);
     rings.end_fault();
     rings.run_for(ms(6000));
-    assert_eq!(rings.watch.members(1), [1, 2, 3]);
+    assert_eq!(rings.monitor.members(1), [1, 2, 3]);
     rings.finish();
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn a_token_skips_no_member() {
             rings.inject(rings.member(1), 3, &token);
         }
     }
-    let delivered = [1, 3].map(|node| rings.watch.delivered_at(node, message));
+    let delivered = [1, 3].map(|node| rings.monitor.delivered_at(node, message));
     assert_eq!(delivered, [None, None], "2 does not have it");
     rings.finish();
 }
@@ -152,7 +152,7 @@ pub(crate) fn a_token_skips_no_member() {
 /// retransmitted.
 pub(crate) fn only_the_next_member_can_stop_the_repair_of_a_token() {
     let mut rings = Rings::formed(&Case::of(3));
-    let before = rings.watch.rings_most();
+    let before = rings.monitor.rings_most();
     let ring = Rc::new(Cell::new(None));
     let note = Rc::clone(&ring);
     rings.fault(move |passing| match passing.frame {
@@ -170,7 +170,7 @@ pub(crate) fn only_the_next_member_can_stop_the_repair_of_a_token() {
     rings.run_for(HOP);
     rings.end_fault();
     rings.run_for(ms(4000));
-    assert_eq!(rings.watch.rings_most(), before, "the token was not repaired");
+    assert_eq!(rings.monitor.rings_most(), before, "the token was not repaired");
     rings.finish();
 }
 
@@ -190,12 +190,12 @@ pub(crate) fn only_members_can_request_the_token() {
     let ring = ring.get().expect("the token goes round");
     HoldCancel { ring, token_seq: u64::MAX }.encode(&mut call);
     let stranger = Member { node: NodeId::new(9).expect("not zero"), boot: BootId(99) };
-    let before = rings.watch.counts.tokens;
+    let before = rings.monitor.counts.tokens;
     for _ in 0..100 {
         rings.inject(stranger, 1, &call);
         rings.run_for(ms(10));
     }
-    let tokens = rings.watch.counts.tokens - before;
+    let tokens = rings.monitor.counts.tokens - before;
     assert!(tokens < 60, "{tokens} tokens in a second");
     rings.finish();
 }
@@ -203,14 +203,14 @@ pub(crate) fn only_members_can_request_the_token() {
 /// Only the complete rule of two visits handles this case: a member lowers the aru after the token has left this node.
 pub(crate) fn what_was_lowered_since_counts() {
     let mut rings = Rings::formed(&Case::of(3));
-    let first = rings.watch.visits.last().map_or(Seq(0), |visit| Seq(visit.seq));
+    let first = rings.monitor.visits.last().map_or(Seq(0), |visit| Seq(visit.seq));
     rings.fault(move |passing| match passing.frame {
         Frame::Regular(regular) if passing.to == 3 && regular.head.seq > first => Fate::Lose,
         _ => Fate::Pass,
     });
     let message = rings.send(1, 100, Guarantee::Safe);
     rings.run_for(ms(100));
-    let delivered = [1, 2].map(|node| rings.watch.delivered_at(node, message));
+    let delivered = [1, 2].map(|node| rings.monitor.delivered_at(node, message));
     assert_eq!(delivered, [None, None], "3 does not have it");
     rings.finish();
 }

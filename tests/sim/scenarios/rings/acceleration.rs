@@ -12,9 +12,9 @@ use crate::rings::{ms, saturate};
 fn frames_after_the_token(case: &Case) -> u64 {
     let mut rings = Rings::formed(case);
     let senders: Vec<u32> = (1..=case.nodes).collect();
-    let before = rings.watch.counts.data_after_token;
+    let before = rings.monitor.counts.data_after_token;
     saturate(&mut rings, &senders, ms(20));
-    let after = rings.watch.counts.data_after_token - before;
+    let after = rings.monitor.counts.data_after_token - before;
     rings.finish();
     after
 }
@@ -44,12 +44,12 @@ fn acceleration_comes_back_when_the_member_without_it_is_gone() {
     let case = Case::of(3).tweak(|node, settings| settings.accelerated = node != 2);
     let mut rings = Rings::formed(&case);
     saturate(&mut rings, &[1, 2, 3], ms(10));
-    assert_eq!(rings.watch.counts.data_after_token, 0);
+    assert_eq!(rings.monitor.counts.data_after_token, 0);
     rings.crash(2);
     rings.run_for(ms(5000));
-    assert_eq!(rings.watch.members(1), [1, 3]);
+    assert_eq!(rings.monitor.members(1), [1, 3]);
     saturate(&mut rings, &[1, 3], ms(10));
-    assert!(rings.watch.counts.data_after_token > 0);
+    assert!(rings.monitor.counts.data_after_token > 0);
     rings.finish();
 }
 
@@ -60,7 +60,7 @@ fn places(nodes: u32, accelerated: bool, byte_time: Duration) -> u64 {
     rings.network().set_byte_time(byte_time);
     let senders: Vec<u32> = (1..=nodes).collect();
     saturate(&mut rings, &senders, ms(50));
-    let places = rings.watch.counts.data;
+    let places = rings.monitor.counts.data;
     rings.finish();
     places
 }
@@ -81,11 +81,11 @@ fn where_the_wire_is_the_limit_an_accelerated_ring_carries_half_as_much_again() 
 #[test]
 fn no_frame_follows_the_token_while_a_safe_message_waits() {
     let mut rings = Rings::formed(&Case::of(3));
-    let before = rings.watch.counts.data_after_token;
+    let before = rings.monitor.counts.data_after_token;
     for node in (1..=3).cycle().take(600) {
         rings.send(node, 1200, Guarantee::Safe);
     }
     rings.run_until_delivered(ms(1000));
-    assert_eq!(rings.watch.counts.data_after_token, before);
+    assert_eq!(rings.monitor.counts.data_after_token, before);
     rings.finish();
 }

@@ -116,7 +116,7 @@ impl Net {
         self.send(node, Guarantee::Agreed, Bytes::copy_from_slice(text.as_bytes()));
     }
 
-    /// Sends a message that is as long as `label`. The watch chooses its content, and checks it at each delivery.
+    /// Sends a message that is as long as `label`. The monitor chooses its content, and checks it at each delivery.
     fn send(&mut self, node: u32, guarantee: Guarantee, label: Bytes) {
         self.send_by(0, node, guarantee, label);
     }
@@ -128,25 +128,25 @@ impl Net {
 
     fn seen(&self, node: u32) -> Vec<Seen> {
         let ids = |members: &[Member]| members.iter().map(|member| member.node.get()).collect();
-        let labelled = |seen: &rings::Seen| match seen {
-            rings::Seen::Message(id) => Seen::Message(self.labels[id].0, self.labels[id].1.clone()),
-            rings::Seen::Transitional(_, members) => Seen::Transitional(ids(members)),
-            rings::Seen::Regular(_, members) => Seen::Regular(ids(members)),
+        let labelled = |seen: &rings::RingEvent| match seen {
+            rings::RingEvent::Message(id) => Seen::Message(self.labels[id].0, self.labels[id].1.clone()),
+            rings::RingEvent::Transitional(_, members) => Seen::Transitional(ids(members)),
+            rings::RingEvent::Regular(_, members) => Seen::Regular(ids(members)),
         };
-        self.watch.seen(node).iter().map(labelled).collect()
+        self.monitor.seen(node).iter().map(labelled).collect()
     }
 
     fn messages(&self, node: u32) -> Vec<(u32, Bytes)> {
-        self.watch.order(node).iter().map(|id| self.labels[id].clone()).collect()
+        self.monitor.order(node).iter().map(|id| self.labels[id].clone()).collect()
     }
 
     fn members(&self, node: u32) -> Vec<u32> {
-        self.watch.members(node)
+        self.monitor.members(node)
     }
 
     /// The id of the ring that a node has installed.
     fn installed(&self, node: u32) -> RingId {
-        self.watch.ring(node).expect("the node has installed a ring")
+        self.monitor.ring(node).expect("the node has installed a ring")
     }
 }
 
@@ -325,7 +325,7 @@ fn a_member_that_gets_a_missing_frame_from_another_one_compares_its_links_to_the
     net.say(1, "lost");
     net.run_for(Duration::from_millis(20));
     assert_eq!(net.messages(3).len(), 1);
-    let compared = [1, 2, 3, 4].map(|node| net.watch.compared(node));
+    let compared = [1, 2, 3, 4].map(|node| net.monitor.compared(node));
     assert_eq!(compared, [vec![], vec![], vec![1], vec![]]);
 }
 

@@ -9,7 +9,7 @@ use crate::rings::{FRAME_BYTES, ms, saturate};
 
 /// The visits of one node, from the index `since` on.
 fn visits_of(rings: &Rings, node: u32, since: usize) -> Vec<Visit> {
-    rings.watch.visits.iter().skip(since).filter(|visit| visit.node == node).copied().collect()
+    rings.monitor.visits.iter().skip(since).filter(|visit| visit.node == node).copied().collect()
 }
 
 #[test]
@@ -18,7 +18,7 @@ fn a_lone_sender_sends_its_most_on_every_visit() {
         let case = like;
         let mut rings = Rings::formed(&case);
         saturate(&mut rings, &[2], ms(5));
-        let since = rings.watch.visits.len();
+        let since = rings.monitor.visits.len();
         saturate(&mut rings, &[2], ms(50));
         let visits = visits_of(&rings, 2, since);
         assert!(visits.len() > 10, "{case:?}");
@@ -36,7 +36,7 @@ fn a_third_sender_gets_its_fair_share_within_ten_rotations() {
         let case = like.tweak(|_, settings| settings.window_size = 30);
         let mut rings = Rings::formed(&case);
         saturate(&mut rings, &[1, 2], ms(20));
-        let since = rings.watch.visits.len();
+        let since = rings.monitor.visits.len();
         saturate(&mut rings, &[1, 2, 3], ms(40));
         let visits = visits_of(&rings, 3, since);
         let later: u64 = visits.iter().skip(10).take(10).map(|visit| visit.fresh).sum();
@@ -48,7 +48,7 @@ fn a_third_sender_gets_its_fair_share_within_ten_rotations() {
 /// Checks the flow control. The frames numbered in one rotation must not exceed the window plus one frame for each
 /// member. The token's `fcc` must equal all frames of the last rotation, including retransmissions.
 fn assert_window(rings: &Rings, since: usize, nodes: u32, window: u64) {
-    let visits: Vec<&Visit> = rings.watch.visits.iter().skip(since).collect();
+    let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();
     for rotation in visits.windows(nodes as usize) {
         let fresh: u64 = rotation.iter().map(|visit| visit.fresh).sum();
         assert!(fresh <= window + u64::from(nodes), "{fresh} frames in a rotation: {rotation:?}");
@@ -65,7 +65,7 @@ fn a_rotation_never_sends_more_than_the_window_and_a_frame_for_each_member() {
         for loss in [0, 10, 100] {
             let case = like.clone().loss(loss);
             let mut rings = Rings::formed(&case);
-            let since = rings.watch.visits.len();
+            let since = rings.monitor.visits.len();
             let all: Vec<u32> = (1..=nodes).collect();
             saturate(&mut rings, &all, ms(30));
             assert_window(&rings, since, nodes, 50);
@@ -85,7 +85,7 @@ fn the_smallest_window_of_any_member_holds_for_all() {
             };
             let (nodes, case) = (like.nodes, like.clone().loss(loss).tweak(small));
             let mut rings = Rings::formed(&case);
-            let since = rings.watch.visits.len();
+            let since = rings.monitor.visits.len();
             let all: Vec<u32> = (1..=nodes).collect();
             saturate(&mut rings, &all, ms(30));
             // Each member may always send two frames.
@@ -108,7 +108,7 @@ fn a_receiver_at_a_tenth_of_the_rate_slows_the_ring_down_and_stays_in_it() {
         let mut rings = Rings::formed(&case);
         let senders = [1, 2];
         saturate(&mut rings, &senders, ms(20));
-        let places = |rings: &Rings| rings.watch.visits.last().map_or(0, |visit| visit.seq);
+        let places = |rings: &Rings| rings.monitor.visits.last().map_or(0, |visit| visit.seq);
         let rate = |rings: &mut Rings, duration: Duration| {
             let before = places(rings);
             saturate(rings, &senders, duration);
@@ -121,11 +121,11 @@ fn a_receiver_at_a_tenth_of_the_rate_slows_the_ring_down_and_stays_in_it() {
         assert!(slow >= normal / 12.0, "{case:?}: {slow:.0} instead of {normal:.0} frames a second");
         rings.end_pace(nodes);
         let missing =
-            |rings: &Rings| rings.watch.visits.last().is_some_and(|visit| visit.aru + 200 < visit.seq);
+            |rings: &Rings| rings.monitor.visits.last().is_some_and(|visit| visit.aru + 200 < visit.seq);
         rings.run_while(ms(1000), missing).unwrap_or_else(|| panic!("{case:?}: still behind after a second"));
         let again = rate(&mut rings, ms(200));
         assert!(again >= normal * 0.9, "{case:?}: {again:.0} instead of {normal:.0} frames a second");
-        assert_eq!(rings.watch.rings_most(), 1, "{case:?}: no node is excluded");
+        assert_eq!(rings.monitor.rings_most(), 1, "{case:?}: no node is excluded");
         rings.finish();
     }
 }
@@ -137,10 +137,10 @@ fn a_flood_of_frames_does_not_keep_the_token_waiting() {
     for like in cases([3, 5, 8, 17]) {
         let (nodes, case) = (like.nodes, like);
         let mut rings = Rings::formed(&case);
-        let since = rings.watch.visits.len();
+        let since = rings.monitor.visits.len();
         let senders: Vec<u32> = (2..=nodes).collect();
         saturate(&mut rings, &senders, ms(30));
-        let visits: Vec<&Visit> = rings.watch.visits.iter().skip(since).collect();
+        let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();
         let slowest = visits.windows(2).map(|pair| pair[1].at.since(pair[0].at)).max();
         assert!(slowest.is_some_and(|slowest| slowest < ms(1)), "{case:?}: a hop took {slowest:?}");
         rings.finish();
@@ -156,6 +156,6 @@ fn a_full_queue_refuses_and_nothing_accepted_is_lost() {
         accepted += 1;
     }
     rings.run_until_delivered(ms(10_000));
-    assert_eq!(rings.watch.order(1).len(), accepted, "{case:?}");
+    assert_eq!(rings.monitor.order(1).len(), accepted, "{case:?}");
     rings.finish();
 }

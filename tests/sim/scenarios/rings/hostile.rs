@@ -27,7 +27,7 @@ fn what_a_visit_numbered_leaves_before_anything_that_comes_in_its_middle() {
                 rings.send(2, 1200, Guarantee::Safe);
                 rings.send(1, 1200, Guarantee::Agreed);
             }
-            let ring_seq = rings.watch.visits.last().expect("the ring is up").ring.seq;
+            let ring_seq = rings.monitor.visits.last().expect("the ring is up").ring.seq;
             let proc: Vec<Member> = (1..=nodes).map(|node| rings.member(node)).collect();
             let mut join = BytesMut::new();
             let reach = ReachTable { members: proc, rows: vec![] };
@@ -38,7 +38,7 @@ fn what_a_visit_numbered_leaves_before_anything_that_comes_in_its_middle() {
             let from = rings.member(1);
             rings.interrupt_after_frames(2, frames, from, join.freeze());
             rings.run_for(ms(3000));
-            assert_eq!(rings.watch.rings_most(), 2, "{case:?}: the join made them gather");
+            assert_eq!(rings.monitor.rings_most(), 2, "{case:?}: the join made them gather");
             rings.finish();
         }
     }
@@ -127,7 +127,7 @@ fn a_member_that_follows_no_rule_stops_no_other() {
         let (mut now, hostile) = (rings.now(), rings.member(3));
         let mut ring = rings.take(2).expect("node 2 runs");
         let mut rng = rings.rng().fork();
-        let ring_now = rings.watch.visits.last().expect("the ring is up").ring;
+        let ring_now = rings.monitor.visits.last().expect("the ring is up").ring;
         for _ in 0..20_000 {
             let (_, frame) = rng.pick(&recorded);
             let mut bytes = mutated(frame, &mut rng);

@@ -30,7 +30,7 @@ fn converse(
     let (mut step, mut trips) = (0, Vec::new());
     for _ in 0..count {
         let (start, id) = (rings.now(), rings.send_by(7, 1, bytes, Guarantee::Agreed));
-        while rings.watch.delivered_at(1, id).is_none() {
+        while rings.monitor.delivered_at(1, id).is_none() {
             assert!(rings.now().since(start) < ms(1_000), "the message is not delivered");
             stream(rings, step);
             rings.run_for(STEP);
@@ -44,7 +44,7 @@ fn converse(
 /// The longest time until node 3 has got one of these messages.
 fn longest_wait(rings: &mut Rings, sent: &[(Instant, u64)]) -> Duration {
     rings.run_until_delivered(ms(100));
-    let waits = sent.iter().map(|&(at, id)| rings.watch.delivered_at(3, id).expect("delivered").since(at));
+    let waits = sent.iter().map(|&(at, id)| rings.monitor.delivered_at(3, id).expect("delivered").since(at));
     waits.max().expect("some messages")
 }
 
@@ -74,14 +74,14 @@ fn no_stream_keeps_the_token_that_an_interactive_program_waits_for() {
 fn beside_streams_the_token_lingers_at_an_interactive_program_and_streams_wait_no_longer_than_alone() {
     for case in cases([3, 5]) {
         let mut rings = wide(&case);
-        let (start, visits, mut sent) = (rings.now(), rings.watch.visits.len(), Vec::new());
+        let (start, visits, mut sent) = (rings.now(), rings.monitor.visits.len(), Vec::new());
         converse(&mut rings, 2_000, 100, |rings, _| {
             for node in [2, 2, 3, 3] {
                 sent.push((rings.now(), rings.send(node, 100, Guarantee::Agreed)));
             }
         });
         let took = rings.now().since(start);
-        let rotations = (rings.watch.visits.len() - visits) as u32 / case.nodes;
+        let rotations = (rings.monitor.visits.len() - visits) as u32 / case.nodes;
         let (trip, rotation, longest) = (took / 2_000, took / rotations, longest_wait(&mut rings, &sent));
         println!(
             "{case:?}: {trip:?} a round trip, {rotation:?} a rotation, streams wait at most {longest:?}"
@@ -99,7 +99,7 @@ fn two_interactive_programs_do_not_keep_the_token_from_each_other() {
         let mut rings = wide(&case);
         let mut other = rings.send_by(8, 2, 100, Guarantee::Agreed);
         let longest = converse(&mut rings, 500, 100, |rings, _| {
-            if rings.watch.delivered_at(2, other).is_some() {
+            if rings.monitor.delivered_at(2, other).is_some() {
                 other = rings.send_by(8, 2, 100, Guarantee::Agreed);
             }
         });
@@ -121,7 +121,7 @@ fn on_a_full_network_an_interactive_program_waits_for_small_batches_and_the_netw
             floods(&mut rings, 0);
             rings.run_for(STEP);
         }
-        let rate = rings.watch.counts.data as f64 / rings.now().since(start).as_secs_f64();
+        let rate = rings.monitor.counts.data as f64 / rings.now().since(start).as_secs_f64();
         rings.finish();
         (rate, longest)
     };
@@ -144,7 +144,7 @@ fn large_messages_that_come_one_by_one_leave_in_few_batches_and_within_a_bound()
             seen.borrow_mut().extend((passing.is_data() && passing.from == 1).then_some(passing.now));
             Fate::Pass
         });
-        let repeated = rings.watch.counts.tokens_again;
+        let repeated = rings.monitor.counts.tokens_again;
         let mut sent = Vec::new();
         for _ in 0..300 {
             for node in (1..=senders).flat_map(|node| [node; 2]) {
@@ -157,7 +157,7 @@ fn large_messages_that_come_one_by_one_leave_in_few_batches_and_within_a_bound()
         println!("{senders} senders: {batches} batches in 30 ms, at most {longest:?}");
         assert!(batches <= 50, "{senders} senders: {batches} batches");
         assert!(longest <= COLLECTED_MAX, "{senders} senders: {longest:?}");
-        assert_eq!(rings.watch.counts.tokens_again, repeated, "a token that stays is not taken for lost");
+        assert_eq!(rings.monitor.counts.tokens_again, repeated, "a token that stays is not taken for lost");
         rings.finish();
     }
 }
@@ -178,9 +178,9 @@ fn messages_that_are_due_are_not_collected_again_between_small_batches() {
     let mut sent = Vec::new();
     // Another message comes after each batch.
     while sent.len() < 1_000 {
-        let frames = rings.watch.counts.data;
+        let frames = rings.monitor.counts.data;
         sent.push((rings.now(), rings.send(2, 5_000, Guarantee::Agreed)));
-        let _ = rings.run_while(STEP * 2, |rings| rings.watch.counts.data == frames);
+        let _ = rings.run_while(STEP * 2, |rings| rings.monitor.counts.data == frames);
     }
     let longest = longest_wait(&mut rings, &sent);
     assert!(longest <= COLLECTED_MAX, "{longest:?}");
@@ -195,7 +195,7 @@ fn a_program_that_waits_after_each_burst_seldom_waits_for_a_lull() {
         for _ in 0..200 {
             let last = (0..messages).fold(0, |_, _| rings.send(2, 5_000, Guarantee::Agreed));
             rings.run_for(STEP);
-            slow += u32::from(rings.watch.delivered_at(2, last).is_none());
+            slow += u32::from(rings.monitor.delivered_at(2, last).is_none());
             rings.run_until_delivered(ms(10));
         }
         // Besides the checks, some come while the token is away: nine large bursts fill a visit.

@@ -24,7 +24,7 @@ fn the_last_frame_before_the_ring_is_idle_is_repaired_within_twenty_milliseconds
             });
             let id = rings.send(1, 100, Guarantee::Agreed);
             let took = rings.run_until_delivered(ms(10_000));
-            assert!(rings.watch.delivered_at(victim, id).is_some());
+            assert!(rings.monitor.delivered_at(victim, id).is_some());
             if case.loss == 0 {
                 assert!(took <= ms(20), "{case:?}: {took:?}");
             }
@@ -52,13 +52,13 @@ fn five_hundred_frames_lost_in_a_row_are_repaired_in_five_rotations() {
         while lost.get() < 500 {
             saturate(&mut rings, &senders, ms(1));
         }
-        let visit = rings.watch.visits.last().copied().expect("a busy ring");
+        let visit = rings.monitor.visits.last().copied().expect("a busy ring");
         let left = |rings: &Rings| {
-            let own = rings.watch.visits.iter().rev().find(|visit| visit.node == nodes);
+            let own = rings.monitor.visits.iter().rev().find(|visit| visit.node == nodes);
             own.is_none_or(|own| own.aru < visit.seq)
         };
         rings.run_while(ms(2000), left).unwrap_or_else(|| panic!("{case:?}: not repaired"));
-        let hops = rings.watch.visits.last().expect("a busy ring").token_seq - visit.token_seq;
+        let hops = rings.monitor.visits.last().expect("a busy ring").token_seq - visit.token_seq;
         let rotations = hops.div_ceil(u64::from(nodes));
         // Each node that has the frames retransmits as much as it may in a visit, so a small ring needs more rotations.
         let bound = (500_u64.div_ceil(17 * u64::from(nodes - 1)) + 2).max(5);
@@ -87,11 +87,11 @@ fn two_nodes_that_lack_different_halves_are_both_served_and_nothing_is_sent_more
         }
         rings.run_until_delivered(ms(20_000));
         if case.loss == 0 {
-            let again = rings.watch.counts.data_again;
+            let again = rings.monitor.counts.data_again;
             assert_eq!(again, lost.get(), "{case:?}: {again} sent again for {} lost", lost.get());
         }
-        if case.is_calm() {
-            assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+        if case.tolerates_loss() {
+            assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
         }
         rings.finish();
     });
@@ -106,7 +106,7 @@ fn rotation(nodes: u32) -> Duration {
 /// Checks requests for retransmission. A node may request only places that were numbered when it last passed the token
 /// on, so each request is at least one rotation old.
 fn assert_requests(rings: &Rings, since: usize, nodes: u32) {
-    let visits: Vec<&Visit> = rings.watch.visits.iter().skip(since).collect();
+    let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();
     for rotation in visits.windows(nodes as usize + 1) {
         let (first, last) = (rotation[0], rotation[nodes as usize]);
         assert!(last.requests_upto <= first.seq, "{last:?} asks for what came after {first:?}");
@@ -119,7 +119,7 @@ fn frames_that_overtake_each_other_within_a_rotation_are_not_asked_for() {
         for seed in 1..=3 {
             let (nodes, case) = (like.nodes, like.clone().seed(seed));
             let mut rings = Rings::formed(&case);
-            let since = rings.watch.visits.len();
+            let since = rings.monitor.visits.len();
             let mut rng = rings.rng().fork();
             rings.fault(move |passing| {
                 let late = rng.duration(Duration::ZERO..rotation(nodes));
@@ -129,10 +129,10 @@ fn frames_that_overtake_each_other_within_a_rotation_are_not_asked_for() {
                 (0..100).for_each(|_| _ = rings.send(sender, FRAME_BYTES, Guarantee::Agreed));
             }
             rings.run_until_delivered(ms(2000));
-            let counts = rings.watch.counts;
+            let counts = rings.monitor.counts;
             assert!(counts.data_again * 50 <= counts.data, "{case:?}: {counts:?}");
             assert_requests(&rings, since, nodes);
-            assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+            assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
             rings.finish();
         }
     }
@@ -143,14 +143,14 @@ fn a_token_that_overtakes_all_frames_by_a_rotation_asks_for_none_of_them() {
     for case in cases([2, 3, 5, 8, 17]) {
         let nodes = case.nodes;
         let mut rings = Rings::formed(&case);
-        let since = rings.watch.visits.len();
+        let since = rings.monitor.visits.len();
         rings.fault(move |passing| if passing.is_data() { Fate::Late(rotation(nodes)) } else { Fate::Pass });
         for sender in 1..=nodes {
             (0..100).for_each(|_| _ = rings.send(sender, 100, Guarantee::Agreed));
         }
         rings.run_until_delivered(ms(2000));
-        let asked: u64 = rings.watch.visits.iter().skip(since).map(|visit| visit.requests).sum();
-        assert_eq!((asked, rings.watch.counts.data_again), (0, 0), "{case:?}");
+        let asked: u64 = rings.monitor.visits.iter().skip(since).map(|visit| visit.requests).sum();
+        assert_eq!((asked, rings.monitor.counts.data_again), (0, 0), "{case:?}");
         rings.finish();
     }
 }
@@ -162,7 +162,7 @@ fn frames_that_may_still_be_on_their_way_are_not_requested() {
         for loss in [0, 10, 100] {
             let (nodes, case) = (like.nodes, like.clone().loss(loss));
             let mut rings = Rings::formed(&case);
-            let since = rings.watch.visits.len();
+            let since = rings.monitor.visits.len();
             let mut rng = rings.rng().fork();
             rings.fault(move |passing| {
                 let late = rng.duration(Duration::ZERO..rotation(nodes) * 4);
@@ -196,9 +196,9 @@ fn losses_of_every_kind_at_once_are_repaired() {
         });
         each_sends(&mut rings, 60, Guarantee::Agreed);
         each_sends(&mut rings, 60, Guarantee::Safe);
-        if case.is_calm() {
+        if case.tolerates_loss() {
             rings.run_until_delivered(ms(20_000));
-            assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+            assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
         }
         rings.finish();
     });

@@ -1,4 +1,4 @@
-//! Safe delivery: when a node delivers a safe message, all members must hold it. [`Watch`](sim::rings::Watch) checks
+//! Safe delivery: when a node delivers a safe message, all members must hold it. [`Monitor`](sim::rings::Monitor) checks
 //! each delivery at once.
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ fn safe_and_agreed_messages_mix_and_agreed_ones_wait_behind_safe_ones_only() {
     matrix(|case| {
         let mut rings = Rings::formed(&case);
         // With more loss the ring may change. During a change, agreed messages may wait for other reasons.
-        rings.watch.prompt = case.is_calm();
+        rings.monitor.prompt = case.tolerates_loss();
         rings.pace(case.nodes, Duration::from_micros(60), 256 << 10);
         let mut rng = rings.rng().fork();
         for _ in 0..60 {
@@ -24,11 +24,11 @@ fn safe_and_agreed_messages_mix_and_agreed_ones_wait_behind_safe_ones_only() {
             let pause = rng.duration(Duration::ZERO..ms(4));
             rings.run_for(pause);
         }
-        if case.is_calm() {
+        if case.tolerates_loss() {
             rings.run_until_delivered(ms(20_000));
-            assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+            assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
         }
-        rings.watch.prompt = false;
+        rings.monitor.prompt = false;
         rings.finish();
     });
 }
@@ -47,7 +47,7 @@ fn one_that_catches_up_does_not_vouch_for_another_that_still_lags() {
                 let case = like.clone();
                 let mut rings = Rings::formed(&case);
                 let (mut left_one, mut left_other) = (copies_one, copies_other);
-                let first = rings.watch.visits.last().map_or(0, |visit| visit.seq);
+                let first = rings.monitor.visits.last().map_or(0, |visit| visit.seq);
                 rings.fault(move |passing| {
                     let Frame::Regular(regular) = passing.frame else { return Fate::Pass };
                     let place = regular.head.seq.0 - first;
@@ -69,7 +69,7 @@ fn one_that_catches_up_does_not_vouch_for_another_that_still_lags() {
                     rings.run_for(HOP * 3);
                 }
                 rings.run_until_delivered(ms(2000));
-                assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+                assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
                 rings.finish();
             }
         }
@@ -148,7 +148,7 @@ fn measure(case: &Case, load: Load, guarantee: Guarantee) -> Measured {
         if round == 10 {
             // The load is steady from here on, so the measurement starts.
             sent.clear();
-            visits_from = rings.watch.visits.len();
+            visits_from = rings.monitor.visits.len();
         }
         for node in rings.running() {
             match load {
@@ -167,16 +167,16 @@ fn measure(case: &Case, load: Load, guarantee: Guarantee) -> Measured {
         rings.run_for(ms(1) + Duration::from_micros(37));
     }
     let visits: Vec<_> =
-        rings.watch.visits.iter().skip(visits_from).filter(|visit| visit.node == 1).map(|v| v.at).collect();
+        rings.monitor.visits.iter().skip(visits_from).filter(|visit| visit.node == 1).map(|v| v.at).collect();
     let (Some(first), Some(last)) = (visits.first(), visits.last()) else { panic!("{case:?}: no visits") };
     let rotation = last.since(*first).as_secs_f64() / (visits.len() - 1) as f64;
     rings.run_until_delivered(ms(5_000));
 
     let mut waits = Vec::new();
     for id in sent {
-        let handed_in = rings.watch.sent_message(id).expect("it was sent").at;
+        let handed_in = rings.monitor.sent_message(id).expect("it was sent").at;
         for node in rings.running() {
-            let delivered = rings.watch.delivered_at(node, id).expect("everything is delivered");
+            let delivered = rings.monitor.delivered_at(node, id).expect("everything is delivered");
             waits.push(delivered.since(handed_in).as_secs_f64());
         }
     }
@@ -189,7 +189,7 @@ const FULL_BYTES: usize = 100_000;
 #[test]
 fn a_safe_message_on_an_idle_ring_is_not_forgotten_when_frames_are_lost() {
     matrix(|case| {
-        if !case.is_calm() {
+        if !case.tolerates_loss() {
             return;
         }
         let mut rings = Rings::formed(&case);
@@ -199,7 +199,7 @@ fn a_safe_message_on_an_idle_ring_is_not_forgotten_when_frames_are_lost() {
             let took = rings.run_until_delivered(ms(2000));
             assert!(took < ms(1000), "{case:?}: {took:?}, sent by {node}");
         }
-        assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+        assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
         rings.finish();
     });
 }
@@ -207,20 +207,24 @@ fn a_safe_message_on_an_idle_ring_is_not_forgotten_when_frames_are_lost() {
 #[test]
 fn a_safe_message_waits_for_the_one_member_that_lacks_it() {
     matrix_from(3, |case| {
-        if !case.is_calm() {
+        if !case.tolerates_loss() {
             return;
         }
         let mut rings = Rings::formed(&case);
         rings.fault(|passing| if passing.is_data() && passing.to == 2 { Fate::Lose } else { Fate::Pass });
         let agreed = rings.send(1, 100, Guarantee::Agreed);
         rings.run_for(ms(100));
-        assert!(rings.watch.delivered_at(1, agreed).is_some(), "{case:?}: agreed does not wait for node 2");
+        assert!(rings.monitor.delivered_at(1, agreed).is_some(), "{case:?}: agreed does not wait for node 2");
         let safe = rings.send(1, 100, Guarantee::Safe);
         let behind = rings.send(1, 100, Guarantee::Agreed);
         rings.run_for(ms(300));
         for node in rings.running() {
-            assert_eq!(rings.watch.delivered_at(node, safe), None, "{case:?}: node 2 does not have it");
-            assert_eq!(rings.watch.delivered_at(node, behind), None, "{case:?}: it comes after the safe one");
+            assert_eq!(rings.monitor.delivered_at(node, safe), None, "{case:?}: node 2 does not have it");
+            assert_eq!(
+                rings.monitor.delivered_at(node, behind),
+                None,
+                "{case:?}: it comes after the safe one"
+            );
         }
         rings.end_fault();
         rings.run_until_delivered(ms(500));

@@ -38,16 +38,16 @@ fn late_frames(case: &Case, late: fn(&Passing<'_>) -> bool) {
     rings.crash(case.nodes);
     let rest = survivors(case);
     let formed =
-        rings.run_while(ms(10_000), |rings| rest.iter().any(|&node| rings.watch.members(node) != rest));
+        rings.run_while(ms(10_000), |rings| rest.iter().any(|&node| rings.monitor.members(node) != rest));
     assert!(formed.is_some(), "{case:?}: the survivors form no ring");
     each_sends(&mut rings, 10, Guarantee::Safe);
     rings.run_until_delivered(ms(10_000));
-    let before = rings.watch.rings_most();
+    let before = rings.monitor.rings_most();
     rings.fault(|_| Fate::Pass);
     rings.run_for(ms(10_000));
     each_sends(&mut rings, 10, Guarantee::Agreed);
-    if case.is_calm() {
-        assert_eq!(rings.watch.rings_most(), before, "{case:?}");
+    if case.tolerates_loss() {
+        assert_eq!(rings.monitor.rings_most(), before, "{case:?}");
         assert!(*repeated.borrow() > 0, "{case:?}: nothing came late");
     }
     rings.finish();
@@ -115,7 +115,7 @@ fn joins_lost_at_a_third_delay_a_common_start_but_do_not_prevent_it() {
         });
         let all: Vec<u32> = (1..=30).collect();
         let took =
-            rings.run_while(ms(20_000), |rings| all.iter().any(|&node| rings.watch.members(node) != all));
+            rings.run_while(ms(20_000), |rings| all.iter().any(|&node| rings.monitor.members(node) != all));
         assert!(took.is_some(), "{case:?}");
         rings.finish();
     }
@@ -148,7 +148,7 @@ fn the_only_holder_of_a_message_dies_while_the_ring_recovers() {
             rings.run_for(ms(1));
             rings.crash(sender);
             let recovers = rings.run_while(ms(5000), |_| !committed.get());
-            assert!(recovers.is_some() || !case.is_calm(), "{case:?}");
+            assert!(recovers.is_some() || !case.tolerates_loss(), "{case:?}");
             rings.crash_after_frames(holder, frames);
             rings.run_for(ms(5000));
             each_sends(&mut rings, 3, Guarantee::Agreed);

@@ -10,7 +10,7 @@ use crate::rings::{each_sends, ms};
 
 /// The longest time between two visits, from the index `since` on.
 fn stall(rings: &Rings, since: usize) -> Duration {
-    let visits = rings.watch.visits.get(since..).unwrap_or_default();
+    let visits = rings.monitor.visits.get(since..).unwrap_or_default();
     let gaps = visits.windows(2).map(|pair| pair[1].at.since(pair[0].at));
     gaps.max().unwrap_or_default()
 }
@@ -20,7 +20,7 @@ fn a_token_lost_on_one_hop_is_there_again_within_milliseconds() {
     matrix(|case| {
         for hop in 1..=case.nodes {
             let mut rings = Rings::formed(&case);
-            let (since, mut lost) = (rings.watch.visits.len(), false);
+            let (since, mut lost) = (rings.monitor.visits.len(), false);
             rings.fault(move |passing| {
                 if !lost && passing.is_token() && passing.from == hop {
                     lost = true;
@@ -33,8 +33,8 @@ fn a_token_lost_on_one_hop_is_there_again_within_milliseconds() {
             if case.loss == 0 {
                 assert!(stall(&rings, since) <= ms(10), "{case:?}: {:?}", stall(&rings, since));
             }
-            if case.is_calm() {
-                assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+            if case.tolerates_loss() {
+                assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
             }
             rings.finish();
         }
@@ -48,9 +48,9 @@ fn a_ring_where_every_token_is_lost_once_on_every_hop_goes_on_slowly() {
         rings.fault(|passing| if passing.is_token() && !passing.again { Fate::Lose } else { Fate::Pass });
         each_sends(&mut rings, 10, Guarantee::Agreed);
         rings.run_for(ms(3000));
-        if case.is_calm() {
-            assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
-            assert!(rings.watch.all_delivered(), "{case:?}: {}", rings.watch.not_delivered());
+        if case.tolerates_loss() {
+            assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
+            assert!(rings.monitor.all_delivered(), "{case:?}: {}", rings.monitor.not_delivered());
         }
         rings.finish();
     });
@@ -79,9 +79,9 @@ fn tokens_that_come_many_times_and_late_change_nothing() {
         let mut rings = Rings::formed(&case);
         repeat_tokens(&mut rings, case.nodes, 0);
         each_sends(&mut rings, 50, Guarantee::Safe);
-        if case.is_calm() {
+        if case.tolerates_loss() {
             rings.run_until_delivered(ms(10_000));
-            assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
+            assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
         }
         rings.finish();
     });
@@ -94,9 +94,9 @@ fn an_idle_ring_is_quiet_although_every_token_comes_many_times() {
         let mut rings = Rings::formed(&case);
         repeat_tokens(&mut rings, nodes, 0);
         rings.run_for(ms(3000));
-        let before = rings.watch.counts.tokens;
+        let before = rings.monitor.counts.tokens;
         rings.run_for(ms(1000));
-        let rotations = (rings.watch.counts.tokens - before) / u64::from(nodes);
+        let rotations = (rings.monitor.counts.tokens - before) / u64::from(nodes);
         assert!(rotations <= 10, "{case:?}: {rotations} rotations in an idle second");
         rings.finish();
     }
@@ -131,7 +131,7 @@ fn a_token_that_comes_again_and_again_does_not_hide_that_the_ring_is_lost() {
             rings.run_for(ms(50));
         }
         let survivors: Vec<u32> = (1..=nodes).filter(|&node| node != dead).collect();
-        assert_eq!(rings.watch.members(successor), survivors, "within the token and the consensus timeout");
+        assert_eq!(rings.monitor.members(successor), survivors, "within the token and the consensus timeout");
         rings.finish();
     }
 }
@@ -143,9 +143,9 @@ fn nothing_is_freed_that_a_member_lacks_when_tokens_come_many_times() {
         repeat_tokens(&mut rings, case.nodes, 300);
         each_sends(&mut rings, 100, Guarantee::Safe);
         rings.run_for(ms(2000));
-        if case.is_calm() {
-            assert_eq!(rings.watch.rings_most(), 1, "{case:?}");
-            assert!(rings.watch.all_delivered(), "{case:?}: {}", rings.watch.not_delivered());
+        if case.tolerates_loss() {
+            assert_eq!(rings.monitor.rings_most(), 1, "{case:?}");
+            assert!(rings.monitor.all_delivered(), "{case:?}: {}", rings.monitor.not_delivered());
         }
         rings.finish();
     });
@@ -176,13 +176,13 @@ fn tokens_of_an_older_ring_are_dropped() {
         rings.run_until_delivered(ms(1000));
         // The ring is idle and holds its token, so every frame from here on is caused by the old tokens.
         rings.run_for(ms(1000));
-        let before = rings.watch.counts;
+        let before = rings.monitor.counts;
         for (from, to, bytes) in old.borrow().iter().filter(|(_, to, _)| *to != nodes) {
             rings.inject(members[*from as usize - 1], *to, bytes);
         }
         rings.run_for(Duration::from_micros(500));
-        assert_eq!(rings.watch.counts, before, "{case:?}: a node answers a token of another ring");
-        assert_eq!(rings.watch.rings_most(), 2, "{case:?}");
+        assert_eq!(rings.monitor.counts, before, "{case:?}: a node answers a token of another ring");
+        assert_eq!(rings.monitor.rings_most(), 2, "{case:?}");
         rings.finish();
     }
 }

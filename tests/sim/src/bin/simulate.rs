@@ -22,7 +22,7 @@ use sim::{
     case::Case,
     invariants::Violation,
     points::{OF_DEGRADATION, POINTS, Points},
-    random::{self, Counts, Outcome, Plan},
+    randomised::{self, Counts, Outcome, Plan},
     shrink::shrink,
 };
 
@@ -268,7 +268,7 @@ fn tell(arguments: &Arguments, seed: u64, violations: &[Violation]) {
 
 /// Runs a seed. A panic counts as a violation.
 fn run(arguments: &Arguments, seed: u64, case: &Case) -> Outcome {
-    let attempt = || arguments.breaking(|| random::run(case.seed(seed), case));
+    let attempt = || arguments.breaking(|| randomised::run(case.seed(seed), case));
     catch_unwind(AssertUnwindSafe(attempt)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));

@@ -54,7 +54,7 @@ fn check_one(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     #[test]
     fn a_ring_without_its_reporter_is_noticed() {

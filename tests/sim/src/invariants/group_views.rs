@@ -153,7 +153,7 @@ fn may_go(history: &History, client: &ClientHistory, process: Process, reason: R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     #[test]
     fn a_sum_that_is_wrong_is_noticed() {

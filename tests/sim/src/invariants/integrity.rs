@@ -37,7 +37,7 @@ pub fn check(history: &History) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     #[test]
     fn what_was_sent_may_be_delivered() {

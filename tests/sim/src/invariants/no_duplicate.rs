@@ -24,7 +24,7 @@ pub fn check(history: &History) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     #[test]
     fn a_second_delivery_is_noticed() {

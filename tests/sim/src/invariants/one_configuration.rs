@@ -37,7 +37,7 @@ pub fn check(history: &History) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     #[test]
     fn a_message_that_comes_in_the_next_ring_at_one_node_is_noticed() {

@@ -3,26 +3,26 @@
 //! be missing only if its sender is not among the survivors (Moser et al. 1994, section 3, agreed delivery: AG2, AG3,
 //! AG4).
 
-use super::stays::stays;
+use super::spans::spans;
 use crate::history::History;
 
 /// Checks a run; `Err` describes the first violation.
 pub fn check(history: &History) -> Result<(), String> {
     let rings = &history.rings;
-    for stay in stays(rings)? {
-        for (frame, expected) in stay.regular.iter().zip(1..) {
+    for span in spans(rings)? {
+        for (frame, expected) in span.regular.iter().zip(1..) {
             if frame.seq != expected {
-                return Err(format!("{}: frame {} instead of {expected}", stay.name(), frame.seq));
+                return Err(format!("{}: frame {} instead of {expected}", span.name(), frame.seq));
             }
         }
-        let Some(last) = stay.transitional.last() else { continue };
+        let Some(last) = span.transitional.last() else { continue };
         let story = &rings.rings[last.ring];
-        let first = stay.regular.len() as u64 + 1;
+        let first = span.regular.len() as u64 + 1;
         for (seq, numbered) in story.numbered.range(first.min(last.seq)..last.seq) {
             let sender = rings.lives[numbered.by].id;
-            let survivor = stay.survivors.into_iter().flatten().any(|member| member.node.get() == sender);
-            if survivor && !stay.delivers(*seq) {
-                let name = stay.name();
+            let survivor = span.survivors.into_iter().flatten().any(|member| member.node.get() == sender);
+            if survivor && !span.delivers(*seq) {
+                let name = span.name();
                 return Err(format!(
                     "{name}: frame {seq} of survivor {sender} is missing before {}",
                     last.seq

@@ -3,26 +3,26 @@
 
 use std::collections::BTreeMap;
 
-use super::stays::{Frame, stays};
+use super::spans::{Frame, spans};
 use crate::history::History;
 
 /// Checks a run; `Err` describes the first violation.
 pub fn check(history: &History) -> Result<(), String> {
-    let stays = stays(&history.rings)?;
+    let spans = spans(&history.rings)?;
     let mut first = BTreeMap::new();
-    for stay in &stays {
-        let Some(next) = stay.next else { continue };
+    for span in &spans {
+        let Some(next) = span.next else { continue };
         // An incarnation that ended during the change has not delivered everything.
-        if !stay.owes(history) {
+        if !span.owes(history) {
             continue;
         }
-        let other: &mut &_ = first.entry((stay.ring, next)).or_insert(stay);
+        let other: &mut &_ = first.entry((span.ring, next)).or_insert(span);
         for (part, ours, theirs) in [
-            ("regular", &stay.regular, &other.regular),
-            ("transitional", &stay.transitional, &other.transitional),
+            ("regular", &span.regular, &other.regular),
+            ("transitional", &span.transitional, &other.transitional),
         ] {
             if !places(ours).eq(places(theirs)) {
-                let (one, other) = (stay.name(), other.name());
+                let (one, other) = (span.name(), other.name());
                 return Err(format!(
                     "{one} and {other} go to ring {next} together, but differ in the {part} configuration: {} \
                      frames up to {:?} and {} up to {:?}",

@@ -6,26 +6,26 @@
 
 use std::collections::BTreeMap;
 
-use super::stays::stays;
+use super::spans::spans;
 use crate::history::History;
 
 /// Checks a run; `Err` describes the first violation.
 pub fn check(history: &History) -> Result<(), String> {
     let rings = &history.rings;
-    for stay in stays(rings)? {
+    for span in spans(rings)? {
         // The frames up to `gapless` were delivered without a gap; `own` holds the last delivered frame of each sender.
-        let gapless = stay.regular.len() as u64;
+        let gapless = span.regular.len() as u64;
         let mut own: BTreeMap<usize, u64> = BTreeMap::new();
-        for frame in stay.all() {
+        for frame in span.all() {
             let story = &rings.rings[frame.ring];
             let Some(numbered) = story.numbered.get(&frame.seq) else { continue };
             if numbered.delivered > gapless {
                 let lacking = (gapless + 1..=numbered.delivered)
-                    .find(|seq| story.numbered.contains_key(seq) && !stay.delivers(*seq));
+                    .find(|seq| story.numbered.contains_key(seq) && !span.delivers(*seq));
                 if let Some(seq) = lacking {
                     return Err(format!(
                         "{}: frame {} came, and {seq} before it did not",
-                        stay.name(),
+                        span.name(),
                         frame.seq
                     ));
                 }
@@ -34,14 +34,14 @@ pub fn check(history: &History) -> Result<(), String> {
         }
         // No frame of a sender may be missing before a later one of the same sender that was delivered.
         for (sender, last) in own {
-            let story = rings.rings.iter().find(|story| story.id == stay.ring);
+            let story = rings.rings.iter().find(|story| story.id == span.ring);
             let earlier =
                 story.into_iter().flat_map(|story| story.numbered.range((gapless + 1).min(last)..last));
             for (seq, _) in earlier.filter(|(_, numbered)| numbered.by == sender) {
-                if !stay.delivers(*seq) {
+                if !span.delivers(*seq) {
                     return Err(format!(
                         "{}: {seq} is left out, {last} of the same sender is not",
-                        stay.name()
+                        span.name()
                     ));
                 }
             }

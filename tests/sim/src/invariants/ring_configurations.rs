@@ -10,40 +10,40 @@ use std::collections::BTreeMap;
 
 use protocol::{Member, RingId};
 
-use super::stays::{Stay, stays};
+use super::spans::{Span, spans};
 use crate::history::History;
 
 /// Checks a run; `Err` describes the first violation.
 pub fn check(history: &History) -> Result<(), String> {
-    let stays = stays(&history.rings)?;
-    let mut names: BTreeMap<RingId, &Stay<'_>> = BTreeMap::new();
-    for stay in &stays {
-        if !stay.members.iter().any(|member| member.node.get() == stay.life.id) {
-            return Err(format!("{} is no member of it", stay.name()));
+    let spans = spans(&history.rings)?;
+    let mut names: BTreeMap<RingId, &Span<'_>> = BTreeMap::new();
+    for span in &spans {
+        if !span.members.iter().any(|member| member.node.get() == span.life.id) {
+            return Err(format!("{} is no member of it", span.name()));
         }
-        let first = names.entry(stay.ring).or_insert(stay);
-        if first.members != stay.members {
+        let first = names.entry(span.ring).or_insert(span);
+        if first.members != span.members {
             return Err(format!(
                 "{} has {:?}, {} has {:?}",
-                stay.name(),
-                stay.members,
+                span.name(),
+                span.members,
                 first.name(),
                 first.members
             ));
         }
     }
-    for stay in &stays {
-        if let (Some(survivors), Some(next)) = (stay.survivors, stay.next) {
-            passage(&stays, stay, survivors, next)?;
+    for span in &spans {
+        if let (Some(survivors), Some(next)) = (span.survivors, span.next) {
+            passage(&spans, span, survivors, next)?;
         }
-        let last = stay.next.is_none() && !stay.life.ended;
+        let last = span.next.is_none() && !span.life.ended;
         if history.settled && last {
-            let gone = stays.iter().find(|other| {
-                let member = stay.members.iter().any(|member| member.node.get() == other.life.id);
-                member && other.next.is_none() && !other.life.ended && other.ring != stay.ring
+            let gone = spans.iter().find(|other| {
+                let member = span.members.iter().any(|member| member.node.get() == other.life.id);
+                member && other.next.is_none() && !other.life.ended && other.ring != span.ring
             });
             if let Some(gone) = gone {
-                return Err(format!("at rest {} is a member of ring {}", gone.name(), stay.ring));
+                return Err(format!("at rest {} is a member of ring {}", gone.name(), span.ring));
             }
         }
     }
@@ -51,20 +51,20 @@ pub fn check(history: &History) -> Result<(), String> {
 }
 
 /// The survivors must be exactly the nodes that installed `next` and came from the same ring.
-fn passage(stays: &[Stay<'_>], stay: &Stay<'_>, survivors: &[Member], next: RingId) -> Result<(), String> {
-    if let Some(outsider) = survivors.iter().find(|member| !stay.members.contains(member)) {
-        return Err(format!("{}: {outsider:?} survives without having been a member", stay.name()));
+fn passage(spans: &[Span<'_>], span: &Span<'_>, survivors: &[Member], next: RingId) -> Result<(), String> {
+    if let Some(outsider) = survivors.iter().find(|member| !span.members.contains(member)) {
+        return Err(format!("{}: {outsider:?} survives without having been a member", span.name()));
     }
-    // The last stay of an incarnation may have ended between the two configurations.
-    for other in stays.iter().filter(|other| other.next == Some(next)) {
+    // The last span of an incarnation may have ended between the two configurations.
+    for other in spans.iter().filter(|other| other.next == Some(next)) {
         let survives = survivors.iter().any(|member| member.node.get() == other.life.id);
-        let together = other.ring == stay.ring;
+        let together = other.ring == span.ring;
         if survives != together {
-            let (one, other) = (stay.name(), other.name());
+            let (one, other) = (span.name(), other.name());
             return Err(format!("{one} and {other} go to ring {next}; survivors are {survivors:?}"));
         }
         if together && other.survivors != Some(survivors) {
-            let (one, other) = (stay.name(), other.name());
+            let (one, other) = (span.name(), other.name());
             return Err(format!("{one} and {other} go to ring {next} with different survivors"));
         }
     }

@@ -81,7 +81,7 @@ mod tests {
     use protocol::{BootId, RingSeq};
 
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     #[test]
     fn one_name_for_two_rings_is_noticed() {

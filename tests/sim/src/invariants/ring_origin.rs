@@ -3,18 +3,18 @@
 //! (Moser et al. 1994, section 3, basic delivery and delivery of configuration changes: B1, B2, B3, EV2, AG1 of our
 //! list).
 
-use super::stays::stays;
+use super::spans::spans;
 use crate::history::History;
 
 /// Checks a run; `Err` describes the first violation.
 pub fn check(history: &History) -> Result<(), String> {
     let rings = &history.rings;
-    for stay in stays(rings)? {
+    for span in spans(rings)? {
         let mut before = 0;
-        for frame in stay.all() {
+        for frame in span.all() {
             let story = &rings.rings[frame.ring];
-            let wrong = |what: &str| Err(format!("{}: frame {} {what}", stay.name(), frame.seq));
-            if story.id != stay.ring {
+            let wrong = |what: &str| Err(format!("{}: frame {} {what}", span.name(), frame.seq));
+            if story.id != span.ring {
                 return wrong(&format!("is of ring {}", story.id));
             }
             if frame.seq <= before {
@@ -26,7 +26,7 @@ pub fn check(history: &History) -> Result<(), String> {
             if numbered.step > frame.step || sender != frame.sender || numbered.safe != frame.safe {
                 return wrong(&format!("is {frame:?} here and {numbered:?} of node {sender} there"));
             }
-            if !stay.members.iter().any(|member| member.node.get() == sender) {
+            if !span.members.iter().any(|member| member.node.get() == sender) {
                 return wrong(&format!("is of node {sender}, which is no member"));
             }
         }

@@ -8,39 +8,39 @@ use std::collections::BTreeMap;
 
 use protocol::RingId;
 
-use super::stays::{Stay, stays};
+use super::spans::{Span, spans};
 use crate::history::History;
 
 /// Checks a run; `Err` describes the first violation.
 pub fn check(history: &History) -> Result<(), String> {
-    let stays = stays(&history.rings)?;
-    let mut places: BTreeMap<RingId, Vec<&Stay<'_>>> = BTreeMap::new();
-    for stay in &stays {
-        places.entry(stay.ring).or_default().push(stay);
+    let spans = spans(&history.rings)?;
+    let mut places: BTreeMap<RingId, Vec<&Span<'_>>> = BTreeMap::new();
+    for span in &spans {
+        places.entry(span.ring).or_default().push(span);
     }
-    for stay in &stays {
-        let crash_notifiers = places.get(&stay.ring).map(Vec::as_slice).unwrap_or_default();
-        if stay.regular.iter().any(|frame| frame.safe) {
+    for span in &spans {
+        let crash_notifiers = places.get(&span.ring).map(Vec::as_slice).unwrap_or_default();
+        if span.regular.iter().any(|frame| frame.safe) {
             let installed = |id: u32| crash_notifiers.iter().any(|other| other.life.id == id);
-            if let Some(absent) = stay.members.iter().find(|member| !installed(member.node.get())) {
-                return Err(format!("{} delivers safe frames, {absent:?} never installed it", stay.name()));
+            if let Some(absent) = span.members.iter().find(|member| !installed(member.node.get())) {
+                return Err(format!("{} delivers safe frames, {absent:?} never installed it", span.name()));
             }
         }
-        for other in crash_notifiers.iter().filter(|other| other.who != stay.who && other.owes(history)) {
-            owed(stay, other)?;
+        for other in crash_notifiers.iter().filter(|other| other.who != span.who && other.owes(history)) {
+            owed(span, other)?;
         }
     }
     Ok(())
 }
 
-/// Fails unless `other` has delivered every frame that `stay` delivered as safe in a configuration with both.
-fn owed(stay: &Stay<'_>, other: &Stay<'_>) -> Result<(), String> {
-    let survives = stay.survivors.into_iter().flatten().any(|member| member.node.get() == other.life.id);
-    let regular = stay.regular.iter();
-    let transitional = stay.transitional.iter().filter(|_| survives);
+/// Fails unless `other` has delivered every frame that `span` delivered as safe in a configuration with both.
+fn owed(span: &Span<'_>, other: &Span<'_>) -> Result<(), String> {
+    let survives = span.survivors.into_iter().flatten().any(|member| member.node.get() == other.life.id);
+    let regular = span.regular.iter();
+    let transitional = span.transitional.iter().filter(|_| survives);
     for frame in regular.chain(transitional).filter(|frame| frame.safe) {
         if !other.delivers(frame.seq) {
-            let (one, other) = (stay.name(), other.name());
+            let (one, other) = (span.name(), other.name());
             return Err(format!("{one} delivers safe frame {}, {other} does not", frame.seq));
         }
     }

@@ -88,7 +88,7 @@ mod tests {
     use ipc::message::cpg::Reason;
 
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     fn story(guarantee: Guarantee) -> Story {
         let mut story = Story::new(2);

@@ -62,7 +62,7 @@ fn message(seen: &crate::history::Seen) -> Option<MessageId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     #[test]
     fn an_own_message_that_never_comes_is_noticed_once_the_run_has_settled() {

@@ -118,7 +118,7 @@ const SEARCH_MAX: usize = 2000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     #[test]
     fn different_subsets_in_one_order_are_fine() {

@@ -19,12 +19,12 @@ use crate::history::{ClientHistory, Content, History, MessageId, Process, RingNa
 type Passage = (RingName, Option<RingName>);
 
 /// One client in one ring.
-type Stay<'a> = (&'a ClientHistory, Segment);
+type Span<'a> = (&'a ClientHistory, Segment);
 
 /// Checks a run; `Err` describes the first violation.
 pub fn check(history: &History) -> Result<(), String> {
     let mut apart: BTreeMap<(Passage, u32), BTreeSet<u32>> = BTreeMap::new();
-    let mut cohorts: BTreeMap<(Passage, &[u8]), Vec<Stay<'_>>> = BTreeMap::new();
+    let mut cohorts: BTreeMap<(Passage, &[u8]), Vec<Span<'_>>> = BTreeMap::new();
     for client in history.clients.values() {
         for segment in segments(client).into_iter().filter(|segment| is_closed(history, client, segment)) {
             let passage = (segment.ring, segment.next);
@@ -154,7 +154,7 @@ fn straddled(history: &History) -> BTreeSet<MessageId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::invariants::testing::Story;
+    use crate::invariants::fixtures::Story;
 
     /// Three clients in one ring. The first sends two messages; `second` and `third` list what the others deliver.
     fn story(second: &[u64], third: &[u64]) -> Story {

@@ -60,7 +60,7 @@ impl Matrix {
         let cases = self.cases();
         for case in &cases {
             if catch_unwind(AssertUnwindSafe(|| scenario(case))).is_err() {
-                failed.push(case.place());
+                failed.push(case.label());
             }
         }
         assert!(failed.is_empty(), "{} of {} failed: {}", failed.len(), cases.len(), failed.join("; "));
@@ -78,11 +78,11 @@ impl Matrix {
             for &loss in &losses {
                 for round in 0..self.rounds {
                     let mut case = Case { nodes, loss, round, seed: self.seed.clone() };
-                    let place = case.place();
+                    let label = case.label();
                     case.seed.value =
-                        crate::trace::digest(format!("{} {place}", self.seed.value).as_bytes()) >> 16;
-                    case.seed.repeat = format!("CASE='{place}' {}", self.seed.repeat);
-                    if only.as_ref().is_none_or(|only| *only == place) {
+                        crate::digest::digest(format!("{} {label}", self.seed.value).as_bytes()) >> 16;
+                    case.seed.repeat = format!("CASE='{label}' {}", self.seed.repeat);
+                    if only.as_ref().is_none_or(|only| *only == label) {
                         cases.push(case);
                     }
                 }
@@ -94,7 +94,7 @@ impl Matrix {
 
 impl Case {
     /// The combination as text, in the form that `CASE` accepts.
-    pub fn place(&self) -> String {
+    pub fn label(&self) -> String {
         format!("{} nodes, {} of 1,000 lost, round {}", self.nodes, self.loss, self.round)
     }
 
@@ -152,7 +152,7 @@ impl Case {
     }
 
     /// Whether a ring must survive this loss without a change.
-    pub fn is_calm(&self) -> bool {
+    pub fn tolerates_loss(&self) -> bool {
         self.loss <= effort::TOLERATED_LOSS
     }
 

@@ -16,11 +16,11 @@ use services::executive::{
 use super::{Event, World, settings};
 use crate::{
     client::Next,
+    digest::digest,
     disk::Write,
     history::{End, Fate},
     node::{ClientInput, Identity, LISTENER, OPERATOR, Outgoing, Packet},
     schedule::Moment,
-    trace::digest,
 };
 
 /// Whether the node still runs after its effects.
@@ -260,7 +260,7 @@ impl World {
                 }
                 Effect::Reply { client: LISTENER, .. } => {}
                 Effect::Notify { client: LISTENER, event } => self.nodes[index].hear(&event),
-                Effect::Disconnect { client: LISTENER, .. } => self.nodes[index].word = None,
+                Effect::Disconnect { client: LISTENER, .. } => self.nodes[index].quorate_view = None,
                 Effect::Reply { client, reply } => {
                     self.log(index, || format!("c{} is answered {reply:?}", client.0));
                     if client == OPERATOR {

@@ -41,7 +41,7 @@ fn places_pass_every_power_of_two_under_load_and_loss() {
                 1,
                 "no change"
             );
-            assert!(net.watch.delivered_up_to(node) > Seq(1 << bits), "it was passed");
+            assert!(net.monitor.delivered_up_to(node) > Seq(1 << bits), "it was passed");
         }
         // Such an old ring can also change its members.
         net.lose(None);

@@ -16,7 +16,7 @@ use super::Case;
 
 /// A message that a test has sent.
 #[derive(Clone, Copy, Debug)]
-pub struct Sent {
+pub struct SentMessage {
     /// The incarnation that sent it.
     pub by: Member,
     /// The time at which the ring accepted it.
@@ -26,7 +26,7 @@ pub struct Sent {
     /// The message's length in bytes.
     pub len: usize,
     /// The place of the frame with the message's last byte; `None` until that frame is numbered.
-    pub place: Option<(RingId, Seq)>,
+    pub sequenced: Option<(RingId, Seq)>,
 }
 
 /// A visit of the token: one entry for each token that was sent for the first time.
@@ -80,7 +80,7 @@ impl Held {
 
 /// One event that a ring reported, in the order of one incarnation.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub enum Seen {
+pub enum RingEvent {
     /// The message with this number was delivered.
     Message(u64),
     /// A transitional configuration, with the id of the ring that follows it.
@@ -91,7 +91,7 @@ pub enum Seen {
 
 #[derive(Debug, Default)]
 struct Life {
-    seen: Vec<Seen>,
+    seen: Vec<RingEvent>,
     got: BTreeMap<u64, Instant>,
     ring: Option<RingId>,
     /// The members that deliver what follows, and whether theirs is the regular configuration.
@@ -105,7 +105,7 @@ struct Life {
 
 /// Numbers of frames sent.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Counts {
+pub struct FrameTotals {
     /// Tokens sent for the first time.
     pub tokens: u64,
     /// Tokens retransmitted.
@@ -122,9 +122,9 @@ pub struct Counts {
 
 /// The record of everything that the nodes did.
 #[derive(Debug, Default)]
-pub struct Watch {
+pub struct Monitor {
     /// Numbers of frames sent.
-    pub counts: Counts,
+    pub counts: FrameTotals,
     /// Every token that was passed on, without retransmitted ones.
     pub visits: Vec<Visit>,
     /// Frames dropped because a slow node's inbox was full.
@@ -136,9 +136,9 @@ pub struct Watch {
     pub prompt: bool,
     lives: BTreeMap<Member, Life>,
     running: BTreeMap<u32, Member>,
-    messages: BTreeMap<u64, Sent>,
+    messages: BTreeMap<u64, SentMessage>,
     /// The guarantee of each numbered frame, by place.
-    places: BTreeMap<(RingId, u64), Guarantee>,
+    guarantees: BTreeMap<(RingId, u64), Guarantee>,
     /// Fragmented messages in progress: sender and fragment number, and the message's number in the test.
     pieces: BTreeMap<(Member, u32), u64>,
     tokens: BTreeMap<(RingId, u64), (Member, Bytes)>,
@@ -151,7 +151,7 @@ pub struct Watch {
     made: u64,
 }
 
-impl Watch {
+impl Monitor {
     pub(super) fn started(&mut self, member: Member) {
         self.news += 1;
         self.running.insert(member.node.get(), member);
@@ -176,7 +176,7 @@ impl Watch {
         let mut body = BytesMut::with_capacity(len);
         body.put_u64(id);
         body.resize(len, id.to_le_bytes()[0]);
-        self.messages.insert(id, Sent { by, at, guarantee, len, place: None });
+        self.messages.insert(id, SentMessage { by, at, guarantee, len, sequenced: None });
         (id, body.freeze())
     }
 
@@ -224,7 +224,7 @@ impl Watch {
             Frame::Token(token) => self.token(now, from, token, bytes, case),
             Frame::Regular(regular) => {
                 let (ring, seq) = (regular.head.ring, regular.head.seq);
-                let again = self.places.insert((ring, seq.0), regular.head.guarantee).is_some();
+                let again = self.guarantees.insert((ring, seq.0), regular.head.guarantee).is_some();
                 if again {
                     self.counts.data_again += 1;
                     *self.resent.entry(from).or_default() += 1;
@@ -237,7 +237,7 @@ impl Watch {
                 self.counts.data_after_token += u64::from(named);
                 self.hold(from, ring, seq);
                 for entry in Entries::new(&regular.head, regular.bytes) {
-                    self.placed(from, ring, seq, entry.fragment, entry.bytes);
+                    self.record_seq(from, ring, seq, entry.fragment, entry.bytes);
                 }
                 false
             }
@@ -252,7 +252,7 @@ impl Watch {
     }
 
     /// Records the place of a message or fragment.
-    fn placed(
+    fn record_seq(
         &mut self,
         from: Member,
         ring: RingId,
@@ -272,7 +272,7 @@ impl Watch {
             && let Some(id) = id
             && let Some(sent) = self.messages.get_mut(&id)
         {
-            sent.place = Some((ring, seq));
+            sent.sequenced = Some((ring, seq));
         }
     }
 
@@ -321,9 +321,9 @@ impl Watch {
         self.news += 1;
         let life = self.lives.get_mut(&member).expect("it was started");
         assert!(life.got.insert(id, now).is_none(), "{case:?}: {member:?} delivers {id} twice");
-        life.seen.push(Seen::Message(id));
+        life.seen.push(RingEvent::Message(id));
         // The only member of a ring sends no frames, so its messages have no places here.
-        let Some((ring, seq)) = sent.place else { return };
+        let Some((ring, seq)) = sent.sequenced else { return };
         assert_eq!(Some(ring), life.ring, "{case:?}: {member:?} delivers {id} in a ring that is not its own");
         assert!(seq.0 >= life.delivered, "{case:?}: {member:?} delivers place {seq} too late");
         life.delivered = seq.0;
@@ -345,13 +345,13 @@ impl Watch {
         match configuration {
             Configuration::Transitional { new, members, .. } => {
                 (life.members, life.regular) = (members.clone(), false);
-                life.seen.push(Seen::Transitional(new, members));
+                life.seen.push(RingEvent::Transitional(new, members));
             }
             Configuration::Regular { ring, members } => {
                 (life.members, life.regular) = (members.clone(), true);
                 (life.ring, life.delivered) = (Some(ring), 0);
                 self.gathering.remove(&member);
-                life.seen.push(Seen::Regular(ring, members));
+                life.seen.push(RingEvent::Regular(ring, members));
             }
         }
     }
@@ -363,7 +363,7 @@ impl Watch {
         let (true, Some(ring)) = (self.prompt, life.ring) else { return };
         let next = life.delivered + 1;
         if life.held.get(&ring).is_some_and(|held| held.has(next)) {
-            let waits = self.places.get(&(ring, next)) == Some(&Guarantee::Safe);
+            let waits = self.guarantees.get(&(ring, next)) == Some(&Guarantee::Safe);
             assert!(
                 waits,
                 "{case:?}: node {node} has place {next}, which is agreed, and does not deliver it"
@@ -376,7 +376,7 @@ impl Watch {
     }
 
     /// Everything that a running node has delivered, in order.
-    pub fn seen(&self, node: u32) -> &[Seen] {
+    pub fn seen(&self, node: u32) -> &[RingEvent] {
         &self.life(node).seen
     }
 
@@ -397,8 +397,8 @@ impl Watch {
 
     /// The members of the last regular configuration that a running node installed.
     pub fn members(&self, node: u32) -> Vec<u32> {
-        let regular = |seen: &Seen| match seen {
-            Seen::Regular(_, members) => Some(members.iter().map(|member| member.node.get()).collect()),
+        let regular = |seen: &RingEvent| match seen {
+            RingEvent::Regular(_, members) => Some(members.iter().map(|member| member.node.get()).collect()),
             _ => None,
         };
         let life = self.running.get(&node).and_then(|member| self.lives.get(member));
@@ -408,7 +408,7 @@ impl Watch {
     /// The number of regular configurations that a running node installed.
     pub fn rings(&self, node: u32) -> usize {
         let life = self.running.get(&node).and_then(|member| self.lives.get(member));
-        life.map_or(0, |life| life.seen.iter().filter(|seen| matches!(seen, Seen::Regular(..))).count())
+        life.map_or(0, |life| life.seen.iter().filter(|seen| matches!(seen, RingEvent::Regular(..))).count())
     }
 
     /// The most regular configurations that any running node installed.
@@ -417,7 +417,7 @@ impl Watch {
     }
 
     /// The message with this number; `None` if no test sent it or the ring refused it.
-    pub fn sent_message(&self, id: u64) -> Option<&Sent> {
+    pub fn sent_message(&self, id: u64) -> Option<&SentMessage> {
         self.messages.get(&id)
     }
 
@@ -430,7 +430,7 @@ impl Watch {
     pub fn order(&self, node: u32) -> Vec<u64> {
         let life = self.running.get(&node).and_then(|member| self.lives.get(member));
         let seen = life.map(|life| life.seen.as_slice()).unwrap_or_default();
-        let message = |seen: &Seen| if let Seen::Message(id) = seen { Some(*id) } else { None };
+        let message = |seen: &RingEvent| if let RingEvent::Message(id) = seen { Some(*id) } else { None };
         seen.iter().filter_map(message).collect()
     }
 
@@ -452,7 +452,7 @@ impl Watch {
         let lives: Vec<_> = lives.collect();
         self.messages.iter().rev().flat_map(move |(&id, sent)| {
             let alive = self.running.get(&sent.by.node.get()) == Some(&sent.by);
-            let ring = sent.place.map(|(ring, _)| ring);
+            let ring = sent.sequenced.map(|(ring, _)| ring);
             let missing = lives.iter().filter(move |(_, member, life)| {
                 let concerned = **member == sent.by || (ring.is_some() && life.ring == ring);
                 alive && concerned && !life.got.contains_key(&id)
@@ -493,21 +493,21 @@ struct Part {
     next: Option<(RingId, Vec<Member>)>,
 }
 
-fn split(seen: &[Seen]) -> BTreeMap<RingId, Part> {
+fn split(seen: &[RingEvent]) -> BTreeMap<RingId, Part> {
     let mut parts: BTreeMap<RingId, Part> = BTreeMap::new();
     let mut current = None;
     for seen in seen {
         match seen {
-            Seen::Regular(ring, _) => {
+            RingEvent::Regular(ring, _) => {
                 current = Some(*ring);
                 parts.entry(*ring).or_default();
             }
-            Seen::Transitional(new, members) => {
+            RingEvent::Transitional(new, members) => {
                 if let Some(part) = current.and_then(|ring| parts.get_mut(&ring)) {
                     part.next = Some((*new, members.clone()));
                 }
             }
-            Seen::Message(id) => {
+            RingEvent::Message(id) => {
                 if let Some(part) = current.and_then(|ring| parts.get_mut(&ring)) {
                     let list = if part.next.is_none() { &mut part.regular } else { &mut part.transitional };
                     list.push(*id);

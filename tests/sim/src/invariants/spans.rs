@@ -24,7 +24,7 @@ pub(super) struct Frame {
 
 /// One incarnation in one ring: the deliveries in the regular configuration and in the transitional one that followed.
 #[derive(Clone, Debug)]
-pub(super) struct Stay<'a> {
+pub(super) struct Span<'a> {
     /// Index of the incarnation in [`RingHistory::lives`].
     pub(super) who: usize,
     pub(super) life: &'a RingLife,
@@ -42,7 +42,7 @@ pub(super) struct Stay<'a> {
     pub(super) installed_next: bool,
 }
 
-impl Stay<'_> {
+impl Span<'_> {
     /// All deliveries, in order.
     pub(super) fn all(&self) -> impl Iterator<Item = &Frame> {
         self.regular.iter().chain(&self.transitional)
@@ -65,35 +65,35 @@ impl Stay<'_> {
         self.is_closed(history) && (self.installed_next || !self.life.ended)
     }
 
-    /// The stay's name in reports.
+    /// The span's name in reports.
     pub(super) fn name(&self) -> String {
         format!("node {} (life {}) in ring {}", self.life.id, self.life.life, self.ring)
     }
 }
 
-/// All stays of a run. `Err` if an incarnation's configurations do not alternate between regular and transitional,
+/// All spans of a run. `Err` if an incarnation's configurations do not alternate between regular and transitional,
 /// starting with a regular one (Moser et al. 1994, section 3; C1).
-pub(super) fn stays(rings: &RingHistory) -> Result<Vec<Stay<'_>>, String> {
-    let mut stays: Vec<Stay<'_>> = Vec::new();
+pub(super) fn spans(rings: &RingHistory) -> Result<Vec<Span<'_>>, String> {
+    let mut spans: Vec<Span<'_>> = Vec::new();
     for (who, life) in rings.lives.iter().enumerate() {
-        let mut current: Option<Stay<'_>> = None;
+        let mut current: Option<Span<'_>> = None;
         for (step, happened) in &life.events {
             let wrong = |what: &str| Err(format!("{}: {what} at step {step}", rings.name(who)));
             match happened {
                 Happened::Configured(Configuration::Regular { ring, members }) => {
-                    if let Some(mut stay) = current.take() {
-                        if stay.survivors.is_none() {
+                    if let Some(mut span) = current.take() {
+                        if span.survivors.is_none() {
                             return wrong("a regular configuration without a transitional one before it");
                         }
-                        if stay.next != Some(*ring) {
+                        if span.next != Some(*ring) {
                             return wrong("another ring than the transitional configuration led to");
                         }
-                        stay.installed_next = true;
-                        stays.push(stay);
+                        span.installed_next = true;
+                        spans.push(span);
                     }
                     let (regular, transitional) = (Vec::new(), Vec::new());
                     let (ring, members) = (*ring, members.as_slice());
-                    current = Some(Stay {
+                    current = Some(Span {
                         who,
                         life,
                         ring,
@@ -106,25 +106,25 @@ pub(super) fn stays(rings: &RingHistory) -> Result<Vec<Stay<'_>>, String> {
                     });
                 }
                 Happened::Configured(Configuration::Transitional { old, new, members }) => {
-                    let Some(stay) = current.as_mut().filter(|stay| stay.survivors.is_none()) else {
+                    let Some(span) = current.as_mut().filter(|span| span.survivors.is_none()) else {
                         return wrong("a transitional configuration without a regular one before it");
                     };
-                    if stay.ring != *old {
+                    if span.ring != *old {
                         return wrong("a transitional configuration of another ring");
                     }
-                    (stay.survivors, stay.next) = (Some(members.as_slice()), Some(*new));
+                    (span.survivors, span.next) = (Some(members.as_slice()), Some(*new));
                 }
                 Happened::Delivered { ring, seq, sender, safe } => {
-                    let Some(stay) = current.as_mut() else { return wrong("a delivery before any ring") };
+                    let Some(span) = current.as_mut() else { return wrong("a delivery before any ring") };
                     let frame =
                         Frame { ring: *ring, seq: *seq, step: *step, sender: sender.get(), safe: *safe };
                     let part =
-                        if stay.survivors.is_some() { &mut stay.transitional } else { &mut stay.regular };
+                        if span.survivors.is_some() { &mut span.transitional } else { &mut span.regular };
                     part.push(frame);
                 }
             }
         }
-        stays.extend(current);
+        spans.extend(current);
     }
-    Ok(stays)
+    Ok(spans)
 }

@@ -48,7 +48,9 @@ impl World {
             }
             // A node that has just resumed withdraws outdated quorum before any other work. Its programs cannot run
             // earlier.
-            if let Some((ring, members)) = node.word.as_ref().filter(|_| node.is_up() && !node.just_resumed) {
+            if let Some((ring, members)) =
+                node.quorate_view.as_ref().filter(|_| node.is_up() && !node.just_resumed)
+            {
                 let ring = RingName { seq: ring.seq, rep: ring.nodeid };
                 told.push(Told { node: name, id, by: Source::Word, ring, members });
             }
@@ -96,7 +98,7 @@ impl World {
             let name = &node.identity.name;
             match self.quorate_in(index).is_some() {
                 false if complete => Some(format!("{name} has no quorum")),
-                true if node.word.is_none() => {
+                true if node.quorate_view.is_none() => {
                     Some(format!("subscribed programs on {name} were not notified of quorum"))
                 }
                 _ => None,

@@ -28,7 +28,7 @@ pub(super) struct Health {
     /// A node with a long-lasting fault, or whose link to the next node has one. The other nodes must keep quorum.
     degraded: Option<usize>,
     /// Time of the last fault that did not concern `degraded`.
-    struck: Instant,
+    last_fault: Instant,
     /// Since when enough nodes are healthy for quorum, but no partition is quorate.
     inquorate: Option<Instant>,
     /// Set while all nodes are healthy and in one ring, and earlier faults are old enough to have been detected.
@@ -67,7 +67,8 @@ impl World {
     /// fault. All faults of `degraded` count as one long-lasting fault.
     pub fn watch_health(&mut self, degraded: Option<usize>) {
         let nodes = vec![Watched::default(); self.nodes.len()];
-        self.health = Some(Health { nodes, next: self.now, degraded, struck: self.now, ..Health::default() });
+        self.health =
+            Some(Health { nodes, next: self.now, degraded, last_fault: self.now, ..Health::default() });
     }
 
     /// Records the time of a fault, unless it belongs to the degraded node or harms no healthy node.
@@ -92,7 +93,7 @@ impl World {
             _ => false,
         };
         if !concerns_degraded {
-            health.struck = self.now;
+            health.last_fault = self.now;
         }
     }
 
@@ -124,7 +125,7 @@ impl World {
                 rest.contains(&node) && good_paths && self.is_sound(node, watched.life)
             })
             .collect();
-        self.check_calm(&mut health, &healthy);
+        self.check_stable(&mut health, &healthy);
         if self.options.quorum.is_some() && self.leases_last() {
             self.check_healthy(&mut health, &healthy);
         }
@@ -248,7 +249,7 @@ impl World {
             }
             let since = self.now.since(*watched.healthy.get_or_insert(self.now));
             let proven = watched.bad_path.is_none_or(|at| self.now.since(at) >= probation);
-            let has = [self.quorate_in(index).is_some(), self.nodes[index].word.is_some()];
+            let has = [self.quorate_in(index).is_some(), self.nodes[index].quorate_view.is_some()];
             for (way, has) in has.into_iter().enumerate() {
                 watched.owed[way] |=
                     has && proven && since >= kept_after || given_after.is_some_and(|after| since >= after);
@@ -259,7 +260,7 @@ impl World {
         let since = if enough && !quorate { health.inquorate.or(Some(self.now)) } else { None };
         health.inquorate = since;
         if let Some(since) = since.filter(|_| self.is_voter_set_fixed()) {
-            let lasts = self.now.since(since.max(health.struck));
+            let lasts = self.now.since(since.max(health.last_fault));
             if lasts > self.settle_max() {
                 health.inquorate = None;
                 return self.note(
@@ -276,7 +277,7 @@ impl World {
             }
             let names = owed().map(|(_, node)| node.identity.name.as_str()).collect::<Vec<_>>();
             let gaps = owed().filter_map(|(watched, node)| {
-                let since = watched.without[way]?.max(health.struck + self.change_max());
+                let since = watched.without[way]?.max(health.last_fault + self.change_max());
                 Some((node.identity.name.as_str(), self.now.since(since)))
             });
             let Some((name, gap)) = gaps.max_by_key(|(_, gap)| *gap) else { continue };
@@ -342,7 +343,7 @@ impl World {
     }
 
     /// Checks that no new ring is installed once all nodes are in one ring and no fault is active.
-    fn check_calm(&mut self, health: &mut Health, healthy: &[bool]) {
+    fn check_stable(&mut self, health: &mut Health, healthy: &[bool]) {
         let whole = self.nodes.iter().zip(healthy).all(|(node, healthy)| *healthy || !node.identity.expected);
         if !whole {
             health.rest = None;
@@ -360,7 +361,7 @@ impl World {
                 let calm = self.now.since(rest.since);
                 *rest = Rest { since: self.now, ring: None };
                 self.note(
-                    CALM_RING,
+                    STABLE_RING,
                     Err(format!("ring {before} changed to {ring} although no fault was active for {calm:?}")),
                 );
             }
@@ -381,7 +382,7 @@ impl World {
 /// Property: healthy nodes that could have quorum have it.
 const HEALTHY_QUORUM: &str = "healthy quorum";
 /// Property: no ring changes without a fault.
-const CALM_RING: &str = "calm ring";
+const STABLE_RING: &str = "stable ring";
 /// Property: a node accepts each datagram once and no copy of it.
 const ACCEPTED_ONCE: &str = "accepted once";
 /// The interval between two checks of all nodes.

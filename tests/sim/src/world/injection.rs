@@ -15,12 +15,12 @@ impl World {
     /// Schedules all actions. Their times count from now.
     pub fn plan(&mut self, schedule: impl IntoIterator<Item = Timed>) {
         for Timed { at, action } in schedule {
-            self.schedule(self.now + at, Event::Strike { action: Box::new(action) });
+            self.schedule(self.now + at, Event::Apply { action: Box::new(action) });
         }
     }
 
     /// Carries out an action now.
-    pub fn strike(&mut self, action: Action) {
+    pub fn apply(&mut self, action: Action) {
         if self.faults_over || !self.concerns_existing_nodes(&action) {
             return;
         }
@@ -227,7 +227,7 @@ impl World {
                 && let Action::Trap { after, then, .. } = self.traps.swap_remove(position)
             {
                 self.history.points.meet("trap sprung");
-                self.schedule(self.now + after, Event::Strike { action: then });
+                self.schedule(self.now + after, Event::Apply { action: then });
             }
             self.frames_delivered += u64::from(matches!(record, TraceEvent::Delivered { .. }));
             self.nodes[index].visits += u64::from(matches!(record, TraceEvent::TokenVisited { .. }));

@@ -46,8 +46,9 @@ pub(super) fn blackout(world: &mut World) -> Result<(), Failed> {
     let end = world.now() + world.options.timing.settle_max();
     while world.now() < end {
         world.run_for(Duration::from_millis(10));
-        let quorate =
-            |node: &&usize| world.quorate_in(**node).is_some() || world.nodes()[**node].word.is_some();
+        let quorate = |node: &&usize| {
+            world.quorate_in(**node).is_some() || world.nodes()[**node].quorate_view.is_some()
+        };
         if let Some(&node) = first.iter().find(quorate) {
             let name = |node: usize| &world.nodes()[node].identity.name;
             let story = format!("{} has quorum despite wait_for_all; {} is off", name(node), name(last));
