@@ -16,7 +16,7 @@ use sim::{
 /// After this time, the start causes no more pings and no more changes.
 const START: Duration = Duration::from_secs(10);
 
-/// A ring at rest, with the daemon's settings and without programs that send.
+/// An idle ring, with the daemon's settings and without clients that send.
 fn idle(case: &Case, options: Options) -> World {
     case.daemons_at_rest(Options { groups: Vec::new(), ..options }, START)
 }

@@ -143,7 +143,7 @@ fn reload(world: &mut World) {
     let reloads = |world: &World, name: &str| world.nodes()[world.index(name)].reloads;
     let before = reloads(world, "n1");
     let start = visits(world);
-    // The reply comes after all nodes have applied the reload. The operator's program does not wait for it.
+    // The reply comes after all nodes have applied the reload. The operator's client does not wait for it.
     world.ask("n2", Request::Cfg(cfg::Request::ReloadConfig));
     let took = rotations_until(world, start, "a reload", |world, name| reloads(world, name) > before);
     assert!(took <= AGREED + SAFE, "reload: {took} rotations");
@@ -211,7 +211,7 @@ fn what_programs_sent_before_they_leave_or_end_is_delivered_before_that() {
 
 #[test]
 fn a_ring_that_forms_during_a_flood_is_steered_at_once() {
-    // The messages that waited in the old ring are still queued. Control messages are numbered before them.
+    // The messages that waited in the old ring are still queued. Control messages are sequenced before them.
     let mut world = flooded(seed!(), 4, 1_300);
     world.crash("n4");
     let three = [1, 2, 3];

@@ -487,7 +487,7 @@ fn a_pause_of_nine_tenths_of_the_token_timeout_changes_no_ring_wherever_the_toke
     for node in 1..=3 {
         for step in 0..12 {
             let mut net = Net::new(3);
-            // The ring is idle. Each pause begins at another moment of the token's rest.
+            // The ring is idle. Each pause begins at another moment of the token hold.
             net.run_for(Duration::from_secs(6) + Duration::from_millis(15) * step);
             net.events.clear();
             net.pause(node, Duration::from_millis(900));

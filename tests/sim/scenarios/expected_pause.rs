@@ -38,7 +38,7 @@ fn without(case: &Case, absent: &[&str]) -> Vec<&'static str> {
     case.names().iter().copied().filter(|name| !absent.contains(name)).collect()
 }
 
-/// How often programs on these nodes were told that quorum is lost.
+/// How often clients on these nodes were told that quorum is lost.
 fn losses(world: &World, names: &[&str]) -> u32 {
     names.iter().map(|name| world.nodes()[world.index(name)].quorum_losses).sum()
 }
@@ -68,7 +68,7 @@ fn a_pause_of_25_seconds_changes_no_ring_and_costs_the_others_no_quorum() {
 
 #[test]
 fn a_machine_that_moves_to_another_host_with_the_token_loses_nothing() {
-    // Its clock stands still, too. It has sent last, so the token rests there.
+    // Its clock stops, too. It has sent last, so the token is held there.
     Matrix::new(seed!()).nodes([3, 5]).losses([0, 10]).play(|case| {
         let paused = case.names()[1];
         let mut world = announced(case, paused, ANNOUNCED);

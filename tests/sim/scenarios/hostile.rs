@@ -123,7 +123,7 @@ fn noise_is_dropped() {
     world.each_sends(50, Guarantee::Agreed);
     for _ in 0..2000 {
         let bytes: Vec<u8> = (0..rng.below(2000)).map(|_| rng.next().to_le_bytes()[0]).collect();
-        // The source address belongs to a member or to a stranger.
+        // The source address belongs to a member or to an unknown sender.
         let source = sim::node::address(rng.index(6));
         world.inject(source, rng.index(3), &bytes);
         world.run_for(Duration::from_micros(500));

@@ -205,7 +205,7 @@ fn an_idle_ring_survives_the_failure_of_the_link_in_use() {
 
 #[test]
 fn two_nodes_between_which_no_token_passes_change_to_the_other_link_with_the_first_message() {
-    // The link in use between them fails in a ring at rest, in one direction or in both. Node c gets the message from the
+    // The link in use between them fails in an idle ring, in one direction or in both. Node c gets the message from the
     // next member, so only c can notice.
     Matrix::new(seed!()).nodes([5, 8, 16]).losses([0]).rounds(2).play(|case| {
         let mut world = linked(case, Options::default());

@@ -60,7 +60,7 @@ fn send_steadily(rings: &mut Rings, count: u32, interval: Duration) -> Vec<u64> 
 #[test]
 fn a_steady_sender_keeps_the_token_for_as_long_as_an_idle_ring_does() {
     for case in cases([2, 3, 8]) {
-        // The daemon's default allowance lasts for a whole rest.
+        // The daemon's default allowance lasts for a whole token hold.
         let case = case.tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
         for interval in [1, 10, 20].map(Duration::from_millis) {
             let mut rings = Rings::formed(&case);
@@ -363,7 +363,7 @@ fn no_safe_message_is_delivered_too_soon_while_nodes_request_the_token_out_of_tu
                 let sender = u32::try_from(rng.range(1..u64::from(case.nodes) + 1)).expect("few nodes");
                 let guarantee = if rng.chance(300) { Guarantee::Safe } else { Guarantee::Agreed };
                 (0..rng.range(1..6)).for_each(|_| _ = rings.send(sender, 100, guarantee));
-                // From the middle of a rotation to a rest.
+                // From the middle of a rotation to a token hold.
                 let longest = *rng.pick(&[100, 1_000, 10_000]);
                 let pause = rng.duration(Duration::ZERO..Duration::from_micros(longest));
                 rings.run_for(pause);

@@ -124,7 +124,7 @@ fn a_link_that_flaps_settles_when_it_stays() {
 #[test]
 fn halves_that_left_out_others_do_not_answer_each_other_without_end() {
     // Each half has just lost a node when the two merge. So they disagree about the lost nodes, and neither accepts a
-    // stranger's report.
+    // foreign node's report.
     for step in 0..20 {
         let mut world = World::new(seed!(), ["a", "b", "c", "d"]);
         world.run_until_operational();

@@ -126,7 +126,7 @@ fn a_pause_of_up_to_nine_tenths_of_the_token_timeout_changes_no_ring() {
 
 #[test]
 fn a_pause_changes_no_idle_ring_however_long_the_token_has_rested() {
-    // In each round, the pause begins at another moment of the token's rest.
+    // In each round, the pause begins at another moment of the token hold.
     const ROUNDS: u32 = 6;
     Matrix::new(seed!()).nodes([2, 3, 8]).losses([0]).rounds(ROUNDS.into()).play(|case| {
         let (timing, round) = (case.timing(), u32::try_from(case.round).expect("few rounds"));

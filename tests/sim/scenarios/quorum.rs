@@ -152,7 +152,7 @@ fn nodes_that_lose_what_they_remember_would_have_quorum_beside_the_others() {
     assert!(said.contains("quorum"), "{said}");
 }
 
-/// Node a gets three of five votes and goes on alone. Meanwhile b and c start again; they have two of the three votes
+/// Node a gets three of five votes and continues alone. Meanwhile b and c start again; they have two of the three votes
 /// in the configuration file.
 fn have_quorum_after_a_power_cut(forgets: bool) -> bool {
     const ALL: [&str; 3] = ["a", "b", "c"];

@@ -29,7 +29,7 @@ fn ring(seed: Seed, nodes: usize, options: Options) -> World {
     world
 }
 
-/// Frames that node A has numbered so far.
+/// Frames that node A has sequenced so far.
 fn frames(world: &World) -> u64 {
     world.nodes()[0].executive.as_ref().expect("it runs").ring().stats().sent.regulars
 }

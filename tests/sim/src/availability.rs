@@ -2,7 +2,7 @@
 //! notifications they send when a node is lost.
 //!
 //! Clusters run in virtual time with the daemon's default settings. The nodes are sampled every few milliseconds: the
-//! answer to a program that polls, and the last notification to a subscribed program.
+//! answer to a client that polls, and the last notification to a subscribed client.
 
 use std::{ops::AddAssign, time::Duration};
 
@@ -74,11 +74,11 @@ impl AddAssign for Share {
 /// The results of one or several trials.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
-    /// The share in which the healthy nodes answered "quorate" to programs that poll.
+    /// The share in which the healthy nodes answered "quorate" to clients that poll.
     pub asked: Share,
-    /// The share in which "quorate" was the last notification to subscribed programs.
+    /// The share in which "quorate" was the last notification to subscribed clients.
     pub heard: Share,
-    /// The most rings that programs on a healthy node were notified of.
+    /// The most rings that clients on a healthy node were notified of.
     pub rings: usize,
     /// For each small message of a healthy node, the time from its creation to its delivery there.
     pub waits: Vec<Duration>,
@@ -213,11 +213,11 @@ pub const GOINGS: [Going; 6] =
 pub struct Denials {
     /// The number of lost nodes.
     pub events: usize,
-    /// How often a node began to answer "not quorate" to programs that poll.
+    /// How often a node began to answer "not quorate" to clients that poll.
     pub asked: usize,
     /// The longest time of such answers without a break.
     pub asked_max: Duration,
-    /// How often a node notified subscribed programs of the loss of quorum.
+    /// How often a node notified subscribed clients of the loss of quorum.
     pub heard: usize,
     /// Events after which a node did not report the ring without the lost node, or the complete ring after its return.
     pub not_noticed: usize,
@@ -316,7 +316,7 @@ fn watch(
     false
 }
 
-/// The number of members in the last ring that a node's programs were notified of.
+/// The number of members in the last ring that a node's clients were notified of.
 fn ring_size(world: &World, node: usize) -> usize {
     let watcher = world
         .clients()
@@ -324,7 +324,7 @@ fn ring_size(world: &World, node: usize) -> usize {
     watcher.and_then(|client| client.ring.as_ref()).map_or(0, |(_, members)| members.len())
 }
 
-/// A quorate cluster at rest, with the daemon's settings and the options of `more`.
+/// An idle quorate cluster, with the daemon's settings and the options of `more`.
 pub fn calm_cluster(seed: Seed, nodes: usize, more: Options) -> World {
     let quality = Quality {
         delay: Duration::from_micros(100),

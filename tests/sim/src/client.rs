@@ -78,7 +78,7 @@ struct Assembly {
     straddled: bool,
 }
 
-/// One connection and its program.
+/// One connection and its client.
 #[derive(Debug)]
 pub struct Client {
     /// Identifies the connection.

@@ -53,7 +53,7 @@ impl World {
         })
     }
 
-    /// Runs until all nodes have quorum and have notified their subscribed programs of it. All nodes must be present.
+    /// Runs until all nodes have quorum and have notified their subscribed clients of it. All nodes must be present.
     /// Skipped if rotations are too long for the quorum lease: an idle ring would then be quorate only part of the
     /// time.
     pub fn try_until_quorate(&mut self) -> Result<(), Failed> {
@@ -140,7 +140,7 @@ impl World {
         Progress { events, frames: if self.rings() == *rings { self.frames_delivered } else { 0 } }
     }
 
-    /// Lets the cluster come to rest: clients stop sending, all nodes are in one ring, and everything is delivered. The
+    /// Lets the cluster converge: clients stop sending, all nodes are in one ring, and everything is delivered. The
     /// history then counts as settled.
     pub fn try_finish(&mut self) -> Result<(), Failed> {
         self.quiet();

@@ -50,7 +50,7 @@ impl Clock {
         self.offset = shown.saturating_sub(elapsed);
     }
 
-    /// Moves the clock back by the time for which the machine stood still.
+    /// Moves the clock back by the time for which the machine was paused.
     pub fn fall_back(&mut self, by: Duration) {
         self.offset = self.offset.saturating_sub(by);
     }
@@ -100,16 +100,16 @@ pub enum ClientInput {
     Request(ClientId, Request, Option<u64>),
     /// The client has disconnected.
     Gone(ClientId),
-    /// An operator's program connects to votequorum, sends one request and disconnects.
+    /// An operator's client connects to votequorum, sends one request and disconnects.
     Operator(Request),
     /// [`LISTENER`] connects and subscribes to quorum changes.
     Listener,
 }
 
-/// A program on each node that is subscribed to the quorum service, if the cluster uses quorum.
+/// A client on each node that is subscribed to the quorum service, if the cluster uses quorum.
 pub const LISTENER: ClientId = ClientId(u64::MAX - 1);
 
-/// An operator's program. Only one runs at a time.
+/// An operator's client. Only one runs at a time.
 pub const OPERATOR: ClientId = ClientId(u64::MAX);
 
 impl ClientInput {
@@ -194,11 +194,11 @@ pub struct Node {
     pub quorate_view: Option<(RingId, Arc<[u32]>)>,
     /// How often [`LISTENER`] was notified of the loss of quorum, over all incarnations.
     pub quorum_losses: u32,
-    /// The node has had no turn since its pause. Its programs cannot run before that turn.
+    /// The node has had no turn since its pause. Its clients cannot run before that turn.
     pub just_resumed: bool,
     /// The end of the current pause.
     pub paused_until: Option<Instant>,
-    /// The time since which the whole machine stands still, and its clock with it.
+    /// The time since which the whole machine is paused, and its clock with it.
     pub stalled_since: Option<Instant>,
     /// When the machine last continued after that. Since then its clock is behind.
     pub clock_fell_back: Option<Instant>,

@@ -136,7 +136,7 @@ impl Plan {
         }
         let works_on = case.degraded && seed % 4 == 2;
         if case.degraded && seed % 16 == 2 {
-            // The token never rests, so links of small clusters exceed their replay windows.
+            // The token is never held, so links of small clusters exceed their replay windows.
             options.idle_rotations = 100_000;
         }
         if case.degraded && seed % 8 == 2 {

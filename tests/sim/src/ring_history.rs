@@ -1,4 +1,4 @@
-//! The record of the rings in a run: which node numbered, held and delivered which frame in which configuration. The
+//! The record of the rings in a run: which node sequenced, held and delivered which frame in which configuration. The
 //! invariants below the level of clients check it frame by frame.
 //!
 //! Properties that must hold at every step, and would need much memory to check afterwards, are checked at once. Their
@@ -23,9 +23,9 @@ pub enum Happened {
     Delivered {
         /// Index of the ring that ordered the frame.
         ring: usize,
-        /// The frame's place.
+        /// The frame's sequence number.
         seq: u64,
-        /// The node that numbered the frame, as the receiver recorded it.
+        /// The node that sequenced the frame, as the receiver recorded it.
         sender: NodeId,
         /// The guarantee, as the receiver recorded it.
         safe: bool,
@@ -58,16 +58,16 @@ pub struct RingLife {
     transitional: bool,
 }
 
-/// A frame as its sender numbered it.
+/// A frame as its sender sequenced it.
 #[derive(Clone, Copy, Debug)]
 pub struct Numbered {
     /// Index of the sender's incarnation.
     pub by: usize,
-    /// The step in which the frame was numbered.
+    /// The step in which the frame was sequenced.
     pub step: u64,
     /// The frame's guarantee.
     pub safe: bool,
-    /// The highest place that the sender had delivered in this ring.
+    /// The highest sequence number that the sender had delivered in this ring.
     pub delivered: u64,
 }
 
@@ -97,7 +97,7 @@ impl Holding {
 pub struct RingRecord {
     /// The ring's name.
     pub id: RingId,
-    /// The frames by place, from 1 on. Places are missing only if a node numbered wrongly.
+    /// The frames by sequence number, from 1 on. Sequence numbers are missing only if a node sequenced wrongly.
     pub numbered: BTreeMap<u64, Numbered>,
     holdings: BTreeMap<usize, Holding>,
     taken: BTreeMap<u64, usize>,
@@ -266,7 +266,8 @@ impl RingHistory {
         let numbered =
             Numbered { by: who, step, safe: guarantee == Guarantee::Safe, delivered: holding.delivered };
         if let Some(before) = story.numbered.insert(seq, numbered) {
-            let story = format!("place {seq} of ring {ring} was given out twice: {before:?}, {numbered:?}");
+            let story =
+                format!("sequence number {seq} of ring {ring} was given out twice: {before:?}, {numbered:?}");
             self.broken.push(("B3 one number, one message", story));
         }
         if self.lives[who].regular != Some(index) {

@@ -65,7 +65,7 @@ pub struct Passing<'a> {
     pub frame: &'a Frame<'a>,
     /// The frame's length in bytes.
     pub len: usize,
-    /// The same token, or a frame with the same place in the order, was sent before by any node.
+    /// The same token, or a frame with the same sequence number, was sent before by any node.
     pub again: bool,
 }
 
@@ -75,7 +75,7 @@ impl Passing<'_> {
         matches!(self.frame, Frame::Token(_))
     }
 
-    /// Whether the frame is a numbered one.
+    /// Whether the frame is a sequenced one.
     pub fn is_data(&self) -> bool {
         matches!(self.frame, Frame::Regular(_))
     }
@@ -400,7 +400,7 @@ impl Rings {
         self.try_send_by(0, node, len, guarantee)
     }
 
-    /// Like [`send`](Self::send), for one of several programs on the node.
+    /// Like [`send`](Self::send), for one of several clients on the node.
     #[track_caller]
     pub fn send_by(&mut self, program: u64, node: u32, len: usize, guarantee: Guarantee) -> u64 {
         let sent = self.try_send_by(program, node, len, guarantee);

@@ -83,7 +83,7 @@ pub enum Action {
     Pause { node: usize, duration: Duration },
     /// A node's machine is paused, and its clock does not count the time.
     Stall { node: usize, duration: Duration },
-    /// An operator on a node announces that the node will stand still.
+    /// An operator on a node announces that the node will be paused.
     Announce { node: usize, seconds: u32 },
     /// A node's clock jumps ahead, as after a suspend.
     ClockGap { node: usize, by: Duration },

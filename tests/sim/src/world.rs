@@ -106,7 +106,7 @@ pub struct Options {
     pub accelerated: bool,
     /// After so many frames without a loss, nodes send trains.
     pub segmentation_after: u32,
-    /// Rotations without new frames before the token rests.
+    /// Rotations without new frames before the token is held.
     pub idle_rotations: u32,
     /// The largest deviation of a clock's rate, in parts per million.
     pub drift: i32,
@@ -631,7 +631,7 @@ impl World {
         }
     }
 
-    /// Sets the clock back by the time for which the machine stood still.
+    /// Sets the clock back by the time for which the machine was paused.
     fn go_on_with_old_clock(&mut self, index: usize) {
         let node = &mut self.nodes[index];
         if let Some(since) = node.stalled_since.take() {

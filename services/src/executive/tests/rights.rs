@@ -1,4 +1,4 @@
-//! What programs of users without all rights may request.
+//! What clients of users without all rights may request.
 
 use bytes::Bytes;
 use ipc::message::{Incoming, cpg::ZeroCopy};
@@ -10,7 +10,7 @@ const CLIENT: ClientId = ClientId(90);
 const USERS: [(Right, u32); 3] = [(Right::Read, 1001), (Right::Use, 1002), (Right::Manage, 1003)];
 const PACEMAKER_GID: u32 = 190;
 
-/// Entries of the map that give users these rights.
+/// Entries of cmap that give users these rights.
 fn entries(users: &[(Right, u32)]) -> Vec<(Key, Value)> {
     let key = |uid| Key::new(format!("uidgid.config.uid.{uid}")).unwrap();
     users.iter().map(|(right, uid)| (key(uid), Value::from(right.name()))).collect()
@@ -48,7 +48,7 @@ fn request(service: Service, id: i32) -> Option<Request> {
     match Incoming::decode(service, bytes.into()) {
         Ok(Incoming::Request(Request::Unknown)) => None,
         Ok(Incoming::Request(request)) => Some(request),
-        // The server reads the message from the program's buffer.
+        // The server reads the message from the client's buffer.
         Ok(Incoming::ZeroCopy(ZeroCopy::Execute { .. })) => {
             Some(Request::Cpg(cpg::Request::ZeroCopyExecute { guarantee: 2, message: Bytes::new() }))
         }
@@ -105,7 +105,7 @@ fn every_request_of_every_service_needs_its_right() {
 #[test]
 fn pacemakers_daemons_get_what_they_need_without_a_section_for_them() {
     // All that pacemaker 2 and 3 call in the daemons that run as hacluster: pacemaker-based, -attrd and -controld.
-    // pacemakerd and pacemaker-fenced run as root; only pacemakerd uses cfg, and writes to the map.
+    // pacemakerd and pacemaker-fenced run as root; only pacemakerd uses cfg, and writes to cmap.
     let calls: [(Service, &[i32]); 3] = [
         // cpg_join, cpg_leave, cpg_mcast_joined, cpg_local_get, cpg_finalize
         (Service::Cpg, &[0, 1, 2, 4, 8]),
@@ -118,7 +118,7 @@ fn pacemakers_daemons_get_what_they_need_without_a_section_for_them() {
         for &id in ids {
             let request = request(service, id).expect("the service has it");
             assert!(!is_refused(service, &request, 189, PACEMAKER_GID), "{request:?}");
-            // pacemakerd leaves its daemons in this group if it cannot write to the map.
+            // pacemakerd leaves its daemons in this group if it cannot write to cmap.
             assert!(!is_refused(service, &request, 189, 0), "{request:?}");
         }
     }

@@ -129,7 +129,7 @@ pub(crate) fn a_commit_token_of_an_earlier_ring_forms_none() {
 pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
     let start = |mut settings: services::executive::ExecutiveSettings, boot, now| {
         if settings.ring.node.get() == 2 {
-            // It does not know how long the token rests at other nodes.
+            // It does not know how long the token is held at other nodes.
             (settings.ring.token_timeout, settings.ring.token_hold) = (ms(400), ms(10));
         }
         services::Executive::new(settings, boot, now)
@@ -138,7 +138,7 @@ pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
     let mut world = World::with_options(seed!(), ["a", "b", "c"], options, start);
     world.start_all();
     world.run_until_operational();
-    // From now on, the token rests here.
+    // From now on, the token is held here.
     world.sends("a", 1, 100, Guarantee::Agreed);
     world.run_for(ms(1000));
     let before = world.rings();

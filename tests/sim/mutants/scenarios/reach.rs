@@ -48,7 +48,7 @@ pub(crate) fn a_node_that_one_end_denies_is_left_out() {
     rings.finish();
 }
 
-/// One node's links work, but all frames of its ring are lost. The others must go on without it, and take it in again
+/// One node's links work, but all frames of its ring are lost. The others must continue without it, and take it in again
 /// when its frames arrive.
 pub(crate) fn a_silent_node_is_left_out_until_its_frames_arrive() {
     let mut rings = Rings::formed(&Case::of(3));

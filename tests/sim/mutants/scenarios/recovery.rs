@@ -11,7 +11,7 @@ use sim::rings::{Case, Fate, Rings};
 
 use super::ms;
 
-/// One member misses a safe message when the others go on without it. The message must be delivered, but only in the
+/// One member misses a safe message when the others continue without it. The message must be delivered, but only in the
 /// transitional configuration.
 pub(crate) fn a_safe_message_that_one_lacked_waits_for_the_transitional_configuration() {
     let mut rings = Rings::formed(&Case::of(3));
@@ -49,7 +49,7 @@ pub(crate) fn what_one_member_knew_to_be_everywhere_counts_for_all() {
     rings.finish();
 }
 
-/// Node 4 numbers a frame that no other node receives, node 3 numbers a safe message after it, and node 4 crashes. The
+/// Node 4 sequences a frame that no other node receives, node 3 sequences a safe message after it, and node 4 crashes. The
 /// result is a hole with a message beyond it.
 fn with_a_hole(case: &Case) -> (Rings, u64) {
     let mut rings = Rings::formed(case);

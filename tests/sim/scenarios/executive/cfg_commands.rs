@@ -29,7 +29,7 @@ impl Net {
         self.with(node, |executive, now| executive.handle_request(now, ADMIN, Request::Cfg(request)));
     }
 
-    /// Each node that was asked to check its configuration hands in the result `found`.
+    /// Each node that was asked to check its configuration submits the result `found`.
     fn check(&mut self, found: impl Fn(u32) -> Checked) {
         for node in self.running() {
             let check = self.effects[&node].iter().rev().find_map(|effect| match effect {

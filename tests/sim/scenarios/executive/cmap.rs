@@ -1,4 +1,4 @@
-//! The map of a whole node: the state of the ring, counters, and keys that request an action.
+//! The cmap of a whole node: the state of the ring, counters, and keys that request an action.
 
 use ipc::message::{
     ClientStats, ServerStats,
@@ -10,7 +10,7 @@ use super::*;
 const A: u64 = 1;
 const B: u64 = 2;
 
-/// Nodes in one ring, with clients A and B connected to the map of node 1. B uses the map of counters.
+/// Nodes in one ring, with clients A and B connected to cmap of node 1. B uses the statistics map.
 fn world(nodes: u32) -> Net {
     let mut net = Net::new(nodes);
     net.run_for(Duration::from_secs(2));
@@ -29,7 +29,7 @@ fn world(nodes: u32) -> Net {
 }
 
 impl Net {
-    /// Hands in a request and returns the reply. Events for clients stay among the effects.
+    /// Submits a request and returns the reply. Events for clients stay among the effects.
     fn ask_map(&mut self, client: u64, request: cmap::Request) -> cmap::Reply {
         self.with(1, |node, now| node.handle_request(now, ClientId(client), Request::Cmap(request)));
         let effects = self.effects.get_mut(&1).unwrap();

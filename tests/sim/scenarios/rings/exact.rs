@@ -190,12 +190,12 @@ fn a_node_without_peers_is_a_ring_of_its_own_and_hears_itself() {
 #[test]
 fn a_node_that_streams_looks_at_its_programs_after_each_batch() {
     let say_small = |net: &mut Net| net.send_by(1, 1, Guarantee::Agreed, Bytes::from_static(b"small"));
-    // Batches are small if the other program has sent lately. Otherwise they are a whole visit.
+    // Batches are small if the other client has sent lately. Otherwise they are a whole visit.
     for (silence, batch) in [(Duration::from_millis(10), 44), (secs(3), 50)] {
         let mut net = Net::new(3);
         net.run_for(secs(1));
         (1..=3).for_each(|node| fixtures::settings_mut(net.ring_mut(node)).max_messages = 50);
-        // The token rests here after this.
+        // The token is held here after this.
         say_small(&mut net);
         net.run_for(silence);
         (0..100).for_each(|_| net.send(1, Guarantee::Agreed, Bytes::from(vec![0; 1200])));
@@ -419,7 +419,7 @@ fn a_reload_with_a_longer_token_timeout_costs_no_ring() {
         (settings.token_timeout, settings.token_retransmit, settings.token_hold) = (ms(100), ms(23), ms(11));
     }
     net.run_for(secs(1));
-    // From now on the token rests for longer than the former timeout.
+    // From now on the token is held for longer than the former timeout.
     for node in 1..=3 {
         net.with(node, |ring, _| ring.reconfigure(&settings(node, 2)));
     }

@@ -45,7 +45,7 @@ fn a_third_sender_gets_its_fair_share_within_ten_rotations() {
     }
 }
 
-/// Checks the flow control. The frames numbered in one rotation must not exceed the window plus one frame for each
+/// Checks the flow control. The frames sequenced in one rotation must not exceed the window plus one frame for each
 /// member. The token's `fcc` must equal all frames of the last rotation, including retransmissions.
 fn assert_window(rings: &Rings, since: usize, nodes: u32, window: u64) {
     let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();

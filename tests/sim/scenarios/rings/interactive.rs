@@ -1,4 +1,4 @@
-//! Programs that wait for each of their messages, beside programs that stream: neither kind pays much for the other.
+//! Clients that wait for each of their messages, beside clients that stream: neither kind pays much for the other.
 
 use std::{cell::RefCell, rc::Rc, time::Duration};
 
@@ -19,8 +19,8 @@ fn wide(case: &Case) -> Rings {
     Rings::formed(&case)
 }
 
-/// A program on node 1 sends `count` messages of so many bytes, each when it has got the one before. `stream` gets the number of each step
-/// meanwhile. Returns the longest round trip, without the first four: they show the node how the program sends.
+/// A client on node 1 sends `count` messages of so many bytes, each when it has got the one before. `stream` gets the number of each step
+/// meanwhile. Returns the longest round trip, without the first four: they show the node how the client sends.
 fn converse(
     rings: &mut Rings,
     count: u32,
@@ -59,7 +59,7 @@ fn no_stream_keeps_the_token_that_an_interactive_program_waits_for() {
     for case in cases([2, 3, 5, 12]) {
         let mut rings = wide(&case);
         let longest = converse(&mut rings, 1_000, 100, |rings, step| {
-            // Bursts, so that the token also comes to rest in between.
+            // Bursts, so that the token is also held in between.
             if step % 173 < 90 {
                 (2..=case.nodes.min(3)).for_each(|node| _ = rings.send(node, 100, Guarantee::Agreed));
             }

@@ -107,7 +107,7 @@ fn half_a_large_message_of_a_crashed_sender_is_not_delivered() {
 
 #[test]
 fn a_sender_that_dies_anywhere_in_a_visit_leaves_the_survivors_in_agreement() {
-    // The sender crashes after each possible number of frames: before, between and after its numbered frames and its
+    // The sender crashes after each possible number of frames: before, between and after its sequenced frames and its
     // token.
     for like in cases([2, 3, 5, 8]) {
         let nodes = like.nodes;

@@ -1,4 +1,4 @@
-//! Retransmission of numbered frames that are lost once, late, or lost repeatedly.
+//! Retransmission of sequenced frames that are lost once, late, or lost repeatedly.
 
 use std::{cell::Cell, rc::Rc, time::Duration};
 
@@ -103,7 +103,7 @@ fn rotation(nodes: u32) -> Duration {
     HOP * nodes * 3 / 4
 }
 
-/// Checks requests for retransmission. A node may request only places that were numbered when it last passed the token
+/// Checks requests for retransmission. A node may request only frames that were sequenced when it last passed the token
 /// on, so each request is at least one rotation old.
 fn assert_requests(rings: &Rings, since: usize, nodes: u32) {
     let visits: Vec<&Visit> = rings.monitor.visits.iter().skip(since).collect();

@@ -56,7 +56,7 @@ fn a_ring_where_every_token_is_lost_once_on_every_hop_goes_on_slowly() {
     });
 }
 
-/// Each token arrives one to five times more, up to three rotations late. Numbered frames are lost at the rate
+/// Each token arrives one to five times more, up to three rotations late. Sequenced frames are lost at the rate
 /// `data_lost`, per 1,000.
 fn repeat_tokens(rings: &mut Rings, nodes: u32, data_lost: u32) {
     let mut rng = rings.rng().fork();

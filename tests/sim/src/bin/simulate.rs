@@ -163,7 +163,7 @@ fn many(arguments: &Arguments) -> ExitCode {
     } else {
         total.print(start.elapsed());
         println!(
-            "points not met: {}",
+            "coverage points not reached: {}",
             if missing.is_empty() { "none".to_owned() } else { missing.join(", ") }
         );
     }

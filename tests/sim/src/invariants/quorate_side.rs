@@ -1,24 +1,24 @@
-//! One quorate side: programs on two nodes never rely on quorum in two views at the same time if the later view
+//! One quorate side: clients on two nodes never rely on quorum in two views at the same time if the later view
 //! excludes the node with the earlier one.
 //!
-//! Programs rely on the last answer or notification, also on nodes that have just been cut off. A majority that stays
+//! Clients rely on the last answer or notification, also on nodes that have just been cut off. A majority that stays
 //! together keeps quorum in the old view while the new view is formed. So two nodes may be quorate in the same view,
 //! and a later view that contains the other node is harmless too. The danger is a view that takes over resources from
-//! an excluded node whose programs still have quorum.
+//! an excluded node whose clients still have quorum.
 //!
 //! A paused node gives no answers. Nodes are checked after every turn and every few milliseconds, but not while a lease
 //! may be valid during which a clock has jumped.
 
 use crate::history::RingName;
 
-/// A node whose programs have quorum now.
+/// A node whose clients have quorum now.
 #[derive(Clone, Copy, Debug)]
 pub struct Told<'a> {
     /// The node's name in the test.
     pub node: &'a str,
     /// The node's id.
     pub id: u32,
-    /// How the programs got this information.
+    /// How the clients got this information.
     pub by: Source,
     /// The view in which they have quorum.
     pub ring: RingName,
@@ -26,19 +26,19 @@ pub struct Told<'a> {
     pub members: &'a [u32],
 }
 
-/// How a program learns that there is quorum.
+/// How a client learns that there is quorum.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Source {
-    /// The program polls: this would be the answer now.
+    /// The client polls: this would be the answer now.
     Answer,
-    /// The program is subscribed: this was its last notification.
+    /// The client is subscribed: this was its last notification.
     Word,
 }
 
 /// The property's name in reports.
 pub const PROPERTY: &str = "one quorate side";
 
-/// Fails if a view excludes a node whose programs have quorum in another view that is not later.
+/// Fails if a view excludes a node whose clients have quorum in another view that is not later.
 pub fn check(told: &[Told<'_>]) -> Result<(), String> {
     for later in told {
         let left_out =

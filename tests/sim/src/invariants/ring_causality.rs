@@ -1,5 +1,5 @@
 //! Causal delivery: before a node delivers a frame, it has delivered every frame that the frame's sender had delivered
-//! or numbered before (Moser et al. 1994, section 3, causal delivery: CA).
+//! or sequenced before (Moser et al. 1994, section 3, causal delivery: CA).
 //!
 //! A sender delivers a regular configuration without a gap, so one number describes all that it had delivered. The
 //! vector clock of a ring therefore has a single component besides the sender's own.

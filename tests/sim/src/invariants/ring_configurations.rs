@@ -4,7 +4,7 @@
 //! - One name means the same members on all nodes.
 //! - The nodes that go from one ring to the next together are exactly the transitional configuration, and all of them
 //!   install the same one.
-//! - At rest, all members of a ring are in it.
+//! - After convergence, all members of a ring are in it.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Origin: a delivered frame was numbered before, in the ring that its receiver is in or has just left. Sender and
+//! Origin: a delivered frame was sequenced before, in the ring that its receiver is in or has just left. Sender and
 //! guarantee are those that the receiver reports. Each node delivers a ring's frames in ascending order, so none twice
 //! (Moser et al. 1994, section 3, basic delivery and delivery of configuration changes: B1, B2, B3, EV2, AG1 of our
 //! list).
@@ -21,7 +21,7 @@ pub fn check(history: &History) -> Result<(), String> {
                 return wrong(&format!("comes after frame {before}"));
             }
             before = frame.seq;
-            let Some(numbered) = story.numbered.get(&frame.seq) else { return wrong("was never numbered") };
+            let Some(numbered) = story.numbered.get(&frame.seq) else { return wrong("was never sequenced") };
             let sender = rings.lives[numbered.by].id;
             if numbered.step > frame.step || sender != frame.sender || numbered.safe != frame.safe {
                 return wrong(&format!("is {frame:?} here and {numbered:?} of node {sender} there"));

@@ -1,4 +1,4 @@
-//! Self-delivery on the ring: a node delivers every frame that it numbered, in the same ring, unless the node fails
+//! Self-delivery on the ring: a node delivers every frame that it sequenced, in the same ring, unless the node fails
 //! first (Moser et al. 1994, section 3, self-delivery: SD).
 
 use super::spans::spans;

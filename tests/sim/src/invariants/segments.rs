@@ -45,7 +45,7 @@ pub(super) fn segments(client: &ClientHistory) -> Vec<Segment> {
     segments
 }
 
-/// Whether the client observed the end of this ring, or the run came to rest in it.
+/// Whether the client observed the end of this ring, or the run converged in it.
 pub(super) fn is_closed(history: &History, client: &ClientHistory, segment: &Segment) -> bool {
     segment.next.is_some() || history.settled && client.fate == Fate::Alive
 }

@@ -12,7 +12,7 @@ use crate::{
 pub(super) struct Frame {
     /// Index of the ring that ordered the frame.
     pub(super) ring: usize,
-    /// The frame's place in the ring's order.
+    /// The frame's sequence number.
     pub(super) seq: u64,
     /// The step in which it was delivered.
     pub(super) step: u64,
@@ -48,13 +48,13 @@ impl Span<'_> {
         self.regular.iter().chain(&self.transitional)
     }
 
-    /// Whether the frame at place `seq` was delivered.
+    /// Whether the frame at sequence number `seq` was delivered.
     pub(super) fn delivers(&self, seq: u64) -> bool {
         let regular = self.regular.binary_search_by_key(&seq, |frame| frame.seq).is_ok();
         regular || self.transitional.binary_search_by_key(&seq, |frame| frame.seq).is_ok()
     }
 
-    /// Whether the deliveries of this ring are complete: the node left it for the next ring, or the run ended at rest.
+    /// Whether the deliveries of this ring are complete: the node left it for the next ring, or the run ended converged.
     pub(super) fn is_closed(&self, history: &History) -> bool {
         self.next.is_some() || history.settled && !self.life.ended
     }

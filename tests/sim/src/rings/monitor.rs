@@ -25,7 +25,7 @@ pub struct SentMessage {
     pub guarantee: Guarantee,
     /// The message's length in bytes.
     pub len: usize,
-    /// The place of the frame with the message's last byte; `None` until that frame is numbered.
+    /// The sequence number of the frame with the message's last byte; `None` until that frame is sequenced.
     pub sequenced: Option<(RingId, Seq)>,
 }
 
@@ -40,23 +40,23 @@ pub struct Visit {
     pub ring: RingId,
     /// The token's counter, which grows with each hop.
     pub token_seq: u64,
-    /// The highest place numbered so far.
+    /// The highest sequence number assigned so far.
     pub seq: u64,
-    /// Places numbered in this visit.
+    /// Frames sequenced in this visit.
     pub fresh: u64,
     /// Frames of this ring retransmitted in this visit.
     pub resent: u64,
-    /// The token's aru: all members are said to hold everything up to this place.
+    /// The token's aru: all members are said to hold everything up to this sequence number.
     pub aru: u64,
     /// The token's flow-control count: frames sent in the last rotation.
     pub fcc: u32,
-    /// Places requested for retransmission.
+    /// Sequence numbers requested for retransmission.
     pub requests: u64,
-    /// The highest requested place of this ring.
+    /// The highest requested sequence number of this ring.
     pub requests_upto: u64,
 }
 
-/// The places of one ring whose frames a node has sent or received.
+/// The sequence numbers of one ring whose frames a node has sent or received.
 #[derive(Debug, Default)]
 struct Held {
     upto: u64,
@@ -97,7 +97,7 @@ struct Life {
     /// The members that deliver what follows, and whether theirs is the regular configuration.
     members: Vec<Member>,
     regular: bool,
-    /// The place of the last delivery in `ring`.
+    /// The sequence number of the last delivery in `ring`.
     delivered: u64,
     held: BTreeMap<RingId, Held>,
     compared: Vec<u32>,
@@ -110,11 +110,11 @@ pub struct FrameTotals {
     pub tokens: u64,
     /// Tokens retransmitted.
     pub tokens_again: u64,
-    /// Places numbered.
+    /// Frames sequenced.
     pub data: u64,
-    /// Of `data`, the frames sent after a token that already included their places.
+    /// Of `data`, the frames sent after a token that already included their sequence numbers.
     pub data_after_token: u64,
-    /// Numbered frames retransmitted.
+    /// Sequenced frames retransmitted.
     pub data_again: u64,
     /// All other frames.
     pub other: u64,
@@ -137,12 +137,12 @@ pub struct Monitor {
     lives: BTreeMap<Member, Life>,
     running: BTreeMap<u32, Member>,
     messages: BTreeMap<u64, SentMessage>,
-    /// The guarantee of each numbered frame, by place.
+    /// The guarantee of each sequenced frame, by sequence number.
     guarantees: BTreeMap<(RingId, u64), Guarantee>,
     /// Fragmented messages in progress: sender and fragment number, and the message's number in the test.
     pieces: BTreeMap<(Member, u32), u64>,
     tokens: BTreeMap<(RingId, u64), (Member, Bytes)>,
-    /// For each ring: the counter and the highest place of the newest token.
+    /// For each ring: the counter and the highest sequence number of the newest token.
     highest: BTreeMap<RingId, (u64, u64)>,
     /// Frames that a node retransmitted since it last passed the token on.
     resent: BTreeMap<Member, u64>,
@@ -211,7 +211,7 @@ impl Monitor {
         }
     }
 
-    /// Records and checks a frame that a node sends. Returns whether the same token or place was sent before.
+    /// Records and checks a frame that a node sends. Returns whether the same token or sequence number was sent before.
     pub(super) fn sent(
         &mut self,
         now: Instant,
@@ -230,7 +230,10 @@ impl Monitor {
                     *self.resent.entry(from).or_default() += 1;
                     return true;
                 }
-                assert_eq!(regular.head.sender, from.node, "{case:?}: place {seq} is sent first by another");
+                assert_eq!(
+                    regular.head.sender, from.node,
+                    "{case:?}: sequence number {seq} is sent first by another"
+                );
                 assert!(!self.gathering.contains(&from), "{case:?}: {from:?} numbers {seq} while it gathers");
                 self.counts.data += 1;
                 let named = self.highest.get(&ring).is_some_and(|&(_, highest)| seq.0 <= highest);
@@ -251,7 +254,7 @@ impl Monitor {
         }
     }
 
-    /// Records the place of a message or fragment.
+    /// Records the sequence number of a message or fragment.
     fn record_seq(
         &mut self,
         from: Member,
@@ -276,7 +279,7 @@ impl Monitor {
         }
     }
 
-    /// Checks a token. Each counter belongs to one token of one node, places never decrease, and the aru does not
+    /// Checks a token. Each counter belongs to one token of one node, sequence numbers never decrease, and the aru does not
     /// exceed what the sending node holds.
     fn token(&mut self, now: Instant, from: Member, token: &Token, bytes: &Bytes, case: &Case) -> bool {
         let key = (token.ring, token.token_seq);
@@ -291,7 +294,7 @@ impl Monitor {
         assert!(token.token_seq > counter && token.seq.0 >= seq, "{case:?}: the token goes back: {token:?}");
         self.highest.insert(token.ring, (token.token_seq, token.seq.0));
         let held = self.lives.get(&from).and_then(|life| life.held.get(&token.ring));
-        // Frames numbered in this visit may be sent after the token.
+        // Frames sequenced in this visit may be sent after the token.
         let own = token.seq.0 > seq && held.map_or(0, |held| held.upto) >= seq;
         let upto = if own { token.seq.0 } else { held.map_or(0, |held| held.upto) };
         assert!(token.aru.0 <= upto, "{case:?}: {from:?} holds {upto}, its aru is {}", token.aru);
@@ -322,10 +325,10 @@ impl Monitor {
         let life = self.lives.get_mut(&member).expect("it was started");
         assert!(life.got.insert(id, now).is_none(), "{case:?}: {member:?} delivers {id} twice");
         life.seen.push(RingEvent::Message(id));
-        // The only member of a ring sends no frames, so its messages have no places here.
+        // The only member of a ring sends no frames, so its messages have no sequence numbers here.
         let Some((ring, seq)) = sent.sequenced else { return };
         assert_eq!(Some(ring), life.ring, "{case:?}: {member:?} delivers {id} in a ring that is not its own");
-        assert!(seq.0 >= life.delivered, "{case:?}: {member:?} delivers place {seq} too late");
+        assert!(seq.0 >= life.delivered, "{case:?}: {member:?} delivers sequence number {seq} too late");
         life.delivered = seq.0;
         if delivery.guarantee == Guarantee::Safe || sent.guarantee == Guarantee::Safe {
             let (members, regular) = (life.members.clone(), life.regular);
@@ -356,7 +359,7 @@ impl Monitor {
         }
     }
 
-    /// Called when a node in a ring has no more outputs. The next place in the order must be missing here, or wait to
+    /// Called when a node in a ring has no more outputs. The next sequence number must be missing here, or wait to
     /// be safe.
     pub(super) fn rested(&self, node: u32, case: &Case) {
         let Some(life) = self.running.get(&node).and_then(|member| self.lives.get(member)) else { return };
@@ -366,7 +369,7 @@ impl Monitor {
             let waits = self.guarantees.get(&(ring, next)) == Some(&Guarantee::Safe);
             assert!(
                 waits,
-                "{case:?}: node {node} has place {next}, which is agreed, and does not deliver it"
+                "{case:?}: node {node} has sequence number {next}, which is agreed, and does not deliver it"
             );
         }
     }
@@ -462,7 +465,7 @@ impl Monitor {
     }
 
     /// Checks the properties that need the whole run. In one regular configuration, the deliveries of any two members
-    /// are equal as far as both go, even if the members are separated later. Members that go on together have delivered
+    /// are equal as far as both go, even if the members are separated later. Members that continue together have delivered
     /// the same.
     pub fn check(&self) {
         let mut parts: BTreeMap<RingId, Vec<(Member, Part)>> = BTreeMap::new();
@@ -477,7 +480,7 @@ impl Monitor {
                     let len = a.regular.len().min(b.regular.len());
                     assert_eq!(a.regular.get(..len), b.regular.get(..len), "{ring:?}: {one:?} and {other:?}");
                     if a.next.is_some() && a.next == b.next {
-                        assert_eq!(a, b, "{ring:?}: {one:?} and {other:?} went on together");
+                        assert_eq!(a, b, "{ring:?}: {one:?} and {other:?} continued together");
                     }
                 }
             }

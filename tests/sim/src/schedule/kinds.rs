@@ -256,7 +256,7 @@ fn nested_trap(rng: &mut Rng, scope: &Scope) -> Script {
     script
 }
 
-/// A sender's large frames are lost, but its token is not, and then the sender fails. Frames that other nodes numbered
+/// A sender's large frames are lost, but its token is not, and then the sender fails. Frames that other nodes sequenced
 /// after the lost ones leave a hole at the survivors. Then a survivor is cut off during its recovery.
 fn nested_hole(rng: &mut Rng, scope: &Scope) -> Script {
     let node = rng.index(scope.nodes);

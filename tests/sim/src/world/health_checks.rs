@@ -47,10 +47,10 @@ struct Watched {
     bad_path: Option<Instant>,
     /// Since when the node is healthy without a break.
     healthy: Option<Instant>,
-    /// Quorum is required from now on: the node had it, or had enough time to get it. First for programs that poll,
-    /// then for subscribed programs.
+    /// Quorum is required from now on: the node had it, or had enough time to get it. First for clients that poll,
+    /// then for subscribed clients.
     owed: [bool; 2],
-    /// Since when quorum is missing, for the same two kinds of programs.
+    /// Since when quorum is missing, for the same two kinds of clients.
     without: [Option<Instant>; 2],
 }
 
@@ -284,7 +284,7 @@ impl World {
             if gap > self.gap_max() {
                 let programs = ["poll", "subscribe"][way];
                 let story = format!(
-                    "{name} has had no quorum for {gap:?} (programs that {programs}); healthy: {names:?}"
+                    "{name} has had no quorum for {gap:?} (clients that {programs}); healthy: {names:?}"
                 );
                 // Report each gap once.
                 health.nodes.iter_mut().for_each(|watched| watched.without[way] = None);

@@ -28,15 +28,15 @@ pub struct DeliveryGap {
 }
 
 impl World {
-    /// The ring for which a program on this node would now be answered "quorate". `None` without quorum.
+    /// The ring for which a client on this node would now be answered "quorate". `None` without quorum.
     pub fn quorate_in(&self, index: usize) -> Option<RingId> {
         let node = &self.nodes[index];
         let now = node.clock.local(self.now).max(node.latest);
         node.executive.as_ref().filter(|_| node.is_up()).and_then(|executive| executive.quorate_in(now))
     }
 
-    /// The quorum that programs rely on now: answers to programs that poll, and last notifications to subscribed
-    /// programs.
+    /// The quorum that clients rely on now: answers to clients that poll, and last notifications to subscribed
+    /// clients.
     fn told(&self) -> Vec<Told<'_>> {
         let mut told = Vec::with_capacity(2 * self.nodes.len());
         for (index, node) in self.nodes.iter().enumerate() {
@@ -46,7 +46,7 @@ impl World {
                 let ring = RingName { seq: ring.seq.0, rep: ring.rep.get() };
                 told.push(Told { node: name, id, by: Source::Answer, ring, members });
             }
-            // A node that has just resumed withdraws outdated quorum before any other work. Its programs cannot run
+            // A node that has just resumed withdraws outdated quorum before any other work. Its clients cannot run
             // earlier.
             if let Some((ring, members)) =
                 node.quorate_view.as_ref().filter(|_| node.is_up() && !node.just_resumed)
@@ -58,7 +58,7 @@ impl World {
         told
     }
 
-    /// Records a violation if programs rely on quorum in two views that exclude each other.
+    /// Records a violation if clients rely on quorum in two views that exclude each other.
     pub(super) fn check_quorum(&mut self) {
         if self.options.quorum.is_none() || !self.clocks_run_alike() {
             return;
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// Why a node has no quorum although all nodes are present, or why its subscribed programs were not notified of it.
+    /// Why a node has no quorum although all nodes are present, or why its subscribed clients were not notified of it.
     pub(crate) fn not_quorate(&self) -> Option<String> {
         self.options.quorum.as_ref()?;
         let expected = || self.nodes.iter().filter(|node| node.identity.expected);
@@ -99,7 +99,7 @@ impl World {
             match self.quorate_in(index).is_some() {
                 false if complete => Some(format!("{name} has no quorum")),
                 true if node.quorate_view.is_none() => {
-                    Some(format!("subscribed programs on {name} were not notified of quorum"))
+                    Some(format!("subscribed clients on {name} were not notified of quorum"))
                 }
                 _ => None,
             }
@@ -148,7 +148,7 @@ impl World {
         }
     }
 
-    /// Connects an operator's program to a node, sends one request and disconnects. `None`: no reply within a
+    /// Connects an operator's client to a node, sends one request and disconnects. `None`: no reply within a
     /// millisecond.
     #[track_caller]
     pub fn ask(&mut self, name: &str, request: Request) -> Option<Reply> {

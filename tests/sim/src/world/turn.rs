@@ -62,7 +62,7 @@ impl World {
         node.busy_until = if self.is_manual { self.now } else { self.now + cost };
         node.just_resumed = false;
         if let Some(end) = ended {
-            // The node could not withdraw its quorum any more, but its programs lose their connections.
+            // The node could not withdraw its quorum any more, but its clients lose their connections.
             self.stop(index, end);
             self.check_quorum();
             return;
@@ -333,7 +333,7 @@ impl World {
                 Effect::KeepFile(_) | Effect::Retire { .. } | Effect::TakeFile(_) | Effect::Invite(..) => {}
                 // No simulated test stops a node through the cfg service.
                 Effect::DropCheck(_) | Effect::ReopenLogs | Effect::Restart => {}
-                // No simulated program collects histories, and events were handled above.
+                // No simulated client collects histories, and events were handled above.
                 Effect::History(_) | Effect::Event(..) => {}
                 Effect::Leaving => {}
                 // No simulated machine is copied.

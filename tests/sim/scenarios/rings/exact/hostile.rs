@@ -20,7 +20,7 @@ fn token(ring: RingId) -> Token {
     Token { token_seq: 1 << 40, ..Token::first(ring) }
 }
 
-/// Hands in a token and returns the tokens that are sent.
+/// Submits a token and returns the tokens that are sent.
 fn visit(ring: &mut Ring, now: Instant, from: Member, token: &Token) -> Vec<Token> {
     let mut frame = BytesMut::new();
     token.encode(&mut frame);

@@ -1,4 +1,4 @@
-//! Very high places in the order: nothing special happens at 2^32 or 2^63.
+//! Very high sequence numbers: nothing special happens at 2^32 or 2^63.
 
 use protocol::wire::Seq;
 
@@ -16,7 +16,7 @@ impl Net {
 fn places_pass_every_power_of_two_under_load_and_loss() {
     for (nodes, bits) in [(2, 16), (3, 32), (5, 32), (8, 63), (3, 63)] {
         let mut net = Net::new(nodes);
-        // Until the places are changed, the token must not rest.
+        // Until the sequence numbers are changed, the token must not be held.
         net.set_idle_visits(u32::MAX);
         net.run_for(Duration::from_millis(2));
         assert_eq!(net.members(1).len(), nodes as usize);
@@ -57,7 +57,7 @@ fn places_pass_every_power_of_two_under_load_and_loss() {
 #[test]
 fn a_node_that_could_send_nothing_in_its_visit_requests_the_token() {
     // Node 2 learns a rotation later than node 1 that ten thousand frames are stable. Until then it may not send, and
-    // meanwhile the token comes to its rest at node 1.
+    // meanwhile the token comes to be held at node 1.
     let mut net = Net::new(2);
     net.set_idle_visits(u32::MAX);
     net.run_for(Duration::from_millis(10));
