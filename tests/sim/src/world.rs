@@ -413,11 +413,7 @@ impl World {
     pub fn start(&mut self, index: usize) {
         let identities: Vec<&Identity> = self.nodes.iter().map(|node| &node.identity).collect();
         let settings = settings(&self.options, &identities, index);
-        self.start_with(index, |boot, now| {
-            let mut executive = Executive::new(settings, boot, now);
-            executive.ring_trace().switch_on();
-            executive
-        });
+        self.start_with(index, |boot, now| Executive::new(settings, boot, now));
     }
 
     /// Starts a node that is off, as `create` makes it.
@@ -429,6 +425,9 @@ impl World {
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
         let mut executive = create(boot, now);
+        if !self.is_manual {
+            executive.ring_trace().switch_on();
+        }
         executive.restore_votes(self.nodes[index].disk.votes());
         self.propose_key(index, &mut executive);
         self.nodes[index].executive = Some(Box::new(executive));

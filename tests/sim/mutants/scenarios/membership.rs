@@ -127,16 +127,15 @@ pub(crate) fn a_commit_token_of_an_earlier_ring_forms_none() {
 /// meanwhile, but the timeout is over when the node continues. It must read the pending datagrams, with the token,
 /// before it checks timers.
 pub(crate) fn what_came_during_a_pause_is_read_before_the_clock() {
-    let start = |mut settings: services::executive::ExecutiveSettings, boot, now| {
-        if settings.ring.node.get() == 2 {
-            // It does not know how long the token is held at other nodes.
-            (settings.ring.token_timeout, settings.ring.token_hold) = (ms(400), ms(10));
-        }
-        services::Executive::new(settings, boot, now)
-    };
     let options = Options { timing: Timing::for_token(ms(2000)), ..Options::default() };
-    let mut world = World::with_options(seed!(), ["a", "b", "c"], options, start);
-    world.start_all();
+    let mut world = World::with_options(seed!(), ["a", "b", "c"], options);
+    world.start(0);
+    let identities: Vec<_> = world.nodes().iter().map(|node| &node.identity).collect();
+    let mut settings = sim::world::settings(&world.options, &identities, 1);
+    // It does not know how long the token is held at other nodes.
+    (settings.ring.token_timeout, settings.ring.token_hold) = (ms(400), ms(10));
+    world.start_with(1, |boot, now| services::Executive::new(settings, boot, now));
+    world.start(2);
     world.run_until_operational();
     // From now on, the token is held here.
     world.sends("a", 1, 100, Guarantee::Agreed);
