@@ -261,7 +261,9 @@ impl Rings {
             parted: BTreeSet::new(),
             boots: 0,
         };
-        if !case.is_exact {
+        if case.is_exact {
+            rings.network.set_byte_time(Duration::ZERO);
+        } else {
             rings.schedule(Instant::ZERO, Event::Look);
         }
         (1..=case.nodes).for_each(|node| rings.start(node));

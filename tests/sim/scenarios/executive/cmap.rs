@@ -238,7 +238,7 @@ fn the_map_says_why_packets_of_a_node_are_dropped_until_it_is_connected() {
         settings.links.cluster_name = cluster.to_owned();
         net.start(2, settings);
         net.run_for(Duration::from_secs(20));
-        let why = (cluster == "other").then(|| "the node has another totem.cluster_name".into());
+        let why = (cluster == "other").then(|| "the node has a different totem.cluster_name".into());
         assert_eq!(net.get(B, KEY), why);
     }
 }

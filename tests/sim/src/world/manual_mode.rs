@@ -17,6 +17,7 @@ impl World {
         let mut world =
             Self::with_options(seed, names, Options { quality, closed_ports: false, ..Options::default() });
         world.is_manual = true;
+        world.network().set_byte_time(Duration::ZERO);
         for node in &mut world.nodes {
             node.clock = Clock { offset: Duration::ZERO, drift: 0 };
         }
