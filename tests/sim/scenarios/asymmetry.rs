@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::short_or,
     network::Quality,
     seed,
     world::matrix::{Case, Matrix},
@@ -11,9 +12,6 @@ use sim::{
 
 /// The time after which the start causes no more rings.
 const START: Duration = Duration::from_secs(2);
-
-/// While the network does not change, the rings must not change either.
-const TEN_MINUTES: Duration = Duration::from_secs(600);
 
 /// One node can no longer send to the others (`hears`), or no longer receive from them.
 fn half_deaf(case: &Case, hears: bool) {
@@ -81,7 +79,7 @@ fn two_of_three_that_do_not_hear_each_other_are_a_pair_and_one_for_ten_minutes()
                 case.names().iter().map(|name| world.members_at(name).len()).collect();
             sizes.sort_unstable();
             assert_eq!(sizes, [1, 2, 2]);
-            world.rings_stay_for(TEN_MINUTES);
+            world.rings_stay_for(long_time());
             world.heal();
             world.run_until_rings(&[case.names()], Duration::from_secs(90));
             case.finish(&mut world);
@@ -209,10 +207,15 @@ fn a_node_that_gets_tokens_and_no_data_is_left_out_once_and_stays_out() {
         }
         world.run_until_rings(&[rest, &[last]], Duration::from_secs(20));
         world.each_sends(5, Guarantee::Safe);
-        world.rings_stay_for(TEN_MINUTES);
+        world.rings_stay_for(long_time());
         assert_eq!(world.most_rings_since(&before, rest.iter().copied()), 1);
         world.heal();
         world.run_until_rings(&[case.names()], Duration::from_secs(90));
         case.finish(&mut world);
     });
+}
+
+/// Ten minutes in a full run, and otherwise two.
+fn long_time() -> Duration {
+    Duration::from_secs(short_or(120, 600))
 }

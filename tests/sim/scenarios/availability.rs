@@ -6,6 +6,7 @@ use std::time::Duration;
 use protocol::ring::Guarantee;
 use sim::{
     availability::{GOINGS, Going, Trial, calm_cluster, deny},
+    effort::short_or,
     schedule::Degradation,
     seed,
     world::{Options, Seed},
@@ -111,14 +112,14 @@ fn a_disk_that_never_answers_takes_no_quorum_from_the_other_nodes_while_members_
 #[test]
 fn nodes_that_stay_together_keep_quorum_while_others_crash_and_leave() {
     for going in [Going::Crash, Going::Silence, Going::Leave] {
-        nodes_that_stay_keep_quorum(&seed!(), going, &[3, 8, 32]);
+        nodes_that_stay_keep_quorum(&seed!(), going, &[3, 8, short_or(12, 32)]);
     }
 }
 
 #[test]
 fn nodes_that_stay_together_keep_quorum_while_others_are_cut_off() {
     for going in GOINGS.into_iter().filter(|going| matches!(going, Going::Cut | Going::Mute | Going::Deaf)) {
-        nodes_that_stay_keep_quorum(&seed!(), going, &[3, 8, 32]);
+        nodes_that_stay_keep_quorum(&seed!(), going, &[3, 8, short_or(12, 32)]);
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::sample,
     history::What,
     network::Quality,
     seed,
@@ -30,7 +31,7 @@ fn views(world: &World) -> Vec<usize> {
 #[test]
 fn a_node_that_dies_while_it_is_taken_in_leaves_no_ghost() {
     Matrix::new(seed!()).nodes([2, 3, 5, 8]).losses([0, 100]).play(|case| {
-        for effects in 0..24 {
+        for effects in sample(0..24) {
             let mut world = case.cluster();
             let newcomer = case.names()[case.nodes - 1];
             world.crash(newcomer);
@@ -109,7 +110,7 @@ fn what_is_sent_while_the_barrier_runs_on_some_nodes_only_comes_after_it_everywh
 fn programs_that_come_and_go_while_the_barrier_runs_are_known_to_all_nodes() {
     // The service queues joins and leaves between its own end of the barrier and the last node's.
     Matrix::new(seed!()).nodes([3, 5]).play(|case| {
-        for step in 0..20 {
+        for step in sample(0..20) {
             let mut world = case.cluster();
             world.crash("c");
             world.run_until_operational();

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use sim::{
-    effort::is_deep,
+    effort::{is_deep, short_or},
     network::Quality,
     seed,
     world::{
@@ -128,13 +128,21 @@ fn few() -> u64 {
 #[test]
 fn a_machine_that_dies_is_out_of_an_idle_ring_within_one_and_a_half_seconds() {
     finds_the_dead(&Matrix::new(seed!()).nodes([3, 8]).losses([0]).rounds(few()), false, SILENT_MAX);
-    finds_the_dead(&Matrix::new(seed!()).nodes([32, 64]).losses([0]), false, SILENT_MAX);
+    finds_the_dead(
+        &Matrix::new(seed!()).nodes(short_or(vec![32], vec![32, 64])).losses([0]),
+        false,
+        SILENT_MAX,
+    );
 }
 
 #[test]
 fn a_daemon_that_is_killed_is_out_of_an_idle_ring_within_half_a_second() {
     finds_the_dead(&Matrix::new(seed!()).nodes([3, 8]).losses([0]).rounds(few()), true, KILLED_MAX);
-    finds_the_dead(&Matrix::new(seed!()).nodes([32, 64]).losses([0]), true, KILLED_MAX);
+    finds_the_dead(
+        &Matrix::new(seed!()).nodes(short_or(vec![32], vec![32, 64])).losses([0]),
+        true,
+        KILLED_MAX,
+    );
 }
 
 #[test]
@@ -142,7 +150,7 @@ fn ten_minutes_with_a_tenth_of_all_packets_lost_change_no_ring() {
     for links in [1, 2] {
         Matrix::new(seed!()).nodes([3, 8]).losses([100]).play(|case| {
             let mut world = idle(case, Options { links, ..Options::default() });
-            world.rings_stay_for(TEN_MINUTES);
+            world.rings_stay_for(long_time());
         });
     }
 }
@@ -153,7 +161,7 @@ fn ten_minutes_with_a_pause_of_600_ms_every_five_seconds_change_no_ring() {
         let mut world = idle(case, Options::default());
         let (start, rings) = (world.now(), world.rings_told());
         let mut victims = case.names().iter().cycle();
-        while world.now().since(start) < TEN_MINUTES {
+        while world.now().since(start) < long_time() {
             let victim = victims.next().expect("an endless list");
             world.pause(victim, Duration::from_millis(600));
             world.run_for(Duration::from_secs(5));
@@ -171,5 +179,8 @@ const DATAGRAMS_MAX: u64 = 20;
 const SILENT_MAX: Duration = Duration::from_millis(1_500);
 /// The same for the death of a daemon, which its machine reports.
 const KILLED_MAX: Duration = Duration::from_millis(500);
-/// A test's duration in virtual time.
-const TEN_MINUTES: Duration = Duration::from_secs(600);
+
+/// Ten minutes in a full run, and otherwise two.
+fn long_time() -> Duration {
+    Duration::from_secs(short_or(120, 600))
+}

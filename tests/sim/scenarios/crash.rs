@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::sample,
     seed,
     world::{Options, matrix::Matrix},
 };
@@ -58,7 +59,7 @@ fn a_crash_that_a_crash_notifier_reports_is_over_within_a_tenth_of_a_second() {
 /// representative has stored the new ring's sequence.
 fn second_death(matrix: Matrix, second: impl Fn(&[&'static str]) -> usize) {
     matrix.play(|case| {
-        for effects in 0..30 {
+        for effects in sample(0..30) {
             let mut world = case.cluster();
             world.each_sends(5, Guarantee::Safe);
             world.run_for(Duration::from_millis(4));

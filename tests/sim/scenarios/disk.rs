@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::sample,
     seed,
     world::{Options, World, matrix::Matrix},
 };
@@ -39,7 +40,7 @@ fn a_disk_that_hangs_holds_up_no_ring_and_its_node_stays_a_member() {
 
 #[test]
 fn a_cluster_forms_and_goes_on_though_no_disk_takes_anything() {
-    for seed in 0..20 {
+    for seed in sample(0..20) {
         let names = ["a", "b", "c", "d"];
         let seed = sim::world::Seed { value: seed, ..seed!() };
         let mut world = World::with_options(seed, names, Options::default());

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::sample,
     history::End,
     seed,
     world::{World, matrix::Matrix},
@@ -46,7 +47,7 @@ fn a_node_leaves_while_the_others_gather_without_a_dead_one() {
     Matrix::new(seed!()).nodes([3, 5, 8]).losses([0, 100]).play(|case| {
         let timing = case.timing();
         // The steps cover the time from before the detection of the crash until after the new ring's installation.
-        for step in 0..12 {
+        for step in sample(0..12) {
             let mut world = case.cluster();
             world.run_for(START);
             let before = world.rings_told();

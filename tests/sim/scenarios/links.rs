@@ -13,7 +13,7 @@ use protocol::{
     ring::Guarantee,
 };
 use sim::{
-    effort::is_deep,
+    effort::{is_deep, is_full, short_or},
     network::Quality,
     node::address_on,
     seed,
@@ -45,7 +45,14 @@ fn linked(case: &Case, options: Options) -> World {
 fn busy(case: &Case, options: Options) -> World {
     let every = Duration::from_millis(1)..Duration::from_millis(10);
     let workload = Workload { every, sizes: Sizes::Small, safe: 200, leaves: 0, dies: 0 };
-    linked(case, Options { workload: Some(workload), ..options })
+    if is_full() {
+        return linked(case, Options { workload: Some(workload), ..options });
+    }
+    // An idle start costs much less CPU time.
+    let mut world = linked(case, options);
+    world.all_send(&workload);
+    world.run_for(Duration::from_millis(300));
+    world
 }
 
 /// The moment before a fault.
@@ -78,16 +85,16 @@ impl Before {
 /// While all nodes send, `fault` hits some links, and later they are repaired. Neither may be noticed. Prints the longest
 /// times without a message.
 fn endure(matrix: &Matrix, options: &Options, fault: impl Fn(&mut World, &Case)) {
-    let mut gaps = Vec::new();
+    let (mut gaps, duration) = (Vec::new(), short_or(Duration::from_secs(2), FAULT));
     matrix.play(|case| {
         let mut world = busy(case, options.clone());
         let before = Before::new(&world);
         fault(&mut world, case);
-        world.run_for(FAULT);
+        world.run_for(duration);
         gaps.push(world.longest_gap_since(before.at).length);
         before.check(&world, case, GAP_MAX);
         world.heal();
-        world.run_for(FAULT);
+        world.run_for(duration);
         before.check(&world, case, GAP_MAX);
         world.finish();
     });

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::short_or,
     network::Quality,
     seed,
     world::{
@@ -70,7 +71,7 @@ fn busy_for(world: &mut World, case: &Case, duration: Duration) {
     let end = world.now() + duration;
     while world.now() < end {
         case.names().iter().for_each(|name| world.sends(name, 1, 60_000, Guarantee::Agreed));
-        world.run_for(Duration::from_millis(10));
+        world.run_for(Duration::from_millis(short_or(25, 10)));
     }
 }
 
@@ -123,7 +124,7 @@ fn frames_are_as_large_as_the_paths_carry() {
 #[test]
 fn a_path_that_shrinks_under_load_changes_no_ring() {
     for (before, after) in [(9000, 1450), (9000, 576), (1500, 1280), (1500, 1450)] {
-        Matrix::new(seed!()).nodes([2, 3, 5]).losses([0, 10]).play(|case| {
+        Matrix::new(seed!()).nodes(short_or(vec![3], vec![2, 3, 5])).losses([0, 10]).play(|case| {
             let mut mtus = vec![before; case.nodes];
             let mut world = ring_of(case, &mtus);
             busy_for(&mut world, case, Duration::from_secs(2));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use protocol::ring::{Guarantee, Phase};
 use sim::{
-    effort::short_or,
+    effort::sample,
     schedule::{Action, Timed, Trouble},
     seed,
     world::World,
@@ -25,7 +25,7 @@ fn a_node_that_vouched_for_a_delivery_beyond_a_hole_delivers_too_wherever_it_goe
         for watched in [0, 4] {
             for victim in [0, 1, 4] {
                 // A recovery lasts a few rotations, and a hop takes half a millisecond.
-                for quarter_ms in (0..24).step_by(short_or(3, 1)) {
+                for quarter_ms in sample(0..24) {
                     let after = Duration::from_micros(250) * quarter_ms;
                     obliged += part(watched, phase, after, Action::Isolate { node: victim });
                 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::ring::Guarantee;
-use sim::{seed, world::World};
+use sim::{effort::sample, seed, world::World};
 
 const FIVE: [&str; 5] = ["a", "b", "c", "d", "e"];
 
@@ -125,7 +125,7 @@ fn a_link_that_flaps_settles_when_it_stays() {
 fn halves_that_left_out_others_do_not_answer_each_other_without_end() {
     // Each half has just lost a node when the two merge. So they disagree about the lost nodes, and neither accepts a
     // foreign node's report.
-    for step in 0..20 {
+    for step in sample(0..20) {
         let mut world = World::new(seed!(), ["a", "b", "c", "d"]);
         world.run_until_operational();
         world.cut(["a", "b"], ["c", "d"]);

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::sample,
     history::{Content, What},
     network::Quality,
     seed,
@@ -62,7 +63,7 @@ fn a_process_that_dies_between_two_fragments_leaves_nothing_behind() {
 #[test]
 fn a_second_crash_during_recovery_loses_nothing_of_the_survivors() {
     // The second node crashes at a different moment of the first one's removal in each step.
-    for step in 0..40 {
+    for step in sample(0..40) {
         let mut world = World::new(seed!(), FIVE);
         world.run_until_operational();
         world.quality(Quality { loss: 50, ..Quality::default() });
@@ -137,7 +138,7 @@ fn recovery_goes_on_however_often_a_new_failure_interrupts_it() {
 /// While a ring is formed without a crashed node, one member loses the others. The steps cover each moment around the
 /// installation: that member may have installed the ring, or the others, or none of them.
 fn one_gets_away(case: &Case, others_die: bool) {
-    for step in 0..24 {
+    for step in sample(0..24) {
         let mut world = case.cluster();
         let names = case.names();
         world.each_sends(10, Guarantee::Safe);

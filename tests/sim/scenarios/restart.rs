@@ -5,6 +5,7 @@ use std::time::Duration;
 use ipc::message::cpg::Reason;
 use protocol::{RingSeq, ring::Guarantee};
 use sim::{
+    effort::sample,
     history::{Process, What},
     seed,
     world::{World, matrix::Matrix},
@@ -47,7 +48,7 @@ fn a_member_back_after_it_was_left_out_is_taken_in_again() {
 #[test]
 fn restart_keeps_ring_ids_unique() {
     // The node is killed repeatedly in the middle of its work, also before and after writes of its ring sequence.
-    for effects in 0..60 {
+    for effects in sample(0..60) {
         let mut world = World::new(seed!(), ["a", "b"]);
         world.run_until_operational();
         world.crash("a");

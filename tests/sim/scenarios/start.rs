@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    effort::short_or,
     seed,
     world::{
         Options, World,
@@ -50,7 +51,7 @@ fn thirty_nodes_become_one_ring_although_a_third_of_all_datagrams_is_lost() {
 
 #[test]
 fn one_of_very_many_is_alone_in_time_when_all_others_die_and_datagrams_are_small() {
-    Matrix::new(seed!()).nodes([64]).losses([0]).play(|case| {
+    Matrix::new(seed!()).nodes([short_or(40, 64)]).losses([0]).play(|case| {
         let mut world = case.starting(Options { netmtu: 1280, groups: Vec::new(), ..Options::default() });
         world.run_until_operational();
         let (last, dead) = case.names().split_last().expect("many");

@@ -15,6 +15,11 @@ pub fn short_or<T>(short: T, full: T) -> T {
     if is_full() { full } else { short }
 }
 
+/// The moments at which a scenario injects its fault. By default every third one.
+pub fn sample<I: Iterator>(all: I) -> impl Iterator<Item = I::Item> {
+    all.step_by(short_or(3, 1))
+}
+
 /// The cluster sizes to run, out of an ascending list. By default the smallest and the median.
 pub(crate) fn sizes<T: Copy>(all: &[T]) -> Vec<T> {
     if is_full() || all.len() <= 2 { all.to_vec() } else { vec![all[0], all[all.len() / 2]] }

@@ -280,7 +280,7 @@ fn tracked_figures_are_told_every_one_and_a_half_seconds() {
     }
 }
 
-/// The figures of a program with this client number.
+/// The statistics of a client.
 fn program(client: u64) -> ClientStats {
     ClientStats {
         client: ClientId(client),

@@ -9,6 +9,7 @@ use protocol::{
     wire::{Frame, Join, Marks, ReachTable},
 };
 use sim::{
+    effort::sample,
     rings::{Case, Fate, Rings, cases},
     rng::Rng,
 };
@@ -20,7 +21,7 @@ fn what_a_visit_numbered_leaves_before_anything_that_comes_in_its_middle() {
     // A join that makes the node gather arrives between any two frames of a visit.
     for like in cases([2, 3, 5]) {
         let nodes = like.nodes;
-        for frames in 0..40 {
+        for frames in sample(0..40) {
             let case = like.clone();
             let mut rings = Rings::formed(&case);
             for _ in 0..40 {

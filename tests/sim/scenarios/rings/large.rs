@@ -1,7 +1,10 @@
 //! Messages of many frames, and members that crash while they send.
 
 use protocol::ring::Guarantee;
-use sim::rings::{Rings, cases, matrix_from};
+use sim::{
+    effort::sample,
+    rings::{Rings, cases, matrix_from},
+};
 
 use crate::rings::{each_sends, ms};
 
@@ -111,7 +114,7 @@ fn a_sender_that_dies_anywhere_in_a_visit_leaves_the_survivors_in_agreement() {
     // token.
     for like in cases([2, 3, 5, 8]) {
         let nodes = like.nodes;
-        for frames in 0..40 {
+        for frames in sample(0..40) {
             for loss in [0, 100] {
                 let case = like.clone().loss(loss).seed(frames);
                 let mut rings = Rings::formed(&case);
@@ -137,7 +140,7 @@ fn a_sender_that_dies_anywhere_in_a_visit_leaves_the_survivors_in_agreement() {
 fn three_senders_in_a_row_that_die_in_their_visits_leave_the_survivors_in_agreement() {
     for like in cases([5, 8]) {
         let nodes = like.nodes;
-        for frames in 0..20 {
+        for frames in sample(0..20) {
             for gap in [0, 7, 23] {
                 let case = like.clone().loss(10).seed(frames + gap);
                 let mut rings = Rings::formed(&case);

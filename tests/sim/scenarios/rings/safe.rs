@@ -4,7 +4,10 @@
 use std::time::Duration;
 
 use protocol::{ring::Guarantee, wire::Frame};
-use sim::rings::{Case, Fate, HOP, Rings, cases, matrix, matrix_from};
+use sim::{
+    effort::sample,
+    rings::{Case, Fate, HOP, Rings, cases, matrix, matrix_from},
+};
 
 use crate::rings::{FRAME_BYTES, each_sends, ms};
 
@@ -236,7 +239,7 @@ fn a_safe_message_waits_for_the_one_member_that_lacks_it() {
 fn safe_delivery_holds_through_crashes_and_partitions() {
     for like in cases([2, 3, 5, 8]) {
         let nodes = like.nodes;
-        for seed in 1..=12 {
+        for seed in sample(1..=12) {
             let case = like.clone().loss([0, 10, 100][seed as usize % 3]).seed(seed);
             let mut rings = Rings::formed(&case);
             let mut rng = rings.rng().fork();

@@ -8,6 +8,7 @@ use std::{
 
 use protocol::{ring::Guarantee, wire::Frame};
 use sim::{
+    effort::sample,
     network::Quality,
     rings::{Case, Fate, Passing, Rings, matrix_from},
 };
@@ -103,7 +104,7 @@ fn commit_tokens_of_failed_attempts_come_again_and_again() {
 
 #[test]
 fn joins_lost_at_a_third_delay_a_common_start_but_do_not_prevent_it() {
-    for seed in 1..=3 {
+    for seed in sample(1..=3) {
         let case = Case::of(30).seed(seed);
         let mut rings = Rings::new(&case);
         let mut rng = rings.rng().fork();
@@ -126,7 +127,7 @@ fn the_only_holder_of_a_message_dies_while_the_ring_recovers() {
     // Only the second-to-last node receives what the last node sends. Then the last node crashes, and during the
     // recovery the second-to-last one crashes, too.
     matrix_from(4, |case| {
-        for frames in 0..12 {
+        for frames in sample(0..12) {
             let mut rings = Rings::formed(&case);
             let (sender, holder) = (case.nodes, case.nodes - 1);
             let committed = Rc::new(Cell::new(false));

@@ -8,7 +8,8 @@ use std::{
 use super::{Options, Seed, Timing, World};
 use crate::{effort, network::Quality};
 
-/// The combinations with which a scenario runs. Without `FULL=1`, only two sizes and two loss rates are used.
+/// The combinations with which a scenario runs. Without `FULL=1`, only two sizes, two loss rates and a third of the
+/// rounds are used.
 #[derive(Clone, Debug)]
 pub struct Matrix {
     seed: Seed,
@@ -70,13 +71,17 @@ impl Matrix {
     fn cases(&self) -> Vec<Case> {
         let only = std::env::var("CASE").ok();
         let mut cases = Vec::new();
-        let (sizes, losses) = match only {
-            Some(_) => (self.nodes.clone(), self.losses.clone()),
-            None => (effort::sizes(&self.nodes), effort::losses(&self.losses)),
+        let (sizes, losses, rounds) = match only {
+            Some(_) => (self.nodes.clone(), self.losses.clone(), self.rounds),
+            None => (
+                effort::sizes(&self.nodes),
+                effort::losses(&self.losses),
+                effort::short_or(self.rounds.div_ceil(3), self.rounds),
+            ),
         };
         for &nodes in &sizes {
             for &loss in &losses {
-                for round in 0..self.rounds {
+                for round in 0..rounds {
                     let mut case = Case { nodes, loss, round, seed: self.seed.clone() };
                     let label = case.label();
                     case.seed.value =

@@ -1,5 +1,7 @@
 //! Failures while a ring is being formed.
 
+use sim::effort::sample;
+
 use super::*;
 
 #[test]
@@ -72,7 +74,7 @@ fn fall_apart(steps: u32, disorder: bool, lose: Option<u64>, side: fn(u32) -> u3
 
 #[test]
 fn a_partition_at_any_moment_of_a_change_heals() {
-    for steps in 0..60 {
+    for steps in sample(0..60) {
         fall_apart(steps, false, None, |node| u32::from(node <= 2));
         fall_apart(steps, false, None, |node| u32::from(node == 1));
         fall_apart(steps, false, None, |node| node);
@@ -81,7 +83,7 @@ fn a_partition_at_any_moment_of_a_change_heals() {
 
 #[test]
 fn a_partition_heals_although_frames_are_lost_come_twice_and_overtake_each_other() {
-    for steps in 0..60 {
+    for steps in sample(0..60) {
         fall_apart(steps * 7, true, None, |node| u32::from(node <= 2));
         fall_apart(steps * 7, true, Some(u64::from(5 + steps % 7)), |node| u32::from(node == 1));
     }
@@ -89,7 +91,7 @@ fn a_partition_heals_although_frames_are_lost_come_twice_and_overtake_each_other
 
 #[test]
 fn a_representative_that_dies_unnoticed_at_any_moment_is_left_out() {
-    for steps in 0..60 {
+    for steps in sample(0..60) {
         let mut net = Net::new(4);
         net.run_for(Duration::from_millis(100));
         net.with(4, Ring::leave);
