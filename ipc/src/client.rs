@@ -47,7 +47,7 @@ pub enum ConnectionError {
     /// No daemon listens on this abstract socket.
     #[error("no daemon listens on @{0}")]
     NotRunning(String),
-    /// Another user's client listens on the daemon's socket. Nothing was sent to it.
+    /// Another user's process listens on the daemon's socket. Nothing was sent to it.
     #[error(transparent)]
     Impostor(#[from] Impostor),
     /// The daemon runs, but its node is not part of a ring yet.
@@ -101,7 +101,7 @@ pub struct Connection {
 impl Connection {
     /// Connects to a service of the daemon with this instance name (see
     /// [`ServerSettings::instance`](crate::server::ServerSettings::instance)). Waits for the daemon's answer. It
-    /// comes at once unless the daemon process is stopped.
+    /// comes immediately unless the daemon process is stopped.
     ///
     /// # Errors
     /// [`ConnectionError::NotRunning`], also if the daemon does not offer this service.

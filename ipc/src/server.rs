@@ -206,8 +206,7 @@ impl Server {
         }
     }
 
-    /// Whether the client has events to read. This is a hint: it is the client that says so, and clients without shared
-    /// memory never do.
+    /// Whether the client has events to read. This is a hint: the client reports it, and only through shared memory.
     pub fn has_unread_events(&self, client: ClientId) -> bool {
         self.slots.get(client).is_some_and(|connection| connection.channel.has_unread_events())
     }
@@ -535,7 +534,7 @@ impl Server {
             // The owner of the server reports this fault when it gets `Input::Gone`.
             debug!(client = client.0, %service, pid, uid, "closing the connection of a faulty client");
         } else if let Some(suppressed) = self.cut_log.admit(Instant::now(), ()) {
-            warn!(client = client.0, %service, pid, uid, %cause, suppressed, "client cut off");
+            warn!(client = client.0, %service, pid, uid, %cause, suppressed, "client disconnected");
         }
         self.remove(client);
         if said {
@@ -632,7 +631,7 @@ fn ring_doorbells(epoll: &OwnedFd, connection: &mut Connection) {
 }
 
 const STREAM_EVENTS: EventFlags = EventFlags::IN.union(EventFlags::RDHUP);
-/// The epoll keys of the timer and of the two threads. Client numbers start at 65,536.
+/// The epoll keys of the timer and of the two threads. Client ids start at 65,536.
 const ALARM_KEY: u64 = 0;
 const ACCEPTOR_KEY: u64 = 1;
 const BUFFERS_KEY: u64 = 2;
@@ -648,9 +647,9 @@ const COPY_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most unread events of ended connections that one poll frees. That takes a millisecond or two. It is more than a turn of
 /// the loop can queue, so memory stays bounded.
 const FREED_MAX: usize = 32 * 1024;
-/// The list of events that are left keeps memory for so many.
+/// The list of events that are left keeps memory for this many.
 const LEFT_KEPT: usize = 1024;
-/// What an event costs besides its bytes: in the same time, about so many bytes could be copied.
+/// What an event costs besides its bytes: in the same time, about this many bytes could be copied.
 const EVENT_COST_BYTES: usize = 1024;
 /// How long a client may take to read its last reply.
 const CLOSING_TIME: Duration = Duration::from_secs(1);

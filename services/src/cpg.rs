@@ -346,7 +346,7 @@ impl Cpg {
                 client = holder.0,
                 uid = other.caller.process.uid,
                 pid,
-                "client cut off: the process id is another's"
+                "client disconnected: its pid belongs to another process"
             );
             self.disconnect(holder, out);
             out.disconnect(holder, DisconnectCause::ProcessIdClaimed);

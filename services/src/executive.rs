@@ -607,7 +607,7 @@ impl Executive {
         self.services.publish(&mut self.out);
         for client in self.services.take_reduced() {
             let cause = DisconnectCause::RightsReduced;
-            warn!(client = client.0, %cause, "client cut off");
+            warn!(client = client.0, %cause, "client disconnected");
             self.services.handle_client(now, client, ClientChange::Gone, &mut self.out);
             self.out.disconnect(client, cause);
         }

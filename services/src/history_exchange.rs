@@ -6,14 +6,14 @@
 //!
 //! A message, with big-endian integers:
 //!
-//! | bytes | field  | note                                                        |
-//! |--------|--------|-------------------------------------------------------------|
-//! | 0      | topic  | [`Topic::History`]                                          |
-//! | 1      | kind   | 1 ask, 2 part, 3 last part                                  |
-//! | 2..10  | number | the asking node's counter                                   |
-//! | 10..18 | since  | of an ask: the time of the oldest row, in ms since 1970     |
-//! | 10..14 | to     | of a part: the node that has asked                          |
-//! | 14..   | rows   | of a part                                                   |
+//! | bytes  | field  | note                                                    |
+//! |--------|--------|---------------------------------------------------------|
+//! | 0      | topic  | [`Topic::History`]                                      |
+//! | 1      | kind   | 1 ask, 2 part, 3 last part                              |
+//! | 2..10  | number | the asking node's counter                               |
+//! | 10..18 | since  | of an ask: the time of the oldest row, in ms since 1970 |
+//! | 10..14 | to     | of a part: the node that has asked                      |
+//! | 14..   | rows   | of a part                                               |
 
 use std::{
     collections::{BTreeSet, VecDeque},

@@ -11,7 +11,7 @@ use std::{
 use super::ConnectionError;
 use crate::shm::{Credentials, peer_credentials};
 
-/// Another user's program that listens on a daemon's socket.
+/// Another user's process that listens on a daemon's socket.
 ///
 /// In a user namespace, all users outside of it look like one (usually 65534, `nobody`). There, the daemon must run in
 /// the same namespace as its clients.

@@ -199,7 +199,7 @@ mod id {
 
 /// The layout of the reply to a membership request.
 ///
-/// | bytes     | field   | note                    |
+/// | bytes      | field   | note                    |
 /// |------------|---------|-------------------------|
 /// | 0..24      | header  | id 6                    |
 /// | 24..28     | local   | the number of this node |
@@ -214,14 +214,14 @@ mod membership {
 
 /// The layout of a configuration change.
 ///
-/// | bytes     | field   | note                                                                           |
-/// |------------|---------|--------------------------------------------------------------------------------|
+/// | bytes      | field   | note                                                                          |
+/// |------------|---------|-------------------------------------------------------------------------------|
 /// | 0..24      | header  | id 1; bytes 20..24, unused in corosync, hold the [`ConfigurationKind`](super) |
 /// | 24..48     | counts  | of members, left and joined, 8 bytes each                                     |
-/// | 48..1584   | members | 384 entries                                                                    |
-/// | 1584..3120 | left    | 384 entries                                                                    |
-/// | 3120..4640 | joined  | 380 entries                                                                    |
-/// | 4640..4656 | ring    | instead of corosync's last 4 entries: node at byte 0, sequence at byte 8    |
+/// | 48..1584   | members | 384 entries                                                                   |
+/// | 1584..3120 | left    | 384 entries                                                                   |
+/// | 3120..4640 | joined  | 380 entries                                                                   |
+/// | 4640..4656 | ring    | instead of corosync's last 4 entries: node at byte 0, sequence at byte 8      |
 mod configuration {
     pub(super) const BYTES: usize = 4656;
     pub(super) const KIND: usize = 20;

@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! connect -> budget -> quota, turn -> hello -> access rules -> files, answer -> client maps the files -> Admitted -> loop
-//!                                                                        AcceptorCommand::Close <- loop
+//!                                                                         AcceptorCommand::Close <- loop
 //! ```
 
 use std::{

@@ -25,7 +25,7 @@ pub enum BindError {
     InUse {
         /// The socket's name.
         name: String,
-        /// The program that has bound it, as far as it is known.
+        /// The process that has bound it, as far as it is known.
         holder: String,
     },
     /// The socket cannot be created or bound.
@@ -54,7 +54,7 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// Binds the service's socket. `ADDRINUSE` if another program has done that.
+    /// Binds the service's socket. `ADDRINUSE` if another process has done that.
     pub(super) fn bind(instance: Option<&str>, service: Service) -> Result<Self, Errno> {
         let address = abstract_address(&socket_name(instance, service))?;
         let socket = stream()?;
@@ -71,7 +71,7 @@ impl Listener {
     }
 }
 
-/// The program that has bound a socket name of this server, as far as it is known.
+/// The process that has bound a socket name of this server, as far as it is known.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) struct Holder {
     /// Its user.

@@ -9,7 +9,7 @@ use rustix::{
     net::{self, AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, netlink},
 };
 
-/// The user whose program has bound this abstract address. `None` if no program has, or if the kernel does not tell it:
+/// The user whose process has bound this abstract address. `None` if no process has, or if the kernel does not tell it:
 /// Linux before 5.3, or without `CONFIG_UNIX_DIAG`.
 pub(super) fn user_of(address: &SocketAddrUnix) -> Option<u32> {
     let wanted = [&[0], address.abstract_name()?].concat();

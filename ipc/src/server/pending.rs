@@ -23,7 +23,7 @@ use crate::{
     shm::{Directory, Location},
 };
 
-/// A connection in transit to the loop.
+/// A connection that is not admitted yet.
 #[derive(Debug)]
 pub(super) struct PendingConnection {
     pub(super) service: Service,

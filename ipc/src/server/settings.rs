@@ -49,11 +49,11 @@ pub(super) fn is_privileged(uid: u32) -> bool {
 /// Limits on the resources that clients can use.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Limits {
-    /// Connections, including those that have only begun.
+    /// Connections, including those that are not set up yet.
     pub connections_max: usize,
     /// Connections of one user. It does not apply to user 0 and the server's own user.
     pub connections_per_user_max: usize,
-    /// Connections of all users together who may not connect. They end as soon as the client has introduced itself.
+    /// Connections of all users together who may not connect. They end as soon as the client has sent its hello.
     pub unauthorised_max: usize,
     /// Shortest time between two connections of one such user. After a pause, 64 connections are served at once. More of
     /// them wait for their turn.
@@ -111,7 +111,7 @@ impl Default for Limits {
 pub enum Input {
     /// A client has connected and was authorised.
     Joined {
-        /// The client's number, which is never reused.
+        /// The client's id, which is never reused.
         client: ClientId,
         /// The service that the client connected to.
         service: Service,
@@ -128,7 +128,7 @@ pub enum Input {
     /// The client is gone. This is its last input. It is not reported for clients that
     /// [`Server::disconnect`](super::Server::disconnect) has closed.
     Gone {
-        /// The client's number.
+        /// The client's id.
         client: ClientId,
         /// The credentials of the client's process.
         credentials: Credentials,
@@ -183,7 +183,8 @@ pub enum GoneCause {
 }
 
 impl GoneCause {
-    /// Whether the client has broken a rule, such as reading its events. Otherwise it has closed the connection or crashed.
+    /// Whether the client is at fault, for example because it does not read its events. Otherwise it has closed the
+    /// connection or crashed.
     pub fn is_fault(&self) -> bool {
         !matches!(self, Self::Closed | Self::Message(MessageError::Goodbye) | Self::Socket(_))
     }

@@ -1,11 +1,11 @@
 //! A client's zero-copy buffers: files that the client creates and the server reads payloads from.
 //!
-//! | bytes | content                                      | written by                |
-//! |--------|----------------------------------------------|---------------------------|
-//! | 0..4   | size of the buffer                           | the library               |
-//! | 8..16  | the server's token                           | the server, at allocation |
-//! | 16..56 | a multicast request without its message      | the library, before a send|
-//! | 56..   | the message                                  | the application           |
+//! | bytes  | content                                 | written by                 |
+//! |--------|-----------------------------------------|----------------------------|
+//! | 0..4   | size of the buffer                      | the library                |
+//! | 8..16  | the server's token                      | the server, at allocation  |
+//! | 16..56 | a multicast request without its message | the library, before a send |
+//! | 56..   | the message                             | the application            |
 //!
 //! The server never maps the buffers. If a client truncates a file, a read returns fewer bytes, but a mapping
 //! would raise SIGBUS. The payload is thus copied once, like that of all other messages, in spite of the name

@@ -2,7 +2,7 @@
 //!
 //! The header file:
 //!
-//! | bytes     | field        | note                                                     |
+//! | bytes      | field        | note                                                     |
 //! |------------|--------------|----------------------------------------------------------|
 //! | 0..4       | write index  | first word of the next chunk; set by the writer          |
 //! | 4..8       | read index   | first word of the oldest chunk; set by the reader        |

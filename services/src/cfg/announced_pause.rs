@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   client              its node                      all members
-//!     | -- request -----> | -- Ordered::ExpectPause ---> |   wait from here on, at most for the announced time
+//!     | -- request -----> | ------ ExpectPause --------> |   wait from here on, at most for the announced time
 //!     | <-- reply ------- |   safe: all members have it
 //! ```
 //!

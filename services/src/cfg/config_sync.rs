@@ -19,15 +19,15 @@
 //!
 //! A frame, with big-endian integers:
 //!
-//! | bytes | field   | note                                                                    |
-//! |--------|---------|-------------------------------------------------------------------------|
-//! | 0      | kind    | [`KIND`]; the kinds of the ring's frames are below 0x80                  |
-//! | 1      | format  | 1                                                                       |
-//! | 2      | what    | 1 news, 2 have, 3 ask, 4 piece                                          |
-//! | 3..11  | version | of the file                                                             |
-//! | 11..15 | offset  | in *ask* and *piece*: of the bytes in the text                         |
-//! | 15..19 | total   | in *piece*: bytes of the whole text                                    |
-//! | 19..   | bytes  | in *piece*                                                              |
+//! | bytes  | field   | note                                                    |
+//! |--------|---------|---------------------------------------------------------|
+//! | 0      | kind    | [`KIND`]; the kinds of the ring's frames are below 0x80 |
+//! | 1      | format  | 1                                                       |
+//! | 2      | what    | 1 news, 2 have, 3 ask, 4 piece                          |
+//! | 3..11  | version | of the file                                             |
+//! | 11..15 | offset  | in *ask* and *piece*: of the bytes in the text          |
+//! | 15..19 | total   | in *piece*: bytes of the whole text                     |
+//! | 19..   | bytes   | in *piece*                                              |
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -76,7 +76,7 @@ pub(crate) struct ConfigSync {
     peers: BTreeMap<NodeId, SyncPeer>,
     /// The earliest announcement of all peers.
     due: Option<Instant>,
-    /// The newer file that is in transit to this node.
+    /// The newer file that this node is fetching.
     coming: Option<(u64, BytesMut)>,
     /// The last file that was complete, and when.
     taken: Option<(u64, Instant)>,

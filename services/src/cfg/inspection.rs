@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!    client             its node              all members
-//!       | -- request ----> | -- Ordered::Inspect --> | each daemon collects its facts
-//!       | <-- reply ------ | <--- Ordered::Facts --- |
+//!       | -- request ----> | ------ Inspect -------> | each daemon collects its facts
+//!       | <-- reply ------ | <------- Facts -------- |
 //! ```
 //!
 //! Each node writes the facts of all members to its cmap ([`super::published`]). This service does not interpret them. The

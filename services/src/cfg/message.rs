@@ -2,43 +2,43 @@
 //!
 //! Integers are big-endian. Texts are UTF-8 and extend to the end of the message.
 //!
-//! | bytes | field   | note                                                       |
-//! |--------|---------|------------------------------------------------------------|
-//! | 0      | topic   | [`Topic::Cfg`]                                             |
-//! | 1      | kind    | 1 kill, 2 reload, 3 good, 4 bad, 8 inspect, 9 facts,       |
-//! |        |         | 10 expected pause, 12 restart, 13 answer to a restart      |
-//! |        |         | *kill*                                                     |
-//! | 2..6   | node    | the node whose daemon must end                             |
-//! | 6..14  | boot    | its incarnation                                            |
-//! | 14..   | reason  | a text for the log                                         |
-//! |        |         | *expected pause*                                           |
-//! | 2..6   | node    | the node that will be paused                             |
-//! | 6..14  | boot    | its incarnation                                            |
-//! | 14..18 | seconds | how long the others wait at most; 0: they no longer do     |
-//! |        |         | *restart*                                                  |
-//! | 2..6   | node    | the node that must restart                                 |
-//! | 6..14  | boot    | its incarnation                                            |
-//! |        |         | *answer*, of the node that must restart                    |
-//! | 2      | result  | the number of a [`CsError`], `CS_OK` if it restarts        |
-//! |        |         | *inspect* has no more fields                               |
-//! |        |         | *facts*                                                    |
-//! | 2..    | lines   | a text of at most [`FACTS_BYTES_MAX`]                      |
-//! |        |         | *reload*                                                   |
-//! | 2..10  | number  | the sender's counter of reload requests                    |
-//! | 10     | offer   | only with a proposal: 0 a new cluster key, 1 the same, and   |
-//! |        |         | nodes may be absent, 2 a new configuration file            |
-//! | 11..35 | base    | only with a file: [`FileProposal::base`], 8 bytes each       |
-//! | ..     | content | [`KeyProposal::wrapped`], or the text of the file             |
-//! |        |         | *good* and *bad*: a verdict                                |
-//! | 2..10  | seq     | ring id: sequence of the ring that delivered the request   |
-//! | 10..14 | rep     | ring id: representative                                    |
-//! | 14..18 | nonce   | ring id: nonce                                             |
-//! | 18..22 | by      | the node that sent the request                             |
-//! | 22..30 | number  | the number of the request                                  |
-//! | 30..32 | count   | in *good*: number of nodes in the node list                |
-//! | 32..   | nodes   | 4 bytes each                                              |
-//! | ..     | values  | the common settings, one line `name = value` for each      |
-//! | 30..   | lines   | in *bad*: a text of at most [`LINES_BYTES_MAX`]            |
+//! | bytes  | field    | note                                                       |
+//! |--------|----------|------------------------------------------------------------|
+//! | 0      | topic    | [`Topic::Cfg`]                                             |
+//! | 1      | kind     | 1 kill, 2 reload, 3 good, 4 bad, 8 inspect, 9 facts,       |
+//! |        |          | 10 expected pause, 12 restart, 13 answer to a restart      |
+//! |        |          | *kill*                                                     |
+//! | 2..6   | node     | the node whose daemon must exit                            |
+//! | 6..14  | boot     | its incarnation                                            |
+//! | 14..   | reason   | a text for the log                                         |
+//! |        |          | *expected pause*                                           |
+//! | 2..6   | node     | the node that will be paused                               |
+//! | 6..14  | boot     | its incarnation                                            |
+//! | 14..18 | seconds  | how long the others wait at most; 0: they no longer do     |
+//! |        |          | *restart*                                                  |
+//! | 2..6   | node     | the node that must restart                                 |
+//! | 6..14  | boot     | its incarnation                                            |
+//! |        |          | *answer*, of the node that must restart                    |
+//! | 2      | result   | the number of a [`CsError`], `CS_OK` if it restarts        |
+//! |        |          | *inspect* has no more fields                               |
+//! |        |          | *facts*                                                    |
+//! | 2..    | lines    | a text of at most [`FACTS_BYTES_MAX`]                      |
+//! |        |          | *reload*                                                   |
+//! | 2..10  | number   | the sender's counter of reload requests                    |
+//! | 10     | proposal | only with a proposal: 0 a new cluster key, 1 the same, and |
+//! |        |          | nodes may be absent, 2 a new configuration file            |
+//! | 11..35 | base     | only with a file: [`FileProposal::base`], 8 bytes each     |
+//! | ..     | content  | [`KeyProposal::wrapped`], or the text of the file          |
+//! |        |          | *good* and *bad*: a verdict                                |
+//! | 2..10  | seq      | ring id: sequence of the ring that delivered the request   |
+//! | 10..14 | rep      | ring id: representative                                    |
+//! | 14..18 | nonce    | ring id: nonce                                             |
+//! | 18..22 | by       | the node that sent the request                             |
+//! | 22..30 | number   | the number of the request                                  |
+//! | 30..32 | count    | in *good*: number of nodes in the node list                |
+//! | 32..   | nodes    | 4 bytes each                                               |
+//! | ..     | values   | the common settings, one line `name = value` for each      |
+//! | 30..   | lines    | in *bad*: a text of at most [`LINES_BYTES_MAX`]            |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::{CsError, cfg::REASON_BYTES_MAX};

@@ -29,8 +29,8 @@
 //! that is absent would keep the old key, and could not rejoin.
 //!
 //! If a new configuration file lacks a member, that member is removed (`corosyncctl node remove`). It agrees, unless
-//! its clients want to be asked before it stops. At the last verdict it leaves, and the others put the new file in
-//! place. They apply it by a plain reload when it has left.
+//! its clients want to be asked before it stops. At the last verdict it leaves, and the others install the new
+//! file. They apply it by a plain reload when it has left.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -3,8 +3,8 @@
 //!
 //! ```text
 //!   client             its node           all members               the member
-//!     | -- request ----> | -- Ordered::Restart --> |                      |
-//!     | <-- reply ------ | <--------------------- Ordered::RestartAnswer - |   leaves if it has agreed
+//!     | -- request ----> | ------ Restart -------> |                      |
+//!     | <-- reply ------ | <------------------------------ RestartAnswer - |   leaves if it has agreed
 //! ```
 //!
 //! All members receive the requests in one order. From the first one until that member is back, or a minute later, no other

@@ -152,7 +152,7 @@ impl Connection {
         self.trackings.values().any(overlaps)
     }
 
-    /// The client's numbers of the trackings that match this change, oldest first.
+    /// The client's ids of the trackings that match this change, oldest first.
     pub(super) fn interested<'a>(&'a self, record: &'a JournalEntry) -> impl Iterator<Item = u64> + 'a {
         let wants = move |tracking: &&Tracking| tracking.wants(record);
         self.trackings.values().filter(wants).map(|tracking| tracking.instance)

@@ -2,7 +2,7 @@
 //!
 //! A part of a report is a sequence of records. Integers are big-endian:
 //!
-//! | bytes    | field | note                                          |
+//! | bytes     | field | note                                          |
 //! |-----------|-------|-----------------------------------------------|
 //! | 0         | len   | length of the group's name, at most 128       |
 //! | 1..1+len  | name  | the group's name                              |

@@ -2,18 +2,18 @@
 //!
 //! A message is a short head, followed by the client's payload without changes. Integers are big-endian.
 //!
-//! | bytes             | field   | note                                                          |
-//! |--------------------|---------|---------------------------------------------------------------|
-//! | 0                  | topic   | [`Topic::Cpg`]                                                |
+//! | bytes              | field   | note                                                           |
+//! |--------------------|---------|----------------------------------------------------------------|
+//! | 0                  | topic   | [`Topic::Cpg`]                                                 |
 //! | 1                  | kind    | 1 join, 2 leave, 3 down, 4 message, 5 first, 6 middle, 7 last, |
-//! |                    |         | 8 overrun                                                     |
-//! | 2..6               | pid     | the process id; its node is the message's sender              |
-//! | 6                  | len     | length of the group's name, at most 128                       |
-//! | 7..7+len           | name    | the group's name                                              |
-//! | then, in kinds 1–3 | client  | 8 bytes: the connection's number on its own node             |
-//! | then, in kinds 5–7 | total   | 4 bytes: length of the whole message, all fragments together |
-//! | then, in kinds 4–7 | payload | the rest of the message                                       |
-//! | then, in kind 8    | rank    | 1 byte: the [`Priority`] of the process                      |
+//! |                    |         | 8 overrun                                                      |
+//! | 2..6               | pid     | the process id; its node is the message's sender               |
+//! | 6                  | len     | length of the group's name, at most 128                        |
+//! | 7..7+len           | name    | the group's name                                               |
+//! | then, in kinds 1–3 | client  | 8 bytes: the connection's number on its own node               |
+//! | then, in kinds 5–7 | total   | 4 bytes: length of the whole message, all fragments together   |
+//! | then, in kinds 4–7 | payload | the rest of the message                                        |
+//! | then, in kind 8    | rank    | 1 byte: the [`Priority`] of the process                        |
 //!
 //! A later version may append fields to kinds 1 to 3 and 8.
 

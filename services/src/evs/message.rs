@@ -2,13 +2,13 @@
 //!
 //! Integers are big-endian.
 //!
-//! | bytes | field   | note                                |
-//! |--------|---------|-------------------------------------|
-//! | 0      | topic   | [`Topic::Evs`]                      |
-//! | 1      | kind    | 1: a message                        |
-//! | 2..4   | count   | number of groups                    |
-//! | 4..    | groups  | keys of the groups, 32 bytes each  |
-//! | then   | payload | the rest of the message             |
+//! | bytes | field   | note                              |
+//! |-------|---------|-----------------------------------|
+//! | 0     | topic   | [`Topic::Evs`]                    |
+//! | 1     | kind    | 1: a message                      |
+//! | 2..4  | count   | number of groups                  |
+//! | 4..   | groups  | keys of the groups, 32 bytes each |
+//! | then  | payload | the rest of the message           |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::evs::Group;

@@ -29,7 +29,7 @@ use crate::node::{
 pub(crate) trait Queue {
     /// Bytes that wait for the token.
     fn queued_bytes(&self) -> usize;
-    /// Bytes of client messages that wait for the token and come from this [client](OrderedMessage::program).
+    /// Bytes of client messages that wait for the token and come from this [sender](OrderedMessage::sender_id).
     fn queued_by(&self, sender_id: u64) -> usize;
     /// Queues a message. The caller has checked that there is room.
     fn push(&mut self, message: OrderedMessage);
@@ -55,7 +55,7 @@ pub(crate) struct Backpressure {
     /// They are held until no more bytes than this are left.
     open_at: usize,
     flow: FlowControl,
-    /// Clients that are held alone, with their [clients](OrderedMessage::program).
+    /// Clients that are held alone, with their [sender ids](OrderedMessage::sender_id).
     held: BTreeMap<ClientId, u64>,
     /// The client whose message the ring has taken last, with its client.
     latest: Option<(ClientId, u64)>,

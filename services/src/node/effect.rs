@@ -45,7 +45,7 @@ pub enum Done {
     Inspected(String),
 }
 
-/// A new cluster key in transit to all nodes.
+/// A new cluster key that is proposed to all nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct KeyProposal {
     /// The key, encrypted with the current one: see [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
@@ -54,44 +54,44 @@ pub struct KeyProposal {
     pub allows_absent: bool,
 }
 
-/// A new configuration file in transit to all nodes.
+/// A new configuration file that is proposed to all nodes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct FileProposal {
     /// Its text.
     pub text: Bytes,
-    /// What [`common_digest`](crate::executive::ExecutiveSettings::common_digest) is for the settings that the node of
-    /// the change uses. The text was made from that node's file.
+    /// The [`common_digest`](crate::executive::ExecutiveSettings::common_digest) of the proposing node. The text was made
+    /// from that node's file.
     pub base: [u64; 3],
 }
 
-/// What a reload brings to all nodes, so that all of them have it before any of them uses it.
+/// A change that a reload distributes, so that all nodes have it before any of them uses it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Proposal {
     /// A new cluster key.
     Key(KeyProposal),
     /// A new configuration file, instead of the files that the nodes have.
     File(FileProposal),
-    /// Something that only a later version knows, by its number. This node refuses the reload.
+    /// A kind of proposal from a later version. This node refuses the reload.
     Unknown(u8),
 }
 
-/// Names one check of the configuration. Numbers are unique within one incarnation.
+/// Identifies a check of the configuration. Numbers are unique within one incarnation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct CheckId(pub u64);
 
-/// Names one record of votes. Numbers grow, and are unique within one incarnation.
+/// Identifies a record of votes. Numbers grow, and are unique within one incarnation.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct RecordId(pub u64);
 
-/// What a check of the configuration found.
+/// The result of a configuration check.
 #[derive(Clone, Debug)]
 pub enum Checked {
     /// The settings can replace the current ones while the node runs: only timeouts, nodes, addresses, the cluster key
     /// and quorum settings may differ.
     Good(Box<ExecutiveSettings>),
-    /// Faults, and changes that need a restart: one line for each, with its position in the file.
+    /// Errors, and changes that need a restart: one line for each, with its position in the file.
     Bad(Vec<String>),
-    /// The file that all nodes are to get is good, but its node list lacks this node. Only after [`Effect::CheckFile`].
+    /// The file that is proposed is valid, but its node list lacks this node. Only after [`Effect::CheckFile`].
     Unlisted,
 }
 
@@ -129,7 +129,7 @@ pub enum HistoryStep {
         /// Its rows.
         rows: Bytes,
     },
-    /// Nothing more comes.
+    /// The collection is complete.
     Complete {
         /// Members that have not answered in time.
         missing: Vec<NodeId>,
@@ -175,7 +175,7 @@ pub enum DisconnectCause {
 }
 
 impl DisconnectCause {
-    /// Whether the client has broken a rule.
+    /// Whether the client is at fault.
     pub fn is_fault(self) -> bool {
         matches!(self, Self::IgnoresFlowControl | Self::MessageTooBig | Self::OverrunsGroup)
     }
@@ -240,7 +240,7 @@ pub enum Effect {
     Ready,
     /// One line for `systemctl status`.
     Status(String),
-    /// Something has happened to the node: log it, keep it and count it.
+    /// An event: log it, store it in the history and count it.
     Event(EventPosition, Box<NodeEvent>),
     /// A step of a collection of histories.
     History(HistoryStep),
@@ -251,7 +251,7 @@ pub enum Effect {
     /// submitted, but do not replace the key file yet. Pass the settings to
     /// [`Executive::propose_key`](crate::Executive::propose_key) before the result.
     CheckKey(CheckId, KeyProposal),
-    /// Check the text of a configuration file that all nodes are to get, as [`Check`](Self::Check) does with the current
+    /// Check the text of a proposed configuration file, as [`Check`](Self::Check) does with the current
     /// file, and store it beside that file before the result is submitted.
     CheckFile(CheckId, FileProposal),
     /// Put the text of this check into the configuration file, but do not apply it yet. A reload follows, and must find
@@ -264,7 +264,7 @@ pub enum Effect {
         by: NodeId,
     },
     /// Another node has a newer configuration file: check its text, put it into this node's file, and then call
-    /// [`Executive::reload`](crate::Executive::reload). If it is not good, log why.
+    /// [`Executive::reload`](crate::Executive::reload). If it is invalid, log why.
     TakeFile(Bytes),
     /// Let a new machine join, or revoke that, and answer the client with
     /// [`Command::Invite`](ipc::message::cfg::Command).
@@ -287,7 +287,7 @@ pub enum Effect {
     /// Collect facts about this node and its machine off the event loop, and submit [`Done::Inspected`], within half a
     /// second. If that is in progress already, the facts that come then are enough.
     Inspect,
-    /// Open the log files again: they may have been moved away.
+    /// Open the log files again: they may have been rotated.
     ReopenLogs,
     /// The node is leaving, because [`Executive::leave`](crate::Executive::leave) was called or a client has requested
     /// it. Accept no new clients; [`Effect::Left`] follows.

@@ -67,7 +67,7 @@ pub(crate) enum RingNeed {
     Multicast,
 }
 
-/// A message in transit to the ring.
+/// A message for the ring to sequence.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct OrderedMessage {
     /// When it may be sequenced.
@@ -90,10 +90,10 @@ impl OrderedMessage {
         self.head.len() + self.body.len()
     }
 
-    /// The number of the client for the ring's queue: that of the process, or one for each client if the process is
+    /// Identifies the sender in the ring's queue: the process id, or one for each client if the process is
     /// unknown. The node's own messages have 0.
     pub(crate) fn sender_id(&self) -> u64 {
-        // Numbers of clients are small, so their complements are no process ids.
+        // Client ids are small, so their complements are no process ids.
         let client = self.origin.map_or(0, |client| !client.0);
         self.process.map_or(client, u64::from)
     }

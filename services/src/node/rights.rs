@@ -61,11 +61,11 @@ pub struct Accounts {
     pub own_uid: u32,
     /// The group of pacemaker's daemons, if this machine has it. Its clients may always [use](Right::Use) the cluster:
     /// pacemakerd admits them through cmap, but when the daemon restarts below them, they connect before that, and
-    /// would exit permanently if they were refused.
+    /// would exit without a retry if they were refused.
     pub pacemaker_gid: Option<u32>,
 }
 
-/// The process of a client's connection. All ids are the kernel's, at the time of the connection.
+/// The credentials of a client's process. All ids are the kernel's, at the time of the connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct ClientProcess {
     /// Process id as the daemon sees it. 0: the process is in a namespace that the daemon cannot see.

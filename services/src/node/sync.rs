@@ -13,16 +13,16 @@
 //!
 //! A message, with big-endian integers:
 //!
-//! | bytes | field   | note                                               |
-//! |--------|---------|----------------------------------------------------|
-//! | 0      | topic   | [`Topic::Sync`]                                    |
-//! | 1      | kind    | 1 part, 2 done                                     |
-//! | 2..10  | seq     | of the ring's id                                   |
-//! | 10..14 | rep     | of the ring's id                                   |
-//! | 14..18 | nonce   | of the ring's id                                   |
+//! | bytes  | field   | note                                                |
+//! |--------|---------|-----------------------------------------------------|
+//! | 0      | topic   | [`Topic::Sync`]                                     |
+//! | 1      | kind    | 1 part, 2 done                                      |
+//! | 2..10  | seq     | of the ring's id                                    |
+//! | 10..14 | rep     | of the ring's id                                    |
+//! | 14..18 | nonce   | of the ring's id                                    |
 //! | 18..22 | count   | parts that this sender has sent before in the round |
-//! | 22     | service | of a part: its number                              |
-//! | 23..   | data    | of a part: the service's own                       |
+//! | 22     | service | of a part: its number                               |
+//! | 23..   | data    | of a part: the service's own                        |
 
 use std::collections::VecDeque;
 

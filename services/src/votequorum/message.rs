@@ -2,13 +2,13 @@
 //!
 //! Integers are big-endian. A vote report:
 //!
-//! | bytes | field     | note                                                              |
-//! |--------|-----------|-------------------------------------------------------------------|
-//! | 0..4   | node      |                                                                   |
-//! | 4..8   | votes     | used if it joins a voter set that does not contain it yet       |
-//! | 8..10  | flags     | see [`bit`]                                                       |
-//! | 10..14 | device    | the device's votes                                                |
-//! | 14..   | voter sets | a count (1), then the voter sets                               |
+//! | bytes  | field      | note                                                      |
+//! |--------|------------|-----------------------------------------------------------|
+//! | 0..4   | node       |                                                           |
+//! | 4..8   | votes      | used if it joins a voter set that does not contain it yet |
+//! | 8..10  | flags      | see [`bit`]                                               |
+//! | 10..14 | device     | the device's votes                                        |
+//! | 14..   | voter sets | a count (1), then the voter sets                          |
 //!
 //! A voter set has a number (8), the expected votes (4), a count of voters (2), for each voter the node (4) and its votes
 //! (4), and the rule for an even split (1): 0 none, 1 lowest, 2 highest, 3 list, 4 `two_node`. A list has a count (2) and
