@@ -83,7 +83,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
     (
         "crmsh 4: cluster join, first reload",
         "totem { version: 2; transport: knet }; @2; quorum { provider: corosync_votequorum; expected_votes: 1; two_node: 1 }",
-        Starts(&["expected_votes is 1, but all votes together are 2", "fencing is required"]),
+        Starts(&["expected_votes is 1, but the sum of all votes, 2,", "fencing is required"]),
     ),
     (
         "crmsh 4: cluster init qdevice on the first node",
@@ -130,7 +130,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
          }; logging { syslog_facility: daemon; logger_subsys { subsys: AMF; debug: off; tags: enter|leave|trace1 } }",
         Starts(&[
             "consensus is raised to 3750 ms",
-            "expected_votes is 1, but all votes together are 3",
+            "expected_votes is 1, but the sum of all votes, 3,",
             "no subsystem \"AMF\"",
         ]),
     ),
@@ -198,7 +198,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
         "a blog about Proxmox VE: a vote is taken by a second line",
         "totem { version: 2 }; @2; nodelist { node { nodeid: 3; quorum_votes: 1; quorum_votes: 0; ring0_addr: 192.0.2.3 } }; \
          quorum { provider: corosync_votequorum }",
-        Starts(&["`quorum_votes` is already defined above, with another value"]),
+        Starts(&["`quorum_votes` is already defined above, with a different value"]),
     ),
     (
         "a home page about Proxmox VE: comments behind values",
