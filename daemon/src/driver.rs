@@ -1,232 +1,255 @@
-//! The main loop: waits for events, passes them to the node, and carries out the node's effects.
+//! The main loop: waits for input, passes it to the node, and carries out the node's effects.
 //!
 //! The path of a datagram, and of what it causes:
 //!
-//! | where               | what                                                                    | system call |
-//! |---------------------|-------------------------------------------------------------------------|-------------|
-//! | `driver/wait.rs`    | sleeps until a source has input or a timer is due                       | `ppoll`     |
-//! | `net/receive.rs`    | receives all datagrams that wait                                        | `recvmmsg`  |
-//! | [`Executive`]       | authenticates, orders and delivers; its effects say what to do          |             |
-//! | `driver/effects.rs` | draws a salt, with which the node seals what it sends                   | `getrandom` |
-//! | `net/send.rs`       | sends the frames of a visit to all peers, and the token behind them     | `sendmmsg`  |
-//! | `clients.rs`        | writes events into the memory of clients, and wakes each of them once   | `sendto`    |
+//! | where                | what                                                                    | system call |
+//! |----------------------|-------------------------------------------------------------------------|-------------|
+//! | `driver/wait.rs`     | sleeps until a source has input or a timer is due                       | `ppoll`     |
+//! | `net/receive.rs`     | receives all pending datagrams                                          | `recvmmsg`  |
+//! | [`Executive`]        | authenticates, orders and delivers; its effects say what to do          |             |
+//! | `driver/executor.rs` | draws a salt, with which the node encrypts what it sends                | `getrandom` |
+//! | `net/send.rs`        | sends the frames of a token visit to all peers, followed by the token   | `sendmmsg`  |
+//! | `clients.rs`         | writes events into the clients' shared memory, and wakes each one once  | `sendto`    |
 //!
-//! A turn takes a bounded amount of input from each source that is ready, in this order: results of other
-//! threads, clients, the network, signals, timers. If a timer is due, the network comes before the clients. A turn
-//! never blocks: helper threads write to the disk and the log, and messages to the service manager are sent without
-//! waiting.
+//! A *turn* is one iteration of the loop. It takes a bounded amount of input from each source that is ready, in this
+//! order: results of other threads, clients, the network, signals, timers. If a timer is due, the network comes before
+//! the clients. A turn never blocks: helper threads write to the disk and the log, and notifications to the service
+//! manager are non-blocking.
 //!
-//! A turn sends a bounded amount of events, too. A message for 60 clients is copied 60 times. While events are left, the
-//! loop reads neither datagrams nor multicasts, so the token waits until the clients have what came before it. Queries of
-//! other programs are answered meanwhile.
+//! A turn also sends a bounded number of events, because a message for 60 clients is copied 60 times. While events are
+//! pending, the loop reads neither datagrams nor multicasts, so the token waits until the clients have everything that
+//! came before it. Queries from other clients are still answered.
 //!
-//! Clients are served from the first turn on. [`entry`] says what the node waits for before it looks for a ring.
+//! Clients are served from the first turn. [`startup`] describes what the node waits for before it looks for a ring.
+//!
+//! The loop is not a tokio task: see docs/decisions/0013-main-loop-without-tokio.md.
 
-mod bell;
-mod datagrams;
-mod effects;
-mod entry;
-mod inspect;
+mod executor;
+mod intake;
+mod loop_facts;
+mod network;
 mod port;
-mod requests;
+mod service_status;
+mod shutdown;
 mod signals;
 mod sockets;
-mod threads;
-mod timers;
+mod startup;
 mod wait;
+mod wakeup;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{os::fd::AsFd, sync::Arc, task::Waker, time::Duration};
 
-use ipc::server::Input;
 use protocol::Instant;
-use services::{Executive, executive::Done};
-use throttle::Throttle;
+use services::Executive;
+use tracing::{info, trace};
 
-use self::wait::Woken;
-pub(crate) use self::{bell::Bell, entry::Entry, signals::Signals};
+use self::{
+    executor::Executor, intake::Intake, service_status::ServiceStatus, signals::SignalRequest, wait::Woken,
+};
+pub(crate) use self::{
+    executor::Handles, network::Network, signals::Signals, startup::Startup, wakeup::Wakeup,
+};
 use crate::{
-    background::Launch,
     cli::Exit,
-    clients::Clients,
     clock::Clock,
-    crash_notifier::CrashNotifier,
-    facts::Inspector,
-    join::Invitations,
-    key,
-    log::Log,
-    net::{Endpoint, Pending},
-    observe::Observer,
-    readiness::Readiness,
-    reload::Reload,
-    state_dir::Store,
+    net::{Pending, Reason},
     systemd::Manager,
 };
 
-/// I/O handles that the driver owns.
-pub(crate) struct DriverIo<'a> {
-    pub(crate) clock: Clock,
-    pub(crate) bell: Arc<Bell>,
-    pub(crate) entry: Entry,
-    pub(crate) launch: &'a mut Launch,
-    pub(crate) clients: Clients,
-    pub(crate) store: Store,
-    pub(crate) reload: Reload,
-    pub(crate) inspector: Inspector,
-    pub(crate) signals: Signals,
-    pub(crate) manager: Manager,
-    pub(crate) observer: Observer,
-    pub(crate) crash_notifier: CrashNotifier,
-    pub(crate) log: &'a Log,
+/// The main loop and its sources of input.
+pub(crate) struct Driver<'a> {
+    executor: Executor<'a>,
+    clock: Clock,
+    startup: Startup,
+    intake: Intake,
+    signals: Signals,
+    wakeup: Arc<Wakeup>,
+    /// Consecutive turns in which a due timer was deferred because more datagrams were pending.
+    deferred: u32,
 }
 
-/// A node, its I/O handles, and the state of the loop.
-pub(crate) struct Driver<'a> {
-    node: Executive,
-    clock: Clock,
-    endpoint: Endpoint,
-    /// What the node needs before it looks for a ring.
-    entry: Entry,
-    launch: &'a mut Launch,
-    clients: Clients,
-    /// When the loop looks for requests of clients.
-    requests: Readiness,
-    /// Other threads ring it when they have something for the loop.
-    bell: Arc<Bell>,
-    store: Store,
-    reload: Reload,
-    inspector: Inspector,
-    invitations: Invitations,
-    signals: Signals,
-    manager: Manager,
-    observer: Observer,
-    crash_notifier: CrashNotifier,
-    /// The node's current status line, and the line last sent to the service manager.
-    status: String,
-    status_told: String,
-    log: &'a Log,
-    /// Effects that were finished at once; the node is not yet notified of them.
-    done: VecDeque<Done>,
-    /// What clients have sent, and the node has not handled yet. Usually empty between two turns.
-    inputs: Vec<Input>,
-    /// Number of successive turns in which a due timer was deferred because more datagrams were waiting.
-    put_off: u32,
-    /// When the next keep-alive for the service manager's watchdog is due.
-    alive_at: Option<Instant>,
-    /// When the daemon exits even if the node has not left the ring.
-    leave_until: Option<Instant>,
-    /// SIGTERM, SIGINT or SIGQUIT was received.
-    asked_to_end: bool,
-    ending: Option<Exit>,
-    /// The exit status after the node has left.
-    after_leave: Exit,
-    receive_log: Throttle<std::time::Instant>,
-}
+/// For how many turns a due timer is deferred while datagrams are pending. After a pause of this process, the
+/// datagrams that prove other nodes alive must be read before timeouts expire. The limit keeps a flood of datagrams
+/// from blocking timers.
+const DEFERRED_MAX: u32 = 16;
+
+/// Interval between checks of a write that has not completed.
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl<'a> Driver<'a> {
-    /// Takes over a node and its I/O handles.
-    pub(crate) fn new(node: Executive, world: DriverIo<'a>) -> Self {
-        let DriverIo {
-            mut clock,
-            bell,
-            entry,
-            launch,
-            clients,
-            store,
-            reload,
-            inspector,
-            signals,
-            manager,
-            observer,
-            crash_notifier,
-            log,
-        } = world;
-        let now = clock.now();
-        Self {
-            node,
-            clock,
-            endpoint: Endpoint::new(),
-            entry,
-            launch,
-            clients,
-            requests: Readiness::default(),
-            bell,
-            store,
-            invitations: Invitations::new(reload.running()),
-            reload,
-            inspector,
-            signals,
-            alive_at: manager.alive_interval().map(|_| now),
-            manager,
-            observer,
-            crash_notifier,
-            status: String::new(),
-            status_told: String::new(),
-            log,
-            done: VecDeque::new(),
-            inputs: Vec::new(),
-            put_off: 0,
-            leave_until: None,
-            asked_to_end: false,
-            ending: None,
-            after_leave: Exit::Done,
-            receive_log: Throttle::default(),
-        }
+    /// Takes ownership of a node and its I/O handles.
+    pub(crate) fn new(
+        node: Executive,
+        handles: Handles<'a>,
+        manager: Manager,
+        mut clock: Clock,
+        startup: Startup,
+        signals: Signals,
+        wakeup: Arc<Wakeup>,
+    ) -> Self {
+        let executor = Executor::new(node, handles, ServiceStatus::new(manager, clock.now()));
+        Self { executor, clock, startup, intake: Intake::default(), signals, wakeup, deferred: 0 }
     }
 
     /// Runs the loop until the node has left the ring or the daemon must exit.
     pub(crate) fn run(mut self) -> Exit {
         let now = self.clock.now();
-        self.begin_entry(now);
-        self.carry_out(now);
-        self.clients.accept(true);
+        self.startup.begin(now, &mut self.executor);
+        self.executor.carry_out(now);
+        self.executor.io.clients.accept(true);
         let mut left = Pending::Drained;
         loop {
             let woken = self.wait(left);
             left = self.turn(woken);
-            if let Some(exit) = self.ending {
-                self.observer.end(exit);
-                self.reload.finish();
+            if let Some(exit) = self.executor.shutdown.exit() {
+                self.executor.io.observer.end(exit);
+                self.executor.io.reload.finish();
                 return exit;
             }
-            if self.node.wants_crash_notice() || self.crash_notifier.wants_notice() {
-                self.crash_notifier.keep(&self.node.crash_notice(key::salt()));
-            }
+            self.executor.refresh_crash_notice();
         }
     }
 
-    /// Handles what has woken the loop. Returns whether there is more that no descriptor shows.
+    /// Sleeps until a source has input or a timer is due. If work is `left`, it only polls.
+    fn wait(&mut self, left: Pending) -> Woken {
+        let timeout = match left {
+            Pending::More => Some(Duration::ZERO),
+            Pending::Drained => {
+                let now = self.clock.now();
+                self.next_due(now).map(|at| at.since(now))
+            }
+        };
+        let Handles { clients, network, .. } = &mut self.executor.io;
+        let clients = (!self.intake.readiness.is_paused()).then(|| clients.as_fd());
+        wait::wait(self.signals.as_fd(), self.wakeup.as_fd(), clients, &mut network.endpoint, timeout)
+    }
+
+    /// When the loop must wake up even if no source has input.
+    fn next_due(&self, now: Instant) -> Option<Instant> {
+        let Executor { node, io, service, shutdown, .. } = &self.executor;
+        let timers = [
+            node.poll_timeout().map(|(at, _)| at),
+            service.watchdog_due(),
+            shutdown.deadline(),
+            self.intake.readiness.paused_until(),
+            io.store.is_busy().then(|| now + DISK_CHECK_INTERVAL),
+            self.startup.due(&io.network),
+        ];
+        timers.into_iter().flatten().min()
+    }
+
+    /// Handles what has woken the loop. Returns whether there is more work that no descriptor shows.
     fn turn(&mut self, woken: Woken) -> Pending {
         let now = self.clock.now();
         if woken.threads {
-            self.take_results(now);
+            self.wakeup.reset();
+            self.executor.take_results(now, &Waker::from(Arc::clone(&self.wakeup)));
         }
-        self.continue_entry(now);
-        let is_behind = self.clients.catch_up();
+        self.startup.advance(now, &mut self.executor);
+        let is_behind = self.executor.io.clients.catch_up();
         // Clients' messages are read first, so that they go out with a token that has arrived. If a timer is due,
         // this process may have been paused: then the datagrams that arrived in the meantime are read first.
-        let (due, asked) = (self.is_due(now), woken.clients || self.requests.wants_look());
-        let mut clients = Pending::Drained;
+        let (due, asked) = (self.is_due(now), woken.clients || self.intake.readiness.wants_look());
+        let mut requests = Pending::Drained;
         if asked && !due {
-            clients = self.take_requests(now);
+            requests = self.intake.take_requests(now, &mut self.executor);
         }
-        let network = if is_behind {
+        let datagrams = if is_behind {
             Pending::More
         } else if woken.network || due {
             self.take_datagrams(now)
         } else {
             Pending::Drained
         };
-        self.take_errors(now, network);
+        self.take_errors(now, datagrams);
         if asked && due {
-            clients = self.take_requests(now);
+            requests = self.intake.take_requests(now, &mut self.executor);
         }
         if woken.signals {
-            self.take_signals(now);
+            for request in self.signals.take() {
+                self.on_signal(now, request);
+            }
         }
-        self.on_time(now, network);
-        self.requests.end_turn(now, self.node.is_streaming());
-        self.clients.flush();
-        let has_more = clients == Pending::More || self.clients.is_behind() || self.endpoint.has_reports();
-        if has_more { Pending::More } else { network }
+        self.on_time(now, datagrams);
+        self.intake.readiness.end_turn(now, self.executor.node.is_streaming());
+        let Handles { clients, network, .. } = &mut self.executor.io;
+        clients.flush();
+        let has_more = requests == Pending::More || clients.is_behind() || network.endpoint.has_reports();
+        if has_more { Pending::More } else { datagrams }
+    }
+
+    /// Passes a batch of datagrams from each socket to the node. Returns whether there may be more.
+    fn take_datagrams(&mut self, now: Instant) -> Pending {
+        self.executor.submit_host_stats(now);
+        let Executor { node, io, .. } = &mut self.executor;
+        let left = io.network.receive(|batch| node.handle_datagrams(now, batch));
+        self.executor.carry_out(now);
+        left
+    }
+
+    /// Reports undelivered datagrams to the node. All received datagrams are handled first: otherwise the last
+    /// datagrams of a peer that has exited would make it look alive again.
+    fn take_errors(&mut self, now: Instant, datagrams: Pending) {
+        let endpoint = &mut self.executor.io.network.endpoint;
+        endpoint.read_errors();
+        if datagrams == Pending::More {
+            return;
+        }
+        for report in endpoint.take_reports() {
+            let (node, peer) = (&mut self.executor.node, report.peer);
+            trace!(peer = %peer.address, reason = ?report.reason, "datagram was not delivered");
+            match report.reason {
+                Reason::PortClosed => node.handle_unreachable(now, peer, report.quoted()),
+                Reason::PacketTooBig { mtu } => node.handle_packet_too_big(now, peer, mtu, report.quoted()),
+                Reason::Interface { mtu } => node.handle_interface_mtu(now, peer, mtu),
+            }
+            self.executor.carry_out(now);
+        }
+    }
+
+    fn on_signal(&mut self, now: Instant, request: SignalRequest) {
+        let executor = &mut self.executor;
+        match request {
+            SignalRequest::Reload => {
+                info!("SIGHUP received: reopening the log and reloading the configuration on all nodes");
+                executor.io.log.reopen();
+                executor.node.reload(now);
+                executor.carry_out(now);
+            }
+            SignalRequest::Report => {
+                info!(status = %executor.service.node_status, "SIGUSR2 received: reporting the state");
+            }
+            SignalRequest::Terminate => {
+                if executor.shutdown.on_signal() {
+                    executor.node.leave(now);
+                    executor.carry_out(now);
+                }
+            }
+        }
+    }
+
+    /// Whether a timer of the node is due.
+    fn is_due(&self, now: Instant) -> bool {
+        self.executor.node.poll_timeout().is_some_and(|(at, _)| at <= now)
+    }
+
+    /// Handles the timers that are due: the node's, the watchdog, and the deadline for leaving the ring.
+    fn on_time(&mut self, now: Instant, datagrams: Pending) {
+        if self.is_due(now) {
+            if datagrams == Pending::More && self.deferred < DEFERRED_MAX {
+                self.deferred += 1;
+            } else {
+                self.deferred = 0;
+                self.executor.submit_host_stats(now);
+                self.executor.node.handle_timeout(now);
+                self.executor.carry_out(now);
+            }
+        }
+        if self.executor.io.store.is_busy() {
+            // The write may never complete: this reports a disk that does not respond.
+            self.executor.publish_status();
+        }
+        self.executor.service.handle_timeout(now);
+        self.executor.shutdown.handle_timeout(now);
     }
 }

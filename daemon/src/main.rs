@@ -25,6 +25,7 @@ mod readiness;
 mod reload;
 mod run;
 mod scheduling;
+mod start_error;
 mod state_dir;
 mod sys;
 mod systemd;

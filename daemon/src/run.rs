@@ -2,7 +2,6 @@
 
 use std::{
     io,
-    net::SocketAddr,
     path::Path,
     thread,
     time::{Duration, Instant},
@@ -10,7 +9,6 @@ use std::{
 
 use bytes::Bytes;
 use config::{Config, Diagnostics, FileChoice, LoggingSettings, Severity};
-use ipc::server::BindError;
 use protocol::{BootId, RingSeq, ring::Boot};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use services::{
@@ -18,7 +16,7 @@ use services::{
     event::{NodeEvent, PreviousRun},
     executive::ConfigureReason,
 };
-use tracing::{error, info, warn};
+use tracing::{info, warn};
 
 use crate::{
     background::Launch,
@@ -27,13 +25,14 @@ use crate::{
     clients::Clients,
     clock::Clock,
     crash_notifier::CrashNotifier,
-    driver::{Bell, Driver, DriverIo, Entry, Signals},
+    driver::{Driver, Handles, Network, Signals, Startup, Wakeup},
     entries,
     facts::Inspector,
     log::{self, Log},
     observe::Observer,
     reload::Reload,
     scheduling,
+    start_error::StartError,
     state_dir::{StateDir, Store},
     sys,
     systemd::Manager,
@@ -136,49 +135,23 @@ fn log_settings(config: &Config, launch: &Launch) -> LoggingSettings {
     if launch.is_in_background() { log::in_background(settings) } else { settings }
 }
 
-/// Why the daemon could not start.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum Failed {
-    #[error("cannot start the IPC server for local clients: {0}")]
-    Ipc(#[from] BindError),
-    #[error("another program uses {0}; is corosync already running?")]
-    Running(SocketAddr),
-    #[error("cannot create the socket for {0}: {1}")]
-    Socket(SocketAddr, io::Error),
-    #[error("{0}: {1}")]
-    System(&'static str, io::Error),
-}
-
-impl Failed {
-    /// Logs the error and returns the exit status.
-    pub(crate) fn exit(self, launch: &Launch) -> Exit {
-        error!("{self}");
-        launch.explain(&self.to_string());
-        match self {
-            Self::Running(_) | Self::Ipc(BindError::InUse { .. }) => Exit::Running,
-            Self::Ipc(_) => Exit::Ipc,
-            Self::Socket(..) | Self::System(..) => Exit::System,
-        }
-    }
-}
-
 fn start(
     file: &Path,
     config: Config,
     launch: &mut Launch,
     log: &Log,
     signals: io::Result<Signals>,
-) -> Result<Exit, Failed> {
+) -> Result<Exit, StartError> {
     let manager = Manager::from_env();
-    let signals = signals.map_err(|error| Failed::System("cannot install signal handlers", error))?;
-    // Must come before the threads that ring it.
-    let bell = Bell::new().map_err(|error| Failed::System("cannot create the main loop", error))?;
+    let signals = signals.map_err(|error| StartError::System("cannot install signal handlers", error))?;
+    // Must come before the threads that use it.
+    let wakeup = Wakeup::new().map_err(|error| StartError::System("cannot create the main loop", error))?;
     let local = &config.cluster.local;
     let state = StateDir::new(&config.system.state_dir, local.node);
     let store = Store::start(state.clone())
-        .map_err(|error| Failed::System("cannot start the thread for the state directory", error))?;
+        .map_err(|error| StartError::System("cannot start the thread for the state directory", error))?;
     let observer = Observer::start(&config)
-        .map_err(|error| Failed::System("cannot start the thread for the history", error))?;
+        .map_err(|error| StartError::System("cannot start the thread for the history", error))?;
     // The state is read only after the IPC sockets are bound: they prove that no earlier incarnation still writes to
     // the directory.
     let clients = Clients::bind(&config.ipc, config.quorum.is_some())?;
@@ -187,7 +160,7 @@ fn start(
     // not keep a crash notifier's socket open.
     let crash_notifier = CrashNotifier::start();
     let inspector = Inspector::new(state.clone());
-    let entry = Entry::new(&config, state);
+    let (network, startup) = (Network::new(&config), Startup::new(&config, state));
     // The stored ring sequence replaces this one.
     let boot = Boot { id: BootId(random()?), seed: random()?, ring_seq: RingSeq::default() };
     let entries = entries::of(&config);
@@ -205,22 +178,9 @@ fn start(
     if let Some(settings) = reload.stored_offer() {
         node.propose_key(now, &settings);
     }
-    let handles = DriverIo {
-        clock,
-        bell,
-        entry,
-        launch,
-        clients,
-        store,
-        reload,
-        inspector,
-        signals,
-        manager,
-        observer,
-        crash_notifier,
-        log,
-    };
-    let driver = Driver::new(node, handles);
+    let handles =
+        Handles { network, clients, store, reload, inspector, observer, crash_notifier, launch, log };
+    let driver = Driver::new(node, handles, manager, clock, startup, signals, wakeup);
     // Must come after all helper threads are started: they keep normal priority.
     scheduling::apply(sched_rr);
     // Must come last: the memory that only the start has needed goes back to the kernel.
@@ -228,6 +188,6 @@ fn start(
     Ok(driver.run())
 }
 
-fn random() -> Result<u64, Failed> {
-    getrandom::u64().map_err(|error| Failed::System("cannot get random numbers", io::Error::other(error)))
+fn random() -> Result<u64, StartError> {
+    getrandom::u64().map_err(|error| StartError::System("cannot get random numbers", io::Error::other(error)))
 }

@@ -17,7 +17,7 @@ use super::port;
 use crate::{
     log::log_event,
     net::{Endpoint, Socket},
-    run::Failed,
+    start_error::StartError,
 };
 
 /// Where the node binds, and what is missing.
@@ -144,15 +144,15 @@ impl Sockets {
     }
 
     /// Why the daemon must end: no link works, and waiting does not help any of them.
-    pub(super) fn failure(&mut self) -> Option<Failed> {
+    pub(super) fn failure(&mut self) -> Option<StartError> {
         let is_final = |lack: &Lack| matches!(lack.obstacle, Obstacle::Other(_));
         if self.any_open() || !self.lacking.values().all(is_final) {
             return None;
         }
         match self.lacking.pop_first()? {
             (_, Lack { address, obstacle: Obstacle::Other(error), .. }) => Some(match error.kind() {
-                io::ErrorKind::AddrInUse => Failed::Running(address),
-                _ => Failed::Socket(address, error),
+                io::ErrorKind::AddrInUse => StartError::Running(address),
+                _ => StartError::Socket(address, error),
             }),
             _ => None,
         }
@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(sockets.awaited(), "this node's address 192.0.2.77, which no interface has");
         let mut sockets = Sockets::new(addresses(&[&taken.0]));
         sockets.open(now, &mut endpoint, |_| {});
-        assert!(matches!(sockets.failure(), Some(Failed::Running(_))), "another daemon of this user");
+        assert!(matches!(sockets.failure(), Some(StartError::Running(_))), "another daemon of this user");
     }
 
     #[test]

@@ -1,6 +1,6 @@
-//! The one place where the loop sleeps.
+//! The system call in which the loop sleeps.
 
-use std::{os::fd::AsFd, time::Duration};
+use std::{os::fd::BorrowedFd, time::Duration};
 
 use protocol::links::LinkId;
 use rustix::{
@@ -9,8 +9,7 @@ use rustix::{
 };
 use smallvec::SmallVec;
 
-use super::Driver;
-use crate::net::Pending;
+use crate::net::Endpoint;
 
 /// Signals, threads, clients, and a socket for each link.
 const SOURCES_MAX: usize = 3 + LinkId::COUNT;
@@ -26,34 +25,28 @@ pub(super) struct Woken {
     pub(super) network: bool,
 }
 
-impl Driver<'_> {
-    /// Sleeps until a source has input or a timer is due. If something is `left` to do, it only looks.
-    pub(super) fn wait(&mut self, left: Pending) -> Woken {
-        let longest = match left {
-            Pending::More => Some(Duration::ZERO),
-            Pending::Drained => {
-                let now = self.clock.now();
-                self.next_due(now).map(|at| at.since(now))
-            }
-        };
-        let longest = longest.and_then(|longest| Timespec::try_from(longest).ok());
-        let waits_for_clients = !self.requests.is_paused();
-        let own = [self.signals.as_fd(), self.bell.as_fd()];
-        let clients = waits_for_clients.then(|| self.clients.as_fd());
-        let all = own.into_iter().chain(clients).chain(self.endpoint.descriptors());
-        let mut sources: SmallVec<[PollFd<'_>; SOURCES_MAX]> =
-            all.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
-        // This fails if a signal arrives meanwhile. Its descriptor is readable in the next turn.
-        let _ = poll(&mut sources, longest.as_ref());
-        let found: SmallVec<[PollFlags; SOURCES_MAX]> =
-            sources.into_iter().map(|source| source.revents()).collect();
-        let mut found = found.into_iter();
-        let mut has_input = || found.next().is_some_and(|flags| !flags.is_empty());
-        Woken {
-            signals: has_input(),
-            threads: has_input(),
-            clients: waits_for_clients && has_input(),
-            network: self.endpoint.set_ready(found),
-        }
+/// Sleeps until a descriptor is readable or `timeout` has passed. `clients` is `None` while the loop ignores them.
+pub(super) fn wait(
+    signals: BorrowedFd<'_>,
+    threads: BorrowedFd<'_>,
+    clients: Option<BorrowedFd<'_>>,
+    endpoint: &mut Endpoint,
+    timeout: Option<Duration>,
+) -> Woken {
+    let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
+    let all = [signals, threads].into_iter().chain(clients).chain(endpoint.descriptors());
+    let mut sources: SmallVec<[PollFd<'_>; SOURCES_MAX]> =
+        all.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
+    // This fails if a signal arrives meanwhile. Its descriptor is readable in the next turn.
+    let _ = poll(&mut sources, timeout.as_ref());
+    let found: SmallVec<[PollFlags; SOURCES_MAX]> =
+        sources.into_iter().map(|source| source.revents()).collect();
+    let mut found = found.into_iter();
+    let mut has_input = || found.next().is_some_and(|flags| !flags.is_empty());
+    Woken {
+        signals: has_input(),
+        threads: has_input(),
+        clients: clients.is_some() && has_input(),
+        network: endpoint.set_ready(found),
     }
 }

@@ -1,39 +1,38 @@
-//! The facts that the main loop has for a report about this node: see [`crate::facts`].
+//! The part of a node report that only the main loop can provide: see [`crate::facts`].
 
 use std::collections::BTreeMap;
 
+use config::Config;
 use protocol::{
     Instant,
     links::{LinkId, LinkStatus, Quality},
 };
+use services::Executive;
 
-use super::Driver;
+use super::sockets::Sockets;
 use crate::{clock, facts::Facts};
 
-/// Most links that are reported. With eight links to each of 63 nodes, a report would be too long.
+/// The maximum number of links in a report. With eight links to each of 63 nodes, a report would be too long.
 const LINKS_MAX: usize = 64;
 
-impl Driver<'_> {
-    /// Begins a report about this node.
-    pub(super) fn inspect(&mut self, now: Instant) {
-        let mut facts = Facts::default();
-        facts.add("version", env!("CARGO_PKG_VERSION"));
-        facts.add("clock", clock::unix_time().as_millis());
-        if let Some((at, delay)) = self.node.stats().last_pause {
-            facts.add("pause", format_args!("{} {}", delay.as_millis(), now.since(at).as_secs()));
-        }
-        for (link, _) in self.entry.sockets.links().into_iter().filter(|(_, is_open)| !is_open) {
-            facts.add("no_socket", link);
-        }
-        let links: Vec<LinkStatus> = self.node.links().links().collect();
-        add_links(&mut facts, &links);
-        let running = self.reload.running();
-        facts.add("token", running.executive.ring.token_timeout.as_millis());
-        if !running.system.sched_rr {
-            facts.add("real_time", "off");
-        }
-        self.inspector.start(facts, &self.store, &self.reload);
+/// The first facts of a report about this node. `running`: the active configuration.
+pub(super) fn collect(now: Instant, node: &Executive, sockets: &Sockets, running: &Config) -> Facts {
+    let mut facts = Facts::default();
+    facts.add("version", env!("CARGO_PKG_VERSION"));
+    facts.add("clock", clock::unix_time().as_millis());
+    if let Some((at, delay)) = node.stats().last_pause {
+        facts.add("pause", format_args!("{} {}", delay.as_millis(), now.since(at).as_secs()));
     }
+    for (link, _) in sockets.links().into_iter().filter(|(_, is_open)| !is_open) {
+        facts.add("no_socket", link);
+    }
+    let links: Vec<LinkStatus> = node.links().links().collect();
+    add_links(&mut facts, &links);
+    facts.add("token", running.executive.ring.token_timeout.as_millis());
+    if !running.system.sched_rr {
+        facts.add("real_time", "off");
+    }
+    facts
 }
 
 fn add_links(facts: &mut Facts, links: &[LinkStatus]) {

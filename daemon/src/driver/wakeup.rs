@@ -14,12 +14,12 @@ use rustix::{
 
 /// Wakes the loop when a channel that the loop has polled has a message: it is the waker of the loop's only task.
 #[derive(Debug)]
-pub(crate) struct Bell(OwnedFd);
+pub(crate) struct Wakeup(OwnedFd);
 
-impl Bell {
-    /// Creates a bell that has rung once. So the first turn polls all channels.
+impl Wakeup {
+    /// Creates an eventfd that is already readable, so that the first turn polls all channels.
     ///
-    /// Call this before any thread starts that will ring it. A thread with a descriptor table of its own has only the
+    /// Call this before any thread starts that will use it. A thread with a descriptor table of its own has only the
     /// descriptors that exist by then, see [`sys::separate_descriptors`](crate::sys::separate_descriptors).
     ///
     /// # Errors
@@ -29,28 +29,31 @@ impl Bell {
         Ok(Arc::new(Self(eventfd(1, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))
     }
 
-    /// Makes the descriptor unreadable until the next ring. Call this before the channels are polled: a message that
-    /// comes later rings again.
-    pub(super) fn answer(&self) {
-        // This fails only if it has not rung.
+    /// Makes the descriptor unreadable until the next wake-up. Call this before the channels are polled: a message that
+    /// arrives later wakes the loop again.
+    pub(super) fn reset(&self) {
+        // This fails only if there was no wake-up.
         let _ = read(&self.0, &mut [0; 8]);
     }
 }
 
-impl Wake for Bell {
+impl Wake for Wakeup {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let rung = write(&self.0, &1_u64.to_ne_bytes());
+        let written = write(&self.0, &1_u64.to_ne_bytes());
         // Without the descriptor, the loop would find the message only when something else wakes it.
-        debug_assert!(rung.is_ok(), "the bell is younger than this thread's descriptor table: {rung:?}");
+        debug_assert!(
+            written.is_ok(),
+            "the eventfd is newer than this thread's descriptor table: {written:?}"
+        );
     }
 }
 
-impl AsFd for Bell {
-    /// Readable when it has rung.
+impl AsFd for Wakeup {
+    /// Readable after a wake-up.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
@@ -70,19 +73,19 @@ mod tests {
     use crate::sys;
 
     #[test]
-    fn a_message_from_another_thread_rings_once_for_each_time_the_channel_was_polled() {
-        let has_rung = |bell: &Bell, seconds| {
+    fn a_message_from_another_thread_wakes_the_loop_once_for_each_time_the_channel_was_polled() {
+        let is_readable = |wakeup: &Wakeup, seconds| {
             let limit = Timespec { tv_sec: seconds, tv_nsec: 0 };
-            poll(&mut [PollFd::new(bell, PollFlags::IN)], Some(&limit)).expect("polled") == 1
+            poll(&mut [PollFd::new(wakeup, PollFlags::IN)], Some(&limit)).expect("polled") == 1
         };
-        let bell = Bell::new().expect("a descriptor");
+        let wakeup = Wakeup::new().expect("a descriptor");
         let (sender, mut messages) = mpsc::channel(4);
-        let waker = Waker::from(Arc::clone(&bell));
+        let waker = Waker::from(Arc::clone(&wakeup));
         let cx = &mut Context::from_waker(&waker);
-        assert!(has_rung(&bell, 0), "the first turn polls all channels");
+        assert!(is_readable(&wakeup, 0), "the first turn polls all channels");
         for round in 0..3 {
-            bell.answer();
-            assert!(!has_rung(&bell, 0));
+            wakeup.reset();
+            assert!(!is_readable(&wakeup, 0));
             assert!(messages.poll_recv(cx).is_pending());
             let sender = sender.clone();
             let thread = thread::spawn(move || {
@@ -90,8 +93,8 @@ mod tests {
                 sys::separate_descriptors();
                 sender.blocking_send(round)
             });
-            assert!(has_rung(&bell, 10), "round {round}");
-            thread.join().expect("no panic").expect("the receiver lives");
+            assert!(is_readable(&wakeup, 10), "round {round}");
+            thread.join().expect("no panic").expect("the receiver exists");
             assert_eq!(messages.poll_recv(cx), Poll::Ready(Some(round)));
         }
     }

@@ -1,0 +1,323 @@
+//! Carries out the node's effects, and passes the results of helper threads back to it.
+
+use std::{
+    collections::VecDeque,
+    task::{Context, Poll, Waker},
+};
+
+use bytes::Bytes;
+use config::{LogLevel, LoggingSettings};
+use ipc::message::{
+    Reply,
+    cfg::{self, Command},
+};
+use protocol::Instant;
+use services::{
+    Executive,
+    event::StoredFiles,
+    executive::{CheckId, Checked, ConfigureReason, Done, Effect, Proposal, Verbosity},
+};
+use tracing::{debug, error, info, warn};
+
+use super::{loop_facts, network::Network, service_status::ServiceStatus, shutdown::Shutdown};
+use crate::{
+    background::Launch,
+    cli::Exit,
+    clients::{self, Clients},
+    clock,
+    crash_notifier::CrashNotifier,
+    entries,
+    facts::Inspector,
+    join::Invitations,
+    key,
+    log::{self, Log},
+    observe::{Call, HostFigures, Observer},
+    reload::Reload,
+    state_dir::Store,
+};
+
+/// The I/O handles on which effects are carried out.
+pub(crate) struct Handles<'a> {
+    pub(crate) network: Network,
+    pub(crate) clients: Clients,
+    pub(crate) store: Store,
+    pub(crate) reload: Reload,
+    pub(crate) inspector: Inspector,
+    pub(crate) observer: Observer,
+    pub(crate) crash_notifier: CrashNotifier,
+    pub(crate) launch: &'a mut Launch,
+    pub(crate) log: &'a Log,
+}
+
+/// A node together with everything that its effects act on.
+///
+/// Call [`carry_out`](Self::carry_out) after passing any input to `node`.
+pub(super) struct Executor<'a> {
+    pub(super) node: Executive,
+    pub(super) io: Handles<'a>,
+    pub(super) service: ServiceStatus,
+    pub(super) shutdown: Shutdown,
+    invitations: Invitations,
+    /// Effects that completed immediately, and that the node has not been told about yet.
+    done: VecDeque<Done>,
+}
+
+impl<'a> Executor<'a> {
+    pub(super) fn new(node: Executive, io: Handles<'a>, service: ServiceStatus) -> Self {
+        let invitations = Invitations::new(io.reload.running());
+        Self { node, io, service, shutdown: Shutdown::default(), invitations, done: VecDeque::new() }
+    }
+
+    /// Carries out all effects of the node, in their order.
+    pub(super) fn carry_out(&mut self, now: Instant) {
+        loop {
+            while let Some(effect) = self.node.poll_effect() {
+                self.carry_out_one(now, effect);
+            }
+            let Some(done) = self.done.pop_front() else { return };
+            self.node.handle_done(now, done);
+        }
+    }
+
+    fn carry_out_one(&mut self, now: Instant, effect: Effect) {
+        match effect {
+            Effect::Transmit => {
+                let batch = self.node.transmits(key::salt());
+                self.io.network.endpoint.send_batch(batch);
+                batch.clear();
+            }
+            Effect::StoreRingSeq(seq) => {
+                if self.io.store.request(seq) {
+                    self.done.push_back(Done::RingSeqStored(seq));
+                }
+            }
+            Effect::StoreVotes { record, votes } => self.io.store.remember(record, votes),
+            Effect::Reply { client, reply } => self.io.clients.reply(client, &reply),
+            Effect::Notify { client, event } => self.io.clients.notify(client, &event),
+            Effect::Disconnect { client, cause } => {
+                debug!(client = client.0, %cause, "disconnecting client");
+                if cause.is_fault()
+                    && let Some(pid) = self.io.clients.pid(client)
+                {
+                    self.io.observer.note_cut_off(pid, None, &cause);
+                }
+                self.io.clients.disconnect(client);
+            }
+            Effect::FlowControl(flow_control) => self.io.clients.set_flow_control(flow_control),
+            Effect::ClientFlowControl { client, flow } => {
+                self.io.clients.set_client_flow_control(client, flow)
+            }
+            Effect::Authorise(access) => {
+                self.io.observer.authorise(&access);
+                self.io.clients.authorise(access);
+            }
+            Effect::Denied(denial) => clients::log_denial(denial),
+            Effect::LogLevel(verbosity) => {
+                let level = match verbosity {
+                    Verbosity::Normal => None,
+                    Verbosity::Debug => Some(LogLevel::Debug),
+                    Verbosity::Trace => Some(LogLevel::Trace),
+                };
+                self.change_log(self.io.reload.logging(level));
+            }
+            Effect::Ready => {
+                info!("initial synchronisation complete: the node is ready");
+                self.service.manager.ready();
+            }
+            Effect::Status(line) => {
+                self.service.node_status = line;
+                self.publish_status();
+            }
+            Effect::Event(position, event) => self.io.observer.note(position, &event),
+            Effect::History(step) => self.io.observer.carry_out(step),
+            Effect::Check(check) => self.io.reload.check(check, None),
+            Effect::CheckKey(check, key) => self.io.reload.check(check, Some(Proposal::Key(key))),
+            Effect::CheckFile(check, file) => self.io.reload.check(check, Some(Proposal::File(file))),
+            Effect::KeepFile(check) => self.io.reload.keep(check),
+            Effect::TakeFile(text) => self.io.reload.take_newer(text),
+            Effect::Retire { by } => {
+                info!(%by, "this node was removed: its configuration file will be renamed after it leaves the ring");
+                self.io.reload.retire();
+            }
+            Effect::Invite(client, invitation) => self.invitations.ask(client, invitation),
+            Effect::DrawKey { client, allows_absent } => {
+                self.done.push_back(Done::KeyDrawn(client, self.io.reload.draw_key(allows_absent)));
+            }
+            Effect::KeyAdopted => {
+                if let Some(config) = self.io.reload.adopt_key() {
+                    self.node.adopt_key(&config.executive);
+                }
+            }
+            Effect::Apply(check) => self.apply(now, check),
+            Effect::DropCheck(check) => self.io.reload.forget(check),
+            Effect::Inspect => {
+                let facts =
+                    loop_facts::collect(now, &self.node, &self.io.network.sockets, self.io.reload.running());
+                self.io.inspector.start(facts, &self.io.store, &self.io.reload);
+            }
+            Effect::ReopenLogs => {
+                info!("reopening the log");
+                self.io.log.reopen();
+            }
+            Effect::Leaving => {
+                self.service.manager.stopping();
+                self.io.clients.accept(false);
+                self.shutdown.on_leaving(now);
+            }
+            Effect::Restart => {
+                info!("leaving the ring to restart, as requested by corosyncctl restart");
+                self.shutdown.restart_after_leaving();
+            }
+            Effect::Killed { by, reason } => {
+                error!("Killed by node {by} : {reason}");
+                self.shutdown.exit_now(Exit::Killed);
+            }
+            Effect::Cloned => {
+                // The original may still be running.
+                self.io.crash_notifier.withdraw();
+                self.shutdown.exit_now(Exit::Copied);
+            }
+            Effect::Left => {
+                info!("the node has left the ring");
+                self.io.crash_notifier.withdraw();
+                self.shutdown.on_left();
+            }
+            Effect::Refused => self.shutdown.exit_now(Exit::DuplicateNode),
+        }
+    }
+
+    /// Applies a new configuration to the daemon itself: the log, and the cmap keys.
+    fn apply(&mut self, now: Instant, check: CheckId) {
+        let Some((config, delta)) = self.io.reload.apply(check) else { return };
+        self.change_log(config.logging.clone());
+        self.io.network.mark(config.ip_dscp);
+        self.io.observer.configure(&config);
+        // Until the move, the other nodes use the old addresses.
+        let until = self.node.next_move().unwrap_or(now);
+        self.io.network.sockets.change(now, config.cluster.local.bound.clone(), until);
+        // Clients that track these keys are notified. The access rules of the IPC server are derived from them too.
+        self.node.configure(now, ConfigureReason::Reload, entries::of(&config));
+        self.node.keep_file(now, config.version(), Bytes::copy_from_slice(config.text.as_bytes()));
+        config.warnings.iter().for_each(|warning| warn!("{warning}"));
+        for line in delta.lines() {
+            info!("configuration changed: {line}");
+        }
+        for line in delta.at_restart() {
+            warn!("{line}");
+        }
+    }
+
+    fn change_log(&self, settings: LoggingSettings) {
+        let is_in_background = self.io.launch.is_in_background();
+        self.io.log.change(&if is_in_background { log::in_background(settings) } else { settings });
+    }
+
+    /// Updates the line for `systemctl status`, and reports a change in the health of the state directory.
+    pub(super) fn publish_status(&mut self) {
+        let disk = self.io.store.trouble();
+        self.io.observer.note_disk(StoredFiles::State, disk);
+        let sockets = self.io.network.sockets.trouble();
+        self.service.publish(disk.into_iter().chain(sockets.as_deref()));
+    }
+
+    /// Passes the wall-clock time and the IPC statistics to the node, if a client has requested them.
+    pub(super) fn submit_host_stats(&mut self, now: Instant) {
+        if self.node.wants_host_stats(now) {
+            self.node.handle_socket_stats(self.io.network.figures());
+            self.node.handle_host_stats(now, clock::unix_time(), self.io.clients.figures());
+        }
+    }
+
+    /// Gives the crash notifier a new notice if the current one is outdated.
+    pub(super) fn refresh_crash_notice(&mut self) {
+        if self.node.wants_crash_notice() || self.io.crash_notifier.wants_notice() {
+            self.io.crash_notifier.keep(&self.node.crash_notice(key::salt()));
+        }
+    }
+
+    /// Handles one message from each helper thread that has any.
+    pub(super) fn take_results(&mut self, now: Instant, waker: &Waker) {
+        let cx = &mut Context::from_waker(waker);
+        let found = [
+            self.take_stored(now, cx),
+            self.take_checked(now, cx),
+            self.take_call(now, cx),
+            self.take_report(now, cx),
+            self.take_renewal(now, cx),
+            self.take_invitation(cx),
+            self.io.crash_notifier.poll_started(cx),
+        ];
+        if found.contains(&true) {
+            // A channel wakes the loop only if it was empty when it was polled. There may be more messages.
+            waker.wake_by_ref();
+        }
+    }
+
+    /// A write to the state directory has completed or failed.
+    fn take_stored(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let Poll::Ready(done) = self.io.store.poll_done(cx) else { return false };
+        if let Some(done) = done {
+            self.node.handle_done(now, done);
+            self.carry_out(now);
+        }
+        self.publish_status();
+        true
+    }
+
+    /// A configuration was checked.
+    fn take_checked(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let Poll::Ready((check, checked)) = self.io.reload.poll_checked(cx) else { return false };
+        if let (Checked::Good(settings), true) = (&checked, self.io.reload.has_offer(check)) {
+            self.node.propose_key(now, settings);
+        }
+        self.node.handle_done(now, Done::Checked(check, checked));
+        self.carry_out(now);
+        true
+    }
+
+    /// A thread of the observer needs something. If it has timed out meanwhile, the answer is dropped.
+    fn take_call(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let Poll::Ready(call) = self.io.observer.poll_call(cx) else { return false };
+        match call {
+            Call::Snapshot(reply) => {
+                let host =
+                    HostFigures { server: self.io.clients.figures(), sockets: self.io.network.figures() };
+                let _ = reply.try_send(self.io.observer.take(now, &self.node, host));
+            }
+            Call::Collect { since, steps } => {
+                self.io.observer.collect(steps);
+                self.node.collect_histories(now, since);
+            }
+            Call::Read(request, rows) => self.node.handle_done(now, Done::HistoryRead(request, rows)),
+            Call::Disk(trouble) => self.io.observer.note_disk(StoredFiles::History, trouble.as_deref()),
+            Call::Kept(event) => drop(self.io.observer.log_and_count(&event)),
+        }
+        self.carry_out(now);
+        true
+    }
+
+    /// A report about this node is complete.
+    fn take_report(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let Poll::Ready(report) = self.io.inspector.poll_report(cx) else { return false };
+        self.node.handle_done(now, Done::Inspected(report));
+        self.carry_out(now);
+        true
+    }
+
+    /// A newer configuration from another node was written to the file.
+    fn take_renewal(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        let is_renewed = self.io.reload.poll_renewed(cx);
+        if is_renewed {
+            self.node.reload(now);
+            self.carry_out(now);
+        }
+        is_renewed
+    }
+
+    /// There is an answer for a client that has invited a new machine.
+    fn take_invitation(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some((client, code)) = self.invitations.poll_answer(cx) else { return false };
+        self.io.clients.reply(client, &Reply::Cfg(cfg::Reply::Command(Command::Invite, code)));
+        true
+    }
+}

@@ -1,0 +1,68 @@
+//! The node's UDP sockets together with the options that each new socket gets.
+
+use config::Config;
+use protocol::Instant;
+use services::executive::{Received, SocketStats};
+use throttle::Throttle;
+use tracing::warn;
+
+use super::sockets::Sockets;
+use crate::{
+    key,
+    net::{Endpoint, Pending},
+};
+
+/// The open sockets, and those that are still to be bound.
+pub(crate) struct Network {
+    pub(super) endpoint: Endpoint,
+    pub(super) sockets: Sockets,
+    /// The differentiated services code point of all packets.
+    dscp: u8,
+    /// The cluster's tag in all packets.
+    cluster_tag: u16,
+    receive_errors: Throttle<std::time::Instant>,
+}
+
+impl Network {
+    /// No socket is open yet.
+    pub(crate) fn new(config: &Config) -> Self {
+        Self {
+            endpoint: Endpoint::new(),
+            sockets: Sockets::new(config.cluster.local.bound.clone()),
+            dscp: config.ip_dscp,
+            cluster_tag: key::cluster_tag(config),
+            receive_errors: Throttle::default(),
+        }
+    }
+
+    /// Binds the missing sockets as far as possible, and closes obsolete ones.
+    pub(super) fn bind(&mut self, now: Instant) {
+        self.sockets.open(now, &mut self.endpoint, |socket| {
+            socket.mark(self.dscp);
+            socket.filter(self.cluster_tag);
+        });
+    }
+
+    /// Sets the differentiated services code point of current and future sockets.
+    pub(super) fn mark(&mut self, dscp: u8) {
+        if self.dscp != dscp {
+            self.dscp = dscp;
+            self.endpoint.mark(dscp);
+        }
+    }
+
+    /// Receives a batch of datagrams from each socket. Returns whether there may be more.
+    pub(super) fn receive(&mut self, deliver: impl FnMut(&mut [Received<'_>])) -> Pending {
+        self.endpoint.receive(deliver).unwrap_or_else(|error| {
+            if let Some(suppressed) = self.receive_errors.admit(std::time::Instant::now(), ()) {
+                warn!(%error, suppressed, "cannot receive datagrams");
+            }
+            Pending::Drained
+        })
+    }
+
+    /// Whether each link has a socket, and how many datagrams the kernel has refused to send.
+    pub(super) fn figures(&self) -> SocketStats {
+        SocketStats { links: self.sockets.links(), unsent: self.endpoint.unsent() }
+    }
+}

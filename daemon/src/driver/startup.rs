@@ -1,0 +1,149 @@
+//! What a node needs before it looks for a ring: its stored state, and then a socket on one of its links. Until then it is
+//! outside any ring, but already serves clients.
+
+use std::time::Duration;
+
+use config::Config;
+use protocol::{Instant, RingSeq};
+use tracing::{error, info};
+use votes::VoteHistory;
+
+use super::{executor::Executor, network::Network};
+use crate::state_dir::{Loaded, LoadedVotes, Origin, StateDir, Unusable};
+
+/// The progress of the start. Afterwards, it retries the sockets that are missing.
+#[derive(Debug)]
+pub(crate) struct Startup {
+    state: StateDir,
+    /// Votes are stored only with a quorum provider.
+    has_votes: bool,
+    step: Step,
+}
+
+/// The next thing that the node needs.
+#[derive(Clone, Copy, Debug)]
+enum Step {
+    /// The state of its earlier incarnations. If the disk does not respond by `until`, that state counts as unusable.
+    State { until: Instant },
+    /// A socket on one of its links.
+    Socket { stored: RingSeq },
+    /// Nothing.
+    Nothing,
+}
+
+/// The timeout for reading the state directory.
+const READ_MAX: Duration = Duration::from_secs(3);
+
+impl Startup {
+    /// The start of a node with this configuration and state directory.
+    pub(crate) fn new(config: &Config, state: StateDir) -> Self {
+        Self { state, has_votes: config.quorum.is_some(), step: Step::Nothing }
+    }
+
+    /// When to call [`Self::advance`] at the latest.
+    pub(super) fn due(&self, network: &Network) -> Option<Instant> {
+        match self.step {
+            Step::State { until } => Some(until),
+            Step::Socket { .. } | Step::Nothing => network.sockets.due(),
+        }
+    }
+
+    /// Starts to read the stored state.
+    pub(super) fn begin(&mut self, now: Instant, executor: &mut Executor<'_>) {
+        executor.io.store.read();
+        self.step = Step::State { until: now + READ_MAX };
+        let file = self.state.ring_seq_file();
+        executor.node.wait_for(now, &format!("this node's stored state in {}", file.display()));
+    }
+
+    /// Takes the steps that are possible now.
+    pub(super) fn advance(&mut self, now: Instant, executor: &mut Executor<'_>) {
+        if let Step::State { until } = self.step {
+            let found = match executor.io.store.take_found() {
+                Some(found) => found,
+                None if until <= now => executor.io.store.give_up(),
+                None => return,
+            };
+            log_loaded(&self.state, &found.ring_seq);
+            if self.has_votes {
+                executor.node.restore_votes(history(&self.state, found.votes));
+            }
+            self.step = Step::Socket { stored: found.ring_seq.ring_seq };
+        }
+        if executor.io.network.sockets.due().is_some_and(|at| at <= now) {
+            self.bind(now, executor);
+        }
+    }
+
+    /// Binds the missing sockets. With the first one, the node starts to look for its ring.
+    fn bind(&mut self, now: Instant, executor: &mut Executor<'_>) {
+        executor.io.network.bind(now);
+        let sockets = &mut executor.io.network.sockets;
+        if let Step::Socket { stored } = self.step {
+            if let Some(failed) = sockets.failure() {
+                return executor.shutdown.exit_now(failed.exit(executor.io.launch));
+            }
+            if sockets.any_open() {
+                self.step = Step::Nothing;
+                executor.node.enter(now, stored);
+            } else {
+                executor.node.wait_for(now, &sockets.awaited());
+            }
+        }
+        for event in sockets.report(now) {
+            executor.io.observer.note_own(&event);
+        }
+        executor.carry_out(now);
+        executor.publish_status();
+        executor.io.launch.succeed();
+    }
+}
+
+fn log_loaded(state: &StateDir, loaded: &Loaded) {
+    let file = state.ring_seq_file();
+    let file = file.display();
+    match &loaded.origin {
+        Origin::Stored => {
+            info!(ring.seq = %loaded.ring_seq, "ring sequence is read from the state directory");
+        }
+        Origin::Missing => info!(%file, "no ring sequence is stored: this is the first start of this node"),
+        Origin::Unusable(Unusable::Corosync) => info!(
+            %file, ring.seq = %loaded.ring_seq,
+            "the stored ring sequence is corosync's: continuing with a number far above any that this node has used"
+        ),
+        Origin::Unusable(cause) => error!(
+            %file, %cause, ring.seq = %loaded.ring_seq,
+            "cannot use the stored ring sequence: continuing with a number far above any that this node has used"
+        ),
+    }
+}
+
+/// Logs the votes that earlier incarnations of this node have stored, and converts them for the node.
+fn history(state: &StateDir, votes: LoadedVotes) -> VoteHistory {
+    let file = state.votes_file();
+    let file = file.display();
+    match votes {
+        LoadedVotes::Stored(memory) => {
+            let (number, expected) = (memory.voter_set.number, memory.voter_set.expected);
+            info!(
+                changes = number,
+                expected,
+                highest = memory.expected_max,
+                "votes are read from the state directory"
+            );
+            VoteHistory::Stored(memory)
+        }
+        LoadedVotes::Missing => {
+            info!(%file, "no votes are stored: using the votes of the configuration file");
+            VoteHistory::FirstStart
+        }
+        LoadedVotes::Unusable(cause) => {
+            error!(
+                %file, %cause,
+                "cannot use the stored votes: this node's vote counts again when all nodes are present or it joins a \
+                 quorate partition"
+            );
+            VoteHistory::Unreadable
+        }
+    }
+}
