@@ -3,6 +3,7 @@
 //! Lines are formatted where the event occurs, and written by a separate thread. A bounded queue connects the two. If
 //! the terminal, the pipe or the journal blocks, lines are dropped and counted, and the daemon continues.
 
+mod escape;
 mod event;
 mod format;
 mod journal;

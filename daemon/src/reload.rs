@@ -1,5 +1,9 @@
 //! Reads and checks the configuration file in a separate thread, and keeps the result until the cluster has decided.
 
+mod candidate;
+mod distribution;
+mod installation;
+
 use std::{
     io,
     path::{Path, PathBuf},
@@ -9,13 +13,18 @@ use std::{
 };
 
 use bytes::Bytes;
-use config::{Config, Delta, Diagnostics, FileChoice, LogLevel, LoggingSettings, Severity, replace};
+use config::{Config, Delta, FileChoice, LogLevel, LoggingSettings, replace};
 use protocol::crypto::ClusterKey;
 use services::executive::{CheckId, Checked, ExecutiveSettings, KeyProposal, Proposal};
 use tokio::sync::mpsc;
 use tracing::{error, info};
 
-use crate::{distribution, installation::Installation, key};
+pub(crate) use self::candidate::Found;
+use self::{
+    candidate::{Candidate, judge, problems},
+    installation::Installation,
+};
+use crate::key;
 
 /// The active configuration, and checks of a new one.
 ///
@@ -44,34 +53,8 @@ pub(crate) struct Reload {
 /// Reads and checks the configuration file.
 type Read = dyn Fn() -> Result<Config, Checked> + Send + Sync;
 
-/// The result of a check: a valid configuration, or what is wrong.
-pub(crate) type Found = Result<Box<Candidate>, Checked>;
-
 /// Checks the file once, and returns the active configuration with the result. It may block for ever.
 pub(crate) type Preview = Box<dyn FnOnce() -> (Arc<Config>, Found) + Send>;
-
-/// A valid configuration that is not active yet.
-#[derive(Debug)]
-pub(crate) struct Candidate {
-    /// The new configuration. Keys that need a restart have their values in use.
-    pub(crate) config: Config,
-    /// The differences from the active configuration, without a distributed cluster key.
-    pub(crate) delta: Delta,
-    /// The cluster key in `config`, if another node has distributed it.
-    offered: Option<ClusterKey>,
-    /// Its text was distributed, and is stored beside the configuration file.
-    pub(crate) has_new_file: bool,
-}
-
-impl Candidate {
-    /// Decrypts and stores a cluster key that another node has distributed, and uses it in place of the one in the key file.
-    fn with_key(mut self: Box<Self>, running: &Config, offer: &KeyProposal) -> Found {
-        let key = key::receive(running, &offer.wrapped).map_err(|line| Checked::Bad(vec![line]))?;
-        self.config.set_key(key.clone());
-        self.offered = Some(key);
-        Ok(self)
-    }
-}
 
 /// What was distributed last, on its way into the files of this node.
 #[derive(Clone, Debug, Default)]
@@ -352,54 +335,6 @@ const CHECKS_MAX: usize = 4;
 
 fn read(file: &Path, choice: FileChoice) -> Result<Config, Checked> {
     config::load_for_reload(file, choice).map_err(|found| Checked::Bad(problems(&found)))
-}
-
-/// Decides whether a valid configuration can replace the active one.
-pub(crate) fn judge(running: &Config, config: Config) -> Found {
-    let file = config.file.clone();
-    let of_file = |problem: String| format!("{}: {problem}", file.display());
-    match config::reload(running, config) {
-        Ok((config, delta)) => {
-            let missing: Vec<String> = unavailable(running, &config).map(of_file).collect();
-            if missing.is_empty() {
-                Ok(Box::new(Candidate { config, delta, offered: None, has_new_file: false }))
-            } else {
-                Err(Checked::Bad(missing))
-            }
-        }
-        Err(refusals) => Err(Checked::Bad(refusals.iter().map(ToString::to_string).map(of_file).collect())),
-    }
-}
-
-/// New addresses of this node that it could not use. If they were applied, the others would lose it.
-fn unavailable(running: &Config, new: &Config) -> impl Iterator<Item = String> {
-    let present = move || running.cluster.local.bound.iter().map(|(_, address)| address);
-    new.cluster.local.bound.iter().filter_map(move |(link, address)| {
-        if present().any(|known| known == address) {
-            return None;
-        }
-        let error = crate::net::bind_udp(address).err()?;
-        let why = match error.kind() {
-            // This node closes its present sockets when it moves.
-            io::ErrorKind::AddrInUse if present().any(|own| own.port() == address.port()) => return None,
-            io::ErrorKind::AddrInUse => "another program uses it; `ss -ulnp` shows the program".to_owned(),
-            io::ErrorKind::AddrNotAvailable => {
-                "no interface of this node has it: add it to one, or correct the address".to_owned()
-            }
-            _ => error.to_string(),
-        };
-        Some(format!("this node would have the address {address} on link {link}, but {why}"))
-    })
-}
-
-/// The errors, one per line, without warnings and notes.
-pub(crate) fn problems(found: &Diagnostics) -> Vec<String> {
-    let errors = found.iter().filter(|problem| problem.severity == Severity::Error);
-    let mut lines: Vec<String> = errors.map(ToString::to_string).collect();
-    if found.left_out() > 0 {
-        lines.push(format!("and {} more problems", found.left_out()));
-    }
-    lines
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tracing_subscriber::{
     registry::LookupSpan,
 };
 
-use super::journal;
+use super::{escape::escape, journal};
 
 /// Formats a log line: `2026-11-20T12:03:18.123Z  INFO ring: entering GATHER ring.seq=4`. The journal adds its own
 /// time, so it gets `<6>ring: entering GATHER ring.seq=4`.
@@ -126,20 +126,6 @@ fn priority(level: Level) -> u8 {
         Level::INFO => 6,
         _ => 7,
     }
-}
-
-/// Escapes control characters. Fields contain names from clients and peers, which must not be able to forge a log
-/// line or send commands to a terminal.
-pub(super) fn escape(text: &str, line: &mut Writer<'_>) -> fmt::Result {
-    for part in text.split_inclusive(char::is_control) {
-        match part.char_indices().next_back() {
-            Some((end, control)) if control.is_control() => {
-                write!(line, "{}{}", part.get(..end).unwrap_or_default(), control.escape_default())?;
-            }
-            _ => line.write_str(part)?,
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

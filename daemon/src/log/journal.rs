@@ -12,7 +12,7 @@ use tracing::{
 };
 use tracing_subscriber::fmt::format::Writer;
 
-use super::format::escape;
+use super::escape::escape;
 
 /// The fields of a log line.
 #[derive(Debug, Default)]

@@ -13,7 +13,7 @@ use config::{
 use services::executive::{Checked, FileProposal};
 use tracing::{error, info, warn};
 
-use crate::reload::{Found, judge, problems};
+use super::candidate::{Found, judge, problems};
 
 /// Where log files may lie if another node sets their names.
 const LOG_DIRECTORY: &str = "/var/log";
