@@ -8,7 +8,7 @@
 //! | `net/receive.rs`     | receives all pending datagrams                                          | `recvmmsg`  |
 //! | [`Executive`]        | authenticates, orders and delivers; its effects say what to do          |             |
 //! | `driver/executor.rs` | draws a salt, with which the node encrypts what it sends                | `getrandom` |
-//! | `net/send.rs`        | sends the frames of a token visit to all peers, followed by the token   | `sendmmsg`  |
+//! | `net.rs`             | sends the frames of a token visit to all peers, followed by the token   | `sendmmsg`  |
 //! | `clients.rs`         | writes events into the clients' shared memory, and wakes each one once  | `sendto`    |
 //!
 //! A *turn* is one iteration of the loop. It takes a bounded amount of input from each source that is ready, in this

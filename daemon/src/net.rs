@@ -14,10 +14,11 @@ mod send;
 use std::{
     io,
     net::{SocketAddr, UdpSocket},
+    os::fd::AsFd,
     time::{Duration, Instant},
 };
 
-use protocol::links::LinkAddress;
+use protocol::links::{LinkAddress, Recipient, Transmit};
 use quinn_udp::{UdpSockRef, UdpSocketState};
 use rustix::{event::PollFlags, net::sockopt};
 use socket2::SockRef;
@@ -27,7 +28,11 @@ pub(crate) use self::endpoint::Endpoint;
 pub(crate) use self::errors::Reason;
 pub(crate) use self::open::{bind_udp, bind_udp_for, connect_tcp, listen_tcp};
 pub(crate) use self::receive::{Pending, Receiver};
-use self::{errors::Report, send::SendLog};
+use self::{
+    errors::{ErrorQueue, Report},
+    send::{Failure, Parcel, SendLog},
+};
+use crate::sys::{self, PerMessage};
 
 /// Requested size of the socket's send and receive buffers, in bytes each.
 const BUFFER_BYTES: usize = 8 << 20;
@@ -51,10 +56,7 @@ pub(crate) struct Socket {
     undivided_since: Option<Instant>,
     /// What the loop has found when it last waited: datagrams, errors, or nothing.
     ready: PollFlags,
-    /// Reports about undelivered datagrams that the node has not taken yet.
-    reports: Vec<Report>,
-    /// The MTU of the interface that last refused a datagram.
-    interface_mtu: Option<usize>,
+    errors: ErrorQueue,
     log: SendLog,
 }
 
@@ -76,11 +78,12 @@ impl Socket {
             state,
             undivided_since: None,
             ready: PollFlags::empty(),
-            reports: Vec::new(),
-            interface_mtu: None,
+            errors: ErrorQueue::default(),
             log: SendLog::default(),
         };
-        socket.keep_errors();
+        if let Err(error) = socket.state.enable_transport_errors(UdpSockRef::from(&socket.io)) {
+            debug!(%error, "cannot enable IP_RECVERR: dead peers are detected by timeout only");
+        }
         Ok(socket)
     }
 
@@ -104,6 +107,83 @@ impl Socket {
         self.io.local_addr().expect("a bound socket has an address")
     }
 
+    /// Drops most datagrams without this cluster tag. If the kernel refuses the filter, the daemon drops them itself.
+    pub(crate) fn filter(&self, cluster_tag: u16) {
+        if let Err(error) = filter::attach(&self.io, cluster_tag) {
+            warn!(%error, "cannot set a packet filter: packets that do not belong to the cluster cost more time");
+        }
+    }
+
+    /// Reads a bounded number of entries from the error queue.
+    fn read_errors(&mut self) -> Pending {
+        self.errors.read(self.bound.link, &self.io)
+    }
+
+    /// Sends these parcels in order, with one system call if none fails.
+    fn send_parcels(&mut self, parcels: &[Parcel<'_>]) {
+        let messages: PerMessage<_> = parcels.iter().map(Parcel::message).collect();
+        let (mut sent, mut failures) = (0, 0);
+        while let Some(parcel) = parcels.get(sent) {
+            match sys::send(self.io.as_fd(), &messages[sent..]) {
+                Ok(count) => (sent, failures) = (sent + count, 0),
+                // The error may be about a datagram that was sent earlier, to any peer.
+                Err(error) if errors::is_about_earlier(&error) && failures < AGAIN_MAX => {
+                    failures += 1;
+                    let _ = self.read_errors();
+                }
+                Err(error) => {
+                    self.on_refused(parcel, &error);
+                    (sent, failures) = (sent + 1, 0);
+                }
+            }
+        }
+    }
+
+    /// The kernel has refused this parcel.
+    fn on_refused(&mut self, parcel: &Parcel<'_>, error: &io::Error) {
+        let (to, count) = (parcel.to.address, parcel.count());
+        match Failure::of(error) {
+            Failure::TooLarge | Failure::NoAddress | Failure::Other if count > 1 => {
+                // The kernel may refuse only to divide the message: send the datagrams one by one.
+                self.on_undivided(error);
+                // No parcel takes another one any more, so their places do not matter.
+                let datagrams = parcel.bytes.chunks(parcel.segment);
+                let datagrams: Vec<_> = datagrams.map(|bytes| Parcel { bytes, ..*parcel }).collect();
+                self.send_parcels(&datagrams);
+            }
+            Failure::TooLarge => self.on_too_large(to, error, parcel.bytes.len(), parcel.probe),
+            _ => self.log.lost(to, error, count),
+        }
+    }
+
+    /// The interface has refused a datagram because of its size. The node is notified; a warning is logged unless it
+    /// was a probe.
+    fn on_too_large(&mut self, to: SocketAddr, error: &io::Error, size: usize, probe: bool) {
+        let Some(mtu) = self.errors.interface_mtu.take() else {
+            if !probe {
+                self.log.lost(to, error, 1);
+            }
+            return;
+        };
+        self.errors.push(Report::interface(LinkAddress { link: self.bound.link, address: to }, mtu));
+        if !probe {
+            let address = self.io.local_addr().map(|address| address.ip());
+            self.log.refused(to, size, mtu, address.ok());
+        }
+    }
+
+    /// Number of datagrams that could not be sent since the socket was bound, by destination.
+    fn unsent(&self) -> impl Iterator<Item = (LinkAddress, u64)> {
+        let link = self.bound.link;
+        self.log.peers.iter().map(move |(&address, &count)| (LinkAddress { link, address }, count))
+    }
+
+    /// Number of datagrams that could not be sent since the start, for this cause.
+    #[cfg(test)]
+    fn lost(&self, failure: Failure) -> u64 {
+        self.log.lost[failure as usize]
+    }
+
     /// How many datagrams one message may have.
     fn segments_max(&self) -> usize {
         let is_refused = self.undivided_since.is_some_and(|since| since.elapsed() < SEGMENT_AGAIN);
@@ -116,6 +196,30 @@ impl Socket {
         if matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) {
             debug!(%error, "the kernel does not divide messages: sending datagrams one by one for a while");
             self.undivided_since = Some(Instant::now());
+        }
+    }
+}
+
+/// How often a call is repeated that failed because of an earlier datagram. Another error may arrive before each
+/// repetition.
+const AGAIN_MAX: u32 = 2;
+
+/// Sends `transmits`, which refer to parts of `bytes`, in order, each through the socket of its link. `peers` and
+/// `spares` are the recipients behind `Recipients::All` and `Recipients::Spares`; each gets only the datagrams that
+/// reach it. Datagrams that cannot be sent are lost. Never blocks.
+fn send_all(
+    sockets: &mut [Socket],
+    bytes: &[u8],
+    transmits: &[Transmit],
+    peers: &[Recipient],
+    spares: &[Recipient],
+) {
+    let segments_max = sockets.iter().map(Socket::segments_max).min().unwrap_or(1);
+    let parcels = send::parcels(bytes, transmits, segments_max, peers, spares);
+    for parcels in parcels.chunk_by(|one, next| one.to.link == next.to.link) {
+        let link = parcels.first().map(|parcel| parcel.to.link);
+        if let Some(socket) = sockets.iter_mut().find(|socket| Some(socket.bound.link) == link) {
+            socket.send_parcels(parcels);
         }
     }
 }
@@ -151,7 +255,7 @@ mod mark_tests {
     use std::{io::IoSliceMut, net::Ipv4Addr, os::fd::AsRawFd};
 
     use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg};
-    use protocol::links::{Recipients, Transmit};
+    use protocol::links::Recipients;
 
     use super::*;
 
@@ -179,8 +283,8 @@ mod mark_tests {
         let run = [0, 2, 4].map(|start| Transmit { to, start, len: 2, probe: false });
         for (dscp, expected) in [(46, 46 << 2), (0, 0)] {
             sender[0].mark(dscp);
-            send::send(&mut sender, b"aabbcc", &run, &[], &[]);
-            send::send(&mut sender, b"aa", &run[..1], &[], &[]);
+            send_all(&mut sender, b"aabbcc", &run, &[], &[]);
+            send_all(&mut sender, b"aa", &run[..1], &[], &[]);
             assert_eq!([(); 4].map(|()| class(&peer)), [Some(expected); 4], "{dscp}");
         }
     }

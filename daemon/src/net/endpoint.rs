@@ -9,7 +9,7 @@ use protocol::links::{LinkAddress, TransmitBatch};
 use rustix::event::PollFlags;
 use services::executive::Received;
 
-use super::{Pending, Receiver, Socket, errors::Report, send};
+use super::{Pending, Receiver, Socket, errors::Report, send_all};
 
 /// Without a socket, nothing arrives and all datagrams are lost.
 pub(crate) struct Endpoint {
@@ -91,14 +91,15 @@ impl Endpoint {
 
     /// Removes and returns the reports about datagrams that were not delivered.
     pub(crate) fn take_reports(&mut self) -> impl Iterator<Item = Report> + use<> {
-        let reports: Vec<_> = self.sockets.iter_mut().flat_map(Socket::take_reports).collect();
+        let reports: Vec<_> =
+            self.sockets.iter_mut().flat_map(|socket| socket.errors.take_reports()).collect();
         reports.into_iter()
     }
 
     /// Whether there are reports that the loop has not taken. They were found while sending, so no descriptor shows
     /// them.
     pub(crate) fn has_reports(&self) -> bool {
-        self.sockets.iter().any(Socket::has_reports)
+        self.sockets.iter().any(|socket| socket.errors.has_reports())
     }
 
     /// Number of datagrams to each destination that the system has refused to send.
@@ -108,6 +109,6 @@ impl Endpoint {
 
     /// Sends all datagrams of a batch.
     pub(crate) fn send_batch(&mut self, batch: &TransmitBatch) {
-        send::send(&mut self.sockets, batch.bytes(), batch.transmits(), batch.peers(), batch.spares());
+        send_all(&mut self.sockets, batch.bytes(), batch.transmits(), batch.peers(), batch.spares());
     }
 }

@@ -15,10 +15,8 @@ use nix::{
     sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg},
 };
 use protocol::links::{LinkAddress, LinkId};
-use quinn_udp::UdpSockRef;
-use tracing::debug;
 
-use super::{Pending, Socket};
+use super::Pending;
 
 /// An error report about one datagram.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -72,20 +70,21 @@ impl Report {
     }
 }
 
-impl Socket {
-    /// Makes the kernel queue errors. Without them, dead peers are detected later, by timeout.
-    pub(super) fn keep_errors(&self) {
-        if let Err(error) = self.state.enable_transport_errors(UdpSockRef::from(&self.io)) {
-            debug!(%error, "cannot enable IP_RECVERR: dead peers are detected by timeout only");
-        }
-    }
+/// What was read from the error queue of one socket.
+#[derive(Debug, Default)]
+pub(super) struct ErrorQueue {
+    /// Reports about undelivered datagrams that the node has not taken yet.
+    reports: Vec<Report>,
+    /// The MTU of the interface that last refused a datagram.
+    pub(super) interface_mtu: Option<usize>,
+}
 
-    /// Reads a bounded number of entries from the error queue. [`take_reports`](Self::take_reports) returns the
-    /// reports.
-    pub(crate) fn read_errors(&mut self) -> Pending {
+impl ErrorQueue {
+    /// Reads a bounded number of entries from the kernel.
+    pub(super) fn read(&mut self, link: LinkId, io: &impl AsRawFd) -> Pending {
         for _ in 0..ENTRIES_MAX {
-            match read_entry(self.bound.link, &self.io) {
-                Ok(Entry::Remote(report)) => self.report(report),
+            match read_entry(link, io) {
+                Ok(Entry::Remote(report)) => self.push(report),
                 Ok(Entry::Interface { mtu }) => self.interface_mtu = Some(mtu),
                 Ok(Entry::Other) => {}
                 // EAGAIN: the queue is empty. Any other error would occur again on a second attempt.
@@ -96,19 +95,19 @@ impl Socket {
     }
 
     /// Stores a report for the node, up to [`KEPT_MAX`].
-    pub(super) fn report(&mut self, report: Report) {
+    pub(super) fn push(&mut self, report: Report) {
         if self.reports.len() < KEPT_MAX {
             self.reports.push(report);
         }
     }
 
     /// Whether there are reports since the last [`take_reports`](Self::take_reports).
-    pub(crate) fn has_reports(&self) -> bool {
+    pub(super) fn has_reports(&self) -> bool {
         !self.reports.is_empty()
     }
 
     /// Removes and returns the reports since the last call.
-    pub(crate) fn take_reports(&mut self) -> impl Iterator<Item = Report> + use<> {
+    pub(super) fn take_reports(&mut self) -> impl Iterator<Item = Report> + use<> {
         std::mem::take(&mut self.reports).into_iter()
     }
 }

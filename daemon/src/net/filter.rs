@@ -11,9 +11,6 @@ use libc::{
 };
 use protocol::crypto::Header;
 use socket2::{SockFilter, SockRef};
-use tracing::warn;
-
-use super::Socket;
 
 /// One wrong datagram of this many passes; a power of two.
 const SAMPLE: u32 = 64;
@@ -21,16 +18,8 @@ const SAMPLE: u32 = 64;
 /// The program sees the UDP header, too.
 const UDP_BYTES: u32 = 8;
 
-impl Socket {
-    /// Drops most datagrams without this cluster tag. If the kernel refuses the filter, the daemon drops them itself.
-    pub(crate) fn filter(&self, cluster_tag: u16) {
-        if let Err(error) = attach(&self.io, cluster_tag) {
-            warn!(%error, "cannot set a packet filter: packets that do not belong to the cluster cost more time");
-        }
-    }
-}
-
-fn attach(io: &UdpSocket, cluster_tag: u16) -> std::io::Result<()> {
+/// Drops most datagrams without this cluster tag.
+pub(super) fn attach(io: &UdpSocket, cluster_tag: u16) -> std::io::Result<()> {
     SockRef::from(io).attach_filter(&program(cluster_tag))
 }
 

@@ -1,24 +1,19 @@
-//! Sends datagrams: all of a batch with one system call for each link. Successive datagrams of equal length, and a shorter one
-//! behind them, are one message for the kernel, which divides it.
+//! Groups outgoing datagrams for UDP segmentation offload (GSO), and accounts for send failures. Consecutive datagrams of equal
+//! length, optionally followed by a shorter one, form one message, which the kernel segments.
 
 use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr},
-    os::fd::AsFd,
     time::Instant,
 };
 
 use nix::ifaddrs::getifaddrs;
 use protocol::links::{LinkAddress, LinkSettings, Recipient, Recipients, Transmit};
+use throttle::Throttle;
 use tracing::warn;
 
-use super::{
-    Socket,
-    errors::{self, Report},
-};
-use crate::sys::{self, Message, PerMessage};
-use throttle::Throttle;
+use crate::sys::{Message, PerMessage};
 
 /// Bytes that one message may have: the largest UDP payload, without the IPv6 and UDP headers.
 const RUN_BYTES_MAX: usize = 65_535 - 40 - 8;
@@ -49,9 +44,9 @@ pub(super) enum Failure {
 /// Counts datagrams that could not be sent, and logs them at a limited rate.
 #[derive(Debug, Default)]
 pub(super) struct SendLog {
-    lost: [u64; Failure::COUNT],
+    pub(super) lost: [u64; Failure::COUNT],
     /// The same by destination, for at most [`PEERS_MAX`] of them.
-    peers: BTreeMap<SocketAddr, u64>,
+    pub(super) peers: BTreeMap<SocketAddr, u64>,
     failures: Throttle<Instant, usize>,
 }
 
@@ -75,45 +70,21 @@ struct Run {
 
 /// A run to one address, or what of it reaches this address.
 #[derive(Clone, Copy, Debug)]
-struct Parcel<'a> {
-    to: LinkAddress,
+pub(super) struct Parcel<'a> {
+    pub(super) to: LinkAddress,
     /// Offset in the batch, in bytes.
-    start: usize,
+    pub(super) start: usize,
     /// Not empty.
-    bytes: &'a [u8],
+    pub(super) bytes: &'a [u8],
     /// Length of each datagram, except perhaps the last, in bytes.
-    segment: usize,
+    pub(super) segment: usize,
     /// It is a single datagram that probes the path MTU.
-    probe: bool,
-}
-
-/// How often a call is repeated that failed because of an earlier datagram. Another error may arrive before each
-/// repetition.
-const AGAIN_MAX: u32 = 2;
-
-/// Sends `transmits`, which refer to parts of `bytes`, in order, each through the socket of its link. `peers` and
-/// `spares` are the recipients behind [`Recipients::All`] and [`Recipients::Spares`]; each gets only the datagrams that
-/// reach it. Datagrams that cannot be sent are lost. Never blocks.
-pub(super) fn send(
-    sockets: &mut [Socket],
-    bytes: &[u8],
-    transmits: &[Transmit],
-    peers: &[Recipient],
-    spares: &[Recipient],
-) {
-    let segments_max = sockets.iter().map(Socket::segments_max).min().unwrap_or(1);
-    let parcels = parcels(bytes, transmits, segments_max, peers, spares);
-    for parcels in parcels.chunk_by(|one, next| one.to.link == next.to.link) {
-        let link = parcels.first().map(|parcel| parcel.to.link);
-        if let Some(socket) = sockets.iter_mut().find(|socket| Some(socket.bound.link) == link) {
-            socket.send_parcels(parcels);
-        }
-    }
+    pub(super) probe: bool,
 }
 
 /// What to send to which address, in order. If the next parcel to an address follows in the batch and is not larger than a
 /// datagram of the last one, both are one message. So a token arrives together with the frames before it.
-fn parcels<'a>(
+pub(super) fn parcels<'a>(
     bytes: &'a [u8],
     transmits: &[Transmit],
     segments_max: usize,
@@ -152,7 +123,7 @@ fn parcels<'a>(
 
 impl<'a> Parcel<'a> {
     /// The number of datagrams.
-    fn count(&self) -> usize {
+    pub(super) fn count(&self) -> usize {
         self.bytes.len().div_ceil(self.segment)
     }
 
@@ -168,76 +139,9 @@ impl<'a> Parcel<'a> {
         follows && fits
     }
 
-    fn message(&self) -> Message<'a> {
+    pub(super) fn message(&self) -> Message<'a> {
         let segment = u16::try_from(self.segment).ok().filter(|_| self.count() > 1);
         Message { to: self.to.address, bytes: self.bytes, segment }
-    }
-}
-
-impl Socket {
-    /// Sends these parcels in order, with one system call if none fails.
-    fn send_parcels(&mut self, parcels: &[Parcel<'_>]) {
-        let messages: PerMessage<_> = parcels.iter().map(Parcel::message).collect();
-        let (mut sent, mut failures) = (0, 0);
-        while let Some(parcel) = parcels.get(sent) {
-            match sys::send(self.io.as_fd(), &messages[sent..]) {
-                Ok(count) => (sent, failures) = (sent + count, 0),
-                // The error may be about a datagram that was sent earlier, to any peer.
-                Err(error) if errors::is_about_earlier(&error) && failures < AGAIN_MAX => {
-                    failures += 1;
-                    let _ = self.read_errors();
-                }
-                Err(error) => {
-                    self.on_refused(parcel, &error);
-                    (sent, failures) = (sent + 1, 0);
-                }
-            }
-        }
-    }
-
-    /// The kernel has refused this parcel.
-    fn on_refused(&mut self, parcel: &Parcel<'_>, error: &io::Error) {
-        let (to, count) = (parcel.to.address, parcel.count());
-        match Failure::of(error) {
-            Failure::TooLarge | Failure::NoAddress | Failure::Other if count > 1 => {
-                // The kernel may refuse only to divide the message: send the datagrams one by one.
-                self.on_undivided(error);
-                // No parcel takes another one any more, so their places do not matter.
-                let datagrams = parcel.bytes.chunks(parcel.segment);
-                let datagrams: Vec<_> = datagrams.map(|bytes| Parcel { bytes, ..*parcel }).collect();
-                self.send_parcels(&datagrams);
-            }
-            Failure::TooLarge => self.on_too_large(to, error, parcel.bytes.len(), parcel.probe),
-            _ => self.log.lost(to, error, count),
-        }
-    }
-
-    /// The interface has refused a datagram because of its size. The node is notified; a warning is logged unless it
-    /// was a probe.
-    fn on_too_large(&mut self, to: SocketAddr, error: &io::Error, size: usize, probe: bool) {
-        let Some(mtu) = self.interface_mtu.take() else {
-            if !probe {
-                self.log.lost(to, error, 1);
-            }
-            return;
-        };
-        self.report(Report::interface(LinkAddress { link: self.bound.link, address: to }, mtu));
-        if !probe {
-            let address = self.io.local_addr().map(|address| address.ip());
-            self.log.refused(to, size, mtu, address.ok());
-        }
-    }
-
-    /// Number of datagrams that could not be sent since the socket was bound, by destination.
-    pub(super) fn unsent(&self) -> impl Iterator<Item = (LinkAddress, u64)> {
-        let link = self.bound.link;
-        self.log.peers.iter().map(move |(&address, &count)| (LinkAddress { link, address }, count))
-    }
-
-    /// Number of datagrams that could not be sent since the start, for this cause.
-    #[cfg(test)]
-    pub(super) fn lost(&self, failure: Failure) -> u64 {
-        self.log.lost[failure as usize]
     }
 }
 
@@ -277,7 +181,7 @@ impl Run {
 impl Failure {
     const COUNT: usize = 6;
 
-    fn of(error: &io::Error) -> Self {
+    pub(super) fn of(error: &io::Error) -> Self {
         match error.raw_os_error() {
             Some(libc::EAGAIN | libc::ENOBUFS | libc::ENOMEM) => Self::QueueFull,
             Some(libc::EPERM | libc::EACCES) => Self::Filtered,
@@ -292,7 +196,7 @@ impl Failure {
 impl SendLog {
     /// Logs that an interface has refused a datagram although this size passed before, or is one that every link must
     /// carry.
-    fn refused(&mut self, to: SocketAddr, size: usize, mtu: usize, local: Option<IpAddr>) {
+    pub(super) fn refused(&mut self, to: SocketAddr, size: usize, mtu: usize, local: Option<IpAddr>) {
         let failure = Failure::TooLarge as usize;
         self.count(to, 1);
         let lost = &mut self.lost[failure];
@@ -322,7 +226,7 @@ impl SendLog {
         }
     }
 
-    fn lost(&mut self, to: SocketAddr, error: &io::Error, count: usize) {
+    pub(super) fn lost(&mut self, to: SocketAddr, error: &io::Error, count: usize) {
         let failure = Failure::of(error);
         self.count(to, count);
         let lost = &mut self.lost[failure as usize];

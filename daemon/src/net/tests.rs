@@ -12,7 +12,7 @@ fn wide(addresses: &[SocketAddr]) -> Vec<Recipient> {
 
 impl Socket {
     fn send(&mut self, bytes: &[u8], transmits: &[Transmit], peers: &[Recipient]) {
-        send::send(std::slice::from_mut(self), bytes, transmits, peers, &[]);
+        send_all(std::slice::from_mut(self), bytes, transmits, peers, &[]);
     }
 }
 
@@ -89,7 +89,7 @@ fn datagrams_that_cannot_leave_are_counted_and_the_others_go_out() {
     let (bytes, transmits) = pieces(&[100, 65_530, 100], Recipients::All);
     sender.send(&bytes, &transmits, &wide(&[peer.local_addr()]));
     assert_eq!(receive(&peer, &mut Receiver::new(), 2).len(), 2);
-    assert_eq!(sender.lost(send::Failure::TooLarge), 1);
+    assert_eq!(sender.lost(Failure::TooLarge), 1);
 }
 
 #[test]
@@ -125,11 +125,11 @@ fn a_closed_port_is_told_with_the_beginning_of_the_datagram() {
     let limit = Timespec { tv_sec: 10, tv_nsec: 0 };
     assert_eq!(poll(&mut waiting, Some(&limit)).expect("polled"), 1);
     assert_eq!(sender.read_errors(), Pending::Drained);
-    let told: Vec<_> = sender.take_reports().collect();
+    let told: Vec<_> = sender.errors.take_reports().collect();
     assert_eq!(told.len(), 1);
     assert_eq!((told[0].peer, told[0].reason), (closed.into(), Reason::PortClosed));
     assert_eq!(told[0].quoted(), &bytes[..protocol::crypto::Header::BYTES]);
-    assert_eq!(sender.take_reports().count(), 0);
+    assert_eq!(sender.errors.take_reports().count(), 0);
 }
 
 #[test]
@@ -147,5 +147,5 @@ fn datagrams_to_a_closed_port_stop_no_others() {
         peer_sender.send(&bytes, &transmits, &[]);
         assert_eq!(receive(&sender, &mut Receiver::new(), 1).len(), 1, "round {round}");
     }
-    assert!(sender.take_reports().count() <= 64);
+    assert!(sender.errors.take_reports().count() <= 64);
 }
