@@ -4,9 +4,9 @@
 //! All files are in a temporary directory. At the end, also after an error or a signal, the daemons are ended and the
 //! files removed.
 
-mod cluster;
+mod daemons;
 mod member;
-mod story;
+mod steps;
 mod timeline;
 
 use std::{
@@ -21,7 +21,7 @@ use tokio::{
     sync::oneshot,
 };
 
-use self::{cluster::Cluster, story::Story, timeline::Timeline};
+use self::{daemons::Daemons, steps::Demo, timeline::Timeline};
 use crate::cli::Exit;
 
 /// Time limit for the whole demonstration.
@@ -29,17 +29,17 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Why the demonstration ended early.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum DemoError {
     #[error("cannot set up the cluster: {0}")]
     Setup(String),
     #[error("node {node}: {error}")]
     Client { node: u32, error: corosync_client::Error },
     #[error("{what} did not happen within {limit:?}")]
-    TooLate { what: String, limit: Duration },
+    Timeout { what: String, limit: Duration },
     #[error("{0}")]
     Wrong(String),
     #[error("the demonstration took longer than {TIME_MAX:?}")]
-    Overtime,
+    TimeLimit,
     #[error("interrupted")]
     Interrupted,
 }
@@ -47,7 +47,7 @@ enum Failed {
 /// Runs the demonstration with this many nodes.
 pub(crate) fn run(nodes: u8) -> Exit {
     let timeline = Timeline::start();
-    let cluster = match Cluster::prepare(nodes) {
+    let cluster = match Daemons::prepare(nodes) {
         Ok(cluster) => Arc::new(Mutex::new(cluster)),
         Err(failed) => {
             timeline.failed(&failed.to_string());
@@ -58,7 +58,7 @@ pub(crate) fn run(nodes: u8) -> Exit {
     let mut cluster = cluster.lock().unwrap_or_else(PoisonError::into_inner);
     if let Err(failed) = &outcome {
         timeline.failed(&failed.to_string());
-        if !matches!(failed, Failed::Interrupted) {
+        if !matches!(failed, DemoError::Interrupted) {
             cluster.logs().iter().for_each(|(node, lines)| timeline.log(*node, lines));
         }
     }
@@ -72,25 +72,25 @@ pub(crate) fn run(nodes: u8) -> Exit {
     }
 }
 
-/// Runs the story in a separate thread, so that a signal or the time limit can interrupt it.
-fn play(cluster: &Arc<Mutex<Cluster>>, timeline: &Timeline) -> Result<(), Failed> {
-    let setup = |error: io::Error| Failed::Setup(error.to_string());
+/// Runs the demo in a separate thread, so that a signal or the time limit can interrupt it.
+fn play(cluster: &Arc<Mutex<Daemons>>, timeline: &Timeline) -> Result<(), DemoError> {
+    let setup = |error: io::Error| DemoError::Setup(error.to_string());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(setup)?;
     runtime.block_on(async {
         let mut interrupt = signal(SignalKind::interrupt()).map_err(setup)?;
         let mut terminate = signal(SignalKind::terminate()).map_err(setup)?;
         let (tell, told) = oneshot::channel();
-        let mut story = Story::new(Arc::clone(cluster), timeline.clone());
+        let mut demo = Demo::new(Arc::clone(cluster), timeline.clone());
         let actor = move || {
-            let _ = tell.send(story.play());
+            let _ = tell.send(demo.play());
         };
-        thread::Builder::new().name("story".to_owned()).spawn(actor).map_err(setup)?;
+        thread::Builder::new().name("demo".to_owned()).spawn(actor).map_err(setup)?;
         tokio::select! {
-            outcome = told => outcome.unwrap_or_else(|_| Err(Failed::Wrong("the thread of the demonstration has \
+            outcome = told => outcome.unwrap_or_else(|_| Err(DemoError::Wrong("the thread of the demonstration has \
                                                                             panicked".to_owned()))),
-            _ = interrupt.recv() => Err(Failed::Interrupted),
-            _ = terminate.recv() => Err(Failed::Interrupted),
-            () = tokio::time::sleep(TIME_MAX) => Err(Failed::Overtime),
+            _ = interrupt.recv() => Err(DemoError::Interrupted),
+            _ = terminate.recv() => Err(DemoError::Interrupted),
+            () = tokio::time::sleep(TIME_MAX) => Err(DemoError::TimeLimit),
         }
     })
 }

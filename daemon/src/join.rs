@@ -15,16 +15,16 @@
 //! daemon for the change as any program does ([`host`]). [`channel`] protects the conversation, and [`machine`] is the
 //! other side.
 
-mod channel;
-mod host;
-mod machine;
+mod inviter;
+mod joiner;
+mod secure_channel;
 
 use std::net::IpAddr;
 
 use bytes::{Buf, BufMut, TryGetError};
 use protocol::crypto::ClusterKey;
 
-pub(crate) use self::{host::Invitations, machine::run};
+pub(crate) use self::{inviter::Invitations, joiner::run};
 
 /// What the new machine reports: its address on each link. The first one is that of the connection.
 type Addresses = Vec<(u8, IpAddr)>;

@@ -3,11 +3,11 @@
 //! Lines are formatted where the event occurs, and written by a separate thread. A bounded queue connects the two. If
 //! the terminal, the pipe or the journal blocks, lines are dropped and counted, and the daemon continues.
 
+mod destinations;
 mod escape;
-mod event;
+mod event_line;
 mod format;
 mod journal;
-mod places;
 mod writer;
 
 use std::{collections::BTreeMap, io, mem, sync::Arc};
@@ -18,13 +18,13 @@ use tracing_subscriber::{
     EnvFilter, Registry, filter::LevelFilter, layer::SubscriberExt, reload, util::SubscriberInitExt,
 };
 
-pub(crate) use self::event::log_event;
-use self::places::{Failure, Places};
+use self::destinations::{Destinations, OpenFailure};
+pub(crate) use self::event_line::log_event;
 
 /// Runs `events` and returns the journal entries that it logs on this thread.
 #[cfg(test)]
 pub(crate) fn journal_entries(events: impl FnOnce()) -> Vec<String> {
-    let text = format::tests::logged(format::Stamp::Journal { facility: 3 }, events);
+    let text = format::tests::logged(format::Prefix::Journal { facility: 3 }, events);
     text.split("PRIORITY=").skip(1).map(|entry| format!("PRIORITY={entry}")).collect()
 }
 
@@ -47,7 +47,7 @@ pub(crate) enum LogError {
 #[derive(Debug)]
 pub(crate) struct Log {
     level: reload::Handle<EnvFilter, Registry>,
-    places: Arc<Places>,
+    destinations: Arc<Destinations>,
 }
 
 impl Log {
@@ -57,18 +57,18 @@ impl Log {
     ///
     /// If a thread cannot be started, or logging was started before.
     pub(crate) fn start(settings: &LoggingSettings) -> Result<Self, LogError> {
-        let (places, outputs, failures) = Places::start(settings)?;
+        let (destinations, outputs, failures) = Destinations::start(settings)?;
         let (filter, level) = reload::Layer::new(filter(settings.level, &settings.subsystems));
         tracing_subscriber::registry().with(filter).with(outputs).try_init()?;
-        failures.iter().for_each(Failure::log);
-        Ok(Self { level, places: Arc::new(places) })
+        failures.iter().for_each(OpenFailure::log);
+        Ok(Self { level, destinations: Arc::new(destinations) })
     }
 
     /// Changes all settings of the log while the daemon runs. If a new place cannot be opened, the log goes to the
     /// others.
     pub(crate) fn change(&self, settings: &LoggingSettings) {
         self.set_level(settings.level, &settings.subsystems);
-        self.places.change(settings);
+        self.destinations.change(settings);
     }
 
     /// Sets the log level of the daemon, and the levels of subsystems that have their own.
@@ -79,13 +79,13 @@ impl Log {
 
     /// Reopens all log streams, for example after log rotation.
     pub(crate) fn reopen(&self) {
-        self.places.reopen();
+        self.destinations.reopen();
     }
 }
 
 impl Drop for Log {
     fn drop(&mut self) {
-        self.places.close();
+        self.destinations.close();
     }
 }
 

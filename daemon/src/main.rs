@@ -5,17 +5,16 @@
 //! protocol.
 
 mod background;
-mod check;
 mod cli;
 mod clients;
 mod clock;
+mod cluster_key;
+mod cmap_keys;
 mod crash_notifier;
 mod demo;
 mod driver;
-mod entries;
-mod facts;
+mod inspector;
 mod join;
-mod key;
 mod log;
 mod net;
 mod observe;
@@ -27,6 +26,7 @@ mod start_error;
 mod state_dir;
 mod sys;
 mod systemd;
+mod validate;
 
 use std::{
     io::{self, Write as _},
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
         Some(cli::Command::Join { invitation, directory, force }) => {
             join::run(&invitation, &directory, force).into()
         }
-        None if cli.test => check::check(&config_file).into(),
+        None if cli.test => validate::check(&config_file).into(),
         None => start(cli, config_file, choice),
     }
 }

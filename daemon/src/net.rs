@@ -30,7 +30,7 @@ pub(crate) use self::open::{bind_udp, bind_udp_for, connect_tcp, listen_tcp};
 pub(crate) use self::receive::{Pending, Receiver};
 use self::{
     errors::{ErrorQueue, Report},
-    send::{Failure, Parcel, SendLog},
+    send::{Parcel, SendFailure, SendLog},
 };
 use crate::sys::{self, PerMessage};
 
@@ -43,7 +43,7 @@ const BUFFER_BYTES_WANTED: usize = 1 << 20;
 
 /// If the kernel has refused to divide a message into datagrams, it is asked again after this time. The cause may have
 /// been an address or an interface that has changed since.
-const SEGMENT_AGAIN: Duration = Duration::from_secs(30);
+const GSO_RETRY: Duration = Duration::from_secs(30);
 
 /// The node's socket on one link.
 #[derive(Debug)]
@@ -53,7 +53,7 @@ pub(crate) struct Socket {
     io: UdpSocket,
     state: UdpSocketState,
     /// When the kernel has last refused to divide a message into datagrams.
-    undivided_since: Option<Instant>,
+    gso_failed_at: Option<Instant>,
     /// What the loop has found when it last waited: datagrams, errors, or nothing.
     ready: PollFlags,
     errors: ErrorQueue,
@@ -76,7 +76,7 @@ impl Socket {
             bound: to,
             io,
             state,
-            undivided_since: None,
+            gso_failed_at: None,
             ready: PollFlags::empty(),
             errors: ErrorQueue::default(),
             log: SendLog::default(),
@@ -142,16 +142,16 @@ impl Socket {
     /// The kernel has refused this parcel.
     fn on_refused(&mut self, parcel: &Parcel<'_>, error: &io::Error) {
         let (to, count) = (parcel.to.address, parcel.count());
-        match Failure::of(error) {
-            Failure::TooLarge | Failure::NoAddress | Failure::Other if count > 1 => {
+        match SendFailure::of(error) {
+            SendFailure::TooLarge | SendFailure::NoAddress | SendFailure::Other if count > 1 => {
                 // The kernel may refuse only to divide the message: send the datagrams one by one.
-                self.on_undivided(error);
+                self.on_gso_failed(error);
                 // No parcel takes another one any more, so their places do not matter.
                 let datagrams = parcel.bytes.chunks(parcel.segment);
                 let datagrams: Vec<_> = datagrams.map(|bytes| Parcel { bytes, ..*parcel }).collect();
                 self.send_parcels(&datagrams);
             }
-            Failure::TooLarge => self.on_too_large(to, error, parcel.bytes.len(), parcel.probe),
+            SendFailure::TooLarge => self.on_too_large(to, error, parcel.bytes.len(), parcel.probe),
             _ => self.log.lost(to, error, count),
         }
     }
@@ -180,22 +180,22 @@ impl Socket {
 
     /// Number of datagrams that could not be sent since the start, for this cause.
     #[cfg(test)]
-    fn lost(&self, failure: Failure) -> u64 {
+    fn lost(&self, failure: SendFailure) -> u64 {
         self.log.lost[failure as usize]
     }
 
     /// How many datagrams one message may have.
     fn segments_max(&self) -> usize {
-        let is_refused = self.undivided_since.is_some_and(|since| since.elapsed() < SEGMENT_AGAIN);
+        let is_refused = self.gso_failed_at.is_some_and(|since| since.elapsed() < GSO_RETRY);
         if is_refused { 1 } else { self.state.max_gso_segments() }
     }
 
     /// The kernel did not divide a message into datagrams.
-    fn on_undivided(&mut self, error: &io::Error) {
+    fn on_gso_failed(&mut self, error: &io::Error) {
         // Some interfaces and kinds of routes cannot do it at all.
         if matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) {
             debug!(%error, "the kernel does not divide messages: sending datagrams one by one for a while");
-            self.undivided_since = Some(Instant::now());
+            self.gso_failed_at = Some(Instant::now());
         }
     }
 }

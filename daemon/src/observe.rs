@@ -3,12 +3,12 @@
 //! The loop hands in events and takes snapshots. Threads of ordinary priority write the history and answer programs. The loop
 //! never waits for them.
 
-mod history;
-mod keeper;
+mod history_files;
+mod history_writer;
+mod http_server;
 mod metrics;
 mod openmetrics;
 mod row;
-mod server;
 mod time_of_day;
 
 use std::{
@@ -33,13 +33,15 @@ use throttle::Throttle;
 use tokio::sync::mpsc;
 
 pub(crate) use self::metrics::{HostFigures, Snapshot};
-use self::{history::History, keeper::Keeper, metrics::Seen, server::Responder};
+use self::{
+    history_files::HistoryFiles, history_writer::HistoryWriter, http_server::Responder, metrics::EventCounts,
+};
 use crate::{cli::Exit, clock::unix_time, log::log_event};
 
 /// The loop's side of the history and the metrics.
 pub(crate) struct Observer {
-    keeper: Keeper,
-    seen: Seen,
+    writer: HistoryWriter,
+    seen: EventCounts,
     calls: mpsc::Receiver<Call>,
     caller: mpsc::Sender<Call>,
     access: Arc<Mutex<Access>>,
@@ -93,9 +95,10 @@ impl Observer {
     /// If a thread cannot be started.
     pub(crate) fn start(config: &Config) -> io::Result<Self> {
         let node = config.cluster.local.node;
-        let history = History::new(config.system.state_dir.join("history"), config.observe.history_bytes);
+        let history =
+            HistoryFiles::new(config.system.state_dir.join("history"), config.observe.history_bytes);
         let (caller, calls) = mpsc::channel(CALLS_MAX);
-        let seen = Seen {
+        let seen = EventCounts {
             node,
             started: unix_time(),
             names: names(config),
@@ -114,7 +117,7 @@ impl Observer {
         let teller = caller.clone();
         let tell = Box::new(move |call| drop(teller.try_send(call)));
         Ok(Self {
-            keeper: Keeper::start(history, node, tell)?,
+            writer: HistoryWriter::start(history, node, tell)?,
             seen,
             calls,
             caller,
@@ -132,9 +135,9 @@ impl Observer {
     /// Begins to write the history and to answer programs. Call this when the sockets of the other services are bound: they prove that no other
     /// daemon runs.
     pub(crate) fn serve(&self, config: &Config) {
-        self.keeper.begin();
-        let (keeper, calls) = (self.keeper.clone(), self.caller.clone());
-        let responder = Responder::new(keeper, calls, Arc::clone(&self.access));
+        self.writer.begin();
+        let (writer, calls) = (self.writer.clone(), self.caller.clone());
+        let responder = Responder::new(writer, calls, Arc::clone(&self.access));
         responder.start(config.ipc.instance.as_deref(), config.observe.metrics_address);
     }
 
@@ -155,7 +158,7 @@ impl Observer {
             self.seen.members.clone_from(members);
         }
         let facts = self.log_and_count(event);
-        self.keeper.keep(row::row(self.seen.node, unix_time(), position, &facts));
+        self.writer.keep(row::row(self.seen.node, unix_time(), position, &facts));
     }
 
     /// Like [`Self::note`], for an event of the daemon itself.
@@ -214,8 +217,8 @@ impl Observer {
 
     /// Adds the daemon's exit to the history, and waits briefly until that is on disk. The caller logs it.
     pub(crate) fn end(&mut self, exit: Exit) {
-        self.keeper.keep(row::row(self.seen.node, unix_time(), self.position, &exit.event().facts()));
-        self.keeper.end();
+        self.writer.keep(row::row(self.seen.node, unix_time(), self.position, &exit.event().facts()));
+        self.writer.end();
     }
 
     /// The next call of a thread.
@@ -226,7 +229,7 @@ impl Observer {
 
     /// Takes the present figures for a thread.
     pub(crate) fn take(&mut self, now: Instant, node: &Executive, host: HostFigures) -> Box<Snapshot> {
-        self.seen.rows_lost = self.keeper.lost();
+        self.seen.rows_lost = self.writer.lost();
         self.seen.is_state_written = self.unwritten.is_empty();
         Box::new(Snapshot::take(now, node, host, self.seen.clone()))
     }
@@ -240,7 +243,7 @@ impl Observer {
     pub(crate) fn carry_out(&mut self, step: HistoryStep) {
         if let HistoryStep::Read(request) = step {
             let caller = self.caller.clone();
-            self.keeper.read(request.since, SENT_BYTES_MAX, move |rows| {
+            self.writer.read(request.since, SENT_BYTES_MAX, move |rows| {
                 drop(caller.blocking_send(Call::Read(request, rows.into())));
             });
             return;

@@ -24,7 +24,7 @@ use self::{
     candidate::{Candidate, judge, problems},
     installation::Installation,
 };
-use crate::key;
+use crate::cluster_key;
 
 /// The active configuration, and checks of a new one.
 ///
@@ -73,7 +73,7 @@ impl Installations {
     /// The disk refuses the configuration. The old file must not come back into use.
     fn finish(&self, running: &Config) -> Result<Option<ClusterKey>, Checked> {
         let install_key = |installation: &Arc<Installation>| {
-            installation.finish(&running.key_file, || key::install(running)).is_ok()
+            installation.finish(&running.key_file, || cluster_key::install(running)).is_ok()
         };
         let has_key = self.key.as_ref().is_none_or(install_key);
         let file = &running.file;
@@ -266,13 +266,13 @@ impl Reload {
 
     /// Draws a new cluster key and encrypts it for the other nodes. `None` if the cluster has no key.
     pub(crate) fn draw_key(&self, allows_absent: bool) -> Option<KeyProposal> {
-        key::draw(&self.running).map(|wrapped| KeyProposal { wrapped, allows_absent })
+        cluster_key::draw(&self.running).map(|wrapped| KeyProposal { wrapped, allows_absent })
     }
 
     /// The settings with a new cluster key that is stored beside the key file. It is there if this node ended before it
     /// learned whether the others use it. Blocks on the disk.
     pub(crate) fn stored_offer(&mut self) -> Option<ExecutiveSettings> {
-        let key = key::stored(&self.running)?;
+        let key = cluster_key::stored(&self.running)?;
         info!("a new cluster key is stored: this node changes to it if another node uses it");
         self.offered = Some(key.clone());
         let mut config = Config::clone(&self.running);

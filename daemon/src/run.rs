@@ -20,14 +20,13 @@ use tracing::{info, warn};
 
 use crate::{
     background::Launch,
-    check::NO_PROVIDER,
     cli::{Exit, tell},
     clients::Clients,
     clock::Clock,
+    cmap_keys,
     crash_notifier::CrashNotifier,
     driver::{Driver, Handles, Network, Signals, Startup, Wakeup},
-    entries,
-    facts::Inspector,
+    inspector::Inspector,
     log::{self, Log},
     observe::Observer,
     reload::Reload,
@@ -36,6 +35,7 @@ use crate::{
     state_dir::{StateDir, Store},
     sys,
     systemd::Manager,
+    validate::NO_PROVIDER,
 };
 
 /// Time between two attempts to load the configuration.
@@ -163,7 +163,7 @@ fn start(
     let (network, startup) = (Network::new(&config), Startup::new(&config, state));
     // The stored ring sequence replaces this one.
     let boot = Boot { id: BootId(random()?), seed: random()?, ring_seq: RingSeq::default() };
-    let entries = entries::of(&config);
+    let entries = cmap_keys::of(&config);
     let (version, text) = (config.version(), Bytes::copy_from_slice(config.text.as_bytes()));
     let mut clock = Clock::new();
     let now = clock.now();

@@ -12,12 +12,12 @@
 //! what then keeps ring ids unique, and `votes` how vote changes wait until they are stored.
 
 #[cfg(test)]
-mod crash;
-mod disk;
-mod health;
-mod record;
+mod crash_tests;
+mod filesystem;
+mod ring_seq_file;
 mod store;
-mod vote_reports;
+mod votes_file;
+mod write_health;
 
 use std::{
     io,
@@ -30,9 +30,9 @@ use votes::StoredVotes;
 
 pub(crate) use self::store::Store;
 use self::{
-    disk::{Directory, Disk},
-    record::{Record, RecordError},
-    vote_reports::VoteReports,
+    filesystem::{Directory, Disk},
+    ring_seq_file::{Record, RecordError},
+    votes_file::VoteReports,
 };
 
 /// Distance between the mark on disk and the ring sequence for which it was written.
@@ -133,7 +133,7 @@ impl<D: Disk> StateDir<D> {
     /// Reads the ring sequence. If the file is not usable, the result is far above all sequences that were used,
     /// never low.
     pub(crate) fn load(&self) -> Loaded {
-        let record = match self.disk.read(&self.name(), record::BYTES_MAX as u64) {
+        let record = match self.disk.read(&self.name(), ring_seq_file::BYTES_MAX as u64) {
             Ok(bytes) if bytes.len() == size_of::<u64>() => Err(Unusable::Corosync),
             Ok(bytes) => Record::decode(&bytes).map_err(Unusable::Record),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -160,7 +160,7 @@ impl<D: Disk> StateDir<D> {
 
     /// Reads the votes. Blocks until the disk responds.
     pub(crate) fn load_votes(&self) -> LoadedVotes {
-        let bytes = match self.disk.read(&self.votes_name(), vote_reports::BYTES_MAX as u64 + 1) {
+        let bytes = match self.disk.read(&self.votes_name(), votes_file::BYTES_MAX as u64 + 1) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return LoadedVotes::Missing,
             Err(error) => return LoadedVotes::Unusable(Unusable::Unreadable(error.kind())),
@@ -182,7 +182,7 @@ impl<D: Disk> StateDir<D> {
     pub(crate) fn probe(&self) -> io::Result<()> {
         self.disk.make()?;
         let name = format!(".probe_{}", self.node);
-        let written = self.write_new(&name, &[0; record::BYTES]);
+        let written = self.write_new(&name, &[0; ring_seq_file::BYTES]);
         let removed = self.disk.remove(&name);
         written.and(removed)
     }

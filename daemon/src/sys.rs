@@ -1,13 +1,13 @@
 //! All unsafe code of the daemon: a hook between fork and exec, the CPU's time-stamp counter, and system calls
 //! for messages, scheduling, memory, signals and descriptor tables.
 
-mod messages;
+mod sendmmsg;
 
 use std::{io, os::unix::process::CommandExt, process::Command};
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 
-pub(crate) use self::messages::{Message, PerMessage, send};
+pub(crate) use self::sendmmsg::{Message, PerMessage, send};
 
 /// The CPU's time-stamp counter. `None` on CPUs other than x86-64.
 pub(crate) fn ticks() -> Option<u64> {

@@ -11,7 +11,7 @@ use corosync_client::{
     cpg::{Client, Event, GroupName, JOIN_INITIAL_TOTEM_CONF, Reason, RingId},
 };
 
-use super::Failed;
+use super::DemoError;
 
 /// A process in the group of the demonstration.
 #[derive(Debug)]
@@ -25,52 +25,55 @@ pub(super) struct Member {
     /// The nodes whose members have left the group, with the reasons.
     pub(super) left: Vec<(u32, Reason)>,
     /// The messages delivered to the client in the current round.
-    pub(super) seen: Seen,
+    pub(super) seen: Delivered,
 }
 
 /// A summary of the delivered messages and their order.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct Delivered {
     pub(super) messages: usize,
     pub(super) bytes: usize,
     /// Senders in order of delivery, from the first message on, each with its number of successive messages.
-    turns: Vec<(u32, usize)>,
+    runs: Vec<(u32, usize)>,
     order: DefaultHasher,
 }
 
-/// Number of turns that are printed.
-const TURNS: usize = 6;
+/// Number of runs that are printed.
+const RUNS: usize = 6;
 
 /// Maximum number of events taken in one call, so that other clients are not starved.
-const LOOK_MAX: usize = 256;
+const DISPATCH_MAX: usize = 256;
 
 impl Member {
     /// Joins the group on a node.
-    pub(super) fn join(node: u32, client: Client) -> Result<Self, Failed> {
-        let group = GroupName::new(b"demo").ok_or_else(|| Failed::Wrong("no such group name".to_owned()))?;
-        client.join_with(group, JOIN_INITIAL_TOTEM_CONF).map_err(|error| Failed::Client { node, error })?;
-        let (group, seen) = (BTreeSet::new(), Seen::default());
+    pub(super) fn join(node: u32, client: Client) -> Result<Self, DemoError> {
+        let group =
+            GroupName::new(b"demo").ok_or_else(|| DemoError::Wrong("no such group name".to_owned()))?;
+        client
+            .join_with(group, JOIN_INITIAL_TOTEM_CONF)
+            .map_err(|error| DemoError::Client { node, error })?;
+        let (group, seen) = (BTreeSet::new(), Delivered::default());
         Ok(Self { node, client, group, ring: None, left: Vec::new(), seen })
     }
 
-    /// Takes events that were delivered so far, at most [`LOOK_MAX`].
-    pub(super) fn look(&mut self) -> Result<(), Failed> {
-        for _ in 0..LOOK_MAX {
+    /// Takes events that were delivered so far, at most [`DISPATCH_MAX`].
+    pub(super) fn dispatch(&mut self) -> Result<(), DemoError> {
+        for _ in 0..DISPATCH_MAX {
             match self.client.dispatch(Some(Duration::ZERO)) {
                 Ok(Some(event)) => self.take(event),
                 Ok(None) => return Ok(()),
-                Err(error) => return Err(Failed::Client { node: self.node, error }),
+                Err(error) => return Err(DemoError::Client { node: self.node, error }),
             }
         }
         Ok(())
     }
 
     /// Sends to the group. `false` if back-pressure delays the message: try again later.
-    pub(super) fn send(&mut self, guarantee: Guarantee, message: &[u8]) -> Result<bool, Failed> {
+    pub(super) fn send(&mut self, guarantee: Guarantee, message: &[u8]) -> Result<bool, DemoError> {
         match self.client.try_multicast(guarantee, message) {
             Ok(()) => Ok(true),
             Err(Error::WouldBlock) => Ok(false),
-            Err(error) => Err(Failed::Client { node: self.node, error }),
+            Err(error) => Err(DemoError::Client { node: self.node, error }),
         }
     }
 
@@ -96,24 +99,24 @@ impl Member {
     }
 }
 
-impl Seen {
+impl Delivered {
     fn take(&mut self, node: u32, message: &[u8]) {
         self.messages += 1;
         self.bytes += message.len();
         (node, message).hash(&mut self.order);
         // One turn more than is printed, so that the count of the last printed turn is complete.
-        let full = self.turns.len() > TURNS;
-        match self.turns.last_mut() {
+        let full = self.runs.len() > RUNS;
+        match self.runs.last_mut() {
             Some((sender, count)) if *sender == node => *count += 1,
             _ if full => {}
-            _ => self.turns.push((node, 1)),
+            _ => self.runs.push((node, 1)),
         }
     }
 
-    /// Describes the first turns, for example `3 of 1, 16 of 2`.
-    pub(super) fn turns(&self) -> String {
-        let turns = self.turns.iter().take(TURNS).map(|(node, count)| format!("{count} of {node}"));
-        turns.collect::<Vec<_>>().join(", ")
+    /// Describes the first runs, for example `3 of 1, 16 of 2`.
+    pub(super) fn runs(&self) -> String {
+        let runs = self.runs.iter().take(RUNS).map(|(node, count)| format!("{count} of {node}"));
+        runs.collect::<Vec<_>>().join(", ")
     }
 
     /// A hash of all messages in their order. Two clients with equal hashes have received the same messages in the

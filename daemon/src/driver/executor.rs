@@ -24,12 +24,10 @@ use crate::{
     background::Launch,
     cli::Exit,
     clients::{self, Clients},
-    clock,
+    clock, cluster_key, cmap_keys,
     crash_notifier::CrashNotifier,
-    entries,
-    facts::Inspector,
+    inspector::Inspector,
     join::Invitations,
-    key,
     log::{self, Log},
     observe::{Call, HostFigures, Observer},
     reload::Reload,
@@ -82,7 +80,7 @@ impl<'a> Executor<'a> {
     fn carry_out_one(&mut self, now: Instant, effect: Effect) {
         match effect {
             Effect::Transmit => {
-                let batch = self.node.transmits(key::salt());
+                let batch = self.node.transmits(cluster_key::salt());
                 self.io.network.endpoint.send_batch(batch);
                 batch.clear();
             }
@@ -196,7 +194,7 @@ impl<'a> Executor<'a> {
         let until = self.node.next_move().unwrap_or(now);
         self.io.network.sockets.change(now, config.cluster.local.bound.clone(), until);
         // Clients that track these keys are notified. The access rules of the IPC server are derived from them too.
-        self.node.configure(now, ConfigureReason::Reload, entries::of(&config));
+        self.node.configure(now, ConfigureReason::Reload, cmap_keys::of(&config));
         self.node.keep_file(now, config.version(), Bytes::copy_from_slice(config.text.as_bytes()));
         config.warnings.iter().for_each(|warning| warn!("{warning}"));
         for line in delta.lines() {
@@ -231,7 +229,7 @@ impl<'a> Executor<'a> {
     /// Gives the crash notifier a new notice if the current one is outdated.
     pub(super) fn refresh_crash_notice(&mut self) {
         if self.node.wants_crash_notice() || self.io.crash_notifier.wants_notice() {
-            self.io.crash_notifier.keep(&self.node.crash_notice(key::salt()));
+            self.io.crash_notifier.keep(&self.node.crash_notice(cluster_key::salt()));
         }
     }
 

@@ -1,4 +1,4 @@
-//! The part of a node report that only the main loop can provide: see [`crate::facts`].
+//! The part of a node report that only the main loop can provide: see [`crate::inspector`].
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use protocol::{
 use services::Executive;
 
 use super::sockets::Sockets;
-use crate::{clock, facts::Facts};
+use crate::{clock, inspector::Facts};
 
 /// The maximum number of links in a report. With eight links to each of 63 nodes, a report would be too long.
 const LINKS_MAX: usize = 64;

@@ -8,7 +8,7 @@ use tracing::warn;
 
 use super::sockets::Sockets;
 use crate::{
-    key,
+    cluster_key,
     net::{Endpoint, Pending},
 };
 
@@ -30,7 +30,7 @@ impl Network {
             endpoint: Endpoint::new(),
             sockets: Sockets::new(config.cluster.local.bound.clone()),
             dscp: config.ip_dscp,
-            cluster_tag: key::cluster_tag(config),
+            cluster_tag: cluster_key::cluster_tag(config),
             receive_errors: Throttle::default(),
         }
     }

@@ -19,14 +19,14 @@ use super::{escape::escape, journal};
 /// time, so it gets `<6>ring: entering GATHER ring.seq=4`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line {
-    pub(super) stamp: Stamp,
+    pub(super) prefix: Prefix,
     /// Whether the line contains the source file and line number.
     pub(super) fileline: bool,
 }
 
 /// The beginning of a log line.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Stamp {
+pub(super) enum Prefix {
     /// Time and level.
     Time(Timestamp),
     /// The level alone, as a priority in angle brackets (sd-daemon(3)).
@@ -44,7 +44,7 @@ pub(super) enum Stamp {
     },
 }
 
-impl Stamp {
+impl Prefix {
     /// The beginning of a warning that does not come from `tracing`.
     pub(super) fn warn(self) -> String {
         let mut line = String::new();
@@ -84,7 +84,7 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let meta = event.metadata();
-        self.stamp.write(*meta.level(), &mut line)?;
+        self.prefix.write(*meta.level(), &mut line)?;
         if let (true, Some(file), Some(number)) = (self.fileline, meta.file(), meta.line()) {
             write!(line, "{file}:{number}: ")?;
         }
@@ -93,7 +93,11 @@ where
         ctx.format_fields(Writer::new(&mut fields), event)?;
         escape(&fields, &mut line)?;
         writeln!(line)?;
-        if let Stamp::Journal { .. } = self.stamp { journal::write_fields(event, &mut line) } else { Ok(()) }
+        if let Prefix::Journal { .. } = self.prefix {
+            journal::write_fields(event, &mut line)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -152,8 +156,8 @@ pub(super) mod tests {
         }
     }
 
-    pub(in crate::log) fn logged(stamp: Stamp, events: impl FnOnce()) -> String {
-        logged_as(Line { stamp, fileline: false }, events)
+    pub(in crate::log) fn logged(prefix: Prefix, events: impl FnOnce()) -> String {
+        logged_as(Line { prefix, fileline: false }, events)
     }
 
     fn logged_as(line: Line, events: impl FnOnce()) -> String {
@@ -166,7 +170,7 @@ pub(super) mod tests {
 
     #[test]
     fn lines_for_the_journal_carry_a_priority_and_no_time() {
-        let lines = logged(Stamp::Priority, || {
+        let lines = logged(Prefix::Priority, || {
             tracing::error!("one");
             tracing::warn!(node = 2, "two");
             tracing::info!(ring.seq = 4, "three");
@@ -177,7 +181,7 @@ pub(super) mod tests {
 
     #[test]
     fn entries_for_the_journal_have_fields_and_the_message_id_of_their_event() {
-        let entry = logged(Stamp::Journal { facility: 22 }, || {
+        let entry = logged(Prefix::Journal { facility: 22 }, || {
             tracing::info!(node = 3, ring.rep = 1, ring.seq = "4c", cause = ?"a\nb", "peer is down");
         });
         assert_eq!(
@@ -186,8 +190,8 @@ pub(super) mod tests {
                  MESSAGE=log: peer is down node=3 ring.rep=1 ring.seq=\"4c\" cause=\"a\\nb\"\n\
                  NODE=3\nCAUSE=\"a\\nb\"\nRING=1.4c\n"
         );
-        let stamp = Stamp::Journal { facility: 3 };
-        let entry = logged(stamp, || tracing::warn!(event = "quorum_lost", "any text"));
+        let prefix = Prefix::Journal { facility: 3 };
+        let entry = logged(prefix, || tracing::warn!(event = "quorum_lost", "any text"));
         let id = services::event::EventKind::QUORUM_LOST.message_id;
         assert!(entry.ends_with(&format!("\nEVENT=quorum_lost\nMESSAGE_ID={id}\n")), "{entry}");
     }
@@ -195,7 +199,7 @@ pub(super) mod tests {
     #[test]
     fn lines_for_people_begin_with_the_time() {
         for (timestamp, len) in [(Timestamp::Off, 0), (Timestamp::On, 21), (Timestamp::Hires, 25)] {
-            let line = logged(Stamp::Time(timestamp), || tracing::info!("up"));
+            let line = logged(Prefix::Time(timestamp), || tracing::info!("up"));
             let (time, rest) = line.split_at(len);
             assert!(time.is_empty() || time.starts_with("20") && time.ends_with("Z "), "{line}");
             assert_eq!(rest, " INFO log: up\n");
@@ -205,14 +209,14 @@ pub(super) mod tests {
     #[test]
     fn lines_for_syslog_name_the_program() {
         for (facility, priority) in [(3, 30), (16, 134), (23, 190)] {
-            let line = logged(Stamp::Syslog { facility }, || tracing::info!("up"));
+            let line = logged(Prefix::Syslog { facility }, || tracing::info!("up"));
             assert_eq!(line, format!("<{priority}>corosync[{}]: log: up\n", std::process::id()));
         }
     }
 
     #[test]
     fn lines_name_their_place_in_the_source_if_they_are_to() {
-        let line = Line { stamp: Stamp::Priority, fileline: true };
+        let line = Line { prefix: Prefix::Priority, fileline: true };
         let (text, number) = (logged_as(line, || tracing::info!("up")), line!());
         assert_eq!(text, format!("<6>{}:{number}: log: up\n", file!()));
     }
@@ -220,7 +224,7 @@ pub(super) mod tests {
     #[test]
     fn nothing_that_a_client_says_can_forge_a_line() {
         let name = "a\n<0>forged\u{1b}[2J\r\u{7f}";
-        let line = logged(Stamp::Priority, || tracing::info!(group = %name, "joined"));
+        let line = logged(Prefix::Priority, || tracing::info!(group = %name, "joined"));
         assert_eq!(line, "<6>log: joined group=a\\n<0>forged\\u{1b}[2J\\r\\u{7f}\n");
     }
 }

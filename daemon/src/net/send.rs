@@ -20,7 +20,7 @@ const RUN_BYTES_MAX: usize = 65_535 - 40 - 8;
 
 /// Why datagrams could not be sent.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum Failure {
+pub(super) enum SendFailure {
     /// EAGAIN, ENOBUFS, ENOMEM: the machine cannot send this much at once.
     #[error("send queue full")]
     QueueFull,
@@ -44,7 +44,7 @@ pub(super) enum Failure {
 /// Counts datagrams that could not be sent, and logs them at a limited rate.
 #[derive(Debug, Default)]
 pub(super) struct SendLog {
-    pub(super) lost: [u64; Failure::COUNT],
+    pub(super) lost: [u64; SendFailure::COUNT],
     /// The same by destination, for at most [`PEERS_MAX`] of them.
     pub(super) peers: BTreeMap<SocketAddr, u64>,
     failures: Throttle<Instant, usize>,
@@ -178,7 +178,7 @@ impl Run {
     }
 }
 
-impl Failure {
+impl SendFailure {
     const COUNT: usize = 6;
 
     pub(super) fn of(error: &io::Error) -> Self {
@@ -197,7 +197,7 @@ impl SendLog {
     /// Logs that an interface has refused a datagram although this size passed before, or is one that every link must
     /// carry.
     pub(super) fn refused(&mut self, to: SocketAddr, size: usize, mtu: usize, local: Option<IpAddr>) {
-        let failure = Failure::TooLarge as usize;
+        let failure = SendFailure::TooLarge as usize;
         self.count(to, 1);
         let lost = &mut self.lost[failure];
         *lost = lost.saturating_add(1);
@@ -227,7 +227,7 @@ impl SendLog {
     }
 
     pub(super) fn lost(&mut self, to: SocketAddr, error: &io::Error, count: usize) {
-        let failure = Failure::of(error);
+        let failure = SendFailure::of(error);
         self.count(to, count);
         let lost = &mut self.lost[failure as usize];
         *lost = lost.saturating_add(count as u64);

@@ -89,7 +89,7 @@ fn datagrams_that_cannot_leave_are_counted_and_the_others_go_out() {
     let (bytes, transmits) = pieces(&[100, 65_530, 100], Recipients::All);
     sender.send(&bytes, &transmits, &wide(&[peer.local_addr()]));
     assert_eq!(receive(&peer, &mut Receiver::new(), 2).len(), 2);
-    assert_eq!(sender.lost(Failure::TooLarge), 1);
+    assert_eq!(sender.lost(SendFailure::TooLarge), 1);
 }
 
 #[test]

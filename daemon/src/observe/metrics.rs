@@ -40,7 +40,7 @@ pub(crate) struct Snapshot {
     links: Vec<LinkStatus>,
     peers: Vec<PeerStatus>,
     host: HostFigures,
-    seen: Seen,
+    seen: EventCounts,
 }
 
 /// What the daemon around the node contributes.
@@ -52,7 +52,7 @@ pub(crate) struct HostFigures {
 
 /// What the observer has counted itself.
 #[derive(Clone, Debug)]
-pub(super) struct Seen {
+pub(super) struct EventCounts {
     pub(super) node: NodeId,
     /// When the daemon has started, since 1970.
     pub(super) started: Duration,
@@ -75,7 +75,7 @@ pub(super) struct Seen {
 /// How many times of events are kept. Numbers of nodes in forged packets can be any.
 const LATEST_MAX: usize = 256;
 
-impl Seen {
+impl EventCounts {
     /// Counts an event. `time`: since 1970.
     pub(super) fn count(&mut self, facts: &EventFacts, time: Duration) {
         *self.events.entry(facts.kind.name).or_default() += 1;
@@ -94,7 +94,7 @@ impl Seen {
 
 impl Snapshot {
     /// Copies the figures of the node. This takes microseconds.
-    pub(super) fn take(now: Instant, node: &Executive, host: HostFigures, seen: Seen) -> Self {
+    pub(super) fn take(now: Instant, node: &Executive, host: HostFigures, seen: EventCounts) -> Self {
         let (ring, links) = (node.ring(), node.links());
         Self {
             now,
@@ -132,7 +132,7 @@ impl Snapshot {
     }
 
     fn node(&self, text: &mut Text) {
-        let Seen { node, started, names, events, rows_lost, .. } = &self.seen;
+        let EventCounts { node, started, names, events, rows_lost, .. } = &self.seen;
         let version = vec![("version", env!("CARGO_PKG_VERSION").to_owned()), ("node", node.to_string())];
         text.info("build", "The version of the daemon, and the number of this node.", [version]);
         let name =

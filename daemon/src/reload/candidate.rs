@@ -6,7 +6,7 @@ use config::{Config, Delta, Diagnostics, Severity};
 use protocol::crypto::ClusterKey;
 use services::executive::{Checked, KeyProposal};
 
-use crate::key;
+use crate::cluster_key;
 
 /// The result of a check: a valid configuration, or what is wrong.
 pub(crate) type Found = Result<Box<Candidate>, Checked>;
@@ -27,7 +27,7 @@ pub(crate) struct Candidate {
 impl Candidate {
     /// Decrypts and stores a cluster key that another node has distributed, and uses it in place of the one in the key file.
     pub(super) fn with_key(mut self: Box<Self>, running: &Config, offer: &KeyProposal) -> Found {
-        let key = key::receive(running, &offer.wrapped).map_err(|line| Checked::Bad(vec![line]))?;
+        let key = cluster_key::receive(running, &offer.wrapped).map_err(|line| Checked::Bad(vec![line]))?;
         self.config.set_key(key.clone());
         self.offered = Some(key);
         Ok(self)

@@ -16,7 +16,7 @@ use services::executive::{Done, RecordId};
 use tokio::sync::mpsc;
 use votes::StoredVotes;
 
-use super::{Found, RESERVE, StateDir, health::Health};
+use super::{Found, RESERVE, StateDir, write_health::Health};
 use crate::sys;
 
 /// The main loop's interface to the state directory. No method waits for the disk.

@@ -1,4 +1,4 @@
-//! What a node has reported about itself. `daemon/src/facts.rs` describes the text.
+//! What a node has reported about itself. `daemon/src/inspector.rs` describes the text.
 
 use std::collections::BTreeMap;
 

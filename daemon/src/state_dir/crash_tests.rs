@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use super::{disk::Directory, *};
+use super::{filesystem::Directory, *};
 
 /// A ring sequence that was reported as stored: the next incarnation must continue at or above it.
 type Promised = RingSeq;

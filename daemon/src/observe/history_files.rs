@@ -14,7 +14,7 @@ use std::{
 
 /// The directory with the segments.
 #[derive(Debug)]
-pub(super) struct History {
+pub(super) struct HistoryFiles {
     directory: PathBuf,
     /// Bytes that all segments together may have.
     bytes_max: u64,
@@ -22,7 +22,7 @@ pub(super) struct History {
 
 /// A part of the history.
 #[derive(Debug, Default, Eq, PartialEq)]
-pub(super) struct Account {
+pub(super) struct EventLog {
     /// Whole rows.
     pub(super) rows: Vec<u8>,
     /// Whether earlier rows are missing, because there was no room for them.
@@ -38,7 +38,7 @@ const PIECE_BYTES: usize = 16 * 1024;
 /// The longest row that is read.
 const ROW_BYTES_MAX: u64 = 64 * 1024;
 
-impl History {
+impl HistoryFiles {
     pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {
         Self { directory, bytes_max }
     }
@@ -88,7 +88,7 @@ impl History {
     }
 
     /// The rows from `since` on, in milliseconds since 1970. If they are too many, the oldest are left out.
-    pub(super) fn read(&self, since: u64, bytes_max: usize) -> Account {
+    pub(super) fn read(&self, since: u64, bytes_max: usize) -> EventLog {
         let (mut rows, mut bytes) = (VecDeque::new(), 0);
         let segments = self.segments().unwrap_or_default();
         // If segments were removed, the rest reaches back far enough only with an earlier row.
@@ -118,7 +118,7 @@ impl History {
                 }
             }
         }
-        Account { rows: rows.into_iter().flatten().collect(), is_cut: is_late || is_long }
+        EventLog { rows: rows.into_iter().flatten().collect(), is_cut: is_late || is_long }
     }
 
     /// The last whole row, if there is one.
@@ -196,13 +196,13 @@ mod tests {
         rows.split_inclusive(|byte| *byte == b'\n').filter_map(time_of).collect()
     }
 
-    fn history(bytes_max: u64) -> (tempfile::TempDir, History) {
+    fn history(bytes_max: u64) -> (tempfile::TempDir, HistoryFiles) {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let history = History::new(directory.path().join("history"), bytes_max);
+        let history = HistoryFiles::new(directory.path().join("history"), bytes_max);
         (directory, history)
     }
 
-    fn bytes(history: &History) -> u64 {
+    fn bytes(history: &HistoryFiles) -> u64 {
         let files = fs::read_dir(&history.directory).expect("it exists");
         files.map(|file| file.expect("listed").metadata().expect("it exists").len()).sum()
     }
@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn a_directory_that_is_removed_is_made_again() {
         let (_directory, history) = history(1 << 20);
-        assert_eq!((history.read(0, 100), history.last_row()), (Account::default(), None));
+        assert_eq!((history.read(0, 100), history.last_row()), (EventLog::default(), None));
         for time in 1..3 {
             history.append(&row(time)).1.expect("written");
             history.sync().expect("written");

@@ -18,11 +18,10 @@ use config::{
 use protocol::crypto::ClusterKey;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 
-use super::{Addresses, OtherVersion, Welcome, channel::Channel, decode_answer, encode_addresses};
+use super::{Addresses, OtherVersion, Welcome, decode_answer, encode_addresses, secure_channel::Channel};
 use crate::{
-    check,
     cli::{CONFIG_DIR, Exit, tell},
-    net,
+    net, validate,
 };
 
 /// Time for a connection to one address of the cluster.
@@ -89,7 +88,7 @@ pub(crate) fn run(line: &str, directory: &Path, force: bool) -> Exit {
         }
     };
     let Some(config) = config else {
-        check::check(&file);
+        validate::check(&file);
         tell(format_args!(
             "corosync: this machine is in the node list, but cannot use the configuration yet: correct {} and start the daemon",
             file.display()

@@ -25,7 +25,7 @@ use std::{fmt::Write, time::Duration};
 use protocol::NodeId;
 use votes::{Postponed, StoredVotes, TieBreaker, VoteReport, Voter, VoterSet};
 
-use super::record::{RecordError, checked, crc32};
+use super::ring_seq_file::{RecordError, checked, crc32};
 
 /// The content of the votes file of `node`.
 #[derive(Clone, Debug, Eq, PartialEq)]

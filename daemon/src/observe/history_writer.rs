@@ -16,7 +16,7 @@ use services::event::{EventKind, EventPosition, NodeEvent, PreviousRun};
 
 use super::{
     Call,
-    history::{Account, History, time_of},
+    history_files::{EventLog, HistoryFiles, time_of},
     row::{row, row_of_cut},
     time_of_day::{TimeOfDay, uptime},
 };
@@ -24,7 +24,7 @@ use crate::{clock::unix_time, sys};
 
 /// Orders for the thread. No method waits for the disk, except [`end`](Self::end).
 #[derive(Clone, Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct HistoryWriter {
     orders: SyncSender<Order>,
     lost: Arc<AtomicU64>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct Keeper {
 type Reply = Box<dyn FnOnce(Vec<u8>) + Send>;
 
 /// Tells the loop what this thread has found. It must not wait.
-type Tell = Box<dyn Fn(Call) + Send>;
+type Notify = Box<dyn Fn(Call) + Send>;
 
 enum Order {
     Begin,
@@ -60,17 +60,17 @@ const CLOCK_LOOK: Duration = Duration::from_secs(60);
 /// How long the end of the daemon waits for the disk.
 const END_MAX: Duration = Duration::from_millis(300);
 
-impl Keeper {
+impl HistoryWriter {
     /// Starts the thread. Call this before any socket exists, see [`sys::separate_descriptors`].
     ///
     /// # Errors
     ///
     /// If the thread cannot be started.
-    pub(super) fn start(history: History, node: NodeId, tell: Tell) -> io::Result<Self> {
+    pub(super) fn start(history: HistoryFiles, node: NodeId, tell: Notify) -> io::Result<Self> {
         let (orders, queue) = sync_channel(ORDERS_MAX);
         let (ready, is_ready) = sync_channel(1);
         let lost = Arc::new(AtomicU64::new(0));
-        let mut scribe = Scribe {
+        let mut state = WriterThread {
             history,
             node,
             tell,
@@ -83,7 +83,7 @@ impl Keeper {
         thread::Builder::new().name("history".to_owned()).spawn(move || {
             sys::separate_descriptors();
             let _ = ready.send(());
-            scribe.work(&queue);
+            state.work(&queue);
         })?;
         let _ = is_ready.recv();
         Ok(Self { orders, lost })
@@ -126,10 +126,10 @@ impl Keeper {
 }
 
 /// The state of the thread.
-struct Scribe {
-    history: History,
+struct WriterThread {
+    history: HistoryFiles,
     node: NodeId,
-    tell: Tell,
+    tell: Notify,
     lost: Arc<AtomicU64>,
     /// Whole rows that the disk has not taken yet.
     unwritten: String,
@@ -139,7 +139,7 @@ struct Scribe {
     time: TimeOfDay,
 }
 
-impl Scribe {
+impl WriterThread {
     /// Writes how the last run has ended. Its last row tells that.
     fn begin(&mut self) {
         let last = self.history.last_row();
@@ -246,7 +246,7 @@ impl Scribe {
     }
 
     fn read(&self, since: u64, bytes_max: usize) -> Vec<u8> {
-        let Account { mut rows, is_cut } = self.history.read(since, bytes_max);
+        let EventLog { mut rows, is_cut } = self.history.read(since, bytes_max);
         if is_cut {
             let mut begin = row_of_cut(self.node, time_of(&rows).unwrap_or(since)).into_bytes();
             begin.append(&mut rows);
@@ -268,17 +268,17 @@ mod tests {
 
     use super::*;
 
-    fn start(directory: &tempfile::TempDir) -> Keeper {
-        let history = History::new(directory.path().join("state/history"), 1 << 20);
-        let keeper =
-            Keeper::start(history, NodeId::new(1).expect("not zero"), Box::new(|_| {})).expect("a thread");
-        keeper.begin();
-        keeper
+    fn start(directory: &tempfile::TempDir) -> HistoryWriter {
+        let history = HistoryFiles::new(directory.path().join("state/history"), 1 << 20);
+        let writer = HistoryWriter::start(history, NodeId::new(1).expect("not zero"), Box::new(|_| {}))
+            .expect("a thread");
+        writer.begin();
+        writer
     }
 
-    fn rows(keeper: &Keeper) -> Vec<String> {
+    fn rows(writer: &HistoryWriter) -> Vec<String> {
         let (tell, told) = sync_channel(1);
-        keeper.read(0, usize::MAX, move |rows| tell.send(rows).expect("the test waits"));
+        writer.read(0, usize::MAX, move |rows| tell.send(rows).expect("the test waits"));
         let rows = told.recv().expect("the thread runs");
         String::from_utf8(rows).expect("text").lines().map(str::to_owned).collect()
     }
@@ -308,12 +308,12 @@ mod tests {
     #[test]
     fn an_account_without_its_earlier_events_says_so() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let keeper = start(&directory);
+        let writer = start(&directory);
         let last = stopped();
-        (0..3).for_each(|_| keeper.keep(last.clone()));
-        assert_eq!(rows(&keeper).len(), 4);
+        (0..3).for_each(|_| writer.keep(last.clone()));
+        assert_eq!(rows(&writer).len(), 4);
         let (tell, told) = sync_channel(1);
-        keeper.read(0, last.len(), move |rows| tell.send(rows).expect("the test waits"));
+        writer.read(0, last.len(), move |rows| tell.send(rows).expect("the test waits"));
         let time = time_of(last.as_bytes()).expect("a row");
         let expected = row_of_cut(NodeId::new(1).expect("not zero"), time) + &last;
         assert_eq!(String::from_utf8_lossy(&told.recv().expect("the thread runs")), expected);
@@ -324,12 +324,12 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         // Not even root can make a directory where there is a file.
         fs::write(directory.path().join("state"), "").expect("written");
-        let keeper = start(&directory);
-        keeper.keep(stopped());
-        assert_eq!(rows(&keeper).len(), 2);
+        let writer = start(&directory);
+        writer.keep(stopped());
+        assert_eq!(rows(&writer).len(), 2);
         fs::remove_file(directory.path().join("state")).expect("removed");
-        keeper.end();
-        assert_eq!(rows(&keeper).len(), 2);
+        writer.end();
+        assert_eq!(rows(&writer).len(), 2);
         let written = fs::read_to_string(directory.path().join("state/history/00000001.jsonl"));
         assert_eq!(written.expect("written").lines().count(), 2);
     }

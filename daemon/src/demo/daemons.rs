@@ -16,12 +16,12 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::Failed;
+use super::DemoError;
 use crate::sys;
 
 /// Daemons on 127.0.0.1, 127.0.0.2, and so on. Dropping this value ends them and removes their directory.
 #[derive(Debug)]
-pub(super) struct Cluster {
+pub(super) struct Daemons {
     directory: PathBuf,
     nodes: Vec<Node>,
     port: u16,
@@ -39,15 +39,15 @@ struct Node {
 const GRACE: Duration = Duration::from_secs(3);
 
 /// Interval between checks whether a daemon has ended.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Number of log lines shown for each node after a failure.
 const LOG_LINES: usize = 25;
 
-impl Cluster {
+impl Daemons {
     /// Creates a temporary directory with a key and a configuration for each node.
-    pub(super) fn prepare(nodes: u8) -> Result<Self, Failed> {
-        let setup = |error: io::Error| Failed::Setup(error.to_string());
+    pub(super) fn prepare(nodes: u8) -> Result<Self, DemoError> {
+        let setup = |error: io::Error| DemoError::Setup(error.to_string());
         let directory = std::env::temp_dir().join(format!("corosync-demo-{}", std::process::id()));
         fs::DirBuilder::new().mode(0o700).create(&directory).map_err(setup)?;
         let nodes: Vec<_> = (1..=u32::from(nodes)).map(|id| Node { id, child: None }).collect();
@@ -79,11 +79,11 @@ impl Cluster {
     }
 
     /// Starts the daemon of a node, and returns its process id.
-    pub(super) fn start(&mut self, node: u32) -> Result<u32, Failed> {
+    pub(super) fn start(&mut self, node: u32) -> Result<u32, DemoError> {
         if self.closed {
-            return Err(Failed::Interrupted);
+            return Err(DemoError::Interrupted);
         }
-        let child = self.spawn(node).map_err(|error| Failed::Setup(error.to_string()))?;
+        let child = self.spawn(node).map_err(|error| DemoError::Setup(error.to_string()))?;
         let pid = child.id();
         self.child(node).replace(child);
         Ok(pid)
@@ -132,7 +132,7 @@ impl Cluster {
         while Instant::now() < deadline
             && children.iter_mut().any(|child| matches!(child.try_wait(), Ok(None)))
         {
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         for mut child in children {
             let _ = child.kill();
@@ -190,7 +190,7 @@ impl Cluster {
     }
 }
 
-impl Drop for Cluster {
+impl Drop for Daemons {
     fn drop(&mut self) {
         if !self.closed {
             self.close();

@@ -13,16 +13,16 @@ use corosync_client::{
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
-    Failed,
-    cluster::Cluster,
-    member::{Member, Seen},
+    DemoError,
+    daemons::Daemons,
+    member::{Delivered, Member},
     timeline::{Timeline, thousands},
 };
 
 /// The running demonstration.
 #[derive(Debug)]
-pub(super) struct Story {
-    cluster: Arc<Mutex<Cluster>>,
+pub(super) struct Demo {
+    cluster: Arc<Mutex<Daemons>>,
     timeline: Timeline,
     /// All nodes of the cluster.
     nodes: Vec<u32>,
@@ -31,10 +31,10 @@ pub(super) struct Story {
 }
 
 /// Time limit for each single step.
-const PATIENCE: Duration = Duration::from_secs(20);
+const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Time between two attempts to connect to a daemon that is starting.
-const KNOCK: Duration = Duration::from_millis(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A round of messages: what each client sends.
 #[derive(Clone, Copy, Debug)]
@@ -50,14 +50,14 @@ const ROUND_AGREED: Round =
 const ROUND_SAFE: Round =
     Round { name: "safe", guarantee: Guarantee::Safe, messages: 500, bytes_max: 1 << 16 };
 
-impl Story {
-    pub(super) fn new(cluster: Arc<Mutex<Cluster>>, timeline: Timeline) -> Self {
+impl Demo {
+    pub(super) fn new(cluster: Arc<Mutex<Daemons>>, timeline: Timeline) -> Self {
         let nodes = cluster.lock().unwrap_or_else(PoisonError::into_inner).nodes();
         Self { cluster, timeline, nodes, members: Vec::new() }
     }
 
     /// Runs all steps.
-    pub(super) fn play(&mut self) -> Result<(), Failed> {
+    pub(super) fn play(&mut self) -> Result<(), DemoError> {
         let last = *self.nodes.last().expect("a cluster has nodes");
         self.start_all()?;
         self.exchange(ROUND_AGREED)?;
@@ -68,7 +68,7 @@ impl Story {
         self.end()
     }
 
-    fn start_all(&mut self) -> Result<(), Failed> {
+    fn start_all(&mut self) -> Result<(), DemoError> {
         let nodes = self.nodes.clone();
         let port = self.cluster().port();
         self.timeline.title(&format!(
@@ -86,16 +86,16 @@ impl Story {
             let client = self.connect(node)?;
             self.members.push(Member::join(node, client)?);
         }
-        self.watch("one ring", |members| members.iter().all(|member| member.is_in_ring_of(&nodes)))?;
+        self.wait_until("one ring", |members| members.iter().all(|member| member.is_in_ring_of(&nodes)))?;
         self.timeline.event("ring", format_args!("{} after {} ms", self.describe_ring(), millis(start)));
-        self.watch("one group", |members| members.iter().all(|member| member.sees_group_of(&nodes)))?;
+        self.wait_until("one group", |members| members.iter().all(|member| member.sees_group_of(&nodes)))?;
         self.timeline.event("join", "a client on each node has joined the group \"demo\"");
         self.timeline.checked("all nodes have the same ring, all clients have the same group");
         Ok(())
     }
 
     /// All clients send at the same time, and must receive the same messages in the same order.
-    fn exchange(&mut self, round: Round) -> Result<(), Failed> {
+    fn exchange(&mut self, round: Round) -> Result<(), DemoError> {
         let senders = self.members.len();
         let wanted = senders * round.messages;
         self.timeline.event(
@@ -106,9 +106,9 @@ impl Story {
                 thousands(round.bytes_max as u128)
             ),
         );
-        self.members.iter_mut().for_each(|member| member.seen = Seen::default());
+        self.members.iter_mut().for_each(|member| member.seen = Delivered::default());
         let start = Instant::now();
-        self.send_and_watch(round, wanted)?;
+        self.send_and_wait(round, wanted)?;
         let seconds = start.elapsed().as_secs_f64();
         for member in &self.members {
             self.timeline.detail(format_args!(
@@ -116,7 +116,7 @@ impl Story {
                 member.node,
                 thousands(member.seen.messages as u128),
                 member.seen.order(),
-                member.seen.turns()
+                member.seen.runs()
             ));
         }
         self.check_one_order(wanted)?;
@@ -130,7 +130,7 @@ impl Story {
         Ok(())
     }
 
-    fn kill(&mut self, node: u32) -> Result<(), Failed> {
+    fn kill(&mut self, node: u32) -> Result<(), DemoError> {
         let others = self.without(node);
         let bound = self.failure_bound(node)?;
         self.timeline.event("kill -9", format_args!("the daemon of node {node}"));
@@ -138,13 +138,13 @@ impl Story {
         self.cluster().kill(node);
         self.members.retain(|member| member.node != node);
         // Messages sent now wait for the new ring, and are then delivered in one order.
-        self.members.iter_mut().for_each(|member| member.seen = Seen::default());
-        for place in 0..self.members.len() {
-            while !self.members[place].send(Guarantee::Safe, b"sent while a node is missing")? {
-                self.look(KNOCK)?;
+        self.members.iter_mut().for_each(|member| member.seen = Delivered::default());
+        for index in 0..self.members.len() {
+            while !self.members[index].send(Guarantee::Safe, b"sent while a node is missing")? {
+                self.dispatch(RETRY_INTERVAL)?;
             }
         }
-        self.watch("a ring without the lost node", |members| {
+        self.wait_until("a ring without the lost node", |members| {
             members.iter().all(|member| member.is_in_ring_of(&others))
         })?;
         let took = start.elapsed();
@@ -156,44 +156,48 @@ impl Story {
         );
         self.timeline.event("ring", text);
         let gone = (node, Reason::NodeDown);
-        self.watch("the notification that the node is down", |members| {
+        self.wait_until("the notification that the node is down", |members| {
             members.iter().all(|member| member.left.contains(&gone))
         })?;
         self.timeline.event("group", format_args!("all clients were notified: node {node} is down"));
         let count = self.members.len();
-        self.watch("the delivery of the messages", |members| {
+        self.wait_until("the delivery of the messages", |members| {
             members.iter().all(|member| member.seen.messages >= count)
         })?;
         self.check_one_order(count)?;
         if took > bound {
-            return Err(Failed::Wrong(format!("the change took {} ms", took.as_millis())));
+            return Err(DemoError::Wrong(format!("the change took {} ms", took.as_millis())));
         }
         self.timeline
             .checked("messages sent during the change were delivered in the same order to all clients");
         Ok(())
     }
 
-    fn restart(&mut self, node: u32) -> Result<(), Failed> {
+    fn restart(&mut self, node: u32) -> Result<(), DemoError> {
         let nodes = self.nodes.clone();
         let start = Instant::now();
         let pid = self.cluster().start(node)?;
         self.timeline.event("start", format_args!("node {node} again, process {pid}"));
         let client = self.connect(node)?;
         self.members.push(Member::join(node, client)?);
-        self.watch("one ring again", |members| members.iter().all(|member| member.is_in_ring_of(&nodes)))?;
+        self.wait_until("one ring again", |members| {
+            members.iter().all(|member| member.is_in_ring_of(&nodes))
+        })?;
         self.timeline.event("ring", format_args!("{} after {} ms", self.describe_ring(), millis(start)));
-        self.watch("one group again", |members| members.iter().all(|member| member.sees_group_of(&nodes)))?;
+        self.wait_until("one group again", |members| {
+            members.iter().all(|member| member.sees_group_of(&nodes))
+        })?;
         self.timeline.checked("merged: all nodes have the same ring, all clients have the same group");
         Ok(())
     }
 
-    fn leave(&mut self, node: u32) -> Result<(), Failed> {
+    fn leave(&mut self, node: u32) -> Result<(), DemoError> {
         let others = self.without(node);
         self.timeline.event("leave", format_args!("SIGTERM to the daemon of node {node}"));
         let start = Instant::now();
         self.cluster().terminate(node);
         self.members.retain(|member| member.node != node);
-        self.watch("a ring without the lost node", |members| {
+        self.wait_until("a ring without the lost node", |members| {
             members.iter().all(|member| member.is_in_ring_of(&others))
         })?;
         self.timeline.event("ring", format_args!("{} after {} ms", self.describe_ring(), millis(start)));
@@ -202,7 +206,7 @@ impl Story {
         Ok(())
     }
 
-    fn end(&mut self) -> Result<(), Failed> {
+    fn end(&mut self) -> Result<(), DemoError> {
         self.members.clear();
         let others: Vec<_> = self.nodes.iter().copied().rev().skip(1).collect();
         self.timeline.event("end", "SIGTERM to all other daemons");
@@ -217,31 +221,31 @@ impl Story {
     }
 
     /// Connects to a daemon that is starting. Repeats until the daemon accepts clients.
-    fn connect(&self, node: u32) -> Result<Client, Failed> {
-        let deadline = Instant::now() + PATIENCE;
+    fn connect(&self, node: u32) -> Result<Client, DemoError> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
         loop {
-            match Client::connect(Some(&Cluster::instance(node))) {
+            match Client::connect(Some(&Daemons::instance(node))) {
                 Ok(client) => return Ok(client),
                 Err(error) if error.is_transient() && Instant::now() < deadline => {}
-                Err(error) => return Err(Failed::Client { node, error }),
+                Err(error) => return Err(DemoError::Client { node, error }),
             }
             if let Some(status) = self.cluster().ended(node) {
-                return Err(Failed::Wrong(format!("the daemon of node {node} ended with {status}")));
+                return Err(DemoError::Wrong(format!("the daemon of node {node} ended with {status}")));
             }
-            std::thread::sleep(KNOCK);
+            std::thread::sleep(RETRY_INTERVAL);
         }
     }
 
     /// Each client sends its messages as fast as back-pressure permits, until all messages are delivered to all
     /// clients.
-    fn send_and_watch(&mut self, round: Round, wanted: usize) -> Result<(), Failed> {
-        let deadline = Instant::now() + PATIENCE;
+    fn send_and_wait(&mut self, round: Round, wanted: usize) -> Result<(), DemoError> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
         let mut sent = vec![0; self.members.len()];
         let mut message: Vec<u8> = (0..=u8::MAX).cycle().take(round.bytes_max).collect();
         while self.members.iter().any(|member| member.seen.messages < wanted) {
             if Instant::now() > deadline {
                 let what = format!("the delivery of {wanted} messages");
-                return Err(Failed::TooLate { what, limit: PATIENCE });
+                return Err(DemoError::Timeout { what, limit: STEP_TIMEOUT });
             }
             let mut stuck = true;
             for (member, sent) in self.members.iter_mut().zip(&mut sent) {
@@ -259,35 +263,35 @@ impl Story {
                     }
                 }
             }
-            self.look(if stuck { KNOCK } else { Duration::ZERO })?;
+            self.dispatch(if stuck { RETRY_INTERVAL } else { Duration::ZERO })?;
         }
         Ok(())
     }
 
     /// Processes the clients' events until the condition `seen` is true. `what` names it in the error after a
     /// timeout.
-    fn watch(&mut self, what: &str, seen: impl Fn(&[Member]) -> bool) -> Result<(), Failed> {
-        let deadline = Instant::now() + PATIENCE;
+    fn wait_until(&mut self, what: &str, seen: impl Fn(&[Member]) -> bool) -> Result<(), DemoError> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
         while !seen(&self.members) {
             if Instant::now() > deadline {
-                return Err(Failed::TooLate { what: what.to_owned(), limit: PATIENCE });
+                return Err(DemoError::Timeout { what: what.to_owned(), limit: STEP_TIMEOUT });
             }
-            self.look(Duration::from_millis(50))?;
+            self.dispatch(Duration::from_millis(50))?;
         }
         Ok(())
     }
 
     /// Waits up to `wait` for events, and lets each client process its events.
-    fn look(&mut self, wait: Duration) -> Result<(), Failed> {
+    fn dispatch(&mut self, wait: Duration) -> Result<(), DemoError> {
         let wait = Timespec::try_from(wait).unwrap_or_default();
         let mut asked: Vec<_> =
             self.members.iter().map(|member| PollFd::new(&member.client, PollFlags::IN)).collect();
         // An interrupted call does no harm: the clients then find no events.
         let _ = poll(&mut asked, Some(&wait));
-        self.members.iter_mut().try_for_each(Member::look)
+        self.members.iter_mut().try_for_each(Member::dispatch)
     }
 
-    fn check_one_order(&self, wanted: usize) -> Result<(), Failed> {
+    fn check_one_order(&self, wanted: usize) -> Result<(), DemoError> {
         let first = self.members.first().map(|member| member.seen.order());
         match self
             .members
@@ -295,34 +299,37 @@ impl Story {
             .find(|member| Some(member.seen.order()) != first || member.seen.messages != wanted)
         {
             Some(member) => {
-                Err(Failed::Wrong(format!("node {} received other messages than node 1", member.node)))
+                Err(DemoError::Wrong(format!("node {} received other messages than node 1", member.node)))
             }
             None => Ok(()),
         }
     }
 
-    fn check_ended(&mut self, node: u32) -> Result<(), Failed> {
-        let deadline = Instant::now() + PATIENCE;
+    fn check_ended(&mut self, node: u32) -> Result<(), DemoError> {
+        let deadline = Instant::now() + STEP_TIMEOUT;
         loop {
             let ended = self.cluster().ended(node);
             match ended.as_ref().map(ExitStatus::success) {
                 Some(true) => return Ok(()),
                 Some(false) => {
-                    return Err(Failed::Wrong(format!("the daemon of node {node} ended with {ended:?}")));
+                    return Err(DemoError::Wrong(format!("the daemon of node {node} ended with {ended:?}")));
                 }
                 None if Instant::now() > deadline => {
-                    return Err(Failed::TooLate { what: format!("the end of node {node}"), limit: PATIENCE });
+                    return Err(DemoError::Timeout {
+                        what: format!("the end of node {node}"),
+                        limit: STEP_TIMEOUT,
+                    });
                 }
-                None => std::thread::sleep(KNOCK),
+                None => std::thread::sleep(RETRY_INTERVAL),
             }
         }
     }
 
     /// Time limit for a new ring after a node was killed: token timeout and consensus timeout, plus 200 ms for delays
     /// of this machine.
-    fn failure_bound(&self, node: u32) -> Result<Duration, Failed> {
+    fn failure_bound(&self, node: u32) -> Result<Duration, DemoError> {
         let config = config::load(&self.cluster().config_file(node));
-        let ring = config.map_err(|error| Failed::Setup(error.to_string()))?.executive.ring;
+        let ring = config.map_err(|error| DemoError::Setup(error.to_string()))?.executive.ring;
         Ok(ring.token_timeout + ring.consensus + Duration::from_millis(200))
     }
 
@@ -340,14 +347,14 @@ impl Story {
         self.nodes.iter().copied().filter(|&other| other != node).collect()
     }
 
-    fn cluster(&self) -> MutexGuard<'_, Cluster> {
+    fn cluster(&self) -> MutexGuard<'_, Daemons> {
         self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A pseudo-random message length from 1 to `max`. Short messages are more frequent, as in real programs.
-fn length(node: u32, place: usize, max: usize) -> usize {
-    let mixed = (place as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(node % 64);
+fn length(node: u32, index: usize, max: usize) -> usize {
+    let mixed = (index as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(node % 64);
     let spread = usize::try_from(mixed % (max as u64)).unwrap_or(0);
     1 + (spread >> (mixed >> 60))
 }

@@ -44,12 +44,12 @@ use tokio::{
 };
 use tracing::warn;
 
-use super::{Call, keeper::Keeper};
+use super::{Call, history_writer::HistoryWriter};
 
 /// What all answers need.
 #[derive(Clone)]
 pub(super) struct Responder {
-    keeper: Keeper,
+    writer: HistoryWriter,
     calls: mpsc::Sender<Call>,
     /// Users and groups that may ask, besides root and the daemon's own user.
     access: Arc<Mutex<Access>>,
@@ -113,9 +113,9 @@ const TEXT_AGE_MAX: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_secs(5);
 
 impl Responder {
-    pub(super) fn new(keeper: Keeper, calls: mpsc::Sender<Call>, access: Arc<Mutex<Access>>) -> Self {
+    pub(super) fn new(writer: HistoryWriter, calls: mpsc::Sender<Call>, access: Arc<Mutex<Access>>) -> Self {
         let (latest, collection, rest) = (Arc::default(), Arc::default(), Arc::default());
-        Self { keeper, calls, access, latest, collection, rest }
+        Self { writer, calls, access, latest, collection, rest }
     }
 
     /// Begins to answer. A socket that cannot be bound costs no more than its answers.
@@ -137,18 +137,18 @@ impl Responder {
     }
 
     async fn serve_local(self, listener: UnixListener) {
-        let (mut root, mut users) = (Guests::new(LOCAL_MAX), Guests::new(LOCAL_MAX));
+        let (mut root, mut users) = (Connections::new(LOCAL_MAX), Connections::new(LOCAL_MAX));
         let mut costs = Costs::new();
         loop {
             let accepted = listener.accept().await;
             // Answers have their own limits. Only what follows can be caused by strangers.
             costs.skip();
-            match accepted.map(|(stream, _)| (self.asker(&stream), stream)) {
-                Ok((Asker::Root, stream)) => {
-                    root.admit((), self.clone().answer(Connection::Local(Some(stream)), Asker::Root));
+            match accepted.map(|(stream, _)| (self.requester(&stream), stream)) {
+                Ok((Requester::Root, stream)) => {
+                    root.admit((), self.clone().answer(Connection::Local(Some(stream)), Requester::Root));
                 }
-                Ok((asker @ Asker::User(uid), stream)) => {
-                    users.admit(uid, self.clone().answer(Connection::Local(Some(stream)), asker));
+                Ok((requester @ Requester::User(uid), stream)) => {
+                    users.admit(uid, self.clone().answer(Connection::Local(Some(stream)), requester));
                 }
                 Ok((_, stream)) => forbid(stream),
                 // The process has no descriptor left.
@@ -159,12 +159,12 @@ impl Responder {
     }
 
     async fn serve_network(self, listener: TcpListener) {
-        let (mut machines, mut costs) = (Guests::new(NETWORK_MAX), Costs::new());
+        let (mut machines, mut costs) = (Connections::new(NETWORK_MAX), Costs::new());
         loop {
             costs.limit().await;
             match listener.accept().await {
                 Ok((stream, from)) => {
-                    let answer = self.clone().answer(Connection::Network(stream), Asker::Machine);
+                    let answer = self.clone().answer(Connection::Network(stream), Requester::Machine);
                     machines.admit(from.ip().to_canonical(), answer);
                 }
                 Err(_) => sleep(RETRY).await,
@@ -173,24 +173,26 @@ impl Responder {
     }
 
     /// The program that has connected.
-    fn asker(&self, stream: &UnixStream) -> Asker {
-        let Ok(peer) = getsockopt(stream, PeerCredentials) else { return Asker::Stranger };
+    fn requester(&self, stream: &UnixStream) -> Requester {
+        let Ok(peer) = getsockopt(stream, PeerCredentials) else { return Requester::Unauthorised };
         if peer.uid() == 0 || peer.uid() == geteuid().as_raw() {
-            return Asker::Root;
+            return Requester::Root;
         }
         let access = self.access.lock().unwrap_or_else(PoisonError::into_inner);
         let is_listed = access.uids.contains_key(&peer.uid()) || access.gids.contains_key(&peer.gid());
-        if is_listed { Asker::User(peer.uid()) } else { Asker::Stranger }
+        if is_listed { Requester::User(peer.uid()) } else { Requester::Unauthorised }
     }
 
     /// Reads a request and answers it. A program that is too slow gets nothing more.
-    async fn answer(self, connection: Connection, asker: Asker) {
+    async fn answer(self, connection: Connection, requester: Requester) {
         let Ok(Ok(line)) = timeout(REQUEST_MAX, connection.request()).await else { return };
         let answer = match target(&line) {
             Some("/metrics") => self.metrics().await,
-            Some(_) if asker == Asker::Machine => refusal("404 Not Found", "there is only /metrics\n"),
+            Some(_) if requester == Requester::Machine => {
+                refusal("404 Not Found", "there is only /metrics\n")
+            }
             Some(path) => match path.strip_prefix("/history?since=").map(str::parse) {
-                Some(Ok(since)) => self.history(since, asker).await,
+                Some(Ok(since)) => self.history(since, requester).await,
                 _ => refusal("404 Not Found", "there are /metrics and /history?since=MILLISECONDS\n"),
             },
             None => refusal("400 Bad Request", "this is no HTTP request\n"),
@@ -222,8 +224,8 @@ impl Responder {
     }
 
     /// This node's rows, then those of the other members, and at the end the missing members.
-    async fn history(&self, since: u64, asker: Asker) -> Vec<Bytes> {
-        let (rows, missing) = self.collect(since, asker).await;
+    async fn history(&self, since: u64, requester: Requester) -> Vec<Bytes> {
+        let (rows, missing) = self.collect(since, requester).await;
         let mut answer = vec![head("200 OK", "application/jsonl")];
         // The disk may not answer. The others have seen something, too.
         if let Some(own) = self.own_rows(since).await {
@@ -242,14 +244,14 @@ impl Responder {
     /// runtime. So a helper thread waits for it.
     async fn own_rows(&self, since: u64) -> Option<Vec<u8>> {
         let (tell, told) = sync_channel(1);
-        self.keeper.read(since, OWN_BYTES_MAX, move |rows| drop(tell.send(rows)));
+        self.writer.read(since, OWN_BYTES_MAX, move |rows| drop(tell.send(rows)));
         spawn_blocking(move || told.recv_timeout(LOOP_MAX).ok()).await.ok().flatten()
     }
 
     /// Collects the histories of the other members, when it is this program's turn.
-    async fn collect(&self, since: u64, asker: Asker) -> Collected {
-        let mut rest = match asker {
-            Asker::Root => None,
+    async fn collect(&self, since: u64, requester: Requester) -> Collected {
+        let mut rest = match requester {
+            Requester::Root => None,
             _ => Some(Arc::clone(&self.rest).lock_owned().await),
         };
         if let Some(until) = rest.as_deref().copied().flatten() {
@@ -303,7 +305,7 @@ async fn collect(mut steps: mpsc::Receiver<HistoryStep>) -> Collected {
 
 /// Who has connected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Asker {
+enum Requester {
     /// A program of root or of the daemon's own user.
     Root,
     /// A program of this user, who may read the state of the cluster.
@@ -311,16 +313,16 @@ enum Asker {
     /// A program on any machine.
     Machine,
     /// A program of a user who may not ask.
-    Stranger,
+    Unauthorised,
 }
 
 /// The connections that are answered at present, the oldest first. `K`: the user or the machine.
-struct Guests<K> {
+struct Connections<K> {
     open: VecDeque<(K, AbortHandle)>,
     max: usize,
 }
 
-impl<K: PartialEq> Guests<K> {
+impl<K: PartialEq> Connections<K> {
     fn new(max: usize) -> Self {
         Self { open: VecDeque::new(), max }
     }
@@ -505,13 +507,13 @@ mod tests {
     };
 
     use super::*;
-    use crate::observe::history::History;
+    use crate::observe::history_files::HistoryFiles;
 
     fn responder(directory: &tempfile::TempDir) -> Responder {
-        let history = History::new(directory.path().join("history"), 1 << 20);
+        let history = HistoryFiles::new(directory.path().join("history"), 1 << 20);
         let node = NodeId::new(1).expect("not zero");
-        let keeper = Keeper::start(history, node, Box::new(|_| {})).expect("a thread");
-        Responder::new(keeper, mpsc::channel(1).0, Arc::default())
+        let writer = HistoryWriter::start(history, node, Box::new(|_| {})).expect("a thread");
+        Responder::new(writer, mpsc::channel(1).0, Arc::default())
     }
 
     fn send_along(socket: &UnixStream, descriptor: &net::TcpStream) {
@@ -539,11 +541,11 @@ mod tests {
     fn each_program_that_asks_for_the_history_gets_the_rows_of_this_node() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let responder = responder(&directory);
-        responder.keeper.begin();
+        responder.writer.begin();
         // As in the daemon, the thread of the history is older, and does not have the descriptors of this runtime.
         let tasks = runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         for _ in 0..3 {
-            let answer = tasks.block_on(responder.history(0, Asker::Root));
+            let answer = tasks.block_on(responder.history(0, Requester::Root));
             let has_row = |part: &Bytes| String::from_utf8_lossy(part).contains("\"started\"");
             assert!(answer.iter().any(has_row), "{answer:?}");
         }
@@ -575,7 +577,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_user_with_the_most_connections_makes_room() {
-        let mut guests = Guests::new(4);
+        let mut guests = Connections::new(4);
         let mut admit = |user: char| {
             let (closes, closed) = oneshot::channel::<()>();
             guests.admit(user, async move {

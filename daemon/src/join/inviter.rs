@@ -26,9 +26,8 @@ use tracing::{error, info, warn};
 use zeroize::Zeroizing;
 
 use super::{
-    Welcome,
-    channel::{Channel, Secret, SecretId, id_of},
-    decode_addresses, encode_answer,
+    Welcome, decode_addresses, encode_answer,
+    secure_channel::{Channel, Secret, SecretId, id_of},
 };
 
 /// Most open invitations. An administrator has few machines at a time.

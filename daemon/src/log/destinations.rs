@@ -1,4 +1,4 @@
-//! The places that the log is written to: standard error or the journal, syslog, and a file. A reload can change them.
+//! The destinations that the log is written to: standard error or the journal, syslog, and a file. A reload can change them.
 
 use std::{
     fs::{DirBuilder, File, OpenOptions},
@@ -30,7 +30,7 @@ use tracing_subscriber::{
 };
 
 use super::{
-    format::{Line, Stamp},
+    format::{Line, Prefix},
     threshold,
     writer::{Descriptors, Flush, Open, Writer},
 };
@@ -41,38 +41,38 @@ const SYSLOG_SOCKET: &str = "/dev/log";
 /// The socket on which the journal takes entries with fields (systemd's native journal protocol).
 const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 
-/// What the places get their lines from: the registry with the filter for levels.
+/// What the destinations get their lines from: the registry with the filter for levels.
 type Filtered = Layered<reload::Layer<EnvFilter, Registry>, Registry>;
 
 /// Formats the lines for one place.
 type Output = Layer<Filtered, DefaultFields, Line, WithMaxLevel<Writer>>;
 
-/// Formats the lines for all places.
+/// Formats the lines for all destinations.
 pub(super) type Outputs = reload::Layer<Vec<Output>, Filtered>;
 
-/// The places of the running log.
+/// The destinations of the running log.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct Destinations {
     outputs: reload::Handle<Vec<Output>, Filtered>,
     state: Mutex<State>,
 }
 
 #[derive(Debug)]
 struct State {
-    /// The latest settings. The places of earlier ones stay in use until these are open.
+    /// The latest settings. The destinations of earlier ones stay in use until these are open.
     settings: LoggingSettings,
     streams: Vec<Flush>,
-    /// Whether all places of the settings are open.
+    /// Whether all destinations of the settings are open.
     is_complete: bool,
 }
 
-impl Places {
-    /// Opens the places at the start of the daemon. Log the failures when the log runs.
+impl Destinations {
+    /// Opens the destinations at the start of the daemon. Log the failures when the log runs.
     ///
     /// # Errors
     ///
     /// If a thread cannot be started.
-    pub(super) fn start(settings: &LoggingSettings) -> io::Result<(Self, Outputs, Vec<Failure>)> {
+    pub(super) fn start(settings: &LoggingSettings) -> io::Result<(Self, Outputs, Vec<OpenFailure>)> {
         let Opened { outputs, streams, failures } = Opened::new(settings, Descriptors::Own)?;
         let (layer, outputs) = reload::Layer::new(outputs);
         let is_complete = failures.is_empty();
@@ -80,7 +80,7 @@ impl Places {
         Ok((Self { outputs, state }, layer, failures))
     }
 
-    /// Changes the places and the form of the lines, if the settings differ from the latest ones.
+    /// Changes the destinations and the form of the lines, if the settings differ from the latest ones.
     pub(super) fn change(self: &Arc<Self>, settings: &LoggingSettings) {
         {
             let mut state = self.state();
@@ -92,11 +92,11 @@ impl Places {
         self.open_later(settings.clone());
     }
 
-    /// Opens these places, and uses them from then on. A file can take long to open, so a thread does it.
+    /// Opens these destinations, and uses them from then on. A file can take long to open, so a thread does it.
     fn open_later(self: &Arc<Self>, settings: LoggingSettings) {
-        let places = Arc::clone(self);
-        let open = move || places.open(&settings);
-        if let Err(error) = thread::Builder::new().name("log-places".to_owned()).spawn(open) {
+        let destinations = Arc::clone(self);
+        let open = move || destinations.open(&settings);
+        if let Err(error) = thread::Builder::new().name("log-open".to_owned()).spawn(open) {
             warn!(%error, "cannot start a thread: the new settings of the log take effect at a restart");
         }
     }
@@ -122,7 +122,7 @@ impl Places {
             // This fails only without a subscriber, which lives as long as the process.
             let _ = self.outputs.modify(|current| mem::swap(current, &mut outputs));
         }
-        failures.iter().for_each(Failure::log);
+        failures.iter().for_each(OpenFailure::log);
     }
 
     /// Reopens all streams, for example after log rotation. A place that could not be opened is tried again.
@@ -151,12 +151,12 @@ impl Places {
 
 /// A place that cannot be opened.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(super) enum OpenFailure {
     Syslog(io::Error),
     File(PathBuf, io::Error),
 }
 
-impl Failure {
+impl OpenFailure {
     pub(super) fn log(&self) {
         match self {
             Self::Syslog(error) => {
@@ -175,48 +175,48 @@ impl Failure {
     }
 }
 
-/// Open places that are not in use yet.
+/// Open destinations that are not in use yet.
 #[derive(Debug, Default)]
 struct Opened {
     outputs: Vec<Output>,
     streams: Vec<Flush>,
-    failures: Vec<Failure>,
+    failures: Vec<OpenFailure>,
 }
 
 impl Opened {
-    /// Opens all places that the settings name. If none of them can be opened, standard error takes their place.
+    /// Opens all destinations that the settings name. If none of them can be opened, standard error takes their place.
     fn new(settings: &LoggingSettings, descriptors: Descriptors) -> io::Result<Self> {
         let mut opened = Self::default();
         // If the level is `debug` or `trace`, the priorities of syslog and the log file are ignored.
         let at_most =
             |level: LogLevel| if settings.level > LogLevel::Info { Level::TRACE } else { threshold(level) };
-        let line = |stamp| Line { stamp, fileline: settings.fileline };
+        let line = |prefix| Line { prefix, fileline: settings.fileline };
         let stderr = || -> Open { Box::new(|| Ok(Box::new(io::stderr()))) };
         let (is_journal, syslog_level) = (is_journal(io::stderr()), at_most(settings.syslog_level));
-        let time = Stamp::Time(settings.timestamp);
-        let stderr_stamp = if is_journal { Stamp::Priority } else { time };
+        let time = Prefix::Time(settings.timestamp);
+        let stderr_stamp = if is_journal { Prefix::Priority } else { time };
         // The journal gets everything through standard error.
         if settings.to_stderr || is_journal && settings.to_syslog {
             let level = if settings.to_stderr { Level::TRACE } else { syslog_level };
             let entries: Open = Box::new(|| Ok(Box::new(Syslog::connect(JOURNAL_SOCKET)?)));
-            let stamp = Stamp::Journal { facility: settings.syslog_facility };
-            let has_fields = is_journal && opened.add(entries, line(stamp), level, descriptors).is_ok();
+            let prefix = Prefix::Journal { facility: settings.syslog_facility };
+            let has_fields = is_journal && opened.add(entries, line(prefix), level, descriptors).is_ok();
             if !has_fields {
                 opened.add(stderr(), line(stderr_stamp), level, descriptors)?;
             }
         }
         if settings.to_syslog && !is_journal {
-            let stamp = Stamp::Syslog { facility: settings.syslog_facility };
+            let prefix = Prefix::Syslog { facility: settings.syslog_facility };
             let open: Open = Box::new(|| Ok(Box::new(Syslog::connect(SYSLOG_SOCKET)?)));
-            if let Err(error) = opened.add(open, line(stamp), syslog_level, descriptors) {
-                opened.failures.push(Failure::Syslog(error));
+            if let Err(error) = opened.add(open, line(prefix), syslog_level, descriptors) {
+                opened.failures.push(OpenFailure::Syslog(error));
             }
         }
         if let Some(path) = &settings.logfile {
             let name = path.clone();
             let open: Open = Box::new(move || Ok(Box::new(append(&name)?)));
             if let Err(error) = opened.add(open, line(time), at_most(settings.logfile_level), descriptors) {
-                opened.failures.push(Failure::File(path.clone(), error));
+                opened.failures.push(OpenFailure::File(path.clone(), error));
             }
         }
         if opened.outputs.is_empty() && !opened.failures.is_empty() {
@@ -227,7 +227,7 @@ impl Opened {
     }
 
     fn add(&mut self, open: Open, line: Line, level: Level, descriptors: Descriptors) -> io::Result<()> {
-        let (writer, stream) = Writer::start(open, line.stamp.warn(), descriptors)?;
+        let (writer, stream) = Writer::start(open, line.prefix.warn(), descriptors)?;
         self.outputs.push(Layer::new().event_format(line).with_writer(writer.with_max_level(level)));
         self.streams.push(stream);
         Ok(())
@@ -327,15 +327,15 @@ mod tests {
             fileline: false,
             subsystems: BTreeMap::new(),
         };
-        let (places, outputs, failures) = Places::start(&settings).expect("threads");
-        assert!(matches!(failures[..], [Failure::File(..)]), "{failures:?}");
-        let places = Arc::new(places);
+        let (destinations, outputs, failures) = Destinations::start(&settings).expect("threads");
+        assert!(matches!(failures[..], [OpenFailure::File(..)]), "{failures:?}");
+        let destinations = Arc::new(destinations);
         let (filter, _level) = reload::Layer::new(EnvFilter::new("info"));
         let log = tracing_subscriber::registry().with(filter).with(outputs);
 
         fs::create_dir_all(&missing).expect("created");
-        places.reopen();
-        while !places.state().is_complete {
+        destinations.reopen();
+        while !destinations.state().is_complete {
             thread::yield_now();
         }
         tracing::subscriber::with_default(log, || tracing::info!("up"));
