@@ -1,10 +1,10 @@
-//! The daemon in the background, and the file with its process id.
+//! Daemonising, and the PID file.
 //!
-//! `corosync` without `-f` starts the same program again, in a session of its own. It ends when that process has
-//! started or failed, with its exit status. So an init script learns whether the start was successful.
+//! Without `-f`, `corosync` runs itself again in a new session, and exits once that process has started or failed, with
+//! its exit status. That tells an init script whether the start succeeded.
 //!
-//! Standard error of the new process is a pipe to the first one. What comes through it is for the caller. The byte
-//! [`END`] and the exit status end it.
+//! The child's standard error is a pipe to the parent, which forwards it to the caller. The byte [`END`] followed by the
+//! exit status terminates the output.
 
 use std::{
     env,
@@ -20,14 +20,14 @@ use tracing::warn;
 
 use crate::cli::{DETACHED, Exit, tell};
 
-/// The file for the process id, unless `-l` names another one.
+/// The PID file, unless `-l` is given.
 pub(crate) const PID_FILE: &str = "/run/corosync.pid";
 
 /// Comes before the exit status.
 const END: u8 = 0;
 
-/// Starts the daemon in the background. Returns its exit status, or 0 when it has started. `config_file`: the one that an option
-/// or the environment names.
+/// Starts the daemon in the background. Returns its exit status, or 0 once it has started. `config_file` is set if an
+/// option or the environment names one.
 pub(crate) fn start(config_file: Option<&Path>, pid_file: &Path) -> ExitCode {
     match try_start(config_file, pid_file) {
         Ok(status) => status.into(),
@@ -44,7 +44,7 @@ fn try_start(config_file: Option<&Path>, pid_file: &Path) -> io::Result<u8> {
     if let Some(config_file) = config_file {
         command.arg("-c").arg(config_file);
     }
-    // The directory from which the command was called can be unmounted later.
+    // So that the caller's working directory can be unmounted later.
     command.current_dir("/").stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     exit_status(command.spawn()?)
 }
@@ -61,34 +61,34 @@ fn exit_status(mut daemon: Child) -> io::Result<u8> {
     Ok(status.and_then(|code| u8::try_from(code).ok()).unwrap_or(Exit::System as u8))
 }
 
-/// Copies what the daemon prints, until it has started or failed. Returns the exit status; `None` if the daemon has
-/// ended without one.
+/// Forwards the daemon's output until it has started or failed. Returns the exit status, or `None` if the daemon exited
+/// without sending one.
 fn forward(from: impl Read, to: &mut impl Write) -> io::Result<Option<u8>> {
     let mut from = BufReader::new(from);
     let mut text = Vec::new();
     from.read_until(END, &mut text)?;
     let is_complete = text.pop_if(|last| *last == END).is_some();
-    // The caller may have closed its standard error; the exit status tells it enough.
+    // The caller may have closed its standard error; the exit status is enough.
     let _ = to.write_all(&text);
     let mut status = [0];
     let is_told = is_complete && from.read_exact(&mut status).is_ok();
     Ok(is_told.then_some(status[0]))
 }
 
-/// The start of this process, as others see it: the caller of the command, and readers of the file with the process id.
+/// Reports the start of this process to the caller of the command and through the PID file.
 #[derive(Debug)]
 pub(crate) struct Launch {
-    place: Place,
-    /// The file for the process id, if one is wanted.
+    mode: Mode,
+    /// The PID file, if one is wanted.
     pid_file: Option<PathBuf>,
     has_succeeded: bool,
 }
 
 /// Where the daemon runs.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Place {
+enum Mode {
     Foreground,
-    /// In the background. The process that has started this one waits, and reads standard error.
+    /// In the background. The parent process is waiting, and reads standard error.
     Awaited,
     /// In the background. Nothing reads standard error.
     Background,
@@ -97,28 +97,29 @@ enum Place {
 impl Launch {
     /// The start of a daemon in the foreground.
     pub(crate) fn in_foreground(pid_file: Option<PathBuf>) -> Self {
-        Self { place: Place::Foreground, pid_file, has_succeeded: false }
+        Self { mode: Mode::Foreground, pid_file, has_succeeded: false }
     }
 
     /// The start of the process that [`start`] has created.
     pub(crate) fn in_background(pid_file: Option<PathBuf>) -> Self {
-        // This fails only for the leader of a process group. Then signals of the caller's terminal reach the daemon.
+        // This fails only for a process group leader. Signals from the caller's terminal then reach the daemon.
         let _ = setsid();
-        Self { place: Place::Awaited, pid_file, has_succeeded: false }
+        Self { mode: Mode::Awaited, pid_file, has_succeeded: false }
     }
 
     pub(crate) fn is_in_background(&self) -> bool {
-        self.place != Place::Foreground
+        self.mode != Mode::Foreground
     }
 
     /// Prints a line for the caller, if the log does not reach it.
     pub(crate) fn explain(&self, line: &str) {
-        if self.place == Place::Awaited {
+        if self.mode == Mode::Awaited {
             tell(format_args!("corosync: {line}"));
         }
     }
 
-    /// The daemon serves its clients, and its address is free or missing. Only the first call has an effect.
+    /// Reports a successful start: clients are served, and no other daemon has the address. Only the first call has an
+    /// effect.
     pub(crate) fn succeed(&mut self) {
         if std::mem::replace(&mut self.has_succeeded, true) {
             return;
@@ -126,13 +127,13 @@ impl Launch {
         if let Some(file) = &self.pid_file
             && let Err(error) = write_pid(file)
         {
-            warn!(file = %file.display(), %error, "cannot write the process id");
-            self.explain(&format!("cannot write the process id to {}: {error}", file.display()));
+            warn!(file = %file.display(), %error, "cannot write the PID file");
+            self.explain(&format!("cannot write the PID file {}: {error}", file.display()));
         }
         self.release(Exit::Done);
     }
 
-    /// The daemon ends with this status.
+    /// The daemon exits with this status.
     pub(crate) fn end(&mut self, exit: Exit) {
         if let Some(file) = self.pid_file.as_ref().filter(|_| self.has_succeeded) {
             let _ = fs::remove_file(file);
@@ -140,17 +141,17 @@ impl Launch {
         self.release(exit);
     }
 
-    /// Lets the process end that has started this one, with this status.
+    /// Lets the parent process exit with this status.
     fn release(&mut self, exit: Exit) {
-        if self.place != Place::Awaited {
+        if self.mode != Mode::Awaited {
             return;
         }
-        // An error means that the process has ended already, and does not need the status.
+        // An error means that the parent has already exited.
         let _ = io::stderr().write_all(&[END, exit as u8]);
         if let Ok(null) = File::options().write(true).open("/dev/null") {
             let _ = dup2_stderr(null);
         }
-        self.place = Place::Background;
+        self.mode = Mode::Background;
     }
 }
 

@@ -11,35 +11,35 @@ use clap::{Parser, Subcommand};
 use config::FileChoice;
 use services::event::{NodeEvent, StopCause};
 
-/// The cluster daemon: membership, quorum and totally ordered messages for a group of nodes.
+/// Cluster membership, quorum and ordered messaging for high-availability clusters.
 ///
-/// Without -f, the daemon runs in the background. The command ends with status 0 when the daemon has started, or with
-/// the exit status of the daemon when it has failed. A daemon that has started answers programs on this machine. It may
-/// still wait for the address of this node, or for other nodes.
+/// Without -f, the daemon runs in the background: the command exits with status 0 once the daemon has started, or with the
+/// daemon's exit status if it fails. A started daemon serves local clients, but may still be waiting for this node's
+/// address or for other nodes.
 #[derive(Debug, Parser)]
 #[command(name = "corosync", disable_version_flag = true, args_conflicts_with_subcommands = true)]
-// The unit file and the administrator may both give an option. As with corosync, the last one counts.
+// The unit file and the administrator may both set an option. As in corosync, the last one wins.
 #[command(args_override_self = true)]
 #[command(after_help = EXIT_STATUS)]
 pub(crate) struct Cli {
-    /// Stay in the foreground, as a service manager needs it.
+    /// Run in the foreground, for example under a service manager.
     #[arg(short = 'f')]
     pub(crate) foreground: bool,
 
-    /// The process that the daemon starts for the background has this option.
+    /// Set on the background process that the daemon spawns.
     #[arg(long = DETACHED, hide = true)]
     pub(crate) detached: bool,
 
     /// The configuration file.
     ///
-    /// Default: the file that the environment variable COROSYNC_MAIN_CONFIG_FILE names. If it is not set:
-    /// /etc/corosync/corosync.toml, or /etc/corosync/corosync.conf if corosync.toml does not exist.
+    /// Defaults to $COROSYNC_MAIN_CONFIG_FILE if that is set, otherwise to /etc/corosync/corosync.toml, or to
+    /// /etc/corosync/corosync.conf if corosync.toml does not exist.
     #[arg(short = 'c', value_name = "FILE")]
     config: Option<PathBuf>,
 
-    /// The file for the process id of the daemon. The daemon removes it when it ends.
+    /// The PID file. It is removed when the daemon exits.
     ///
-    /// Default in the background: /run/corosync.pid. In the foreground, a file is written only with this option.
+    /// Defaults to /run/corosync.pid in the background. In the foreground, no PID file is written without this option.
     #[arg(short = 'l', value_name = "FILE")]
     pub(crate) pid_file: Option<PathBuf>,
 
@@ -55,30 +55,31 @@ pub(crate) struct Cli {
     pub(crate) command: Option<Command>,
 }
 
-/// What the binary can do instead of running the daemon.
+/// Subcommands that do not run the daemon.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a demonstration cluster on this machine, then remove it.
+    /// Run a temporary demo cluster on this machine.
     ///
-    /// Takes a few seconds. Needs no root privileges and no configuration.
+    /// Shows ordered messaging, a node failure and a rejoin. Takes a few seconds, and needs neither root nor a
+    /// configuration.
     Demo {
         /// Number of nodes, 2 to 8.
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=8))]
         nodes: u8,
     },
-    /// Make this machine a node of a cluster.
+    /// Join this machine to an existing cluster.
     ///
-    /// `corosyncctl node add`, on a node of the cluster, prints the whole command. This machine gets its configuration
-    /// and the key of the cluster from that node, and then starts the daemon if systemd runs.
+    /// Run `corosyncctl node add` on a cluster node to get the full command. This machine downloads the configuration and
+    /// the cluster key from that node, and starts the daemon if systemd is running.
     Join {
-        /// The invitation. It works once.
+        /// The single-use invitation that `corosyncctl node add` printed.
         invitation: String,
 
-        /// The directory for the configuration. The key goes to the path that the configuration names.
+        /// The directory for the configuration file. The key is written to the path set in the configuration.
         #[arg(long, value_name = "DIRECTORY", default_value = CONFIG_DIR)]
         directory: PathBuf,
 
-        /// Replace the configuration of another cluster. The old file is kept.
+        /// Replace an existing configuration, keeping the old file as a backup.
         #[arg(long)]
         force: bool,
     },
@@ -95,7 +96,7 @@ impl Cli {
     }
 }
 
-/// The name of the option for the process in the background.
+/// The hidden option that marks the background process.
 pub(crate) const DETACHED: &str = "detached";
 
 /// Default directory of the configuration file.
@@ -103,30 +104,30 @@ pub(crate) const CONFIG_DIR: &str = "/etc/corosync";
 
 const EXIT_STATUS: &str = "\
 Exit status:
-  0   the node left the cluster, the daemon has started in the background, or the configuration file is valid
+  0   the node left the cluster, the daemon started in the background, or the configuration file is valid
   1   `demo` or `join` failed
   2   invalid command line
   8   invalid configuration file; all errors are printed to standard error
   13  the IPC server for local clients cannot start
-  15  a system call that the daemon needs has failed
+  15  a required system call failed
   18  this node's address or an IPC socket name is already in use
   30  another live node of the cluster uses this node id
   31  the node was killed (`corosync-cfgtool -k`)
-  32  the memory of this machine was set back to a snapshot, or copied: start the daemon again
-  33  the node has left the cluster to restart (`corosyncctl restart`): start the daemon again";
+  32  this machine was restored from a memory snapshot, or cloned: restart the daemon
+  33  the node left the cluster for `corosyncctl restart`: restart the daemon";
 
-/// Prints a line to standard error. A reader that has closed the pipe is no failure, as in `corosync -t 2>&1 | head`.
+/// Prints a line to standard error. A closed pipe is not an error, as in `corosync -t 2>&1 | head`.
 pub(crate) fn tell(line: impl Display) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 
-/// Exit status of the daemon. Where corosync has the same status, the number is the same.
+/// Exit status of the daemon. Statuses that corosync also has use the same number.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 #[repr(u8)]
 pub(crate) enum Exit {
-    /// The node left the ring, or the check or demonstration succeeded.
+    /// The node left the ring, or the check or demo succeeded.
     Done = 0,
-    /// The demonstration, or an attempt to join a cluster, failed.
+    /// The demo, or an attempt to join a cluster, failed.
     Failed = 1,
     /// The configuration file is invalid.
     Config = 8,
@@ -134,13 +135,13 @@ pub(crate) enum Exit {
     Ipc = 13,
     /// A system call that the daemon needs has failed.
     System = 15,
-    /// The node's address or an IPC socket name is in use: a daemon probably runs already.
+    /// The node's address or an IPC socket name is in use: a daemon is probably already running.
     Running = 18,
-    /// Another running node has this node's number.
+    /// Another running node has this node's id.
     DuplicateNode = 30,
     /// A client killed this node with `corosync-cfgtool -k`.
     Killed = 31,
-    /// This incarnation is a copy; another one must start.
+    /// This incarnation is a clone, and the daemon must be restarted.
     Copied = 32,
     /// The node left the ring, and the service manager must start it again.
     Restart = 33,

@@ -27,7 +27,7 @@ pub(crate) struct Clients {
     turn: Turn,
 }
 
-/// What the requests of one turn have cost so far.
+/// The cost of the requests in the current turn.
 #[derive(Debug)]
 struct Turn {
     began: Instant,
@@ -37,13 +37,13 @@ struct Turn {
     leaves_events: bool,
 }
 
-/// Most events that the requests of one turn should cause. It takes about a millisecond to send so many.
+/// The maximum number of events that the requests of one turn should cause. Sending them takes about a millisecond.
 const TURN_EVENTS_MAX: usize = 4096;
 
-/// How long the requests of one turn should take. The network waits meanwhile.
+/// The time budget for the requests of one turn. The network is not served meanwhile.
 const TURN_TIME_MAX: Duration = Duration::from_millis(5);
 
-/// The clock is read once for so many requests, because most of them take less time than that.
+/// The clock is read once per this many requests, because most requests are cheaper than reading it.
 const REQUESTS_TIMED: u32 = 8;
 
 impl Turn {
@@ -61,13 +61,13 @@ impl Turn {
 
 impl Clients {
     /// Binds the IPC sockets. Until [`accept`](Self::accept), clients that connect get `CS_ERR_TRY_AGAIN`.
-    /// [`authorise`](Self::authorise) sets which users may connect. As with corosync, the votequorum service exists only
-    /// if a quorum provider is configured.
+    /// [`authorise`](Self::authorise) sets which users may connect. As in corosync, the votequorum service exists only if
+    /// a quorum provider is configured.
     ///
     /// # Errors
     ///
-    /// If another daemon uses the socket names, for example a corosync that already runs, or a socket cannot be created.
-    /// If another user's program has taken a name, the server waits for it and serves the other services.
+    /// If another daemon uses the socket names, for example a running corosync, or a socket cannot be created. If another
+    /// user's process has taken a name, the server waits for it and serves the other services.
     pub(crate) fn bind(settings: &IpcSettings, votequorum: bool) -> Result<Self, BindError> {
         let mut services = vec![Service::Cfg, Service::Cmap, Service::Cpg, Service::Evs, Service::Quorum];
         services.extend(votequorum.then_some(Service::Votequorum));
@@ -100,8 +100,8 @@ impl Clients {
         if self.server.poll(inputs) { Pending::More } else { Pending::Drained }
     }
 
-    /// Sends events that earlier turns have left. Returns whether some are left again. Then this turn should read nothing
-    /// that causes many more of them.
+    /// Sends events left over from earlier turns. Returns whether some still remain; if so, this turn should not read
+    /// anything that causes many more.
     pub(crate) fn catch_up(&mut self) -> bool {
         self.unflushed |= self.server.is_behind();
         self.server.catch_up();
@@ -113,18 +113,18 @@ impl Clients {
         self.server.is_behind()
     }
 
-    /// Whether these events are those of requests. Then further requests must wait, or there could be ever more events.
+    /// Whether requests caused these events. If so, further requests must wait, or the backlog could grow without bound.
     pub(crate) fn is_behind_with_requests(&self) -> bool {
         self.turn.leaves_events && self.server.is_behind()
     }
 
-    /// Begins to count for [`is_turn_full`](Self::is_turn_full).
+    /// Resets the budget for [`is_turn_full`](Self::is_turn_full).
     pub(crate) fn begin_turn(&mut self) {
         self.turn = Turn::new(Instant::now());
     }
 
-    /// A request was handled. Returns whether further ones should wait for the next turn. A program can choose requests that
-    /// take a thousand times as long as others, or that cause thousands of events.
+    /// Counts a handled request, and returns whether further ones should wait for the next turn. A client can choose
+    /// requests that take a thousand times longer than others, or that cause thousands of events.
     pub(crate) fn is_turn_full(&mut self) -> bool {
         self.turn.leaves_events = self.turn.events > 0 && self.server.is_behind();
         self.turn.leaves_events || self.turn.is_full(Instant::now)
@@ -135,13 +135,13 @@ impl Clients {
         self.server.stats()
     }
 
-    /// The process of a client.
+    /// The process id of a client.
     pub(crate) fn pid(&self, client: ClientId) -> Option<u32> {
         let figures = self.server.stats();
         figures.clients.iter().find(|figures| figures.client == client).map(|figures| figures.pid)
     }
 
-    /// Whether the client has events to read, as far as it says so.
+    /// Whether the client has unread events, according to its own read index.
     pub(crate) fn has_unread_events(&self, client: ClientId) -> bool {
         self.server.has_unread_events(client)
     }
@@ -165,7 +165,7 @@ impl Clients {
         self.unflushed = true;
     }
 
-    /// Sets what clients may send at present (back-pressure).
+    /// Sets what clients may currently send (back-pressure).
     pub(crate) fn set_flow_control(&mut self, flow_control: FlowControl) {
         self.server.set_flow_control(flow_control as u32);
         self.unflushed = true;
@@ -192,18 +192,18 @@ impl AsFd for Clients {
     }
 }
 
-/// Logs that a program has requested more than its user may do.
+/// Logs a request that the client's user is not permitted to make.
 pub(crate) fn log_denial(denial: Denial) {
     let Denial { process: ClientProcess { pid, uid, gid }, call, has, needs, suppressed } = denial;
-    // The program chooses this name, so it is quoted.
+    // The client controls this name, so it is quoted.
     let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
     if needs == Right::Own {
-        warn!(program = ?name.trim_end(), pid, uid, gid, call, suppressed, "request refused: only root may do this");
+        warn!(process = ?name.trim_end(), pid, uid, gid, call, suppressed, "request refused: only root may do this");
         return;
     }
     let right = needs.name();
     warn!(
-        program = ?name.trim_end(),
+        process = ?name.trim_end(),
         pid,
         uid,
         gid,

@@ -1,11 +1,11 @@
-//! The clock that the node uses.
+//! The node's clock.
 //!
-//! The system clock can miss a pause of the machine: after a virtual machine is stopped and continued, its clock
-//! often shows the old time. Its node would then act on expired state, although the other nodes have already formed a
-//! ring without it. The CPU's time-stamp counter usually counts such a pause, so [`Witness`] compares the two.
+//! The system clock can miss a pause of the machine: after a virtual machine is paused and resumed, its clock often shows
+//! the old time. The node would then act on expired state, although the other nodes have already formed a ring without it.
+//! The CPU's time-stamp counter usually counts such a pause, so [`PauseDetector`] compares the two.
 //!
-//! Pauses that the counter does not count either stay undetected: live migration, a restore from a snapshot, and all
-//! pauses on CPUs other than x86-64.
+//! Pauses that the counter misses as well go undetected: live migration, a restore from a snapshot, and all pauses on CPUs
+//! other than x86-64.
 
 use std::time::{Duration, SystemTime};
 
@@ -15,12 +15,12 @@ use tracing::warn;
 
 use crate::sys;
 
-/// Time since the machine started, including suspend and detected pauses. No program can set this clock.
+/// Time since boot, including suspend and detected pauses. This clock cannot be set.
 #[derive(Debug)]
 pub(crate) struct Clock {
     /// Sum of the detected pauses that the system clock has not counted.
     missed: Duration,
-    witness: Option<Witness>,
+    detector: Option<PauseDetector>,
 }
 
 impl Clock {
@@ -28,16 +28,16 @@ impl Clock {
     pub(crate) fn new() -> Self {
         let sources = std::fs::read_to_string(CLOCK_SOURCES).unwrap_or_default();
         let is_steady = sources.split_whitespace().any(|source| source == "tsc");
-        let witness = (is_steady && sys::ticks().is_some()).then(Witness::default);
-        Self { missed: Duration::ZERO, witness }
+        let detector = (is_steady && sys::ticks().is_some()).then(PauseDetector::default);
+        Self { missed: Duration::ZERO, detector }
     }
 
     /// The current time. Logs a warning if a pause was detected since the last call.
     pub(crate) fn now(&mut self) -> Instant {
-        let Some(witness) = &mut self.witness else { return boot_time() + self.missed };
+        let Some(detector) = &mut self.detector else { return boot_time() + self.missed };
         let ticks = || sys::ticks().unwrap_or_default();
         let (before, time, after) = (ticks(), boot_time(), ticks());
-        let pause = witness.look(Reading { before, time, after });
+        let pause = detector.look(Reading { before, time, after });
         if pause > Duration::ZERO {
             self.missed += pause;
             warn!(pause_ms = pause.as_millis(), "this machine was paused and its clock did not advance");
@@ -57,7 +57,7 @@ fn boot_time() -> Instant {
     Instant::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// Time since 1970 by the wall clock. For display only: the wall clock can be set.
+/// Wall-clock time since the Unix epoch. For display only, because the wall clock can be set.
 pub(crate) fn unix_time() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
@@ -68,14 +68,14 @@ pub(crate) fn unix_time() -> Duration {
 /// discarded after any inconsistency. This prevents false pauses when the clock is slewed, or when the counter is set
 /// or changes its rate.
 #[derive(Debug, Default)]
-struct Witness {
+struct PauseDetector {
     last: Option<Reading>,
     /// Start of the current measurement of the rate.
     began: Option<Reading>,
     measured: Option<Rate>,
     rate: Option<Rate>,
     /// Number of times the counter fell behind the clock.
-    doubts: u32,
+    mismatches: u32,
 }
 
 /// One reading of the clock, with the counter immediately before and after it.
@@ -93,7 +93,7 @@ struct Rate {
     time: Duration,
 }
 
-/// Shorter pauses are not detected. In addition, [`Witness::look`] allows the clock to be slewed by an eighth; chrony
+/// Shorter pauses are not detected. In addition, [`PauseDetector::look`] allows the clock to be slewed by an eighth; chrony
 /// slews by a twelfth at most.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 /// Minimum duration of one measurement of the rate.
@@ -101,9 +101,9 @@ const MEASURED_MIN: Duration = Duration::from_millis(100);
 /// A reading that took longer is too inaccurate and is ignored.
 const READING_MAX: Duration = Duration::from_millis(1);
 /// After the counter has fallen behind the clock this many times, it is not used any more.
-const DOUBTS_MAX: u32 = 3;
+const MISMATCHES_MAX: u32 = 3;
 
-impl Witness {
+impl PauseDetector {
     /// The pause since the last reading: time that the counter shows and the clock does not. Zero if there was none.
     fn look(&mut self, reading: Reading) -> Duration {
         let Some(last) = self.last else {
@@ -122,7 +122,7 @@ impl Witness {
                 return counted - elapsed;
             }
             if rate.time(last.before, reading.after) + slack < elapsed {
-                self.doubts += 1;
+                self.mismatches += 1;
                 self.start(reading);
                 return Duration::ZERO;
             }
@@ -134,14 +134,14 @@ impl Witness {
 
     /// Discards the measured rate and starts a new measurement.
     fn start(&mut self, reading: Reading) {
-        let doubts = self.doubts;
-        *self = Self { last: Some(reading), began: Some(reading), doubts, ..Self::default() };
+        let mismatches = self.mismatches;
+        *self = Self { last: Some(reading), began: Some(reading), mismatches, ..Self::default() };
     }
 
     fn measure(&mut self, reading: Reading) {
         let Some(began) = self.began else { return };
         let time = reading.time.since(began.time);
-        if time < MEASURED_MIN || self.doubts >= DOUBTS_MAX {
+        if time < MEASURED_MIN || self.mismatches >= MISMATCHES_MAX {
             return;
         }
         let now = Rate { ticks: reading.before.saturating_sub(began.before), time };
@@ -174,7 +174,7 @@ mod tests {
     /// A machine whose counter makes three ticks in a nanosecond.
     #[derive(Debug, Default)]
     struct Machine {
-        witness: Witness,
+        detector: PauseDetector,
         ticks: u64,
         time: Duration,
     }
@@ -189,7 +189,7 @@ mod tests {
             self.time += Duration::from_millis(ms);
             self.ticks = self.ticks.wrapping_add(ticks);
             let time = Instant::ZERO + self.time;
-            self.witness.look(Reading { before: self.ticks, time, after: self.ticks + 100 })
+            self.detector.look(Reading { before: self.ticks, time, after: self.ticks + 100 })
         }
 
         fn running() -> Self {
@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn a_counter_that_falls_behind_again_and_again_is_not_asked_any_more() {
         let mut machine = Machine::running();
-        for _ in 0..DOUBTS_MAX {
+        for _ in 0..MISMATCHES_MAX {
             machine.step(1_000, 0);
             machine.run(1_000);
         }
@@ -255,8 +255,7 @@ mod tests {
     #[test]
     fn this_machines_clock_runs_like_the_systems() {
         let mut clock = Clock::new();
-        // The thread may stop between any two readings. So these are the limits for the time from the first to the last
-        // one.
+        // The thread may be preempted between any two readings, so these bound the time from the first to the last one.
         let before = std::time::Instant::now();
         let first = clock.now();
         let after = std::time::Instant::now();

@@ -1,4 +1,4 @@
-//! Random numbers for packets, and new cluster keys: drawn on one node, encrypted for the others, and stored there.
+//! Packet salts, and new cluster keys: generated on one node, encrypted for the others, and stored there.
 
 use std::io;
 
@@ -17,14 +17,14 @@ const KEY_BYTES: usize = 256;
 
 /// A salt for a batch of packets.
 ///
-/// If a virtual machine is set back to a snapshot and its hypervisor does not tell the kernel, the kernel repeats its random
-/// numbers for a while. So the time-stamp counter is added, which has other values by then. If the kernel has no random
-/// numbers, that counter and the packet numbers must be enough.
+/// If a virtual machine is restored from a snapshot and its hypervisor does not tell the kernel, the kernel repeats its
+/// random numbers for a while. The time-stamp counter, which differs by then, is therefore mixed in. If the kernel has no
+/// random numbers, that counter and the packet numbers must suffice.
 pub(crate) fn salt() -> Salt {
     Salt(getrandom::u64().unwrap_or_default() ^ sys::ticks().unwrap_or_default())
 }
 
-/// Draws a new key and encrypts it with the present one. `None` if the cluster has no key.
+/// Generates a new key and encrypts it with the current one. `None` if the cluster has no key.
 pub(crate) fn draw(running: &Config) -> Option<Bytes> {
     running.executive.links.protection.key()?;
     let mut key = ClusterKey(vec![0; KEY_BYTES].into());
@@ -35,7 +35,7 @@ pub(crate) fn draw(running: &Config) -> Option<Bytes> {
         .map(Bytes::from)
 }
 
-/// Draws a key whose epoch differs from that of the present one. A node that has missed the change tells the two apart by it.
+/// Generates a key whose epoch differs from the current key's, so that a node that missed the change can tell them apart.
 fn fill(running: &Config, key: &mut ClusterKey) -> Result<(), getrandom::Error> {
     let epoch = present(running).epoch();
     loop {
@@ -46,26 +46,27 @@ fn fill(running: &Config, key: &mut ClusterKey) -> Result<(), getrandom::Error> 
     }
 }
 
-/// Encrypts a new key with the present one.
+/// Encrypts a new key with the current one.
 fn wrap(running: &Config, key: &ClusterKey) -> Result<Vec<u8>, getrandom::Error> {
     let mut nonce = [0; 12];
     getrandom::fill(&mut nonce)?;
     Ok(present(running).wrap_key(key, fingerprint(running, key), nonce))
 }
 
-/// Decrypts a key that another node has drawn, and stores it beside the key file. Blocks on the disk.
+/// Decrypts a key that another node has generated, and stores it next to the key file. Blocks on the disk.
 ///
 /// # Errors
-/// The reason for the administrator.
+///
+/// A message for the administrator.
 pub(crate) fn receive(running: &Config, wrapped: &[u8]) -> Result<ClusterKey, String> {
-    const OTHER_KEY: &str = "the new cluster key cannot be decrypted, because this node uses another key than the node that \
-                             has sent it: reload the configuration with the same key file on all nodes first";
+    const OTHER_KEY: &str = "the new cluster key cannot be decrypted because this node and the sender use different \
+        keys: first reload the configuration with the same key file on all nodes";
     let present = present(running);
     let own = running.executive.links.protection.key().ok_or(OTHER_KEY)?;
     if Fingerprint::of_wrapped(wrapped) == Some(present.fingerprint()) {
         return Ok(own.clone());
     }
-    // If this node has missed the last change, the key is encrypted with the one that is stored since then.
+    // If this node missed the last change, the key is encrypted with the one that it stored then.
     let key = present
         .unwrap_key(wrapped)
         .or_else(|| secret(running, stored(running)?).unwrap_key(wrapped))
@@ -77,7 +78,7 @@ pub(crate) fn receive(running: &Config, wrapped: &[u8]) -> Result<ClusterKey, St
     wrap(running, &key)
         .map_err(io::Error::other)
         .and_then(|wrapped| keyfile::offer(file, (own, present.fingerprint()), &wrapped))
-        .map_err(|error| format!("cannot store the new cluster key beside {}: {error}", file.display()))?;
+        .map_err(|error| format!("cannot store the new cluster key next to {}: {error}", file.display()))?;
     Ok(key)
 }
 
@@ -94,12 +95,12 @@ pub(crate) fn stored(running: &Config) -> Option<ClusterKey> {
 pub(crate) fn install(running: &Config) -> io::Result<()> {
     let (key, file) = (running.executive.links.protection.key(), running.key_file.display());
     key.map_or(Ok(()), |key| keyfile::install(&running.key_file, (key, present(running).fingerprint())))
-        .inspect(|_| info!(%file, "the new cluster key is in the key file"))
+        .inspect(|_| info!(%file, "wrote the new cluster key to the key file"))
         .inspect_err(|error| {
             error!(
                 %file, %error,
-                "cannot write the new cluster key: make room there, and run `corosyncctl reload`, or this node stays outside \
-                 after its next start"
+                "cannot write the key file: free disk space and run `corosyncctl reload`, or this node cannot rejoin \
+                 after a restart"
             );
         })
 }
@@ -118,7 +119,7 @@ fn fingerprint(running: &Config, key: &ClusterKey) -> Fingerprint {
     secret(running, key.clone()).fingerprint()
 }
 
-/// What another key would be in this cluster. Neither fingerprints nor encrypted keys depend on the cipher.
+/// The secret that another key would give in this cluster. Neither fingerprints nor encrypted keys depend on the cipher.
 fn secret(running: &Config, key: ClusterKey) -> ClusterSecret {
     ClusterSecret::new(&Protection::Aes256Gcm(key), &running.executive.links.cluster_name)
 }
@@ -163,9 +164,9 @@ mod tests {
         assert_eq!(stored(&there).expect("it is stored").0, key.0);
         assert_eq!(*keyfile::read(&there.key_file).expect("the old key").key.0, vec![1; 64]);
         let refused = receive(&other, &wrapped).expect_err("another key");
-        assert!(refused.contains("uses another key"), "{refused}");
+        assert!(refused.contains("use different keys"), "{refused}");
 
-        // This node has changed, and the other one has missed that. The next key reaches both.
+        // This node has switched keys, and the other one has missed that. The next key reaches both.
         let mut changed = here;
         changed.set_key(key.clone());
         let next = draw(&changed).expect("the cluster has a key");
@@ -178,7 +179,7 @@ mod tests {
         install(&changed).expect("replaced");
         assert_eq!(keyfile::read(&changed.key_file).expect("the second new key").key.0, next_key.0);
 
-        // An administrator replaces the key file. Then the stored key does not count any more.
+        // An administrator replaces the key file, which invalidates the stored key.
         let mut replaced = there;
         replaced.set_key(ClusterKey(vec![9; 64].into()));
         assert!(stored(&replaced).is_none());

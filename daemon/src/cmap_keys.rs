@@ -1,10 +1,10 @@
-//! Converts the configuration to the keys and values of the node's map (cmap).
+//! Converts the configuration to cmap keys and values.
 
 use config::{Config, TypedValue};
 use ipc::message::cmap::{Key, Value};
 use tracing::warn;
 
-/// The name of the configuration file. Tools read it there.
+/// The key from which tools read the name of the configuration file.
 const FILE: Key = Key::constant("runtime.config.file");
 
 /// The configuration's keys and values, and the name of its file. If a name is not a valid cmap key, it is left out

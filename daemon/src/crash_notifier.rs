@@ -1,14 +1,15 @@
 //! The crash notifier: a small process that tells the other nodes when the daemon has crashed.
 //!
-//! The daemon gives it a sealed [`CrashNotice`], through a socket. When the daemon ends, the kernel closes that socket, and
-//! the crash notifier sends the last notice that it got. A daemon that leaves the ring withdraws the notice before it ends. So
-//! the others know of a crash within milliseconds. Without the crash notifier, they must ask the dead node's machine first.
+//! The daemon sends it an encrypted [`CrashNotice`] over a socket. When the daemon exits, the kernel closes that socket,
+//! and the notifier sends the last notice that it received. A daemon that leaves the ring cleanly withdraws the notice
+//! first. The other nodes thus learn of a crash within milliseconds; without the notifier, they must first probe the dead
+//! node's machine.
 //!
-//! A thread of the daemon starts the crash notifier, waits for its end, and starts it again. The main loop gets the socket of each
-//! new one, and waits for nothing.
+//! A thread of the daemon starts the notifier and restarts it whenever it exits. The main loop receives the socket of each
+//! new process, and never waits.
 //!
-//! The crash notifier has no key and decides nothing. It is the same program under another name, with the same restrictions by
-//! the service manager.
+//! The notifier has no key and makes no decisions. It is the same binary under another name, with the same service manager
+//! restrictions.
 
 use std::{
     env,
@@ -36,10 +37,10 @@ use tracing::warn;
 
 use crate::{cli::Exit, sys};
 
-/// The name of the process. `killall corosync` does not mean it, and `ps` shows what it is for.
+/// The process name. `killall corosync` does not match it, and `ps` shows what it is for.
 const NAME: &str = "corosync-notice";
 
-/// When the copies of a notice are sent: how long after the one before. A notice that is lost costs the others 0.2 s.
+/// The delay before each copy of a notice. A lost notice delays the other nodes by 0.2 s.
 const COPIES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(2), Duration::from_millis(8)];
 
 /// The longest message to the crash notifier, in bytes: 127 peers with eight IPv6 addresses each.
@@ -48,14 +49,14 @@ const MESSAGE_BYTES_MAX: usize = 1 << 16;
 /// Separates the addresses of a message from the datagram.
 const END: u8 = 0;
 
-/// The pause before a crash notifier that has ended is started again. It doubles each time, up to the longest one.
+/// The delay before the crash notifier is restarted. It doubles each time, up to the maximum.
 const PAUSE_FIRST: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
 
 /// The daemon's side.
 #[derive(Debug)]
 pub(crate) struct CrashNotifier {
-    /// Leads to the process. `None` if there is none.
+    /// The socket to the process. `None` if there is no process.
     socket: Option<OwnedFd>,
     /// The process has just been started.
     wants_notice: bool,
@@ -64,17 +65,18 @@ pub(crate) struct CrashNotifier {
 }
 
 impl CrashNotifier {
-    /// Starts the thread that starts the process. If anything fails, the log says so, and the daemon works without it.
+    /// Starts the thread that supervises the process. Failures are logged, and the daemon works without it.
     pub(crate) fn start() -> Self {
         let (sockets, started) = mpsc::channel(1);
-        let attend = move || attend(start, &sockets);
-        if let Err(error) = thread::Builder::new().name("crash-notifier".to_owned()).spawn(attend) {
-            warn!(%error, "cannot start the crash notifier process: the other nodes will detect a crash of this daemon later");
+        let supervise = move || supervise(start, &sockets);
+        if let Err(error) = thread::Builder::new().name("crash-notifier".to_owned()).spawn(supervise) {
+            warn!(%error, "cannot start the crash notifier: the other nodes will take longer to detect a crash of this \
+                daemon");
         }
         Self { socket: None, wants_notice: false, started }
     }
 
-    /// Takes over a process that was started. Returns whether there is one.
+    /// Adopts a newly started process. Returns whether there is one.
     pub(crate) fn poll_started(&mut self, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(Some(socket)) = self.started.poll_recv(cx) else { return false };
         (self.socket, self.wants_notice) = (Some(socket), true);
@@ -86,27 +88,27 @@ impl CrashNotifier {
         self.wants_notice
     }
 
-    /// The crash notifier sends this notice if the daemon ends now. It forgets the one before.
+    /// Replaces the notice that the crash notifier sends if the daemon exits now.
     pub(crate) fn keep(&mut self, notice: &CrashNotice) {
         self.wants_notice = false;
         self.tell(&message(notice));
     }
 
-    /// The crash notifier sends nothing when the daemon ends.
+    /// Makes the crash notifier send nothing when the daemon exits.
     pub(crate) fn withdraw(&mut self) {
         self.tell(&[END]);
     }
 
     fn tell(&mut self, message: &[u8]) {
         let Some(socket) = &self.socket else { return };
-        // If the crash notifier is stopped and has more messages than it can keep, the next notice comes soon enough. If it has
-        // ended, the next one gets a notice.
+        // If the notifier is stopped and its queue is full, the next notice follows soon enough. If it has exited, its
+        // successor gets a notice.
         let _ = send(socket, message, SendFlags::DONTWAIT | SendFlags::NOSIGNAL);
     }
 }
 
-/// Starts the crash notifier again whenever it has ended, until the main loop has. The loop gets its sockets.
-fn attend(start: impl Fn() -> io::Result<(Child, OwnedFd)>, sockets: &mpsc::Sender<OwnedFd>) {
+/// Restarts the crash notifier whenever it exits, until the main loop has finished. The loop gets its sockets.
+fn supervise(start: impl Fn() -> io::Result<(Child, OwnedFd)>, sockets: &mpsc::Sender<OwnedFd>) {
     let mut pause = Duration::ZERO;
     loop {
         let began = Instant::now();
@@ -122,29 +124,29 @@ fn attend(start: impl Fn() -> io::Result<(Child, OwnedFd)>, sockets: &mpsc::Send
         match started {
             Ok(()) => warn!(
                 pause_ms,
-                "the crash notifier process has ended, and is started again after a pause: until then, the other nodes would \
-                 detect a crash of this daemon later"
+                "the crash notifier exited and will be restarted: until then, the other nodes would take longer to \
+                 detect a crash of this daemon"
             ),
             Err(error) => warn!(
                 %error, pause_ms,
-                "cannot start the crash notifier process, trying again after a pause: until then, the other nodes would detect \
-                 a crash of this daemon later"
+                "cannot start the crash notifier, retrying: until then, the other nodes would take longer to detect a \
+                 crash of this daemon"
             ),
         }
         thread::sleep(pause);
     }
 }
 
-/// The pause after a process that has run for this long. `last`: the pause before it.
+/// The restart delay for a process that ran this long. `last` is the previous delay.
 fn next_pause(last: Duration, ran: Duration) -> Duration {
     if ran >= PAUSE_MAX { PAUSE_FIRST } else { (last * 2).clamp(PAUSE_FIRST, PAUSE_MAX) }
 }
 
 fn start() -> io::Result<(Child, OwnedFd)> {
     let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
-    // The file of this program, also if an upgrade has replaced it.
+    // This binary, even if an upgrade has replaced the file.
     let mut command = Command::new("/proc/self/exe");
-    // The number is for people who look at the list of processes.
+    // The daemon's PID is there only for `ps`.
     command.arg0(NAME).arg(std::process::id().to_string()).env_clear().current_dir("/");
     command.stdin(theirs).stdout(Stdio::null()).stderr(Stdio::null());
     Ok((command.spawn()?, ours))
@@ -166,7 +168,7 @@ pub(crate) fn is_wanted() -> bool {
     env::args_os().next().is_some_and(|name| name == NAME)
 }
 
-/// Runs a crash notifier until its daemon has ended.
+/// Runs a crash notifier until its daemon has exited.
 pub(crate) fn run() -> Exit {
     // The service manager sends its signals to all processes of the daemon.
     sys::ignore_signals();
@@ -177,7 +179,7 @@ pub(crate) fn run() -> Exit {
     Exit::Done
 }
 
-/// Waits until the other end of the socket is closed. Returns the last message that came.
+/// Waits until the other end of the socket is closed. Returns the last message received.
 fn last_message(socket: impl AsFd) -> Vec<u8> {
     let (mut buffer, mut last) = (vec![0; MESSAGE_BYTES_MAX], Vec::new());
     loop {
@@ -255,13 +257,13 @@ mod tests {
             Ok((Command::new("true").spawn()?, ours))
         }
         let (sockets, started) = mpsc::channel(1);
-        let thread = thread::spawn(move || attend(start, &sockets));
+        let thread = thread::spawn(move || supervise(start, &sockets));
         let mut crash_notifier = CrashNotifier { socket: None, wants_notice: false, started };
         let notice = CrashNotice { datagram: vec![7], to: Vec::new() };
         for _ in 0..3 {
             let socket = crash_notifier.started.blocking_recv().expect("it is started again");
             (crash_notifier.socket, crash_notifier.wants_notice) = (Some(socket), true);
-            // The process at the other end is gone. That is no fault of the loop.
+            // The process at the other end is gone, which must not affect the loop.
             crash_notifier.keep(&notice);
             assert!(!crash_notifier.wants_notice());
         }

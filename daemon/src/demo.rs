@@ -1,8 +1,8 @@
-//! `corosync demo`: a demonstration cluster on this machine.
+//! `corosync demo`: a temporary cluster on this machine.
 //!
-//! It starts real daemons from this binary on loopback addresses, with a new key. The clients run in this process.
-//! All files are in a temporary directory. At the end, also after an error or a signal, the daemons are ended and the
-//! files removed.
+//! It starts real daemons from this binary on loopback addresses, with a fresh key. The clients run in this process. All
+//! files are in a temporary directory. At the end, even after an error or a signal, the daemons are stopped and the files
+//! removed.
 
 mod daemons;
 mod member;
@@ -24,27 +24,27 @@ use tokio::{
 use self::{daemons::Daemons, steps::Demo, timeline::Timeline};
 use crate::cli::Exit;
 
-/// Time limit for the whole demonstration.
+/// Time limit for the whole demo.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
-/// Why the demonstration ended early.
+/// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
 enum DemoError {
     #[error("cannot set up the cluster: {0}")]
     Setup(String),
     #[error("node {node}: {error}")]
     Client { node: u32, error: corosync_client::Error },
-    #[error("{what} did not happen within {limit:?}")]
+    #[error("timed out after {limit:?} waiting for {what}")]
     Timeout { what: String, limit: Duration },
     #[error("{0}")]
     Wrong(String),
-    #[error("the demonstration took longer than {TIME_MAX:?}")]
+    #[error("the demo took longer than {TIME_MAX:?}")]
     TimeLimit,
     #[error("interrupted")]
     Interrupted,
 }
 
-/// Runs the demonstration with this many nodes.
+/// Runs the demo with this many nodes.
 pub(crate) fn run(nodes: u8) -> Exit {
     let timeline = Timeline::start();
     let cluster = match Daemons::prepare(nodes) {
@@ -86,8 +86,7 @@ fn play(cluster: &Arc<Mutex<Daemons>>, timeline: &Timeline) -> Result<(), DemoEr
         };
         thread::Builder::new().name("demo".to_owned()).spawn(actor).map_err(setup)?;
         tokio::select! {
-            outcome = told => outcome.unwrap_or_else(|_| Err(DemoError::Wrong("the thread of the demonstration has \
-                                                                            panicked".to_owned()))),
+            outcome = told => outcome.unwrap_or_else(|_| Err(DemoError::Wrong("the demo thread panicked".to_owned()))),
             _ = interrupt.recv() => Err(DemoError::Interrupted),
             _ = terminate.recv() => Err(DemoError::Interrupted),
             () = tokio::time::sleep(TIME_MAX) => Err(DemoError::TimeLimit),

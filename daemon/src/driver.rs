@@ -149,7 +149,7 @@ impl<'a> Driver<'a> {
         let is_behind = self.executor.io.clients.catch_up();
         // Clients' messages are read first, so that they go out with a token that has arrived. If a timer is due,
         // this process may have been paused: then the datagrams that arrived in the meantime are read first.
-        let (due, asked) = (self.is_due(now), woken.clients || self.intake.readiness.wants_look());
+        let (due, asked) = (self.is_due(now), woken.clients || self.intake.readiness.wants_poll());
         let mut requests = Pending::Drained;
         if asked && !due {
             requests = self.intake.take_requests(now, &mut self.executor);

@@ -1,31 +1,31 @@
-//! What this node reports about itself when a program inspects the cluster (`corosyncctl doctor`).
+//! What this node reports about itself when a client inspects the cluster (`corosyncctl doctor`).
 //!
-//! The report is a text: one line for each fact, its name, a space and its value. Readers ignore names that they do not
-//! know, so versions with other facts understand each other.
+//! The report is plain text, with one line for each fact: its name, a space and its value. Readers ignore unknown names,
+//! so different versions are compatible.
 //!
 //! | name         | value                                                                                            |
 //! |--------------|--------------------------------------------------------------------------------------------------|
 //! | `version`    | of this daemon                                                                                   |
-//! | `clock`      | milliseconds since 1970, where the request had its place in the total order                      |
+//! | `clock`      | Unix time in milliseconds when the request was delivered                                         |
 //! | `token`      | the token timeout in use, in milliseconds                                                        |
 //! | `rtt`        | the longest round trip to another node, smoothed, in microseconds                                |
-//! | `pause`      | the last time that the daemon did not run although it had to, and no pause was announced: for how long in milliseconds, and how many seconds ago |
+//! | `pause`      | the last unannounced pause of the daemon: its duration in milliseconds, and its age in seconds   |
 //! | `no_socket`  | a link without a socket                                                                          |
-//! | `mtu`        | a link, and the largest path MTU there in bytes                                                 |
-//! | `link`       | node, link, `up` or `down`, percentage of lost packets from and to the node, path MTU, quality. Only links that are not in perfect order |
+//! | `mtu`        | a link, and the largest path MTU there in bytes                                                  |
+//! | `link`       | node, link, `up` or `down`, loss in % from and to the node, path MTU, quality; degraded links only |
 //! | `real_time`  | `yes`, `no`, or `off` if the configuration does not want it                                      |
 //! | `locked`     | whether the memory is locked: `yes` or `no`                                                      |
-//! | `cpu`        | CPU time of the daemon since its start, in milliseconds                                    |
+//! | `cpu`        | CPU time of the daemon since its start, in milliseconds                                          |
 //! | `config`     | hashes of the common settings in use: node list, totem, quorum                                   |
 //! | `file`       | the same for the configuration file. Missing if the file is not valid                            |
-//! | `next_file`  | the file that the next start reads, if it is not the one in use. The facts of the file are about it |
+//! | `next_file`  | the file that the next start reads, if not the one in use; the other file facts describe it      |
 //! | `change`     | a change that a reload would make                                                                |
-//! | `error`      | a fault of the configuration file                                                                |
+//! | `error`      | an error in the configuration file                                                               |
 //! | `restart`    | a change that takes effect when the node restarts                                                |
 //! | `key`        | fingerprint of the cluster key in use; `none` without a key                                      |
 //! | `key_age`    | seconds since the key file was changed                                                           |
 //! | `state_dir`  | the state directory                                                                              |
-//! | `state_free` | its free space in bytes                                                                         |
+//! | `state_free` | its free space in bytes                                                                          |
 //! | `state_write`| how long it took to put a small file there on stable storage, in microseconds                    |
 //! | `state_error`| why that failed                                                                                  |
 //! | `late`       | `state_dir` or `file`: it was not checked in time                                                |
@@ -58,7 +58,7 @@ use crate::{
 pub(crate) struct Facts(String);
 
 impl Facts {
-    /// Adds a fact. A long value is cut, and line breaks become spaces.
+    /// Adds a fact. A long value is truncated, and line breaks become spaces.
     pub(crate) fn add(&mut self, name: &str, value: impl Display) {
         let value = value.to_string().replace('\n', " ");
         let value = value.get(..value.floor_char_boundary(VALUE_BYTES_MAX)).unwrap_or_default();
@@ -70,13 +70,13 @@ impl Facts {
     }
 }
 
-/// Most bytes of one value.
+/// The maximum length of a value, in bytes.
 const VALUE_BYTES_MAX: usize = 300;
 
-/// Most changes, errors and the like, of each kind.
+/// The maximum number of lines of each kind, such as changes or errors.
 const LINES_MAX: usize = 4;
 
-/// Completes reports in threads of ordinary priority, one at a time.
+/// Completes reports on normal-priority threads, one at a time.
 #[derive(Debug)]
 pub(crate) struct Inspector {
     state: StateDir,
@@ -84,31 +84,31 @@ pub(crate) struct Inspector {
     is_busy: bool,
     done: mpsc::Sender<String>,
     reports: mpsc::Receiver<String>,
-    /// Shared with each thread that checks the configuration file. Some may wait for a disk or a name server for ever.
+    /// Shared with each thread that checks the configuration file. Some may hang forever on a disk or on DNS.
     checks: Arc<()>,
 }
 
-/// What may take long.
+/// The checks that may take long.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Look {
+enum SlowCheck {
     StateDir,
     File,
 }
 
 /// How long a report waits for these.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+const SLOW_CHECK_MAX: Duration = Duration::from_millis(500);
 
-/// Most threads that check the configuration file at the same time. All except the last one hang.
+/// The maximum number of threads that check the configuration file at once. All but the last one are hung.
 const CHECKS_MAX: usize = 4;
 
 impl Inspector {
-    /// Reports will look at this state directory.
+    /// Reports will check this state directory.
     pub(crate) fn new(state: StateDir) -> Self {
         let (done, reports) = mpsc::channel(1);
         Self { state, is_busy: false, done, reports, checks: Arc::default() }
     }
 
-    /// Completes a report that has the facts of the main loop. Without effect while another one is not complete.
+    /// Completes a report that has the main loop's facts. Does nothing while another report is in progress.
     pub(crate) fn start(&mut self, facts: Facts, store: &Store, reload: &Reload) {
         if std::mem::replace(&mut self.is_busy, true) {
             return;
@@ -116,13 +116,13 @@ impl Inspector {
         let (told, looks) = sync_channel(2);
         let (state, tell) = (self.state.clone(), told.clone());
         // This thread may hang for ever without keeping descriptors that the next daemon needs.
-        store.run(move || drop(tell.send((Look::StateDir, look_at_state(&state)))));
+        store.run(move || drop(tell.send((SlowCheck::StateDir, check_state(&state)))));
         if Arc::strong_count(&self.checks) <= CHECKS_MAX {
             let (preview, checks) = (reload.preview(), Arc::clone(&self.checks));
             // If there is no thread, the report says that the file was not checked.
             let _ = thread::Builder::new().name("inspect".to_owned()).spawn(move || {
                 let _checks = checks;
-                let _ = told.send((Look::File, look_at_file(preview)));
+                let _ = told.send((SlowCheck::File, check_file(preview)));
             });
         }
         let done = self.done.clone();
@@ -146,11 +146,11 @@ impl Inspector {
     }
 }
 
-/// Adds what can be found out within [`LOOK_MAX`].
-fn complete(mut facts: Facts, looks: &Receiver<(Look, Facts)>) -> Facts {
+/// Adds the results that arrive within [`SLOW_CHECK_MAX`].
+fn complete(mut facts: Facts, looks: &Receiver<(SlowCheck, Facts)>) -> Facts {
     process(&mut facts);
-    let until = Instant::now() + LOOK_MAX;
-    let mut late = vec![(Look::StateDir, "state_dir"), (Look::File, "file")];
+    let until = Instant::now() + SLOW_CHECK_MAX;
+    let mut late = vec![(SlowCheck::StateDir, "state_dir"), (SlowCheck::File, "file")];
     while !late.is_empty()
         && let Ok((look, found)) = looks.recv_timeout(until.saturating_duration_since(Instant::now()))
     {
@@ -183,7 +183,7 @@ fn yes(is_so: bool) -> &'static str {
 
 /// The scheduling policy of a process's first thread, and the CPU time of all its threads: see proc_pid_stat(5).
 fn scheduling(stat: &str, ticks_per_second: u64) -> Option<(u32, Duration)> {
-    // The name of the program is in parentheses, and can contain anything.
+    // The process name is in parentheses, and can contain anything.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     // The first of these is field 3.
     let field = |number: usize| fields.get(number - 3);
@@ -203,7 +203,7 @@ fn locked(status: &str) -> bool {
 }
 
 /// Writes to the state directory, and measures it. Blocks until the disk responds.
-fn look_at_state(state: &StateDir) -> Facts {
+fn check_state(state: &StateDir) -> Facts {
     let mut facts = Facts::default();
     facts.add("state_dir", state.path().display());
     let began = Instant::now();
@@ -223,7 +223,7 @@ fn free_bytes(path: &Path) -> io::Result<u64> {
 }
 
 /// Compares the configuration file with what is in use. Blocks on the disk and on name resolution.
-fn look_at_file(preview: Preview) -> Facts {
+fn check_file(preview: Preview) -> Facts {
     let (running, found) = preview();
     let mut facts = Facts::default();
     facts.add("config", digest(&running));
@@ -298,10 +298,10 @@ mod tests {
 
     #[test]
     fn a_report_does_not_wait_for_a_disk_that_hangs() {
-        let (told, looks): (SyncSender<(Look, Facts)>, _) = sync_channel(1);
+        let (told, looks): (SyncSender<(SlowCheck, Facts)>, _) = sync_channel(1);
         let mut file = Facts::default();
         file.add("file", "1 2 3");
-        told.send((Look::File, file)).expect("there is room");
+        told.send((SlowCheck::File, file)).expect("there is room");
         let report = complete(Facts::default(), &looks).0;
         assert!(report.contains("\nfile 1 2 3\nlate state_dir\n"), "{report}");
     }

@@ -1,4 +1,4 @@
-//! How a new machine joins a cluster: with one line that an administrator copies to it.
+//! How a new machine joins a cluster: with a single-use invitation that an administrator copies to it.
 //!
 //! ```text
 //!   corosyncctl node add delta           corosync join LINE
@@ -7,13 +7,13 @@
 //!     | <---------------------- connects    |      TCP, to the port of the cluster
 //!     | <----- proves that it has the secret |
 //!   all nodes get the new list              |      a reload that brings the file
-//!     | configuration and cluster key ----> |      the secret is of no use any more
+//!     | configuration and cluster key ----> |      the secret is now invalid
 //!     |                                   starts the daemon
 //! ```
 //!
-//! The daemon listens only while an invitation is open. A thread of ordinary priority does that, and asks its own
-//! daemon for the change as any program does ([`host`]). [`channel`] protects the conversation, and [`machine`] is the
-//! other side.
+//! The daemon listens only while an invitation is open. A normal-priority thread does that, and requests the change from
+//! its own daemon like any other client ([`inviter`]). [`secure_channel`] encrypts the connection, and [`joiner`] is the
+//! new machine's side.
 
 mod inviter;
 mod joiner;
@@ -32,7 +32,7 @@ type Addresses = Vec<(u8, IpAddr)>;
 /// What a new machine gets.
 #[derive(Debug)]
 struct Welcome {
-    /// Its number in the list of nodes.
+    /// Its node id.
     nodeid: u32,
     /// The name of the configuration file, which determines its syntax.
     file_name: String,
@@ -41,9 +41,9 @@ struct Welcome {
     key: Option<ClusterKey>,
 }
 
-/// Why a message cannot be read. It was authentic, so the other side has another version.
+/// Why a message cannot be decoded. It was authentic, so the other side runs a different version.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-#[error("the other machine sends something unknown: install the same version of corosync on both")]
+#[error("unexpected message from the other machine: install the same version of corosync on both")]
 struct OtherVersion;
 
 impl From<TryGetError> for OtherVersion {
@@ -66,7 +66,7 @@ fn decode_addresses(bytes: &[u8]) -> Result<Addresses, OtherVersion> {
     text.lines().map(|line| address(line).ok_or(OtherVersion)).collect()
 }
 
-/// The answer to a machine: what it needs, or why it is refused. Integers have their most significant byte first.
+/// The reply to a machine: what it needs, or why it is refused. Integers are big-endian.
 fn encode_answer(answer: &Result<Welcome, String>) -> Vec<u8> {
     let mut out = Vec::new();
     match answer {

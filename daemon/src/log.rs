@@ -64,8 +64,7 @@ impl Log {
         Ok(Self { level, destinations: Arc::new(destinations) })
     }
 
-    /// Changes all settings of the log while the daemon runs. If a new place cannot be opened, the log goes to the
-    /// others.
+    /// Changes the log settings at runtime. If a new destination cannot be opened, the others are still used.
     pub(crate) fn change(&self, settings: &LoggingSettings) {
         self.set_level(settings.level, &settings.subsystems);
         self.destinations.change(settings);
@@ -89,7 +88,7 @@ impl Drop for Log {
     }
 }
 
-/// The settings of a daemon in the background: syslog takes the place of standard error.
+/// The settings of a daemon in the background: syslog replaces standard error.
 pub(crate) fn in_background(mut settings: LoggingSettings) -> LoggingSettings {
     settings.to_syslog |= mem::take(&mut settings.to_stderr);
     settings
@@ -110,7 +109,7 @@ fn least(level: LogLevel) -> LevelFilter {
     LevelFilter::from_level(threshold(level))
 }
 
-/// The last `tracing` level that is logged.
+/// The most verbose `tracing` level that is logged.
 fn threshold(level: LogLevel) -> Level {
     match level {
         LogLevel::Error => Level::ERROR,

@@ -48,11 +48,11 @@ fn main() -> ExitCode {
     }
     let cli = Cli::parse();
     if cli.version {
-        // pcs and crmsh look for the quoted version, and decide by it what they may write into the configuration.
+        // pcs and crmsh parse the quoted version to decide what they may write to the configuration.
         let _ = writeln!(
             io::stdout(),
-            "Corosync Cluster Engine, version '{COROSYNC_VERSION}'\n\
-             Interface and configuration are those of this version; the daemon is corosync in Rust {}",
+            "Corosync Cluster Engine, version '{COROSYNC_VERSION}'\nCompatible with the API and configuration of that \
+             version; this is corosync in Rust {}",
             env!("CARGO_PKG_VERSION")
         );
         return Exit::Done.into();

@@ -41,8 +41,8 @@ const BUFFER_BYTES: usize = 8 << 20;
 /// buffer; then datagrams are lost on a healthy network.
 const BUFFER_BYTES_WANTED: usize = 1 << 20;
 
-/// If the kernel has refused to divide a message into datagrams, it is asked again after this time. The cause may have
-/// been an address or an interface that has changed since.
+/// The retry interval for segmentation offload (GSO) after the kernel has refused it. The cause may have been an address
+/// or an interface that has changed since.
 const GSO_RETRY: Duration = Duration::from_secs(30);
 
 /// The node's socket on one link.
@@ -52,9 +52,9 @@ pub(crate) struct Socket {
     bound: LinkAddress,
     io: UdpSocket,
     state: UdpSocketState,
-    /// When the kernel has last refused to divide a message into datagrams.
+    /// When the kernel last refused segmentation offload.
     gso_failed_at: Option<Instant>,
-    /// What the loop has found when it last waited: datagrams, errors, or nothing.
+    /// What the last poll found: datagrams, errors, or nothing.
     ready: PollFlags,
     errors: ErrorQueue,
     log: SendLog,
@@ -87,8 +87,8 @@ impl Socket {
         Ok(socket)
     }
 
-    /// Gives all datagrams this differentiated services code point, 0 to 63 (RFC 2474). With 0, they have no mark. A
-    /// refusal of the kernel is only logged: the cluster works without it.
+    /// Marks all datagrams with this differentiated services code point, 0 to 63 (RFC 2474); 0 means unmarked. An error is
+    /// only logged, because the cluster works without it.
     pub(crate) fn mark(&self, dscp: u8) {
         // The field has two more bits, for congestion notification.
         let (class, socket) = (u32::from(dscp << 2), SockRef::from(&self.io));
@@ -97,7 +97,7 @@ impl Socket {
             SocketAddr::V6(_) => socket.set_tclass_v6(class),
         };
         if let Err(error) = set {
-            warn!(dscp, %error, "cannot set totem.ip_dscp: packets have no priority in the network");
+            warn!(dscp, %error, "cannot set totem.ip_dscp: packets are not prioritised in the network");
         }
     }
 
@@ -110,7 +110,8 @@ impl Socket {
     /// Drops most datagrams without this cluster tag. If the kernel refuses the filter, the daemon drops them itself.
     pub(crate) fn filter(&self, cluster_tag: u16) {
         if let Err(error) = filter::attach(&self.io, cluster_tag) {
-            warn!(%error, "cannot set a packet filter: packets that do not belong to the cluster cost more time");
+            warn!(%error, "cannot attach the packet filter: packets that do not belong to the cluster will cost more \
+                CPU time");
         }
     }
 
@@ -144,9 +145,9 @@ impl Socket {
         let (to, count) = (parcel.to.address, parcel.count());
         match SendFailure::of(error) {
             SendFailure::TooLarge | SendFailure::NoAddress | SendFailure::Other if count > 1 => {
-                // The kernel may refuse only to divide the message: send the datagrams one by one.
+                // The kernel may be refusing only the segmentation: send the datagrams one by one.
                 self.on_gso_failed(error);
-                // No parcel takes another one any more, so their places do not matter.
+                // These are not merged again, so their offsets do not matter.
                 let datagrams = parcel.bytes.chunks(parcel.segment);
                 let datagrams: Vec<_> = datagrams.map(|bytes| Parcel { bytes, ..*parcel }).collect();
                 self.send_parcels(&datagrams);
@@ -190,18 +191,17 @@ impl Socket {
         if is_refused { 1 } else { self.state.max_gso_segments() }
     }
 
-    /// The kernel did not divide a message into datagrams.
+    /// The kernel refused to segment a message.
     fn on_gso_failed(&mut self, error: &io::Error) {
         // Some interfaces and kinds of routes cannot do it at all.
         if matches!(error.raw_os_error(), Some(libc::EIO | libc::EINVAL)) {
-            debug!(%error, "the kernel does not divide messages: sending datagrams one by one for a while");
+            debug!(%error, "segmentation offload failed: sending datagrams one by one for a while");
             self.gso_failed_at = Some(Instant::now());
         }
     }
 }
 
-/// How often a call is repeated that failed because of an earlier datagram. Another error may arrive before each
-/// repetition.
+/// How often a call is retried after it failed because of an earlier datagram. Another error may arrive before each retry.
 const AGAIN_MAX: u32 = 2;
 
 /// Sends `transmits`, which refer to parts of `bytes`, in order, each through the socket of its link. `peers` and

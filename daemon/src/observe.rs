@@ -1,7 +1,7 @@
-//! What the daemon keeps and shows of its node: the history of events, and metrics.
+//! Observability: the event history and the metrics.
 //!
-//! The loop hands in events and takes snapshots. Threads of ordinary priority write the history and answer programs. The loop
-//! never waits for them.
+//! The loop submits events and takes snapshots. Normal-priority threads write the history and serve HTTP requests. The
+//! loop never waits for them.
 
 mod history_files;
 mod history_writer;
@@ -32,7 +32,7 @@ use services::{
 use throttle::Throttle;
 use tokio::sync::mpsc;
 
-pub(crate) use self::metrics::{HostFigures, Snapshot};
+pub(crate) use self::metrics::{HostStats, Snapshot};
 use self::{
     history_files::HistoryFiles, history_writer::HistoryWriter, http_server::Responder, metrics::EventCounts,
 };
@@ -45,7 +45,7 @@ pub(crate) struct Observer {
     calls: mpsc::Receiver<Call>,
     caller: mpsc::Sender<Call>,
     access: Arc<Mutex<Access>>,
-    /// Takes the histories that are being collected.
+    /// Receives the histories that are being collected.
     collector: Option<mpsc::Sender<HistoryStep>>,
     /// The position of the last event. Events of the daemon itself have the same one.
     position: EventPosition,
@@ -58,33 +58,33 @@ pub(crate) struct Observer {
     pauses: Throttle<std::time::Instant>,
 }
 
-/// What a thread wants from the loop.
+/// A request from a thread to the loop.
 #[derive(Debug)]
 pub(crate) enum Call {
-    /// The present figures.
+    /// The current metrics.
     Snapshot(mpsc::Sender<Box<Snapshot>>),
     /// The histories of the other members.
     Collect {
-        /// The time of the oldest row, in milliseconds since 1970.
+        /// The time of the oldest row, as Unix time in milliseconds.
         since: u64,
-        /// Takes them.
+        /// Receives them.
         steps: mpsc::Sender<HistoryStep>,
     },
     /// This node's history was read for another node.
     Read(HistoryRequest, Bytes),
     /// The history cannot be written, or can be again.
     Disk(Option<String>),
-    /// The thread of the history has found this event, and keeps it already.
+    /// The history thread has detected this event, and has already recorded it.
     Kept(NodeEvent),
 }
 
 /// Interval between log lines about the same disk error.
 const DISK_REMINDER: Duration = Duration::from_secs(600);
 
-/// Calls that wait for the loop. The threads wait when there are more.
+/// The capacity of the call queue. Threads wait when it is full.
 const CALLS_MAX: usize = 8;
 
-/// Bytes of this node's rows that go to another node. They pass through the ring.
+/// The maximum size of this node's rows for another node, in bytes. They are sent through the ring.
 const SENT_BYTES_MAX: usize = 512 * 1024;
 
 impl Observer {
@@ -103,8 +103,8 @@ impl Observer {
             started: unix_time(),
             names: names(config),
             members: Vec::new(),
-            // A counter that appears with its first event would hide that event from alert rules. The thread itself keeps
-            // the start.
+            // A counter that first appears with its first event would hide that event from alert rules. The history thread
+            // records the start itself.
             events: EventKind::ALL
                 .iter()
                 .map(|kind| (kind.name, u64::from(*kind == EventKind::STARTED)))
@@ -132,8 +132,8 @@ impl Observer {
         })
     }
 
-    /// Begins to write the history and to answer programs. Call this when the sockets of the other services are bound: they prove that no other
-    /// daemon runs.
+    /// Starts to write the history and to serve requests. Call this once the IPC sockets are bound: they prove that no
+    /// other daemon is running.
     pub(crate) fn serve(&self, config: &Config) {
         self.writer.begin();
         let (writer, calls) = (self.writer.clone(), self.caller.clone());
@@ -141,12 +141,12 @@ impl Observer {
         responder.start(config.ipc.instance.as_deref(), config.observe.metrics_address);
     }
 
-    /// Takes over the names of the nodes after a reload.
+    /// Updates the node names after a reload.
     pub(crate) fn configure(&mut self, config: &Config) {
         self.seen.names = names(config);
     }
 
-    /// Sets which users may ask.
+    /// Sets which users may send requests.
     pub(crate) fn authorise(&self, access: &Access) {
         self.access.lock().unwrap_or_else(PoisonError::into_inner).clone_from(access);
     }
@@ -227,8 +227,8 @@ impl Observer {
         self.calls.poll_recv(cx).map(|call| call.expect("the observer itself is a sender"))
     }
 
-    /// Takes the present figures for a thread.
-    pub(crate) fn take(&mut self, now: Instant, node: &Executive, host: HostFigures) -> Box<Snapshot> {
+    /// Takes a snapshot of the metrics for a thread.
+    pub(crate) fn take(&mut self, now: Instant, node: &Executive, host: HostStats) -> Box<Snapshot> {
         self.seen.rows_lost = self.writer.lost();
         self.seen.is_state_written = self.unwritten.is_empty();
         Box::new(Snapshot::take(now, node, host, self.seen.clone()))
@@ -249,7 +249,7 @@ impl Observer {
             return;
         }
         let is_last = matches!(step, HistoryStep::Complete { .. });
-        // A thread that does not take the parts loses the collection.
+        // The collection is dropped if the thread does not keep up.
         let is_taken = self.collector.as_ref().is_some_and(|collector| collector.try_send(step).is_ok());
         if is_last || !is_taken {
             self.collector = None;

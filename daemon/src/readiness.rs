@@ -1,18 +1,18 @@
-//! When the loop looks for requests of clients.
+//! When the loop polls for client requests.
 //!
 //! A client that sends at full speed makes the server's descriptor readable with each message. Each wake-up costs a
-//! context switch to the daemon and back, although these messages can leave together. So while a node streams, the
-//! loop does not wait for that descriptor. It reads the requests when a datagram arrives, which may bring the token, and
-//! after a short time without one.
+//! context switch to the daemon and back, although these messages could be sent together. So while a node is streaming,
+//! the loop does not wait on that descriptor. It reads the requests when a datagram arrives, which may bring the token, or
+//! after a short timeout.
 
 use protocol::Instant;
 
 use crate::net::Pending;
 
-/// Whether the loop waits for requests, and whether it looks for some in its next turn.
+/// Whether the loop waits for requests, and whether it polls for them in its next turn.
 #[derive(Debug)]
 pub(crate) struct Readiness {
-    /// Requests may be left that the descriptor does not show.
+    /// There may be requests that the descriptor does not show.
     has_more: bool,
     /// The requests that were read last can wait until this time, and others with them.
     can_wait_until: Instant,
@@ -26,13 +26,13 @@ impl Default for Readiness {
 }
 
 impl Readiness {
-    /// Whether the loop must look for requests in this turn, also if the descriptor is not readable.
-    pub(crate) fn wants_look(&self) -> bool {
+    /// Whether the loop must poll for requests in this turn, even if the descriptor is not readable.
+    pub(crate) fn wants_poll(&self) -> bool {
         self.has_more || self.is_paused
     }
 
-    /// The loop has looked for requests; `left` tells whether there may be more.
-    pub(crate) fn looked(&mut self, left: Pending) {
+    /// The loop has polled for requests; `left` tells whether there may be more.
+    pub(crate) fn polled(&mut self, left: Pending) {
         self.has_more = left == Pending::More;
     }
 
@@ -46,12 +46,12 @@ impl Readiness {
         self.is_paused = is_streaming && self.can_wait_until > now;
     }
 
-    /// Whether the loop does not wait for requests at present.
+    /// Whether the loop is currently ignoring the clients' descriptor.
     pub(crate) fn is_paused(&self) -> bool {
         self.is_paused
     }
 
-    /// When the loop looks for requests even if no datagram arrives. `None` while it waits for them.
+    /// When the loop polls for requests even if no datagram arrives. `None` while it waits for them.
     pub(crate) fn paused_until(&self) -> Option<Instant> {
         self.is_paused.then_some(self.can_wait_until)
     }
@@ -68,26 +68,26 @@ mod tests {
         let mut requests = Readiness::default();
         let (start, until) = (Instant::ZERO + Duration::from_secs(1), Instant::ZERO + Duration::from_secs(2));
         requests.end_turn(start, true);
-        assert!(!requests.is_paused() && !requests.wants_look(), "nothing was read");
+        assert!(!requests.is_paused() && !requests.wants_poll(), "nothing was read");
 
         requests.may_wait_until(until);
         requests.end_turn(start, false);
         assert!(!requests.is_paused(), "the token may rest");
         requests.end_turn(start, true);
-        assert!(requests.is_paused() && requests.wants_look());
+        assert!(requests.is_paused() && requests.wants_poll());
         assert_eq!(requests.paused_until(), Some(until));
 
         requests.end_turn(until, true);
-        assert!(!requests.is_paused() && !requests.wants_look(), "they have waited long enough");
+        assert!(!requests.is_paused() && !requests.wants_poll(), "they have waited long enough");
         assert_eq!(requests.paused_until(), None);
     }
 
     #[test]
     fn requests_that_are_left_are_looked_for_without_a_sign() {
         let mut requests = Readiness::default();
-        requests.looked(Pending::More);
-        assert!(requests.wants_look());
-        requests.looked(Pending::Drained);
-        assert!(!requests.wants_look());
+        requests.polled(Pending::More);
+        assert!(requests.wants_poll());
+        requests.polled(Pending::Drained);
+        assert!(!requests.wants_poll());
     }
 }

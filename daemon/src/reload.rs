@@ -21,15 +21,14 @@ use tracing::{error, info};
 
 pub(crate) use self::candidate::Found;
 use self::{
-    candidate::{Candidate, judge, problems},
+    candidate::{Candidate, problems, validate},
     installation::Installation,
 };
 use crate::cluster_key;
 
 /// The active configuration, and checks of a new one.
 ///
-/// Each check runs in its own thread. If a check hangs because a name server or a disk does not respond, later checks
-/// still run.
+/// Each check runs in its own thread, so later checks still run if one hangs on DNS or a disk.
 pub(crate) struct Reload {
     read: Arc<Read>,
     running: Arc<Config>,
@@ -42,7 +41,7 @@ pub(crate) struct Reload {
     /// A valid configuration that the cluster has not decided on yet.
     candidate: Option<(CheckId, Box<Candidate>)>,
     /// The last cluster key that another node has distributed, and that is stored here.
-    offered: Option<ClusterKey>,
+    proposed: Option<ClusterKey>,
     installations: Installations,
     /// This node was removed from the cluster.
     is_retired: bool,
@@ -56,7 +55,7 @@ type Read = dyn Fn() -> Result<Config, Checked> + Send + Sync;
 /// Checks the file once, and returns the active configuration with the result. It may block for ever.
 pub(crate) type Preview = Box<dyn FnOnce() -> (Arc<Config>, Found) + Send>;
 
-/// What was distributed last, on its way into the files of this node.
+/// The last distributed file and key, while they are being written to this node's files.
 #[derive(Clone, Debug, Default)]
 struct Installations {
     /// A configuration file.
@@ -81,8 +80,8 @@ impl Installations {
             && let Err(error) = installation.finish(file, || distribution::install(file))
         {
             return Err(Checked::Bad(vec![format!(
-                "{}: the file is older than the configuration that all nodes have agreed on, and cannot be replaced: {error}; make \
-                 room there, or copy the file of another node to this one",
+                "{}: the file is older than the configuration that all nodes agreed on, and cannot be replaced: \
+                 {error}; free disk space, or copy the file from another node",
                 file.display()
             )]));
         }
@@ -108,7 +107,7 @@ impl Reload {
             under_way: 0,
             wanted: None,
             candidate: None,
-            offered: None,
+            proposed: None,
             installations: Installations::default(),
             is_retired: false,
             renewals,
@@ -128,7 +127,7 @@ impl Reload {
         LoggingSettings { level: level.unwrap_or(settings.level.min(LogLevel::Info)), ..settings }
     }
 
-    /// A check without any effect, for another thread. It is about the file that the next start reads.
+    /// A dry run for another thread. It checks the file that the next start would read.
     pub(crate) fn preview(&self) -> Preview {
         let (read, running) = (Arc::clone(&self.read), Arc::clone(&self.running));
         Box::new(move || {
@@ -136,14 +135,14 @@ impl Reload {
                 Some(next) => config::load(&next).map_err(|found| Checked::Bad(problems(&found))),
                 None => read(),
             };
-            let found = file.and_then(|config| judge(&running, config));
+            let found = file.and_then(|config| validate(&running, config));
             (running, found)
         })
     }
 
-    /// Starts a check. Results of earlier checks are discarded. `offer`: a new cluster key or configuration file, which
+    /// Starts a check. Results of earlier checks are discarded. `proposal`: a new cluster key or configuration file, which
     /// the check stores.
-    pub(crate) fn check(&mut self, check: CheckId, offer: Option<Proposal>) {
+    pub(crate) fn check(&mut self, check: CheckId, proposal: Option<Proposal>) {
         self.candidate = None;
         self.wanted = Some(check);
         let (read, running, done) = (Arc::clone(&self.read), Arc::clone(&self.running), self.done.clone());
@@ -154,11 +153,13 @@ impl Reload {
                     if let Some(key) = newer_key {
                         config.set_key(key);
                     }
-                    judge(&running, config)
+                    validate(&running, config)
                 };
-                match &offer {
-                    Some(Proposal::Key(offer)) => read().and_then(decide)?.with_key(&running, offer),
-                    Some(Proposal::File(offer)) => distribution::check_and_store(&running, offer, decide),
+                match &proposal {
+                    Some(Proposal::Key(proposal)) => read().and_then(decide)?.with_key(&running, proposal),
+                    Some(Proposal::File(proposal)) => {
+                        distribution::check_and_store(&running, proposal, decide)
+                    }
                     Some(Proposal::Unknown(_)) | None => read().and_then(decide),
                 }
             });
@@ -168,7 +169,7 @@ impl Reload {
         if is_possible && thread::Builder::new().name("reload".to_owned()).spawn(find).is_ok() {
             self.under_way += 1;
         } else {
-            let line = format!("{} earlier checks still wait for a disk or a name server", self.under_way);
+            let line = format!("{} earlier checks are still waiting for a disk or for DNS", self.under_way);
             // There is room: the loop takes this result before it can start another check.
             let _ = self.done.try_send((check, Err(Checked::Bad(vec![line]))));
             self.under_way += 1;
@@ -184,29 +185,29 @@ impl Reload {
     /// Activates the configuration that this check found. `None` if there is none.
     pub(crate) fn apply(&mut self, check: CheckId) -> Option<(Arc<Config>, Delta)> {
         let (_, candidate) = self.candidate.take_if(|(found, _)| *found == check)?;
-        let Candidate { config, delta, offered, has_new_file } = *candidate;
+        let Candidate { config, delta, proposed, has_new_file } = *candidate;
         self.running = Arc::new(config);
         if has_new_file {
             self.install_file();
         }
-        if offered.is_some() {
+        if proposed.is_some() {
             self.install_key();
         }
         Some((Arc::clone(&self.running), delta))
     }
 
-    /// Puts the file that this check has stored into its place, but does not activate it.
+    /// Installs the file that this check has stored, but does not activate it.
     pub(crate) fn keep(&mut self, check: CheckId) {
         if self.candidate.take_if(|(found, _)| *found == check).is_some() {
             self.install_file();
         }
     }
 
-    /// Puts the stored configuration file into its place, in a separate thread.
+    /// Installs the stored configuration file, in a separate thread.
     fn install_file(&mut self) {
         self.installations.file = Some(Arc::new(Installation::new()));
         if let Err(error) = self.install("file") {
-            error!(%error, "the new configuration is not in its file yet: the next reload, or the end of the daemon, does that");
+            error!(%error, "cannot write the new configuration file yet: retrying at the next reload or at shutdown");
         }
     }
 
@@ -217,8 +218,8 @@ impl Reload {
         thread::Builder::new().name(thread.to_owned()).spawn(install).map(drop)
     }
 
-    /// Puts a newer configuration of another node into this node's file, in a separate thread. [`Self::poll_renewed`]
-    /// tells when it is there.
+    /// Writes a newer configuration from another node to this node's file, in a separate thread. [`Self::poll_renewed`]
+    /// reports when that is done.
     pub(crate) fn take_newer(&self, text: Bytes) {
         let (running, renewals) = (Arc::clone(&self.running), self.renewals.clone());
         let installations = self.installations.clone();
@@ -230,11 +231,11 @@ impl Reload {
             }
         };
         if let Err(error) = thread::Builder::new().name("file".to_owned()).spawn(take) {
-            error!(%error, "cannot take over the newer configuration of another node");
+            error!(%error, "cannot adopt the newer configuration of another node");
         }
     }
 
-    /// Whether a newer configuration has come into this node's file. A reload must apply it.
+    /// Whether a newer configuration was written to this node's file. A reload must apply it.
     pub(crate) fn poll_renewed(&mut self, cx: &mut Context<'_>) -> bool {
         matches!(self.renewed.poll_recv(cx), Poll::Ready(Some(())))
     }
@@ -244,7 +245,7 @@ impl Reload {
         self.is_retired = true;
     }
 
-    /// Finishes what the daemon must not leave undone. Call this when the node has left the ring. Blocks on the disk.
+    /// Completes pending writes before the daemon exits. Call this after the node has left the ring. Blocks on the disk.
     pub(crate) fn finish(&self) {
         // Failures are logged there.
         let _ = self.installations.finish(&self.running);
@@ -255,41 +256,43 @@ impl Reload {
         let (old, file_name) = (replace::old(file), file.display());
         match replace::retire(file, &self.running.cluster.name) {
             Ok(()) => {
-                info!(file = %file_name, old = %old.display(), "the configuration of this node was moved away");
+                info!(file = %file_name, old = %old.display(), "renamed the configuration file because this node was \
+                    removed");
             }
             Err(error) => error!(
                 file = %file_name, %error,
-                "cannot move the configuration of this node away: remove the file, or the node starts again, alone"
+                "cannot rename the configuration file of this removed node: delete it, or the node will start again on \
+                 its own"
             ),
         }
     }
 
-    /// Draws a new cluster key and encrypts it for the other nodes. `None` if the cluster has no key.
+    /// Generates a new cluster key and encrypts it for the other nodes. `None` if the cluster has no key.
     pub(crate) fn draw_key(&self, allows_absent: bool) -> Option<KeyProposal> {
         cluster_key::draw(&self.running).map(|wrapped| KeyProposal { wrapped, allows_absent })
     }
 
-    /// The settings with a new cluster key that is stored beside the key file. It is there if this node ended before it
-    /// learned whether the others use it. Blocks on the disk.
-    pub(crate) fn stored_offer(&mut self) -> Option<ExecutiveSettings> {
+    /// The settings with the pending cluster key that is stored next to the key file. There is one if this node exited
+    /// before it learned whether the others use it. Blocks on the disk.
+    pub(crate) fn stored_proposal(&mut self) -> Option<ExecutiveSettings> {
         let key = cluster_key::stored(&self.running)?;
-        info!("a new cluster key is stored: this node changes to it if another node uses it");
-        self.offered = Some(key.clone());
+        info!("found a pending cluster key: this node will switch to it if another node uses it");
+        self.proposed = Some(key.clone());
         let mut config = Config::clone(&self.running);
         config.set_key(key);
         Some(config.executive)
     }
 
     /// Whether the result of this check has a cluster key that another node has distributed.
-    pub(crate) fn has_offer(&self, check: CheckId) -> bool {
+    pub(crate) fn has_proposal(&self, check: CheckId) -> bool {
         self.candidate
             .as_ref()
-            .is_some_and(|(found, candidate)| *found == check && candidate.offered.is_some())
+            .is_some_and(|(found, candidate)| *found == check && candidate.proposed.is_some())
     }
 
     /// Uses the distributed cluster key from now on, without a reload. `None` if there is none.
     pub(crate) fn adopt_key(&mut self) -> Option<Arc<Config>> {
-        let key = self.offered.clone()?;
+        let key = self.proposed.clone()?;
         let mut config = Config::clone(&self.running);
         config.set_key(key);
         self.running = Arc::new(config);
@@ -301,7 +304,7 @@ impl Reload {
     fn install_key(&mut self) {
         self.installations.key = Some(Arc::new(Installation::new()));
         if let Err(error) = self.install("key") {
-            error!(%error, "the new cluster key is not in the key file yet: the next reload does that");
+            error!(%error, "cannot write the new cluster key to the key file yet: retrying at the next reload");
         }
     }
 
@@ -317,8 +320,8 @@ impl Reload {
             let checked = match found {
                 Ok(candidate) => {
                     let settings = Box::new(candidate.config.executive.clone());
-                    if candidate.offered.is_some() {
-                        self.offered.clone_from(&candidate.offered);
+                    if candidate.proposed.is_some() {
+                        self.proposed.clone_from(&candidate.proposed);
                     }
                     self.candidate = Some((check, candidate));
                     Checked::Good(settings)
@@ -330,7 +333,7 @@ impl Reload {
     }
 }
 
-/// Maximum number of checks that run at the same time. All except the last one hang.
+/// The maximum number of concurrent checks. All but the last one are hung.
 const CHECKS_MAX: usize = 4;
 
 fn read(file: &Path, choice: FileChoice) -> Result<Config, Checked> {
@@ -583,7 +586,7 @@ mod tests {
         (1..=4).for_each(|check| reload.check(CheckId(check), None));
         reload.check(CheckId(5), None);
         let (_, refused) = checked(&mut reload).await;
-        assert!(refused.is_err_and(|lines| lines[0].contains("4 earlier checks still wait")));
+        assert!(refused.is_err_and(|lines| lines[0].contains("4 earlier checks are still waiting")));
         release.send(()).expect("a check waits");
         while reload.under_way == CHECKS_MAX {
             reload.check(CheckId(6), None);

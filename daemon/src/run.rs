@@ -38,10 +38,10 @@ use crate::{
     validate::NO_PROVIDER,
 };
 
-/// Time between two attempts to load the configuration.
+/// Interval between attempts to load the configuration.
 const LOAD_RETRY: Duration = Duration::from_secs(1);
 
-/// Time between two log lines about what is still missing.
+/// Interval between log lines about what is still missing.
 const REMINDER: Duration = Duration::from_secs(30);
 
 /// Runs a node until it has left the cluster. `file`: the configuration file, and how it was chosen.
@@ -86,10 +86,10 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
         "configuration loaded"
     );
     if let Err(error) = dumpable {
-        warn!(%error, "cannot disable core files: a core file of this process may contain the cluster key");
+        warn!(%error, "cannot disable core dumps: a core dump of this process may contain the cluster key");
     }
     if let Err(cause) = locked {
-        info!(%cause, "memory is not locked: the daemon may wait for it, and the cluster key may get into the swap space");
+        info!(%cause, "memory is not locked: paging may delay the daemon, and the cluster key may be written to swap");
     }
     for warning in &config.warnings {
         match warning.severity {
@@ -105,9 +105,9 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
     exit
 }
 
-/// Loads the configuration. If its only errors may pass, this function waits and tries again: after a power failure, the
-/// name service and the addresses of this machine may come later than the daemon. If it ended instead, the service manager
-/// would not start it again.
+/// Loads the configuration, retrying while all errors are transient: after a power failure, DNS and this machine's
+/// addresses may become available later than the daemon starts. If it exited instead, the service manager would not
+/// restart it.
 fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
     let mut told: Option<Instant> = None;
     loop {
@@ -115,12 +115,12 @@ fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
             Err(diagnostics) if diagnostics.may_pass() => {
                 if told.is_none_or(|told| told.elapsed() >= REMINDER) {
                     tell(format_args!(
-                        "{diagnostics}\ncorosync: waiting for a name server or an address of this machine"
+                        "{diagnostics}\ncorosync: waiting for DNS or for an address of this machine"
                     ));
-                    Manager::from_env().status("waiting for a name server or an address of this machine");
+                    Manager::from_env().status("waiting for DNS or for an address of this machine");
                     told = Some(Instant::now());
                 }
-                // An init script must not wait for what may start after it.
+                // An init script must not wait for services that may start after it.
                 launch.succeed();
                 thread::sleep(LOAD_RETRY);
             }
@@ -129,7 +129,7 @@ fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
     }
 }
 
-/// The settings of the log.
+/// The log settings for this process.
 fn log_settings(config: &Config, launch: &Launch) -> LoggingSettings {
     let settings = config.logging.clone();
     if launch.is_in_background() { log::in_background(settings) } else { settings }
@@ -149,15 +149,15 @@ fn start(
     let local = &config.cluster.local;
     let state = StateDir::new(&config.system.state_dir, local.node);
     let store = Store::start(state.clone())
-        .map_err(|error| StartError::System("cannot start the thread for the state directory", error))?;
+        .map_err(|error| StartError::System("cannot start the state directory thread", error))?;
     let observer = Observer::start(&config)
-        .map_err(|error| StartError::System("cannot start the thread for the history", error))?;
+        .map_err(|error| StartError::System("cannot start the history thread", error))?;
     // The state is read only after the IPC sockets are bound: they prove that no earlier incarnation still writes to
     // the directory.
     let clients = Clients::bind(&config.ipc, config.quorum.is_some())?;
     observer.serve(&config);
-    // Must come after the threads that write to disks. If one of them hangs, it does not even end with SIGKILL. Then it must
-    // not keep a crash notifier's socket open.
+    // Must come after the threads that write to disks. A thread that hangs on a disk survives even SIGKILL, and must not
+    // keep the crash notifier's socket open.
     let crash_notifier = CrashNotifier::start();
     let inspector = Inspector::new(state.clone());
     let (network, startup) = (Network::new(&config), Startup::new(&config, state));
@@ -175,7 +175,7 @@ fn start(
     node.keep_file(now, version, text);
     let sched_rr = config.system.sched_rr;
     let mut reload = Reload::new(file.to_owned(), config);
-    if let Some(settings) = reload.stored_offer() {
+    if let Some(settings) = reload.stored_proposal() {
         node.propose_key(now, &settings);
     }
     let handles =
@@ -183,7 +183,7 @@ fn start(
     let driver = Driver::new(node, handles, manager, clock, startup, signals, wakeup);
     // Must come after all helper threads are started: they keep normal priority.
     scheduling::apply(sched_rr);
-    // Must come last: the memory that only the start has needed goes back to the kernel.
+    // Must come last, so that memory needed only during startup is returned to the kernel.
     sys::keep_freed_memory();
     Ok(driver.run())
 }

@@ -27,7 +27,7 @@ pub(crate) fn apply(real_time: bool) {
     }
 }
 
-/// Locks the memory of the process: what it has, and what it gets later. Call this before the key is read.
+/// Locks all current and future memory of the process. Call this before the key is read.
 ///
 /// # Errors
 ///

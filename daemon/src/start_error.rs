@@ -12,7 +12,7 @@ use crate::{background::Launch, cli::Exit};
 pub(crate) enum StartError {
     #[error("cannot start the IPC server for local clients: {0}")]
     Ipc(#[from] BindError),
-    #[error("another program uses {0}; is corosync already running?")]
+    #[error("address {0} is already in use; is corosync already running?")]
     Running(SocketAddr),
     #[error("cannot create the socket for {0}: {1}")]
     Socket(SocketAddr, io::Error),

@@ -2,7 +2,7 @@
 //!
 //! A ring id must never name two configurations, so the ring sequence is on stable storage before a ring with it can
 //! form. To avoid a write for each ring, the file holds a *mark* that is [`RESERVE`] ahead of the sequence in use.
-//! Every sequence up to the mark counts as used, and a restarted node continues above it. So only one fail-over in
+//! Every sequence up to the mark counts as used, and a restarted node continues above it. So only one failover in
 //! many waits for an fsync.
 //!
 //! The votes are small and change rarely, so each change is written completely.
@@ -93,9 +93,9 @@ pub(crate) enum Unusable {
     /// Its content is wrong.
     #[error(transparent)]
     Record(#[from] RecordError),
-    /// corosync has written it. Its file has the same name, and contains nothing but the ring sequence. That number says
-    /// nothing about the sequences that this daemon has used before.
-    #[error("it is a file of corosync")]
+    /// The original corosync wrote it. Its file has the same name and contains only the ring sequence, which says nothing
+    /// about the sequences that this daemon has used.
+    #[error("it was written by the original corosync")]
     Corosync,
     /// It is a valid record, but of another node.
     #[error("it belongs to node {0}")]

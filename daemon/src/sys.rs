@@ -33,8 +33,7 @@ pub(crate) fn separate_descriptors() {
     unsafe { libc::unshare(libc::CLONE_FILES) };
 }
 
-/// Makes the kernel kill the process that `command` starts as soon as the thread that started it ends, for any
-/// reason.
+/// Makes the kernel kill the process that `command` starts as soon as the spawning thread exits, for any reason.
 pub(crate) fn die_with_parent(command: &mut Command) -> &mut Command {
     // SAFETY: the closure runs in the child. After a fork of a process with threads, only async-signal-safe functions
     // may be called there. The closure makes one system call, prctl(2), and neither allocates nor takes a lock.
@@ -42,7 +41,7 @@ pub(crate) fn die_with_parent(command: &mut Command) -> &mut Command {
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) }
 }
 
-/// Makes this process ignore all signals that end a daemon or request something of it.
+/// Makes this process ignore all signals that the daemon handles.
 pub(crate) fn ignore_signals() {
     for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGTERM, libc::SIGUSR1, libc::SIGUSR2] {
         // SAFETY: with SIG_IGN, the kernel drops the signal and runs no code of this process.
@@ -77,8 +76,8 @@ pub(crate) fn lock_memory() -> io::Result<()> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Makes the allocator keep up to 16 MiB that were freed, for the next messages. With its own settings, it returns memory to
-/// the kernel again and again, and each page that it gets back costs a page fault of up to some microseconds.
+/// Makes the allocator keep up to 16 MiB of freed memory for later messages. By default it repeatedly returns memory to
+/// the kernel, and each page that it gets back costs a page fault of up to a few microseconds.
 ///
 /// Only glibc has these settings. With another C library, nothing changes.
 pub(crate) fn keep_freed_memory() {

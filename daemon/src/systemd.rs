@@ -1,7 +1,7 @@
 //! Notifications to the service manager (sd_notify(3)).
 //!
-//! If the manager's socket is full, the notification is dropped: the loop must never block. Only that the node is ready must
-//! arrive, because the start of this unit and of those behind it waits for that.
+//! If the manager's socket is full, the notification is dropped, because the loop must never block. Only the readiness
+//! notification must arrive: the start of this unit and of its dependents waits for it.
 
 use std::{
     ffi::OsStr,
@@ -42,7 +42,7 @@ impl Manager {
         Self { socket, watchdog: watchdog.map(Duration::from_micros) }
     }
 
-    /// Whether a service manager has started the daemon. By its unit, it starts the daemon again after
+    /// Whether a service manager started the daemon. The unit file makes it restart the daemon after
     /// [`Exit::Restart`](crate::cli::Exit).
     pub(crate) fn is_there(&self) -> bool {
         self.socket.is_some()

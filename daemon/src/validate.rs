@@ -13,12 +13,12 @@ use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use crate::cli::{Exit, tell};
 
 /// Warning for a cluster of several nodes without a quorum provider.
-pub(crate) const NO_PROVIDER: &str = "no quorum provider is configured: after a network split, every partition counts \
-                                      as quorate (split brain); set quorum.provider to \"corosync_votequorum\"";
+pub(crate) const NO_PROVIDER: &str = "no quorum provider is configured: after a network partition, every side counts \
+    as quorate (split brain); set quorum.provider to \"corosync_votequorum\"";
 
 /// Reads and checks a configuration file. Prints all errors and warnings to standard error.
 pub(crate) fn check(file: &Path) -> Exit {
-    // As for the daemon: the key is read, and must not get into a core file.
+    // As in the daemon: the key is read, and must not end up in a core dump.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     match config::load(file) {
         Ok(config) => {
@@ -39,7 +39,7 @@ pub(crate) fn check(file: &Path) -> Exit {
     }
 }
 
-/// Prints one problem: on a terminal with its line, and otherwise as one line that editors understand.
+/// Prints one problem: with its source line on a terminal, and otherwise as one line that editors can parse.
 fn print(diagnostic: &Diagnostic) {
     let source = fs::read_to_string(&*diagnostic.location.file).unwrap_or_default();
     match io::stderr().is_terminal().then(|| underlined(diagnostic, &source)).flatten() {
@@ -52,7 +52,7 @@ fn print(diagnostic: &Diagnostic) {
 fn underlined(diagnostic: &Diagnostic, source: &str) -> Option<String> {
     let location = &diagnostic.location;
     if (location.line, location.column) == (1, 1) {
-        // It is about the whole file, not about its first word.
+        // It concerns the whole file, not its first word.
         return None;
     }
     let line_start: usize =

@@ -563,7 +563,8 @@ impl NodeEvent {
                 })
             }
             Self::DuplicateNode { node, source } => {
-                let text = format!("duplicate node id: another machine, {}, claims to be node {node} and is refused", source.ip());
+                let source = source.ip();
+                let text = format!("duplicate node id: another machine, {source}, claims to be node {node} and is refused");
                 EventFacts::new(Kind::DUPLICATE_NODE, text).about(&[*node]).because("duplicate_node").warns()
             }
             Self::AddressTaken(node) => {

@@ -1,4 +1,4 @@
-//! The daemons of the demonstration and their temporary directory.
+//! The daemons of the demo and their temporary directory.
 
 use std::{
     fs,
@@ -19,7 +19,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::DemoError;
 use crate::sys;
 
-/// Daemons on 127.0.0.1, 127.0.0.2, and so on. Dropping this value ends them and removes their directory.
+/// Daemons on 127.0.0.1, 127.0.0.2, and so on. Dropping this value stops them and removes their directory.
 #[derive(Debug)]
 pub(super) struct Daemons {
     directory: PathBuf,
@@ -38,7 +38,7 @@ struct Node {
 /// How long daemons may take to leave after an interrupt. After that they are killed.
 const GRACE: Duration = Duration::from_secs(3);
 
-/// Interval between checks whether a daemon has ended.
+/// Interval between checks whether a daemon has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Number of log lines shown for each node after a failure.
@@ -58,7 +58,7 @@ impl Daemons {
         Ok(cluster)
     }
 
-    /// The nodes' numbers.
+    /// The node ids.
     pub(super) fn nodes(&self) -> Vec<u32> {
         self.nodes.iter().map(|node| node.id).collect()
     }
@@ -97,14 +97,14 @@ impl Daemons {
         }
     }
 
-    /// Sends SIGTERM to the daemon of a node, which then leaves the ring and ends. Does not wait.
+    /// Sends SIGTERM to the daemon of a node, which then leaves the ring and exits. Does not wait.
     pub(super) fn terminate(&mut self, node: u32) {
         if let Some(child) = self.child(node) {
             terminate(child);
         }
     }
 
-    /// The exit status of a node's daemon, if it has ended.
+    /// The exit status of a node's daemon, if it has exited.
     pub(super) fn ended(&mut self, node: u32) -> Option<ExitStatus> {
         let child = self.child(node);
         let status = child.as_mut()?.try_wait().ok()??;
@@ -123,7 +123,7 @@ impl Daemons {
         self.nodes.iter().map(last).collect()
     }
 
-    /// Ends all daemons and removes all files.
+    /// Stops all daemons and removes all files.
     pub(super) fn close(&mut self) {
         self.closed = true;
         let mut children: Vec<_> = self.nodes.iter_mut().filter_map(|node| node.child.take()).collect();
@@ -150,7 +150,7 @@ impl Daemons {
         for inherited in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "JOURNAL_STREAM"] {
             command.env_remove(inherited);
         }
-        // A process group of its own keeps Ctrl-C from reaching the daemon: this process ends the daemons.
+        // A separate process group keeps Ctrl-C from reaching the daemon: this process stops the daemons itself.
         sys::die_with_parent(command.process_group(0)).spawn()
     }
 
@@ -209,8 +209,8 @@ fn address(node: u32) -> Ipv4Addr {
     Ipv4Addr::from_bits(Ipv4Addr::new(127, 0, 0, 0).to_bits() | node)
 }
 
-/// A UDP port that is free on all addresses. Another program may still take it before the daemons start; then they
-/// log an error.
+/// A UDP port that is free on all addresses. Another process may still take it before the daemons start; they then log an
+/// error.
 fn free_port(nodes: &[u32]) -> io::Result<u16> {
     let mut last = io::ErrorKind::AddrInUse.into();
     for _ in 0..100 {

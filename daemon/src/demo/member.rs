@@ -13,7 +13,7 @@ use corosync_client::{
 
 use super::DemoError;
 
-/// A process in the group of the demonstration.
+/// A member of the demo's CPG group.
 #[derive(Debug)]
 pub(super) struct Member {
     pub(super) node: u32,
@@ -39,7 +39,7 @@ pub(super) struct Delivered {
 }
 
 /// Number of runs that are printed.
-const RUNS: usize = 6;
+const RUNS: usize = 2;
 
 /// Maximum number of events taken in one call, so that other clients are not starved.
 const DISPATCH_MAX: usize = 256;
@@ -104,7 +104,7 @@ impl Delivered {
         self.messages += 1;
         self.bytes += message.len();
         (node, message).hash(&mut self.order);
-        // One turn more than is printed, so that the count of the last printed turn is complete.
+        // One run more than is printed, so that the count of the last printed run is complete.
         let full = self.runs.len() > RUNS;
         match self.runs.last_mut() {
             Some((sender, count)) if *sender == node => *count += 1,
@@ -113,9 +113,9 @@ impl Delivered {
         }
     }
 
-    /// Describes the first runs, for example `3 of 1, 16 of 2`.
+    /// Describes the first runs, for example `3 from node 1, 16 from node 2`.
     pub(super) fn runs(&self) -> String {
-        let runs = self.runs.iter().take(RUNS).map(|(node, count)| format!("{count} of {node}"));
+        let runs = self.runs.iter().take(RUNS).map(|(node, count)| format!("{count} from node {node}"));
         runs.collect::<Vec<_>>().join(", ")
     }
 

@@ -1,4 +1,4 @@
-//! The steps of the demonstration. Each step prints its result and checks it.
+//! The steps of the demo. Each step prints its result and checks it.
 
 use std::{
     process::ExitStatus,
@@ -19,14 +19,14 @@ use super::{
     timeline::{Timeline, thousands},
 };
 
-/// The running demonstration.
+/// The running demo.
 #[derive(Debug)]
 pub(super) struct Demo {
     cluster: Arc<Mutex<Daemons>>,
     timeline: Timeline,
     /// All nodes of the cluster.
     nodes: Vec<u32>,
-    /// One client for each running node, by ascending node number.
+    /// One client for each running node, by ascending node id.
     members: Vec<Member>,
 }
 
@@ -72,7 +72,7 @@ impl Demo {
         let nodes = self.nodes.clone();
         let port = self.cluster().port();
         self.timeline.title(&format!(
-            "A cluster of {} nodes on 127.0.0.1 to 127.0.0.{}, UDP port {port}, encrypted with a new key",
+            "Starting a {}-node cluster on 127.0.0.1 to 127.0.0.{} (UDP port {port}, encrypted with a fresh key)",
             nodes.len(),
             nodes.len(),
         ));
@@ -81,16 +81,21 @@ impl Demo {
         for &node in &nodes {
             pids.push(self.cluster().start(node)?.to_string());
         }
-        self.timeline.event("start", format_args!("{} daemons, processes {}", nodes.len(), pids.join(" ")));
+        self.timeline.event("start", format_args!("{} daemons, PIDs {}", nodes.len(), pids.join(" ")));
         for &node in &nodes {
             let client = self.connect(node)?;
             self.members.push(Member::join(node, client)?);
         }
-        self.wait_until("one ring", |members| members.iter().all(|member| member.is_in_ring_of(&nodes)))?;
+        self.wait_until("the first ring", |members| {
+            members.iter().all(|member| member.is_in_ring_of(&nodes))
+        })?;
         self.timeline.event("ring", format_args!("{} after {} ms", self.describe_ring(), millis(start)));
-        self.wait_until("one group", |members| members.iter().all(|member| member.sees_group_of(&nodes)))?;
-        self.timeline.event("join", "a client on each node has joined the group \"demo\"");
-        self.timeline.checked("all nodes have the same ring, all clients have the same group");
+        self.wait_until("all clients to join the group", |members| {
+            members.iter().all(|member| member.sees_group_of(&nodes))
+        })?;
+        self.timeline.event("join", "one client on each node joined the CPG group \"demo\"");
+        self.timeline
+            .checked("all nodes agree on the cluster membership, and all clients on the group membership");
         Ok(())
     }
 
@@ -101,7 +106,7 @@ impl Demo {
         self.timeline.event(
             round.name,
             format_args!(
-                "{senders} clients send {} messages each at the same time, with up to {} bytes",
+                "{senders} clients concurrently send {} messages each, of up to {} bytes",
                 thousands(round.messages as u128),
                 thousands(round.bytes_max as u128)
             ),
@@ -112,7 +117,7 @@ impl Demo {
         let seconds = start.elapsed().as_secs_f64();
         for member in &self.members {
             self.timeline.detail(format_args!(
-                "node {} received {} messages, order {:016x}: {}, ...",
+                "node {} received {} messages, order hash {:016x} ({}, ...)",
                 member.node,
                 thousands(member.seen.messages as u128),
                 member.seen.order(),
@@ -122,7 +127,7 @@ impl Demo {
         self.check_one_order(wanted)?;
         let bytes = self.members.first().map_or(0, |member| member.seen.bytes);
         self.timeline.checked(format_args!(
-            "all clients received the same {} messages in the same order: {:.1} MB in {:.0} ms",
+            "all clients received the same {} messages in the same order ({:.1} MB in {:.0} ms)",
             thousands(wanted as u128),
             bytes as f64 / 1e6,
             seconds * 1e3
@@ -133,7 +138,7 @@ impl Demo {
     fn kill(&mut self, node: u32) -> Result<(), DemoError> {
         let others = self.without(node);
         let bound = self.failure_bound(node)?;
-        self.timeline.event("kill -9", format_args!("the daemon of node {node}"));
+        self.timeline.event("kill -9", format_args!("crash the daemon on node {node}"));
         let start = Instant::now();
         self.cluster().kill(node);
         self.members.retain(|member| member.node != node);
@@ -144,12 +149,12 @@ impl Demo {
                 self.dispatch(RETRY_INTERVAL)?;
             }
         }
-        self.wait_until("a ring without the lost node", |members| {
+        self.wait_until("a ring without the stopped node", |members| {
             members.iter().all(|member| member.is_in_ring_of(&others))
         })?;
         let took = start.elapsed();
         let text = format!(
-            "{} after {} ms; the limit is {} ms",
+            "{} after {} ms (upper bound from the timeouts: {} ms)",
             self.describe_ring(),
             thousands(took.as_millis()),
             thousands(bound.as_millis())
@@ -159,17 +164,18 @@ impl Demo {
         self.wait_until("the notification that the node is down", |members| {
             members.iter().all(|member| member.left.contains(&gone))
         })?;
-        self.timeline.event("group", format_args!("all clients were notified: node {node} is down"));
+        self.timeline
+            .event("group", format_args!("all remaining clients were notified that node {node} is down"));
         let count = self.members.len();
         self.wait_until("the delivery of the messages", |members| {
             members.iter().all(|member| member.seen.messages >= count)
         })?;
         self.check_one_order(count)?;
         if took > bound {
-            return Err(DemoError::Wrong(format!("the change took {} ms", took.as_millis())));
+            return Err(DemoError::Wrong(format!("the membership change took {} ms", took.as_millis())));
         }
         self.timeline
-            .checked("messages sent during the change were delivered in the same order to all clients");
+            .checked("messages sent during the failure reached all remaining clients in the same order");
         Ok(())
     }
 
@@ -177,46 +183,46 @@ impl Demo {
         let nodes = self.nodes.clone();
         let start = Instant::now();
         let pid = self.cluster().start(node)?;
-        self.timeline.event("start", format_args!("node {node} again, process {pid}"));
+        self.timeline.event("start", format_args!("restart node {node}, PID {pid}"));
         let client = self.connect(node)?;
         self.members.push(Member::join(node, client)?);
-        self.wait_until("one ring again", |members| {
+        self.wait_until("the node to rejoin the ring", |members| {
             members.iter().all(|member| member.is_in_ring_of(&nodes))
         })?;
         self.timeline.event("ring", format_args!("{} after {} ms", self.describe_ring(), millis(start)));
-        self.wait_until("one group again", |members| {
+        self.wait_until("the client to rejoin the group", |members| {
             members.iter().all(|member| member.sees_group_of(&nodes))
         })?;
-        self.timeline.checked("merged: all nodes have the same ring, all clients have the same group");
+        self.timeline.checked("the node rejoined: all nodes and clients agree on the membership again");
         Ok(())
     }
 
     fn leave(&mut self, node: u32) -> Result<(), DemoError> {
         let others = self.without(node);
-        self.timeline.event("leave", format_args!("SIGTERM to the daemon of node {node}"));
+        self.timeline.event("leave", format_args!("shut down node {node} cleanly (SIGTERM)"));
         let start = Instant::now();
         self.cluster().terminate(node);
         self.members.retain(|member| member.node != node);
-        self.wait_until("a ring without the lost node", |members| {
+        self.wait_until("a ring without the stopped node", |members| {
             members.iter().all(|member| member.is_in_ring_of(&others))
         })?;
         self.timeline.event("ring", format_args!("{} after {} ms", self.describe_ring(), millis(start)));
         self.check_ended(node)?;
-        self.timeline.checked("the other nodes did not have to wait for a timeout");
+        self.timeline.checked("the other nodes formed a new ring without waiting for a timeout");
         Ok(())
     }
 
     fn end(&mut self) -> Result<(), DemoError> {
         self.members.clear();
         let others: Vec<_> = self.nodes.iter().copied().rev().skip(1).collect();
-        self.timeline.event("end", "SIGTERM to all other daemons");
+        self.timeline.event("end", "shut down the remaining nodes (SIGTERM)");
         for &node in &others {
             self.cluster().terminate(node);
         }
         for &node in &others {
             self.check_ended(node)?;
         }
-        self.timeline.checked("all daemons have ended with status 0");
+        self.timeline.checked("all daemons exited with status 0");
         Ok(())
     }
 
@@ -230,7 +236,7 @@ impl Demo {
                 Err(error) => return Err(DemoError::Client { node, error }),
             }
             if let Some(status) = self.cluster().ended(node) {
-                return Err(DemoError::Wrong(format!("the daemon of node {node} ended with {status}")));
+                return Err(DemoError::Wrong(format!("the daemon on node {node} exited with {status}")));
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
@@ -298,9 +304,10 @@ impl Demo {
             .iter()
             .find(|member| Some(member.seen.order()) != first || member.seen.messages != wanted)
         {
-            Some(member) => {
-                Err(DemoError::Wrong(format!("node {} received other messages than node 1", member.node)))
-            }
+            Some(member) => Err(DemoError::Wrong(format!(
+                "node {} did not receive the same messages as node 1",
+                member.node
+            ))),
             None => Ok(()),
         }
     }
@@ -312,11 +319,11 @@ impl Demo {
             match ended.as_ref().map(ExitStatus::success) {
                 Some(true) => return Ok(()),
                 Some(false) => {
-                    return Err(DemoError::Wrong(format!("the daemon of node {node} ended with {ended:?}")));
+                    return Err(DemoError::Wrong(format!("the daemon on node {node} exited with {ended:?}")));
                 }
                 None if Instant::now() > deadline => {
                     return Err(DemoError::Timeout {
-                        what: format!("the end of node {node}"),
+                        what: format!("node {node} to exit"),
                         limit: STEP_TIMEOUT,
                     });
                 }
@@ -337,7 +344,7 @@ impl Demo {
         match self.members.first().and_then(|member| member.ring.as_ref()) {
             Some((ring, nodes)) => {
                 let nodes: Vec<_> = nodes.iter().map(u32::to_string).collect();
-                format!("{}.{:x} of nodes {}", ring.nodeid, ring.seq, nodes.join(" "))
+                format!("{}.{:x} formed by nodes {}", ring.nodeid, ring.seq, nodes.join(" "))
             }
             None => "none".to_owned(),
         }
@@ -352,7 +359,7 @@ impl Demo {
     }
 }
 
-/// A pseudo-random message length from 1 to `max`. Short messages are more frequent, as in real programs.
+/// A pseudo-random message length from 1 to `max`. Short messages are more frequent, as in real applications.
 fn length(node: u32, index: usize, max: usize) -> usize {
     let mixed = (index as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(node % 64);
     let spread = usize::try_from(mixed % (max as u64)).unwrap_or(0);

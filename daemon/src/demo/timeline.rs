@@ -1,4 +1,4 @@
-//! The output of the demonstration: one line for each event, with its time.
+//! The output of the demo: one line for each event, with its time.
 
 use std::{
     fmt::{Arguments, Display},
@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-/// Prints events with the time since the start of the demonstration.
+/// Prints events with the time since the start of the demo.
 #[derive(Clone, Debug)]
 pub(super) struct Timeline {
     start: Instant,
@@ -67,7 +67,7 @@ impl Timeline {
 
     pub(super) fn end(&self) {
         let text = format!(
-            "Done in {:.1} s. All daemons have ended, all files are removed.",
+            "Done in {:.1} s. All daemons have stopped and all temporary files are removed.",
             self.start.elapsed().as_secs_f64()
         );
         self.print(format_args!("{}", self.paint(Colour::Bold, &text)));

@@ -29,7 +29,7 @@ use crate::{
     inspector::Inspector,
     join::Invitations,
     log::{self, Log},
-    observe::{Call, HostFigures, Observer},
+    observe::{Call, HostStats, Observer},
     reload::Reload,
     state_dir::Store,
 };
@@ -265,7 +265,7 @@ impl<'a> Executor<'a> {
     /// A configuration was checked.
     fn take_checked(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
         let Poll::Ready((check, checked)) = self.io.reload.poll_checked(cx) else { return false };
-        if let (Checked::Good(settings), true) = (&checked, self.io.reload.has_offer(check)) {
+        if let (Checked::Good(settings), true) = (&checked, self.io.reload.has_proposal(check)) {
             self.node.propose_key(now, settings);
         }
         self.node.handle_done(now, Done::Checked(check, checked));
@@ -279,7 +279,7 @@ impl<'a> Executor<'a> {
         match call {
             Call::Snapshot(reply) => {
                 let host =
-                    HostFigures { server: self.io.clients.figures(), sockets: self.io.network.figures() };
+                    HostStats { server: self.io.clients.figures(), sockets: self.io.network.figures() };
                 let _ = reply.try_send(self.io.observer.take(now, &self.node, host));
             }
             Call::Collect { since, steps } => {

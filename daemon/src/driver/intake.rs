@@ -64,7 +64,7 @@ impl Intake {
         } else {
             (self.inputs, left) = (rest, Pending::More);
         }
-        self.readiness.looked(left);
+        self.readiness.polled(left);
         left
     }
 }

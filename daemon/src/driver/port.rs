@@ -1,4 +1,4 @@
-//! The user whose program has taken a UDP port.
+//! Finds the user whose process has bound a UDP port.
 
 use std::{
     fs::File,
@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-/// The user who has bound this address, or all addresses with its port. `None`: the system does not tell.
+/// The user who has bound this address, or the wildcard address with its port. `None` if the kernel does not tell.
 pub(super) fn user_of(address: SocketAddr) -> Option<u32> {
     ["/proc/self/net/udp", "/proc/self/net/udp6"].iter().find_map(|table| {
         let mut text = String::new();
@@ -25,10 +25,10 @@ fn user_in(line: &str, wanted: SocketAddr) -> Option<u32> {
     fields.nth(5).filter(|_| is_meant)?.parse().ok()
 }
 
-/// An address as the kernel prints it: each 32 bits as one hexadecimal number of the machine.
+/// An address as the kernel prints it: 32-bit words in hexadecimal, in host byte order.
 fn parse_address(text: &str) -> Option<IpAddr> {
-    let word = |place: usize| {
-        let digits = text.get(place * 8..place * 8 + 8)?;
+    let word = |index: usize| {
+        let digits = text.get(index * 8..index * 8 + 8)?;
         Some(u32::from_str_radix(digits, 16).ok()?.to_ne_bytes())
     };
     match text.len() {
@@ -42,8 +42,8 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// The table of some four thousand sockets, which the loop reads within a few milliseconds. Any user can make it longer, and
-/// the time grows with the square of its length.
+/// About four thousand sockets, which the loop reads in a few milliseconds. Any user can make the table longer, and the
+/// time to read it grows quadratically.
 const TABLE_BYTES_MAX: u64 = 512 * 1024;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The node's sockets, one for each link.
 //!
-//! An address may come later than the node, or be in use by mistake. The node goes on with the links that work, and tries
-//! the others again.
+//! An address may appear after the node has started, or be in use by mistake. The node continues with the links that work,
+//! and retries the others.
 
 use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
 
@@ -26,7 +26,7 @@ pub(super) struct Sockets {
     /// Where to bind, by link.
     wanted: Addresses,
     /// The links without a socket.
-    lacking: BTreeMap<LinkId, Lack>,
+    lacking: BTreeMap<LinkId, Unbound>,
     /// The next attempt to bind. `None`: no socket is missing.
     open_at: Option<Instant>,
     /// When to close the sockets that are not wanted any more.
@@ -35,21 +35,21 @@ pub(super) struct Sockets {
 
 /// A link without a socket.
 #[derive(Debug)]
-struct Lack {
+struct Unbound {
     address: SocketAddr,
     obstacle: Obstacle,
     /// Time of the last log line about it.
-    told: Option<Instant>,
+    logged_at: Option<Instant>,
     /// Whether it was reported as an event.
     is_reported: bool,
 }
 
-/// Why the node cannot bind to an address at present.
+/// Why the node currently cannot bind to an address.
 #[derive(Debug)]
 enum Obstacle {
     /// No interface has it.
     Missing,
-    /// A program of this user has taken its port. It is neither root's nor this process's user, so it is no other daemon.
+    /// A process of this user has the port. The user is neither root nor this process's user, so it is not another daemon.
     Taken { uid: u32 },
     /// Any other reason. While no link works, waiting does not help.
     Other(io::Error),
@@ -68,14 +68,14 @@ impl Obstacle {
     }
 }
 
-/// Time between two attempts while no link works, and while one does.
+/// The retry interval while no link works, and while one does.
 const RETRY: Duration = Duration::from_millis(250);
 const RETRY_MORE: Duration = Duration::from_secs(1);
 
 /// An address that is missing for longer is reported as an event.
 const ADDRESS_MAX: Duration = Duration::from_secs(10);
 
-/// Time between two log lines about a missing socket while no link works, and while one does.
+/// Interval between log lines about a missing socket while no link works, and while one does.
 const REMINDER: Duration = Duration::from_secs(30);
 const REMINDER_MORE: Duration = Duration::from_secs(600);
 
@@ -102,8 +102,7 @@ impl Sockets {
         self.open_at.into_iter().chain(self.close_at).min()
     }
 
-    /// Opens the sockets that are missing, as far as that is possible now, and closes those that are over. `prepare` is
-    /// called for each new one.
+    /// Opens the missing sockets as far as possible, and closes obsolete ones. `prepare` is called for each new one.
     pub(super) fn open(&mut self, now: Instant, endpoint: &mut Endpoint, prepare: impl Fn(&mut Socket)) {
         if self.close_at.take_if(|at| *at <= now).is_some() {
             endpoint.retain(|open| self.wanted.on(open.link) == Some(open.address));
@@ -114,18 +113,21 @@ impl Sockets {
             if endpoint.is_open(to) {
                 continue;
             }
-            let known = before.remove(&link).filter(|lack| lack.address == address);
-            let (told, is_reported) = known.map_or((None, false), |lack| (lack.told, lack.is_reported));
+            let known = before.remove(&link).filter(|unbound| unbound.address == address);
+            let (logged_at, is_reported) =
+                known.map_or((None, false), |unbound| (unbound.logged_at, unbound.is_reported));
             let socket = Socket::bind(to).map(|mut socket| {
                 prepare(&mut socket);
                 socket
             });
             match socket.map(|socket| endpoint.open(socket)) {
-                Ok(()) if told.is_some() => info!(%link, %address, "this node's address is now available"),
+                Ok(()) if logged_at.is_some() => {
+                    info!(%link, %address, "this node's address is now available")
+                }
                 Ok(()) => {}
                 Err(error) => {
                     let obstacle = Obstacle::of(error, address);
-                    self.lacking.insert(link, Lack { address, obstacle, told, is_reported });
+                    self.lacking.insert(link, Unbound { address, obstacle, logged_at, is_reported });
                 }
             }
         }
@@ -143,14 +145,14 @@ impl Sockets {
         self.wanted.iter().map(|(link, _)| (link, !self.lacking.contains_key(&link))).collect()
     }
 
-    /// Why the daemon must end: no link works, and waiting does not help any of them.
+    /// Why the daemon must exit: no link works, and waiting will not help.
     pub(super) fn failure(&mut self) -> Option<StartError> {
-        let is_final = |lack: &Lack| matches!(lack.obstacle, Obstacle::Other(_));
+        let is_final = |unbound: &Unbound| matches!(unbound.obstacle, Obstacle::Other(_));
         if self.any_open() || !self.lacking.values().all(is_final) {
             return None;
         }
         match self.lacking.pop_first()? {
-            (_, Lack { address, obstacle: Obstacle::Other(error), .. }) => Some(match error.kind() {
+            (_, Unbound { address, obstacle: Obstacle::Other(error), .. }) => Some(match error.kind() {
                 io::ErrorKind::AddrInUse => StartError::Running(address),
                 _ => StartError::Socket(address, error),
             }),
@@ -158,15 +160,15 @@ impl Sockets {
         }
     }
 
-    /// What the node waits for while no link works, for people.
+    /// Describes what the node is waiting for while no link works.
     pub(super) fn awaited(&self) -> String {
-        let what = |lack: &Lack| match lack.obstacle {
+        let what = |unbound: &Unbound| match unbound.obstacle {
             Obstacle::Missing => {
-                Some(format!("this node's address {}, which no interface has", lack.address.ip()))
+                Some(format!("this node's address {}, which no interface has", unbound.address.ip()))
             }
             Obstacle::Taken { uid } => Some(format!(
                 "this node's UDP port {}, which a process of user {uid} is using",
-                lack.address.port()
+                unbound.address.port()
             )),
             Obstacle::Other(_) => None,
         };
@@ -178,7 +180,7 @@ impl Sockets {
         if self.lacking.is_empty() || !self.any_open() || self.close_at.is_some() {
             return None;
         }
-        let links = self.lacking.iter().map(|(link, lack)| format!("{link} ({})", lack.address));
+        let links = self.lacking.iter().map(|(link, unbound)| format!("{link} ({})", unbound.address));
         Some(format!("no socket for link {}", links.collect::<Vec<_>>().join(", ")))
     }
 
@@ -191,9 +193,9 @@ impl Sockets {
         }
         let has_other_links = self.any_open();
         let reminder = if has_other_links { REMINDER_MORE } else { REMINDER };
-        for (&link, lack) in &mut self.lacking {
-            let address = lack.address;
-            let cause = match &lack.obstacle {
+        for (&link, unbound) in &mut self.lacking {
+            let address = unbound.address;
+            let cause = match &unbound.obstacle {
                 Obstacle::Missing => SocketObstacle::NoAddress,
                 Obstacle::Taken { uid } => SocketObstacle::PortTaken { uid: Some(*uid) },
                 Obstacle::Other(error) if error.kind() == io::ErrorKind::AddrInUse => {
@@ -201,22 +203,22 @@ impl Sockets {
                 }
                 Obstacle::Other(error) => SocketObstacle::Refused(error.to_string()),
             };
-            let waited = lack.told.map(|told| now.since(told));
+            let waited = unbound.logged_at.map(|logged_at| now.since(logged_at));
             // An address often appears a few seconds after the daemon starts, which is not worth an event.
             let is_early =
                 cause == SocketObstacle::NoAddress && waited.is_none_or(|waited| waited < ADDRESS_MAX);
             let event = NodeEvent::NoSocket { link, address, cause, has_other_links };
             if is_early && waited.is_none() {
                 warn!(%link, %address, "no interface has this node's address yet: retrying");
-            } else if !is_early && !lack.is_reported {
-                lack.is_reported = true;
+            } else if !is_early && !unbound.is_reported {
+                unbound.is_reported = true;
                 events.push(event);
             } else if waited.is_some_and(|waited| waited >= reminder) {
                 log_event(&event.facts(), None, 0);
             } else {
                 continue;
             }
-            lack.told = Some(now);
+            unbound.logged_at = Some(now);
         }
         events
     }
@@ -286,7 +288,7 @@ mod tests {
         };
         sockets.change(at(2), new.clone(), at(4));
         assert_eq!(open(&mut sockets, at(2)), [true, true]);
-        // Another reload puts the change off.
+        // Another reload postpones the change.
         sockets.change(at(3), new.clone(), at(5));
         assert_eq!(open(&mut sockets, at(4)), [true, true]);
         assert_eq!(open(&mut sockets, at(5)), [false, true]);

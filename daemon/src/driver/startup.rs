@@ -104,12 +104,13 @@ fn log_loaded(state: &StateDir, loaded: &Loaded) {
     let file = file.display();
     match &loaded.origin {
         Origin::Stored => {
-            info!(ring.seq = %loaded.ring_seq, "ring sequence is read from the state directory");
+            info!(ring.seq = %loaded.ring_seq, "loaded the ring sequence from the state directory");
         }
         Origin::Missing => info!(%file, "no ring sequence is stored: this is the first start of this node"),
         Origin::Unusable(Unusable::Corosync) => info!(
             %file, ring.seq = %loaded.ring_seq,
-            "the stored ring sequence is corosync's: continuing with a number far above any that this node has used"
+            "the stored ring sequence was written by the original corosync: continuing with a number far above any \
+             that this node has used"
         ),
         Origin::Unusable(cause) => error!(
             %file, %cause, ring.seq = %loaded.ring_seq,
@@ -129,12 +130,12 @@ fn history(state: &StateDir, votes: LoadedVotes) -> VoteHistory {
                 changes = number,
                 expected,
                 highest = memory.expected_max,
-                "votes are read from the state directory"
+                "loaded the votes from the state directory"
             );
             VoteHistory::Stored(memory)
         }
         LoadedVotes::Missing => {
-            info!(%file, "no votes are stored: using the votes of the configuration file");
+            info!(%file, "no votes are stored: using the votes in the configuration file");
             VoteHistory::FirstStart
         }
         LoadedVotes::Unusable(cause) => {

@@ -1,7 +1,7 @@
-//! The side of the cluster: keeps invitations, and lets machines in.
+//! The cluster's side of a join: tracks invitations, and admits machines.
 //!
-//! A thread waits for requests of the loop, and while an invitation is open, also for connections. It handles one
-//! connection after the other. So a flood of strangers can delay a machine that joins, but nothing else.
+//! A thread waits for requests from the loop and, while an invitation is open, for connections. It handles one connection
+//! at a time, so a flood of unauthorised connections can delay a join, but nothing else.
 
 use std::{
     collections::BTreeMap,
@@ -30,16 +30,16 @@ use super::{
     secure_channel::{Channel, Secret, SecretId, id_of},
 };
 
-/// Most open invitations. An administrator has few machines at a time.
+/// The maximum number of open invitations. An administrator adds few machines at a time.
 const OPEN_MAX: usize = 16;
 
 /// Interval for checking connections and expired invitations, while there are any.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How long a machine that wants to join waits for quorum.
+/// How long a joining machine waits for quorum.
 const QUORUM_MAX: Duration = Duration::from_secs(10);
 
-/// Most requests of clients that wait for the thread.
+/// The maximum number of client requests queued for the thread.
 const REQUESTS_MAX: usize = 16;
 
 /// Longest name of a node in bytes.
@@ -90,15 +90,15 @@ impl Invitations {
         }
     }
 
-    /// The thread's requests. Starts the thread if it does not run.
+    /// The thread's request queue. Starts the thread if it is not running.
     fn requests(&mut self) -> Option<&SyncSender<(ClientId, Invitation)>> {
         if self.requests.is_none() {
             let (sender, requests) = mpsc::sync_channel(REQUESTS_MAX);
-            let host = Host::new(self.file.clone(), self.instance.clone());
+            let host = Inviter::new(self.file.clone(), self.instance.clone());
             let done = self.done.clone();
             match thread::Builder::new().name("join".to_owned()).spawn(move || host.run(&requests, &done)) {
                 Ok(_) => self.requests = Some(sender),
-                Err(error) => error!(%error, "cannot start the thread that lets machines join"),
+                Err(error) => error!(%error, "cannot start the join thread"),
             }
         }
         self.requests.as_ref()
@@ -106,13 +106,13 @@ impl Invitations {
 }
 
 /// The thread's state.
-struct Host {
+struct Inviter {
     file: PathBuf,
     instance: Option<String>,
     /// Invitations by the name of the node.
     open: BTreeMap<String, Open>,
     listeners: Vec<TcpListener>,
-    /// Strangers can connect without end.
+    /// Anyone can connect repeatedly, so refusals are rate-limited in the log.
     refusals: Throttle<Instant>,
 }
 
@@ -124,7 +124,7 @@ struct Open {
     until: Instant,
 }
 
-impl Host {
+impl Inviter {
     fn new(file: PathBuf, instance: Option<String>) -> Self {
         let refusals = Throttle::default();
         Self { file, instance, open: BTreeMap::new(), listeners: Vec::new(), refusals }
@@ -139,7 +139,7 @@ impl Host {
             let request = if self.open.is_empty() {
                 requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
             } else {
-                requests.recv_timeout(LOOK)
+                requests.recv_timeout(POLL_INTERVAL)
             };
             match request {
                 Ok((client, invitation)) => {
@@ -174,17 +174,17 @@ impl Host {
         if self.listeners.is_empty()
             && let Err(why) = self.listen()
         {
-            error!("cannot let a new machine join: {why}");
+            error!("cannot accept new nodes: {why}");
             return CsError::FailedOperation;
         }
-        info!(node = name, seconds, "a new machine may join once by an invitation");
+        info!(node = name, seconds, "created a single-use invitation for a new node");
         let addresses = addresses.split_whitespace().map(str::to_owned).collect();
         let until = Instant::now() + Duration::from_secs(seconds.into());
         self.open.insert(name, Open { secret: secret.0.into(), addresses, until });
         CsError::Ok
     }
 
-    /// Listens on the node's address on each link, with the number of the link's UDP port.
+    /// Listens on the node's address on each link, on the TCP port with the same number as the link's UDP port.
     fn listen(&mut self) -> Result<(), String> {
         let config = config::load(&self.file).map_err(|problems| problems.to_string())?;
         let mut faults = Vec::new();
@@ -219,27 +219,27 @@ impl Host {
             if let Err(error) = self.greet(stream, address.ip().to_canonical())
                 && let Some(suppressed) = self.refusals.admit(Instant::now(), ())
             {
-                warn!(%address, %error, suppressed, "a machine has tried to join, and was refused");
+                warn!(%address, %error, suppressed, "refused a join attempt");
             }
         }
     }
 
-    /// Lets a machine in, if it has an invitation.
+    /// Admits a machine if it has an invitation.
     fn greet(&mut self, stream: TcpStream, from: IpAddr) -> io::Result<()> {
-        // Not all systems hand out connections that block.
+        // On some systems, accepted connections inherit the non-blocking mode.
         stream.set_nonblocking(false)?;
         let (mut channel, id) = Channel::accept(stream, |id| Some(self.with(id)?.1.secret.clone()))?;
         let told = decode_addresses(&channel.receive()?).map_err(io::Error::other)?;
         let Some((name, open)) = self.with(id) else { return Ok(()) };
         let name = name.clone();
-        info!(node = name, address = %from, "a new machine joins by an invitation");
+        info!(node = name, address = %from, "a new node is joining with an invitation");
         let links = self.links(&name, open.addresses.len());
         let answer = choose((&open.addresses, &links), &told, from)
             .and_then(|addresses| self.admit(&name, &addresses));
         match &answer {
-            // It works once, whether the machine gets the answer or not.
+            // An invitation is used up even if the machine does not get the reply.
             Ok(_) => drop(self.open.remove(&name)),
-            Err(reason) => warn!(node = name, reason, "the new machine cannot join"),
+            Err(reason) => warn!(node = name, reason, "the new node cannot join"),
         }
         channel.send(&Zeroizing::new(encode_answer(&answer)))
     }
@@ -252,8 +252,8 @@ impl Host {
     fn links(&self, name: &str, count: usize) -> Vec<u8> {
         let text = config::text_of(&self.file).ok().and_then(|text| ConfigText::new(&text, &self.file).ok());
         text.map_or_else(Vec::new, |text| {
-            let place = text.nodes().iter().position(|node| node.name.as_deref() == Some(name));
-            text.links(place, count)
+            let index = text.nodes().iter().position(|node| node.name.as_deref() == Some(name));
+            text.links(index, count)
         })
     }
 
@@ -282,17 +282,14 @@ impl Host {
         const BUSY_MAX: Duration = Duration::from_secs(10);
         let instance = self.instance.as_deref();
         let told = |error: Error| error.to_string();
-        // The votes of the machine before this one count already, while its daemon is still starting.
+        // The votes of the previously added machine already count while its daemon is still starting.
         let until = Instant::now() + QUORUM_MAX;
         let quorum = quorum::Client::connect(instance).map_err(told)?.with_busy_timeout(BUSY_MAX);
         while !quorum.quorate().map_err(told)? {
             if Instant::now() >= until {
-                return Err(
-                    "the nodes that would let it in have no quorum; `corosyncctl quorum explain` says why"
-                        .to_owned(),
-                );
+                return Err("the cluster has no quorum; run `corosyncctl quorum explain` there".to_owned());
             }
-            thread::sleep(LOOK);
+            thread::sleep(POLL_INTERVAL);
         }
         let client = cfg::Client::connect(instance).map_err(told)?;
         match client.with_busy_timeout(BUSY_MAX).replace_config(text) {
@@ -303,7 +300,7 @@ impl Host {
                     .ok()
                     .and_then(|value| value.as_str().map(str::to_owned));
                 Err(reasons
-                    .unwrap_or_else(|| "the nodes refuse the new node list; their logs say why".to_owned()))
+                    .unwrap_or_else(|| "the nodes refused the new node list; see their logs".to_owned()))
             }
             Err(error) => Err(format!("the node list cannot be changed: {error}")),
         }
@@ -323,15 +320,15 @@ fn choose(
     if !told.iter().any(|(_, address)| *address == from) {
         let own: Vec<String> = told.iter().map(|(_, address)| address.to_string()).collect();
         return Err(format!(
-            "the machine has the address {}, but its packets come from {from}, as behind a NAT router: give the address at which \
-             the nodes reach it to `corosyncctl node add`",
+            "the machine has the address {}, but its packets come from {from}, probably through NAT: pass the address \
+             at which the nodes reach it to `corosyncctl node add`",
             own.join(" and ")
         ));
     }
     Ok(told.iter().map(|(link, address)| (*link, address.to_string())).collect())
 }
 
-/// Adds a node to the list, or gives the node with this name these addresses. Returns its number.
+/// Adds a node to the list, or sets the addresses of the node with this name. Returns its id.
 fn enlist(
     text: &mut ConfigText,
     name: &str,
@@ -339,13 +336,13 @@ fn enlist(
 ) -> Result<u32, config::edit::EditError> {
     let nodes = text.nodes();
     let known = nodes.iter().position(|node| node.name.as_deref() == Some(name));
-    // A number that was in use before may still stand in the logs and votes of others.
+    // An id that was used before may still appear in the logs and votes of other nodes.
     let next = nodes.iter().filter_map(|node| node.nodeid).max().unwrap_or(0).saturating_add(1);
-    let nodeid = known.and_then(|place| nodes.get(place)?.nodeid).unwrap_or(next);
-    if let Some(place) = known {
-        text.change_node(place, "nodeid", Some(&nodeid.to_string()))?;
+    let nodeid = known.and_then(|index| nodes.get(index)?.nodeid).unwrap_or(next);
+    if let Some(index) = known {
+        text.change_node(index, "nodeid", Some(&nodeid.to_string()))?;
         for (link, address) in addresses {
-            text.change_node(place, &format!("ring{link}_addr"), Some(address))?;
+            text.change_node(index, &format!("ring{link}_addr"), Some(address))?;
         }
         return Ok(nodeid);
     }
@@ -412,7 +409,7 @@ ring0_addr = \"127.0.0.2\"
             TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("loopback").port();
         std::fs::write(&file, format!("[totem]\nmcastport = {port}\n[system]\nlocal_nodeid = 1\n{TEXT}"))
             .expect("the directory is ours");
-        let mut host = Host::new(file, None);
+        let mut host = Inviter::new(file, None);
         let invite = |seconds, byte, name: &str| Invitation {
             seconds,
             secret: InvitationSecret([byte; 16]),
@@ -423,7 +420,7 @@ ring0_addr = \"127.0.0.2\"
         assert_eq!(host.on_request(invite(60, 1, "gamma")), CsError::Ok);
         assert_eq!(host.listeners.len(), 1);
         assert_eq!(host.on_request(invite(60, 2, "gamma")), CsError::Ok);
-        let valid = |host: &Host, byte| host.with(id_of(&[byte; 16].into())).is_some();
+        let valid = |host: &Inviter, byte| host.with(id_of(&[byte; 16].into())).is_some();
         assert_eq!([valid(&host, 1), valid(&host, 2)], [false, true], "the new one replaces it");
         assert_eq!(host.on_request(invite(0, 0, "gamma")), CsError::Ok);
         host.expire(Instant::now());

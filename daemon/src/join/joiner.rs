@@ -1,4 +1,4 @@
-//! `corosync join`: the side of the new machine. It gets its files from a node, checks them, and starts the daemon.
+//! `corosync join`: the new machine's side. It fetches its files from a node, checks them, and starts the daemon.
 
 use std::{
     fs, io,
@@ -24,60 +24,60 @@ use crate::{
     net, validate,
 };
 
-/// Time for a connection to one address of the cluster.
+/// The connect timeout for each address of the cluster.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
 /// How long to wait for the daemon. It is ready when its node is in a ring.
 const START_MAX: Duration = Duration::from_secs(30);
 
-/// The key file if the configuration names no other one.
+/// The key file, unless the configuration names another.
 const KEY_FILE: &str = "/etc/corosync/authkey";
 
 /// The names of configuration files.
 const FILES: [&str; 2] = ["corosync.toml", "corosync.conf"];
 
-/// Why a machine does not become a node.
+/// Why a machine cannot join.
 #[derive(Debug, thiserror::Error)]
-enum Failed {
+enum JoinError {
     #[error(transparent)]
     Invitation(#[from] InvitationError),
     #[error(
-        "{} has the configuration of a cluster already. If this machine shall leave that cluster, repeat the command with \
-         --force: the old files are kept beside the new ones",
+        "{} already contains a cluster configuration. To leave that cluster, repeat the command with --force; the old \
+         files are kept as backups",
         .0.display()
     )]
     Occupied(PathBuf),
     #[error(
-        "no node answers:{0}\nEither the invitation is not valid any more, and `corosyncctl node add` gives another one. Or a \
-         firewall blocks the TCP port"
+        "no node answers:{0}\nEither the invitation is no longer valid (create a new one with `corosyncctl node add`), \
+         or a firewall blocks the TCP port"
     )]
     Unreachable(String),
     #[error(
-        "the node at {0} does not know this invitation: it was used, revoked or has expired. `corosyncctl node add` gives \
-             another one"
+        "the node at {0} does not know this invitation: it was used, revoked or has expired. Create a new one with \
+         `corosyncctl node add`"
     )]
     Unknown(SocketAddr),
-    #[error("the conversation with {0} has failed: {1}")]
+    #[error("the connection to {0} failed: {1}")]
     Broken(SocketAddr, io::Error),
     #[error(transparent)]
     OtherVersion(#[from] OtherVersion),
-    #[error("the cluster refuses this machine: {0}")]
+    #[error("the cluster refused this machine: {0}")]
     Refused(String),
     #[error("cannot write {path}: {why}", path = .0.display(), why = .1)]
     File(PathBuf, io::Error),
     #[error(
-        "cannot write to {path}: {why}. The invitation was not used: repeat the command as root, or with room on the disk",
+        "cannot write to {path}: {why}. The invitation was not used: repeat the command as root, or free disk space",
         path = .0.display(),
         why = .1
     )]
     Directory(PathBuf, io::Error),
-    #[error("the configuration of the cluster cannot be used here: {0}")]
+    #[error("the cluster's configuration cannot be used on this machine: {0}")]
     Text(String),
 }
 
-/// Makes this machine a node. `force`: also if it is one of another cluster.
+/// Makes this machine a node. With `force`, even if it belongs to another cluster.
 pub(crate) fn run(line: &str, directory: &Path, force: bool) -> Exit {
-    // As for the daemon: the key must not get into a core file.
+    // As in the daemon: the key must not end up in a core dump.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let joined = join(line, directory, force);
     let (file, config) = match joined {
@@ -90,7 +90,7 @@ pub(crate) fn run(line: &str, directory: &Path, force: bool) -> Exit {
     let Some(config) = config else {
         validate::check(&file);
         tell(format_args!(
-            "corosync: this machine is in the node list, but cannot use the configuration yet: correct {} and start the daemon",
+            "corosync: this machine is in the node list, but cannot use the configuration yet: fix {} and start the daemon",
             file.display()
         ));
         return Exit::Config;
@@ -106,32 +106,32 @@ pub(crate) fn run(line: &str, directory: &Path, force: bool) -> Exit {
 }
 
 /// Fetches and writes the files. The configuration is `None` if it has errors on this machine.
-fn join(line: &str, directory: &Path, force: bool) -> Result<(PathBuf, Option<Config>), Failed> {
+fn join(line: &str, directory: &Path, force: bool) -> Result<(PathBuf, Option<Config>), JoinError> {
     let line = InvitationLine::from_text(line)?;
     if !force && !replace::is_vacant(directory) {
-        return Err(Failed::Occupied(directory.to_owned()));
+        return Err(JoinError::Occupied(directory.to_owned()));
     }
-    try_to_write(directory).map_err(|error| Failed::Directory(directory.to_owned(), error))?;
+    try_to_write(directory).map_err(|error| JoinError::Directory(directory.to_owned(), error))?;
     let Welcome { nodeid, file_name, text, key } = ask(&line)?;
     // The node may use another name, but here the daemon must find the file.
     let file_name = FILES[usize::from(file_name.ends_with(".conf"))];
     write(directory, file_name, (nodeid, &text), key)
 }
 
-/// Writes a small file, and removes it. The invitation works once, and from then on the cluster counts the votes of this
-/// machine. If the files could not be written afterwards, the cluster might be left without quorum.
+/// Writes and removes a small file. The invitation is single-use, and from then on the cluster counts this machine's
+/// votes. If the files could not be written afterwards, the cluster might lose quorum.
 fn try_to_write(directory: &Path) -> io::Result<()> {
     const PROBE_BYTES: usize = 4096;
     fs::create_dir_all(directory)?;
     let probe = directory.join(".join");
     let written = fs::write(&probe, [0_u8; PROBE_BYTES]);
-    // A full disk may have taken the name.
+    // On a full disk, the empty file may exist although the write failed.
     let removed = fs::remove_file(&probe);
     written.and(removed)
 }
 
-/// Asks the nodes' addresses one after the other.
-fn ask(line: &InvitationLine) -> Result<Welcome, Failed> {
+/// Tries the node's addresses in turn.
+fn ask(line: &InvitationLine) -> Result<Welcome, JoinError> {
     let own = own_addresses(&line.addresses);
     let mut faults = String::new();
     for (_, address) in &line.addresses {
@@ -142,24 +142,24 @@ fn ask(line: &InvitationLine) -> Result<Welcome, Failed> {
                 continue;
             }
         };
-        let broken = |error: io::Error| Failed::Broken(*address, error);
+        let broken = |error: io::Error| JoinError::Broken(*address, error);
         let mut channel = Channel::connect(stream, &line.secret).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => Failed::Unknown(*address),
+            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => JoinError::Unknown(*address),
             _ => broken(error),
         })?;
         channel.send(&encode_addresses(&own)).map_err(broken)?;
         let answer = channel.receive().map_err(broken)?;
-        return decode_answer(&answer)?.map_err(Failed::Refused);
+        return decode_answer(&answer)?.map_err(JoinError::Refused);
     }
-    Err(Failed::Unreachable(faults))
+    Err(JoinError::Unreachable(faults))
 }
 
-/// The addresses from which this machine reaches those of the cluster, by link. Without a network of its own, a link is
-/// left out: its packets would take the way of another one.
+/// The addresses from which this machine reaches those of the cluster, by link. A link without a network of its own is
+/// omitted, because its packets would follow another link's route.
 fn own_addresses(cluster: &[(u8, SocketAddr)]) -> Addresses {
     let mut own = Addresses::new();
     for (link, address) in cluster {
-        // This sends nothing, but makes the system choose.
+        // This sends nothing, but makes the kernel choose a source address.
         let chosen = net::bind_udp_for(*address).and_then(|socket| {
             socket.connect(address)?;
             socket.local_addr()
@@ -178,20 +178,20 @@ fn write(
     file_name: &str,
     (nodeid, text): (u32, &str),
     key: Option<ClusterKey>,
-) -> Result<(PathBuf, Option<Config>), Failed> {
+) -> Result<(PathBuf, Option<Config>), JoinError> {
     let failed = |path: &Path| {
         let path = path.to_owned();
-        move |error| Failed::File(path, error)
+        move |error| JoinError::File(path, error)
     };
     fs::create_dir_all(directory).map_err(failed(directory))?;
-    // Two files beside each other would both claim to count.
+    // With both files present, it would be unclear which one is in effect.
     for other in FILES.into_iter().filter(|other| *other != file_name).map(|other| directory.join(other)) {
         if other.exists() {
             fs::rename(&other, replace::old(&other)).map_err(failed(&other))?;
         }
     }
     let file = directory.join(file_name);
-    let unusable = |error: config::edit::EditError| Failed::Text(error.to_string());
+    let unusable = |error: config::edit::EditError| JoinError::Text(error.to_string());
     let mut text = ConfigText::new(text, &file).map_err(unusable)?;
     if let Some(key) = key {
         let path = directory.join(text.get("totem.keyfile").unwrap_or_else(|| KEY_FILE.to_owned()));
@@ -202,10 +202,10 @@ fn write(
     Ok((file, config))
 }
 
-/// Starts the daemon by the service manager, and waits until its node is in a ring.
+/// Starts the daemon through the service manager, and waits until its node is in a ring.
 fn start(directory: &Path, file: &Path) -> Exit {
     if directory != Path::new(CONFIG_DIR) {
-        // The daemon of the service manager has another configuration.
+        // The service's daemon would read a different configuration.
         tell(format_args!("Start the daemon with `corosync -c {}`.", file.display()));
         return Exit::Done;
     }
@@ -215,7 +215,7 @@ fn start(directory: &Path, file: &Path) -> Exit {
     }
     let failed = |why: &dyn std::fmt::Display| {
         tell(format_args!(
-            "corosync: `systemctl restart corosync` has failed: {why}; `journalctl -u corosync` says why"
+            "corosync: `systemctl restart corosync` failed: {why}; see `journalctl -u corosync`"
         ));
         Exit::Failed
     };
@@ -227,7 +227,7 @@ fn start(directory: &Path, file: &Path) -> Exit {
     while Instant::now() < until {
         match starting.try_wait() {
             Ok(Some(status)) if status.success() => {
-                tell("The daemon runs. `corosyncctl status` shows the members of the cluster.");
+                tell("The daemon is running. `corosyncctl status` shows the cluster members.");
                 return Exit::Done;
             }
             Ok(Some(status)) => return failed(&status),
@@ -236,8 +236,8 @@ fn start(directory: &Path, file: &Path) -> Exit {
         }
     }
     tell(
-        "The daemon runs, but its node is not in a ring yet. `systemctl status corosync` says what it waits for; often a firewall \
-         blocks the UDP port of the cluster.",
+        "The daemon is running, but has not joined a ring yet. `systemctl status corosync` shows what it is waiting \
+         for; often a firewall blocks the UDP port of the cluster.",
     );
     Exit::Failed
 }
@@ -268,7 +268,7 @@ ring0_addr = \"127.0.0.4\"
             fs::write(directory.path().join(name), text).expect("the directory is ours");
         }
         let written = write(directory.path(), "corosync.toml", (4, TEXT), Some(key)).expect("written");
-        // Both addresses are on this machine, so its number has to say which one counts.
+        // Both addresses are on this machine, so the node id must select one.
         let config = written.1.expect("a good configuration");
         assert_eq!((config.cluster.local.node.get(), config.version()), (4, 0));
         assert_eq!(config.executive.links.protection.key().map(|key| key.0.len()), Some(64));
@@ -277,7 +277,7 @@ ring0_addr = \"127.0.0.4\"
     }
 
     fn line() -> InvitationLine {
-        // No program listens there.
+        // Nothing listens there.
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         InvitationLine { secret: [1; 16].into(), addresses: vec![(0, address)] }
     }
@@ -289,7 +289,7 @@ ring0_addr = \"127.0.0.4\"
         let file = directory.path().join("file");
         fs::write(&file, "").expect("the directory is ours");
         let refused = join(&line().to_text(), &file, true).map(drop).expect_err("it is no directory");
-        assert!(matches!(refused, Failed::Directory(..)), "{refused}");
+        assert!(matches!(refused, JoinError::Directory(..)), "{refused}");
 
         try_to_write(directory.path()).expect("the directory is ours");
         let left = fs::read_dir(directory.path()).expect("the directory is ours").count();
@@ -300,12 +300,12 @@ ring0_addr = \"127.0.0.4\"
     fn a_node_of_a_cluster_stays_one_and_a_wrong_line_is_named() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let wrong = join("abc", directory.path(), false).map(drop).expect_err("no invitation");
-        assert!(matches!(wrong, Failed::Invitation(InvitationError::Damaged)));
+        assert!(matches!(wrong, JoinError::Invitation(InvitationError::Damaged)));
         let line = line();
         let gone = join(&line.to_text(), directory.path(), false).map(drop).expect_err("nothing answers");
-        assert!(matches!(gone, Failed::Unreachable(_)), "{gone}");
+        assert!(matches!(gone, JoinError::Unreachable(_)), "{gone}");
         fs::write(directory.path().join("corosync.toml"), TEXT).expect("the directory is ours");
         let occupied = join(&line.to_text(), directory.path(), false).map(drop).expect_err("a node");
-        assert!(matches!(occupied, Failed::Occupied(_)), "{occupied}");
+        assert!(matches!(occupied, JoinError::Occupied(_)), "{occupied}");
     }
 }

@@ -1,15 +1,15 @@
-//! A protected conversation over TCP between two sides that have the same secret.
+//! An encrypted and authenticated TCP channel between two sides that share a secret.
 //!
 //! ```text
 //!   machine                                     node
 //!     | greeting, id of the secret, nonce -------> |     closes the connection if it does not know the id
 //!     | <----------------------------------- nonce |
-//!     | messages, sealed with the first key -----> |
-//!     | <---- messages, sealed with the other key  |
+//!     | messages, encrypted with the first key --> |
+//!     | <-- messages, encrypted with the other key |
 //! ```
 //!
-//! Both keys are derived from the secret and both nonces with HKDF-SHA256, and seal with AES-256-GCM. So neither side
-//! can be imitated, and a recording of one conversation is of no use in another one. There is no forward secrecy: see
+//! Both keys are derived from the secret and both nonces with HKDF-SHA256, and used with AES-256-GCM. So neither side
+//! can be impersonated, and a recorded connection cannot be replayed in another one. There is no forward secrecy: see
 //! SECURITY.md.
 
 use std::{
@@ -26,7 +26,7 @@ use hkdf::Hkdf;
 use sha2::Sha256;
 use zeroize::Zeroizing;
 
-/// What both sides know.
+/// The shared secret.
 pub(super) type Secret = Zeroizing<[u8; 16]>;
 
 /// Tells secrets apart without revealing them.
@@ -39,13 +39,13 @@ const TAG_BYTES: usize = 16;
 /// Longest message in bytes: a configuration file and a key.
 const MESSAGE_BYTES_MAX: usize = 1 << 19;
 
-/// Time for the first exchange. A stranger can occupy the node for that long.
+/// The timeout for the first exchange. An unauthorised peer can occupy the node for this long.
 const GREETING_MAX: Duration = Duration::from_secs(2);
 
-/// Time for each message after it. The nodes of a cluster may need some seconds to agree.
+/// The timeout for each later message. The nodes of a cluster may need several seconds to agree.
 const MESSAGE_MAX: Duration = Duration::from_secs(40);
 
-/// One side of a conversation.
+/// One end of the channel.
 pub(super) struct Channel {
     stream: TcpStream,
     sealer: Sealer,
@@ -66,9 +66,10 @@ pub(super) fn id_of(secret: &Secret) -> SecretId {
 }
 
 impl Channel {
-    /// Begins a conversation as the new machine.
+    /// Opens the channel as the new machine.
     ///
     /// # Errors
+    ///
     /// `UnexpectedEof` if the other side does not know the secret.
     pub(super) fn connect(mut stream: TcpStream, secret: &Secret) -> io::Result<Self> {
         let own = nonce()?;
@@ -80,10 +81,11 @@ impl Channel {
         Ok(Self { stream, sealer: machine, opener: node })
     }
 
-    /// Begins a conversation as a node. `find` returns the secret with an id.
+    /// Opens the channel as a node. `find` looks up a secret by its id.
     ///
     /// # Errors
-    /// If the other side is a stranger, or too slow.
+    ///
+    /// If the other side has no invitation, or is too slow.
     pub(super) fn accept(
         mut stream: TcpStream,
         find: impl FnOnce(SecretId) -> Option<Secret>,
@@ -91,10 +93,10 @@ impl Channel {
         let mut greeting = [0; GREETING.len() + size_of::<SecretId>() + NONCE_BYTES];
         stream.set_write_timeout(Some(GREETING_MAX))?;
         read_until(&mut stream, &mut greeting, Instant::now() + GREETING_MAX)?;
-        let stranger = || io::Error::new(io::ErrorKind::PermissionDenied, "it has no valid invitation");
-        let (name, rest) = greeting.split_first_chunk::<{ GREETING.len() }>().ok_or_else(stranger)?;
-        let (id, theirs) = rest.split_first_chunk::<{ size_of::<SecretId>() }>().ok_or_else(stranger)?;
-        let secret = Some(*id).filter(|_| *name == GREETING).and_then(find).ok_or_else(stranger)?;
+        let uninvited = || io::Error::new(io::ErrorKind::PermissionDenied, "it has no valid invitation");
+        let (name, rest) = greeting.split_first_chunk::<{ GREETING.len() }>().ok_or_else(uninvited)?;
+        let (id, theirs) = rest.split_first_chunk::<{ size_of::<SecretId>() }>().ok_or_else(uninvited)?;
+        let secret = Some(*id).filter(|_| *name == GREETING).and_then(find).ok_or_else(uninvited)?;
         let own = nonce()?;
         stream.write_all(&own)?;
         let [machine, node] = sealers(&secret, theirs, &own);
@@ -123,7 +125,7 @@ impl Channel {
         read_until(&mut self.stream, &mut bytes, until)?;
         let bytes = usize::try_from(u32::from_be_bytes(bytes)).unwrap_or(usize::MAX);
         if !(TAG_BYTES..=MESSAGE_BYTES_MAX + TAG_BYTES).contains(&bytes) {
-            return Err(invalid("a message has an impossible length"));
+            return Err(invalid("invalid message length"));
         }
         let mut message = Zeroizing::new(vec![0; bytes]);
         read_until(&mut self.stream, &mut message, until)?;
@@ -148,7 +150,7 @@ impl Sealer {
         self.cipher.decrypt_inout_detached(&Array(nonce), &[], text.into(), &Array(*tag)).is_ok()
     }
 
-    /// Unique, because each conversation has keys of its own.
+    /// Unique, because each connection has its own keys.
     fn next_nonce(&mut self) -> [u8; 12] {
         let mut nonce = [0; 12];
         nonce[4..].copy_from_slice(&self.number.to_be_bytes());
@@ -178,7 +180,7 @@ fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
     Ok(nonce)
 }
 
-/// Fills the buffer, at most until this time: a slow sender must not occupy the reader.
+/// Fills the buffer before this deadline, so that a slow sender cannot occupy the reader.
 fn read_until(stream: &mut TcpStream, mut buffer: &mut [u8], until: Instant) -> io::Result<()> {
     while !buffer.is_empty() {
         let left = until.saturating_duration_since(Instant::now());

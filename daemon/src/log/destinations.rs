@@ -1,4 +1,4 @@
-//! The destinations that the log is written to: standard error or the journal, syslog, and a file. A reload can change them.
+//! Log destinations: standard error or the journal, syslog, and a file. A reload can change them.
 
 use std::{
     fs::{DirBuilder, File, OpenOptions},
@@ -44,7 +44,7 @@ const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 /// What the destinations get their lines from: the registry with the filter for levels.
 type Filtered = Layered<reload::Layer<EnvFilter, Registry>, Registry>;
 
-/// Formats the lines for one place.
+/// Formats the lines for one destination.
 type Output = Layer<Filtered, DefaultFields, Line, WithMaxLevel<Writer>>;
 
 /// Formats the lines for all destinations.
@@ -67,7 +67,7 @@ struct State {
 }
 
 impl Destinations {
-    /// Opens the destinations at the start of the daemon. Log the failures when the log runs.
+    /// Opens the destinations at startup. The caller logs the failures once the log is running.
     ///
     /// # Errors
     ///
@@ -97,7 +97,7 @@ impl Destinations {
         let destinations = Arc::clone(self);
         let open = move || destinations.open(&settings);
         if let Err(error) = thread::Builder::new().name("log-open".to_owned()).spawn(open) {
-            warn!(%error, "cannot start a thread: the new settings of the log take effect at a restart");
+            warn!(%error, "cannot start a thread: the new log settings take effect after a restart");
         }
     }
 
@@ -105,7 +105,7 @@ impl Destinations {
         let opened = match Opened::new(settings, Descriptors::Shared) {
             Ok(opened) => opened,
             Err(error) => {
-                warn!(%error, "cannot start a thread: the new settings of the log take effect at a restart");
+                warn!(%error, "cannot start a thread: the new log settings take effect after a restart");
                 return;
             }
         };
@@ -125,7 +125,7 @@ impl Destinations {
         failures.iter().for_each(OpenFailure::log);
     }
 
-    /// Reopens all streams, for example after log rotation. A place that could not be opened is tried again.
+    /// Reopens all streams, for example after log rotation, and retries destinations that could not be opened.
     pub(super) fn reopen(self: &Arc<Self>) {
         let settings = {
             let state = self.state();
@@ -149,7 +149,7 @@ impl Destinations {
     }
 }
 
-/// A place that cannot be opened.
+/// A destination that cannot be opened.
 #[derive(Debug)]
 pub(super) enum OpenFailure {
     Syslog(io::Error),
@@ -162,14 +162,14 @@ impl OpenFailure {
             Self::Syslog(error) => {
                 warn!(
                     socket = SYSLOG_SOCKET, %error,
-                    "cannot connect to syslog: logging to syslog is off; when syslog runs, `corosync-cfgtool -L` turns it \
-                     on"
+                    "cannot connect to syslog: logging to syslog is disabled; once syslog is running, enable it with \
+                     `corosync-cfgtool -L`"
                 );
             }
             Self::File(file, error) => warn!(
                 file = %file.display(), %error,
-                "cannot open the log file: logging to the file is off; when it can be opened, `corosync-cfgtool -L` \
-                 turns it on; under systemd, the unit must permit the place (ReadWritePaths=)"
+                "cannot open the log file: logging to it is disabled; after fixing this, enable it with \
+                 `corosync-cfgtool -L`; under systemd, the unit must allow the path (ReadWritePaths=)"
             ),
         }
     }
@@ -184,7 +184,7 @@ struct Opened {
 }
 
 impl Opened {
-    /// Opens all destinations that the settings name. If none of them can be opened, standard error takes their place.
+    /// Opens all destinations in the settings. If none can be opened, falls back to standard error.
     fn new(settings: &LoggingSettings, descriptors: Descriptors) -> io::Result<Self> {
         let mut opened = Self::default();
         // If the level is `debug` or `trace`, the priorities of syslog and the log file are ignored.
@@ -220,7 +220,7 @@ impl Opened {
             }
         }
         if opened.outputs.is_empty() && !opened.failures.is_empty() {
-            // The warnings about the failures need a place, and so does the log.
+            // The log, and the warnings about these failures, must go somewhere.
             opened.add(stderr(), line(stderr_stamp), Level::TRACE, descriptors)?;
         }
         Ok(opened)
@@ -276,7 +276,7 @@ impl Write for Syslog {
             matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotConnected)
         };
         if sent.as_ref().is_err_and(is_gone) {
-            // The syslog daemon has ended. When it runs again, it has another socket with the same name.
+            // The syslog daemon has exited. After a restart, it has a new socket with the same name.
             self.socket.connect(&self.path)?;
             return self.socket.send(line);
         }

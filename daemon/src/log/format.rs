@@ -31,7 +31,7 @@ pub(super) enum Prefix {
     Time(Timestamp),
     /// The level alone, as a priority in angle brackets (sd-daemon(3)).
     Priority,
-    /// The beginning of an entry with fields, see [`journal`]. The journal hands the entry to a syslog daemon, if there is
+    /// The start of an entry with fields, see [`journal`]. The journal forwards the entry to a syslog daemon, if there is
     /// one.
     Journal {
         /// As syslog(3) numbers it, from 0 to 23.
@@ -113,7 +113,7 @@ fn write_time(timestamp: Timestamp, line: &mut Writer<'_>) -> fmt::Result {
     write!(line, "{}Z ", micros.get(..chars).unwrap_or(&micros))
 }
 
-/// The component that logs: a module of the daemon with all that is in it, or the last part of another crate's module path.
+/// The component that logs: a top-level module of the daemon, or the last part of another crate's module path.
 fn area(target: &str) -> &str {
     let mut parts = target.split("::");
     match (parts.next(), parts.next()) {

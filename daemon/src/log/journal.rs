@@ -17,7 +17,7 @@ use super::escape::escape;
 /// The fields of a log line.
 #[derive(Debug, Default)]
 struct Fields {
-    /// Names of the journal with their values.
+    /// Journal field names with their values.
     others: Vec<(String, String)>,
     /// Representative and sequence of a ring, which have two fields in the log and one here.
     ring: [Option<String>; 2],

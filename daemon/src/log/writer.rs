@@ -18,14 +18,14 @@ use crate::sys;
 /// Queues formatted lines for the thread. Never blocks: if the queue is full, the line is counted as lost.
 #[derive(Clone, Debug)]
 pub(super) struct Writer {
-    orders: SyncSender<Order>,
+    requests: SyncSender<Request>,
     lost: Arc<AtomicU64>,
 }
 
 /// Controls the thread of one stream. Dropping it waits until the queued lines are written, at most [`FLUSH_MAX`].
 #[derive(Debug)]
 pub(crate) struct Flush {
-    orders: SyncSender<Order>,
+    requests: SyncSender<Request>,
 }
 
 /// Opens a stream, at the start and whenever it is reopened.
@@ -41,7 +41,7 @@ pub(super) enum Descriptors {
 }
 
 #[derive(Debug)]
-enum Order {
+enum Request {
     Line(Box<[u8]>),
     /// Reopen the stream.
     Reopen,
@@ -62,7 +62,7 @@ impl Writer {
     /// Starts a thread that writes to the stream that `open` returns. `warn` is the beginning of the thread's own
     /// warnings.
     pub(super) fn start(mut open: Open, warn: String, descriptors: Descriptors) -> io::Result<(Self, Flush)> {
-        let (orders, queue) = sync_channel(LINES_MAX);
+        let (requests, queue) = sync_channel(LINES_MAX);
         let (tell, opened) = sync_channel(1);
         let lost = Arc::new(AtomicU64::new(0));
         let counter = Arc::clone(&lost);
@@ -79,18 +79,18 @@ impl Writer {
             }
         })?;
         opened.recv_timeout(OPEN_MAX).unwrap_or(Ok(()))?;
-        Ok((Self { orders: orders.clone(), lost }, Flush { orders }))
+        Ok((Self { requests: requests.clone(), lost }, Flush { requests }))
     }
 }
 
 fn write_lines(
     mut stream: Box<dyn Write + Send>,
     mut open: Open,
-    queue: &Receiver<Order>,
+    queue: &Receiver<Request>,
     lost: &AtomicU64,
     warn: &str,
 ) {
-    for order in queue {
+    for request in queue {
         let count = lost.swap(0, Ordering::Relaxed);
         if count > 0 {
             // One write, because it can be one datagram.
@@ -100,14 +100,14 @@ fn write_lines(
                 lost.fetch_add(count, Ordering::Relaxed);
             }
         }
-        match order {
-            Order::Line(line) => {
-                // There is no other place to report that the log cannot be written. It says so when it can be.
+        match request {
+            Request::Line(line) => {
+                // A log write error cannot be reported anywhere else. It is reported once the log works again.
                 if stream.write_all(&line).is_err() {
                     lost.fetch_add(1, Ordering::Relaxed);
                 }
             }
-            Order::Reopen => match open() {
+            Request::Reopen => match open() {
                 Ok(anew) => stream = anew,
                 // Keep the old stream, so that lines are not lost.
                 Err(error) => {
@@ -116,7 +116,7 @@ fn write_lines(
                     let _ = stream.write_all(line.as_bytes());
                 }
             },
-            Order::Flush(done) => {
+            Request::Flush(done) => {
                 let _ = stream.flush();
                 let _ = done.try_send(());
             }
@@ -138,7 +138,7 @@ pub(super) struct LineWriter<'a>(&'a Writer);
 
 impl Write for LineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if self.0.orders.try_send(Order::Line(line.into())).is_err() {
+        if self.0.requests.try_send(Request::Line(line.into())).is_err() {
             self.0.lost.fetch_add(1, Ordering::Relaxed);
         }
         Ok(line.len())
@@ -153,7 +153,7 @@ impl Flush {
     /// Reopens the stream after the queued lines are written.
     pub(crate) fn reopen(&self) {
         // If the queue is full, the stream is blocked and this request is dropped.
-        let _ = self.orders.try_send(Order::Reopen);
+        let _ = self.requests.try_send(Request::Reopen);
     }
 }
 
@@ -161,12 +161,12 @@ impl Drop for Flush {
     fn drop(&mut self) {
         let deadline = Instant::now() + FLUSH_MAX;
         let (done, finished) = sync_channel(1);
-        let mut order = Order::Flush(done);
-        while let Err(TrySendError::Full(refused)) = self.orders.try_send(order) {
+        let mut request = Request::Flush(done);
+        while let Err(TrySendError::Full(refused)) = self.requests.try_send(request) {
             if Instant::now() >= deadline {
                 return;
             }
-            order = refused;
+            request = refused;
             thread::sleep(Duration::from_millis(1));
         }
         let _ = finished.recv_timeout(deadline.saturating_duration_since(Instant::now()));
@@ -213,7 +213,7 @@ mod tests {
         drop(release);
         // The same as dropping `flush`, but without its time limit.
         let (done, finished) = sync_channel(1);
-        flush.orders.send(Order::Flush(done)).expect("the thread runs");
+        flush.requests.send(Request::Flush(done)).expect("the thread runs");
         finished.recv().expect("the thread runs");
         let lines: String = lines.try_iter().collect();
         assert!(lines.lines().any(|line| line == "0"), "the first lines are kept");

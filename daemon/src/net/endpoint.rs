@@ -23,7 +23,7 @@ impl Endpoint {
         Self { sockets: Vec::new(), receiver: Receiver::new() }
     }
 
-    /// Sends and receives through this socket, too, from now on.
+    /// Adds a socket for sending and receiving.
     pub(crate) fn open(&mut self, socket: Socket) {
         self.sockets.push(socket);
     }
@@ -48,8 +48,8 @@ impl Endpoint {
         self.sockets.iter().map(|socket| socket.io.as_fd())
     }
 
-    /// Takes what the wait has found, in the order of [`descriptors`](Self::descriptors). Returns whether any socket
-    /// has datagrams or errors.
+    /// Stores the poll results, in the order of [`descriptors`](Self::descriptors). Returns whether any socket has
+    /// datagrams or errors.
     pub(crate) fn set_ready(&mut self, found: impl Iterator<Item = PollFlags>) -> bool {
         let mut any = false;
         for (socket, found) in self.sockets.iter_mut().zip(found) {
@@ -80,7 +80,7 @@ impl Endpoint {
         }
     }
 
-    /// Reads the errors that the network has reported, a bounded number. The next wait finds the others.
+    /// Reads a bounded number of ICMP errors. The next poll finds the rest.
     pub(crate) fn read_errors(&mut self) {
         for socket in &mut self.sockets {
             if socket.ready.contains(PollFlags::ERR) {

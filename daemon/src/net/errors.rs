@@ -32,7 +32,7 @@ pub(crate) struct Report {
 /// Why a datagram did not reach its peer.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Reason {
-    /// The peer's machine reports that no program receives on the port.
+    /// The peer's machine reports that nothing listens on the port.
     PortClosed,
     /// A router reports that the datagram is larger than the MTU of the next hop.
     PacketTooBig {

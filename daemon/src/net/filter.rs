@@ -1,7 +1,7 @@
-//! A filter in the kernel: it drops most datagrams that cannot belong to this cluster, before they wake the daemon.
+//! A BPF socket filter that drops most datagrams from outside this cluster before they wake the daemon.
 //!
-//! It looks at the length, the protocol's version and the cluster's tag, see [`Header`]. One of [`SAMPLE`] wrong datagrams
-//! still passes: if a node has another `cluster_name` or another version, the log must say so.
+//! It checks the length, the protocol version and the cluster tag, see [`Header`]. One in [`SAMPLE`] mismatching datagrams
+//! still passes, so that the log can report a node with a different `cluster_name` or version.
 
 use std::net::UdpSocket;
 
@@ -12,7 +12,7 @@ use libc::{
 use protocol::crypto::Header;
 use socket2::{SockFilter, SockRef};
 
-/// One wrong datagram of this many passes; a power of two.
+/// One in this many mismatching datagrams passes; a power of two.
 const SAMPLE: u32 = 64;
 
 /// The program sees the UDP header, too.
@@ -26,7 +26,7 @@ pub(super) fn attach(io: &UdpSocket, cluster_tag: u16) -> std::io::Result<()> {
 /// Jumps count from the next instruction: first if the condition holds, then if not.
 fn program(cluster_tag: u16) -> [SockFilter; 13] {
     const ALL: u32 = u32::MAX;
-    // The last segment of a train may have one byte.
+    // The last segment of a segmented frame may have one byte.
     let shortest = UDP_BYTES + u32::try_from(Header::BYTES + 1).unwrap_or_default();
     let random = SKF_AD_OFF.wrapping_add(SKF_AD_RANDOM).cast_unsigned();
     let step = |code: u32, k| SockFilter::new(code as u16, 0, 0, k);

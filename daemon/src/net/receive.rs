@@ -23,8 +23,8 @@ pub(crate) struct Receiver {
 /// Bytes of one buffer. The kernel may coalesce datagrams of one sender, up to the largest UDP payload.
 const BUFFER_BYTES: usize = 1 << 16;
 
-/// Buffers begin where pages do, as the kernel's copy of a large datagram often does. The allocator would put them 16 bytes
-/// further. At that distance, an AMD Zen 3 copies fifteen times slower (`rep movsb`).
+/// Buffers are page-aligned, as the kernel's copy of a large datagram often is. The allocator would offset them by 16
+/// bytes, and at that offset an AMD Zen 3 copies fifteen times slower (`rep movsb`).
 const ALIGNMENT: usize = 4096;
 
 /// Whether a source has more input.

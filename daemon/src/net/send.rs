@@ -347,7 +347,7 @@ mod tests {
         let sent = |lens: &[usize], segments_max| {
             let mut batch = transmits(lens);
             batch.last_mut().expect("the token").to = Recipients::One(next.into());
-            let bytes: Vec<u8> = (0..lens.iter().sum()).map(|place: usize| (place % 251) as u8).collect();
+            let bytes: Vec<u8> = (0..lens.iter().sum()).map(|index: usize| (index % 251) as u8).collect();
             let parcels = parcels(&bytes, &batch, segments_max, &peers, &[]);
             let to_next = parcels.iter().filter(|parcel| parcel.to == next.into());
             assert_eq!(to_next.flat_map(|parcel| parcel.bytes).copied().collect::<Vec<_>>(), bytes);

@@ -110,7 +110,7 @@ fn an_address_that_no_interface_has_is_told_apart() {
     assert_eq!(error.kind(), io::ErrorKind::AddrNotAvailable);
 }
 
-/// A port of this machine that no program receives on: it was free a moment ago.
+/// A port of this machine on which nothing listens: it was free a moment ago.
 fn closed() -> SocketAddr {
     socket().local_addr()
 }

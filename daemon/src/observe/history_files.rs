@@ -1,8 +1,9 @@
-//! The files of a node's history: rows of JSON in a few segments, the oldest of which is removed when there is no room.
+//! The files of a node's history: JSON rows in a few segments. The oldest segment is removed when the size limit is
+//! reached.
 //!
-//! Rows are only appended, so a crash can damage nothing but the end of the last segment. A row that is cut there is left
-//! out when the rows are read. Segments are opened for each access: events are rare, and an administrator may remove the
-//! directory while the daemon runs.
+//! Rows are only appended, so a crash can damage only the end of the last segment. A truncated row is skipped on reading.
+//! Segments are opened for each access, because events are rare and an administrator may remove the directory while the
+//! daemon runs.
 
 use std::{
     collections::VecDeque,
@@ -16,23 +17,23 @@ use std::{
 #[derive(Debug)]
 pub(super) struct HistoryFiles {
     directory: PathBuf,
-    /// Bytes that all segments together may have.
+    /// The size limit for all segments together.
     bytes_max: u64,
 }
 
-/// A part of the history.
+/// A range of the history.
 #[derive(Debug, Default, Eq, PartialEq)]
 pub(super) struct EventLog {
     /// Whole rows.
     pub(super) rows: Vec<u8>,
-    /// Whether earlier rows are missing, because there was no room for them.
+    /// Whether earlier rows are missing because of a size limit.
     pub(super) is_cut: bool,
 }
 
 /// Number of segments that the history is divided into.
 const SEGMENTS: u64 = 8;
 
-/// Bytes that are written at once. No segment is larger than its share by more.
+/// The size of one write. No segment exceeds its share by more than this.
 const PIECE_BYTES: usize = 16 * 1024;
 
 /// The longest row that is read.
@@ -74,7 +75,7 @@ impl HistoryFiles {
         let is_cut = bytes > 0 && !ends_with_line_feed(&mut file)?;
         let written = if is_cut { file.write_all(b"\n") } else { Ok(()) };
         written.and_then(|()| file.write_all(rows.as_bytes())).inspect_err(|_| {
-            // A full disk may have taken a part of the rows.
+            // A full disk may have accepted part of the rows.
             let _ = file.set_len(bytes);
         })
     }
@@ -87,7 +88,7 @@ impl HistoryFiles {
         File::open(&self.directory)?.sync_all()
     }
 
-    /// The rows from `since` on, in milliseconds since 1970. If they are too many, the oldest are left out.
+    /// The rows from `since` on (Unix time in milliseconds). If there are too many, the oldest are omitted.
     pub(super) fn read(&self, since: u64, bytes_max: usize) -> EventLog {
         let (mut rows, mut bytes) = (VecDeque::new(), 0);
         let segments = self.segments().unwrap_or_default();
@@ -159,7 +160,7 @@ impl HistoryFiles {
     }
 }
 
-/// What the names of segments end with: each line is a JSON object.
+/// The extension of segments: each line is a JSON object.
 const SUFFIX: &str = ".jsonl";
 
 /// The first rows of a text that has whole rows: at most `bytes_max` bytes, and at least one row.
@@ -177,7 +178,7 @@ fn ends_with_line_feed(file: &mut File) -> io::Result<bool> {
     Ok(last == *b"\n")
 }
 
-/// The time of a row, in milliseconds since 1970. `None`: it is no row.
+/// The time of a row, as Unix time in milliseconds. `None` if it is not a row.
 pub(super) fn time_of(row: &[u8]) -> Option<u64> {
     let rest = row.strip_prefix(b"{\"time\":")?;
     let digits = rest.split(|byte| !byte.is_ascii_digit()).next()?;

@@ -22,42 +22,42 @@ use super::{
 };
 use crate::{clock::unix_time, sys};
 
-/// Orders for the thread. No method waits for the disk, except [`end`](Self::end).
+/// The handle to the thread. No method waits for the disk, except [`end`](Self::end).
 #[derive(Clone, Debug)]
 pub(crate) struct HistoryWriter {
-    orders: SyncSender<Order>,
+    requests: SyncSender<Request>,
     lost: Arc<AtomicU64>,
 }
 
-/// Takes the rows that were read.
+/// Receives the rows that were read.
 type Reply = Box<dyn FnOnce(Vec<u8>) + Send>;
 
-/// Tells the loop what this thread has found. It must not wait.
+/// Notifies the loop. It must not block.
 type Notify = Box<dyn Fn(Call) + Send>;
 
-enum Order {
+enum Request {
     Begin,
     Row(String),
     Read { since: u64, bytes_max: usize, reply: Reply },
     End(SyncSender<()>),
 }
 
-/// Orders that wait while the disk does not answer.
-const ORDERS_MAX: usize = 1024;
+/// The number of requests that are queued while the disk does not respond.
+const REQUESTS_MAX: usize = 1024;
 
-/// Bytes of rows that are kept while the disk is full.
+/// Bytes of rows that are buffered while the disk is full.
 const UNWRITTEN_MAX: usize = 1024 * 1024;
 
-/// Time between the last row and the wait for stable storage. A power failure costs the rows of this time.
+/// The delay between the last row and fsync. A power failure loses the rows of this period.
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 
-/// Time between two attempts to write while the disk refuses it.
+/// The retry interval after a failed write.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Time between two looks at the time of day, if there is nothing else to do.
-const CLOCK_LOOK: Duration = Duration::from_secs(60);
+/// Interval between checks of the wall clock while idle.
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long the end of the daemon waits for the disk.
+/// How long the daemon waits for the disk when it exits.
 const END_MAX: Duration = Duration::from_millis(300);
 
 impl HistoryWriter {
@@ -67,7 +67,7 @@ impl HistoryWriter {
     ///
     /// If the thread cannot be started.
     pub(super) fn start(history: HistoryFiles, node: NodeId, tell: Notify) -> io::Result<Self> {
-        let (orders, queue) = sync_channel(ORDERS_MAX);
+        let (requests, queue) = sync_channel(REQUESTS_MAX);
         let (ready, is_ready) = sync_channel(1);
         let lost = Arc::new(AtomicU64::new(0));
         let mut state = WriterThread {
@@ -86,35 +86,35 @@ impl HistoryWriter {
             state.work(&queue);
         })?;
         let _ = is_ready.recv();
-        Ok(Self { orders, lost })
+        Ok(Self { requests, lost })
     }
 
-    /// Writes that the daemon has started. Call this when no other daemon can be writing to the same files.
+    /// Records that the daemon has started. Call this when no other daemon can be writing to the same files.
     pub(super) fn begin(&self) {
         // The queue is empty.
-        let _ = self.orders.try_send(Order::Begin);
+        let _ = self.requests.try_send(Request::Begin);
     }
 
-    /// Keeps a row. If the disk does not answer for long, the row is counted as lost.
+    /// Appends a row. If the disk has not responded for a long time, the row is counted as lost.
     pub(super) fn keep(&self, row: String) {
-        if self.orders.try_send(Order::Row(row)).is_err() {
+        if self.requests.try_send(Request::Row(row)).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Reads the rows from `since` on, in milliseconds since 1970, and hands them to `reply`: at most `bytes_max` bytes,
-    /// the latest ones. If earlier ones are missing, the first row says so. If the disk does not answer, `reply` is dropped.
+    /// Reads the rows from `since` on (Unix time in milliseconds), and passes the latest `bytes_max` bytes of them to
+    /// `reply`. If earlier ones are missing, the first row says so. If the disk does not respond, `reply` is dropped.
     ///
-    /// `reply` runs on the thread of the history, which has a descriptor table of its own. So it may wake other threads and
-    /// the loop, but no task of a runtime that was created later: see [`sys::separate_descriptors`].
+    /// `reply` runs on the history thread, which has its own descriptor table. It may therefore wake other threads and the
+    /// loop, but not a task of a runtime that was created later: see [`sys::separate_descriptors`].
     pub(super) fn read(&self, since: u64, bytes_max: usize, reply: impl FnOnce(Vec<u8>) + Send + 'static) {
-        let _ = self.orders.try_send(Order::Read { since, bytes_max, reply: Box::new(reply) });
+        let _ = self.requests.try_send(Request::Read { since, bytes_max, reply: Box::new(reply) });
     }
 
-    /// Waits until all rows are on stable storage, but not for long.
+    /// Waits briefly until all rows are on stable storage.
     pub(super) fn end(&self) {
         let (done, is_done) = sync_channel(1);
-        if self.orders.try_send(Order::End(done)).is_ok() {
+        if self.requests.try_send(Request::End(done)).is_ok() {
             let _ = is_done.recv_timeout(END_MAX);
         }
     }
@@ -131,16 +131,16 @@ struct WriterThread {
     node: NodeId,
     tell: Notify,
     lost: Arc<AtomicU64>,
-    /// Whole rows that the disk has not taken yet.
+    /// Whole rows that are not written yet.
     unwritten: String,
     is_synced: bool,
-    /// When the disk has last refused rows.
+    /// When a write last failed.
     refused: Option<Instant>,
     time: TimeOfDay,
 }
 
 impl WriterThread {
-    /// Writes how the last run has ended. Its last row tells that.
+    /// Records the start, and how the previous run ended according to its last row.
     fn begin(&mut self) {
         let last = self.history.last_row();
         let is_stop = |row: &[u8]| {
@@ -162,19 +162,19 @@ impl WriterThread {
         self.write();
     }
 
-    fn work(&mut self, orders: &Receiver<Order>) {
+    fn work(&mut self, requests: &Receiver<Request>) {
         let mut told = 0;
         loop {
-            let order = orders.recv_timeout(self.wait());
-            // Before the next row, so that the reader knows from where on the times are others.
+            let request = requests.recv_timeout(self.wait());
+            // Before the next row, so that readers know from which row on the timestamps are shifted.
             if let Some(by_ms) = self.time.look() {
                 let event = NodeEvent::ClockSet { by_ms };
                 self.add(&event);
                 (self.tell)(Call::Kept(event));
             }
-            match order {
-                Ok(Order::Begin) => self.begin(),
-                Ok(Order::Row(row)) => {
+            match request {
+                Ok(Request::Begin) => self.begin(),
+                Ok(Request::Row(row)) => {
                     let lost = self.lost.load(Ordering::Relaxed);
                     if lost > told && self.unwritten.is_empty() {
                         let event = NodeEvent::EventsMissing(lost - told);
@@ -189,8 +189,8 @@ impl WriterThread {
                     }
                     self.write();
                 }
-                Ok(Order::Read { since, bytes_max, reply }) => reply(self.read(since, bytes_max)),
-                Ok(Order::End(done)) => {
+                Ok(Request::Read { since, bytes_max, reply }) => reply(self.read(since, bytes_max)),
+                Ok(Request::End(done)) => {
                     self.refused = None;
                     self.write();
                     self.sync();
@@ -205,12 +205,12 @@ impl WriterThread {
         }
     }
 
-    /// How long to wait for the next order.
+    /// How long to wait for the next request.
     fn wait(&self) -> Duration {
         match (self.unwritten.is_empty(), self.is_synced) {
             (false, _) => RETRY,
             (true, false) => SYNC_DELAY,
-            (true, true) => CLOCK_LOOK,
+            (true, true) => CLOCK_CHECK_INTERVAL,
         }
     }
 
@@ -257,7 +257,7 @@ impl WriterThread {
     }
 }
 
-/// Whether this time, in milliseconds since 1970, is before the last start of the machine.
+/// Whether this Unix time in milliseconds is before the last boot.
 fn is_before_boot(time: u64) -> bool {
     u128::from(time) < unix_time().saturating_sub(uptime()).as_millis()
 }
@@ -293,7 +293,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let first = start(&directory);
         assert!(!rows(&first)[0].contains("cause"), "{:?}", rows(&first));
-        // It ends without a word.
+        // It exits without recording that.
         first.end();
         let second = start(&directory);
         assert!(rows(&second)[1].contains("\"cause\":\"crash\""), "{:?}", rows(&second));

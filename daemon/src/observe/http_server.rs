@@ -1,9 +1,8 @@
-//! Answers programs that want metrics or the history: HTTP over a Unix socket, and metrics also over TCP if configured.
+//! Serves the metrics and the history: HTTP over a Unix socket, and metrics also over TCP if configured.
 //!
-//! Each of the two sockets has a thread of ordinary priority. It gets snapshots from the loop, and the loop never waits for it.
-//! Each connection is a task with its own limits of time, so a program that is silent or slow keeps no other waiting. If there are
-//! too many connections, the user or the machine that has the most loses one. Root's programs do not count among those of
-//! other users.
+//! Each of the two sockets has a normal-priority thread. It gets snapshots from the loop, which never waits for it. Each
+//! connection is a task with its own timeouts, so a silent or slow client cannot block others. If there are too many
+//! connections, the user or source address with the most loses one. Root has a separate connection limit.
 //!
 //! ```text
 //! curl --abstract-unix-socket corosync-observe http://localhost/metrics
@@ -46,21 +45,21 @@ use tracing::warn;
 
 use super::{Call, history_writer::HistoryWriter};
 
-/// What all answers need.
+/// The state shared by all connections.
 #[derive(Clone)]
 pub(super) struct Responder {
     writer: HistoryWriter,
     calls: mpsc::Sender<Call>,
-    /// Users and groups that may ask, besides root and the daemon's own user.
+    /// Users and groups that have access, besides root and the daemon's own user.
     access: Arc<Mutex<Access>>,
     latest: Arc<TaskMutex<Latest>>,
-    /// Held during a collection of histories. A new one would end it.
+    /// Held while histories are collected, because a new collection would cancel the current one.
     collection: Arc<TaskMutex<()>>,
-    /// When the next collection for another user than root may begin: collections load all nodes.
+    /// When the next collection for a non-root user may start. Collections put load on all nodes.
     rest: Arc<TaskMutex<Option<Instant>>>,
 }
 
-/// The last metrics.
+/// The cached metrics.
 #[derive(Default)]
 struct Latest {
     /// When the loop was asked for them.
@@ -69,47 +68,47 @@ struct Latest {
     text: Option<Bytes>,
 }
 
-/// The name of the abstract socket, after that of the instance.
+/// The name of the abstract socket, which follows the instance name.
 const NAME: &str = "corosync-observe";
 
-/// A program must send its request within this time.
+/// A client must send its request within this time.
 const REQUEST_MAX: Duration = Duration::from_secs(2);
 
-/// A program must take the answer within this time.
+/// A client must read the response within this time.
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
-/// The loop answers within microseconds, unless it stands still.
+/// The loop answers within microseconds, unless it is stalled.
 const LOOP_MAX: Duration = Duration::from_secs(5);
 
-/// The longest time without a step of a collection. The ring gives up earlier.
+/// The timeout for each step of a collection. The ring times out earlier.
 const STEP_MAX: Duration = Duration::from_secs(10);
 
 /// Bytes of a request that are read.
 const REQUEST_BYTES: usize = 4096;
 
-/// Bytes of the other members' rows in an answer. A collection ends when it has more.
+/// The limit for the other members' rows in a response, in bytes. A collection stops when it exceeds this.
 const COLLECTED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The rest after a collection of histories, in times of its duration, and at most.
-const RESTS: u32 = 9;
-const REST_MAX: Duration = Duration::from_secs(3);
+/// The cool-down after a collection, as a multiple of its duration, and its maximum.
+const COOL_DOWN_FACTOR: u32 = 9;
+const COOL_DOWN_MAX: Duration = Duration::from_secs(3);
 
-/// Connections of root's programs, and of all other users' together. Each can have a history in memory.
+/// The connection limit for root, and for all other users together. Each connection can hold a history in memory.
 const LOCAL_MAX: usize = 8;
 
-/// Connections over TCP. They share the text of the metrics.
+/// The limit for TCP connections. They share one copy of the metrics.
 const NETWORK_MAX: usize = 64;
 
-/// Bytes of this node's own rows in an answer.
+/// The limit for this node's own rows in a response, in bytes.
 const OWN_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Parts of histories that wait until they are collected. The loop drops the collection if it is full.
+/// The queue capacity for parts of histories. The loop drops the collection if the queue is full.
 const STEPS_MAX: usize = 1024;
 
-/// A text is given to several programs for this long, so that they cannot keep the loop busy.
+/// Metrics are cached for this long, so that clients cannot keep the loop busy.
 const TEXT_AGE_MAX: Duration = Duration::from_millis(500);
 
-/// Time between two attempts to bind an address.
+/// Interval between attempts to bind an address.
 const RETRY: Duration = Duration::from_secs(5);
 
 impl Responder {
@@ -118,9 +117,10 @@ impl Responder {
         Self { writer, calls, access, latest, collection, rest }
     }
 
-    /// Begins to answer. A socket that cannot be bound costs no more than its answers.
+    /// Starts the servers. A socket that cannot be bound disables only its own server.
     ///
-    /// Programs can connect as soon as this returns. On a busy machine, the daemon can be ready before the threads have run.
+    /// Clients can connect as soon as this returns. On a busy machine, the daemon can be ready before the threads have
+    /// run.
     pub(super) fn start(self, instance: Option<&str>, address: Option<SocketAddr>) {
         let name = instance.map_or_else(|| NAME.to_owned(), |instance| format!("{instance}-{NAME}"));
         let shown = format!("@{name}");
@@ -138,11 +138,11 @@ impl Responder {
 
     async fn serve_local(self, listener: UnixListener) {
         let (mut root, mut users) = (Connections::new(LOCAL_MAX), Connections::new(LOCAL_MAX));
-        let mut costs = Costs::new();
+        let mut budget = CpuBudget::new();
         loop {
             let accepted = listener.accept().await;
-            // Answers have their own limits. Only what follows can be caused by strangers.
-            costs.skip();
+            // Responses have their own limits. Unauthorised users can cause only what follows.
+            budget.skip();
             match accepted.map(|(stream, _)| (self.requester(&stream), stream)) {
                 Ok((Requester::Root, stream)) => {
                     root.admit((), self.clone().answer(Connection::Local(Some(stream)), Requester::Root));
@@ -154,14 +154,14 @@ impl Responder {
                 // The process has no descriptor left.
                 Err(_) => sleep(RETRY).await,
             }
-            costs.limit().await;
+            budget.limit().await;
         }
     }
 
     async fn serve_network(self, listener: TcpListener) {
-        let (mut machines, mut costs) = (Connections::new(NETWORK_MAX), Costs::new());
+        let (mut machines, mut budget) = (Connections::new(NETWORK_MAX), CpuBudget::new());
         loop {
-            costs.limit().await;
+            budget.limit().await;
             match listener.accept().await {
                 Ok((stream, from)) => {
                     let answer = self.clone().answer(Connection::Network(stream), Requester::Machine);
@@ -172,7 +172,7 @@ impl Responder {
         }
     }
 
-    /// The program that has connected.
+    /// Identifies the client.
     fn requester(&self, stream: &UnixStream) -> Requester {
         let Ok(peer) = getsockopt(stream, PeerCredentials) else { return Requester::Unauthorised };
         if peer.uid() == 0 || peer.uid() == geteuid().as_raw() {
@@ -183,19 +183,19 @@ impl Responder {
         if is_listed { Requester::User(peer.uid()) } else { Requester::Unauthorised }
     }
 
-    /// Reads a request and answers it. A program that is too slow gets nothing more.
+    /// Reads a request and responds. A client that is too slow is disconnected.
     async fn answer(self, connection: Connection, requester: Requester) {
         let Ok(Ok(line)) = timeout(REQUEST_MAX, connection.request()).await else { return };
         let answer = match target(&line) {
             Some("/metrics") => self.metrics().await,
             Some(_) if requester == Requester::Machine => {
-                refusal("404 Not Found", "there is only /metrics\n")
+                refusal("404 Not Found", "only /metrics is available over TCP\n")
             }
             Some(path) => match path.strip_prefix("/history?since=").map(str::parse) {
                 Some(Ok(since)) => self.history(since, requester).await,
-                _ => refusal("404 Not Found", "there are /metrics and /history?since=MILLISECONDS\n"),
+                _ => refusal("404 Not Found", "available paths: /metrics and /history?since=MILLISECONDS\n"),
             },
-            None => refusal("400 Bad Request", "this is no HTTP request\n"),
+            None => refusal("400 Bad Request", "malformed HTTP request\n"),
         };
         let _ = timeout(ANSWER_MAX, connection.send(&answer)).await;
     }
@@ -219,7 +219,7 @@ impl Responder {
                     text.clone(),
                 ]
             }
-            None => refusal("503 Service Unavailable", "the daemon does not answer\n"),
+            None => refusal("503 Service Unavailable", "the daemon is not responding\n"),
         }
     }
 
@@ -227,7 +227,7 @@ impl Responder {
     async fn history(&self, since: u64, requester: Requester) -> Vec<Bytes> {
         let (rows, missing) = self.collect(since, requester).await;
         let mut answer = vec![head("200 OK", "application/jsonl")];
-        // The disk may not answer. The others have seen something, too.
+        // The disk may not respond. The other members' rows are still useful.
         if let Some(own) = self.own_rows(since).await {
             answer.push(own.into());
         }
@@ -238,17 +238,17 @@ impl Responder {
         answer
     }
 
-    /// This node's rows. `None` if the disk does not answer.
+    /// This node's rows. `None` if the disk does not respond.
     ///
-    /// The thread of the history cannot wake a task: it has a descriptor table of its own, which is older than this
-    /// runtime. So a helper thread waits for it.
+    /// The history thread cannot wake a task, because its own descriptor table is older than this runtime. A helper thread
+    /// therefore waits for it.
     async fn own_rows(&self, since: u64) -> Option<Vec<u8>> {
         let (tell, told) = sync_channel(1);
         self.writer.read(since, OWN_BYTES_MAX, move |rows| drop(tell.send(rows)));
         spawn_blocking(move || told.recv_timeout(LOOP_MAX).ok()).await.ok().flatten()
     }
 
-    /// Collects the histories of the other members, when it is this program's turn.
+    /// Collects the histories of the other members, once it is this client's turn.
     async fn collect(&self, since: u64, requester: Requester) -> Collected {
         let mut rest = match requester {
             Requester::Root => None,
@@ -259,7 +259,7 @@ impl Responder {
         }
         let turn = Arc::clone(&self.collection).lock_owned().await;
         let calls = self.calls.clone();
-        // It goes on if the program has gone, because the members send until its end.
+        // It continues if the client disconnects, because the members keep sending until it is complete.
         let collection = tokio::spawn(async move {
             let (begin, (steps, parts)) = (Instant::now(), mpsc::channel(STEPS_MAX));
             let collected = match calls.send(Call::Collect { since, steps }).await {
@@ -268,7 +268,7 @@ impl Responder {
             };
             drop(turn);
             if let Some(rest) = &mut rest {
-                **rest = Some(Instant::now() + (begin.elapsed() * RESTS).min(REST_MAX));
+                **rest = Some(Instant::now() + (begin.elapsed() * COOL_DOWN_FACTOR).min(COOL_DOWN_MAX));
             }
             collected
         });
@@ -306,17 +306,17 @@ async fn collect(mut steps: mpsc::Receiver<HistoryStep>) -> Collected {
 /// Who has connected.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Requester {
-    /// A program of root or of the daemon's own user.
+    /// Root, or the daemon's own user.
     Root,
-    /// A program of this user, who may read the state of the cluster.
+    /// A user who may read the cluster's state.
     User(u32),
-    /// A program on any machine.
+    /// A TCP client on any machine.
     Machine,
-    /// A program of a user who may not ask.
+    /// A user without access.
     Unauthorised,
 }
 
-/// The connections that are answered at present, the oldest first. `K`: the user or the machine.
+/// The open connections, oldest first. `K` is the user or the source address.
 struct Connections<K> {
     open: VecDeque<(K, AbortHandle)>,
     max: usize,
@@ -327,17 +327,17 @@ impl<K: PartialEq> Connections<K> {
         Self { open: VecDeque::new(), max }
     }
 
-    /// Answers one more connection. If there are too many, the guest that has the most loses its oldest one.
+    /// Serves one more connection. If there are too many, the source with the most connections loses its oldest one.
     fn admit(&mut self, from: K, answer: impl Future<Output = ()> + Send + 'static) {
         self.open.retain(|(_, task)| !task.is_finished());
         if self.open.len() >= self.max {
-            let count = |place: &usize| {
-                let guest = self.open.get(*place).map(|(guest, _)| guest);
-                self.open.iter().filter(|(other, _)| Some(other) == guest).count()
+            let count = |index: &usize| {
+                let source = self.open.get(*index).map(|(source, _)| source);
+                self.open.iter().filter(|(other, _)| Some(other) == source).count()
             };
             // Of several maxima, the last one is returned.
             let surplus = (0..self.open.len()).rev().max_by_key(count);
-            if let Some((_, task)) = surplus.and_then(|place| self.open.remove(place)) {
+            if let Some((_, task)) = surplus.and_then(|index| self.open.remove(index)) {
                 task.abort();
             }
         }
@@ -345,14 +345,14 @@ impl<K: PartialEq> Connections<K> {
     }
 }
 
-/// The CPU time of a thread that others can keep busy: they can connect without end.
-struct Costs {
+/// Limits the CPU time of a thread that anyone can keep busy by connecting repeatedly.
+struct CpuBudget {
     share: Share<Instant>,
-    /// What is counted already.
+    /// The CPU time that is already accounted for.
     counted: Duration,
 }
 
-impl Costs {
+impl CpuBudget {
     fn new() -> Self {
         Self { share: Share::new(Instant::now()), counted: cpu_time() }
     }
@@ -375,11 +375,11 @@ impl Costs {
 
 const FORBIDDEN: &str = "to permit it, add a uidgid section for this user with may = \"read\", and reload\n";
 
-/// Refuses a program without reading its request.
+/// Refuses a client without reading its request.
 fn forbid(stream: UnixStream) {
     let Ok(mut stream) = stream.into_std() else { return };
     for part in refusal("403 Forbidden", FORBIDDEN) {
-        // There is room for so little.
+        // The socket buffer has room for this short response.
         let _ = stream.write_all(&part);
     }
     close_untrusted(stream.into());
@@ -393,7 +393,7 @@ fn refusal(status: &str, text: &'static str) -> Vec<Bytes> {
     vec![head(status, "text/plain; charset=utf-8"), Bytes::from_static(text.as_bytes())]
 }
 
-/// A connection of a program.
+/// A client's connection.
 enum Connection {
     /// `None` only while it is closed.
     Local(Option<UnixStream>),
@@ -429,7 +429,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Does this as soon as the socket is ready for it.
+    /// Runs the operation as soon as the socket is ready.
     async fn when_ready<R>(
         &self,
         interest: Interest,
@@ -458,8 +458,8 @@ fn target(line: &str) -> Option<&str> {
     line.strip_prefix("GET ")?.split(' ').next()
 }
 
-/// Binds an address at once. The future registers the socket with its runtime, or tries again: the address may come later than the
-/// daemon, or another program may have taken it.
+/// Binds an address immediately. The future registers the socket with its runtime, or retries: the address may appear
+/// later than the daemon starts, or be in use.
 fn bind<S, T>(
     address: String,
     bind: impl Fn() -> io::Result<S>,
@@ -469,7 +469,7 @@ fn bind<S, T>(
     async move {
         match first.and_then(register) {
             Ok(listener) => return listener,
-            Err(error) => warn!(address, %error, "cannot offer metrics and history here: trying again"),
+            Err(error) => warn!(address, %error, "cannot bind the metrics and history server: retrying"),
         }
         loop {
             sleep(RETRY).await;
@@ -489,10 +489,10 @@ fn cpu_time() -> Duration {
 fn spawn(name: &str, server: impl Future<Output = ()> + Send + 'static) {
     let serve = move || match runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(server),
-        Err(error) => warn!(%error, "cannot wait for programs: they get no metrics and no history"),
+        Err(error) => warn!(%error, "cannot start the metrics and history server"),
     };
     if let Err(error) = thread::Builder::new().name(name.to_owned()).spawn(serve) {
-        warn!(%error, "cannot start a thread: programs get no metrics and no history");
+        warn!(%error, "cannot start the thread for the metrics and history server");
     }
 }
 
@@ -562,10 +562,10 @@ mod tests {
         for _ in 0..2 * NETWORK_MAX {
             silent.push(TcpStream::connect(address).await.expect("connected"));
         }
-        let mut program = TcpStream::connect(address).await.expect("connected");
-        program.write_all(b"GET /other HTTP/1.1\r\n\r\n").await.expect("sent");
+        let mut client = TcpStream::connect(address).await.expect("connected");
+        client.write_all(b"GET /other HTTP/1.1\r\n\r\n").await.expect("sent");
         let mut answer = String::new();
-        program.read_to_string(&mut answer).await.expect("an answer");
+        client.read_to_string(&mut answer).await.expect("an answer");
         assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
         // One after the other, they would take twice as long.
         let elapsed = begin.elapsed();
@@ -577,14 +577,14 @@ mod tests {
 
     #[tokio::test]
     async fn the_user_with_the_most_connections_makes_room() {
-        let mut guests = Connections::new(4);
+        let mut connections = Connections::new(4);
         let mut admit = |user: char| {
             let (closes, closed) = oneshot::channel::<()>();
-            guests.admit(user, async move {
+            connections.admit(user, async move {
                 let _closes = closes;
                 pending::<()>().await;
             });
-            (guests.open.iter().map(|(user, _)| *user).collect::<String>(), closed)
+            (connections.open.iter().map(|(user, _)| *user).collect::<String>(), closed)
         };
         admit('a');
         let (_, closed) = admit('b');
@@ -597,7 +597,7 @@ mod tests {
     #[tokio::test]
     async fn a_descriptor_that_a_program_sends_along_keeps_no_other_waiting() {
         const LINGER: Duration = Duration::from_secs(20);
-        // Its last bytes find no room. So the kernel closes it after this time, and the thread that closes it waits.
+        // Its last bytes do not fit into the buffers, so closing it blocks for the linger time.
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
         let lingering =
             net::TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
@@ -606,15 +606,15 @@ mod tests {
         lingering.set_nonblocking(false).expect("a mode");
         sockopt::set_socket_linger(&lingering, Some(LINGER)).expect("an option");
 
-        let (program, server) = UnixStream::pair().expect("sockets");
-        send_along(&program, &lingering);
+        let (client, server) = UnixStream::pair().expect("sockets");
+        send_along(&client, &lingering);
         drop(lingering);
         let begin = Instant::now();
         let connection = Connection::Local(Some(server));
         connection.request().await.expect_err("the descriptor is not received");
         drop(connection);
         assert!(begin.elapsed() < LINGER / 2, "it waited for {:?}", begin.elapsed());
-        drop((program, listener));
+        drop((client, listener));
     }
 
     #[test]

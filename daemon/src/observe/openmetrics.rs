@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-/// A text that grows by one family of metrics after the other.
+/// An exposition, built one metric family at a time.
 #[derive(Debug, Default)]
 pub(super) struct Text(String);
 
@@ -24,7 +24,7 @@ impl Text {
         self.gauges(name, help, [(Labels::new(), value)]);
     }
 
-    /// Adds a count that only grows until the daemon ends.
+    /// Adds a counter, which only grows until the daemon exits.
     pub(super) fn counter(&mut self, name: &str, help: &str, value: u64) {
         self.counters(name, help, [(Labels::new(), value)]);
     }
@@ -49,12 +49,12 @@ impl Text {
         self.family("counter", "_total", name, help, samples);
     }
 
-    /// Adds a time that only grows until the daemon ends.
+    /// Adds a duration counter.
     pub(super) fn time(&mut self, name: &str, help: &str, time: Duration) {
         self.family("counter", "_total", name, help, [(Labels::new(), time.as_secs_f64())]);
     }
 
-    /// Adds texts, as labels of a sample that is always 1.
+    /// Adds an info metric: labels on a sample that is always 1.
     pub(super) fn info(&mut self, name: &str, help: &str, samples: impl IntoIterator<Item = Labels>) {
         self.family("info", "_info", name, help, samples.into_iter().map(|labels| (labels, 1)));
     }

@@ -1,7 +1,7 @@
 //! A row of the history: one event as a line of JSON. `corosyncctl history` reads these names.
 //!
-//! If earlier events are missing in what a program or another node gets, a row of the kind `cut` precedes it. It is no event,
-//! and has the time of the next row.
+//! If earlier events are missing from what a client or another node receives, a row of the kind `cut` comes first. It is
+//! not an event, and has the time of the next row.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use services::event::{EventFacts, EventPosition};
 
 #[derive(Default, Serialize)]
 struct Row<'a> {
-    /// Milliseconds since 1970. It comes first, because the history looks for it without parsing the row.
+    /// Unix time in milliseconds. It comes first, so that the history can read it without parsing the row.
     time: u64,
-    /// The node to which it has happened.
+    /// The node that reported it.
     on: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     ring: Option<String>,
@@ -40,7 +40,7 @@ fn is_false(value: &bool) -> bool {
     !value
 }
 
-/// The row with its line feed. `time`: since 1970.
+/// The row with its line feed. `time` is Unix time.
 pub(super) fn row(on: NodeId, time: Duration, position: EventPosition, facts: &EventFacts) -> String {
     let numbers = |nodes: &[NodeId]| nodes.iter().map(|node| node.get()).collect();
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -62,15 +62,15 @@ pub(super) fn row(on: NodeId, time: Duration, position: EventPosition, facts: &E
     row.line()
 }
 
-/// The row of the kind `cut`. `time`: of the next row, in milliseconds since 1970.
+/// The row of the kind `cut`. `time` is that of the next row, as Unix time in milliseconds.
 pub(super) fn row_of_cut(on: NodeId, time: u64) -> String {
-    let text = "earlier events are not here, because they are too many";
+    let text = "earlier events are omitted because there are too many";
     Row { time, on: on.get(), kind: "cut", text, ..Row::default() }.line()
 }
 
 impl Row<'_> {
     fn line(&self) -> String {
-        // Numbers and texts can always be written.
+        // Serialising numbers and strings cannot fail.
         serde_json::to_string(self).unwrap_or_default() + "\n"
     }
 }

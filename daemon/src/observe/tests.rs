@@ -68,7 +68,7 @@ fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
         queued_events: 0,
         queued_bytes: 0,
     };
-    let host = HostFigures {
+    let host = HostStats {
         server: ServerStats { clients: vec![client], closed: 0 },
         sockets: SocketStats { links, unsent: Vec::new() },
     };

@@ -1,4 +1,4 @@
-//! Detects that the time of day of this machine was changed, by an administrator or a time service.
+//! Detects steps of the wall clock, by an administrator or a time service.
 
 use std::time::Duration;
 
@@ -6,17 +6,17 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::clock::unix_time;
 
-/// The time of day, compared with a clock that cannot be set.
+/// The wall clock, compared with a clock that cannot be set.
 #[derive(Debug)]
 pub(super) struct TimeOfDay {
-    /// When the machine has started, by the time of day, in milliseconds since 1970.
+    /// The boot time according to the wall clock, as Unix time in milliseconds.
     start_ms: i64,
 }
 
 /// Time services correct smaller differences without a step, and logs stay readable.
 const STEP_MIN_MS: u64 = 1_000;
 
-/// If it takes longer to read both clocks, this thread was interrupted, and the readings do not fit together.
+/// If reading both clocks takes longer, this thread was preempted, and the readings do not match.
 const READ_MAX: Duration = Duration::from_millis(100);
 
 impl TimeOfDay {
@@ -24,7 +24,7 @@ impl TimeOfDay {
         Self { start_ms: start_ms(unix_time(), uptime()) }
     }
 
-    /// By how many milliseconds the time of day was changed since the last call. `None`: it was not.
+    /// The step of the wall clock since the last call, in milliseconds. `None` if there was none.
     pub(super) fn look(&mut self) -> Option<i64> {
         let (before, unix, after) = (uptime(), unix_time(), uptime());
         if after.saturating_sub(before) > READ_MAX { None } else { self.compare(unix, after) }
@@ -37,7 +37,7 @@ impl TimeOfDay {
     }
 }
 
-/// The time since the machine has started, with the time for which it was suspended.
+/// The time since boot, including suspend.
 pub(super) fn uptime() -> Duration {
     let up = clock_gettime(ClockId::Boottime);
     let (seconds, nanoseconds) = (u64::try_from(up.tv_sec), u32::try_from(up.tv_nsec));

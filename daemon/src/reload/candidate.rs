@@ -19,30 +19,31 @@ pub(crate) struct Candidate {
     /// The differences from the active configuration, without a distributed cluster key.
     pub(crate) delta: Delta,
     /// The cluster key in `config`, if another node has distributed it.
-    pub(super) offered: Option<ClusterKey>,
+    pub(super) proposed: Option<ClusterKey>,
     /// Its text was distributed, and is stored beside the configuration file.
     pub(crate) has_new_file: bool,
 }
 
 impl Candidate {
     /// Decrypts and stores a cluster key that another node has distributed, and uses it in place of the one in the key file.
-    pub(super) fn with_key(mut self: Box<Self>, running: &Config, offer: &KeyProposal) -> Found {
-        let key = cluster_key::receive(running, &offer.wrapped).map_err(|line| Checked::Bad(vec![line]))?;
+    pub(super) fn with_key(mut self: Box<Self>, running: &Config, proposal: &KeyProposal) -> Found {
+        let key =
+            cluster_key::receive(running, &proposal.wrapped).map_err(|line| Checked::Bad(vec![line]))?;
         self.config.set_key(key.clone());
-        self.offered = Some(key);
+        self.proposed = Some(key);
         Ok(self)
     }
 }
 
 /// Decides whether a valid configuration can replace the active one.
-pub(super) fn judge(running: &Config, config: Config) -> Found {
+pub(super) fn validate(running: &Config, config: Config) -> Found {
     let file = config.file.clone();
     let of_file = |problem: String| format!("{}: {problem}", file.display());
     match config::reload(running, config) {
         Ok((config, delta)) => {
             let missing: Vec<String> = unavailable(running, &config).map(of_file).collect();
             if missing.is_empty() {
-                Ok(Box::new(Candidate { config, delta, offered: None, has_new_file: false }))
+                Ok(Box::new(Candidate { config, delta, proposed: None, has_new_file: false }))
             } else {
                 Err(Checked::Bad(missing))
             }
@@ -51,7 +52,7 @@ pub(super) fn judge(running: &Config, config: Config) -> Found {
     }
 }
 
-/// New addresses of this node that it could not use. If they were applied, the others would lose it.
+/// New addresses of this node that it cannot bind. If they were applied, the other nodes would lose it.
 fn unavailable(running: &Config, new: &Config) -> impl Iterator<Item = String> {
     let present = move || running.cluster.local.bound.iter().map(|(_, address)| address);
     new.cluster.local.bound.iter().filter_map(move |(link, address)| {
@@ -60,9 +61,9 @@ fn unavailable(running: &Config, new: &Config) -> impl Iterator<Item = String> {
         }
         let error = crate::net::bind_udp(address).err()?;
         let why = match error.kind() {
-            // This node closes its present sockets when it moves.
+            // This node closes its current sockets when it changes addresses.
             io::ErrorKind::AddrInUse if present().any(|own| own.port() == address.port()) => return None,
-            io::ErrorKind::AddrInUse => "another program uses it; `ss -ulnp` shows the program".to_owned(),
+            io::ErrorKind::AddrInUse => "it is in use by another process (see `ss -ulnp`)".to_owned(),
             io::ErrorKind::AddrNotAvailable => {
                 "no interface of this node has it: add it to one, or correct the address".to_owned()
             }

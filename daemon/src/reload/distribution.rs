@@ -1,4 +1,4 @@
-//! Configuration files that come from another node: checked here, and put into this node's file.
+//! Checks configuration files received from another node, and installs them on this node.
 
 use std::{
     io,
@@ -13,17 +13,18 @@ use config::{
 use services::executive::{Checked, FileProposal};
 use tracing::{error, info, warn};
 
-use super::candidate::{Found, judge, problems};
+use super::candidate::{Found, problems, validate};
 
-/// Where log files may lie if another node sets their names.
+/// Where log files may be if another node sets their paths.
 const LOG_DIRECTORY: &str = "/var/log";
 
-/// Checks a text that all nodes shall get, and adapts it to this node. `base`: [`FileProposal::base`], or `None` if other nodes use
-/// the text already. Blocks on name servers.
+/// Checks a configuration that is being distributed, and adapts it to this node. `base` is the digest of the settings that
+/// it was derived from, or `None` if other nodes already use it. Blocks on DNS.
 fn check(running: &Config, text: &[u8], base: Option<[u64; 3]>) -> Result<(ConfigText, Config), Checked> {
     let file = &running.file;
     let refuse = |why: String| Checked::Bad(vec![format!("{}: {why}", file.display())]);
-    let text = std::str::from_utf8(text).map_err(|_| refuse("the new text is not UTF-8".to_owned()))?;
+    let text =
+        std::str::from_utf8(text).map_err(|_| refuse("the new configuration is not UTF-8".to_owned()))?;
     let mut text = ConfigText::new(text, file).map_err(|error| match error {
         EditError::Syntax(found) => Checked::Bad(problems(&found)),
         error => refuse(error.to_string()),
@@ -41,10 +42,10 @@ fn check(running: &Config, text: &[u8], base: Option<[u64; 3]>) -> Result<(Confi
     let directory = file.parent().unwrap_or(Path::new("."));
     let config = text.check_as(running.cluster.local.node.get(), directory);
     let config = config.map_err(|found| Checked::Bad(problems(&found)))?;
-    let strays = strays(running, own.as_ref(), (&text, &config));
-    if !strays.is_empty() {
+    let forbidden_paths = forbidden_paths(running, own.as_ref(), (&text, &config));
+    if !forbidden_paths.is_empty() {
         return Err(Checked::Bad(
-            strays.into_iter().map(|stray| format!("{}: {stray}", file.display())).collect(),
+            forbidden_paths.into_iter().map(|forbidden| format!("{}: {forbidden}", file.display())).collect(),
         ));
     }
     Ok((text, config))
@@ -55,9 +56,10 @@ fn own_text(running: &Config) -> Option<ConfigText> {
     ConfigText::new(&config::text_of(&running.file).ok()?, &running.file).ok()
 }
 
-/// Whether a text was made from what this node has. Otherwise, it would take back what has changed here meanwhile.
+/// Checks that a configuration was derived from this node's current one. Otherwise it would revert a concurrent change.
 ///
 /// # Errors
+///
 /// What has changed, and what to do.
 fn check_version(
     running: &Config,
@@ -68,8 +70,8 @@ fn check_version(
     let (next, present) = (text.version(), running.version());
     if next <= present {
         return Err(format!(
-            "the new text has config_version {next}, but this node has version {present} already, because it was changed \
-             meanwhile: repeat the change"
+            "the new configuration has config_version {next}, but this node already has version {present} because of a \
+             concurrent change: repeat the change"
         ));
     }
     // After the removal of a node, the file is newer than what is in use, until that node has left. A text that is in the file
@@ -77,25 +79,30 @@ fn check_version(
     let in_file = own.filter(|own| *own != text).map_or(0, ConfigText::version);
     if next <= in_file {
         return Err(format!(
-            "the new text has config_version {next}, but the file of this node has version {in_file} already: repeat the change. If \
-             that file was edited by hand, apply it with `corosyncctl reload`, or replace it: run `corosyncctl config set \
-             totem.config_version {in_file}` on another node"
+            "the new configuration has config_version {next}, but this node's file already has version {in_file}: \
+             repeat the change. If that file was edited by hand, apply it with `corosyncctl reload`, or overwrite it by \
+             running `corosyncctl config set totem.config_version {in_file}` on another node"
         ));
     }
     // Each change raises the version by one, so this one was made from the version that is in use here.
     if next == present + 1 && base.is_some_and(|base| base != running.executive.common_digest()) {
         return Err(format!(
-            "this node uses other settings than the node of the change, but both have config_version {present}: files were edited \
-             without a higher version, and the change would undo that. On a node whose file is right, run `corosyncctl config set \
-             totem.config_version {next}`, which brings that file to all nodes. Then repeat the change"
+            "this node's settings differ from those of the node that made the change, but both have config_version \
+             {present}: files were edited without raising the version, and the change would undo that. On a node with \
+             the correct file, run `corosyncctl config set totem.config_version {next}` to distribute it, then repeat \
+             the change"
         ));
     }
     Ok(())
 }
 
-/// Files in other places to which the daemon would write. A holder of the cluster key must not choose them: only root
-/// on this machine may, by what is in use and by the text `own` of the file.
-fn strays(running: &Config, own: Option<&ConfigText>, (text, new): (&ConfigText, &Config)) -> Vec<String> {
+/// New paths to which the daemon would write. A holder of the cluster key must not choose them: only root on this machine
+/// may, through the active configuration or the local file `own`.
+fn forbidden_paths(
+    running: &Config,
+    own: Option<&ConfigText>,
+    (text, new): (&ConfigText, &Config),
+) -> Vec<String> {
     let (was, is) = (&running.logging.logfile, &new.logging.logfile);
     let same_directory = |path: &Path| was.as_ref().is_some_and(|was| was.parent() == path.parent());
     let is_log = |path: &Path| {
@@ -104,30 +111,32 @@ fn strays(running: &Config, own: Option<&ConfigText>, (text, new): (&ConfigText,
     let log = is.as_ref().filter(|path| !is_log(path) && !same_directory(path));
     let key = Some(&new.key_file).filter(|path| **path != running.key_file);
     let state = Some(&new.system.state_dir).filter(|path| **path != running.system.state_dir);
-    let stray = |(name, path): (&str, Option<&PathBuf>)| {
+    let forbidden = |(name, path): (&str, Option<&PathBuf>)| {
         let path = path.filter(|_| own.is_none_or(|own| own.get(name) != text.get(name)))?;
         Some(format!(
-            "the new text sets {name} to {}, which only root on this machine may do: set it in the file of each node, and reload",
+            "the new configuration sets {name} to {}, which only root on this machine may do: set it in each node's \
+             file, and reload",
             path.display()
         ))
     };
     [("logging.logfile", log), ("totem.keyfile", key), ("system.state_dir", state)]
         .into_iter()
-        .filter_map(stray)
+        .filter_map(forbidden)
         .collect()
 }
 
-/// Checks a text that all nodes shall get, and stores it beside the file. `judge` decides about the new configuration.
+/// Checks a distributed configuration, and stores it next to the file. `validate` decides whether it may replace the
+/// active one.
 pub(crate) fn check_and_store(
     running: &Config,
-    offer: &FileProposal,
-    judge: impl FnOnce(Config) -> Found,
+    proposal: &FileProposal,
+    validate: impl FnOnce(Config) -> Found,
 ) -> Found {
-    let (text, config) = check(running, &offer.text, Some(offer.base))?;
-    let mut candidate = judge(config)?;
+    let (text, config) = check(running, &proposal.text, Some(proposal.base))?;
+    let mut candidate = validate(config)?;
     replace::store(&running.file, text.as_str()).map_err(|error| {
         Checked::Bad(vec![format!(
-            "{}: cannot store the new text beside it: {error}",
+            "{}: cannot store the new configuration next to it: {error}",
             running.file.display()
         )])
     })?;
@@ -135,31 +144,31 @@ pub(crate) fn check_and_store(
     Ok(candidate)
 }
 
-/// Puts a newer text of another node into this node's file. Returns whether a reload can apply it.
+/// Writes a newer configuration from another node to this node's file. Returns whether a reload can apply it.
 pub(crate) fn take(running: &Config, text: &[u8]) -> bool {
     let file = running.file.display();
-    let found = check(running, text, None).and_then(|(text, config)| judge(running, config).map(|_| text));
+    let found = check(running, text, None).and_then(|(text, config)| validate(running, config).map(|_| text));
     match found {
         // The last reload has not applied it.
         Ok(text) if own_text(running).as_ref() == Some(&text) => true,
         Ok(text) => match replace::replace(&running.file, text.as_str()) {
             Ok(()) => {
                 let (version, old) = (text.version(), replace::old(&running.file));
-                info!(%file, version, old = %old.display(), "the newer configuration of another node is in the file");
+                info!(%file, version, old = %old.display(), "wrote a newer configuration from another node");
                 true
             }
             Err(error) => {
-                error!(%file, %error, "cannot write the newer configuration of another node: copy the file to this node");
+                error!(%file, %error, "cannot write a newer configuration from another node: copy the file to this node");
                 false
             }
         },
         Err(Checked::Bad(lines)) => {
-            lines.iter().for_each(|line| warn!("cannot use the newer configuration of another node: {line}"));
+            lines.iter().for_each(|line| warn!("cannot use a newer configuration from another node: {line}"));
             false
         }
         Err(Checked::Unlisted | Checked::Good(_)) => {
             warn!(
-                "the newer configuration of another node does not list this node any more: it was removed from the cluster"
+                "a newer configuration from another node no longer lists this node: it was removed from the cluster"
             );
             false
         }
@@ -173,12 +182,12 @@ pub(crate) fn take(running: &Config, text: &[u8]) -> bool {
 pub(crate) fn install(path: &Path) -> io::Result<()> {
     let file = path.display();
     replace::install(path)
-        .inspect(|_| info!(%file, "the new configuration is in the file; the last one is kept beside it"))
+        .inspect(|_| info!(%file, "wrote the new configuration file, and kept the previous one as a backup"))
         .inspect_err(|error| {
             error!(
                 %file, %error,
-                "cannot write the new configuration: make room there, or copy the file of another node to this one; until then, \
-                 reloads are refused"
+                "cannot write the new configuration file: free disk space, or copy the file from another node; reloads \
+                 are refused until then"
             );
         })
 }
@@ -215,8 +224,8 @@ ring0_addr = \"127.0.0.1\"
 
     /// Checks and stores a text that was made on a node with these settings.
     fn store_from(running: &Config, text: &str, base: [u64; 3]) -> Found {
-        let offer = FileProposal { text: Bytes::copy_from_slice(text.as_bytes()), base };
-        check_and_store(running, &offer, |config| judge(running, config))
+        let proposal = FileProposal { text: Bytes::copy_from_slice(text.as_bytes()), base };
+        check_and_store(running, &proposal, |config| validate(running, config))
     }
 
     /// The same, from a node with the same settings.
@@ -255,9 +264,7 @@ ring0_addr = \"127.0.0.1\"
         let directory = tempfile::tempdir().expect("a temporary directory");
         let running = running(&directory);
         let refused = |text: &str| lines(store(&running, text));
-        assert!(
-            refused(TEXT).contains("the new text has config_version 0, but this node has version 0 already")
-        );
+        assert!(refused(TEXT).contains("has config_version 0, but this node already has version 0"));
         assert!(refused(&next(1, "tokn = 1")).contains("corosync.toml:3:1: unknown key `tokn`"));
         assert!(refused(&next(1, "cluster_name = \"b\"")).contains("a reload cannot change it"));
         assert!(refused("totem {\n}\n").contains("corosync.toml"));
@@ -309,7 +316,7 @@ ring0_addr = \"127.0.0.1\"
         store(&running, &next(1, "token = 2000")).expect("a good text");
         install(&running.file).expect("it is stored");
         let refused = lines(store(&running, &next(1, "join = 60")));
-        assert!(refused.contains("the file of this node has version 1 already"), "{refused}");
+        assert!(refused.contains("this node's file already has version 1"), "{refused}");
         assert!(store(&running, &next(1, "token = 2000")).is_ok(), "the same again");
         assert!(store(&running, &next(2, "token = 2000\njoin = 60")).is_ok(), "from the new text");
 

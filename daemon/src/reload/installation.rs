@@ -1,4 +1,4 @@
-//! What all nodes have agreed on, on its way into a file of this node: a new configuration, or a new cluster key.
+//! Writes what all nodes have agreed on to a file of this node: a new configuration, or a new cluster key.
 
 use std::{
     io,
@@ -7,20 +7,20 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-/// Replaces a file, once. Until then, the file is older than what the node uses. A reload must not take that back, so each one
-/// waits for the installation, and tries it again if it has failed.
+/// Replaces a file, once. Until then, the file is older than what the node uses. A reload must not revert to it, so each
+/// reload waits for the installation, and retries it if it has failed.
 #[derive(Debug)]
 pub(crate) struct Installation(Mutex<Step>);
 
 #[derive(Debug)]
 enum Step {
     Due,
-    /// The disk has refused it, and the file was in this state.
+    /// The write failed, and the file was in this state.
     Failed(Option<Mark>),
     Done,
 }
 
-/// What differs if a file was changed or replaced.
+/// The metadata that shows whether a file was changed or replaced.
 #[derive(Debug, Eq, PartialEq)]
 struct Mark {
     inode: u64,
@@ -34,10 +34,11 @@ impl Installation {
         Self(Mutex::new(Step::Due))
     }
 
-    /// Lets `install` replace the file now, unless that is done. If an administrator has changed the file since the last attempt,
-    /// that counts, and nothing is done any more. Blocks on the disk.
+    /// Lets `install` replace the file now, unless that is done. If an administrator has changed the file since the last
+    /// attempt, that change wins. Blocks on the disk.
     ///
     /// # Errors
+    ///
     /// The file is still older than what the node uses.
     pub(crate) fn finish(&self, file: &Path, install: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let mut step = self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -271,7 +271,7 @@ impl<'a> Moment<'a> {
         assert!(uncertain.len() <= UNCERTAIN_MAX, "{} choices", uncertain.len());
         for choice in 0_u32..1 << uncertain.len() {
             let left_out = |i: usize| {
-                uncertain.iter().position(|&place| place == i).is_some_and(|bit| choice >> bit & 1 == 0)
+                uncertain.iter().position(|&index| index == i).is_some_and(|bit| choice >> bit & 1 == 0)
             };
             let names = self.names_without(left_out);
             let mut image = Image::new();

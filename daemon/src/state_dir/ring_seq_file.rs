@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The number after the name is the version of the format. A later release may add fields before the checksum without another
-//! version: this one ignores them. So a node can go back to the release before. A new version is for a file that earlier releases
+//! version: this one ignores them. So a node can be downgraded. A new version is for a file that earlier releases
 //! must not use.
 
 use protocol::{NodeId, RingSeq};
@@ -26,7 +26,7 @@ pub(crate) enum RecordError {
         /// Length of the file in bytes.
         have: usize,
     },
-    /// A later version of this program has written the file.
+    /// A later release wrote the file.
     #[error("its version is not {VERSION}")]
     Version,
     /// The checksum does not match, or a field is missing.

@@ -34,7 +34,7 @@ pub(crate) struct Store {
     /// The state of earlier incarnations, until it is taken.
     found: Option<Box<Found>>,
     work: Arc<Mutex<Work>>,
-    bell: SyncSender<()>,
+    wake: SyncSender<()>,
     outcomes: mpsc::Receiver<Outcome>,
     health: Health,
 }
@@ -92,8 +92,8 @@ impl Store {
                 Write::Mark(mark) => directory.store(mark),
                 Write::Votes(votes) => directory.store_votes(votes),
             }?;
-            // As with corosync, this is the working directory of the daemon. Only this thread enters it: on a disk that
-            // does not respond, that would never end.
+            // As in corosync, this is the daemon's working directory. Only this thread enters it, because that could hang
+            // forever on an unresponsive disk.
             let _ = std::env::set_current_dir(&directory.disk);
             Ok(())
         };
@@ -106,7 +106,7 @@ impl Store {
         health: Health,
         retry: Duration,
     ) -> io::Result<Self> {
-        let (bell, rings) = sync_channel(1);
+        let (wake, wakeups) = sync_channel(1);
         let (ready, is_ready) = sync_channel(1);
         let (done, outcomes) = mpsc::channel(1);
         let work = Arc::<Mutex<Work>>::default();
@@ -114,11 +114,11 @@ impl Store {
         thread::Builder::new().name("state".to_owned()).spawn(move || {
             sys::separate_descriptors();
             let _ = ready.send(());
-            helper.run(&rings, &read, &write);
+            helper.run(&wakeups, &read, &write);
         })?;
         let _ = is_ready.recv();
         let mark = RingSeq::default();
-        Ok(Self { mark, requested: mark, waiting: None, found: None, work, bell, outcomes, health })
+        Ok(Self { mark, requested: mark, waiting: None, found: None, work, wake, outcomes, health })
     }
 
     /// Requests the state of earlier incarnations. Call this before anything else.
@@ -132,7 +132,7 @@ impl Store {
         Some(self.continue_from(*found))
     }
 
-    /// Ends the wait for the state of earlier incarnations: it counts as unusable.
+    /// Stops waiting for the state of earlier incarnations, which then counts as unusable.
     pub(crate) fn give_up(&mut self) -> Found {
         self.continue_from(Found::nothing_in_time())
     }
@@ -159,16 +159,16 @@ impl Store {
         self.order(|work| work.votes = Some((record, votes)));
     }
 
-    /// Runs this in the thread, after all other work. If the disk does not respond, it never runs. It replaces an earlier job
-    /// that has not begun.
+    /// Runs this on the thread, after all other work. If the disk does not respond, it never runs. It replaces an earlier
+    /// job that has not started.
     pub(crate) fn run(&self, job: impl FnOnce() + Send + 'static) {
         self.order(|work| work.job = Some(Job(Box::new(job))));
     }
 
-    /// Ready when a disk operation has ended. `Some` if the node waits for its result.
+    /// Ready when a disk operation has completed. `Some` if the node waits for its result.
     pub(crate) fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<Option<Done>> {
         let Some(outcome) = ready!(self.outcomes.poll_recv(cx)) else {
-            // Cannot happen: the thread ends only after `self` is dropped.
+            // Cannot happen: the thread exits only after `self` is dropped.
             return Poll::Pending;
         };
         if let Outcome::Failed(error) = &outcome {
@@ -214,7 +214,7 @@ impl Store {
     fn order(&self, change: impl FnOnce(&mut Work)) {
         change(&mut self.work.lock().unwrap_or_else(PoisonError::into_inner));
         // If the channel is full, the thread has yet to take the earlier signal and will find this work too.
-        let _ = self.bell.try_send(());
+        let _ = self.wake.try_send(());
     }
 }
 
@@ -229,15 +229,15 @@ impl Helper {
     /// Does all pending work, until the [`Store`] is dropped.
     fn run(
         &self,
-        rings: &Receiver<()>,
+        wakeups: &Receiver<()>,
         read: &dyn Fn() -> Found,
         write: &dyn Fn(Write<'_>) -> io::Result<()>,
     ) {
         let mut wait = None;
         loop {
             let rung = match wait {
-                None => rings.recv().map_err(|_| RecvTimeoutError::Disconnected),
-                Some(wait) => rings.recv_timeout(wait),
+                None => wakeups.recv().map_err(|_| RecvTimeoutError::Disconnected),
+                Some(wait) => wakeups.recv_timeout(wait),
             };
             if rung == Err(RecvTimeoutError::Disconnected) {
                 return;

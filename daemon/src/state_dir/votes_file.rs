@@ -8,7 +8,7 @@
 //! crc=5a0c9e3b
 //! ```
 //!
-//! `lease` is the longest quorum lease that other nodes may hold when this node ends, in milliseconds. Earlier releases did not
+//! `lease` is the longest quorum lease that other nodes may hold when this node exits, in milliseconds. Earlier releases did not
 //! write it. `listed` is the voter set of the configuration file. `goes` is the one in force. Each `doubt` line is a pending
 //! one that may have replaced it. A voter set ends with its rule for an even split, if it has one: `two_node=1`, or
 //! `tie_breaker=` and `lowest`, `highest` or a list of nodes. If a changed file waits until some nodes have stopped, a
@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn the_largest_memory_fits() {
-        let voters = || (0..1_024).map(|place| Voter { node: u32::MAX - place, votes: 1_000_000 }).collect();
+        let voters = || (0..1_024).map(|index| Voter { node: u32::MAX - index, votes: 1_000_000 }).collect();
         let tie_breaker = Some(TieBreaker::List(vec![u32::MAX; VoterSet::VOTERS_MAX].into()));
         let large = |number| {
             let mut large = VoterSet::new(number, voters(), i32::MAX as u32).expect("countable");

@@ -19,8 +19,8 @@ pub(crate) type PerMessage<T> = SmallVec<[T; 16]>;
 pub(crate) struct Message<'a> {
     pub(crate) to: SocketAddr,
     pub(crate) bytes: &'a [u8],
-    /// The kernel divides the bytes into datagrams of this length, and the last one may be shorter. `None`: they are
-    /// one datagram.
+    /// The kernel segments the bytes into datagrams of this length; the last one may be shorter. `None` for a single
+    /// datagram.
     pub(crate) segment: Option<u16>,
 }
 

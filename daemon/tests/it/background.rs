@@ -63,7 +63,7 @@ fn the_command_ends_when_the_daemon_serves_programs_and_sigquit_ends_the_daemon(
     assert_eq!(output.status.code(), Some(0), "{}", text(&output.stderr));
     let pid_file = directory.join("corosync.pid");
     let daemon = Daemon::of(&pid_file);
-    Client::connect(Some(&cluster.instance("one"))).expect("it serves programs");
+    Client::connect(Some(&cluster.instance("one"))).expect("it serves clients");
 
     let second = corosync(&directory);
     let said = text(&second.stderr);
@@ -96,7 +96,7 @@ fn a_daemon_that_fails_at_once_hands_its_reason_and_its_status_to_the_caller() {
     let output = corosync(&directory);
     let said = text(&output.stderr);
     assert_eq!(output.status.code(), Some(18), "{said}");
-    assert!(said.contains("corosync: another program uses 127.0.0.1:"), "{said}");
+    assert!(said.contains("corosync: address 127.0.0.1:") && said.contains("is already in use"), "{said}");
     drop(taken);
 
     fs::write(directory.join("corosync.toml"), "[totm]\n").expect("written");

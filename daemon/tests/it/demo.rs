@@ -46,10 +46,10 @@ fn interrupted_it_ends_its_daemons_and_removes_its_files() {
     let mut demo = start(directory.path(), "2");
     let mut output = BufReader::new(demo.stdout.take().expect("piped"));
     let mut said = String::new();
-    while !said.contains("processes ") {
+    while !said.contains("PIDs ") {
         assert!(output.read_line(&mut said).expect("read") > 0, "{said}");
     }
-    let daemons = said.split_once("processes ").expect("just seen").1.trim();
+    let daemons = said.split_once("PIDs ").expect("just seen").1.trim();
     let daemons: Vec<i32> = daemons.split(' ').map(|pid| pid.parse().expect("a number")).collect();
     let pid = Pid::from_raw(i32::try_from(demo.id()).expect("a process id")).expect("not 0");
     kill_process(pid, Signal::INT).expect("not waited for yet");

@@ -164,7 +164,7 @@ fn a_crash_notifier_that_is_killed_is_started_again() {
         kill_process(crash_notifier, Signal::KILL).expect("it runs");
         killed = Some(crash_notifier);
     }
-    daemon.client().join(group()).expect("the daemon goes on");
+    daemon.client().join(group()).expect("the daemon keeps running");
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn what_another_program_uses_is_named() {
     let mut daemon = cluster.start("one");
     assert_eq!(daemon.wait().code(), Some(18));
     let log = daemon.log();
-    assert!(log.contains(&format!("another program uses 127.0.0.1:{}", cluster.port())), "{log}");
+    assert!(log.contains(&format!("address 127.0.0.1:{} is already in use", cluster.port())), "{log}");
 }
 
 #[test]
@@ -303,8 +303,8 @@ fn a_port_that_another_user_has_taken_is_waited_for() {
     let cluster = Cluster::of(&["127.0.0.1"]);
     let port = cluster.port();
     let squat = move || {
-        let stranger = 65_534;
-        set_thread_res_uid(Uid::from_raw(stranger), Uid::from_raw(stranger), Uid::from_raw(stranger)).ok()?;
+        let nobody = 65_534;
+        set_thread_res_uid(Uid::from_raw(nobody), Uid::from_raw(nobody), Uid::from_raw(nobody)).ok()?;
         Some(UdpSocket::bind(("127.0.0.1", port)).expect("free"))
     };
     let Some(squatter) = std::thread::spawn(squat).join().expect("no panic") else {
@@ -314,7 +314,7 @@ fn a_port_that_another_user_has_taken_is_waited_for() {
     let daemon = cluster.start("one");
     let status = daemon.told("STATUS=waiting for this node's UDP port");
     assert!(status.contains("user 65534"), "{status}");
-    assert!(daemon.client().iterate(IterationKind::All, None).is_ok(), "programs are answered");
+    assert!(daemon.client().iterate(IterationKind::All, None).is_ok(), "clients are served");
     drop(squatter);
     daemon.told("READY=1");
 }

@@ -182,7 +182,7 @@ fn a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart() {
     let old = key_of(&cluster, 1);
     let (code, said) = ctl(&cluster, 2, &["key", "rotate"]);
     assert_eq!((code, said.as_str()), (Some(0), "all nodes of the ring use the new cluster key\n"));
-    (1..=3).for_each(|number| cluster.node(number).wait_log("the new cluster key is in the key file"));
+    (1..=3).for_each(|number| cluster.node(number).wait_log("wrote the new cluster key to the key file"));
     let new = key_of(&cluster, 1);
     assert_ne!(new, old);
     assert!((2..=3).all(|number| key_of(&cluster, number) == new));

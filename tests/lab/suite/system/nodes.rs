@@ -191,7 +191,7 @@ fn a_change_is_applied_everywhere_or_nowhere() {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     for number in 1..=3 {
         cluster.node(number).wait_log("changed: totem.token changes from 1000 ms to 1500 ms");
-        cluster.node(number).wait_log("the new configuration is in the file");
+        cluster.node(number).wait_log("wrote the new configuration file");
         let text = fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
         assert!(text.contains("token = 1500\n") && text.contains("config_version = 1\n"), "{text}");
     }
@@ -204,7 +204,7 @@ fn a_change_is_made_neither_from_an_older_file_nor_without_quorum() {
     };
     let older = read(&cluster, 1);
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
-    (1..=3).for_each(|number| cluster.node(number).wait_log("the new configuration is in the file"));
+    (1..=3).for_each(|number| cluster.node(number).wait_log("wrote the new configuration file"));
     // A program that manages files puts its own one back.
     cluster.node(1).edit_config(|_| older);
     let (code, said) = ctl(&cluster, 1, &["config", "set", "totem.join", "60"]);

@@ -69,7 +69,7 @@ fn expected_votes_that_are_tracked_outlive_a_power_cut_of_all_nodes() {
     cluster.start_node(3);
     watch.wait_quorum(mark, true, &ALL);
     assert_eq!(watch.info().expected, 5);
-    cluster.node(1).wait_log("votes are read from the state directory");
+    cluster.node(1).wait_log("loaded the votes from the state directory");
 }
 
 fn votes_go_alone_only_when_the_node_with_the_full_disk_has_stored_them() {

@@ -127,7 +127,7 @@ fn a_daemon_that_finds_no_good_record_says_so_and_repeats_no_ring() {
     client.wait_ring(0, &[1, 2, 3]);
     let yesterday = fs::read(record(&cluster)).expect("read a record");
     let damages: [(&str, Damage); 5] = [
-        ("ring sequence is read from the state directory", |cluster, yesterday| {
+        ("loaded the ring sequence from the state directory", |cluster, yesterday| {
             fs::write(record(cluster), yesterday).expect("write a record");
         }),
         ("this is the first start of this node", |cluster, _| {
