@@ -142,7 +142,7 @@ pub(crate) enum Exit {
     /// A client killed this node with `corosync-cfgtool -k`.
     Killed = 31,
     /// This incarnation is a clone, and the daemon must be restarted.
-    Copied = 32,
+    Cloned = 32,
     /// The node left the ring, and the service manager must start it again.
     Restart = 33,
 }
@@ -154,7 +154,7 @@ impl Exit {
             Self::Done => StopCause::Asked,
             Self::Killed => StopCause::Killed,
             Self::DuplicateNode => StopCause::DuplicateNode,
-            Self::Copied => StopCause::Copied,
+            Self::Cloned => StopCause::Cloned,
             Self::Restart => StopCause::Restarts,
             Self::Running => StopCause::PortTaken,
             Self::Failed | Self::Config | Self::Ipc | Self::System => StopCause::Failed,

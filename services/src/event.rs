@@ -217,7 +217,7 @@ pub enum NodeEvent {
     /// A peer sends packets, but packets to its address reach a machine without a daemon.
     AddressTaken(NodeId),
     /// This machine was restored from a memory snapshot, or cloned.
-    Copied,
+    Cloned,
     /// Part of the state directory cannot be written.
     DiskFailed {
         /// The part.
@@ -318,7 +318,7 @@ pub enum StopCause {
     /// Another live node uses this node's id.
     DuplicateNode,
     /// The machine was restored from a memory snapshot, or cloned.
-    Copied,
+    Cloned,
     /// Another process uses its address and port, or its IPC sockets.
     PortTaken,
     /// An error, which the log describes.
@@ -574,7 +574,7 @@ impl NodeEvent {
                 );
                 EventFacts::new(Kind::ADDRESS_TAKEN, text).about(&[*node]).because("address_taken").warns()
             }
-            Self::Copied => {
+            Self::Cloned => {
                 let text = "this machine was restored from a memory snapshot, or cloned";
                 let facts = EventFacts::new(Kind::COPIED, text).because("copied").warns().logged_at(Level::ERROR);
                 facts.note("corosync exits so that the service manager restarts it as a new member")

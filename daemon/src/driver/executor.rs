@@ -173,7 +173,7 @@ impl<'a> Executor<'a> {
             Effect::Cloned => {
                 // The original may still be running.
                 self.io.crash_notifier.withdraw();
-                self.shutdown.exit_now(Exit::Copied);
+                self.shutdown.exit_now(Exit::Cloned);
             }
             Effect::Left => {
                 info!("the node has left the ring");

@@ -138,7 +138,7 @@ fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
             },
             ["disk_failed", "1", "disk"],
         ),
-        (NodeEvent::Copied, ["copied", "1", "copied"]),
+        (NodeEvent::Cloned, ["copied", "1", "copied"]),
     ];
     let events: Vec<NodeEvent> = faults.iter().map(|(event, _)| event.clone()).collect();
     let text = metrics_after(3, &events);
@@ -192,7 +192,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::Rejected { node, source: address, cause: DatagramError::UnknownSender { node } },
         NodeEvent::DuplicateNode { node, source: address },
         NodeEvent::AddressTaken(node),
-        NodeEvent::Copied,
+        NodeEvent::Cloned,
         NodeEvent::DiskFailed { files, directory: "/state".into(), error: "full".to_owned() },
         NodeEvent::DiskWorks(files),
         NodeEvent::EventsMissing(3),

@@ -119,7 +119,7 @@ impl Reporter {
             LinkEvent::KeyAdopted => {
                 Some(NodeEvent::KeyChanged { fingerprint: links.cluster_key(), is_adopted: true })
             }
-            LinkEvent::Cloned => Some(NodeEvent::Copied),
+            LinkEvent::Cloned => Some(NodeEvent::Cloned),
             LinkEvent::QualityChanged { .. } | LinkEvent::Path { .. } | LinkEvent::Refused { .. } => None,
         }
     }

@@ -27,7 +27,7 @@ pub(super) const fn stop(cause: StopCause) -> (&'static str, &'static str) {
         StopCause::Killed => ("killed", "a client killed this node (corosync-cfgtool -k)"),
         StopCause::Restarts => ("restart", "restart requested (corosyncctl restart)"),
         StopCause::DuplicateNode => ("duplicate_node", "another live node uses this node id"),
-        StopCause::Copied => ("copied", "the machine must rejoin after a snapshot restore or cloning"),
+        StopCause::Cloned => ("copied", "the machine must rejoin after a snapshot restore or cloning"),
         StopCause::PortTaken => {
             ("port_taken", "its UDP port or IPC sockets are in use; `ss -ulxnp` shows the process")
         }
