@@ -116,7 +116,8 @@ fn the_members_and_what_they_send_are_shown() {
 }
 
 fn the_round_trip_of_bench_rises_with_the_network_delay() {
-    const DELAY: Duration = Duration::from_millis(5);
+    // So short that the token stays at a single sender, which then gets its agreed messages without the network.
+    const DELAY: Duration = Duration::from_millis(2);
     let cluster = Cluster::start(ours());
     wait_whole(&cluster);
     let round_trip = || {
