@@ -68,7 +68,9 @@ struct SavedFigures {
 /// Returns whether the pages have all figures.
 pub(crate) fn run(options: &FigureOptions) -> bool {
     let pages = Pages::open();
-    let mut saved = SavedFigures { provenance: Provenance::new(&options.build), sections: BTreeMap::new() };
+    let build =
+        if options.quick { format!("{}; quick check only", options.build) } else { options.build.clone() };
+    let mut saved = SavedFigures { provenance: Provenance::new(&build), sections: BTreeMap::new() };
     if !options.only.is_empty() {
         let last =
             fs::read(saved_path()).ok().and_then(|json| serde_json::from_slice::<SavedFigures>(&json).ok());
