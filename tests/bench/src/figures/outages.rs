@@ -78,7 +78,7 @@ pub(super) fn pacemaker(trials: usize) -> Section {
                 let pacemaker = Pacemaker::start(&cluster);
                 // Polling `crm_mon` takes CPU time from the starting daemons, and pacemaker waits this long for its election anyway.
                 thread::sleep(Duration::from_secs(5));
-                let victim = View::wait_whole(&cluster, &NODES);
+                let victim = View::wait_settled(&cluster, &NODES);
                 thread::sleep(SETTLE);
                 (pacemaker, cluster, victim)
             };
