@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
-    effort::sample,
+    effort::{sample, short_or},
     history::{Content, What},
     network::Quality,
     seed,
@@ -206,16 +206,17 @@ fn a_thousand_changes_leave_nothing_behind() {
         World::started(seed!(), ["a", "b", "c"], Options { groups: vec!["alpha"], ..Options::default() });
     world.run_until_operational();
     let mut sizes = Vec::new();
-    for change in 1..=500 {
+    let restarts = short_or(100, 500);
+    for change in 1..=restarts {
         // The node is lost and returns: two changes.
         world.crash("c");
         world.run_for(Duration::from_millis(20));
         world.restart("c");
         world.run_until_operational();
-        if change % 100 == 0 {
+        if change % (restarts / 5) == 0 {
             world.run_for(Duration::from_secs(3));
-            let machine = world.nodes()[0].executive.as_ref().expect("it runs");
-            sizes.push(format!("{machine:#?}").lines().count());
+            let executive = world.nodes()[0].executive.as_ref().expect("it runs");
+            sizes.push(format!("{executive:#?}").lines().count());
         }
     }
     assert!(sizes.iter().max() <= sizes.iter().min().map(|least| least + least / 10).as_ref(), "{sizes:?}");

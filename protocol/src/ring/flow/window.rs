@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn a_node_that_resends_all_it_may_still_sends_something_new() {
-        // Found by the simulator, swarm seed 994: the successor of a slow node sent no new frame for seconds.
+        // Found by the simulator, random seed 994: the successor of a slow node sent no new frame for seconds.
         assert_eq!(Flow::again_max(17, 10, LIMITS), 16);
         assert_eq!(Flow::again_max(1, 10, LIMITS), 1, "retransmission goes on, too");
         assert_eq!([0, 5, 16, 17].map(|again| Flow::fresh_max(17, again)), [17, 12, 1, 1]);

@@ -4,7 +4,10 @@
 use std::time::Duration;
 
 use protocol::ring::Guarantee;
-use sim::rings::{Case, Rings, cases};
+use sim::{
+    effort::short_or,
+    rings::{Case, Rings, cases},
+};
 
 use crate::rings::{ms, saturate};
 
@@ -31,7 +34,7 @@ fn an_accelerated_ring_passes_the_token_on_before_its_last_frames_and_a_plain_on
 
 #[test]
 fn a_member_without_acceleration_turns_it_off_for_all() {
-    for nodes in [2, 3, 5, 8, 17] {
+    for nodes in short_or(vec![2, 5], vec![2, 3, 5, 8, 17]) {
         for plain in [1, nodes] {
             let case = Case::of(nodes).tweak(move |node, settings| settings.accelerated = node != plain);
             assert_eq!(frames_after_the_token(&case), 0, "{case:?}: node {plain} does not offer it");
@@ -70,7 +73,7 @@ fn where_the_wire_is_the_limit_an_accelerated_ring_carries_half_as_much_again() 
     // 1 and 8 Gb/s, and 50 us from node to node. Each frame leaves once for each peer, so the interfaces of all nodes
     // work at the same time only if the token overtakes frames.
     for byte_time in [8, 1].map(Duration::from_nanos) {
-        for nodes in [2, 3, 5, 8] {
+        for nodes in short_or(vec![2, 5], vec![2, 3, 5, 8]) {
             let (plain, accelerated) = (places(nodes, false, byte_time), places(nodes, true, byte_time));
             println!("{byte_time:?} a byte, {nodes} nodes: {plain} frames, accelerated {accelerated}");
             assert!(accelerated * 2 >= plain * 3, "{nodes} nodes: {accelerated} frames instead of {plain}");

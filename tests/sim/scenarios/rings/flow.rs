@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use protocol::ring::Guarantee;
-use sim::rings::{Case, Rings, Visit, cases};
+use sim::{
+    effort::short_or,
+    rings::{Case, Rings, Visit, cases},
+};
 
 use crate::rings::{FRAME_BYTES, ms, saturate};
 
@@ -103,7 +106,7 @@ fn the_smallest_window_of_any_member_holds_for_all() {
 
 #[test]
 fn a_receiver_at_a_tenth_of_the_rate_slows_the_ring_down_and_stays_in_it() {
-    for like in cases([3, 8]) {
+    for like in cases(short_or(vec![3], vec![3, 8])) {
         let (nodes, case) = (like.nodes, like);
         let mut rings = Rings::formed(&case);
         let senders = [1, 2];
@@ -117,7 +120,7 @@ fn a_receiver_at_a_tenth_of_the_rate_slows_the_ring_down_and_stays_in_it() {
         let normal = rate(&mut rings, ms(200));
         // The receiver can process a tenth of the earlier rate.
         rings.pace(nodes, Duration::from_secs_f64(10.0 / normal), 256 << 10);
-        let slow = rate(&mut rings, ms(5000));
+        let slow = rate(&mut rings, ms(short_or(1500, 5000)));
         assert!(slow >= normal / 12.0, "{case:?}: {slow:.0} instead of {normal:.0} frames a second");
         rings.end_pace(nodes);
         let missing =

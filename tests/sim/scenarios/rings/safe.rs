@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use protocol::{ring::Guarantee, wire::Frame};
 use sim::{
-    effort::sample,
+    effort::{sample, short_or},
     rings::{Case, Fate, HOP, Rings, cases, matrix, matrix_from},
 };
 
@@ -40,7 +40,7 @@ fn safe_and_agreed_messages_mix_and_agreed_ones_wait_behind_safe_ones_only() {
 fn one_that_catches_up_does_not_vouch_for_another_that_still_lags() {
     // The node that lowered the token's aru raises it again. Meanwhile another node, which had no reason to lower it
     // then, misses a later sequence number. The test tries all pairs of nodes and all numbers of lost copies.
-    for like in cases([3, 5]) {
+    for like in cases(short_or(vec![3], vec![3, 5])) {
         let nodes = like.nodes;
         for (one, other) in (1..=nodes).flat_map(|one| (1..=nodes).map(move |other| (one, other))) {
             if one == other {

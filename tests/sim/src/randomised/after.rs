@@ -10,7 +10,7 @@ use crate::{
 };
 
 /// Clients send again, frequently and without a pause, and old datagrams are replayed. No ring may change meanwhile;
-/// `world/health.rs` checks that. The packet numbers of links may exceed the replay window in this phase. Small
+/// `world/health_checks.rs` checks that. The packet numbers of links may exceed the replay window in this phase. Small
 /// clusters on a fast network reach that if their token is never held.
 pub(super) fn work_on(world: &mut World, workload: Workload) -> Result<(), Failed> {
     world.history.settled = false;
