@@ -249,7 +249,7 @@ pub fn program(name: &str) -> PathBuf {
 /// The path of an example of this workspace.
 #[must_use]
 pub fn example(name: &str) -> PathBuf {
-    program("examples").join(name)
+    target_dir().join("examples").join(name)
 }
 
 /// The Python interpreter that has the package of `clients/python`. The environment variable `COROSYNC_PYTHON` names it.
@@ -297,9 +297,6 @@ pub fn target_dir() -> PathBuf {
 /// Cargo does not build the binaries of other packages for a test. Without this call, the tests would run an old
 /// daemon.
 pub(crate) fn build_workspace() {
-    if env::var_os("COROSYNC_BIN").is_some() {
-        return;
-    }
     let target_dir = target_dir();
     let mut cargo = cargo();
     // All packages, as `tests/run` builds them. Another selection could enable other features and cause a second build.
