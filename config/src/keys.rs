@@ -119,6 +119,77 @@ pub struct Key {
     pub any_number: bool,
 }
 
+impl Key {
+    const fn or(self, value: &'static str) -> Self {
+        Self { fallback: Fallback::Default(value), ..self }
+    }
+
+    const fn required(self, example: &'static str) -> Self {
+        Self { fallback: Fallback::Required(example), ..self }
+    }
+
+    const fn derived(self, how: &'static str, example: &'static str) -> Self {
+        Self { fallback: Fallback::Derived(how, example), ..self }
+    }
+
+    const fn absent(self, meaning: &'static str, example: &'static str) -> Self {
+        Self { fallback: Fallback::Absent(meaning, example), ..self }
+    }
+
+    /// Sets the cmap type, if it differs from the default for the kind.
+    const fn map(self, map_type: MapType) -> Self {
+        Self { map_type, ..self }
+    }
+
+    /// Sets corosync's default, if it differs.
+    const fn theirs(self, elsewhere: &'static str) -> Self {
+        Self { elsewhere: Some(elsewhere), ..self }
+    }
+
+    const fn ours(self) -> Self {
+        Self { origin: Origin::New, ..self }
+    }
+
+    /// A reload can change it.
+    const fn reloads(self) -> Self {
+        Self { reload: Reloadable::Always, ..self }
+    }
+
+    /// A reload can change it for the other nodes of the list.
+    const fn reloads_for_others(self) -> Self {
+        Self { reload: Reloadable::ForOthers, ..self }
+    }
+
+    /// A reload is refused if it would change it. `remedy`: what to do instead.
+    const fn never_reloads(self, remedy: &'static str) -> Self {
+        Self { reload: Reloadable::Never(remedy), ..self }
+    }
+
+    /// All nodes must have the same value.
+    const fn common(self) -> Self {
+        Self { common: true, ..self }
+    }
+
+    /// corosync accepts every number; see [`Key::any_number`].
+    const fn any_number(self) -> Self {
+        Self { any_number: true, ..self }
+    }
+
+    const fn doc(self, doc: &'static str) -> Self {
+        Self { doc, ..self }
+    }
+
+    /// The value shown in the example file.
+    pub fn example(&self) -> &'static str {
+        match self.fallback {
+            Fallback::Default(value)
+            | Fallback::Required(value)
+            | Fallback::Derived(_, value)
+            | Fallback::Absent(_, value) => value,
+        }
+    }
+}
+
 /// Whether a reload can change a key.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Reloadable {
