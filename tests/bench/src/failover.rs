@@ -7,7 +7,7 @@ use std::{path::Path, time::Duration};
 use clap::{Args, Subcommand};
 use lab::{
     Event, Flavour, NodeNumber,
-    sick_node::{self, Sickness, Told},
+    degraded_node::{self, Degradation, Told},
     trials::{Nuisance, Summary, Trials},
 };
 use serde_json::json;
@@ -113,16 +113,16 @@ pub(crate) fn run(trial: &Trial) -> bool {
             let lasts = Duration::from_secs(seconds);
             let changes = Trials::new(nodes).stand_still(nodes, lasts);
             let is_calm = report_changes(output, "announced", nodes, lasts, &changes);
-            let told = Trials::new(nodes).kill_during_standstill(1, nodes, lasts);
+            let told = Trials::new(nodes).kill_during_pause(1, nodes, lasts);
             report(output, "kill during an announced pause", nodes, &[told], CUT_MAX) && is_calm
         }
         Trial::Faulty { seconds, output } => {
             let debian = Path::new("/usr/sbin/corosync").exists().then_some(Flavour::Debian);
             let mut good = true;
-            for sickness in Sickness::ALL {
+            for degradation in Degradation::ALL {
                 for flavour in [Some(Flavour::Ours), debian].into_iter().flatten() {
-                    let told = sick_node::endure(flavour, sickness, Duration::from_secs(seconds));
-                    good &= report_faulty(output, flavour, sickness, told) || flavour == Flavour::Debian;
+                    let told = degraded_node::endure(flavour, degradation, Duration::from_secs(seconds));
+                    good &= report_faulty(output, flavour, degradation, told) || flavour == Flavour::Debian;
                 }
             }
             good
@@ -178,20 +178,20 @@ fn report_changes(
 }
 
 /// Returns whether the healthy nodes had the required quorum.
-fn report_faulty(output: Output, flavour: Flavour, sickness: Sickness, told: Told) -> bool {
+fn report_faulty(output: Output, flavour: Flavour, degradation: Degradation, told: Told) -> bool {
     let Told { asked, denied, rings, .. } = told;
     let (percent, gap) = (asked.percent(), asked.gap_max);
     let ok = percent >= QUORATE_MIN && gap <= GAP_MAX;
     if output.json {
-        let (flavour, sickness) = (format!("{flavour:?}"), format!("{sickness:?}"));
+        let (flavour, degradation) = (format!("{flavour:?}"), format!("{degradation:?}"));
         println!(
             "{}",
-            json!({ "trial": "faulty", "daemon": flavour, "fault": sickness, "quorate_percent": percent,
+            json!({ "trial": "faulty", "daemon": flavour, "fault": degradation, "quorate_percent": percent,
                 "gap_ms": gap.as_millis() as u64, "denied": denied, "rings": rings, "ok": ok })
         );
     } else {
         println!(
-            "{sickness:?}, {flavour:?}: quorate {percent:.2} % of the time, longest gap {} ms; {denied} notifications that \
+            "{degradation:?}, {flavour:?}: quorate {percent:.2} % of the time, longest gap {} ms; {denied} notifications that \
              there is no quorum, {rings} changes of the ring",
             gap.as_millis()
         );

@@ -36,7 +36,7 @@ const SENDERS: [(Class, u64); 5] =
 /// arrive in the same order, for all sizes. The frames pass the same checks as those from the network. A message's first
 /// byte is the index of its sender.
 fn messages_come_back(input: &mut Input<'_>) {
-    // The room in one datagram, and in a train.
+    // The room in one datagram, and in a segmented frame.
     let choice = usize::from(input.u16());
     let whole_max = 272 + choice % 1200;
     let room = (whole_max * (1 + choice / 1200 % 16), whole_max);

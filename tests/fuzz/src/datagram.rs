@@ -1,4 +1,4 @@
-//! Datagrams: header, link frame, decryption with valid and invalid tags, the replay window, and trains.
+//! Datagrams: header, link frame, decryption with valid and invalid tags, the replay window, and segmented frames.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -91,7 +91,7 @@ fn openings(input: &mut Input<'_>) {
     }
 }
 
-/// A sender seals two trains. Their segments arrive in any order, and some are modified or truncated.
+/// A sender seals two segmented frames. Their segments arrive in any order, and some are modified or truncated.
 fn trains(input: &mut Input<'_>) {
     let mut sealer = Sealer::new(&SECRETS[0], SENDER);
     let (mut batch, mut places) = (SealBuffer::default(), Vec::new());

@@ -21,7 +21,7 @@ pub struct Pair {
 pub fn run_both(program: impl AsRef<Path>, commands: &[&[&str]]) -> Vec<Pair> {
     let program = program.as_ref();
     let theirs = run_all(Flavour::Debian, program, commands);
-    // With `YARDSTICK=1`, corosync is compared with itself. Values that are not masked would then differ.
+    // With `DEBIAN_COROSYNC=1`, corosync is compared with itself. Values that are not masked would then differ.
     let ours = run_all(Flavour::under_test(), program, commands);
     let pairs = commands.iter().zip(ours.into_iter().zip(theirs));
     pairs

@@ -17,11 +17,11 @@ pub enum Flavour {
 }
 
 impl Flavour {
-    /// Our daemon, or Debian's corosync if `YARDSTICK=1` is set in the environment. That checks the tests themselves: a
+    /// Our daemon, or Debian's corosync if `DEBIAN_COROSYNC=1` is set in the environment. That checks the tests themselves: a
     /// general requirement must also hold for the daemon that has been in use for years.
     #[must_use]
     pub fn under_test() -> Self {
-        if std::env::var_os("YARDSTICK").is_some() { Self::Debian } else { Self::Ours }
+        if std::env::var_os("DEBIAN_COROSYNC").is_some() { Self::Debian } else { Self::Ours }
     }
 }
 

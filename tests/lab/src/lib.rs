@@ -14,6 +14,7 @@ mod client;
 mod cluster;
 pub mod compare;
 pub mod containers;
+pub mod degraded_node;
 mod dialogue;
 mod evs;
 mod files;
@@ -32,7 +33,6 @@ pub mod quorum_trials;
 mod relay;
 pub mod runner;
 pub mod sandbox;
-pub mod sick_node;
 mod slow_names;
 pub mod trials;
 mod watch;
@@ -71,7 +71,7 @@ pub fn now_ns() -> u64 {
         + u64::try_from(now.tv_nsec).expect("a second has nanoseconds")
 }
 
-/// Lets this thread go on as another user, whose only group has the same number.
+/// Lets this thread continue as another user, whose only group has the same number.
 ///
 /// # Panics
 /// If this is not the real root user.
@@ -97,12 +97,12 @@ pub fn eventually<T>(limit: Duration, mut look: impl FnMut() -> Option<T>) -> Op
 
 /// Asserts that nothing happens in a trial. The trial returns what has happened, and [`Cluster::longest_pause`].
 ///
-/// If a daemon did not run for longer than `pause`, which the trial itself may cause, the machine stood still or was
+/// If a daemon did not run for longer than `pause`, which the trial itself may cause, the machine was paused or was
 /// too busy. Then what has happened proves nothing, and the trial is repeated.
 ///
 /// # Panics
 /// If something happens although all daemons run, or in each of [`ATTEMPTS`] trials.
-pub fn assert_calm<T: Debug>(pause: Duration, mut trial: impl FnMut() -> (Vec<T>, Duration)) {
+pub fn assert_stable<T: Debug>(pause: Duration, mut trial: impl FnMut() -> (Vec<T>, Duration)) {
     for attempt in 1..=ATTEMPTS {
         let (happened, longest) = trial();
         if happened.is_empty() {

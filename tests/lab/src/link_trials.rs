@@ -1,6 +1,6 @@
-//! Faults of one of two networks between real daemons, while programs on all nodes send.
+//! Faults of one of two networks between real daemons, while clients on all nodes send.
 //!
-//! Nothing is read from logs: programs report the longest time without a delivery and all changes of the membership.
+//! Nothing is read from logs: clients report the longest time without a delivery and all changes of the membership.
 //! The state of the links comes from the daemon's map, whose keys both daemons have.
 
 use std::{
@@ -12,7 +12,7 @@ use crate::{
     Client, ClientOptions, Cluster, Event, Flavour, HANG, LinkNumber, NodeNumber, Spec, eventually, sandbox,
 };
 
-/// A cluster with two links and a program on each node.
+/// A cluster with two links and a client on each node.
 #[derive(Debug)]
 pub struct LinkTrials {
     cluster: Cluster,
@@ -34,10 +34,10 @@ pub enum LinkFault {
     Down(NodeNumber),
 }
 
-/// What programs noticed of a fault.
+/// What clients noticed of a fault.
 #[derive(Clone, Debug)]
 pub struct Noticed {
-    /// The longest time in which a program got no message.
+    /// The longest time in which a client got no message.
     pub gap: Duration,
     /// All changes of the membership.
     pub changes: Vec<Event>,
@@ -50,7 +50,7 @@ impl LinkTrials {
         Self::of(Cluster::start(Spec { flavour, nodes, links: 2, token_ms: None, ..Spec::default() }))
     }
 
-    /// Starts the programs in a cluster with two links whose daemons run.
+    /// Starts the clients in a cluster with two links whose daemons run.
     #[must_use]
     pub fn of(cluster: Cluster) -> Self {
         cluster.network().split_batches();
@@ -67,12 +67,12 @@ impl LinkTrials {
         &self.cluster
     }
 
-    /// The programs, one on each node.
+    /// The clients, one on each node.
     pub fn clients(&mut self) -> &mut [Client] {
         &mut self.clients
     }
 
-    /// All programs send steadily for `duration`.
+    /// All clients send steadily for `duration`.
     pub fn work(&mut self, duration: Duration) {
         let end = Instant::now() + duration;
         while Instant::now() < end {
@@ -82,7 +82,7 @@ impl LinkTrials {
         }
     }
 
-    /// Begins a fault of the link in use. The programs must send from now on; see [`work`](Self::work).
+    /// Begins a fault of the link in use. The clients must send from now on; see [`work`](Self::work).
     pub fn strike(&mut self, fault: LinkFault) {
         self.work(LEAD);
         let link = self.link_in_use();
@@ -96,7 +96,7 @@ impl LinkTrials {
         self.fault = Some((fault, link));
     }
 
-    /// Returns what the programs have noticed since [`strike`](Self::strike), then ends the fault and waits until all
+    /// Returns what the clients have noticed since [`strike`](Self::strike), then ends the fault and waits until all
     /// links are connected.
     pub fn recover(&mut self) -> Noticed {
         let gaps = self.clients.iter_mut().map(|client| client.report().gap_longest_ns);
@@ -162,7 +162,7 @@ fn figure(map: &str, key: &str) -> Option<u64> {
 
 /// The length of each message.
 const MESSAGE_BYTES: usize = 500;
-/// The time between two groups of messages of each program.
+/// The time between two groups of messages of each client.
 const PACE: Duration = Duration::from_millis(10);
-/// How long programs send before a fault.
+/// How long clients send before a fault.
 const LEAD: Duration = Duration::from_millis(200);

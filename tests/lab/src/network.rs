@@ -113,9 +113,9 @@ impl Network {
         let switch = Namespace::new();
         switch.enter(|| {
             for link in 0..links {
-                let stranger = Self::address_on(link, STRANGER);
+                let outsider = Self::address_on(link, OUTSIDER);
                 ip(&format!(
-                    "link add br{link} type bridge\nlink set br{link} up\naddr add {stranger}/24 dev br{link}\n"
+                    "link add br{link} type bridge\nlink set br{link} up\naddr add {outsider}/24 dev br{link}\n"
                 ));
             }
         });
@@ -147,7 +147,7 @@ impl Network {
         &self.nodes[usize::from(number) - 1]
     }
 
-    /// A namespace at the same bridge that belongs to no node; [`Network::stranger`] is its address.
+    /// A namespace at the same bridge that belongs to no node; [`Network::outsider`] is its address.
     #[must_use]
     pub fn outside(&self) -> &Namespace {
         &self.switch
@@ -155,8 +155,8 @@ impl Network {
 
     /// The address of [`Network::outside`].
     #[must_use]
-    pub fn stranger() -> Ipv4Addr {
-        Self::address(STRANGER)
+    pub fn outsider() -> Ipv4Addr {
+        Self::address(OUTSIDER)
     }
 
     /// What a node has sent so far, by the counters of its kernel.
@@ -373,4 +373,4 @@ fn feed(command: &mut Command, input: &str) {
 /// The column of `/proc/net/dev` with the sent bytes, after the name of the interface.
 const SENT_BYTES_COLUMN: usize = 8;
 /// The last byte of the address that belongs to no node.
-const STRANGER: NodeNumber = 254;
+const OUTSIDER: NodeNumber = 254;

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use crate::{Cluster, HANG, Host, Network, NodeNumber, Process, eventually, host, sandbox::run};
 
-/// The arbitrator, connected to the bridge. Its address is [`Network::stranger`].
+/// The arbitrator, connected to the bridge. Its address is [`Network::outsider`].
 #[derive(Debug)]
 pub struct Qnetd {
     process: Process,
@@ -163,7 +163,7 @@ pub fn settings(spec: &DeviceSpec) -> String {
     format!(
         "  device {{\n    model: net\n{votes}    timeout: 3000\n    sync_timeout: 6000\n{heuristics}    net {{\n      \
          tls: {tls}\n      host: {}\n      algorithm: {algorithm}\n    }}\n  }}\n",
-        Network::stranger()
+        Network::outsider()
     )
 }
 

@@ -165,12 +165,7 @@ impl Trials {
     /// The same, but another daemon is killed meanwhile. Returns the time until the clients on all other nodes were notified of
     /// the configuration without both. That ends the cluster.
     #[must_use]
-    pub fn kill_during_standstill(
-        mut self,
-        victim: NodeNumber,
-        paused: NodeNumber,
-        lasts: Duration,
-    ) -> Duration {
+    pub fn kill_during_pause(mut self, victim: NodeNumber, paused: NodeNumber, lasts: Duration) -> Duration {
         self.announce(paused, lasts);
         self.cluster.node_mut(paused).pause();
         // This sleep is a part of the trial.
@@ -183,7 +178,7 @@ impl Trials {
         Duration::from_nanos(told_at.saturating_sub(killed_at))
     }
 
-    /// Announces that a member will stand still for so long, or a little longer.
+    /// Announces that a member will be paused for so long, or a little longer.
     fn announce(&self, member: NodeNumber, lasts: Duration) {
         let (node, time) = (member.to_string(), format!("{}s", lasts.as_secs() + MARGIN_SECONDS));
         let announced = ["pause-expected", "--node", &node, "--for", &time];

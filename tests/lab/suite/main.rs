@@ -20,7 +20,7 @@ fn main() -> ExitCode {
 const SMOKE: &[&str] = &[
     "interop::debian::libcpg",
     "interop::debian::our_cpgtool",
-    "interop::pacemaker::a_resource_moves_when",
+    "interop::pacemaker::a_resource_fails_over",
     "system::clients::a_daemon_that_dies",
     "system::clients::names_and_lists",
     "system::cluster::",

@@ -13,7 +13,7 @@ pub enum Violation {
     /// Integrity: a delivered message was sent.
     NotSent { at: Member, message: MessageId },
     /// Integrity: the sender is a member of the group.
-    Stranger { at: Member, message: MessageId },
+    Outsider { at: Member, message: MessageId },
     /// While a sender stays in the group, its messages are delivered in order and without gaps.
     Gap { at: Member, message: MessageId, expected: u64 },
     /// Total order: all clients deliver in one order. Each member of this cycle delivered its message before the
@@ -86,7 +86,7 @@ fn integrity(logs: &[Log], found: &mut Vec<Violation>) {
                         found.push(Violation::NotSent { at, message });
                     }
                     if !members.contains(&message.sender) {
-                        found.push(Violation::Stranger { at, message });
+                        found.push(Violation::Outsider { at, message });
                     }
                     let expected = *next.get(&message.sender).unwrap_or(&message.counter);
                     if message.counter != expected {

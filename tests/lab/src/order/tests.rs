@@ -27,9 +27,9 @@ fn a_cut_last_line_is_not_counted() {
 }
 
 #[test]
-fn duplicates_strangers_gaps_and_inventions_are_noticed() {
+fn duplicates_outsiders_gaps_and_inventions_are_noticed() {
     assert!(matches!(found("D 2 2 1 a\nD 2 2 1 a\n", "")[0], Violation::Twice { .. }));
-    assert!(matches!(found("D 9 9 1 a\n", "")[..], [Violation::Stranger { .. }]));
+    assert!(matches!(found("D 9 9 1 a\n", "")[..], [Violation::Outsider { .. }]));
     assert!(matches!(found("D 2 2 1 a\nD 2 2 3 a\n", "")[..], [Violation::Gap { expected: 2, .. }]));
     assert!(matches!(found("D 2 2 1 a\n", "E\n")[..], [Violation::NotSent { .. }]));
     assert!(matches!(found("T 1 a\nE\n", "")[..], [Violation::NotReturned { counter: 1, .. }]));

@@ -1,4 +1,4 @@
-//! Debian's unmodified `crmsh`, with SSH and csync2 between the machines. It runs on our daemon, or with `YARDSTICK=1`
+//! Debian's unmodified `crmsh`, with SSH and csync2 between the machines. It runs on our daemon, or with `DEBIAN_COROSYNC=1`
 //! in the environment on Debian's corosync, which checks the test itself.
 
 use lab::{containers::Containers, sandbox, system_tests};

@@ -1,4 +1,4 @@
-//! Debian's unmodified pacemaker on three nodes. It runs on our daemon, or with `YARDSTICK=1` in the environment on
+//! Debian's unmodified pacemaker on three nodes. It runs on our daemon, or with `DEBIAN_COROSYNC=1` in the environment on
 //! Debian's corosync, which checks the tests themselves.
 
 use std::{
@@ -25,7 +25,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 /// With default settings, corosync needs more than 7 s to form a new membership, however fast the machine is. So with
-/// `YARDSTICK=1`, this test fails.
+/// `DEBIAN_COROSYNC=1`, this test fails.
 fn a_resource_fails_over_within_five_seconds() {
     assert_in_some_trial(|| {
         let mut cluster = new_cluster();

@@ -1,5 +1,5 @@
 //! Debian's unmodified `pcs` and `pcsd`, which set up and change whole clusters. They run on our daemon, or with
-//! `YARDSTICK=1` in the environment on Debian's corosync, which checks the tests themselves.
+//! `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the tests themselves.
 
 use lab::{NodeNumber, containers::Containers, sandbox, system_tests};
 

@@ -19,9 +19,9 @@ use rustix::process::Signal;
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcfg};
     system_tests![
-        [DebianCorosync, Libcfg] a_program_that_objects_keeps_a_node_up_unless_it_is_forced,
-        [DebianCorosync, Libcfg] a_program_that_agrees_or_goes_away_lets_a_node_end,
-        [DebianCorosync] a_signal_behind_the_shutdown_of_a_program_does_not_cut_the_goodbye_short,
+        [DebianCorosync, Libcfg] a_client_that_objects_keeps_a_node_up_unless_it_is_forced,
+        [DebianCorosync, Libcfg] a_client_that_agrees_or_goes_away_lets_a_node_end,
+        [DebianCorosync] a_signal_behind_the_shutdown_of_a_client_does_not_cut_the_goodbye_short,
         [DebianCorosync, Libcfg] silence_is_an_objection_after_the_time_that_the_map_has,
         [DebianCorosync] one_bad_file_is_named_on_every_node_and_changes_none,
         [DebianCorosync] a_good_file_on_every_node_is_applied_on_every_node,
@@ -36,7 +36,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     ]
 }
 
-fn a_program_that_objects_keeps_a_node_up_unless_it_is_forced() {
+fn a_client_that_objects_keeps_a_node_up_unless_it_is_forced() {
     let mut cluster = Cluster::start(ours());
     let objector = Tracker::start(&cluster, 2, "no");
     let (_, _, errors) = cfgtool(&cluster, 2, &["-H"]);
@@ -47,7 +47,7 @@ fn a_program_that_objects_keeps_a_node_up_unless_it_is_forced() {
     let (code, _, errors) = cfgtool(&cluster, 2, &["-H", "--force"]);
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     assert_eq!(cluster.node_mut(2).wait_end(), Ended::Exit(0));
-    // With `--force`, the daemon need not ask the programs, and ignores their answers if it does.
+    // With `--force`, the daemon need not ask the clients, and ignores their answers if it does.
     let mut last = objector.line();
     while last.starts_with("asked") {
         last = objector.line();
@@ -56,7 +56,7 @@ fn a_program_that_objects_keeps_a_node_up_unless_it_is_forced() {
     cluster.node(1).wait_log("members=2");
 }
 
-fn a_program_that_agrees_or_goes_away_lets_a_node_end() {
+fn a_client_that_agrees_or_goes_away_lets_a_node_end() {
     let mut cluster = Cluster::start(ours());
     // Silence is an objection after this time.
     let (code, ..) = run(&cluster, 3, CMAPCTL, &["-s", "cfg.shutdown_timeout", "u32", "60000"]);
@@ -72,7 +72,7 @@ fn a_program_that_agrees_or_goes_away_lets_a_node_end() {
     assert_eq!(tool.wait(HANG), Some(Ended::Exit(0)));
 }
 
-fn a_signal_behind_the_shutdown_of_a_program_does_not_cut_the_goodbye_short() {
+fn a_signal_behind_the_shutdown_of_a_client_does_not_cut_the_goodbye_short() {
     // A systemd unit with `corosync-cfgtool -H` as `ExecStop` does the same.
     let mut cluster = Cluster::start(ours());
     assert_eq!(cfgtool(&cluster, 3, &["-H", "--force"]).0, Some(0));
@@ -111,7 +111,7 @@ fn one_bad_file_is_named_on_every_node_and_changes_none() {
     }
     let line = format!("{}:6:1: unknown key `tokn`", cluster.node(2).config().display());
     cluster.node(1).wait_log(&line);
-    // The errors are also in the map of every node.
+    // The errors are also in cmap on every node.
     for number in 1..=3 {
         let (_, said, _) = run(&cluster, number, CMAPCTL, &["config."]);
         let mut lines: Vec<&str> = said.lines().collect();
@@ -350,14 +350,14 @@ fn a_killed_node_names_the_node_that_killed_it() {
     }
 }
 
-/// A libcfg program that the daemon asks before its node stops; see `cfg_track.c`.
+/// A libcfg client that the daemon asks before its node stops; see `cfg_track.c`.
 struct Tracker {
     lines: Receiver<String>,
     _process: Process,
 }
 
 impl Tracker {
-    /// Starts the program on a node. It always gives this answer.
+    /// Starts the client on a node. It always gives this answer.
     fn start(cluster: &Cluster, number: NodeNumber, answer: &str) -> Self {
         let mut command = cluster.command(number, tracker_program());
         command.arg(answer).stdin(Stdio::null()).stdout(Stdio::piped());
@@ -376,7 +376,7 @@ impl Tracker {
         this
     }
 
-    /// The next line of the program's output.
+    /// The next line of the client's output.
     fn line(&self) -> String {
         self.lines.recv_timeout(HANG).expect("the tracking program says something")
     }

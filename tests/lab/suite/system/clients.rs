@@ -29,7 +29,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] signals_do_not_disturb_threads,
         [] signals_do_not_disturb_tasks,
         [] a_daemon_that_dies_is_a_disconnection_and_the_next_one_is_as_good,
-        [] large_messages_for_many_programs_are_whole_and_let_queries_pass,
+        [] large_messages_for_many_clients_are_whole_and_let_queries_pass,
     ]
 }
 
@@ -168,7 +168,7 @@ fn messages_of_no_bytes_of_the_most_and_of_one_more() {
     });
 }
 
-fn large_messages_for_many_programs_are_whole_and_let_queries_pass() {
+fn large_messages_for_many_clients_are_whole_and_let_queries_pass() {
     // The daemon copies each message 60 times. All together are below its limit for unread events.
     const PROGRAMS: usize = 60;
     const MESSAGES: u8 = 4;

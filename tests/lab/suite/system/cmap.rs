@@ -1,4 +1,4 @@
-//! The map of real daemons, with Debian's libcmap and corosync-cmapctl.
+//! cmap on real daemons, with Debian's libcmap and corosync-cmapctl.
 
 use std::{
     fs::{self, File},
@@ -15,7 +15,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [DebianCorosync] a_user_is_let_in_while_the_node_runs,
         [DebianCorosync] the_ring_is_formed_anew_on_request,
         [DebianCorosync] a_key_that_only_a_reload_can_change_is_refused,
-        [DebianCorosync] a_program_that_connects_for_a_moment_is_reported_at_once,
+        [DebianCorosync] a_client_that_connects_for_a_moment_is_reported_at_once,
     ]
 }
 
@@ -64,18 +64,18 @@ fn every_key_of_corosync_has_its_type() {
 
 fn a_user_is_let_in_while_the_node_runs() {
     let cluster = Cluster::start(ours());
-    let as_stranger = || {
+    let as_outsider = || {
         let arguments =
             ["--reuid", "4711", "--regid", "4711", "--clear-groups", CMAPCTL, "-g", "totem.version"];
         cluster.run_on(1, "setpriv", arguments).status.success()
     };
-    assert!(!as_stranger());
+    assert!(!as_outsider());
     assert_eq!(cmapctl(&cluster, &["-s", "uidgid.gid.4711", "u32", "1"]).0, Some(1), "another type");
-    assert!(!as_stranger());
+    assert!(!as_outsider());
     assert_eq!(cmapctl(&cluster, &["-s", "uidgid.gid.4711", "u8", "1"]).0, Some(0));
-    assert!(as_stranger());
+    assert!(as_outsider());
     assert_eq!(cmapctl(&cluster, &["-d", "uidgid.gid.4711"]).0, Some(0));
-    assert!(!as_stranger());
+    assert!(!as_outsider());
 }
 
 fn the_ring_is_formed_anew_on_request() {
@@ -104,7 +104,7 @@ fn a_key_that_only_a_reload_can_change_is_refused() {
     assert_eq!(cmapctl(&cluster, &["totem."]).1, before);
 }
 
-fn a_program_that_connects_for_a_moment_is_reported_at_once() {
+fn a_client_that_connects_for_a_moment_is_reported_at_once() {
     // corosync-notifyd tracks the same keys.
     let cluster = Cluster::start(ours());
     let report = sandbox::root().join("connections");
@@ -112,7 +112,7 @@ fn a_program_that_connects_for_a_moment_is_reported_at_once() {
     command.args(["-m", "stats", "-T", "stats.ipcs."]).stdin(Stdio::null());
     command.stdout(File::create(&report).expect("make a file"));
     let _tracker = Process::start(&mut command, &sandbox::root().join("tracker.log"));
-    // The programs that have come or gone.
+    // The clients that have come or gone.
     let told = |word: &str| {
         let text = fs::read_to_string(&report).expect("the file is ours");
         let keys = text.lines().filter_map(|line| line.strip_prefix(word)?.split(' ').next());
@@ -121,7 +121,7 @@ fn a_program_that_connects_for_a_moment_is_reported_at_once() {
     let is_tracking = || fs::read_to_string(&report).ok()?.contains("to finish").then_some(());
     assert!(eventually(HANG, is_tracking).is_some(), "it does not track");
 
-    // Statistics are sampled every 1.5 s. This program takes some milliseconds.
+    // Statistics are sampled every 1.5 s. This client takes some milliseconds.
     assert_eq!(cmapctl(&cluster, &["-g", "totem.version"]).0, Some(0));
     let is_told = || {
         let came = told("create> ");

@@ -11,11 +11,11 @@ use lab::{
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{DebianCorosync, Libcpg, Libquorum};
     system_tests![
-        [DebianCorosync, Libcpg, Libquorum] a_cluster_is_steered_while_every_program_floods,
+        [DebianCorosync, Libcpg, Libquorum] control_commands_work_while_every_client_floods,
     ]
 }
 
-fn a_cluster_is_steered_while_every_program_floods() {
+fn control_commands_work_while_every_client_floods() {
     let quorum = qdevice::settings(&DeviceSpec::default());
     // The token timeout is long, so that the load does not break the ring.
     let cluster = Cluster::start(Spec { hosts: true, quorum, token_ms: Some(5000), ..Spec::default() });

@@ -16,7 +16,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;
     system_tests![
         [] each_fault_is_found_with_its_node,
-        [] a_node_without_a_daemon_and_one_without_a_ring_are_judged,
+        [] a_node_without_a_daemon_and_one_without_a_ring_are_diagnosed,
         [] a_user_who_may_only_read_gets_the_same_diagnosis,
         [] the_members_and_what_they_send_are_shown,
         [] the_round_trip_of_bench_rises_with_the_network_delay,
@@ -65,7 +65,7 @@ fn each_fault_is_found_with_its_node() {
     wait_finding(&cluster, "link_loses", 2);
 }
 
-fn a_node_without_a_daemon_and_one_without_a_ring_are_judged() {
+fn a_node_without_a_daemon_and_one_without_a_ring_are_diagnosed() {
     let totem = "\n[quorum]\nprovider = \"corosync_votequorum\"\n".to_owned();
     let mut cluster = Cluster::start(Spec { totem, ..ours() });
     wait_whole(&cluster);

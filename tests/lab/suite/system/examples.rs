@@ -23,7 +23,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     ]
 }
 
-/// The nodes whose programs are in Python. The others run them in Rust.
+/// The nodes whose clients are in Python. The others run them in Rust.
 type InPython = &'static [NodeNumber];
 
 const NONE: InPython = &[];
@@ -137,7 +137,7 @@ fn map_converges(in_python: InPython) {
         assert!(is_written.is_some(), "{found}");
     }
 
-    // Both sides of a partition go on, and then merge their maps.
+    // Both sides of a partition keep running, and then merge their maps.
     cluster.network().cut(&[1, 2], &[3]);
     for (map, members) in maps.iter_mut().zip([2, 2, 1]) {
         map.wait_line(&format!("members {members}"));
@@ -156,12 +156,12 @@ fn map_converges(in_python: InPython) {
     all_synced(&mut maps, 3, 6);
     assert_eq!(dumps(&mut maps), "from0=0 from1=1 majority=yes minority=yes shared=before");
 
-    // A program that was killed and starts again with an empty map receives all entries.
+    // A client that was killed and starts again with an empty map receives all entries.
     maps[1] = start(&cluster, 2, "replicated_map", in_python);
     all_synced(&mut maps, 3, 6);
     dumps(&mut maps);
 
-    // A program whose daemon ends reconnects by itself and keeps its entries.
+    // A client whose daemon ends reconnects by itself and keeps its entries.
     cluster.node_mut(1).kill();
     maps[0].wait_line("disconnected");
     maps[1].say("set later yes");
@@ -179,7 +179,7 @@ fn a_lock_is_held_by_one_and_only_with_quorum() {
 fn lock_is_held_by_one(in_python: InPython) {
     let cluster = cluster();
     let mut locks = on_all(&cluster, "lock", in_python);
-    // A new token is higher than those that the members have reported. So all programs must be members before the first
+    // A new token is higher than those that the members have reported. So all clients must be members before the first
     // one takes the lock.
     for lock in &mut locks {
         lock.wait_line("members 3");
@@ -190,7 +190,7 @@ fn lock_is_held_by_one(in_python: InPython) {
     locks[1].say("lock");
     locks[2].say("lock");
 
-    // The holder ends, and one of the waiting programs gets the lock.
+    // The holder ends, and one of the waiting clients gets the lock.
     drop(locks.remove(0));
     let next = race(&mut locks);
     let second = token(&mut locks[next]);
@@ -203,7 +203,7 @@ fn lock_is_held_by_one(in_python: InPython) {
     assert_eq!(locks[holder].wait_word("lost").parse(), Ok(second));
     let third = token(&mut locks[other]);
     assert!(third > second, "{third} after {second}");
-    // Without quorum, no program gets the lock.
+    // Without quorum, no client gets the lock.
     locks[holder].say("lock");
     cluster.network().heal();
     // After the merge, the request waits for its turn.
@@ -213,7 +213,7 @@ fn lock_is_held_by_one(in_python: InPython) {
     assert!(fourth > third, "{fourth} after {third}");
 }
 
-/// The index of the first program that reports the lock.
+/// The index of the first client that reports the lock.
 fn race(locks: &mut [Program]) -> usize {
     let found = eventually(HANG, || {
         locks.iter_mut().position(|lock| lock.history().iter().any(|line| line.starts_with("locked ")))

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use lab::{
-    Event, Flavour, assert_calm, sandbox, system_tests,
+    Event, Flavour, assert_stable, sandbox, system_tests,
     trials::{Nuisance, PAUSE, Summary, Trials},
 };
 
@@ -61,9 +61,9 @@ fn a_node_of_which_only_tiny_packets_pass_is_left_out_and_not_taken_back() {
     no_change(Duration::ZERO, |trials| trials.narrow(3, Duration::from_secs(10)));
 }
 
-/// Asserts that programs on three nodes are not notified of any change. `pause`: see [`assert_calm`].
+/// Asserts that clients on three nodes are not notified of any change. `pause`: see [`assert_stable`].
 fn no_change(pause: Duration, endure: impl Fn(&mut Trials) -> Vec<Event>) {
-    assert_calm(pause, || {
+    assert_stable(pause, || {
         let mut trials = Trials::new(3);
         (endure(&mut trials), trials.cluster().longest_pause())
     });

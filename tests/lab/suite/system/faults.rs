@@ -97,7 +97,7 @@ fn the_first_lines_of_the_history_name_cause_and_node_of_each_fault_and_a_metric
     let mut trial = Trial::new();
     network(&mut trial);
     machines(&mut trial);
-    strangers(&mut trial);
+    outsiders(&mut trial);
     partition(&mut trial);
     assert!(trial.missing.is_empty(), "{}", trial.missing.join("\n\n"));
     println!("{0} of {0} faults are named, and each has moved its metric", trial.faults);
@@ -271,7 +271,7 @@ fn machines(trial: &mut Trial) {
 }
 
 /// The machine of node 4 stops, comes back with various faults, and at last belongs to the cluster no more.
-fn strangers(trial: &mut Trial) {
+fn outsiders(trial: &mut Trial) {
     let stopped = Fault {
         name: "a daemon is stopped",
         words: &["ode 4 (node4) was stopped"],

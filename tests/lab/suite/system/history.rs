@@ -148,7 +148,7 @@ fn dashboard_and_alert_rules_use_metrics_of_a_real_daemon() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging").join(file);
         let used = names(&fs::read_to_string(path).expect("text"));
         let missing: Vec<_> = used.difference(&there).collect();
-        // There are no programs here, and no quorum device.
+        // There are no clients here, and no quorum device.
         let absent = ["corosync_clients", "corosync_quorum_device_votes"];
         assert!(missing.iter().all(|name| absent.contains(&name.as_str())), "{file} uses {missing:?}");
     }

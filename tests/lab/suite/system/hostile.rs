@@ -42,9 +42,9 @@ fn packets_without_the_key_leave_the_ring_alone() {
     for client in &mut clients {
         client.command("send 2000");
     }
-    let stranger = cluster.network().outside().enter(|| UdpSocket::bind((Network::stranger(), PORT)));
-    let stranger = stranger.expect("bind at the bridge");
-    stranger.set_nonblocking(true).expect("set a socket's mode");
+    let outsider = cluster.network().outside().enter(|| UdpSocket::bind((Network::outsider(), PORT)));
+    let outsider = outsider.expect("bind at the bridge");
+    outsider.set_nonblocking(true).expect("set a socket's mode");
     let injector = Injector::new(cluster.network());
     let mut sent = 0;
     for datagram in &recorded {
@@ -54,7 +54,7 @@ fn packets_without_the_key_leave_the_ring_alone() {
         }
     }
     for number in 1..=3 {
-        sent += send_rubbish(&stranger, number);
+        sent += send_rubbish(&outsider, number);
     }
 
     let reports = settle(&mut clients);
@@ -69,8 +69,8 @@ fn packets_without_the_key_leave_the_ring_alone() {
             &client.history()[mark..]
         );
     }
-    let answer = stranger.recv(&mut [0; 2048]).map_err(|error| error.kind());
-    assert_eq!(answer, Err(ErrorKind::WouldBlock), "no node answers a stranger");
+    let answer = outsider.recv(&mut [0; 2048]).map_err(|error| error.kind());
+    assert_eq!(answer, Err(ErrorKind::WouldBlock), "no node answers an outsider");
     let seconds = start.elapsed().as_secs() + 1;
     for (number, before) in (1..).zip(lines_before) {
         let lines = (cluster.node(number).log().lines().count() - before) as u64;
@@ -289,11 +289,11 @@ fn variations(datagram: &Datagram) -> Vec<Datagram> {
     let bit = len * 7919 % (len * 8);
     let reflected =
         Datagram { source: datagram.target, target: datagram.source, payload: datagram.payload.clone() };
-    let from_stranger = Datagram { source: SocketAddrV4::new(Network::stranger(), PORT), ..datagram.clone() };
+    let from_outsider = Datagram { source: SocketAddrV4::new(Network::outsider(), PORT), ..datagram.clone() };
     [
         datagram.clone(),
         reflected,
-        from_stranger,
+        from_outsider,
         with(&|payload| payload[bit / 8] ^= 1 << (bit % 8)),
         with(&|payload| payload.truncate(len / 2)),
         with(&|payload| payload.truncate(len - 1)),
@@ -306,12 +306,12 @@ fn variations(datagram: &Datagram) -> Vec<Datagram> {
 }
 
 /// Sends datagrams of every length from 0 to more than a packet, and of the largest UDP length. Returns their number.
-fn send_rubbish(stranger: &UdpSocket, to: NodeNumber) -> usize {
+fn send_rubbish(outsider: &UdpSocket, to: NodeNumber) -> usize {
     let target = (Network::address(to), PORT);
     let rubbish: Vec<u8> = (0..65_507_u32).map(|index| ((index * index) >> 3).to_le_bytes()[0]).collect();
     let lengths = (0..1600).chain([8972, 9000, 30_000, 65_507]);
     // Some datagrams may be lost in the sender's queue. That does not matter here.
-    lengths.filter(|&len| stranger.send_to(&rubbish[..len], target).is_ok()).count()
+    lengths.filter(|&len| outsider.send_to(&rubbish[..len], target).is_ok()).count()
 }
 
 fn assert_order_alike(clients: &mut [Client]) {

@@ -1,4 +1,4 @@
-//! Real daemons that are connected by two networks. One of them fails while programs send: no program may notice, and the
+//! Real daemons that are connected by two networks. One of them fails while clients send: no client may notice, and the
 //! network is used again later. The times are printed, and only the membership is asserted. `bench resilience` checks
 //! the times in many more trials.
 
@@ -10,7 +10,7 @@ use std::{
 };
 
 use lab::{
-    Cluster, Event, Flavour, HANG, LinkNumber, NodeNumber, Spec, assert_calm, eventually,
+    Cluster, Event, Flavour, HANG, LinkNumber, NodeNumber, Spec, assert_stable, eventually,
     link_trials::{LinkFault, LinkTrials},
     sandbox, settle, system_tests,
 };
@@ -69,17 +69,17 @@ fn endure(faults: &[LinkFault]) {
     });
 }
 
-/// Asserts that programs on three nodes are not notified of any change, and that all get the same messages in the same
+/// Asserts that clients on three nodes are not notified of any change, and that all get the same messages in the same
 /// order.
 fn no_change(endure: impl Fn(&mut LinkTrials) -> Vec<Event>) {
-    assert_calm(Duration::ZERO, || {
+    assert_stable(Duration::ZERO, || {
         let mut trials = LinkTrials::new(Flavour::under_test(), 3);
         let changes = endure(&mut trials);
         finish(trials, changes)
     });
 }
 
-/// Ends a trial of [`assert_calm`].
+/// Ends a trial of [`assert_stable`].
 fn finish(mut trials: LinkTrials, changes: Vec<Event>) -> (Vec<Event>, Duration) {
     if changes.is_empty() {
         let reports = settle(trials.clients());
@@ -95,7 +95,7 @@ fn wait_in_use(trials: &LinkTrials, link: LinkNumber) {
 }
 
 fn a_second_network_is_added_by_a_reload_and_replaces_the_first() {
-    assert_calm(Duration::ZERO, || {
+    assert_stable(Duration::ZERO, || {
         // This waits until link 1 is connected everywhere.
         let mut trials = LinkTrials::of(add_a_network());
         trials.strike(LinkFault::Cut);
@@ -170,7 +170,7 @@ fn links(text: &str) -> BTreeMap<String, Vec<String>> {
     links
 }
 
-/// How long programs send during a fault.
+/// How long clients send during a fault.
 const FAULT: Duration = Duration::from_secs(3);
 /// Debian's unmodified tool.
 const CFGTOOL: &str = "/usr/sbin/corosync-cfgtool";

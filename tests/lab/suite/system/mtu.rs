@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use lab::{
-    Client, ClientOptions, Cluster, Event, HANG, NodeNumber, Spec, assert_calm, eventually, now_ns, sandbox,
-    settle, system_tests,
+    Client, ClientOptions, Cluster, Event, HANG, NodeNumber, Spec, assert_stable, eventually, now_ns,
+    sandbox, settle, system_tests,
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
@@ -106,7 +106,7 @@ fn place(number: NodeNumber) -> usize {
 /// change of the membership.
 fn shrink(change: impl Fn(&Cluster), expected: [u32; 3]) -> Cluster {
     let mut shrunk = None;
-    assert_calm(Duration::ZERO, || {
+    assert_stable(Duration::ZERO, || {
         drop(shrunk.take());
         let (cluster, mut clients) = start([9000, 9000, 9000], |_| [9000, 9000, 9000]);
         let marks: Vec<_> = clients.iter_mut().map(Client::mark).collect();

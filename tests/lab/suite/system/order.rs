@@ -3,7 +3,7 @@
 //! checks the clients' logs without any information from the daemons.
 //!
 //! `ORDER_SECONDS` sets the duration (60), `ORDER_DELIVERIES` the required number of deliveries (200000), and
-//! `ORDER_SEED` the faults. `ORDER_FAULTS=0` disables faults. `YARDSTICK=1` runs the test with Debian's corosync.
+//! `ORDER_SEED` the faults. `ORDER_FAULTS=0` disables faults. `DEBIAN_COROSYNC=1` runs the test with Debian's corosync.
 
 use std::{
     env, fs,

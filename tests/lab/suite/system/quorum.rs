@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use lab::{
-    Cluster, Flavour, HANG, Info, NodeNumber, Spec, StateFault, Watch, assert_calm, eventually,
+    Cluster, Flavour, HANG, Info, NodeNumber, Spec, StateFault, Watch, assert_stable,
+    degraded_node::{self, Degradation},
+    eventually,
     quorum_trials::{Crowd, Pauses},
-    sandbox,
-    sick_node::{self, Sickness},
-    system_tests,
+    sandbox, system_tests,
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
@@ -16,7 +16,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [Libquorum] a_daemon_that_was_left_out_while_it_was_stopped_first_answers_not_quorate,
         [Libquorum] a_change_reaches_every_one_of_many_clients,
-        [Libquorum] one_sick_node_costs_the_others_no_quorum,
+        [Libquorum] one_degraded_node_costs_the_others_no_quorum,
         [DebianCorosync, Libquorum] expected_votes_that_are_tracked_outlive_a_power_cut_of_all_nodes,
         [DebianCorosync, Libquorum] votes_go_alone_only_when_the_node_with_the_full_disk_has_stored_them,
     ]
@@ -39,11 +39,11 @@ fn a_change_reaches_every_one_of_many_clients() {
 }
 
 /// `bench faulty` does the same for longer, and compares it with Debian's corosync.
-fn one_sick_node_costs_the_others_no_quorum() {
-    for sickness in Sickness::ALL {
-        assert_calm(Duration::ZERO, || {
-            let told = sick_node::endure(Flavour::under_test(), sickness, Duration::from_secs(12));
-            println!("{sickness:?}: {:.2} % quorate, {} rings", told.asked.percent(), told.rings);
+fn one_degraded_node_costs_the_others_no_quorum() {
+    for degradation in Degradation::ALL {
+        assert_stable(Duration::ZERO, || {
+            let told = degraded_node::endure(Flavour::under_test(), degradation, Duration::from_secs(12));
+            println!("{degradation:?}: {:.2} % quorate, {} rings", told.asked.percent(), told.rings);
             ((told.denied > 0).then_some(told).into_iter().collect(), told.pause)
         });
     }

@@ -86,7 +86,7 @@ document.body.append(result);
 console.error("the page was used");
 "#;
 
-/// Node 3 stands still for a minute. Texts of nodes cannot add anything to the page.
+/// Node 3 is paused for a minute. Texts of nodes cannot add anything to the page.
 const HISTORY: &str = r#"{"time":1800000000000,"on":1,"ring":"1.4","message":0,"kind":"ring","members":[1,2,3],"text":"new ring of nodes 1, 2 and 3"}
 {"time":1800000000100,"on":1,"ring":"1.4","message":3,"kind":"quorum_gained","cause":"majority","text":"there is quorum: a majority"}
 {"time":1800000100000,"on":1,"ring":"1.8","message":0,"kind":"ring","warning":true,"nodes":[3],"cause":"unreachable","members":[1,2],"text":"new ring of nodes 1 and 2, without node 3"}

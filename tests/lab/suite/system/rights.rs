@@ -27,14 +27,14 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 /// A user that has no account, and the options of `setpriv` to run as this user.
-const STRANGER: u32 = 4711;
-const AS_STRANGER: [&str; 5] = ["--reuid", "4711", "--regid", "4711", "--clear-groups"];
+const OUTSIDER: u32 = 4711;
+const AS_OUTSIDER: [&str; 5] = ["--reuid", "4711", "--regid", "4711", "--clear-groups"];
 
 fn alone() -> Cluster {
     Cluster::start(Spec { flavour: Flavour::Ours, nodes: 1, ..Spec::default() })
 }
 
-/// Gives the stranger this right.
+/// Gives the outsider this right.
 fn grant(cluster: &Cluster, right: &str) {
     let arguments = ["-s", "uidgid.uid.4711", "str", right];
     let granted = cluster.run_on(1, "/usr/sbin/corosync-cmapctl", arguments);
@@ -46,7 +46,7 @@ fn a_user_may_do_what_its_right_says_and_the_log_says_how_to_permit_more() {
     let grant = |right| grant(&cluster, right);
     let may = |program: &str, arguments: &[&str]| {
         let program = format!("/usr/sbin/{program}");
-        let words = AS_STRANGER.into_iter().chain([program.as_str()]).chain(arguments.iter().copied());
+        let words = AS_OUTSIDER.into_iter().chain([program.as_str()]).chain(arguments.iter().copied());
         let Output { status, stdout, .. } = cluster.run_on(1, "setpriv", words);
         println!("{program} {arguments:?}: {status}: {}", String::from_utf8_lossy(&stdout));
         status.success()
@@ -83,7 +83,7 @@ fn every_request_beyond_a_users_right_is_refused() {
     for (right, beyond) in [("read", &NEED_USE[..]), ("read", &NEED_MORE), ("use", &NEED_MORE)] {
         grant(&cluster, right);
         cluster.network().node(1).enter(|| {
-            become_user(STRANGER);
+            become_user(OUTSIDER);
             for (service, ids) in beyond {
                 for id in *ids {
                     assert_eq!(answer(*service, *id), CsError::Access as u32, "{right}: {service} {id}");
@@ -122,12 +122,12 @@ print('received', len(stream.recv(100)), flush=True)
     let mut cluster = alone();
     cluster.node_mut(1).kill();
     let mut command = cluster.command(1, "setpriv");
-    let mut squatter = Program::start(command.args(AS_STRANGER).args(["/usr/bin/python3", "-c", SQUATTER]));
+    let mut squatter = Program::start(command.args(AS_OUTSIDER).args(["/usr/bin/python3", "-c", SQUATTER]));
     squatter.wait_line("listens");
     let refused = cluster.network().node(1).enter(|| Client::connect(None).map(drop));
     match refused {
         Err(Error::Impostor(impostor)) => {
-            assert_eq!((impostor.uid, impostor.socket.as_str()), (STRANGER, "cpg"), "{impostor}");
+            assert_eq!((impostor.uid, impostor.socket.as_str()), (OUTSIDER, "cpg"), "{impostor}");
         }
         other => panic!("{other:?}"),
     }
@@ -145,14 +145,14 @@ fn metrics_and_history_need_a_right() {
         let address = SocketAddr::from_abstract_name("corosync-observe").expect("a short name");
         let mut stream = UnixStream::connect_addr(&address).expect("it listens");
         let mut answer = String::new();
-        // The daemon reads nothing from a stranger.
+        // The daemon reads nothing from an outsider.
         drop(stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()));
         let read = stream.read_to_string(&mut answer);
         println!("{path}: {read:?}, {:?}", answer.lines().next());
         answer.split(' ').nth(1).unwrap_or_default().to_owned()
     };
     let both = || {
-        become_user(STRANGER);
+        become_user(OUTSIDER);
         ["/metrics", "/history?since=0"].map(request)
     };
     assert_eq!(cluster.network().node(1).enter(both), ["403", "403"]);

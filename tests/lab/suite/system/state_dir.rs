@@ -44,7 +44,7 @@ fn changes_are_quick_during(fault: StateFault, reason: &str) {
     });
 }
 
-/// Node 2 ends and starts repeatedly while node 3 cannot store anything. All nodes must go on, including node 3.
+/// Node 2 ends and starts repeatedly while node 3 cannot store anything. All nodes must keep running, including node 3.
 /// Returns the time of each change.
 fn time_changes(fault: StateFault, reason: &str) -> Vec<Duration> {
     let mut cluster = Cluster::new(Spec { token_ms: None, ..Spec::default() });

@@ -127,7 +127,7 @@ fn one_command_restarts_all_nodes_one_after_the_other() {
     };
     assert!(eventually(HANG, are_together).is_some(), "{}", cluster.node(1).log());
 
-    // A node that would not come back goes on.
+    // A node that would not come back keeps running.
     let good = fs::read_to_string(cluster.node(3).config()).expect("read a configuration");
     cluster.node(3).edit_config(|text| text + "totem {\n");
     let refused = cluster.run_on(1, sandbox::program("corosyncctl"), ["restart", "node3"]);

@@ -1,6 +1,6 @@
 //! Measures how much quorum the healthy nodes have while another node is faulty, with our daemon or Debian's corosync.
 //!
-//! Programs on the healthy nodes use Debian's libquorum. They poll all the time and are also subscribed to changes.
+//! Clients on the healthy nodes use Debian's libquorum. They poll all the time and are also subscribed to changes.
 
 use std::{
     process::Output,
@@ -39,7 +39,7 @@ impl Uptime {
 
 /// The long-lasting fault of node 3 in a cluster of three.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Sickness {
+pub enum Degradation {
     /// 70 % of the packets from and to the node are lost.
     Lossy,
     /// Packets from and to the node are delayed by 600 ms.
@@ -49,19 +49,19 @@ pub enum Sickness {
     FullDisk,
 }
 
-impl Sickness {
+impl Degradation {
     /// The faults that cost healthy nodes the most quorum in a daemon without countermeasures.
     pub const ALL: [Self; 3] = [Self::Lossy, Self::Late, Self::FullDisk];
 }
 
-/// The quorum information that programs on the healthy nodes received during the fault.
+/// The quorum information that clients on the healthy nodes received during the fault.
 #[derive(Clone, Copy, Debug)]
 pub struct Told {
     /// The share of time in which polls on all these nodes were answered "quorate".
     pub asked: Uptime,
-    /// How often subscribed programs were notified of the loss of quorum.
+    /// How often subscribed clients were notified of the loss of quorum.
     pub denied: usize,
-    /// Changes of the ring that one node's programs were notified of; the highest number of any node.
+    /// Changes of the ring that one node's clients were notified of; the highest number of any node.
     pub rings: usize,
     /// [`Cluster::longest_pause`] of the trial.
     pub pause: Duration,
@@ -69,33 +69,37 @@ pub struct Told {
 
 /// Starts three daemons with their default settings. One of them then has the fault for `duration`.
 #[must_use]
-pub fn endure(flavour: Flavour, sickness: Sickness, duration: Duration) -> Told {
+pub fn endure(flavour: Flavour, degradation: Degradation, duration: Duration) -> Told {
     let mut cluster = Cluster::new(Spec { flavour, hosts: true, token_ms: None, ..Spec::default() });
-    if sickness == Sickness::FullDisk {
-        shell_on(&cluster, SICK, "mount -t tmpfs -o size=64k tmpfs \"$1\"");
+    if degradation == Degradation::FullDisk {
+        shell_on(&cluster, DEGRADED, "mount -t tmpfs -o size=64k tmpfs \"$1\"");
     }
     for number in 1..=3 {
         cluster.start_node(number);
     }
-    // Programs on the node that is killed would end with it, so node 2 is not watched.
-    let healthy: &[NodeNumber] = if sickness == Sickness::FullDisk { &[1] } else { &[1, 2] };
+    // Clients on the node that is killed would end with it, so node 2 is not watched.
+    let healthy: &[NodeNumber] = if degradation == Degradation::FullDisk { &[1] } else { &[1, 2] };
     let mut watches: Vec<Watch> = healthy.iter().map(|&number| cluster.watch(number, 1, false)).collect();
     for watch in &mut watches {
         watch.wait_quorum(0, true, &[1, 2, 3]);
     }
     let marks: Vec<usize> = watches.iter_mut().map(Watch::mark).collect();
 
-    match sickness {
-        Sickness::Lossy => {
+    match degradation {
+        Degradation::Lossy => {
             cluster.network().split_batches();
-            cluster.network().lose_of(SICK, 70);
+            cluster.network().lose_of(DEGRADED, 70);
         }
-        Sickness::Late => cluster.network().delay(SICK, Duration::from_millis(600)),
-        Sickness::FullDisk => {
-            shell_on(&cluster, SICK, "cat /dev/zero > \"$1/ballast\" 2>/dev/null; test -s \"$1/ballast\"");
+        Degradation::Late => cluster.network().delay(DEGRADED, Duration::from_millis(600)),
+        Degradation::FullDisk => {
+            shell_on(
+                &cluster,
+                DEGRADED,
+                "cat /dev/zero > \"$1/ballast\" 2>/dev/null; test -s \"$1/ballast\"",
+            );
         }
     }
-    let asked = ask(&mut cluster, &mut watches, sickness, duration);
+    let asked = ask(&mut cluster, &mut watches, degradation, duration);
     cluster.network().heal();
 
     let told = |is_it: fn(&Watched) -> bool| {
@@ -108,11 +112,11 @@ pub fn endure(flavour: Flavour, sickness: Sickness, duration: Duration) -> Told 
 }
 
 /// Polls all nodes repeatedly for `duration`.
-fn ask(cluster: &mut Cluster, watches: &mut [Watch], sickness: Sickness, duration: Duration) -> Uptime {
+fn ask(cluster: &mut Cluster, watches: &mut [Watch], degradation: Degradation, duration: Duration) -> Uptime {
     let (mut asked, start) = (Uptime::default(), Instant::now());
     let (mut looked, mut rounds, mut runs) = (start, 1, true);
     while start.elapsed() < duration {
-        if sickness == Sickness::FullDisk && start.elapsed() >= RESTARTS_EVERY * rounds / 2 {
+        if degradation == Degradation::FullDisk && start.elapsed() >= RESTARTS_EVERY * rounds / 2 {
             if runs {
                 cluster.node_mut(RESTARTED).kill();
             } else {
@@ -140,7 +144,7 @@ fn shell_on(cluster: &Cluster, number: NodeNumber, script: &str) {
 }
 
 /// The faulty node.
-const SICK: NodeNumber = 3;
+const DEGRADED: NodeNumber = 3;
 /// The node that is killed and started again while a disk is full.
 const RESTARTED: NodeNumber = 2;
 /// The interval between two starts of that node.
