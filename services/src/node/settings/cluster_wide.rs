@@ -6,8 +6,9 @@
 //! The previous release does not have the keys that are new in this one. So leave out a new key as long as it has its
 //! default value: then nodes of both releases agree, and if it has another value, the refusal names the nodes that lack it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, hash::Hasher as _, time::Duration};
 
+use fnv::FnvHasher;
 use protocol::NodeId;
 use votes::TieBreaker;
 
@@ -122,12 +123,8 @@ impl Digest {
     pub(crate) fn of(settings: &ExecutiveSettings) -> Self {
         let common = CommonSettings::of(settings);
         Self(SECTIONS.map(|section| {
-            let mut fold = Fold::default();
-            for (name, value) in common.values.iter().filter(|(name, _)| name.starts_with(section)) {
-                fold.bytes(name.as_bytes());
-                fold.bytes(value.as_bytes());
-            }
-            fold.0
+            let values = common.values.iter().filter(|(name, _)| name.starts_with(section));
+            hash(values.flat_map(|(name, value)| [name.as_bytes(), value.as_bytes()]))
         }))
     }
 
@@ -151,23 +148,15 @@ impl Digest {
     }
 }
 
-/// FNV-1a of 64 bits (draft-eastlake-fnv).
-struct Fold(u64);
-
-impl Default for Fold {
-    fn default() -> Self {
-        Self(0xcbf2_9ce4_8422_2325)
+/// FNV-1a with 64 bits. Unlike the standard library's hasher, it gives the same value in every release.
+fn hash<'a>(texts: impl Iterator<Item = &'a [u8]>) -> u64 {
+    let mut hasher = FnvHasher::default();
+    for text in texts {
+        hasher.write(text);
+        // Without a separator, "ab", "c" and "a", "bc" would have the same hash.
+        hasher.write_u8(0xff);
     }
-}
-
-impl Fold {
-    fn bytes(&mut self, bytes: &[u8]) {
-        for &byte in bytes {
-            self.0 = (self.0 ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        }
-        // Separates the values: without it, "ab", "c" and "a", "bc" would have the same hash.
-        self.0 = (self.0 ^ 0xff).wrapping_mul(0x0100_0000_01b3);
-    }
+    hasher.finish()
 }
 
 #[cfg(test)]
@@ -204,11 +193,7 @@ mod tests {
 
     #[test]
     fn where_a_text_ends_matters() {
-        let fold = |texts: &[&str]| {
-            let mut fold = Fold::default();
-            texts.iter().for_each(|text| fold.bytes(text.as_bytes()));
-            fold.0
-        };
+        let fold = |texts: &[&str]| hash(texts.iter().map(|text| text.as_bytes()));
         assert_ne!(fold(&["ab", "c"]), fold(&["a", "bc"]));
         assert_eq!(fold(&["ab", "c"]), fold(&["ab", "c"]));
     }
