@@ -13,7 +13,7 @@
 
 mod commit_token;
 mod cursor;
-mod join;
+mod join_frame;
 mod merge_detect;
 mod notice;
 mod part;
@@ -26,7 +26,7 @@ use std::fmt;
 pub(crate) use self::cursor::{Reader, Writer};
 pub use self::{
     commit_token::{CommitEntry, CommitReport, CommitToken, Held, Terms},
-    join::Join,
+    join_frame::Join,
     merge_detect::MergeDetect,
     notice::{HoldCancel, Leave, RollCall, TokenAck},
     part::{PART_HEAD_BYTES, Part},

@@ -4,7 +4,7 @@
 
 mod decode;
 mod encode;
-mod key;
+mod key_name;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -12,7 +12,7 @@ mod value;
 use super::CsError;
 
 pub(super) use decode::{decode, decode_event, decode_reply};
-pub use key::{Key, KeyError, Name};
+pub use key_name::{Key, KeyError, Name};
 pub use value::{Kind, Text, Value, ValueError};
 
 /// A client's requests.

@@ -6,7 +6,7 @@
 //! Connections are not sampled: tracking clients see them appear and disappear immediately. Otherwise they would miss a
 //! client that connects for a second.
 
-mod snapshot;
+mod values;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,9 +16,9 @@ use std::{
 use ipc::message::{ClientId, CsError, ServerStats, cmap::Key};
 use protocol::Instant;
 
-pub(crate) use snapshot::NodeStats;
-pub use snapshot::SocketStats;
-use snapshot::{Stat, StatsSnapshot, connection};
+pub(crate) use values::NodeStats;
+pub use values::SocketStats;
+use values::{Stat, StatsSnapshot, connection};
 
 use super::map::Map;
 use crate::node::effect::ClientChange;
