@@ -459,11 +459,11 @@ impl Ring {
             Frame::Regular(regular) => self.state.on_regular(&mut self.common, &regular),
             Frame::Token(token) => self.on_token(from, token),
             Frame::CommitToken(token) => {
-                self.handle(|state, common| state.on_commit_token(common, from, token))
+                self.handle(|state, common| state.on_commit_token(common, from, token));
             }
             Frame::Join(join) => self.on_join(from, &join),
             Frame::MergeDetect(notice) => {
-                self.handle(|state, common| state.on_merge_detect(common, from, &notice))
+                self.handle(|state, common| state.on_merge_detect(common, from, &notice));
             }
             Frame::Leave(_) => self.on_leave(from),
             Frame::HoldCancel(notice) => {

@@ -610,7 +610,7 @@ impl Cfg {
                 published::refused(map, error, &BTreeMap::new());
             }
             ReloadOutcome::GivenUp => {
-                warn!("reload timed out: request not delivered; configuration unchanged")
+                warn!("reload timed out: request not delivered; configuration unchanged");
             }
         }
         for client in clients {

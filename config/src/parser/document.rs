@@ -294,7 +294,7 @@ impl Reader<'_> {
         match &item.content {
             Content::Scalar(scalar, location) => match free_text(name, *scalar) {
                 Ok(text) => {
-                    found.others.push(Other { name: name.to_owned(), location: location.clone(), text })
+                    found.others.push(Other { name: name.to_owned(), location: location.clone(), text });
                 }
                 Err(problem) => self.report.error(location, problem),
             },

@@ -103,7 +103,7 @@ impl<'a> Executor<'a> {
             }
             Effect::FlowControl(flow_control) => self.io.clients.set_flow_control(flow_control),
             Effect::ClientFlowControl { client, flow } => {
-                self.io.clients.set_client_flow_control(client, flow)
+                self.io.clients.set_client_flow_control(client, flow);
             }
             Effect::Authorise(access) => {
                 self.io.observer.authorise(&access);

@@ -122,7 +122,7 @@ impl Sockets {
             });
             match socket.map(|socket| endpoint.open(socket)) {
                 Ok(()) if logged_at.is_some() => {
-                    info!(%link, %address, "this node's address is now available")
+                    info!(%link, %address, "this node's address is now available");
                 }
                 Ok(()) => {}
                 Err(error) => {

@@ -32,7 +32,7 @@ impl Single {
             match effect {
                 Effect::StoreRingSeq(seq) => self.executive.handle_done(self.now, Done::RingSeqStored(seq)),
                 Effect::StoreVotes { record, .. } => {
-                    self.executive.handle_done(self.now, Done::VotesStored(record))
+                    self.executive.handle_done(self.now, Done::VotesStored(record));
                 }
                 Effect::Transmit | Effect::Event(..) => {}
                 other => self.effects.push(other),

@@ -182,7 +182,7 @@ impl RingHistory {
         match record {
             TraceEvent::Entered(phase) => self.entered(who, phase),
             TraceEvent::Sequenced { ring, seq, guarantee } => {
-                self.numbered(who, step, ring, seq.0, guarantee)
+                self.numbered(who, step, ring, seq.0, guarantee);
             }
             TraceEvent::Held { ring, seq } => {
                 let ring = self.ring(ring);

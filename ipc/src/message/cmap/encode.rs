@@ -37,7 +37,7 @@ impl Encode for Request {
                 }
             }
             Self::Delete { key } => {
-                Fixed::<280>::request(id::DELETE, bytes).map_name(16, key.as_bytes()).put(sink)
+                Fixed::<280>::request(id::DELETE, bytes).map_name(16, key.as_bytes()).put(sink);
             }
             Self::Get { key, room } => {
                 Fixed::<288>::request(id::GET, bytes).map_name(16, key.as_bytes()).u64(280, *room).put(sink);

@@ -463,7 +463,7 @@ impl Operational {
             Timer::TokenHold if self.held.is_some() => self.end_hold(common),
             // The hold-cancel brought no token.
             Timer::TokenHold if common.packer.has_sendable() && rules::may_request_token(self.cancels) => {
-                self.cancel_hold(common)
+                self.cancel_hold(common);
             }
             _ => {}
         }

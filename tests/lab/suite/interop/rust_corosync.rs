@@ -15,5 +15,5 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 fn rust_corosync_sees_no_difference_to_corosync() {
-    assert_in_some_trial(|| compare(&run_both(&sandbox::rust_corosync(), &[&[]]), str::to_owned, &[]));
+    assert_in_some_trial(|| compare(&run_both(sandbox::rust_corosync(), &[&[]]), str::to_owned, &[]));
 }
