@@ -155,7 +155,7 @@ impl Net {
     }
 
     fn take(&mut self, node: u32) -> Vec<Effect> {
-        std::mem::take(self.effects.get_mut(&node).unwrap())
+        std::mem::take(self.effects.get_mut(&node).expect("a node of the cluster"))
     }
 
     /// The cpg events that a node's clients have received, in order.

@@ -32,8 +32,9 @@ impl Net {
     /// Submits a request and returns the reply. Events for clients stay among the effects.
     fn ask_map(&mut self, client: u64, request: cmap::Request) -> cmap::Reply {
         self.with(1, |node, now| node.handle_request(now, ClientId(client), Request::Cmap(request)));
-        let effects = self.effects.get_mut(&1).unwrap();
-        let place = effects.iter().position(|effect| matches!(effect, Effect::Reply { .. })).unwrap();
+        let effects = self.effects.get_mut(&1).expect("node 1 exists");
+        let place =
+            effects.iter().position(|effect| matches!(effect, Effect::Reply { .. })).expect("a reply");
         match effects.remove(place) {
             Effect::Reply { reply: Reply::Cmap(reply), client: to } if to == ClientId(client) => reply,
             other => panic!("{other:?}"),

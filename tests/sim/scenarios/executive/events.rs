@@ -21,7 +21,7 @@ impl Net {
 }
 
 fn id(node: u32) -> NodeId {
-    NodeId::new(node).unwrap()
+    NodeId::new(node).expect("not zero")
 }
 
 #[test]

@@ -9,7 +9,7 @@ const ADMIN: ClientId = ClientId(50);
 /// Settings of a node whose file lists nodes `first` to 5, with a vote for each.
 fn voting(node: u32, first: u32) -> ExecutiveSettings {
     let voters = (first..=5).map(|node| Voter { node, votes: 1 }).collect();
-    let (quorum, _) = Options { node, nodes: voters, ..Options::default() }.check().unwrap();
+    let (quorum, _) = Options { node, nodes: voters, ..Options::default() }.check().expect("valid options");
     let mut settings = ExecutiveSettings { quorum: Some(quorum), ..settings(node, 5) };
     settings.links.peers.retain(|peer| peer.node.get() >= first);
     settings.ring.peers = settings.links.peers.len();

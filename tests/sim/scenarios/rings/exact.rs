@@ -59,7 +59,7 @@ impl Faults {
         if is_cut || self.lose.is_some_and(|nth| self.frames.is_multiple_of(nth)) {
             return Fate::Lose;
         }
-        let late = |copy: u64| HOP * u32::try_from((self.frames * 7919 + copy * 31) % 97).unwrap();
+        let late = |copy: u64| HOP * u32::try_from((self.frames * 7919 + copy * 31) % 97).expect("below 97");
         match self.disorder {
             true if self.frames.is_multiple_of(3) => Fate::Copies(vec![late(0), late(1)]),
             true => Fate::Late(late(0)),

@@ -12,7 +12,7 @@ fn ring_of_two() -> (Ring, Member, RingId, Instant) {
     net.run_for(Duration::from_millis(100));
     let first = net.crash(1);
     let id = net.installed(2);
-    let second = net.take(2).unwrap();
+    let second = net.take(2).expect("node 2 runs");
     (second, first, id, net.now())
 }
 
@@ -24,7 +24,7 @@ fn token(ring: RingId) -> Token {
 fn visit(ring: &mut Ring, now: Instant, from: Member, token: &Token) -> Vec<Token> {
     let mut frame = BytesMut::new();
     token.encode(&mut frame);
-    ring.handle_frame(now, from, &frame).unwrap();
+    ring.handle_frame(now, from, &frame).expect("a well-formed frame");
     ring.handle_drained(now);
     let sent = std::iter::from_fn(|| ring.poll_output()).filter_map(|output| match output {
         Output::Send { frame, .. } => match Frame::decode(&frame) {
@@ -59,7 +59,7 @@ fn requests_that_no_member_can_serve_end_with_the_recovery_they_were_made_for() 
 fn a_frame_of_a_sender_outside_the_ring_is_dropped() {
     let (mut ring, from, id, now) = ring_of_two();
     let frame = fixtures::empty_message(NodeId::new(99).unwrap(), id, Seq(1));
-    ring.handle_frame(now, from, &frame).unwrap();
+    ring.handle_frame(now, from, &frame).expect("a well-formed frame");
     assert!(!std::iter::from_fn(|| ring.poll_output()).any(|output| matches!(output, Output::Deliver(_))));
 }
 
