@@ -4,7 +4,7 @@
 //! back-pressure, but not the messages of a service. `corosync-client` builds blocking and asynchronous calls on
 //! them.
 //!
-//! Three facts of libqb's protocol shape this interface:
+//! Three properties of libqb's protocol shape this interface:
 //!
 //! - There is no signal when a full ring has room again or when flow control ends. A sender must try again.
 //! - A reply wakes a semaphore, not a descriptor. Only a thread can wait for it.
@@ -104,9 +104,9 @@ impl Connection {
     /// comes immediately unless the daemon process is stopped.
     ///
     /// # Errors
-    /// [`ConnectionError::NotRunning`], also if the daemon does not offer this service.
-    /// [`ConnectionError::Impostor`], if the daemon is neither root's nor this client's own user's.
-    /// [`ConnectionError::NotReady`], [`ConnectionError::Refused`], or a system call failed.
+    /// [`ConnectionError::NotRunning`], also if the daemon does not offer this service. [`ConnectionError::Impostor`], if
+    /// the daemon runs neither as root nor as this client's user. [`ConnectionError::NotReady`],
+    /// [`ConnectionError::Refused`], or a system call failed.
     pub fn open(instance: Option<&str>, service: Service) -> Result<Self, ConnectionError> {
         let name = socket_name(instance, service);
         let stream = connect(&name)?;
@@ -151,7 +151,7 @@ impl Stream {
         self.0.as_fd()
     }
 
-    /// Waits for this time. If the connection ends during the wait, this returns an error.
+    /// Sleeps for the given time. Returns an error if the connection closes in the meantime.
     fn pause(&self, time: Duration) -> Result<(), ConnectionError> {
         let time = Timespec::try_from(time).map_err(|_| Errno::INVAL)?;
         match poll(&mut [PollFd::new(&*self.0, PollFlags::empty())], Some(&time)) {

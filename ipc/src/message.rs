@@ -23,7 +23,7 @@ pub use layout::{Encode, Sink};
 use layout::{Fixed, i32_at};
 pub use server_stats::{ClientStats, ServerStats};
 
-/// The number of a client connection. It is never reused.
+/// The id of a client connection. It is never reused.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClientId(pub u64);
 
@@ -91,7 +91,7 @@ pub enum MessageError {
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 #[repr(u8)]
 pub enum Service {
-    /// The map of keys and values: configuration, state and statistics.
+    /// The key-value store: configuration, state and statistics.
     Cmap = 0,
     /// Addresses and links of the nodes, and commands to the daemons.
     Cfg = 1,
@@ -147,7 +147,7 @@ impl std::fmt::Display for Service {
 pub enum Request {
     /// A request to the cfg service.
     Cfg(cfg::Request),
-    /// A request to cmap service.
+    /// A request to the cmap service.
     Cmap(cmap::Request),
     /// A request to the cpg service.
     Cpg(cpg::Request),
@@ -370,7 +370,7 @@ pub enum Event {
     Cmap(cmap::Event),
     /// An event from the cpg service.
     Cpg(cpg::Event),
-    /// The same with a payload in pieces. Only a server has it: it is decoded as [`Self::Cpg`].
+    /// The same, with the payload in several pieces. Used only by the server; it is decoded as [`Self::Cpg`].
     CpgLong(Box<cpg::LongEvent>),
     /// An event from the evs service.
     Evs(evs::Event),
@@ -463,7 +463,7 @@ impl From<votequorum::Event> for Event {
 /// A ring id, as clients receive it.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct RingId {
-    /// The number of the representative's node.
+    /// The node id of the representative.
     pub nodeid: u32,
     /// The ring sequence.
     pub seq: u64,

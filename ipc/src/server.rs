@@ -4,8 +4,8 @@
 //! [`Server::poll`]. It then processes the inputs and calls [`Server::flush`]. Clients are untrusted: a faulty
 //! client can harm only its own connection.
 //!
-//! All work whose duration an untrusted process can influence is done by threads of ordinary priority, in the modules
-//! `acceptor` and `zero_copy`.
+//! All work whose duration an untrusted process can influence runs on normal-priority threads, in the modules `acceptor`
+//! and `zero_copy`.
 
 mod acceptor;
 mod alarm;
@@ -80,7 +80,7 @@ pub struct Server {
     /// Deadlines of closing connections, oldest first.
     closing: VecDeque<(Instant, ClientId)>,
     queued_bytes: usize,
-    /// Events that are not sent yet, because those before them have used up [`Self::event_budget`].
+    /// Deferred events: earlier ones have used up [`Self::event_budget`].
     left: VecDeque<(ClientId, Event)>,
     /// Bytes of events that may still be sent before the next [`Self::catch_up`].
     event_budget: usize,
@@ -98,7 +98,7 @@ impl Server {
     /// Listens on the sockets of all services, and removes the files of dead daemons. Clients are refused until
     /// [`Self::set_accepting`] is called.
     ///
-    /// If another user has taken the name of a socket, the server starts without it and tries again until it is free.
+    /// If another user has taken the name of a socket, the server starts without it and retries until the name is free.
     /// The log names the user and the process.
     ///
     /// # Errors
@@ -150,7 +150,7 @@ impl Server {
         self.catch_up();
         self.copy_budget = COPY_BYTES_MAX;
         self.free_unread();
-        // The queues of the two threads are read only if they have something, because each read is a system call.
+        // The queues of the two threads are read only if they are not empty, because each read is a system call.
         let mut has_admitted = self.acceptor.has_more();
         let mut has_results = self.buffers.as_ref().is_some_and(BufferThread::has_more);
         let mut space = [MaybeUninit::uninit(); EVENTS_MAX];
@@ -172,7 +172,7 @@ impl Server {
         if has_admitted {
             self.take_admitted();
         }
-        // A result can be a multicast. While events are left, it waits, and the descriptor stays readable.
+        // A result can be a multicast. While events are deferred, it waits, and the descriptor stays readable.
         if has_results && !self.is_behind() {
             self.take_buffer_results();
         }
@@ -195,8 +195,8 @@ impl Server {
     /// the next [`Self::flush`]. Does nothing if the client is gone. If more events are queued than [`Limits`]
     /// allow, the client is disconnected.
     ///
-    /// A message for many clients can take long, because each of them gets a copy. So a call of [`Self::poll`] or
-    /// [`Self::catch_up`] allows a limited amount of events. The others are left for the next one, in their order: see
+    /// Delivering a message to many clients is slow, because each gets a copy. So each call to [`Self::poll`] or
+    /// [`Self::catch_up`] allows only a limited volume of events. The rest are deferred to the next call, in order: see
     /// [`Self::is_behind`].
     pub fn notify(&mut self, client: ClientId, event: &Event) {
         if self.is_behind() || self.event_budget == 0 {
@@ -211,14 +211,14 @@ impl Server {
         self.slots.get(client).is_some_and(|connection| connection.channel.has_unread_events())
     }
 
-    /// Whether events are left. The owner should then read nothing that causes many more: there is no limit for them. The
-    /// server reads no multicasts meanwhile.
+    /// Whether any events are deferred. If so, the owner should not read input that generates many more, because that
+    /// queue is unbounded. The server reads no multicasts in this state.
     pub fn is_behind(&self) -> bool {
         !self.left.is_empty()
     }
 
-    /// Sends events that were left, as many as one call may. [`Self::poll`] does the same. An owner that does not always
-    /// poll calls this in each turn of its loop.
+    /// Sends deferred events, up to the per-call budget. [`Self::poll`] does the same. An owner that does not always poll
+    /// calls this in each iteration of its loop.
     pub fn catch_up(&mut self) {
         self.event_budget = COPY_BYTES_MAX;
         while self.event_budget > 0 {
@@ -233,7 +233,7 @@ impl Server {
         self.event_budget = self.event_budget.saturating_sub(event.encoded_bytes() + EVENT_COST_BYTES);
         let mut result = self.try_notify(client, event);
         while let Err(cause @ GoneCause::EventQueuesFull { .. }) = result {
-            // The user with the most unread events makes room. It may be this client's.
+            // Evict a client of the user with the most unread events, which may be this client's user.
             let Some(hoarder) = self.hoarder() else { break };
             self.cut_off(hoarder, cause);
             result = self.try_notify(client, event);
@@ -292,7 +292,7 @@ impl Server {
         self.set_alarm();
     }
 
-    /// The same for one client alone. Does nothing if the client is gone.
+    /// The same for a single client. Does nothing if the client is gone.
     pub fn set_client_flow_control(&mut self, client: ClientId, value: u32) {
         if let Some(connection) = self.slots.get_mut(client) {
             connection.set_own_flow_control(value);
@@ -351,7 +351,7 @@ impl Server {
             match connection.state {
                 State::Open => {
                     connection.state = State::HungUp { bytes_left: RING_BYTES };
-                    // The work on its zero-copy buffer can take long, and must not keep the connection.
+                    // Work on its zero-copy buffer can be slow, and must not keep the connection open.
                     connection.awaits_buffer = false;
                 }
                 State::Closing => return self.remove(client),
@@ -399,7 +399,7 @@ impl Server {
         }
     }
 
-    /// Lets the thread for zero-copy buffers handle a request.
+    /// Passes a request to the zero-copy thread.
     fn ask_buffers(&mut self, client: ClientId, request: ZeroCopy) {
         if self.buffers.is_none() {
             self.buffers = BufferThread::start(self.limits.zero_copy_buffers_max).ok().filter(|buffers| {
@@ -441,7 +441,7 @@ impl Server {
         }
     }
 
-    /// Reads requests from the clients in turn, within the limits of one poll.
+    /// Reads requests from the clients round-robin, within the limits of one poll.
     fn take_requests(&mut self) {
         let mut poll = Budget { requests: self.limits.poll_requests_max, bytes: self.limits.poll_bytes_max };
         for _ in 0..self.ready.len() {
@@ -462,7 +462,7 @@ impl Server {
             match turn {
                 Ok(TurnEnd::Drained) => connection.is_ready = false,
                 Ok(TurnEnd::MoreToCome | TurnEnd::Held) => self.ready.push(client, connection.owner),
-                // The client has ended, and needs no buffer.
+                // The client has disconnected and needs no buffer.
                 Ok(TurnEnd::Buffer(_)) if matches!(connection.state, State::HungUp { .. }) => {
                     self.ready.push(client, connection.owner);
                 }
@@ -475,8 +475,8 @@ impl Server {
         }
     }
 
-    /// Of the user whose clients have the most bytes of unread events, the client with the most. With many connections,
-    /// a user could otherwise stay below another user's only one.
+    /// The client with the most unread event bytes, among the clients of the user with the most. Otherwise a user could
+    /// spread a backlog over many connections, each smaller than another user's only connection.
     fn hoarder(&self) -> Option<ClientId> {
         let mut users = BTreeMap::<u32, usize>::new();
         for connection in self.slots.values() {
@@ -562,7 +562,7 @@ impl Server {
         self.acceptor.command(AcceptorCommand::Close(Box::new(ended)));
     }
 
-    /// Frees unread events of connections that have ended, as many as one call may.
+    /// Frees unread events of closed connections, up to the per-call limit.
     fn free_unread(&mut self) {
         let mut rest = FREED_MAX;
         while let Some(unread) = self.unread.last_mut().filter(|_| rest > 0) {
@@ -617,7 +617,7 @@ fn take_expired(deadlines: &mut VecDeque<(Instant, ClientId)>, now: Instant) -> 
     deadlines.pop_front().map(|(_, client)| client)
 }
 
-/// Rings the doorbells. If the socket did not accept all of them, it is polled for room.
+/// Rings the doorbells. If the socket did not accept all of them, it is polled for writability.
 fn ring_doorbells(epoll: &OwnedFd, connection: &mut Connection) {
     let wants_room = connection.ring_doorbells() == Doorbells::Owed;
     if wants_room != connection.wants_room && connection.state == State::Open {
@@ -635,21 +635,21 @@ const STREAM_EVENTS: EventFlags = EventFlags::IN.union(EventFlags::RDHUP);
 const ALARM_KEY: u64 = 0;
 const ACCEPTOR_KEY: u64 = 1;
 const BUFFERS_KEY: u64 = 2;
-/// Most events that one poll takes from the epoll set.
+/// Maximum number of epoll events handled per poll.
 const EVENTS_MAX: usize = 64;
-/// Most clients that one poll takes over from the acceptor.
+/// Maximum number of clients taken over from the acceptor per poll.
 const ADMITTED_MAX: usize = 64;
-/// Most outcomes that one poll takes from the thread for zero-copy buffers. Each can have a message of 1 MiB.
+/// Maximum number of results taken from the zero-copy thread per poll. Each can carry a 1 MiB message.
 const BUFFER_RESULTS_MAX: usize = 4;
-/// Bytes of events that are sent to clients between two polls, and of queued events, too. Copying them takes a few
-/// milliseconds at most.
+/// Maximum bytes of events sent to clients between two polls; the same limit applies to queued events. Copying them takes
+/// a few milliseconds at most.
 const COPY_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Most unread events of ended connections that one poll frees. That takes a millisecond or two. It is more than a turn of
-/// the loop can queue, so memory stays bounded.
+/// Maximum number of unread events of closed connections freed per poll, which takes a millisecond or two. This is more
+/// than one loop iteration can queue, so memory stays bounded.
 const FREED_MAX: usize = 32 * 1024;
-/// The list of events that are left keeps memory for this many.
+/// Capacity that the list of deferred events retains.
 const LEFT_KEPT: usize = 1024;
-/// What an event costs besides its bytes: in the same time, about this many bytes could be copied.
+/// Fixed cost of an event, expressed as the number of bytes that could be copied in the same time.
 const EVENT_COST_BYTES: usize = 1024;
 /// How long a client may take to read its last reply.
 const CLOSING_TIME: Duration = Duration::from_secs(1);

@@ -77,7 +77,7 @@ impl Instance {
         })
     }
 
-    /// Ends the connection and wakes the threads that wait on it.
+    /// Closes the connection and wakes the threads that wait on it.
     pub(crate) fn finalize(&self) {
         self.finalized.store(true, Ordering::Release);
         // Fails if the daemon has already closed the connection.
@@ -126,7 +126,7 @@ impl Instance {
         self.call(&multicast, &shape, Urgency::Multicast).map_or_else(|error| error, |reply| code(&reply))
     }
 
-    /// The number of the local node, and the members of its latest configuration.
+    /// The id of the local node, and the members of its latest configuration.
     pub(crate) fn membership(&self) -> Result<(u32, Vec<u32>), CsError> {
         match self.call(&Request::MembershipGet, &Request::MembershipGet, Urgency::Other)? {
             Reply::MembershipGet { local, members } => Ok((local, members)),
@@ -187,7 +187,7 @@ impl Calls {
             Sent::Yes => {}
         }
         loop {
-            // A reply ends the wait at once. The limit of each wait is needed to detect that the daemon has died.
+            // A reply ends the wait at once. The timeout on each wait is needed to detect that the daemon has died.
             if let Some(reply) = replies.wait(SLICE).map_err(|error| code_of(&error))? {
                 return Ok(reply);
             }

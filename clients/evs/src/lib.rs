@@ -4,8 +4,7 @@
 //! the interface to C and contains all `unsafe` code. `handles` holds the open handles, `instance` is one connection, and
 //! `outcome` converts errors to `cs_error_t`.
 //!
-//! A panic is a bug of this library. The call then returns `CS_ERR_LIBRARY`; the panic never reaches the caller's
-//! frames.
+//! A panic is a bug in this library. The call then returns `CS_ERR_LIBRARY`; the panic never reaches the caller's frames.
 
 #![deny(unsafe_code)]
 

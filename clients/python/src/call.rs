@@ -23,7 +23,7 @@ use crate::{
     wakers::{Notifier, TaskWaker, lock},
 };
 
-/// Makes the value of a call, once the interpreter can be used.
+/// Builds the result of a call, once the interpreter is available.
 type Answer = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 type Work = Pin<Box<dyn Future<Output = Result<Answer, Fault>> + Send>>;
 
@@ -32,7 +32,7 @@ type Work = Pin<Box<dyn Future<Output = Result<Answer, Fault>> + Send>>;
 /// It has the methods of a coroutine, so that `create_task` and type checkers treat it as one.
 #[pyclass(frozen, generic, module = "corosync")]
 pub(crate) struct Call {
-    /// `None` while it is polled, and after its end.
+    /// `None` while it is polled, and after it has completed.
     work: Mutex<Option<Work>>,
     /// Set while a task waits.
     task: Mutex<Option<Arc<TaskWaker>>>,
@@ -89,7 +89,7 @@ impl Call {
                 return Err(PyTimeoutError::new_err("no answer in time"));
             }
             py.detach(|| notifier.wait(left))?;
-            // Ctrl-C ends the wait.
+            // Ctrl-C interrupts the wait.
             py.check_signals()?;
         }
     }
@@ -147,7 +147,7 @@ impl Drop for Call {
             return;
         }
         Python::try_attach(|py| {
-            // This may happen while an exception is on its way.
+            // This may happen while an exception is propagating.
             let exception = PyErr::take(py);
             let category = py.get_type::<PyRuntimeWarning>();
             let message = c"a call to corosync had no effect: await it, or use wait()";

@@ -165,5 +165,5 @@ impl ToPython for Event {
     }
 }
 
-/// The encoding of texts, whose bytes cmap does not restrict. Bytes that are not UTF-8 survive a read and a write.
+/// The encoding of strings. cmap allows arbitrary bytes in them; bytes that are not UTF-8 survive a round trip.
 const TEXT: (&str, &str) = ("utf-8", "surrogateescape");

@@ -46,7 +46,7 @@ macro_rules! clients {
 
 clients!(cmap, cpg, evs, quorum);
 
-/// The base of the services' classes: a connection that can be opened and closed again and again.
+/// Base class of the service classes: a connection that can be opened and closed repeatedly.
 #[pyclass(frozen, subclass, module = "corosync._native")]
 pub(crate) struct Connection(Arc<dyn Lifecycle>);
 
@@ -56,7 +56,7 @@ impl Connection {
         Arc::clone(&self.0).open()
     }
 
-    /// Ends the connection, and all calls and loops that use it.
+    /// Closes the connection, and ends all calls and loops that use it.
     fn close(&self) {
         self.0.close();
     }
@@ -108,7 +108,7 @@ struct Session<C: Client> {
     client: C,
     /// `None` only while the session is dropped.
     events: tokio::sync::Mutex<Option<C::Events>>,
-    /// It has no permits: a wait for one ends when the semaphore is closed, together with the session.
+    /// Has no permits, so acquiring one waits until the semaphore is closed with the session.
     end: Semaphore,
     /// The number of calls and events so far.
     turns: AtomicU32,
@@ -201,7 +201,7 @@ impl<C: Client> Session<C> {
         drop(self.end.acquire().await);
     }
 
-    /// Lets other tasks run now and then. Otherwise a task that always finds an event would never stop for them.
+    /// Yields to other tasks periodically. Otherwise a task that always finds an event would starve them.
     async fn take_turn(&self) {
         if self.turns.fetch_add(1, Ordering::Relaxed) % TURNS_IN_A_ROW == TURNS_IN_A_ROW - 1 {
             yield_now().await;

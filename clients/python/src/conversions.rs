@@ -56,5 +56,5 @@ macro_rules! instance {
 }
 pub(crate) use instance;
 
-/// A longer time, about thirty years, is as good as no limit, and the clock can count it.
+/// About thirty years: effectively no limit, but does not overflow the clock.
 const LONGEST: Duration = Duration::from_secs(1_000_000_000);

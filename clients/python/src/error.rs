@@ -3,12 +3,12 @@
 use corosync_client::{CsError, Error};
 use pyo3::{exceptions::PyStopAsyncIteration, prelude::*, sync::PyOnceLock, types::PyType};
 
-/// Why a call has no value.
+/// Why a call failed.
 pub(crate) enum Fault {
     Client(Error),
     /// The program has not opened the connection, or has closed it.
     Closed,
-    /// The program has closed the connection while it reads events: they end.
+    /// The program closed the connection while reading events, which ends the iteration.
     End,
 }
 

@@ -1,4 +1,4 @@
-//! The tokio runtime of the process. One thread of it watches the descriptors and timers of all connections.
+//! The tokio runtime of the process. One of its threads watches the descriptors and timers of all connections.
 
 use std::{io, mem, sync::Mutex};
 

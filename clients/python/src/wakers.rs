@@ -1,7 +1,7 @@
-//! How the end of a wait reaches the task or the thread that waits.
+//! Wakes the task or thread that is waiting for a call.
 //!
-//! The threads of the runtime never run Python code. If the interpreter ended meanwhile, that would crash the process. So they
-//! write to a descriptor, which wakes a thread or an event loop.
+//! The threads of the runtime never run Python code. If the interpreter shut down in the meantime, that would crash the
+//! process. So they write to a descriptor, which wakes a thread or an event loop.
 
 use std::{
     io,
@@ -31,7 +31,7 @@ impl Notifier {
     }
 
     fn notify(&self) {
-        // It fails only if the counter is at its end. Then the descriptor is readable anyway.
+        // Fails only if the counter would overflow, in which case the descriptor is already readable.
         let _: Result<usize, Errno> = rustix::io::write(&self.0, &1_u64.to_ne_bytes());
     }
 
@@ -101,8 +101,8 @@ struct Sleep {
 }
 
 impl TaskWaker {
-    /// Returns what the task must yield to its event loop: a future that ends when the call can continue. `None` yields to
-    /// other tasks and then continues.
+    /// Returns what the task must yield to its event loop: a future that completes when the call can continue. `None`
+    /// yields to other tasks and then continues.
     pub(crate) fn sleep(&self, py: Python<'_>) -> PyResult<Py<PyAny>> {
         static PREPARE: PyOnceLock<Py<PyFunction>> = PyOnceLock::new();
         let prepared = PREPARE.import(py, "corosync._asyncio", "prepare_sleep")?.call0()?;
@@ -117,7 +117,7 @@ impl TaskWaker {
         Ok(yielded.map_or_else(|| py.None(), Bound::unbind))
     }
 
-    /// Ends the future, unless the task was cancelled meanwhile.
+    /// Completes the future, unless the task has been cancelled.
     fn go_on(&self, py: Python<'_>) -> PyResult<()> {
         let Some((_, future)) = lock(&self.0).task.take() else { return Ok(()) };
         if !future.call_method0(py, intern!(py, "done"))?.is_truthy(py)? {
@@ -144,7 +144,7 @@ impl Wake for TaskWaker {
     }
 }
 
-/// Locks a mutex, also after a panic of another thread: the protected data is consistent between two calls.
+/// Locks a mutex, even if it is poisoned: the protected data is consistent between two calls.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,8 +1,8 @@
 //! How tasks wait: for events on the descriptor, for replies on a thread of the runtime's blocking pool, and for free
 //! queue space with a timer.
 //!
-//! A reply wakes a semaphore in shared memory, not a descriptor, so a thread must wait for it. That thread runs the
-//! whole dialogue. If the future of a call is dropped, the dialogue still ends properly, and the next call can use the
+//! A reply wakes a semaphore in shared memory, not a descriptor, so a thread must wait for it. That thread runs the whole
+//! dialogue. If the future of a call is dropped, the dialogue still runs to completion, and the next call can use the
 //! connection.
 
 use std::{
@@ -94,7 +94,7 @@ async fn on_a_thread<T: Send + 'static>(
 pub(crate) struct EventStream<P: Protocol> {
     core: Arc<Core<P>>,
     events: Watch,
-    /// The socket that shows the end of the connection, if it is not the one for events.
+    /// The socket that signals disconnection, if it differs from the event socket.
     end: Option<Watch>,
     is_over: bool,
 }
@@ -158,7 +158,7 @@ impl<P: Protocol> EventStream<P> {
                 (Poll::Ready(ready), _) | (Poll::Pending, Poll::Ready(ready)) => ready?,
                 (Poll::Pending, Poll::Pending) => return Poll::Pending,
             }
-            // Reset first, then look: data that arrives after this line sets the readiness again.
+            // Reset first, then check: data that arrives after this line sets the readiness again.
             self.events.clear();
             if let Some(end) = &self.end {
                 end.clear();

@@ -66,7 +66,7 @@ calls! {
     /// Asks the local daemon to leave the cluster and exit. Waits for the decision.
     ///
     /// # Errors
-    /// [`CsError::Busy`]: a client objected or did not answer within five seconds; pacemaker objects while it runs.
+    /// [`CsError::Busy`]: a client objected or did not reply within five seconds; pacemaker objects while it runs.
     /// [`CsError::Exist`]: another shutdown request is pending.
     fn shutdown(how: Shutdown) -> ()
         = Ask::new(Request::TryShutdown { flags: how as u32 }, |reply| command(reply, Command::TryShutdown));
@@ -82,7 +82,7 @@ calls! {
     /// Rotates the cluster key on all nodes. Waits for the result. If it fails, all nodes keep the current key. The nodes
     /// also read their configuration files, as in a [reload](Self::reload).
     ///
-    /// `allows_absent`: configured nodes may be absent. They keep the old key, and cannot rejoin until the key file is
+    /// `allows_absent`: configured nodes may be offline. They keep the old key, and cannot rejoin until the key file is
     /// copied to them.
     ///
     /// # Errors
@@ -145,8 +145,9 @@ calls! {
     /// The code of the failure. The daemon continues to write to the old files.
     fn reopen_log_files() -> () = Ask::new(Request::ReopenLogFiles, |reply| command(reply, Command::ReopenLogFiles));
 
-    /// Asks this client before the local daemon is shut down. It then receives [`Event::ShutdownTest`] and must call
-    /// [`reply_to_shutdown`](Self::reply_to_shutdown) within five seconds. A missing answer counts as an objection.
+    /// Registers this client to be consulted before the local daemon shuts down. The client then receives
+    /// [`Event::ShutdownTest`] and must call [`reply_to_shutdown`](Self::reply_to_shutdown) within five seconds. A
+    /// missing answer counts as an objection.
     fn track_start() -> () = Ask::new(Request::TrackStart { flags: 0 }, |reply| command(reply, Command::TrackStart));
 
     /// Stops the shutdown tests for this client.

@@ -1,4 +1,4 @@
-//! A connection that all threads of a process can share, and the blocking waits on it.
+//! A connection shared by all threads of a process, and blocking waits on it.
 
 use std::{
     collections::VecDeque,
@@ -26,7 +26,7 @@ use crate::{
 pub(crate) struct Core<P: Protocol> {
     /// Process id of the process that opened the connection.
     process: u32,
-    /// Locked for a whole dialogue: replies come in the order of the requests and carry no other mark.
+    /// Locked for a whole dialogue: replies come in the order of the requests and carry no request id.
     replies: Mutex<Replies>,
     /// Locked for one request.
     requests: Mutex<Requests>,
@@ -51,13 +51,13 @@ struct Inbox<P: Protocol> {
     waker: Option<Waker>,
 }
 
-/// How to look for events.
+/// How to check for events.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Look {
-    /// Only in the queue. This costs no system call, but does not detect the end of the connection.
+    /// Check only the queue. This needs no system call, but does not detect disconnection.
     #[cfg_attr(not(feature = "async"), expect(dead_code, reason = "only tasks are told when to look closer"))]
     DecoderState,
-    /// Also at the descriptor.
+    /// Also check the descriptor.
     Closer,
 }
 
@@ -100,7 +100,7 @@ impl<P: Protocol> Core<P> {
         if std::process::id() == self.process { Ok(()) } else { Err(Error::Forked) }
     }
 
-    /// Runs a dialogue to its end on this thread.
+    /// Runs a dialogue to completion on this thread.
     pub(crate) fn converse<D: Dialogue<P>>(&self, mut dialogue: D) -> Result<D::Output, Error> {
         self.check_process()?;
         let mut replies = lock(&self.replies);
@@ -124,7 +124,7 @@ impl<P: Protocol> Core<P> {
         }
     }
 
-    /// Sends a request that has no reply, and waits while flow control does not allow it.
+    /// Sends a request that has no reply, and waits while flow control blocks it.
     pub(crate) fn send(&self, request: &impl Encode, urgency: Urgency) -> Result<(), Error> {
         self.send_within(&mut self.busy_limit(), request, urgency)
     }
@@ -140,7 +140,7 @@ impl<P: Protocol> Core<P> {
             self.give_way(PAUSE)?;
         }
         // The request is in the queue, and an error would tell the program to send it again. So this wait has no limit.
-        // It is short: the daemon reads its notifications also while flow control holds requests.
+        // It is short: the daemon reads its notifications even while flow control holds back requests.
         while !self.try_flush()? {
             self.park()?;
             self.readiness.pause(PAUSE)?;
@@ -254,10 +254,10 @@ impl<P: Protocol> Inbox<P> {
     }
 }
 
-/// Limits how long a call waits for a service that refuses its request, or does not let it send one.
+/// Limits how long a call waits while the service refuses its request or flow control blocks it.
 struct BusyLimit {
     timeout: Option<Duration>,
-    /// When the service was busy for the first time since the call has made progress.
+    /// When the service was first found busy since the call last made progress.
     busy_since: Option<Instant>,
 }
 
@@ -276,8 +276,8 @@ impl BusyLimit {
 struct Reader<'a>(&'a AtomicUsize);
 
 impl<'a> Reader<'a> {
-    /// Must be called before the first look into the inbox. Then a later call sees the reader and parks nothing; events
-    /// that were parked earlier are still in the inbox.
+    /// Must be called before the inbox is first checked. Then a later call sees the reader and parks nothing; events that
+    /// were parked earlier are still in the inbox.
     fn new(readers: &'a AtomicUsize) -> Self {
         readers.fetch_add(1, Ordering::SeqCst);
         Self(readers)
@@ -290,7 +290,7 @@ impl Drop for Reader<'_> {
     }
 }
 
-/// Locks a mutex, also after a panic of another thread: the protected data is consistent between two calls.
+/// Locks a mutex, even if it is poisoned: the protected data is consistent between two calls.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -108,8 +108,8 @@ calls! {
 }
 
 impl Client {
-    /// Sends a message to the group, and waits while flow control does not allow it. The size is limited to 4 GiB.
-    /// Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers reassemble.
+    /// Sends a message to the group, and waits while flow control blocks it. The size is limited to 4 GiB. Messages above
+    /// [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers reassemble.
     ///
     /// Success means that the daemon has accepted the message. It has been sequenced once it comes back as an event. If the
     /// daemon exits before that, the result is unknown. A client without a group gets an error only if the message is sent
@@ -153,8 +153,8 @@ impl Client {
 
 #[cfg(feature = "async")]
 impl AsyncClient {
-    /// Sends a message to the group, and waits while flow control does not allow it. The size is limited to 4 GiB.
-    /// Messages above [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers reassemble.
+    /// Sends a message to the group, and waits while flow control blocks it. The size is limited to 4 GiB. Messages above
+    /// [`ATOMIC_MESSAGE_BYTES_MAX`] are sent in fragments, which the receivers reassemble.
     ///
     /// Success means that the daemon has accepted the message. It has been sequenced once it comes back as an event. If the
     /// daemon exits before that, the result is unknown. A client without a group gets an error only if the message is sent

@@ -1,4 +1,4 @@
-//! The requests and replies of a call, without the way of waiting for them.
+//! The requests and replies of a call, independent of how they are awaited.
 //!
 //! A [`Dialogue`] is one call: it determines the next request and evaluates the reply. Threads and tasks run the same
 //! dialogues.
@@ -33,7 +33,7 @@ pub(crate) trait Protocol: Send + Sync + 'static {
     ) -> Result<Option<Self::Event>, MessageError>;
 }
 
-/// What follows after a reply.
+/// What to do after a reply.
 pub(crate) enum Step<T> {
     Done(T),
     /// Send the next request.

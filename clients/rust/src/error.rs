@@ -1,4 +1,4 @@
-//! Errors of calls, and how to react to them.
+//! Errors of calls, and how to handle them.
 
 use std::io;
 
@@ -98,8 +98,8 @@ enum InvalidDataKind {
 }
 
 impl Error {
-    /// Whether the same call can succeed with a new connection, without any change to this program or its rights: the
-    /// daemon is starting, or was stopped.
+    /// Whether the same call can succeed with a new connection, without any change to this program or its permissions:
+    /// the daemon is starting, or was stopped.
     pub fn is_transient(&self) -> bool {
         matches!(self, Self::NotRunning(_) | Self::Impostor(_) | Self::NotReady | Self::Disconnected)
     }

@@ -19,10 +19,10 @@
 //!
 //! # Behaviour of calls
 //!
-//! - **Calls wait.** Where corosync's C libraries return `CS_ERR_TRY_AGAIN`, these calls wait and retry. This
-//!   happens while the membership changes, while the daemon's queues are full, and while this client has too many
-//!   unread events. `with_busy_timeout` limits it for a client for threads.
-//! - **An error is final** for its call. [`Error`] describes how to react to each kind; each call lists its codes.
+//! - **Calls wait.** Where corosync's C libraries return `CS_ERR_TRY_AGAIN`, these calls wait and retry. This happens
+//!   while the membership changes, while the daemon's queues are full, and while this client has too many unread events.
+//!   `with_busy_timeout` limits the wait for blocking clients.
+//! - **An error is final** for its call. [`Error`] describes how to handle each kind; each call lists its codes.
 //! - **Events must be read** with [`dispatch`](cpg::Client::dispatch) or from the stream. If a client does not read its
 //!   events, the daemon first delays its messages and finally disconnects it.
 //! - **A lost connection is not restored.** [`reconnect`] describes how to start a new one.

@@ -1,4 +1,4 @@
-//! Connecting again after a connection has ended.
+//! Reconnecting after a connection is lost.
 //!
 //! A connection ends when the daemon exits. The next connection starts without state: the process is in no group, tracks
 //! nothing, and has missed the events in between. So the library does not restore connections by itself. Instead, a
@@ -46,7 +46,7 @@ pub struct Backoff {
 }
 
 impl Default for Backoff {
-    /// Tries without a time limit.
+    /// Retries indefinitely.
     fn default() -> Self {
         Self { first: Duration::from_millis(10), longest: Duration::from_secs(1), limit: None }
     }
@@ -99,7 +99,7 @@ impl Backoff {
     }
 }
 
-/// What follows after an attempt.
+/// What to do after an attempt.
 enum Next<T> {
     Session(T),
     Pause(Duration),

@@ -7,9 +7,9 @@ macro_rules! clients {
     ($protocol:ty, $service:literal, $event:ty, $(#[$doc:meta])*) => {
         $(#[$doc])*
         ///
-        /// All threads of the process may use it. Calls run one after the other; [`dispatch`](Self::dispatch) can wait
-        /// at the same time. Calls wait while the membership changes and while queues are full. Events that arrive
-        /// during such a wait are stored, at most 64 MiB, and returned first.
+        /// All threads of the process may use it. Calls run one at a time; [`dispatch`](Self::dispatch) can wait at the
+        /// same time. Calls wait while the membership changes and while queues are full. Events that arrive during such a
+        /// wait are stored, at most 64 MiB, and returned first.
         #[derive(Debug)]
         pub struct Client {
             core: crate::core::Core<$protocol>,
@@ -39,20 +39,19 @@ macro_rules! clients {
             }
 
             /// Limits how long a call waits for a service that is busy, for example because the node is not in a ring.
-            /// The service then refuses requests, or flow control stops them. Without this, the call waits without
-            /// limit.
+            /// The service then refuses requests, or flow control stops them. Without this, the call waits indefinitely.
             ///
-            /// On timeout, the call fails with [`CsError::TryAgain`](crate::CsError::TryAgain). The
-            /// connection can be used again. The time starts anew with each request that the service accepts: a large
-            /// message has many. A reply that takes long, such as that to a reload, is not limited.
+            /// On timeout, the call fails with [`CsError::TryAgain`](crate::CsError::TryAgain). The connection can be
+            /// used again. The timeout restarts with each request that the service accepts: a large message has many. It
+            /// does not apply to slow replies, such as the reply to a reload.
             #[must_use]
             pub fn with_busy_timeout(mut self, timeout: std::time::Duration) -> Self {
                 self.core.limit_busy(timeout);
                 self
             }
 
-            /// Waits for the next event. `None`: no event came within the timeout. Without a timeout it waits without
-            /// limit.
+            /// Waits for the next event. `None`: no event came within the timeout. Without a timeout it waits
+            /// indefinitely.
             ///
             /// # Errors
             /// [`Error::Disconnected`](crate::Error::Disconnected): the connection has ended and all its events are
@@ -133,7 +132,7 @@ macro_rules! clients {
     };
 }
 
-/// Declares a call for both clients, with one documentation and one dialogue.
+/// Declares a call for both clients, with shared documentation and a shared dialogue.
 macro_rules! calls {
     ($(
         $(#[$doc:meta])*

@@ -23,8 +23,8 @@ pub struct Events {
     stream: Stream,
     channel: Channel,
     pool: BytesMut,
-    /// Events that were read, but whose bytes on the stream were not. The bytes are read together when the ring
-    /// is empty. This takes one system call for a burst instead of one for each event.
+    /// Events that were read, but whose doorbell bytes are still on the stream. The bytes are read together when the ring
+    /// is empty, which takes one system call per burst instead of one per event.
     doorbells_due: usize,
 }
 
@@ -63,8 +63,8 @@ impl Events {
                 Silence::Over if self.doorbells_due > 0 => {}
                 // If the connection has ended, the stream is readable, so the caller's next wait returns at once.
                 Silence::Over => return self.try_read(),
-                // An event is written before its byte, so it must be in the ring now. If it is not, the server
-                // rang without an event. The byte is then consumed, or it would wake this client repeatedly.
+                // An event is written before its byte, so it must be in the ring now. If it is not, the server sent a
+                // doorbell without an event. The byte is then consumed, or it would wake this client repeatedly.
                 Silence::Rung => match self.try_read()? {
                     Some(event) => return Ok(Some(event)),
                     None => self.doorbells_due += 1,
@@ -151,7 +151,7 @@ impl Readiness {
         }
     }
 
-    /// Waits for this time, even if events arrive.
+    /// Sleeps for the given time, even if events arrive.
     ///
     /// # Errors
     /// The connection has ended during the wait.

@@ -1,7 +1,7 @@
 //! Checks which user runs the server that answers on a daemon's socket.
 //!
-//! Every user can bind an abstract socket while no daemon holds its name. Such a process could tell clients that there is
-//! quorum, or read what they send. So a client talks only to a server of root or of its own user.
+//! Any user can bind an abstract socket while no daemon holds its name. Such a process could tell clients that there is
+//! quorum, or read what they send. So a client talks only to a server that runs as root or as its own user.
 
 use std::{
     fs, io,
@@ -13,8 +13,8 @@ use crate::shm::{Credentials, peer_credentials};
 
 /// Another user's process that listens on a daemon's socket.
 ///
-/// In a user namespace, all users outside of it look like one (usually 65534, `nobody`). There, the daemon must run in
-/// the same namespace as its clients.
+/// In a user namespace, all outside users map to a single id (usually 65534, `nobody`). There, the daemon must run in the
+/// same namespace as its clients.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
     "@{socket} is held by process {pid} ({program:?}) of user {uid}, which is not the daemon of root or of this user"
@@ -24,7 +24,7 @@ pub struct Impostor {
     pub socket: String,
     /// The process's name. Empty if it is not known.
     pub program: String,
-    /// The process that listens. 0 if it is in another process namespace.
+    /// The process that listens. 0 if it is in another PID namespace.
     pub pid: u32,
     /// Its effective user.
     pub uid: u32,

@@ -42,7 +42,7 @@ pub enum Request {
         /// The node. 0 means this node.
         nodeid: u32,
     },
-    /// Id 6: the number of this node.
+    /// Id 6: the id of this node.
     LocalGet,
     /// Id 7: all nodes reload their configuration. The reply is sent when the reload has finished.
     ReloadConfig,
@@ -62,15 +62,15 @@ pub enum Request {
     },
     /// Id 11: no longer ask this client.
     TrackStop,
-    /// Id 110, which corosync does not have: all members report facts about themselves. The reply is sent when they have,
-    /// or after one or two seconds at the latest. The facts are then in cmap, as `runtime.facts.NODEID`.
+    /// Id 110, which corosync does not have: all members report facts about themselves. The reply is sent once all have
+    /// reported, or after one or two seconds at the latest. The facts are then in cmap, as `runtime.facts.NODEID`.
     Inspect,
     /// Id 111, which corosync does not have: a member will be paused for a while, and the others wait for it. The reply is
     /// sent when all members know.
     ExpectPause {
         /// The member.
         nodeid: u32,
-        /// How long the others wait for it at most, at most [`PAUSE_SECONDS_MAX`]. 0 revokes an earlier announcement.
+        /// Maximum time that the others wait for it, up to [`PAUSE_SECONDS_MAX`]. 0 cancels an earlier announcement.
         seconds: u32,
     },
     /// Id 120, which corosync does not have: a member leaves the ring, and its daemon starts again. The reply is sent
@@ -79,18 +79,20 @@ pub enum Request {
         /// The member.
         nodeid: u32,
     },
-    /// Id 100, which corosync does not have: all nodes change to a new cluster key. The reply is sent when they have.
+    /// Id 100, which corosync does not have: all nodes switch to a new cluster key. The reply is sent once all have
+    /// switched.
     RotateKey {
         /// Whether configured nodes may be absent. They keep the old key.
         allows_absent: bool,
     },
-    /// Id 101, which corosync does not have: all nodes replace their configuration files by this text, and apply it.
-    /// The reply is sent when they have.
+    /// Id 101, which corosync does not have: all nodes replace their configuration files with this text, and apply it.
+    /// The reply is sent once all have applied it.
     ReplaceConfig {
         /// The new text, in the syntax of the current files.
         text: Bytes,
     },
-    /// Id 102, which corosync does not have: this node lets a new machine join, or does not any more.
+    /// Id 102, which corosync does not have: creates or revokes an invitation for a new machine to join through this
+    /// node.
     Invite(Invitation),
 }
 
@@ -99,11 +101,11 @@ pub enum Request {
 pub struct Invitation {
     /// How long it is valid, in seconds. 0 revokes an earlier invitation for the same name.
     pub seconds: u32,
-    /// What the machine must know.
+    /// The secret that the joining machine must know.
     pub secret: InvitationSecret,
     /// The name of the node, without a line break.
     pub name: String,
-    /// The addresses of the node from link 0 on, with a space between them. Empty: the machine reports them.
+    /// The node's addresses, space-separated, starting with link 0. If empty, the machine reports them.
     pub addresses: String,
 }
 
@@ -249,7 +251,7 @@ pub enum Reply {
     GetNodeAddrs(Result<Vec<IpAddr>, CsError>),
     /// This node's id.
     LocalGet {
-        /// The node's number.
+        /// The node id.
         nodeid: u32,
     },
     /// `FailedOperation` if the node is not configured, `NotSupported` if the requested version does not exist.
@@ -292,7 +294,7 @@ pub struct Interface {
 /// The state of the links to one node.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct NodeStatus {
-    /// The node's number.
+    /// The node id.
     pub nodeid: u32,
     /// Whether at least one link is connected.
     pub reachable: bool,
@@ -394,7 +396,7 @@ mod family {
 /// Size of an address in a message, for both families.
 const ADDRESS_BYTES: usize = 16;
 
-/// The start of a text: as many whole characters as fit into this many bytes.
+/// The longest prefix of a string that fits into this many bytes without splitting a character.
 fn beginning(text: &str, bytes_max: usize) -> &str {
     let fits = (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end));
     fits.unwrap_or_default()

@@ -1,4 +1,4 @@
-//! The cmap service's messages: the map of keys and values.
+//! The cmap service's messages: the key-value store.
 //!
 //! The types for keys and values are here too, because clients and the daemon both use them.
 
@@ -70,7 +70,7 @@ pub enum Request {
     },
     /// Stops reporting changes.
     TrackDelete {
-        /// The handle of the tracking.
+        /// The tracker's handle.
         handle: u64,
     },
     /// Selects the map for all later requests of this connection.
@@ -97,9 +97,9 @@ pub enum Reply {
     IterNext(Result<Entry, CsError>),
     /// The reply to [`Request::IterFinalize`].
     IterFinalize(CsError),
-    /// The reply to [`Request::TrackAdd`]: the tracking's handle.
+    /// The reply to [`Request::TrackAdd`]: the tracker's handle.
     TrackAdd(Result<u64, CsError>),
-    /// The reply to [`Request::TrackDelete`]: the number that the client chose for this tracking.
+    /// The reply to [`Request::TrackDelete`]: the number that the client chose for this tracker.
     TrackDelete(Result<u64, CsError>),
     /// The reply to [`Request::SetCurrentMap`].
     SetCurrentMap(CsError),
@@ -112,7 +112,7 @@ pub enum Found {
     Size {
         /// The value's type.
         kind: Kind,
-        /// The value's length in bytes. A text counts with its terminating zero.
+        /// The value's length in bytes. A string includes its terminating zero.
         bytes: u64,
     },
     /// The value itself.
@@ -126,14 +126,14 @@ pub struct Entry {
     pub key: Key,
     /// The type of the key's value.
     pub kind: Kind,
-    /// The value's length in bytes. A text counts with its terminating zero.
+    /// The value's length in bytes. A string includes its terminating zero.
     pub bytes: u64,
 }
 
 /// A change of a tracked key.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Event {
-    /// The number that the client chose for this tracking.
+    /// The number that the client chose for this tracker.
     pub instance: u64,
     /// The key that changed.
     pub key: Key,
@@ -184,7 +184,7 @@ impl Change {
     }
 }
 
-/// The bits of a tracking's type. The first three are also the event codes.
+/// The bits of a tracker's type. The first three are also the event codes.
 pub mod track {
     /// Report removed keys.
     pub const DELETE: i32 = 1;

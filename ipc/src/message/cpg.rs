@@ -92,7 +92,7 @@ impl Reason {
 /// A process in a group, as messages list it.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Address {
-    /// The number of the process's node.
+    /// The id of the process's node.
     pub nodeid: u32,
     /// The process id on that node.
     pub pid: u32,
@@ -197,7 +197,7 @@ pub enum Request {
         /// The group's name, as in [`Request::Join`].
         group: Option<GroupName>,
     },
-    /// Id 4: request the number of this node.
+    /// Id 4: request the id of this node.
     LocalGet,
     /// Id 5: start an iteration over groups and members.
     IterationInitialize {
@@ -293,7 +293,7 @@ pub enum Reply {
     MembershipGet(Vec<Address>),
     /// This node's id.
     LocalGet {
-        /// The node's number.
+        /// The node id.
         nodeid: u32,
     },
     /// The handle of an iteration; 0 with an error.
@@ -319,7 +319,7 @@ pub enum Event {
     Deliver {
         /// The group's name.
         group: GroupName,
-        /// The number of the sender's node.
+        /// The sender's node id.
         nodeid: u32,
         /// The sender's process id.
         pid: u32,
@@ -357,7 +357,7 @@ pub enum Event {
     TotemConfigurationChange {
         /// The ring's id.
         ring: RingId,
-        /// The numbers of the ring's nodes, in ascending order, at most 128.
+        /// The ids of the ring's nodes, in ascending order, at most 128.
         members: Vec<u32>,
     },
 }

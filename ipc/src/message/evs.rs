@@ -113,9 +113,9 @@ pub enum Reply {
     MulticastGroups(CsError),
     /// The latest configuration, transitional or regular.
     MembershipGet {
-        /// The number of the daemon's node.
+        /// The id of the daemon's node.
         local: u32,
-        /// The numbers of the configuration's nodes, in ascending order.
+        /// The ids of the configuration's nodes, in ascending order.
         members: Vec<u32>,
     },
 }
@@ -125,7 +125,7 @@ pub enum Reply {
 pub enum Event {
     /// Id 0: a message to one or more of the client's groups.
     Deliver {
-        /// The number of the sender's node.
+        /// The sender's node id.
         nodeid: u32,
         /// The payload.
         message: Bytes,
@@ -142,7 +142,7 @@ pub struct Configuration {
     /// The ring of the messages that follow. For a transitional configuration this is the old ring, for a regular
     /// configuration the new one.
     pub ring: RingId,
-    /// The numbers of its nodes, in ascending order.
+    /// The ids of its nodes, in ascending order.
     pub members: Vec<u32>,
     /// Nodes of the previous configuration that are not in this one. Only a transitional configuration has them.
     pub left: Vec<u32>,

@@ -97,7 +97,7 @@ impl<'a> Fields<'a> {
     pub(super) fn slice(self, offset: usize, bytes: usize) -> Result<Bytes, MessageError> {
         let end = offset.saturating_add(bytes);
         self.need(end)?;
-        // A small part must not keep the memory of a large message.
+        // A small slice must not keep a large message's buffer alive.
         let is_small = self.message.len() > PADDED_BYTES_MIN && bytes < self.message.len() / 2;
         Ok(if is_small {
             Bytes::copy_from_slice(&self.message[offset..end])

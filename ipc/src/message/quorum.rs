@@ -93,7 +93,7 @@ pub enum Event {
         quorate: bool,
         /// The sequence number of the ring.
         ring_seq: u64,
-        /// The numbers of the ring's nodes.
+        /// The ids of the ring's nodes.
         members: Arc<[u32]>,
     },
     /// Id 6, model 1: quorum or the members have changed.
@@ -102,7 +102,7 @@ pub enum Event {
         quorate: bool,
         /// The id of the ring.
         ring: RingId,
-        /// The numbers of the ring's nodes.
+        /// The ids of the ring's nodes.
         members: Arc<[u32]>,
     },
     /// Id 7, model 1: the members have changed. The effect on quorum is reported later, in a
@@ -110,7 +110,7 @@ pub enum Event {
     NodeListNotification {
         /// The id of the ring.
         ring: RingId,
-        /// The numbers of the ring's nodes.
+        /// The ids of the ring's nodes.
         members: Arc<[u32]>,
         /// Nodes that were not in the previous ring.
         joined: Arc<[u32]>,

@@ -5,7 +5,7 @@ use super::{ClientId, Service};
 /// The statistics of one connected client.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct ClientStats {
-    /// The number of the connection.
+    /// The connection id.
     pub client: ClientId,
     /// The service that the client is connected to.
     pub service: Service,
@@ -38,7 +38,7 @@ pub struct ClientStats {
 /// The statistics of all clients of a server.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ServerStats {
-    /// The connected clients, in ascending order of their numbers.
+    /// The connected clients, in ascending order of their ids.
     pub clients: Vec<ClientStats>,
     /// Number of connections that have ended since the start.
     pub closed: u64,

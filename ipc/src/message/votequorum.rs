@@ -119,7 +119,7 @@ pub enum Reply {
 /// The state of one node, and of the cluster as this node sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Info {
-    /// The number of the node.
+    /// The node id.
     pub nodeid: u32,
     /// Whether the node is a member.
     pub state: NodeState,
@@ -200,7 +200,7 @@ impl InfoFlags {
 /// A node and its state. In a notification, node 0 is the quorum device.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Node {
-    /// The number of the node.
+    /// The node id.
     pub nodeid: u32,
     /// Whether the node is a member.
     pub state: NodeState,
@@ -231,7 +231,7 @@ pub enum Event {
         context: u64,
         /// The id of the ring.
         ring: RingId,
-        /// The numbers of the ring's nodes.
+        /// The ids of the ring's nodes.
         members: Arc<[u32]>,
     },
 }

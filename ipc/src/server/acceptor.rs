@@ -1,12 +1,11 @@
-//! The thread that accepts and closes connections, and works on the files of shared memory.
+//! The thread that accepts and closes connections, and manages the shared-memory files.
 //!
-//! Untrusted processes decide how long such work takes: how often they connect, what they send along, and what they do
-//! with the files. So the loop, which must never wait, gets only clients that are admitted and whose files exist. It returns
-//! their connections when they have ended.
+//! Untrusted processes control how long this work takes, through how often they connect, what they send, and what they do
+//! with the files. So the event loop, which must never block, receives only admitted clients whose files exist. It hands
+//! their connections back for closing.
 //!
-//! The system has no means to refuse a user before its connection is accepted, so accepting has a CPU budget.
-//! When it is used up, connections wait in the queues of the sockets, and clients are refused by the system when a queue
-//! is full. They can try again.
+//! The kernel cannot reject a user before the connection is accepted, so accepting has a CPU budget. When the budget is
+//! spent, connections wait in the listen backlogs, and the kernel refuses clients when a backlog is full. They can retry.
 //!
 //! ```text
 //! connect -> budget -> quota, turn -> hello -> access rules -> files, answer -> client maps the files -> Admitted -> loop
@@ -46,18 +45,18 @@ use crate::{
     shm::{Protection, SharedMemory, peer_credentials, remove_leftovers},
 };
 
-/// The loop's ends of the queues to and from the thread. The thread ends when this value is dropped.
+/// The loop's ends of the queues to and from the thread. The thread exits when this value is dropped.
 #[derive(Debug)]
 pub(super) struct AcceptorHandle {
     commands: Sender<AcceptorCommand>,
     admitted: Receiver<Admitted>,
-    /// What descriptors the clients' sockets can hold.
+    /// Which descriptors clients can pass over their sockets.
     pub(super) descriptors: Descriptors,
-    /// Closed when the thread has ended.
+    /// Closed when the thread has exited.
     ended: mpsc::Receiver<()>,
 }
 
-/// What the loop wants done.
+/// A command from the event loop.
 #[derive(Debug)]
 pub(super) enum AcceptorCommand {
     /// Whether clients are admitted, or asked to connect again later.
@@ -66,7 +65,7 @@ pub(super) enum AcceptorCommand {
     SetRules(AccessRules),
     /// A connection has ended.
     Close(Box<Ended>),
-    /// The server ends.
+    /// The server is shutting down.
     End,
 }
 
@@ -82,7 +81,7 @@ pub(super) struct Admitted {
     pub(super) channel: ClientChannel,
 }
 
-/// What is left of a connection.
+/// The remaining resources of a closed connection.
 #[derive(Debug)]
 pub(super) struct Ended {
     pub(super) owner: QuotaOwner,
@@ -101,7 +100,7 @@ impl AcceptorHandle {
         self.admitted.take()
     }
 
-    /// Whether there are admitted clients for which the descriptor is not readable.
+    /// Whether there are admitted clients that the descriptor does not signal.
     pub(super) fn has_more(&self) -> bool {
         self.admitted.has_more()
     }
@@ -127,9 +126,9 @@ pub(super) struct Acceptor {
     epoll: OwnedFd,
     instance: Option<String>,
     listeners: Vec<Listener>,
-    /// Indexes in the list of listeners where connections wait.
+    /// Indexes of the listeners that have connections waiting.
     waiting: VecDeque<usize>,
-    /// The CPU time for accepting connections.
+    /// The CPU budget for accepting connections.
     share: Share<Instant>,
     /// Services whose socket names other users have taken.
     taken: Vec<Service>,
@@ -174,7 +173,7 @@ impl Acceptor {
     /// If other users have taken some of the names, the thread tries again until these are free.
     ///
     /// # Errors
-    /// Another daemon is running, or the system refuses something.
+    /// Another daemon is running, or a system call failed.
     pub(super) fn start(settings: ServerSettings) -> Result<AcceptorHandle, BindError> {
         let ServerSettings { services, instance, transport, rules, limits } = settings;
         let limits = Limits { connections_max: limits.connections_max.min(SLOTS), ..limits };
@@ -254,7 +253,7 @@ impl Acceptor {
         while !self.is_ending {
             let wait = self.next_due().map(|due| due.saturating_duration_since(Instant::now()));
             let wait = wait.and_then(|wait| Timespec::try_from(wait).ok());
-            // An error means that a signal has ended the wait.
+            // An error means that a signal interrupted the wait.
             if let Ok((events, _)) = epoll::wait(&self.epoll, &mut space, wait.as_ref()) {
                 for event in events.iter() {
                     self.on_event(event.data.u64(), event.flags);
@@ -302,7 +301,7 @@ impl Acceptor {
         }
     }
 
-    /// Handles everything whose time has arrived.
+    /// Handles all expired deadlines.
     fn on_time(&mut self, now: Instant) {
         let is_due = |(_, pending): &(&u64, &PendingConnection)| pending.due.min(pending.until) <= now;
         let due: Vec<u64> = self.pending_connections.iter().filter(is_due).map(|(id, _)| *id).collect();
@@ -319,8 +318,8 @@ impl Acceptor {
         }
     }
 
-    /// Accepts the connections that wait, until none is left or the share of the CPU is used up. The sockets take
-    /// turns, so that a flood at one of them does not delay clients of the other services.
+    /// Accepts waiting connections until none is left or the CPU budget is spent. Sockets are served round-robin, so that
+    /// a flood on one does not delay clients of the other services.
     fn accept_waiting(&mut self, now: Instant) {
         if self.waiting.is_empty() {
             return;
@@ -366,8 +365,7 @@ impl Acceptor {
         true
     }
 
-    /// Admits a connection to the pending connections, whose hellos are read, or closes it. This must take as little time
-    /// as possible.
+    /// Adds a connection to the pending set, where its hello is read, or closes it. Must be as cheap as possible.
     fn enter(&mut self, socket: OwnedFd, service: Service, now: Instant) {
         let Ok(credentials) = peer_credentials(socket.as_fd()) else { return self.closer.close(socket) };
         let owner = QuotaOwner::of(credentials, &self.rules);
@@ -391,7 +389,7 @@ impl Acceptor {
         }
     }
 
-    /// Takes a pending connection as far as it gets now.
+    /// Advances a pending connection as far as possible without blocking.
     fn advance(&mut self, id: u64, now: Instant, has_hung_up: bool) {
         let Some(mut pending) = self.pending_connections.remove(&id) else { return };
         match self.next_step(id, &mut pending, now) {
@@ -443,7 +441,7 @@ impl Acceptor {
             return Err(Errno::ACCESS);
         }
         if owner != pending.owner {
-            // The rules have changed since it has connected.
+            // The rules have changed since it connected.
             self.quota.enter(now, owner, &pending.socket, &self.limits).map_err(|_| Errno::AGAIN)?;
             self.quota.left(now, pending.owner);
             pending.owner = owner;
@@ -522,7 +520,7 @@ impl Acceptor {
         }
     }
 
-    /// Accepts no connections until this time. They wait in the queues of the sockets.
+    /// Accepts no connections until this time. They wait in the listen backlogs.
     fn pause(&mut self, until: Instant) {
         self.paused_until = self.paused_until.max(Some(until));
         self.watch_listeners(EventFlags::empty());
@@ -565,7 +563,7 @@ impl Acceptor {
     }
 }
 
-/// Binds the sockets of these services. Returns the services whose names other users have taken, too.
+/// Binds the sockets of these services. Also returns the services whose names other users have taken.
 fn bind_all(
     instance: Option<&str>,
     services: &[Service],
@@ -589,14 +587,15 @@ fn bind_all(
             Err(error) => return Err(socket(error)),
         }
     }
-    // Another daemon would have all names. If one was free, the unknown client is no daemon.
+    // Another daemon would hold all the names. If one was free, the unknown process is not a daemon.
     match unknown {
         Some(in_use) if listeners.is_empty() => Err(in_use),
         _ => Ok((listeners, taken)),
     }
 }
 
-/// What clients' sockets can hold. If another user has taken all names, there is no socket that the kernel has answered for.
+/// Which descriptors clients can pass. If another user has taken all names, there is no socket on which the kernel's support
+/// was probed.
 fn descriptors_of(listeners: &[Listener]) -> Descriptors {
     let refuse = |listener: &Listener| listener.descriptors == Descriptors::Refused;
     if !listeners.is_empty() && listeners.iter().all(refuse) {
@@ -631,27 +630,27 @@ fn process_name(pid: u32) -> String {
 
 /// The socket is read until it is empty, so only changes are reported.
 const PENDING_EVENTS: EventFlags = EventFlags::IN.union(EventFlags::RDHUP).union(EventFlags::ET);
-/// The epoll key of the queue of orders.
+/// The epoll key of the command queue.
 const ORDERS_KEY: u64 = u64::MAX;
 /// The keys of pending connections start after this number. Smaller keys are indexes in the list of listeners.
 const PENDING_KEY_FIRST: u64 = 1 << 16;
-/// Most connections that are accepted from one socket before the next one has its turn.
+/// Maximum number of connections accepted from one socket before moving to the next.
 const ACCEPTS_MAX: usize = 64;
-/// CPU time after which connections of clients that were accepted continue.
+/// CPU time after which accepting yields to the connections already accepted.
 const SLICE: Duration = Duration::from_millis(5);
-/// How long no connections are accepted after the system had no descriptor left.
+/// How long accepting pauses after running out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// After this number of refused connections, the thread pauses, even if its share is not used up.
+/// After this number of refused connections, the thread pauses, even if its CPU budget is not spent.
 const FLOOD: usize = 32;
-/// How long connections then wait in the queues of the sockets. Accepting many at once takes less time than a wake-up for
-/// each. The queues should not get full meanwhile, because libqb's clients then fail.
+/// How long connections then wait in the listen backlogs. Accepting many at once takes less time than a wake-up for each.
+/// The backlogs should not fill up during the pause, because libqb's clients then fail.
 pub(super) const FLOOD_PAUSE: Duration = Duration::from_millis(10);
-/// Time between two attempts to bind a name that another client has taken.
+/// Time between two attempts to bind a name that another process has taken.
 const BIND_RETRY: Duration = Duration::from_millis(500);
 /// How long the server waits for the base directory of clients' files when it starts. Usually, this takes less than a
 /// millisecond.
 const FIND_MAX: Duration = Duration::from_secs(2);
-/// How long the server waits for the end of the thread.
+/// How long the server waits for the thread to exit.
 const END_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -11,8 +11,8 @@ use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime,
 };
 
-/// A timer that is rarely set, because each change is a system call. It may expire too early: then the server looks
-/// once for nothing.
+/// A timer that is rarely set, because each change is a system call. It may fire early, which causes one spurious
+/// wake-up.
 #[derive(Debug)]
 pub(super) struct Alarm {
     timer: OwnedFd,
@@ -27,7 +27,7 @@ impl Alarm {
     }
 
     /// The descriptor becomes readable at `due`, and is not readable before. The exception is a timer that was set for an
-    /// earlier time: it expires once for nothing. `None`: there is no deadline.
+    /// earlier time: it fires once spuriously. `None`: there is no deadline.
     pub(super) fn set(&mut self, due: Option<Instant>, now: Instant) {
         if !must_change(self.armed, due, now) {
             return;
@@ -48,7 +48,7 @@ impl AsFd for Alarm {
     }
 }
 
-/// Whether a timer that is set to `armed` must be set anew for `due`.
+/// Whether a timer that is set to `armed` must be re-armed for `due`.
 fn must_change(armed: Option<Instant>, due: Option<Instant>, now: Instant) -> bool {
     match armed {
         None => due.is_some(),

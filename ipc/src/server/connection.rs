@@ -43,11 +43,11 @@ pub(super) struct Connection {
     pub(super) is_blocked: bool,
     /// Whether it is in the server's list of clients with doorbells to ring.
     pub(super) is_dirty: bool,
-    /// Whether the thread for zero-copy buffers has a request of this client. No other request is read meanwhile.
+    /// Whether the zero-copy thread is handling a request from this client. No other request is read until it finishes.
     pub(super) awaits_buffer: bool,
     /// Whether that thread may hold buffers of this client.
     pub(super) has_buffers: bool,
-    /// Whether the socket is polled for room to write.
+    /// Whether the socket is polled for writability.
     pub(super) wants_room: bool,
     /// When to try again to send the queued events. `None` if no events are queued.
     pub(super) retry: Option<Retry>,
@@ -73,13 +73,13 @@ enum Queued {
     /// Most events wait in encoded form. The event itself may hold a slice of a large buffer, which would then stay
     /// allocated.
     Encoded(Box<[u8]>),
-    /// A large value of cmap, or a large message. It has memory of its own, and all clients that wait for it share that.
-    /// A message in pieces can keep up to twice its length, which the limits do not count.
+    /// A large cmap value or a large message. It has its own allocation, shared by all clients that wait for it. A
+    /// message in pieces can pin up to twice its length, which the limits do not count.
     SharedResources(Box<Event>),
 }
 
-/// The events that a client has not read when its connection ends. The clients of one user can leave millions together. To
-/// free them all at once takes longer than the loop may block.
+/// The events that a client has not read when its connection ends. The clients of one user can leave millions in total.
+/// Freeing them all at once takes longer than the loop may block.
 #[derive(Debug)]
 pub(super) struct Unread(VecDeque<Queued>);
 
@@ -140,7 +140,7 @@ impl Budget {
 pub(super) struct SharedResources<'a> {
     pub(super) memory: &'a mut BufferPool,
     pub(super) limits: &'a Limits,
-    /// Bytes of queued events that may still be copied in this turn of the loop.
+    /// Bytes of queued events that may still be copied in this loop iteration.
     pub(super) copy_budget: &'a mut usize,
     /// Bytes of queued events of all clients.
     pub(super) queued_bytes: &'a mut usize,
@@ -157,7 +157,7 @@ pub(super) enum TurnEnd {
     MoreToCome,
     /// Multicasts are held back, and the client's next request is one.
     Held,
-    /// The thread for zero-copy buffers must handle this request.
+    /// The zero-copy thread must handle this request.
     Buffer(ZeroCopy),
 }
 
@@ -337,8 +337,8 @@ impl Connection {
         Ok(())
     }
 
-    /// A client that has too many unread events may not begin another large message. Its library returns this reply
-    /// to the client at once, so the client can read its events.
+    /// A client that has too many unread events may not start another large message. Its library returns this reply to
+    /// the application at once, so the client can read its events.
     fn refuses_fragment(&mut self, request: &Request) -> bool {
         let Request::Cpg(cpg::Request::PartialMulticast { kind, .. }) = request else { return false };
         if !self.sends_fragments {
@@ -496,7 +496,7 @@ impl Encode for Queued {
 pub(super) enum Stream {
     Open,
     Closed,
-    /// The client has sent descriptors, which the protocol does not have.
+    /// The client has sent descriptors, which the protocol does not allow.
     WithDescriptors,
 }
 
@@ -513,9 +513,9 @@ pub(super) enum Doorbells {
 const BEHIND_SHARE: usize = 4;
 /// The flow-control value with which libraries still send all requests except cpg multicasts.
 const NO_MULTICASTS: u32 = 2;
-/// Size from which on an event with a value of cmap is shared.
+/// Minimum size at which an event with a cmap value is shared between clients.
 const VALUE_BYTES_SHARED: usize = 1024;
-/// The same for an event with a message. A smaller one may be in one buffer with others.
+/// The same for an event with a message. A smaller one may share a buffer with others.
 const MESSAGE_BYTES_SHARED: usize = 64 * 1024;
 /// Memory that a queued event needs besides its bytes.
 const EVENT_OVERHEAD_BYTES: usize = 64;

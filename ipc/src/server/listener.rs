@@ -39,7 +39,7 @@ pub enum BindError {
     /// `/dev/shm` cannot be opened.
     #[error("cannot use /dev/shm: {0}")]
     SharedMemory(std::io::Error),
-    /// The system returned no descriptor or no thread.
+    /// Creating a descriptor or a thread failed.
     #[error("cannot create a descriptor or a thread: {0}")]
     System(std::io::Error),
 }
@@ -49,7 +49,7 @@ pub enum BindError {
 pub(super) struct Listener {
     pub(super) service: Service,
     pub(super) socket: OwnedFd,
-    /// What applies to the sockets that it accepts, too.
+    /// Also applies to the sockets that it accepts.
     pub(super) descriptors: Descriptors,
 }
 
@@ -89,12 +89,12 @@ impl Holder {
         let address = abstract_address(&socket_name(instance, service))?;
         match net::connect(&socket, &address) {
             Ok(()) => {
-                // These are the credentials at the time when it began to listen.
+                // These are the credentials from when it called `listen`.
                 let Credentials { uid, pid, .. } = peer_credentials(socket.as_fd())
                     .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
                 Ok(Self { uid: Some(uid), pid: Some(pid), listens: true })
             }
-            // So many connections wait for it that this one was refused.
+            // Its backlog is full, so this connection was refused.
             Err(Errno::AGAIN) => Ok(Self { uid: user_of(&address), pid: None, listens: true }),
             Err(_) => Ok(Self { uid: user_of(&address), pid: None, listens: false }),
         }

@@ -1,8 +1,8 @@
 //! A queue between two threads, with a descriptor to wait on.
 //!
-//! The loop uses both ends, and never waits for the other thread. The kernel may interrupt a thread of ordinary priority
-//! in the middle of a send. Rust's channel would then let its receiver spin. So the descriptor counts the messages that
-//! are complete, and the receiver takes no others.
+//! The loop uses both ends, and never blocks on the other thread. The kernel may preempt a normal-priority thread in the
+//! middle of a send. Rust's channel would then make the receiver spin. So the descriptor counts the messages that are
+//! complete, and the receiver takes no others.
 
 use std::{
     io,
@@ -15,14 +15,14 @@ use rustix::{
     io::{read, write},
 };
 
-/// The end that sends. There is only one for each queue, or the count would not tell which messages are complete.
+/// The sending end. There is only one for each queue, or the count would not show which messages are complete.
 #[derive(Debug)]
 pub(super) struct Sender<T> {
     queue: mpsc::Sender<T>,
     count: Arc<OwnedFd>,
 }
 
-/// The end that receives.
+/// The receiving end.
 #[derive(Debug)]
 pub(super) struct Receiver<T> {
     queue: mpsc::Receiver<T>,
@@ -34,7 +34,7 @@ pub(super) struct Receiver<T> {
 /// Creates a queue.
 ///
 /// # Errors
-/// There are no descriptors.
+/// Out of file descriptors.
 pub(super) fn mailbox<T>() -> io::Result<(Sender<T>, Receiver<T>)> {
     let count = Arc::new(eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?);
     let (sender, receiver) = mpsc::channel();
@@ -64,7 +64,7 @@ impl<T> Receiver<T> {
         self.queue.try_recv().ok()
     }
 
-    /// Whether there are messages for which the descriptor is not readable.
+    /// Whether there are messages that the descriptor does not signal.
     pub(super) fn has_more(&self) -> bool {
         self.complete > 0
     }
@@ -75,7 +75,7 @@ impl<T> Receiver<T> {
             if let Some(message) = self.take() {
                 return message;
             }
-            // An error means that a signal has ended the wait.
+            // An error means that a signal interrupted the wait.
             let _ = poll(&mut [PollFd::new(&*self.count, PollFlags::IN)], None);
         }
     }

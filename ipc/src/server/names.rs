@@ -1,6 +1,6 @@
-//! The users who have bound abstract socket names, as the kernel knows them: sock_diag(7).
+//! Looks up which user has bound an abstract socket name, using sock_diag(7).
 //!
-//! A process that binds a name and accepts no connections cannot be asked who it is.
+//! A process that binds a name and accepts no connections cannot be identified by connecting to it.
 
 use std::iter::from_fn;
 
@@ -9,7 +9,7 @@ use rustix::{
     net::{self, AddressFamily, RecvFlags, SendFlags, SocketAddrUnix, SocketFlags, SocketType, netlink},
 };
 
-/// The user whose process has bound this abstract address. `None` if no process has, or if the kernel does not tell it:
+/// The user whose process has bound this abstract address. `None` if no process has, or if the kernel does not report it:
 /// Linux before 5.3, or without `CONFIG_UNIX_DIAG`.
 pub(super) fn user_of(address: &SocketAddrUnix) -> Option<u32> {
     let wanted = [&[0], address.abstract_name()?].concat();
@@ -92,7 +92,7 @@ fn attributes(mut data: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
 /// The kernel sends the list in pieces of at most this size.
 const ANSWER_BYTES: usize = 32 * 1024;
-/// The list of some hundred thousand sockets. Any user can make it longer.
+/// Enough for a few hundred thousand sockets. Bounded, because any user can make the list longer.
 const ANSWERS_MAX: usize = 1024;
 
 #[cfg(test)]

@@ -37,20 +37,20 @@ pub(super) struct PendingConnection {
     pub(super) until: Instant,
 }
 
-/// How far a pending connection has got.
+/// The set-up stage of a pending connection.
 #[derive(Debug)]
 pub(super) enum Stage {
-    /// Its user has connected too often, and its turn comes later.
+    /// Delayed, because its user has exceeded the connection rate limit.
     Queued,
     /// It has not sent its complete hello.
     Greeting(Greeting),
-    /// It has its answer, and maps the files that the answer names.
+    /// It has received the answer and is mapping the files named in it.
     Attaching {
         /// The server's ends.
         channel: Box<ClientChannel>,
         /// The files.
         directory: Directory,
-        /// Time between two looks, because there is no event when the client is ready.
+        /// Polling interval; no event signals that the client is ready.
         pause: Duration,
     },
 }
@@ -93,7 +93,7 @@ impl PendingConnection {
             ClientChannel::create(transport, &mut directory, self.service, self.credentials)
                 .map_err(errno)?;
         let is_answered = self.answer(&welcome);
-        // Also if the client is gone: others may have sent something to its channel already.
+        // Even if the client is gone: others may have sent something to its channel already.
         self.stage = Stage::Attaching { channel: Box::new(channel), directory, pause: LOOK_FIRST };
         (self.due, self.until) = (now + LOOK_FIRST, now + ATTACH_MAX);
         if is_answered { Ok(()) } else { Err(Errno::PIPE) }
@@ -140,8 +140,8 @@ impl Greeting {
 
 /// How long a client may take to map its files. A library does it at once, but its process may be stopped.
 const ATTACH_MAX: Duration = Duration::from_secs(60);
-/// When the server looks for the first time whether the client has mapped its files. Usually, the client's first request
-/// tells it earlier.
+/// Delay before the server first checks whether the client has mapped its files. Usually the client's first request
+/// arrives earlier.
 const LOOK_FIRST: Duration = Duration::from_millis(1);
-/// Longest time between two looks.
+/// Maximum interval between two checks.
 const LOOK_LAST: Duration = Duration::from_millis(50);

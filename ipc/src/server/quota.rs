@@ -1,4 +1,4 @@
-//! Limits on the connections of each user. Root and the server's own user have none but the total.
+//! Per-user connection limits. Root and the server's own user are subject only to the total limit.
 
 use std::{
     collections::BTreeMap,
@@ -17,7 +17,7 @@ pub(super) enum QuotaOwner {
     Privileged,
     /// Another user who may connect.
     User(u32),
-    /// All users who may not connect. One person can have thousands of user ids, in a container of his own.
+    /// All users who may not connect, counted together, because one person can have thousands of user ids in a container.
     Unauthorised,
 }
 
@@ -34,7 +34,7 @@ impl QuotaOwner {
     }
 }
 
-/// Counts the connections of each owner, and spaces out their beginnings.
+/// Counts the connections of each owner, and rate-limits new ones.
 #[derive(Debug, Default)]
 pub(super) struct ConnectionQuota {
     /// All owners but the privileged one.
@@ -92,8 +92,8 @@ impl ConnectionQuota {
         }
     }
 
-    /// Creating the files for a connection has taken this CPU time. The owner's next connections begin later if it was
-    /// long, so that they use 1/[`PART`] of a CPU at most.
+    /// Charges the CPU time spent on creating a connection's files. If it was high, the owner's next connections are
+    /// delayed, so that they use 1/[`PART`] of a CPU at most.
     pub(super) fn charge(&mut self, owner: QuotaOwner, used: Duration, limits: &Limits) {
         if let Some(usage) = self.owners.get_mut(&owner) {
             usage.busy_until += (used * PART).saturating_sub(limits.connect_interval);
@@ -118,7 +118,7 @@ fn is_reserved(descriptor: i32, limits: &Limits) -> bool {
     u64::try_from(descriptor).unwrap_or(0).saturating_add(limits.descriptors_reserved) >= reserve_from
 }
 
-/// The divisor of the share of a CPU that one user's connections may use.
+/// One user's connections may use 1/`PART` of a CPU.
 const PART: u32 = 32;
 /// How many connections of one user are served without a pause.
 const BURST: u32 = 64;

@@ -35,7 +35,7 @@ pub struct AccessRules {
 }
 
 impl AccessRules {
-    /// Whether they let this client connect. Those of user 0 and of the server's own user need no rule.
+    /// Whether the rules allow this client to connect. Root and the server's own user need no rule.
     pub(super) fn permit(&self, client: Credentials) -> bool {
         client.gid == 0 || self.uids.contains(&client.uid) || self.gids.contains(&client.gid)
     }
@@ -53,10 +53,10 @@ pub struct Limits {
     pub connections_max: usize,
     /// Connections of one user. It does not apply to user 0 and the server's own user.
     pub connections_per_user_max: usize,
-    /// Connections of all users together who may not connect. They end as soon as the client has sent its hello.
+    /// Total connections of users who may not connect. They are closed as soon as the client has sent its hello.
     pub unauthorised_max: usize,
-    /// Shortest time between two connections of one such user. After a pause, 64 connections are served at once. More of
-    /// them wait for their turn.
+    /// Minimum interval between two connections of one such user. After an idle period, a burst of 64 is served at once;
+    /// further connections are delayed.
     pub connect_interval: Duration,
     /// Descriptors reserved for the cluster and for privileged users. Other users are refused once only these are
     /// left.
@@ -89,7 +89,8 @@ impl Default for Limits {
             // For some twenty clients that use several services.
             connections_per_user_max: 64,
             unauthorised_max: 16,
-            // Creating the files for a connection takes about a millisecond. Where it takes longer, so does this.
+            // Creating the files for a connection takes about a millisecond. Where it takes longer, the interval grows to
+            // match.
             connect_interval: Duration::from_millis(30),
             descriptors_reserved: 64,
             handshake_timeout: Duration::from_secs(2),
@@ -132,7 +133,7 @@ pub enum Input {
         client: ClientId,
         /// The credentials of the client's process.
         credentials: Credentials,
-        /// The reason for the end of the connection.
+        /// Why the connection ended.
         cause: GoneCause,
     },
 }
@@ -151,7 +152,8 @@ pub enum GoneCause {
         /// The limit in bytes, [`Limits::event_queue_bytes_max`].
         max: usize,
     },
-    /// The unread events of all clients exceed the limit. The clients of this user have the most, and this one of them.
+    /// The unread events of all clients exceed the limit. This user has the largest backlog, and this client the largest
+    /// among that user's.
     #[error("{bytes} bytes of unread events, the limit for all clients is {max}; this user has the most")]
     EventQueuesFull {
         /// Bytes that would be queued for all clients.
@@ -174,7 +176,7 @@ pub enum GoneCause {
     /// The client's request is invalid.
     #[error("invalid request: {0}")]
     Message(#[from] MessageError),
-    /// The client sends descriptors. The protocol has none, and closing them can take long.
+    /// The client sends descriptors. The protocol has none, and closing them can be slow.
     #[error("the client sent file descriptors")]
     Descriptors,
     /// A system call on the client's socket failed.

@@ -154,7 +154,7 @@ fn link_status_in(fields: Fields<'_>, offset: usize) -> Result<Option<LinkStatus
     }))
 }
 
-/// Truncates a text to this many bytes. Text that was not valid UTF-8 became longer when it was decoded.
+/// Truncates a string to this many bytes. Text that was not valid UTF-8 became longer when it was decoded.
 fn cut(mut text: String, bytes_max: usize) -> String {
     text.truncate(beginning(&text, bytes_max).len());
     text

@@ -204,7 +204,7 @@ fn put_node_status(status: &NodeStatus, sink: &mut impl Sink) {
     }
 }
 
-/// The part of a text that fits together with its terminating zero.
+/// The part of a string that fits together with its terminating zero.
 fn text(text: &str, bytes: usize) -> &[u8] {
     beginning(text, bytes - 1).as_bytes()
 }

@@ -5,7 +5,7 @@ use std::{
     fmt,
 };
 
-/// A key of the map: 3 to 255 bytes of `a-z A-Z 0-9 . _ - / :`. Keys are ordered by bytes.
+/// A cmap key: 3 to 255 bytes of `a-z A-Z 0-9 . _ - / :`. Keys are ordered by bytes.
 #[derive(Clone, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Key(Cow<'static, str>);
 
@@ -44,7 +44,7 @@ impl Key {
         check(name.as_bytes()).map(|()| Self(name))
     }
 
-    /// A key that is fixed in the client.
+    /// A key that is hard-coded in the program.
     ///
     /// # Panics
     /// If the name is not a valid key. In a constant, this is a compile error.

@@ -1,4 +1,4 @@
-//! Values of the map. They have the twelve types of corosync.
+//! cmap values, with corosync's twelve types.
 
 use std::fmt;
 
@@ -30,7 +30,7 @@ pub enum Value {
     Float(f32),
     /// A 64-bit floating-point number.
     Double(f64),
-    /// A text without zero bytes.
+    /// A string without zero bytes.
     String(Text),
     /// Arbitrary bytes.
     Binary(Bytes),
@@ -75,7 +75,7 @@ pub enum ValueError {
         /// The unknown type number.
         number: u8,
     },
-    /// The length does not match the type. For a text, there are bytes after the first zero.
+    /// The length does not match the type. For a string, there are bytes after the first zero.
     #[error("a value of type {kind} cannot have {bytes} bytes")]
     Length {
         /// The requested type.
@@ -92,10 +92,10 @@ pub enum ValueError {
 }
 
 impl Value {
-    /// Size of the largest value in bytes. For a text, the terminating zero does not count.
+    /// Size of the largest value in bytes. For a string, the terminating zero does not count.
     pub const BYTES_MAX: usize = 16_384;
 
-    /// Decodes these bytes as a value of the type with this number. For a text, the terminating zero is optional.
+    /// Decodes these bytes as a value of the type with this number. For a string, the terminating zero is optional.
     ///
     /// # Errors
     /// The bytes are not a valid value of this type.
@@ -108,8 +108,8 @@ impl Value {
         Self::of(kind, data).ok_or(ValueError::Length { kind, bytes })
     }
 
-    /// Decodes bytes that [`Self::put`] has written. A text has a terminating zero, which does not count against
-    /// the limit.
+    /// Decodes bytes that [`Self::put`] has written. A string has a terminating zero, which does not count against the
+    /// limit.
     pub(super) fn decode_put(kind: u8, bytes: &[u8]) -> Result<Self, ValueError> {
         match bytes.split_last() {
             Some((0, text)) if kind == Kind::String as u8 => Self::decode(kind, text),
@@ -152,7 +152,7 @@ impl Value {
         }
     }
 
-    /// The value's length in bytes, as clients count it: a text includes its terminating zero.
+    /// The value's length in bytes, as clients count it: a string includes its terminating zero.
     pub fn bytes(&self) -> usize {
         match self {
             Self::I8(_) | Self::U8(_) => 1,
@@ -306,7 +306,7 @@ impl fmt::Display for Kind {
     }
 }
 
-/// A text: bytes without a zero among them. The encoding is not defined.
+/// A string of non-zero bytes. The encoding is unspecified.
 #[derive(Clone, Default, Eq, PartialEq)]
 pub struct Text(Bytes);
 
@@ -319,7 +319,7 @@ impl Text {
         Self(bytes)
     }
 
-    /// A text with or without its terminating zero. `None` if there are bytes after the zero.
+    /// A string with or without its terminating zero. `None` if there are bytes after the zero.
     fn of(bytes: &[u8]) -> Option<Self> {
         let end = bytes.iter().position(|&byte| byte == 0).unwrap_or(bytes.len());
         let text = bytes.get(..end)?;
