@@ -5,13 +5,13 @@
 //! and nonce. A datagram for all nodes is sealed once. A datagram for one node opens only there, so an attacker cannot
 //! redirect one node's token to another.
 //!
-//! The memory of a virtual machine can be rolled back to a snapshot, or cloned. Then packet numbers come again, with
-//! other frames. So the nonce contains a random [`Salt`], too. Datagrams are laid out in a [`SealBuffer`], and sealed
-//! with one salt when the batch is complete. The salt is drawn after that: a copy of the memory that contains the salt
-//! contains the same batch, and can only seal the same bytes again.
+//! The memory of a virtual machine can be rolled back to a snapshot, or cloned. Then packet numbers repeat, with different
+//! frames. So the nonce contains a random [`Salt`], too. Datagrams are laid out in a [`SealBuffer`], and sealed with one
+//! salt when the batch is complete. The salt is drawn after that: a copy of the memory that contains the salt contains the
+//! same batch, and can only seal the same bytes again.
 //!
-//! The cluster's key can change while sessions last. Each session then has new keys, and its packet numbers continue.
-//! So a key and a nonce never come together twice, and the replay window stays.
+//! The cluster's key can change while sessions stay up. Each session then has new keys, and its packet numbers continue. So
+//! no pair of key and nonce is used twice, and the replay window is kept.
 //!
 //! A datagram is a [`Header`] in clear, the frame, and a tag of [`TAG_BYTES`]. This module does not handle peers,
 //! addresses or freshness; [`crate::links`] does.
@@ -44,7 +44,7 @@ use header_mac::HeaderMac;
 use replay::{ReplayError, ReplayWindow};
 use secret::SessionSecret;
 
-/// Length in bytes of the authentication tag behind a sealed frame, for every suite.
+/// Length in bytes of the authentication tag after a sealed frame, for every suite.
 pub const TAG_BYTES: usize = 16;
 
 /// Bytes that sealing adds to a frame.
@@ -121,7 +121,7 @@ impl Cipher {
         }
     }
 
-    /// Checks `tag` and decrypts `text` in place. If the tag is wrong, the text is lost.
+    /// Checks `tag` and decrypts `text` in place. If the tag is wrong, the buffer's contents are destroyed.
     fn open(
         &self,
         header: &Header,
@@ -191,11 +191,10 @@ impl Sealer {
         Self { secret, cipher, generation: 0, header_mac: cluster.header_mac().clone(), header }
     }
 
-    /// Seals the datagrams of `batch` that are only laid out, in their order, and cuts segmented frames into their
-    /// segments.
+    /// Seals the datagrams of `batch` that are not sealed yet, in order, and splits segmented frames into their segments.
     ///
-    /// `salt` must come from the kernel's random number generator, and must be drawn when nothing more is laid out
-    /// before this call. Allocates once every 2^26 datagrams.
+    /// `salt` must come from the kernel's random number generator, and must be drawn after the last datagram was added to
+    /// the batch. Allocates once every 2^26 datagrams.
     pub fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
         let SealBuffer { bytes, drafts, to_segment } = batch;
         let mut previous = None;
@@ -330,7 +329,7 @@ impl<'d> Sealed<'d> {
         Ok(self.text)
     }
 
-    /// Opens the text in place. After an error it is lost.
+    /// Decrypts in place. On error, the buffer's contents are destroyed.
     fn open(&mut self, cipher: &Cipher, me: NodeId) -> Result<(), OpenError> {
         let to = self.header.addressed.then_some(me);
         cipher.open(&self.header, &associated(&self.head, to), self.text, &self.tag)
@@ -343,8 +342,8 @@ struct SessionKeys {
     cluster_key: Fingerprint,
     epoch: u8,
     secret: SessionSecret,
-    /// The ciphers of two consecutive generations; the lowest bit of the generation selects the slot. A number of a
-    /// third one is accepted only soon after a generation has begun. Then a cipher is derived again.
+    /// The ciphers of two consecutive generations; the lowest bit of the generation selects the slot. A packet number from a
+    /// third generation is accepted only soon after a generation has begun. Then a cipher is derived again.
     ciphers: [Option<(u64, Cipher)>; 2],
 }
 
@@ -387,7 +386,8 @@ pub struct Opener {
 #[derive(Debug)]
 struct OtherKeys {
     keys: SessionKeys,
-    /// The keys open lower packet numbers only. [`UNUSED`](Self::UNUSED) until the sender has changed to them.
+    /// These keys are valid only for packet numbers below this. [`UNUSED`](Self::UNUSED) until the sender has changed to
+    /// them.
     below: u64,
 }
 
@@ -460,7 +460,8 @@ impl Opener {
         Ok(sealed.text)
     }
 
-    /// Whether a header does not tell which keys open the datagram. Then the text must survive the first attempt.
+    /// Whether both keys have the same epoch, so that the header does not identify the key. The ciphertext must then survive
+    /// the first attempt.
     fn epochs_are_equal(&self) -> bool {
         self.others.as_ref().is_some_and(|others| others.keys.epoch == self.keys.epoch)
     }

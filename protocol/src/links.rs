@@ -14,10 +14,9 @@
 //!     | <----- pong(b', echo of A and a')|     round trip measured
 //! ```
 //!
-//! All frames of this exchange have the base size: 576 bytes as an IPv4 packet, 1,280 as an IPv6 packet. A session is
-//! proven only over a path that carries packets of this size in both directions. It ends when the path no longer does.
-//! Larger sizes are searched for afterwards (`path.rs`) and reported to the ring. The ring's frames are as large as all
-//! paths allow.
+//! All frames of this exchange have the base size: 576 bytes as an IPv4 packet, 1,280 as an IPv6 packet. A session is proven
+//! only over a path that carries packets of this size in both directions. It ends when the path no longer does. Larger sizes
+//! are probed afterwards (`path.rs`) and reported to the ring. The ring's frames are as large as all paths allow.
 //!
 //! Nodes may be connected by up to eight links, each over a network of its own (`link.rs`). A session uses all of them: it
 //! begins with the first link that is proven, and lasts while one is connected. `selection.rs` decides which links carry
@@ -130,16 +129,15 @@ pub enum LinkEvent {
         /// The largest frame that the link carries, in bytes; `None` if it is not connected.
         frame_bytes: Option<usize>,
     },
-    /// Another size of packets passes to a peer than before. It comes when the search for that size is finished. Sizes are
-    /// bytes of IP packets.
+    /// The path MTU to a peer has changed. Reported when path MTU discovery finishes. Sizes are bytes of IP packets.
     PathMtu {
         /// The peer.
         node: NodeId,
         /// The link to it.
         link: LinkId,
-        /// The largest size that passes.
+        /// The new path MTU.
         mtu: usize,
-        /// The size that was found last.
+        /// The previous path MTU.
         before: usize,
     },
     /// The quality of the best link to a node has changed. The quality outlives sessions.
@@ -149,7 +147,7 @@ pub enum LinkEvent {
         /// The new quality.
         quality: Quality,
     },
-    /// More than a few packets have been lost on a link for some seconds, or no longer are.
+    /// A link has had significant packet loss for several seconds, or has recovered from it.
     Losses {
         /// The peer.
         node: NodeId,
@@ -175,7 +173,7 @@ pub enum LinkEvent {
     /// Another running node uses the node id of `incumbent` and is refused. Reported at most every ten seconds for each
     /// peer.
     DuplicateNode {
-        /// The member that keeps the number. It may be this node itself.
+        /// The member that keeps the node id. It may be this node itself.
         incumbent: Member,
         /// The incarnation that was refused.
         refused: BootId,
@@ -230,7 +228,7 @@ pub struct Links {
     duplicate_reported: Option<Instant>,
     /// This node is a duplicate and sends nothing.
     refused: bool,
-    /// A new crash notice is due.
+    /// A new crash notice is needed.
     notice_due: bool,
     stats: LinkStats,
 }
@@ -285,10 +283,9 @@ impl Links {
         self.frame_bytes_max
     }
 
-    /// Opens a datagram in place. `None` means that the datagram was link traffic and is already handled; an answer may
-    /// be in [`transmits`](Self::transmits). It may also have been a segment of a [segmented
-    /// frame](crate::crypto::segmented) that is not complete. A complete one is opened in `whole`: any vector, whose
-    /// memory is used again.
+    /// Opens a datagram in place. `None` means that the datagram was link traffic and is already handled; an answer may be
+    /// in [`transmits`](Self::transmits). It may also have been a segment of a [segmented frame](crate::crypto::segmented)
+    /// that is not complete. A complete one is opened in `whole`: any vector, whose allocation is reused.
     ///
     /// # Errors
     /// The reason why the datagram was dropped. It is also counted in [`stats`](Self::stats).
@@ -348,7 +345,7 @@ impl Links {
         }
     }
 
-    /// Datagrams waiting to be sent. The caller [seals](Self::seal) them before, and clears the batch after sending it.
+    /// Datagrams waiting to be sent. The caller [seals](Self::seal) them first, and clears the batch after sending it.
     pub const fn transmits(&mut self) -> &mut TransmitBatch {
         &mut self.batch
     }

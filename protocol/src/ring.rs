@@ -114,7 +114,7 @@ impl Ring {
         }
     }
 
-    /// Takes one authenticated frame. A token waits for [`handle_drained`](Self::handle_drained).
+    /// Handles one authenticated frame. A token waits for [`handle_drained`](Self::handle_drained).
     ///
     /// # Errors
     /// The frame is not well formed; it was dropped.
@@ -133,7 +133,7 @@ impl Ring {
         self.pump();
     }
 
-    /// Time has passed.
+    /// Handles the timers that have expired.
     pub fn handle_timeout(&mut self, now: Instant) {
         self.common.now = now;
         while let Some(timer) = self.common.timers.expire(now) {
@@ -142,7 +142,7 @@ impl Ring {
         }
     }
 
-    /// The sequence of an [`Output::StoreRingSeq`], or a higher one, is on stable storage.
+    /// Reports that the sequence number of an [`Output::StoreRingSeq`], or a higher one, is on stable storage.
     pub fn handle_stored(&mut self, now: Instant, seq: RingSeq) {
         self.common.now = now;
         self.common.storage.on_stored(seq);
@@ -153,7 +153,7 @@ impl Ring {
         self.pump();
     }
 
-    /// The links report a change of a peer.
+    /// Handles a change in a peer's state, as reported by the links.
     pub fn handle_peer(&mut self, now: Instant, member: Member, change: PeerChange) {
         self.common.now = now;
         if change != PeerChange::Up {
@@ -171,8 +171,8 @@ impl Ring {
         self.pump();
     }
 
-    /// The links report the quality of the path to a node. A ring leaves out a member with poor links if the others
-    /// have quorum without it. It readmits the member when the links are good.
+    /// Handles a change in the quality of the path to a node. A ring excludes a member with poor links if the others have
+    /// quorum without it. It readmits the member when the links are good.
     pub fn handle_quality(&mut self, now: Instant, node: NodeId, quality: Quality) {
         self.common.now = now;
         let member = self.common.reach.peers().find(|peer| peer.node == node);
@@ -184,7 +184,7 @@ impl Ring {
         }
     }
 
-    /// Sets the votes that this node brings into a ring.
+    /// Sets the votes that this node contributes to a ring.
     pub fn set_stake(&mut self, now: Instant, stake: Stake) {
         self.common.now = now;
         if self.common.reach.set_stake(stake) {
@@ -193,19 +193,19 @@ impl Ring {
         }
     }
 
-    /// The links have found that frames of this size reach a peer, and larger ones may not.
+    /// Records the largest frame size that is known to reach a peer.
     pub fn handle_path(&mut self, member: Member, frame_bytes: usize) {
         self.common.on_path(member.node, Some(frame_bytes));
     }
 
-    /// Whether a peer can be reached over a link that is not in use. Then the token circulates sooner after a frame, so
-    /// that a failure of the link in use is found sooner.
+    /// Records whether a peer can be reached over a link that is not in use. Then the token circulates sooner after a frame,
+    /// so that a failure of the link in use is found sooner.
     pub fn handle_spare_links(&mut self, has_spare_links: bool) {
         self.common.has_spare_links = has_spare_links;
     }
 
-    /// Takes over the times and the number of peers from `settings`. A new time takes effect when its timer is armed
-    /// next, but a longer token timeout at once. The other settings stay as they are, because the members have agreed on
+    /// Applies the timeouts and the number of peers from `settings`. A new timeout takes effect when its timer is next
+    /// armed, but a longer token timeout at once. The other settings stay as they are, because the members have agreed on
     /// them.
     pub fn reconfigure(&mut self, settings: &RingSettings) {
         let RingSettings {
@@ -247,8 +247,8 @@ impl Ring {
         }
     }
 
-    /// This node did not run for longer than the token timeout. Meanwhile the other members have lost the token and
-    /// continued without this node. So it leaves the old ring, and ignores a token of that ring that still waits in the
+    /// Handles a pause of this node that was longer than the token timeout. Meanwhile the other members have lost the token
+    /// and continued without this node. So it leaves the old ring, and ignores a token of that ring that still waits in the
     /// socket.
     ///
     /// If the pause was announced, the others have probably waited. Then it continues in the ring.
@@ -270,8 +270,8 @@ impl Ring {
         self.pump();
     }
 
-    /// A member of this ring will be paused. The others wait for it for `lasts`, and keep the ring meanwhile; with
-    /// zero, they no longer do. All members call this at the same position in the total order.
+    /// Announces that a member of this ring will be paused. The others wait for it for `lasts`, and keep the ring meanwhile;
+    /// with zero, they no longer do. All members call this at the same position in the total order.
     ///
     /// The ring cannot know whether this is safe: without the member, the others must have quorum.
     pub fn expect_pause(&mut self, now: Instant, ring: RingId, member: Member, lasts: Duration) {
@@ -303,8 +303,8 @@ impl Ring {
         self.pump();
     }
 
-    /// Queues a message; `head` and `body` are delivered as one. `client` is any number for the client that sends a
-    /// message of [`Class::Client`]; other messages have none.
+    /// Queues a message; `head` and `body` are delivered as one. `client` is an arbitrary identifier of the client that
+    /// sends a message of [`Class::Client`]; other messages have none.
     ///
     /// # Errors
     /// [`QueueFull`]; try again when [`queued_bytes`](Self::queued_bytes) has fallen.
@@ -338,7 +338,7 @@ impl Ring {
         self.common.packer.queued_by(client)
     }
 
-    /// The sync of the installed configuration is complete: messages of all classes may be sequenced.
+    /// Reports that the installed configuration is synchronised: messages of all classes may be sequenced.
     pub fn release_clients(&mut self, now: Instant) {
         self.common.now = now;
         self.common.packer.release();
@@ -359,7 +359,7 @@ impl Ring {
         self.common.outputs.push_back(Output::Left);
     }
 
-    /// The next thing to do.
+    /// Returns the next output to carry out.
     pub fn poll_output(&mut self) -> Option<Output> {
         self.common.outputs.pop_front()
     }
@@ -374,12 +374,12 @@ impl Ring {
         matches!(self.state, State::Operational(_))
     }
 
-    /// Whether several messages are queued here at once. Then more will follow soon, and they can leave together.
+    /// Whether several messages are queued here at once. Then more will follow soon, and they can be batched.
     pub fn is_streaming(&self) -> bool {
         matches!(&self.state, State::Operational(operational) if operational.demand.is_streaming(self.common.now))
     }
 
-    /// More messages will follow the next one soon. So they can leave together, as if several were queued.
+    /// Hints that more messages will soon follow the next one, so that they can be batched, as if several were queued.
     pub fn expect_messages(&mut self, now: Instant) {
         if let State::Operational(operational) = &mut self.state {
             operational.demand.expect_more(now);
@@ -421,7 +421,7 @@ impl Ring {
         (self.common.installed.members.len() > 1).then_some(self.common.visits)
     }
 
-    /// The same for the quorum lease. While the token is at a member whose pause was announced, the others call each other,
+    /// The same for the quorum lease. While the token is at a member whose pause was announced, the others hold a roll call,
     /// and that counts like visits: the bound of [`Visits`] holds for all members but that one.
     pub fn presence(&self) -> Option<Visits> {
         (self.common.installed.members.len() > 1).then_some(self.common.presence)
@@ -446,7 +446,7 @@ impl Ring {
         self.common.installed.terms
     }
 
-    /// The journal of inner events, for tests.
+    /// The trace of internal events, for tests.
     pub fn trace(&mut self) -> &mut Trace {
         &mut self.common.trace
     }
@@ -496,7 +496,7 @@ impl Ring {
         {
             return;
         }
-        // Both copies of a token may have come while this node was paused.
+        // Both copies of a token may have arrived while this node was paused.
         let waits = self.pending.as_ref().is_some_and(|pending| pending.token_seq >= token.token_seq);
         let is_new = token.token_seq > retransmitter.accepted() && !waits;
         if is_new {

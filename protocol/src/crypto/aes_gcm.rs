@@ -5,8 +5,8 @@
 //! | `native` | assembler, from the crate `ring` | with the feature `native-cipher`, which is on by default |
 //! | `portable` | Rust, from the crate `aes-gcm` | without it |
 //!
-//! Nodes with different implementations form one cluster. `docs/decisions/0009-two-ciphers.md` has the reasons and the
-//! times that they take.
+//! Nodes with different implementations form one cluster. `docs/decisions/0009-two-ciphers.md` has the reasons and
+//! benchmarks.
 
 #[cfg(feature = "native-cipher")]
 pub(super) mod native;
@@ -31,14 +31,14 @@ pub(super) trait Aead {
     /// Encrypts `text` in place and returns the tag, which also covers `associated`.
     fn seal(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES];
 
-    /// Decrypts `text` in place. Returns `false` if the tag is wrong; the text is lost then.
+    /// Decrypts `text` in place. Returns `false` if the tag is wrong; `text` is then destroyed.
     fn open(&self, nonce: [u8; 12], associated: &[u8], text: &mut [u8], tag: &[u8; TAG_BYTES]) -> bool;
 }
 
 /// One key with its initialisation vector. The nonce is the vector XOR the lower half of the packet number and the salt.
 ///
-/// The number alone makes the nonce unique while the sender's memory is its own: one key serves fewer than 2^32
-/// numbers. If that memory is rolled back or cloned, numbers come again, and the salt makes the difference.
+/// The number alone makes the nonce unique in normal operation: one key serves fewer than 2^32 numbers. If the sender's
+/// memory is rolled back or cloned, numbers repeat, and the salt keeps nonces distinct.
 pub(super) struct AesGcmCipher {
     cipher: Aes256Gcm,
     iv: Zeroizing<[u8; 12]>,

@@ -5,12 +5,12 @@ use std::ops::Range;
 use super::{Class, Header, Sealed, TAG_BYTES};
 use crate::identity::NodeId;
 
-/// Datagrams of one batch. [`Sealer::seal`](super::Sealer::seal) seals those that are only laid out.
+/// Datagrams of one batch. [`Sealer::seal`](super::Sealer::seal) seals those that are still in clear.
 #[derive(Debug, Default)]
 pub struct SealBuffer {
     pub(super) bytes: Vec<u8>,
     pub(super) drafts: Vec<Draft>,
-    /// Datagrams that are cut when they are sealed: the range of all their segments, and the bytes of one.
+    /// Datagrams that are segmented when they are sealed: the range of all their segments, and the size of one.
     pub(super) to_segment: Vec<(Range<usize>, usize)>,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Draft {
 impl SealBuffer {
     /// Appends a datagram with this frame and returns its range. If there is a recipient, only that node can open it.
     ///
-    /// Allocates only if there is no room.
+    /// Allocates only if the buffer is full.
     pub fn lay_out(&mut self, class: Class, to: Option<NodeId>, frame: &[u8]) -> Range<usize> {
         let range = self.append(frame);
         self.drafts.push(Draft { start: range.start, len: range.len(), class, to, relayed: false });
@@ -60,9 +60,9 @@ impl SealBuffer {
         start..self.bytes.len()
     }
 
-    /// Makes a [segmented frame](super::segmented) of the datagram at `range`, which was appended last. Returns the
-    /// ranges of its segments. Each has `datagram_bytes`, or the last one less. A datagram that is not larger stays as
-    /// it is.
+    /// Turns the datagram at `range`, which was appended last, into a [segmented frame](super::segmented). Returns the
+    /// ranges of its segments. Each is `datagram_bytes` long; the last may be shorter. A datagram that is not larger stays
+    /// as it is.
     pub fn cut(
         &mut self,
         range: &Range<usize>,

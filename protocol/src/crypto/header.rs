@@ -150,14 +150,14 @@ pub enum HeaderError {
     /// The sender's number is zero, which no node has.
     #[error("the sender is node 0")]
     NoSender,
-    /// The datagram is marked as a segment of a segmented frame, and cannot be one.
+    /// The datagram is marked as a segment of a segmented frame, but is not a valid one.
     #[error("invalid segment {index} of {count} with {bytes} bytes")]
     Segment {
         /// The number of the segment, from 0.
         index: u8,
         /// The number of segments.
         count: u8,
-        /// Bytes behind the header.
+        /// Bytes after the header.
         bytes: usize,
     },
 }

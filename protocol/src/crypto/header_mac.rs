@@ -1,9 +1,9 @@
 //! The header MAC: a cheap check that a node with the cluster key has made a header.
 //!
-//! To open a datagram of an unknown session, a node derives keys, which takes microseconds. So it does that only for a
-//! limited number of datagrams, and a flood of forged ones would leave none for a node that starts. A header MAC is
-//! checked in a small fraction of that time, and only one forged header of 65,536 passes. A header MAC proves nothing
-//! else: the tag decides whether a datagram is accepted.
+//! To open a datagram of an unknown session, a node derives keys, which takes microseconds. These attempts are rate-limited,
+//! so a flood of forged datagrams could lock out a starting node. A header MAC is checked in a small fraction of that time,
+//! and only one forged header in 65,536 passes. A header MAC proves nothing else: the tag decides whether a datagram is
+//! accepted.
 //!
 //! A header MAC is the beginning of a CBC-MAC with AES-128 over two blocks. Without a fixed length, that would not be
 //! safe.
@@ -29,7 +29,7 @@ impl HeaderMac {
         Self(Box::new(Aes128Enc::new(key.into())))
     }
 
-    /// The header MAC of an encoded header. The header's own header MAC does not matter.
+    /// Computes the MAC of an encoded header, ignoring its MAC field.
     pub(super) fn mac(&self, head: &[u8; Header::BYTES]) -> u16 {
         let mut bytes = [0; 16];
         bytes[..2].copy_from_slice(&head[..2]);

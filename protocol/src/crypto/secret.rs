@@ -25,8 +25,8 @@ use super::{
 };
 use crate::identity::Member;
 
-/// Tells cluster keys apart without revealing them. Equal keys have equal fingerprints in one cluster, and different
-/// ones in clusters with other names.
+/// Identifies a cluster key without revealing it. Equal keys have equal fingerprints in one cluster, and different ones in
+/// clusters with other names.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Fingerprint(pub u64);
 
@@ -98,7 +98,7 @@ impl ClusterSecret {
         &self.header_mac
     }
 
-    /// What recognises the headers of link frames that were made with this key, and can do nothing else.
+    /// A verifier for the headers of link frames made with this key. It cannot open them.
     pub(crate) fn sign(&self) -> KeySign {
         KeySign { epoch: self.epoch(), header_mac: self.header_mac.clone() }
     }
@@ -164,8 +164,7 @@ pub(crate) struct KeySign {
 }
 
 impl KeySign {
-    /// Whether the header of this link frame was made with the key. By chance, that is so for one forged header in
-    /// 2^24.
+    /// Whether the header of this link frame was made with the key. One forged header in 2^24 matches by chance.
     pub(crate) fn is_on(&self, header: &Header) -> bool {
         header.epoch == self.epoch && self.header_mac.mac(&header.encode()) == header.mac
     }

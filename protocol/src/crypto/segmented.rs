@@ -1,8 +1,7 @@
 //! Segmented frames: a frame is sealed once, and travels in several datagrams.
 //!
-//! Much of the work on a frame does not depend on its size: to begin and to finish the cipher, to decode, to keep and
-//! to deliver it. The segments of a segmented frame share that work. The ring decides when a frame is so large, see
-//! `ring/flow/segmentation.rs`.
+//! Much of the work on a frame does not depend on its size: cipher setup and finalisation, decoding, storage and delivery.
+//! The segments of a segmented frame share that work. The ring decides when to use them; see `ring/flow/segmentation.rs`.
 //!
 //! ```text
 //!   sealed      | header | text ........................................ | tag |
@@ -17,15 +16,15 @@
 //! | 6     | index | of the segment, from 0                 |
 //! | 7     | count | of segments, from 2 to [`SEGMENTS_MAX`] |
 //!
-//! A segment has no tag of its own. Its bytes are only copied, until the whole is opened like any other datagram. So a
-//! forged segment can spoil a segmented frame, but it cannot change a frame.
+//! A segment has no tag of its own. Its bytes are only copied, until the reassembled frame is opened like any other
+//! datagram. So a forged segment can spoil a segmented frame, but it cannot change a frame.
 
 use super::{Header, HeaderError, OVERHEAD_BYTES, TAG_BYTES};
 
 /// One datagram of a segmented frame. Nothing in it is authenticated.
 #[derive(Clone, Copy, Debug)]
 pub struct Segment<'d> {
-    /// The header of the whole, as it was sealed.
+    /// The header of the complete datagram, as it was sealed.
     pub head: [u8; Header::BYTES],
     index: u8,
     count: u8,
@@ -33,7 +32,7 @@ pub struct Segment<'d> {
 }
 
 impl<'d> Segment<'d> {
-    /// Splits a segment into its parts. `None`: the datagram is no segment.
+    /// Splits a segment into its parts. `None`: the datagram is not a segment.
     ///
     /// # Errors
     /// If it is empty, or its numbers are impossible.
@@ -60,8 +59,8 @@ pub fn sealed_head(head: &[u8; Header::BYTES]) -> [u8; Header::BYTES] {
     head
 }
 
-/// The segmented frame that is arriving over one link. Segments must come in their order. Otherwise the segmented frame
-/// is lost, and the ring retransmits its frame. It holds at most [`FRAME_BYTES_MAX`] bytes, with header and tag.
+/// The segmented frame that is arriving over one link. Segments must arrive in order. Otherwise the segmented frame is lost,
+/// and the ring retransmits its frame. It holds at most [`FRAME_BYTES_MAX`] bytes, with header and tag.
 #[derive(Debug, Default)]
 pub struct SegmentBuffer {
     /// The header, and the pieces so far. Empty between two segmented frames.
@@ -79,10 +78,10 @@ struct Shape {
     datagram_bytes: usize,
 }
 
-/// What a segment has done.
+/// The result of adding a segment.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Arrival {
-    /// It does not continue the segmented frame, and begins no other one.
+    /// It neither continues the current segmented frame nor starts a new one.
     Ignored,
     /// More segments must follow.
     Taken,
@@ -94,7 +93,7 @@ pub enum Arrival {
 }
 
 impl SegmentBuffer {
-    /// Takes a segment. If it is the last one, `whole` gets the sealed datagram, in exchange for its memory.
+    /// Adds a segment. If it is the last one, the sealed datagram is swapped into `whole`, whose allocation is reused.
     pub fn take(&mut self, segment: &Segment<'_>, whole: &mut Vec<u8>) -> Arrival {
         let Segment { head, index, count, piece } = *segment;
         let shape = Shape { segments: count.into(), datagram_bytes: Header::BYTES + piece.len() };
@@ -158,10 +157,10 @@ pub(super) fn cut(bytes: &mut [u8], datagram_bytes: usize) {
     }
 }
 
-/// Most datagrams of a segmented frame. With more, little work is left to share, and one loss costs more.
+/// Maximum number of datagrams in a segmented frame. With more, little work is left to share, and one loss costs more.
 pub const SEGMENTS_MAX: usize = 16;
 
-/// Most bytes of a frame in a segmented frame. It stays in a CPU's first cache while it is reassembled and opened.
+/// Maximum size of a segmented frame in bytes. It stays in the L1 cache while it is reassembled and opened.
 pub const FRAME_BYTES_MAX: usize = 27 * 1024;
 
 /// Offsets in the header. Index and count are where link frames have their header MAC.

@@ -1,7 +1,7 @@
 //! Reassembles fragmented messages.
 //!
-//! Fragments are copied together. But a long message in large frames is delivered in pieces, which stay where they have
-//! arrived. It is too long for a CPU's cache, so a copy would cost about as much as to open its frames.
+//! Fragments are normally copied into one buffer. A long message in large frames is instead delivered as slices of those
+//! frames: it does not fit the CPU cache, so copying it would cost about as much as decrypting it.
 
 use std::collections::BTreeMap;
 
@@ -30,9 +30,10 @@ pub struct Assembler {
 /// A complete message.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Assembled {
-    /// All of it, or its first piece. That has at least 256 bytes, so the head of a service is not divided.
+    /// The whole message, or its first piece. A piece has at least 256 bytes, so a service's header is never split.
     pub first: Bytes,
-    /// The other pieces. Only messages of 64 KiB or more have any. They keep at most twice the message's length in frames.
+    /// The other pieces. Only messages of 64 KiB or more have any. The frames that they keep alive total at most twice the
+    /// message's length.
     pub rest: Vec<Bytes>,
 }
 

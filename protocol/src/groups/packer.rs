@@ -1,12 +1,12 @@
 //! The backlog of messages that wait for the token, and how they are packed into frames.
 //!
-//! Packing happens when the token is here, and takes all messages that wait. No message is ever delayed to fill a
-//! frame. A message that fits a datagram is never split. A larger message may be split over several frames, and counts
-//! as sent when its last fragment was sequenced. If the configuration ends before that, the whole message is sent again
-//! in the next one. So a message always belongs to exactly one configuration.
+//! Packing happens while this node holds the token, and takes all queued messages. No message is ever delayed to fill a
+//! frame. A message that fits a datagram is never split. A larger message may be split over several frames, and counts as
+//! sent when its last fragment was sequenced. If the configuration ends before that, the whole message is sent again in the
+//! next one. So a message always belongs to exactly one configuration.
 //!
-//! Messages of the sync and control messages go before clients' messages, even before the rest of one that is half
-//! sent. So fragments of two messages can alternate. Their numbers contain the [`Lane`] to which they belong.
+//! Sync and control messages take priority over client messages, even before the rest of one that is half sent. So fragments
+//! of two messages can alternate. Their numbers contain the [`Lane`] to which they belong.
 //!
 //! Clients' messages wait in one queue for each client ([`FairQueue`]). So a small message waits for a datagram of each
 //! other client, and not for all that these have queued.
@@ -59,7 +59,7 @@ pub struct Packer {
     sync: Queue,
     control: Queue,
     clients: FairQueue,
-    /// Whether all messages except those of the sync wait for the sync barrier.
+    /// Whether all but sync messages are held back by the sync barrier.
     held: bool,
     /// Counter of split messages.
     splits: u32,
@@ -150,8 +150,8 @@ impl Packer {
         }
     }
 
-    /// Queues a message that consists of `head` and `body`. Neither is copied yet. Messages of one class keep their
-    /// order, but clients' messages only those of one `client`, which is any sequence that names it.
+    /// Queues a message that consists of `head` and `body`. Neither is copied yet. Messages of one class keep their order,
+    /// but client messages only per `client`, which is an arbitrary identifier.
     ///
     /// # Errors
     /// [`QueueFull`] if the message does not fit; then it is not queued. Sync and control messages are always
@@ -183,7 +183,7 @@ impl Packer {
         self.sync.bytes + self.control.bytes + self.clients.bytes()
     }
 
-    /// Bytes of the waiting clients' messages of one client. A message counts until its last byte is sequenced.
+    /// Bytes queued by one client. A message counts until its last byte is sequenced.
     pub fn queued_by(&self, client: u64) -> usize {
         self.clients.bytes_of(client)
     }
@@ -203,7 +203,7 @@ impl Packer {
         self.next_class().is_some_and(|class| class != Class::Client)
     }
 
-    /// Handles the installation of a new configuration. All messages except those of the sync wait, and partly sent
+    /// Handles the installation of a new configuration. All messages except sync messages are held back, and partly sent
     /// messages start again.
     pub fn hold(&mut self) {
         self.held = !mutant!(ClientsNotHeld);
@@ -284,8 +284,8 @@ impl Packer {
         }
     }
 
-    /// The class of the next message: sync, then control, then client. A control message that is half sent goes
-    /// first, because it shares a lane with the sync's messages.
+    /// The class of the next message: sync, then control, then client. A control message that is half sent goes first,
+    /// because it shares a lane with sync messages.
     fn next_class(&self) -> Option<Class> {
         if self.control.offset > 0 {
             Some(Class::Control)

@@ -25,15 +25,15 @@ pub struct Transmit {
     pub start: usize,
     /// Its length in bytes.
     pub len: usize,
-    /// The datagram probes the path MTU. It must not be sent together with others as one message, and an error that says
-    /// it is too large is no fault.
+    /// The datagram probes the path MTU. It must not be sent together with others as one message, and an error that says it
+    /// is too large is expected.
     pub probe: bool,
 }
 
 /// A recipient of the datagrams for all peers.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Recipient {
-    /// Where to send.
+    /// The destination address.
     pub to: LinkAddress,
     /// The largest datagram known to reach this address, in bytes. A larger one need not be sent.
     pub datagram_bytes: usize,

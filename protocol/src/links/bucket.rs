@@ -47,9 +47,9 @@ impl Bucket {
 
 /// Limits the attempts to open datagrams of one peer's unproven sessions on one link. Each attempt costs a key derivation.
 ///
-/// Forged datagrams get no attempt, because they lack a header MAC. But an attacker can repeat recorded ones. So
-/// sessions are divided into groups with a bucket each: recordings of earlier sessions almost never use up the attempts
-/// of a new one. What was opened once costs nothing when it comes again.
+/// Forged datagrams get no attempt, because they lack a header MAC. But an attacker can replay recorded ones. So sessions
+/// are divided into groups with a bucket each: recordings of earlier sessions almost never use up the attempts of a new one.
+/// A replay of a datagram that was already opened costs nothing.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Attempts {
     groups: [Group; GROUPS],
@@ -94,7 +94,7 @@ impl Attempts {
     /// Decides whether to open a datagram with this header.
     ///
     /// # Errors
-    /// If it is a repetition, or if there are too many.
+    /// If it is a replay, or the rate limit is exceeded.
     pub(super) fn admit(&mut self, now: Instant, header: &Header) -> Result<(), DatagramError> {
         let Header { sender: node, session, number, .. } = *header;
         let is_past = self.has_used(session, number);

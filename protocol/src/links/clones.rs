@@ -1,7 +1,7 @@
 //! Clone detection: a virtual machine was rolled back to a snapshot with its memory, or was cloned while it ran.
 //!
 //! A clone continues an incarnation that has already run further, or that still runs elsewhere. Its packets are sealed
-//! safely (see [`crate::crypto`]). But it uses packet numbers again, its ring has ended, and the others have seen what
+//! safely (see [`crate::crypto`]). But it reuses packet numbers, its ring has ended, and the others have seen messages that
 //! it has not. So it must exit, and restart as a new incarnation.
 //!
 //! ```text
@@ -39,7 +39,7 @@ const NEVER: Challenge = Challenge(u64::MAX);
 pub(super) struct Issued(VecDeque<Challenge>);
 
 impl Issued {
-    /// With 128 peers, these are the challenges of a second.
+    /// With 128 peers, this covers one second.
     const MAX: usize = 1_024;
 
     /// Adds a challenge that is higher than all before.
@@ -50,7 +50,7 @@ impl Issued {
         self.0.push_back(challenge);
     }
 
-    /// Whether another clone has issued this challenge. Of very old ones, that is not known.
+    /// Whether another clone has issued this challenge. This is unknown for very old challenges.
     fn lacks(&self, challenge: Challenge) -> bool {
         self.0.front().is_none_or(|oldest| *oldest <= challenge) && self.0.binary_search(&challenge).is_err()
     }

@@ -1,4 +1,4 @@
-//! The crash notice: a datagram that tells the peers that a daemon has crashed.
+//! The crash notice: a datagram that notifies the peers that a daemon has crashed.
 //!
 //! A dead daemon cannot send it. So it is sealed in advance, and the crash notifier keeps it. That process has no key.
 //! It sends the notice when the daemon exits without having withdrawn it.
@@ -10,9 +10,9 @@
 //!                                  | notice, three times --> |   the session ends: DownCause::Crashed
 //! ```
 //!
-//! A notice ends one session of one incarnation, and only once. So a recorded one, or one of an earlier incarnation,
-//! has no effect. If a machine was cloned while it ran, the death of the clone ends the sessions of the original, too.
-//! They begin again with the next hello. So a notice must not decide more than that: quorum leases do not end by it.
+//! A notice ends one session of one incarnation, and only once. So a recorded one, or one of an earlier incarnation, has no
+//! effect. If a machine was cloned while it ran, the death of the clone ends the sessions of the original, too. They are
+//! re-established with the next hello. So a notice must not decide more than that: it does not end quorum leases.
 //!
 //! The daemon's port must be free for the next daemon. So a notice comes from another port, and its sender's address does
 //! not matter. It is sealed long before it is sent, so its packet number is not compared with the replay window.
@@ -58,7 +58,7 @@ impl Links {
         CrashNotice { datagram: alone.bytes().to_vec(), to }
     }
 
-    /// Whether a datagram is probably a crash notice. This takes little time.
+    /// Whether a datagram is probably a crash notice. This check is cheap.
     pub(super) fn is_crash_notice(&self, sealed: &Sealed<'_>) -> bool {
         sealed.header.class == Class::Link
             && !sealed.header.addressed
@@ -81,7 +81,7 @@ impl Links {
         if peer.session.as_ref().is_none_or(|session| session.member().boot != boot) {
             return Err(DatagramError::Unproven { node });
         }
-        // Any machine can send the head of a recorded datagram with another end, and opening it takes some microseconds.
+        // Any machine can send a recorded header with a different payload, and opening it takes some microseconds.
         if !self.unknown_senders.take(now) {
             return Err(DatagramError::Limited { node });
         }

@@ -117,7 +117,7 @@ pub enum DatagramError {
     },
 }
 
-/// What makes two nodes of different releases understand each other.
+/// Advice on how to make nodes of different releases compatible.
 fn remedy(node: &NodeId, ours: &Versions, theirs: &Versions) -> String {
     if theirs.newest < ours.newest {
         format!("upgrade node {node}")

@@ -79,7 +79,7 @@ pub enum Kind {
 pub struct LinkFrame {
     /// The purpose, in most cases with an echo.
     pub kind: Kind,
-    /// Links over which the sender does not reach the recipient, or only badly, while another one works. The lowest bit
+    /// Links over which the sender does not reach the recipient, or only unreliably, while another one works. The lowest bit
     /// is link 0. The recipient should avoid them, too.
     pub avoided: u8,
     /// The versions that the sender speaks.
@@ -105,7 +105,7 @@ pub enum LinkFrameError {
         /// The code in the first byte.
         kind: u8,
     },
-    /// A hello has an echo, or the suspected node is none.
+    /// A hello has an echo, or the suspected node has id zero.
     #[error("reserved bytes of a link frame are set")]
     Reserved,
 }

@@ -55,7 +55,7 @@ impl Links {
             contact.challenge = contact.challenge.max(frame.challenge);
             if let Some(echo) = echo {
                 contact.on_echo(echo.challenge, base);
-                // An answer to an older ping proves nothing: it was on its way when "port unreachable" came.
+                // An answer to an older ping proves nothing: it was in flight when "port unreachable" arrived.
                 peer.unreachable.take_if(|(_, since)| echo.challenge.issued() >= *since);
                 let mtu = contact.path.mtu();
                 if let Kind::Pong(_) = frame.kind {
@@ -403,7 +403,7 @@ impl Links {
             if bytes <= base {
                 tally = link.estimator.number();
             }
-            // Nor does the link owe an answer to a larger packet than it is known to carry.
+            // Nor is an answer expected for a packet above the known path MTU.
             let is_carried =
                 |contact: &&mut Contact| bytes <= base.max(path::frame_bytes(contact.path.mtu(), to.address));
             if let Some(contact) = link.contact.as_mut().filter(|_| is_ping).filter(is_carried) {

@@ -35,7 +35,7 @@ impl Links {
         }
         self.end_key_change(now);
         if self.poll_timeout().is_none_or(|due| due > now) {
-            // Most calls are for a timer of the ring. With hundreds of links, a look at each of them would cost more than the
+            // Most calls are for a timer of the ring. With hundreds of links, checking each one would cost more than the
             // rest of such a call.
             return;
         }
@@ -87,7 +87,7 @@ impl Links {
         self.schedule();
     }
 
-    /// The same if only this peer has changed.
+    /// The same, when only this peer has changed.
     pub(super) fn hasten(&mut self, index: usize) {
         self.due = self.due.min(self.peers[index].deadline(&self.limits, self.rotation.is_suppressed));
     }
@@ -103,7 +103,7 @@ impl Links {
         }
     }
 
-    /// A link is not connected any more. With the last link of a peer, its session ends.
+    /// Marks a link as disconnected. If it was the peer's last link, the session ends.
     pub(super) fn disconnect(&mut self, now: Instant, index: usize, link: usize, cause: DownCause) {
         let peer = &mut self.peers[index];
         if peer.links[link].contact.is_none() {
@@ -224,8 +224,8 @@ impl Links {
     /// Sends a hello over each link to an unproven peer that is due; links with the same packet size share one sealed
     /// hello.
     ///
-    /// Hellos have the base size, because only a path that carries it leads to a session. Every fourth one is small.
-    /// Without it, a peer behind a path with a too small MTU looks like a peer that is not running.
+    /// Hellos have the base size, because only a path that carries it leads to a session. Every fourth one is small. Without
+    /// it, a peer behind a path whose MTU is too small looks like a peer that is not running.
     fn greet(&mut self, now: Instant) {
         // The sealed small hello, and the one of the base size for each address family.
         let mut ranges = [None, None, None];

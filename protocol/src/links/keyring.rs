@@ -9,9 +9,9 @@
 //!     | key, seals with present    | still accepts the former   | the new key
 //! ```
 //!
-//! All nodes apply a reload at the same position in the order of messages, but each one at its own time. A node reports
-//! that its file is good only after it accepts the file's key. So each member can always open what the others seal, and
-//! sessions last.
+//! All nodes apply a reload at the same position in the total order, but each one at its own time. A node reports that its
+//! file is valid only after it accepts the file's key. So each member can always open what the others seal, and sessions
+//! stay up.
 //!
 //! If a reload is refused, the next key is dropped after a minute, too. If it is interrupted, a node that was lost at
 //! that moment may have applied it. If that node comes back in time, both keys stay until the next reload.
@@ -21,8 +21,8 @@
 //! moment, still has the key. It changes to it as soon as a peer uses it, because that peer knows that the reload was
 //! applied.
 //!
-//! The former key is dropped when all peers are heard under the new one. If one is missing, it is dropped after a minute.
-//! After that, its datagrams are still recognised, so that the log can tell a node that was off from an attacker.
+//! The former key is dropped when all peers have sent with the new one. If one is missing, it is dropped after a minute.
+//! After that, its datagrams are still recognised, so that the log can distinguish a node that was offline from an attacker.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ pub(super) struct Keyring {
     /// This node seals with it.
     present: ClusterSecret,
     second: Option<SecondKey>,
-    /// Recognise the last keys that were replaced, at most [`SIGNS_MAX`].
+    /// Verifiers for the most recently replaced keys, at most [`SIGNS_MAX`].
     former: Vec<KeySign>,
 }
 
@@ -62,8 +62,8 @@ enum Role {
     Former,
 }
 
-/// A second key is accepted for this long, and longer only while a peer seals with it, or if it was proposed. A reload
-/// takes ten seconds at most. The rest is time to recognise nodes that were off during the change.
+/// A second key is accepted for this long, and longer only while a peer seals with it, or if it was proposed. A reload takes
+/// ten seconds at most. The rest is time to recognise nodes that were offline during the change.
 const SECOND_KEY_TIME: Duration = Duration::from_secs(60);
 
 /// This long after a change, all members have changed, too.
@@ -127,7 +127,7 @@ impl Keyring {
     /// Accepts `next` in place of any other second key. Returns whether that is a change.
     fn accept(&mut self, now: Instant, next: ClusterSecret, role: Role) -> bool {
         let (present, key) = (&self.present, next.fingerprint());
-        // A reload cannot change the others.
+        // A reload cannot change the other parameters.
         let same_cluster = present.suite() == next.suite() && present.tag() == next.tag();
         if present.fingerprint() == key || !same_cluster {
             return false;
@@ -172,8 +172,8 @@ impl Links {
 
     /// Accepts the cluster key of `settings` in addition to the current one.
     ///
-    /// Call this when a reload has found the settings good, and before the other nodes learn of that. After all nodes
-    /// have done so, [`reconfigure`](Self::reconfigure) changes the key without a lost datagram.
+    /// Call this when a reload has validated the settings, and before the other nodes learn of that. After all nodes have
+    /// done so, [`reconfigure`](Self::reconfigure) changes the key without a lost datagram.
     pub fn accept_key(&mut self, now: Instant, settings: &LinkSettings) {
         self.expect_key(now, settings.cluster_secret(), Role::Next);
     }
@@ -246,9 +246,9 @@ impl Links {
         self.keyring.second = None;
     }
 
-    /// Reports a peer that still seals with the former key, once after each change. It was off during the change, or
-    /// not in the ring. It cannot open this node's answers, so it gets no session. If it is this node that has missed
-    /// the change and the peer uses the proposed key, this node changes to it.
+    /// Reports a peer that still seals with the former key, once after each change. It was offline during the change, or not
+    /// in the ring. It cannot open this node's answers, so it gets no session. If it is this node that has missed the change
+    /// and the peer uses the proposed key, this node changes to it.
     pub(super) fn note_former_key(&mut self, now: Instant, index: usize, claim: &Claim) {
         self.adopt_key(now, claim.cluster_key);
         let Some(SecondKey { secret, role: Role::Former, since }) = &self.keyring.second else { return };

@@ -75,7 +75,7 @@ impl Link {
         }
     }
 
-    /// Where to send.
+    /// The destination address.
     pub(super) const fn to(&self) -> LinkAddress {
         LinkAddress { link: self.id, address: self.address }
     }
@@ -122,8 +122,8 @@ impl Link {
         (self.hello_wait, self.beat) = (HELLO_WAIT_FIRST, now);
     }
 
-    /// The peer is there, or the network has just come back: the next hellos follow each other quickly. Peers that come up
-    /// at the same time can then form a ring in one step.
+    /// The peer is reachable, or the network has just come back: the next hellos follow each other quickly. Peers that come
+    /// up at the same time can then form a ring in one step.
     pub(super) fn hurry(&mut self, now: Instant, heartbeat: Duration) {
         if self.hello_wait >= heartbeat {
             self.hello_wait = HELLO_WAIT_FIRST;
@@ -188,7 +188,7 @@ pub(super) struct Contact {
     /// The challenge of the last ping that the peer must answer, and that of the last one of the base size.
     asked: Challenge,
     asked_base: Challenge,
-    /// What this node waits for, and since when. A link that is not asked owes no answer.
+    /// Outstanding answers, and since when. No answer is expected on a link that was not pinged.
     waits: Waits,
     /// The peer's latest challenge, to be echoed.
     pub(super) challenge: Challenge,
@@ -209,8 +209,7 @@ pub(super) struct Contact {
     pub(super) path: Path,
 }
 
-/// For each thing that pings ask for, the time of the last sign of it before the first ping without an answer. `None`:
-/// no answer is missing.
+/// For each kind of answer, when it was last seen before the first unanswered ping. `None`: no answer is outstanding.
 #[derive(Clone, Copy, Debug, Default)]
 struct Waits {
     /// Any authentic datagram.
@@ -275,7 +274,7 @@ impl Contact {
         }
     }
 
-    /// The peer was silent, and this node had expected that. If it is back, it has the usual time for what it owes.
+    /// The peer's silence was expected. Once it is back, it gets the usual timeout for outstanding answers.
     pub(super) fn forgive(&mut self, now: Instant, limits: &PeerTimeouts) {
         if now.since(self.heard) < limits.silence {
             self.waits.echo = self.waits.echo.map(|since| since.max(now));

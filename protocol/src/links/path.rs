@@ -6,7 +6,7 @@
 //! was answered, because a silent peer proves nothing about sizes.
 //!
 //! The size in use is tested twice a second, so a path that shrinks is detected within a second. A larger size is tried
-//! every ten seconds. MTU reports of the own interface or of a router shorten the search.
+//! every ten seconds. MTU reports from the local interface or a router shorten the search.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -23,8 +23,8 @@ const IPV6_BASE: usize = 1_280;
 /// The MTU of most paths. It is tried first, together with the largest size.
 const USUAL: usize = 1_500;
 
-/// Common path MTUs where [`USUAL`] does not pass or more than that does: tunnels, DSL, clouds, jumbo frames. Other
-/// sizes are found by dividing the remaining interval.
+/// Common path MTUs where [`USUAL`] does not pass or is exceeded: tunnels, DSL, clouds, jumbo frames. Other sizes are found
+/// by dividing the remaining interval.
 const COMMON: [usize; 13] =
     [1_280, 1_400, 1_420, 1_450, 1_480, 1_492, 1_500, 2_000, 4_000, 8_000, 8_896, 8_950, 9_000];
 
@@ -51,7 +51,7 @@ const RAISE_EVERY: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct Path {
     base: usize,
-    /// `netmtu`: no larger size is tried.
+    /// `netmtu`: the largest size to probe.
     most: usize,
     /// The size in use; packets of this size pass.
     mtu: usize,
@@ -179,7 +179,7 @@ impl Path {
         self.asked.is_empty() && self.between(self.mtu, self.limit).is_empty()
     }
 
-    /// Sets the time of the next step after an answer or an MTU report.
+    /// Schedules the next step after an answer or an MTU report.
     fn go_on(&mut self, now: Instant) {
         let unsent = self.asked.iter().any(|asked| asked.challenge.is_none());
         if self.is_found() {
@@ -219,7 +219,7 @@ impl Path {
 }
 
 impl Links {
-    /// Handles a report of this node's own interface: it sends no packet above `mtu` bytes to this address.
+    /// Handles an MTU report from the local interface: it sends no packet above `mtu` bytes to this address.
     pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
         self.on_mtu_report(now, address, mtu);
     }

@@ -115,7 +115,7 @@ impl Peer {
         links.min().unwrap_or(Instant::NEVER).min(contest).min(path_probe)
     }
 
-    /// The limits that apply to this peer currently.
+    /// The timeouts that currently apply to this peer.
     pub(super) fn limits(&self, usual: &PeerTimeouts) -> PeerTimeouts {
         if self.is_awaited { usual.without_silence() } else { *usual }
     }
@@ -186,7 +186,7 @@ impl Contest {
     pub(super) const ASKS: u32 = 3;
 }
 
-/// An authentic link frame of a session that is not proven. The sender may be a second node with the same number.
+/// An authentic link frame of a session that is not proven. The sender may be a second node with the same node id.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
     pub(super) boot: BootId,

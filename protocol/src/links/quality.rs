@@ -169,7 +169,7 @@ impl Direction {
         }
     }
 
-    /// A frame that was counted as lost has arrived late: reverses the count.
+    /// A frame that was counted as lost has arrived late: corrects the count.
     fn find(&mut self) {
         self.evidence.take(2 * LOSS_WEIGHT);
         self.recovery.add(LOST_RELAPSES + CAME_RECOVERS, RECOVERY_LIMIT);
@@ -273,7 +273,7 @@ impl QualityEstimator {
     pub(super) fn evaluate(&mut self, now: Instant) -> Option<Quality> {
         let found = self.from.evidence.quality(LOSS_LIMIT).max(self.to.evidence.quality(LOSS_LIMIT));
         let found = found.max(self.late.quality(LATE_LIMIT));
-        // The evidence varies much while it is small.
+        // The evidence is noisy while it is small.
         let lossy = self.from.lost.max(self.to.lost) >= DOUBTFUL_LOST;
         let doubtful = lossy || self.silent_beats >= DOUBTFUL_BEATS;
         let found = if doubtful { found.max(Quality::Doubtful) } else { found };

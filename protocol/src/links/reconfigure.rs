@@ -12,8 +12,8 @@ use crate::time::Instant;
 
 impl Links {
     /// Applies the peers with their links, the mode, the priorities, the heartbeat interval, the peer timeout and the
-    /// cluster key of `settings`. All other settings must be unchanged. All peers must accept a new cluster key before;
-    /// see [`accept_key`](Self::accept_key).
+    /// cluster key of `settings`. All other settings must be unchanged. All peers must accept a new cluster key first; see
+    /// [`accept_key`](Self::accept_key).
     ///
     /// The session of a peer ends here if the peer was removed, or all its connected links. A link that gets another
     /// address stays connected: both nodes must change at about the same time. New peers and links get a hello at once.
@@ -78,7 +78,7 @@ impl Links {
                 Some(_) => {}
             }
         }
-        // A contest knows its link by its index in the list. The peer's next hello begins another one.
+        // A contest refers to its link by its index in the list. The peer's next hello begins another one.
         self.peers[index].contest = None;
         let links = &mut self.peers[index].links;
         links.retain(|link| addresses.on(link.id).is_some());
@@ -93,8 +93,8 @@ impl Links {
         self.select_links(now, index);
     }
 
-    /// A link continues at another address. The session still proves who the peer is. If the peer does not answer
-    /// there, the link goes down like any other. The new path may carry less, so its MTU is searched for again.
+    /// Moves a link to another address. The session still authenticates the peer. If the peer does not answer there, the
+    /// link goes down like any other. The new path may have a smaller MTU, so discovery restarts.
     fn move_link(&mut self, now: Instant, index: usize, at: usize, address: SocketAddr) {
         let link = &mut self.peers[index].links[at];
         let Some(contact) = &mut link.contact else {

@@ -5,8 +5,8 @@
 //!     | seals once --> | opens, hands on --> ... | opens; the next member is the sender: it stops here
 //! ```
 //!
-//! The datagram is forwarded unchanged, with the sender's seal. Only a datagram that has been opened is forwarded, and
-//! each node opens it once. So a datagram cannot go round in circles, and a sender without the key causes no traffic.
+//! The datagram is forwarded unchanged, with the sender's seal. Only a datagram that has been opened is forwarded, and each
+//! node opens it once. So a datagram cannot loop, and a sender without the key causes no traffic.
 
 use super::{Class, DatagramError, Header, LinkAddress, Links, Opened, Routing, Sealed};
 use crate::crypto::OpenError;

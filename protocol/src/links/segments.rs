@@ -30,8 +30,8 @@ impl Links {
         }
     }
 
-    /// Takes a segment, and opens the segmented frame in `whole` if it is complete. Memory is used only for a
-    /// configured link, and only for the current session of a peer. Segmented frames are never relayed.
+    /// Adds a segment, and opens the segmented frame in `whole` if it is complete. Memory is used only for a configured
+    /// link, and only for the current session of a peer. Segmented frames are never relayed.
     pub(super) fn on_segment<'d>(
         &mut self,
         now: Instant,
@@ -54,14 +54,14 @@ impl Links {
         let segments = match self.peers[index].links[at].reassembly.take(segment, whole) {
             Arrival::Complete { segments } => segments,
             Arrival::Taken => return Ok(None),
-            // This follows from a loss, so it is no error.
+            // This is a consequence of packet loss, not an error.
             Arrival::Ignored => {
                 self.stats.dropped.stray_segment = self.stats.dropped.stray_segment.wrapping_add(1);
                 return Ok(None);
             }
         };
         let opened = self.open(now, source, whole)?;
-        // The whole was counted as one datagram.
+        // The reassembled frame was counted as one datagram.
         self.peers[index].links[at].traffic.received_frames.count(segments - 1, Header::BYTES);
         Ok(opened)
     }

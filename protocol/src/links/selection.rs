@@ -3,9 +3,9 @@
 //! Each node chooses for itself and for each peer. A link with losses or late answers is avoided while a better one is
 //! connected. A link that comes back is used again when it was good for a while; that time doubles with each failure.
 //!
-//! A link can fail while much is being sent. The ring then retransmits the token, over all connected links. This starts
-//! a *path probe*: each link to the peer gets some pings within a tenth of a second. If one link answers and another
-//! does not, the silent one is poor, and the peer learns that at once.
+//! A link can fail under load. The ring then retransmits the token, over all connected links. This starts a *path probe*:
+//! each link to the peer gets some pings within a tenth of a second. If one link answers and another does not, the silent
+//! one is poor, and the peer learns that at once.
 //!
 //! The token shows only links between neighbours on the ring. For all others, the recipient notices the loss: it requests a
 //! frame, and gets it from another member. Then it compares its links to the frame's sender
@@ -217,8 +217,8 @@ impl Links {
         }
     }
 
-    /// Updates the batch's lists of recipients. The next member of the ring comes last: the token follows at once, and so one
-    /// message brings it both.
+    /// Updates the batch's lists of recipients. The next member of the ring comes last: the token follows at once, so both
+    /// can go out in one send.
     pub(super) fn refresh_batch(&mut self) {
         let turn = self.turn;
         let successor = self.rotation.successor();
@@ -282,8 +282,8 @@ fn trouble(link: &Link) -> Trouble {
     }
 }
 
-/// The best connected link. The link in use stays unless another one has less trouble, or has a higher priority and was
-/// good for long enough.
+/// The best connected link. The link in use stays unless another one is healthier, or has a higher priority and was good for
+/// long enough.
 fn best(now: Instant, links: &[Link], priorities: &[u8]) -> Option<usize> {
     let priority = |link: &Link| priorities.get(usize::from(link.id.get())).copied().unwrap_or_default();
     let rank = |position: &usize| {

@@ -139,7 +139,7 @@ pub struct LinkSettings {
     pub mode: LinkMode,
     /// The priority of each link, by number, for [`LinkMode::Passive`]. The highest one is preferred.
     pub priorities: [u8; LinkId::COUNT],
-    /// The versions of the protocol that this node speaks: [`Versions::OURS`], unless a test plays another release.
+    /// The versions of the protocol that this node speaks: [`Versions::OURS`], unless a test simulates another release.
     pub versions: Versions,
 }
 
@@ -263,7 +263,7 @@ pub enum LinkSettingsError {
         /// Its length in bytes.
         have: usize,
     },
-    /// The largest packet is smaller than every path must carry.
+    /// `netmtu` is below the size that every path must carry.
     #[error("netmtu is {netmtu}, less than {}", LinkSettings::NETMTU_MIN)]
     NetmtuTooSmall {
         /// The configured value.
@@ -302,7 +302,7 @@ pub enum LinkSettingsError {
     /// Two peers have the same node id.
     #[error("node {node} is listed twice")]
     SameNode {
-        /// The repeated number.
+        /// The duplicate node id.
         node: NodeId,
     },
     /// A peer has no address on any link of this node.

@@ -57,7 +57,7 @@ pub struct LinkStats {
 pub struct Drops {
     /// Shorter than a sealed header and tag.
     pub too_short: u64,
-    /// With an unknown version, from a node with other versions, or no datagram of this protocol.
+    /// With an unknown version, from a node with other versions, or not a datagram of this protocol.
     pub header: u64,
     /// From a cluster with another name.
     pub other_cluster: u64,
@@ -65,7 +65,7 @@ pub struct Drops {
     pub other_suite: u64,
     /// Sealed with an unknown cluster key.
     pub other_key: u64,
-    /// With the number of a node that is not configured.
+    /// From a node id that is not configured.
     pub unknown_sender: u64,
     /// From an address that is not the configured one of the claimed sender.
     pub unlisted_source: u64,
@@ -87,7 +87,7 @@ pub struct Drops {
     pub link_frame: u64,
     /// Authentic, but with an echo of a challenge that has expired.
     pub stale: u64,
-    /// Segments of a segmented frame that came out of turn: an earlier one was lost, or they were overtaken or
+    /// Segments of a segmented frame that arrived out of order: an earlier one was lost, or they were reordered or
     /// duplicated. No error reports them.
     pub stray_segment: u64,
 }
@@ -198,12 +198,12 @@ pub struct LinkTraffic {
 }
 
 impl LinkTraffic {
-    /// All that was sent.
+    /// Total traffic sent.
     pub fn sent(&self) -> Traffic {
         Traffic::sum([self.sent_frames, self.sent_pings, self.sent_size_tests, self.sent_pongs])
     }
 
-    /// All that was received.
+    /// Total traffic received.
     pub fn received(&self) -> Traffic {
         Traffic::sum([
             self.received_frames,
@@ -254,9 +254,9 @@ pub struct LinkStatus {
     pub srtt: Option<Duration>,
     /// Quality of the link.
     pub quality: Quality,
-    /// Share of link frames from the peer that are lost, in percent, over the last ones.
+    /// Share of link frames from the peer that are lost, in percent, over recent frames.
     pub lost_from_percent: u32,
-    /// Share of link frames to the peer that are lost, in percent, over the last ones.
+    /// Share of link frames to the peer that are lost, in percent, over recent frames.
     pub lost_to_percent: u32,
     /// The largest IP packet known to reach the peer, in bytes; `None` while the link is not connected.
     pub path_mtu: Option<usize>,

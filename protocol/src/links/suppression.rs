@@ -1,11 +1,11 @@
 //! Heartbeat suppression: while the token circulates, few pings are needed.
 //!
 //! Each visit of the token shows that all members of the ring are alive. So a node pings the links to them only
-//! occasionally, about twice a second in all, to know losses, latency and path MTU. This cost does not grow with the
-//! number of nodes. Pings follow each other at the usual pace again
+//! occasionally, about twice a second in total, to measure loss, latency and path MTU. This cost does not grow with the
+//! number of nodes. Pings resume at the normal rate
 //!
 //! - to all members, when the token is overdue;
-//! - over a link that owes an answer;
+//! - over a link with an unanswered ping;
 //! - to all peers outside the ring.
 //!
 //! A link that has lost datagrams is *watched* until five seconds after the last loss. If all nodes watch their links to
@@ -63,15 +63,15 @@ pub(super) struct Rotation {
     awaited: Option<NodeId>,
     /// The last time at which a test of the path MTU to all members was due because of repeated frames.
     pub(super) sizes_due_at: Instant,
-    /// It has not begun yet.
+    /// That test has not started yet.
     pub(super) are_sizes_due: bool,
 }
 
-/// The token is overdue if it is absent for a quarter more than the last time, within these limits. An idle ring holds it
-/// for 180 ms.
+/// The token is overdue if it takes a quarter longer than the last rotation, within these limits. An idle ring holds it for
+/// 180 ms.
 const OVERDUE_MIN: Duration = Duration::from_millis(250);
 const OVERDUE_MAX: Duration = Duration::from_millis(400);
-/// This much later in any case: the nodes' CPUs are busy with other work, too.
+/// Additional slack, because the nodes' CPUs also do other work.
 const OVERDUE_SLACK: Duration = Duration::from_millis(20);
 
 /// Time between two pings to peers with suppressed heartbeats, whatever their number.
@@ -218,7 +218,7 @@ impl Links {
         }
     }
 
-    /// The time between two pings over one link currently.
+    /// The current ping intervals for one link.
     pub(super) fn ping_waits(&self) -> PingWaits {
         let suppressed = self.rotation.is_suppressed;
         let peers = self.peers.iter().filter(|peer| peer.session.is_some());

@@ -99,8 +99,8 @@ impl Links {
             .is_some_and(|header| self.sealer.has_sealed(&header, QUOTED_MAX))
     }
 
-    /// An authentic datagram came from this incarnation of a peer, and no echo. If the machine at the peer's address has
-    /// reported long ago that no daemon runs there, it is another machine.
+    /// Handles an authentic datagram without an echo from this incarnation of a peer. If the machine at the peer's address
+    /// has reported long ago that no daemon runs there, it is another machine.
     pub(super) fn notice_taken_address(&mut self, now: Instant, index: usize, boot: BootId) {
         let peer = &mut self.peers[index];
         let lives = |(dead, at): &mut (BootId, Instant)| *dead == boot && now.since(*at) > LAST_MAX;
@@ -130,8 +130,8 @@ impl Links {
         self.post(Class::Link, None, Recipients::All, &frame.encode());
     }
 
-    /// Another node suspects `member`: asks it, too. Its machine will then report to this node whether the port is
-    /// unreachable.
+    /// Another node suspects `member`: pings it from here as well. Its machine will then report to this node whether the
+    /// port is unreachable.
     pub(super) fn on_suspicion(&mut self, now: Instant, member: Member) {
         let Some(index) = self.peer_index(member.node) else { return };
         if self.peers[index].session.as_ref().is_some_and(|session| session.member() == member) {

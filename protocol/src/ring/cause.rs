@@ -12,13 +12,13 @@ pub enum GatherCause {
     TokenLost,
     /// A node proposes another membership.
     Join(NodeId),
-    /// A member has refused the proposed ring, or has given it up.
+    /// A member has refused the proposed ring, or has abandoned it.
     Refused(NodeId),
-    /// Another ring made itself known.
+    /// Another ring was detected.
     MergeDetected(NodeId),
-    /// A member has announced its leave.
+    /// A member has announced that it is leaving.
     Left(NodeId),
-    /// A member is not reached any more.
+    /// A member has become unreachable.
     Unreachable(NodeId),
     /// A member was replaced by a newer incarnation of the same node.
     Restarted(NodeId),
@@ -26,9 +26,9 @@ pub enum GatherCause {
     CommitTokenLost,
     /// The token was lost while old messages were recovered.
     RecoveryTokenLost,
-    /// This node did not run for so long that the others must have continued without it.
+    /// This node was paused for so long that the others must have continued without it.
     Paused,
-    /// Missing messages did not come although the token went round.
+    /// Missing messages did not arrive although the token kept circulating.
     RecoveryStalled,
     /// An administrator or a client has requested it.
     Asked,
@@ -37,7 +37,7 @@ pub enum GatherCause {
 }
 
 impl GatherCause {
-    /// The phase for an observer.
+    /// The phase, as reported to observers.
     pub(crate) fn phase(self) -> Phase {
         match self {
             Self::Started => Phase::GatherStarted,
@@ -57,7 +57,7 @@ impl GatherCause {
 pub enum PeerChange {
     /// Frames flow both ways.
     Up,
-    /// Frames do not flow both ways any more.
+    /// Frames no longer flow in both directions.
     Down,
     /// A newer incarnation replaces it, and will be reported as up.
     Replaced,
@@ -67,7 +67,7 @@ pub enum PeerChange {
 #[derive(Debug)]
 pub(crate) enum Step {
     Stay,
-    /// `without` is over.
+    /// The incarnation `without` has ended.
     Gather {
         cause: GatherCause,
         without: Option<Member>,

@@ -44,16 +44,16 @@ const DAMPING_TIMEOUTS: u32 = 3;
 /// Frames are cut from chunks of this size, so that not every frame needs an allocation.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// Bytes of a usual Ethernet packet.
+/// Size of a standard Ethernet packet in bytes.
 pub(crate) const FRAME_BYTES_USUAL: usize = 1_500;
 
-/// At most this many bytes of padding. A little more room than this is filled with the beginning of the next message.
+/// At most this many bytes of padding. Any larger gap is filled with the beginning of the next message.
 const PADDING_MAX: usize = 272;
 
 /// Bytes of a frame that fits, sealed, into the smallest packet that every link carries: 576 bytes.
 pub(crate) const FRAME_BYTES_LEAST: usize = 496;
 
-/// Most fragments of a frame.
+/// Maximum number of fragments per frame.
 const PARTS_MAX: usize = 255;
 
 /// Shared by all states.
@@ -84,7 +84,7 @@ pub(crate) struct Common {
     paths: Paths,
     /// Whether a peer can be reached over a link that is not in use.
     pub(crate) has_spare_links: bool,
-    /// When the token was here in the installed ring.
+    /// The token's last visits in the installed ring.
     pub(crate) visits: Visits,
     /// The sequence numbers that this node served when the token last had requests.
     pub(crate) served: BTreeSet<Seq>,
@@ -95,7 +95,7 @@ pub(crate) struct Common {
     /// A member whose pause was announced is away. Meanwhile no other node is admitted: the larger ring would lack the
     /// member.
     pub(crate) is_waiting: bool,
-    /// The nodes with which this node wanted to merge when it gave up the installed ring.
+    /// The nodes with which this node wanted to merge when it abandoned the installed ring.
     pub(crate) tried: Vec<Member>,
     pub(crate) trace: Trace,
     pub(crate) stats: RingStats,
@@ -191,8 +191,8 @@ impl Common {
         self.serial
     }
 
-    /// Recomputes the damped peers: peers outside the ring whose links flap, and `declined` peers, which refuse to
-    /// merge with this node. The others must not count on these links either, so this node's own row denies them.
+    /// Recomputes the damped peers: peers outside the ring whose links flap, and `declined` peers, which refuse to merge
+    /// with this node. The others must not count on these links either, so this node's own row reports them as unreachable.
     pub(crate) fn refresh_damping(&mut self, declined: BTreeSet<Member>) {
         let has_quorum = self.reach.has_quorum(&self.installed.members);
         self.damping.limit((!has_quorum).then(|| self.settings.token_timeout * DAMPING_TIMEOUTS));
@@ -209,7 +209,7 @@ impl Common {
         self.measure_paths();
     }
 
-    /// The installed ring has other members, or a path has changed.
+    /// Recomputes the path sizes after a change of membership or of a path.
     pub(crate) fn measure_paths(&mut self) {
         self.paths.measure(&self.installed.members);
     }
@@ -236,9 +236,9 @@ impl Common {
         self.pool.split().freeze()
     }
 
-    /// Packs waiting messages into the frame for sequence number `seq` of the installed ring. `None` if nothing may be
-    /// sent. The frame may fill this many datagrams, at least one. `before`: the length of the frame before, if both
-    /// leave together, or 0.
+    /// Packs waiting messages into the frame for sequence number `seq` of the installed ring. `None` if nothing may be sent.
+    /// The frame may fill this many datagrams, at least one. `before`: the length of the previous frame, if both are sent
+    /// together, or 0.
     pub(crate) fn next_frame(
         &mut self,
         seq: Seq,
@@ -274,12 +274,12 @@ impl Common {
         u32::try_from(segmented::segments(frame.len(), self.frame_bytes())).unwrap_or(u32::MAX)
     }
 
-    /// What a frame that was just sequenced counts in flow control. A segmented frame counts like its datagrams.
+    /// The flow-control weight of a newly sequenced frame. A segmented frame counts like its datagrams.
     pub(crate) fn fresh_weight(&self, frame: &[u8]) -> u32 {
         self.datagrams(frame).saturating_mul(weight(&frame[..frame.len().min(self.frame_bytes())]))
     }
 
-    /// The datagrams of the longest segmented frame within this weight. With 1, the frame is no segmented frame.
+    /// The datagrams of the longest segmented frame within this weight. With 1, the frame is not segmented.
     pub(crate) fn datagrams_within(&self, weight: u32) -> usize {
         let path_bytes = self.frame_bytes();
         (weight as usize / path_bytes.div_ceil(FRAME_BYTES_USUAL))
@@ -359,8 +359,8 @@ impl Common {
         u32::from(total)
     }
 
-    /// Keeps a frame of the installed ring if a member has sent it, if it is new, and if its sequence number is within
-    /// the queue.
+    /// Stores a frame of the installed ring if a member has sent it, if it is new, and if its sequence number is within the
+    /// queue.
     pub(crate) fn take_regular(&mut self, regular: &Regular<'_>) {
         if !self.installed.has_node(regular.head.sender) || !self.installed.queue.wants(regular.head.seq) {
             return;
@@ -384,7 +384,7 @@ impl Common {
         }
     }
 
-    /// Delivers the messages of the frame at `seq`, if it is here.
+    /// Delivers the messages of the frame at `seq`, if it has been received.
     pub(crate) fn deliver(&mut self, seq: Seq) {
         let Some(slot) = self.installed.queue.get(seq) else { return };
         let (ring, sender, guarantee) = (slot.head.ring, slot.head.sender, slot.head.guarantee);
@@ -401,18 +401,18 @@ impl Common {
         self.installed.delivered = seq;
     }
 
-    /// Whether the frame at `seq` is here and holds safe messages.
+    /// Whether the frame at `seq` has been received and contains safe messages.
     pub(crate) fn is_safe(&self, seq: Seq) -> bool {
         self.installed.queue.get(seq).is_some_and(|slot| slot.head.guarantee == Guarantee::Safe)
     }
 
-    /// After a visit of the regular token.
+    /// Records a visit of the regular token.
     pub(crate) fn note_visit(&mut self, token: &Token) {
         let (own_aru, stable) = (self.installed.queue.aru(), self.installed.stable);
         let (ring, seq, aru) = (token.ring, token.seq, token.aru);
         self.trace.note(|| TraceEvent::TokenVisited { ring, seq, aru, own_aru, stable });
         self.visits.previous = std::mem::replace(&mut self.visits.last, self.now);
-        // A call may have been answered by all others since the last visit.
+        // A roll call may have been answered by all others since the last visit.
         let previous = self.presence.previous.max(self.visits.previous);
         self.presence = Visits { previous, last: self.now };
     }
@@ -435,8 +435,8 @@ pub struct Visits {
     pub last: Instant,
 }
 
-/// What a frame counts in flow control: the usual Ethernet packets that its bytes would fill. So a full window takes
-/// the same room in the receivers' buffers, whatever the size of frames.
+/// The flow-control weight of a frame: the number of standard Ethernet packets that its bytes would fill. So a full window
+/// takes the same room in the receivers' buffers, whatever the size of frames.
 fn weight(frame: &[u8]) -> u32 {
     u32::try_from(frame.len().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX)
 }

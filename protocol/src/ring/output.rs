@@ -46,9 +46,9 @@ pub enum Configuration {
     },
     /// A ring.
     Regular {
-        /// Its name.
+        /// Its id.
         ring: RingId,
-        /// Ascending by node; always holds this node.
+        /// Ascending by node; always includes this node.
         members: Vec<Member>,
     },
 }
@@ -57,14 +57,14 @@ pub enum Configuration {
 #[derive(Clone, Debug)]
 #[must_use]
 pub enum Output {
-    /// Put the sequence on stable storage, then call [`Ring::handle_stored`](super::Ring::handle_stored). This may take
-    /// any time, or never end: a ring waits for a moment only. There is one request at a time.
+    /// Put the sequence number on stable storage, then call [`Ring::handle_stored`](super::Ring::handle_stored). This may
+    /// take any time, or never complete: a ring waits only briefly. There is one request at a time.
     StoreRingSeq(RingSeq),
     /// Seal the plain frame and send it.
     Send {
         /// The receiver.
         to: Destination,
-        /// Over which links it goes.
+        /// The links to send it over.
         routing: Routing,
         /// The plain frame.
         frame: Bytes,

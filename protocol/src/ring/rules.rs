@@ -29,7 +29,7 @@ pub(super) fn stable_after_rotation(sent: Seq, returned: Seq) -> Seq {
     if mutant!(OneVisitStability) { returned } else { lowest }
 }
 
-/// A token that comes twice counts as one visit: only a full rotation proves anything.
+/// A token that arrives twice counts as one visit: only a full rotation proves anything.
 ///
 /// Amir, section 3. Broken by: DuplicateTokenCounts.
 pub(super) fn is_visit(is_new: bool) -> bool {
@@ -50,8 +50,8 @@ pub(super) fn freed_up_to(delivered: Seq, stable: Seq) -> Seq {
     if mutant!(FreedWhenDelivered) { delivered } else { delivered.min(stable) }
 }
 
-/// A node requests frames only up to `seq` as it was at the node's previous visit (`seen`). Younger frames may still be
-/// on their way. `seq`: the highest Sequence sequence that the token names.
+/// A node requests frames only up to `seq` as it was at the node's previous visit (`seen`). Newer frames may still be in
+/// flight. `seq`: the highest sequence number in the token.
 ///
 /// Deviation 6. Broken by: AsksForTheYoungest.
 pub(super) fn requested_up_to(seen: Seq, seq: Seq) -> Seq {
@@ -87,7 +87,7 @@ pub(super) fn aru_moves_on() -> bool {
     !mutant!(AruGoesOneStep)
 }
 
-/// A frame belongs to the ring that its head names, and to no other.
+/// A frame belongs to the ring that its header names, and to no other.
 ///
 /// Amir, section 3. Broken by: ForeignDataTaken.
 pub(super) fn belongs_to(frame: RingId, ring: RingId) -> bool {
@@ -154,8 +154,8 @@ pub(super) fn is_join_current(is_new: bool, is_member: bool, join: RingSeq, inst
     is_new && !(is_member && join < installed) || mutant!(StaleJoinCounts)
 }
 
-/// A member that gathers is followed: the ring cannot continue without it. The exception is a member that reports this
-/// node as failed; it forms a ring of its own.
+/// When a member starts to gather, this node follows: the ring cannot continue without it. The exception is a member that
+/// reports this node as failed; it forms a ring of its own.
 ///
 /// Amir, section 4.2; corosync 2011 dropped these joins. Broken by: JoinDiscarded.
 pub(super) fn is_member_followed(reports_me_failed: bool) -> bool {
@@ -204,7 +204,7 @@ pub(super) fn waits_for_storage() -> bool {
     !mutant!(RingSeqNotStored)
 }
 
-/// A node that starts continues above the sequence that it has stored, so that no ring id comes twice.
+/// A node that starts continues above the sequence number that it has stored, so that no ring id is reused.
 ///
 /// Amir, section 5; corosync 2011 and 2019. Broken by: RingSeqRestarts.
 pub(super) fn first_ring_seq(stored: RingSeq) -> RingSeq {
@@ -266,15 +266,15 @@ pub(super) fn keeps_old_ring() -> bool {
     !mutant!(OldRingForgotten)
 }
 
-/// Recovery brings all frames up to the highest Sequence sequence that any member from the old ring has seen.
-/// `released`: freed here.
+/// Recovery recovers all frames up to the highest sequence number that any member from the old ring has seen. `released`:
+/// freed here.
 ///
 /// corosync 2009: it looked at the first 206 frames and locked up beyond them. Broken by: RecoveryBringsFew.
 pub(super) fn recovered_up_to(high: Seq, released: Seq) -> Seq {
     if mutant!(RecoveryBringsFew) { high.min(Seq(released.0 + 206)) } else { high }
 }
 
-/// A frame that is larger than the path carries today is sent again in fragments.
+/// A frame that is larger than the path now carries is retransmitted in fragments.
 ///
 /// corosync 2019: a full message plus recovery's own head was too large forever. Broken by: LargeFrameNotResent.
 pub(super) fn splits_large_frames() -> bool {
@@ -303,7 +303,7 @@ pub(super) fn takes_on_obligations() -> bool {
     !mutant!(ObligationsForgotten)
 }
 
-/// Members that continue together unite their obligations.
+/// Members that continue together merge their obligations.
 ///
 /// Moser, section 4. Broken by: ObligationsNotUnited.
 pub(super) fn united_obligations(own: &BTreeSet<NodeId>, all: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
@@ -325,15 +325,15 @@ pub(super) fn ends_regular(is_hole: bool, is_safe: bool, seq: Seq, proven: Seq) 
     is_hole || is_safe && seq > proven && !mutant!(UnprovenSafeInRegular)
 }
 
-/// Beyond a hole, messages are delivered only if their sender comes along or is in the obligations. A survivor's
-/// messages cannot depend on what is missing, because the survivor did not have it either.
+/// Beyond a hole, messages are delivered only if their sender is in the transitional configuration or is in the obligations.
+/// A survivor's messages cannot depend on what is missing, because the survivor did not have it either.
 ///
 /// Moser, section 4. Broken by: HoleWithoutSenderFilter.
 pub(super) fn may_deliver_beyond_hole(survives: bool, is_obligation: bool) -> bool {
     survives || is_obligation || mutant!(HoleWithoutSenderFilter)
 }
 
-/// A split message stays within one configuration: receivers forget what has not ended, and the sender starts again.
+/// A split message stays within one configuration: receivers discard incomplete messages, and the sender starts again.
 ///
 /// corosync 2009, 2012 and 2021: fragments from before a change were joined to later ones.
 /// Broken by: SplitMessageCrosses.

@@ -10,10 +10,10 @@ use super::{Aead, TAG_BYTES};
 pub(in crate::crypto) struct Aes256Gcm(LessSafeKey);
 
 impl Aes256Gcm {
-    /// Overwrites the key with one that is no secret. `ring` itself leaves keys in memory.
+    /// Overwrites the key with a dummy key. `ring` itself leaves keys in memory.
     pub(super) fn wipe(&mut self) {
         self.0 = expand(&[0; 32]);
-        // Without a reader, the compiler could leave out the line above.
+        // Keeps the compiler from optimising away the write above.
         black_box(&mut self.0);
     }
 }

@@ -3,9 +3,9 @@
 //! Clients take turns, as in fair queueing (Nagle 1985, RFC 970). A turn is at most the room of one datagram. So a
 //! message that fits a datagram waits for one datagram of each other client, however much they have queued.
 //!
-//! Receivers reassemble one client's message of each sender at a time ([`Lane`](crate::wire::Lane)). So only one client
-//! can be sending fragments. Others with a large message wait until that one is complete, and whole messages go between
-//! its fragments.
+//! Receivers reassemble one client message per sender at a time ([`Lane`](crate::wire::Lane)). So only one client can be
+//! sending fragments. Others with a large message wait until that one is complete, and whole messages go between its
+//! fragments.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -29,7 +29,7 @@ pub(super) struct FairQueue {
     spare: Vec<Queue>,
 }
 
-/// Most empty queues that are kept, and the most messages for which one of them has memory.
+/// Maximum number of spare queues, and the maximum capacity of each in messages.
 const SPARE_MAX: usize = 16;
 const SPARE_MESSAGES_MAX: usize = 64;
 
@@ -98,7 +98,7 @@ impl FairQueue {
         let is_empty = queue.messages.is_empty();
         if self.large.front() == Some(&client) {
             self.large.pop_front();
-            // The next one of them has turns again.
+            // The next waiting client rejoins the round robin.
             self.turns.extend(self.large.front());
         }
         if is_empty {

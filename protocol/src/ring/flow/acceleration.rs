@@ -1,9 +1,9 @@
 //! The accelerated window: how many frames of a visit may follow the token.
 //!
-//! A visit sequences its whole batch. So the token can leave before the last frames of the batch, and the next member
-//! starts while they are still on their way (Babay and Amir 2016). This has a cost if more frames leave at once than
-//! the buffers on the way hold, or if the token is so far ahead that the other members take the frames for lost. In
-//! both cases the frames are requested again, and the sender adapts.
+//! A visit sequences its whole batch. So the token can leave before the last frames of the batch, and the next member starts
+//! while they are still in flight (Babay and Amir 2016). This has a cost if more frames leave at once than the buffers along
+//! the path hold, or if the token is so far ahead that the other members consider the frames lost. In both cases the frames
+//! are requested again, and the sender adapts.
 
 use super::recent_frames::RecentFrames;
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 /// The accelerated window of one node on one ring. It adapts to how often the frames in it are requested again.
 #[derive(Debug)]
 pub(crate) struct Acceleration {
-    /// Most frames that may follow the token. `None` if some member of the ring does not support acceleration.
+    /// Maximum number of frames that may follow the token. `None` if some member of the ring does not support acceleration.
     window: Option<u32>,
     window_max: u32,
     /// The frames that followed the token in the last visits.

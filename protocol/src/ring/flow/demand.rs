@@ -1,8 +1,8 @@
 //! How the clients of a node send, and when their messages are due.
 //!
-//! A client *streams* if it sends the next message without waiting for the one before. Its messages can wait for each
-//! other, so that a visit of the token serves many. Any other client is *interactive*: each of its messages is due at
-//! once, and streams on all nodes leave in small batches for its sake. `hold.rs` says what the token does meanwhile.
+//! A client *streams* if it sends the next message without waiting for the one before. Its messages can be batched, so that
+//! a visit of the token serves many. Any other client is *interactive*: each of its messages is due at once, and streams on
+//! all nodes leave in small batches for its sake. `hold.rs` describes what the token does meanwhile.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ pub(crate) struct Demand {
     last_at: Instant,
     /// The client that has queued the last message. `None`: it was the node's own.
     client: Option<u64>,
-    /// Messages in a row that have left alone.
+    /// Consecutive messages that were sent on their own.
     singles: u32,
     bursts: Bursts,
     streams_until: Instant,
@@ -45,7 +45,7 @@ impl Demand {
         }
     }
 
-    /// A message was queued: of this client, or of the node itself.
+    /// Records a message queued by this client, or by the node itself.
     pub(crate) fn on_queued(&mut self, now: Instant, client: Option<u64>) {
         if self.queued == 0 {
             self.first_at = now;
@@ -70,13 +70,14 @@ impl Demand {
         match queued {
             0 => {}
             1 if !self.is_streaming(now) => self.on_single(now, frames),
-            // It has waited needlessly, and the next one should not.
+            // The message waited needlessly; the next one should not.
             1 if was_lull => self.streams_until = now,
             _ => self.bursts.count(queued, was_lull),
         }
     }
 
-    /// A message has left alone. Streams begin like that, too, so large ones must do it several times.
+    /// Records a message that was sent on its own. Streams begin like that, too, so for large messages this must happen
+    /// several times.
     fn on_single(&mut self, now: Instant, frames: u32) {
         if self.client.is_none() {
             return;
@@ -87,7 +88,7 @@ impl Demand {
         }
     }
 
-    /// An interactive client on another node has sent.
+    /// Records that an interactive client on another node has sent a message.
     pub(crate) fn on_haste(&mut self, now: Instant) {
         self.shared_until = now + RIVAL_REMEMBERED;
     }
@@ -105,7 +106,7 @@ impl Demand {
         now < self.shared_until.max(self.neighbour_until)
     }
 
-    /// When the oldest message was queued that has not seen the token.
+    /// When the oldest message since the last token visit was queued.
     pub(crate) fn first_at(&self) -> Instant {
         self.first_at
     }
@@ -151,16 +152,16 @@ impl Bursts {
 /// Bursts between two checks.
 const BURSTS_TRUSTED: u32 = 15;
 
-/// After so many messages that have left alone, a client is interactive even if they have several frames.
+/// After this many messages sent on their own, a client is interactive even if they span several frames.
 const SINGLES_MIN: u32 = 3;
 
 /// A node collects the messages of a stream for at most this long.
 const STREAM_INTERVAL: Duration = Duration::from_micros(500);
 
-/// This many frames are worth a visit: sealing and sending them costs as much as the rest of it.
+/// This many frames justify a visit: sealing and sending them costs as much as the visit's fixed overhead.
 const FRAMES_WORTH_IT: u32 = 8;
 
-/// If no message has come for this long, the clients wait for what they have sent.
+/// If no message is queued for this long, the clients are assumed to be waiting for delivery.
 const LULL: Duration = Duration::from_micros(125);
 
 /// If this many frames wait, the interval and the lull are twice as long. They take about as long on a network of 1

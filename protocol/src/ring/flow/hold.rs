@@ -10,7 +10,7 @@
 //! - If several members send, the token circulates.
 //! - If clients stream, the token is held until their messages are due (`demand.rs`). So a visit serves many. It is not
 //!   held while another member requests it.
-//! - A member with an interactive client requests the token in advance: it forwards it with haste.
+//! - A member with an interactive client requests the token in advance: it forwards it with the `haste` flag.
 //! - If only streams send besides it, the token lingers at that member. They collect messages meanwhile, as they would
 //!   anyway. Without this, the token would circulate as fast as it can, and the daemons would take the CPUs from the
 //!   clients.
@@ -38,13 +38,13 @@ pub(crate) const CONVERSING: Duration = Duration::from_millis(1);
 /// for them.
 pub(crate) const STREAM_MESSAGES: u32 = 4;
 
-/// The frames of a small batch, in flow control's units. So many Ethernet packets are one message for the kernel.
+/// The frames of a small batch, in flow control's units. The kernel takes this many Ethernet packets in one send.
 const BATCH_FRAMES: u32 = 44;
 
 /// The time of such a packet at 1 Gb/s.
 const FRAME_TIME: Duration = Duration::from_micros(12);
 
-/// The next batch waits for the next turn of the node's loop. That is any time after the current one.
+/// The next batch waits for the next iteration of the event loop. That is any time after the current one.
 const NEXT_TURN: Duration = Duration::from_nanos(1);
 
 /// What can show that the frames of a visit have arrived.
@@ -67,7 +67,7 @@ pub(crate) struct Visit {
     pub(crate) others_send: bool,
     /// A client on another node is interactive, see [`Token::haste`](crate::wire::Token::haste).
     pub(crate) is_hasty: bool,
-    /// This node sequences no frames before.
+    /// This node sequences no frames before this time.
     pub(crate) sequences_from: Instant,
     /// When this node sequenced the first frame in it.
     pub(crate) sequenced_at: Option<Instant>,
@@ -91,11 +91,11 @@ impl Visit {
     }
 }
 
-/// What a node knows when its work on the token is done.
+/// The inputs to the hold decision, once the node has processed the token.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Situation {
     pub(crate) now: Instant,
-    /// When the token came.
+    /// When the token arrived.
     pub(crate) came_at: Instant,
     /// Messages that wait here are sequenced at this time.
     pub(crate) sequences_from: Instant,
@@ -109,7 +109,7 @@ pub(crate) struct Situation {
     pub(crate) is_home: bool,
     /// When the frames of this visit get the rotation that shows whether they have arrived. `None`: there are none.
     pub(crate) proof_at: Option<Instant>,
-    /// No frame was sequenced for so many rotations that the token may be held.
+    /// No frame was sequenced for enough rotations that the token may be held.
     pub(crate) is_idle: bool,
     /// The maximum hold time.
     pub(crate) hold: Duration,

@@ -15,9 +15,9 @@ pub(crate) struct Segmentation {
     least: Option<u32>,
     /// Frames that this node has sequenced since the last loss.
     lossless: u32,
-    /// Segmented frames begin after so many.
+    /// Segmentation starts after this many lossless frames.
     needed: u32,
-    /// `token.seq` as this node forwarded it before the last time.
+    /// `token.seq` as this node forwarded it two visits ago.
     overdue: Seq,
 }
 
@@ -36,7 +36,7 @@ impl Segmentation {
         self.lossless = self.lossless.saturating_add(frames);
     }
 
-    /// The token has come. This node has forwarded it with the sequence number `passed`.
+    /// Handles the token's arrival. This node last forwarded it with the sequence number `passed`.
     ///
     /// A request does not reach this node if a member on the way serves it. But `aru` does: every member has lowered it
     /// in the last rotation to what it held then, and frames that the token had overtaken were there by then, unless

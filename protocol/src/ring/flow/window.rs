@@ -33,9 +33,8 @@ impl FlowLimits {
     }
 }
 
-/// A visit may send up to this many frames if they begin with a control message or a message of the sync, even if the
-/// allowance is smaller. The allowance keeps half of the sort queues free, and 128 members need 32 rotations to fill
-/// that half.
+/// A visit may send up to this many frames if they begin with a control message or a sync message, even if the allowance is
+/// smaller. The allowance keeps half of the sort queues free, and 128 members need 32 rotations to fill that half.
 pub(crate) const URGENT_MAX: u32 = 2;
 
 impl Flow {
@@ -67,8 +66,8 @@ impl Flow {
     /// How many requested frames may be retransmitted: as many as one visit may send. If new frames wait here, one
     /// frame of the allowance is left for them.
     ///
-    /// Without this limit, a slow member could silence its successor. A member that is always one rotation late
-    /// requests every frame again, and its successor is the first to serve these requests.
+    /// Without this limit, a slow member could starve its successor. A member that is always one rotation late requests
+    /// every frame again, and its successor is the first to serve these requests.
     pub(crate) fn again_max(allowance: u32, backlog: u32, limits: FlowLimits) -> u32 {
         if allowance == 0 || backlog == 0 { limits.max_messages } else { (allowance - 1).max(1) }
     }

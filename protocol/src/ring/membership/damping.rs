@@ -1,9 +1,9 @@
 //! Flap damping for nodes that repeatedly join and fail, modelled on route flap damping (RFC 2439).
 //!
-//! A node whose link goes up and down, or that crashes repeatedly, would cost its ring two membership changes each
-//! time. Each loss soon after the node has joined, or while it is about to join, makes the next merge with it wait
-//! longer. The wait counts from when the node's link came up, or from the loss if the link stayed up: a link that does
-//! not stay up that long changes nothing any more. A node that has announced its leave was not lost.
+//! A node whose link goes up and down, or that crashes repeatedly, would cost its ring two membership changes each time.
+//! Each loss soon after the node has joined, or while it is about to join, makes the next merge with it wait longer. The
+//! wait counts from when the node's link came up, or from the loss if the link stayed up: a link that does not stay up that
+//! long causes no further membership changes. A node that has announced its departure was not lost.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,18 +14,18 @@ use crate::{
     time::Instant,
 };
 
-/// For each time of this length that a peer stayed before it was lost, half of its earlier losses are forgiven. Each loss costs
-/// the others about a second without messages.
+/// For each period of this length that a peer stayed in the ring before it was lost, half of its earlier losses are
+/// forgiven. Each loss costs the others about a second without messages.
 const STAYED: Duration = Duration::from_secs(60);
 /// The same for crashes, which cost them less.
 const STAYED_CRASHES: Duration = Duration::from_secs(10);
-/// Losses that cost nothing.
+/// Number of losses without a penalty.
 const FREE: u32 = 2;
-/// Crashes that cost nothing.
+/// Number of crashes without a penalty.
 const FREE_CRASHES: u32 = 12;
-/// The number of further losses with which the wait is the longest one. More of them are not counted.
+/// Number of further losses at which the wait reaches its maximum. Later ones are not counted.
 const COSTLY_MAX: u32 = 7;
-/// The wait after the first loss that costs something; it doubles with each further one.
+/// The wait after the first penalised loss; it doubles with each further one.
 const WAIT_FIRST: Duration = Duration::from_millis(600);
 /// The longest wait.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -36,13 +36,13 @@ const FORGOTTEN: Duration = Duration::from_secs(300);
 #[derive(Debug, Default)]
 pub(crate) struct Damping {
     nodes: BTreeMap<NodeId, FlapHistory>,
-    /// No wait is longer than this currently.
+    /// The current upper limit on all waits.
     limit: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
 struct FlapHistory {
-    /// It has announced its leave since it joined.
+    /// It has announced its departure since it joined.
     left: bool,
     /// How often a new incarnation has replaced the last one.
     crashes: u32,
@@ -84,7 +84,7 @@ impl Damping {
         self.nodes.entry(member.node).or_default().lose(now);
     }
 
-    /// `node` has announced its leave.
+    /// Records that `node` has announced its departure.
     pub(crate) fn on_left(&mut self, node: NodeId) {
         if let Some(record) = self.nodes.get_mut(&node) {
             record.left = true;
@@ -112,7 +112,7 @@ impl Damping {
 }
 
 impl FlapHistory {
-    /// Its time in the ring is over.
+    /// Records the end of the node's time in the ring.
     fn end(&mut self, now: Instant) {
         let half = |count: u32, stayed: Duration| {
             let times = now.since(self.joined).as_secs() / stayed.as_secs();

@@ -11,18 +11,18 @@ use crate::{
     wire::{MEMBERS_MAX, Marks, ReachRow, ReachTable, Stake},
 };
 
-/// Most members whose rows are kept.
+/// Maximum number of members whose rows are kept.
 const ROWS_MAX: usize = 2 * MEMBERS_MAX;
 
-/// The rows of all members, as far as they have come here. A row lists the members that its owner reaches in both
+/// The rows of all members, as far as this node has received them. A row lists the members that its owner reaches in both
 /// directions. Two members are linked if neither of their rows denies it.
 #[derive(Debug)]
 pub(crate) struct Reach {
     me: Member,
     /// Peers with a proven session, and since when.
     peers: BTreeMap<Member, Instant>,
-    /// The incarnation of each node that was up last, and the one before it, which is over. Of any other incarnation
-    /// this node cannot tell whether it has ended or has just begun.
+    /// The incarnation of each node that was up last, and the one before it, which has ended. Of any other incarnation this
+    /// node cannot tell whether it has ended or has just begun.
     incarnations: BTreeMap<NodeId, (Member, Option<Member>)>,
     /// Peers that are up and did not participate when this node gathered. They are left out until the next ring is
     /// installed.
@@ -44,8 +44,8 @@ pub(crate) struct Reach {
     rows: BTreeMap<Member, Row>,
     /// The last serial from each of them.
     serials: BTreeMap<Member, u32>,
-    /// The last result of [`group`](Self::group), until something changes: most joins bring nothing new, and the time
-    /// for a result grows with the cube of the members' number.
+    /// The last result of [`group`](Self::group), until something changes: most joins bring nothing new, and the computation
+    /// is cubic in the number of members.
     grouped: Option<Grouped>,
 }
 
@@ -68,7 +68,7 @@ struct Grouped {
 #[derive(Debug)]
 struct Row {
     version: u32,
-    /// The row came from its owner, which is up, and not through others.
+    /// The row came directly from its owner, which is up.
     first_hand: bool,
     stake: Stake,
     /// These are ascending.
@@ -104,7 +104,7 @@ impl Reach {
         self.grouped = None;
     }
 
-    /// Frames flow both ways between `peer` and this node. Any earlier incarnation of it is over.
+    /// Frames flow both ways between `peer` and this node. Any earlier incarnation of it has ended.
     pub(crate) fn up(&mut self, peer: Member, now: Instant) {
         let (last, before) = self.incarnations.entry(peer.node).or_insert((peer, None));
         if *last != peer {
@@ -239,7 +239,7 @@ impl Reach {
         })
     }
 
-    /// Whether the link to `node` is doubtful currently, or worse.
+    /// Whether the link to `node` is currently doubtful, or worse.
     pub(crate) fn is_doubtful(&self, node: NodeId) -> bool {
         self.quality.contains_key(&node)
     }
@@ -287,7 +287,7 @@ impl Reach {
         news
     }
 
-    /// Takes over newer rows. Returns whether any link has changed by that.
+    /// Merges newer rows. Returns whether that changed any link.
     pub(crate) fn learn(&mut self, from: Member, table: &ReachTable) -> bool {
         let mut changed = false;
         for row in &table.rows {

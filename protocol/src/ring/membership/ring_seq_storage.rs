@@ -1,16 +1,16 @@
 //! The ring sequence numbers on this node's disk, and how long a ring waits for them.
 //!
-//! The sequence of a ring is on stable storage before the ring forms, so that no later incarnation of this node forms
-//! another ring with the same id (Amir et al. 1995, section 5). But a disk may be full, fail, or never answer, and that
-//! must not stop the other nodes: this node forwards the commit token after [`ANSWER_MAX`] at the latest.
-//! `state/commit.rs` says what keeps ids unique then.
+//! A ring's sequence number is on stable storage before the ring forms, so that no later incarnation of this node forms
+//! another ring with the same id (Amir et al. 1995, section 5). But a disk may be full, fail, or never answer, and that must
+//! not stop the other nodes: this node forwards the commit token after [`ANSWER_MAX`] at the latest. `state/commit.rs`
+//! explains what keeps ids unique then.
 
 use std::time::Duration;
 
 use crate::{ring_id::RingSeq, time::Instant};
 
-/// How long a ring waits for an answer of the disk, counted from the request, unless the token timeout is so short that
-/// a quarter of it is less. A disk that works needs some milliseconds; one that is overdue costs later rings nothing.
+/// How long a ring waits for the disk, counted from the request; at most a quarter of the token timeout. A healthy disk
+/// needs a few milliseconds; an overdue write does not delay later rings.
 pub(crate) const ANSWER_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
@@ -28,7 +28,7 @@ impl Storage {
         Self { durable, wanted: durable, request: None }
     }
 
-    /// `seq` is needed. Returns the sequence that the disk must store now, if any; the answer is due by `due`.
+    /// `seq` is needed. Returns the sequence number that the disk must store now, if any; the answer is due by `due`.
     #[must_use = "nothing else asks for it"]
     pub(crate) fn want(&mut self, seq: RingSeq, due: Instant) -> Option<RingSeq> {
         self.wanted = self.wanted.max(seq);

@@ -6,7 +6,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{identity::Member, wire::Part};
 
-/// Most incomplete frames, and most bytes of their fragments. Beyond either limit, the oldest frame is dropped.
+/// Limits on the number of incomplete frames and on the total size of their fragments. Beyond either limit, the oldest frame
+/// is dropped.
 const BEGUN_MAX: usize = 512;
 const BYTES_MAX: usize = 8 << 20;
 
@@ -26,8 +27,8 @@ struct Begun {
 }
 
 impl Parts {
-    /// Takes a fragment. Returns the frame if this was the last missing fragment. All fragments are dropped if they are not of
-    /// one frame.
+    /// Adds a fragment. Returns the frame if this was the last missing fragment. All fragments are dropped if they do not
+    /// belong to the same frame.
     pub(crate) fn take(&mut self, from: Member, part: &Part<'_>) -> Option<Bytes> {
         let count = usize::from(part.count);
         // Most fragments belong to the newest frame.
@@ -56,7 +57,8 @@ impl Parts {
         self.bytes -= bytes;
         let mut frame = BytesMut::with_capacity(bytes);
         parts.iter().flatten().for_each(|data| frame.extend_from_slice(data));
-        // If the path MTU has changed between two sendings, their fragments do not fit together. The next sending will.
+        // If the path MTU has changed between two transmissions, their fragments do not fit together. Those of the next
+        // transmission will.
         (digest(&frame) == part.id).then(|| frame.freeze())
     }
 }

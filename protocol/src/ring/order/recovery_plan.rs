@@ -1,4 +1,5 @@
-//! What recovery has to bring, and what is delivered where: a function of the commit token alone.
+//! The recovery plan: which frames must be recovered, and in which configuration each is delivered. It depends only on the
+//! commit token.
 
 use std::collections::BTreeSet;
 
@@ -9,15 +10,15 @@ use crate::{
     wire::{CommitReport, CommitToken, Seq},
 };
 
-/// All members that come from the same old ring read the same reports, so they compute the same plan. Delivery follows
-/// the plan and never what a single member happens to hold; so all of them deliver the same.
+/// All members that come from the same old ring read the same reports, so they compute the same plan. Delivery follows the
+/// plan and never what a single member happens to hold; so all of them deliver the same messages.
 #[derive(Debug)]
 pub(crate) struct Plan {
     /// Members of the new ring that come from this node's old ring, ascending: the members of the
     /// transitional configuration.
     pub(crate) transitional: Vec<Member>,
     reports: Vec<CommitReport>,
-    /// The highest Sequence sequence that any of them knows of.
+    /// The highest sequence number that any of them knows of.
     pub(crate) high: Seq,
     /// Everything up to here is stable: one of them knows that, or has delivered it.
     proven: Seq,

@@ -9,8 +9,8 @@ use crate::{
     wire::{Held, RegularHead, Seq},
 };
 
-/// Most sequence numbers between the oldest frame kept and the newest. What is beyond is dropped, and senders stop well
-/// before it.
+/// Maximum distance in sequence numbers between the oldest frame kept and the newest. Frames beyond it are dropped, and
+/// senders stop well before it.
 pub(crate) const SPAN_MAX: u64 = Held::SPAN_MAX;
 
 /// A stored frame.
@@ -59,7 +59,7 @@ impl SortQueue {
         self.index(seq).is_some() && !self.has(seq)
     }
 
-    /// Stores a frame under its sequence number; `false` if it was there, was freed or is too far ahead.
+    /// Stores a frame under its sequence number; `false` if it is a duplicate, was freed or is too far ahead.
     pub(crate) fn insert(&mut self, head: RegularHead, frame: Bytes) -> bool {
         if !self.wants(head.seq) {
             return false;
@@ -89,7 +89,7 @@ impl SortQueue {
         }
     }
 
-    /// Which sequence numbers above aru are here.
+    /// Which sequence numbers above aru have been received.
     pub(crate) fn held(&self) -> Held {
         let mut held = Held::default();
         let first = self.index(self.aru.next()).unwrap_or(self.slots.len());
@@ -104,7 +104,7 @@ impl SortQueue {
 
 #[cfg(any(test, feature = "fixtures"))]
 impl SortQueue {
-    /// As if everything up to `seq` had come and was freed.
+    /// A queue in which everything up to `seq` counts as received and freed.
     pub(crate) fn after(seq: Seq) -> Self {
         Self { released: seq, aru: seq, slots: VecDeque::new() }
     }

@@ -11,8 +11,8 @@ use crate::{
     wire::{RTR_MAX, RetransmitRange, Seq, Token},
 };
 
-/// Retransmits the requested frames of `ring` that are held here, up to the weight `most` or a little more, and removes
-/// them from the list. The other requests stay for the next member. Returns the weight of the frames.
+/// Retransmits the requested frames of `ring` that are held here, until their weight reaches `most`, and removes them from
+/// the list. The other requests stay for the next member. Returns the weight of the frames.
 ///
 /// A frame that was requested again goes over all links. With many nodes and links, that takes hundreds of datagrams, so the
 /// first time it takes the links in use.

@@ -36,7 +36,7 @@ pub(crate) struct TokenRetransmitter {
     /// When the token was forwarded, if it comes back without being held.
     passed_at: Option<Instant>,
     rotation: Rotation,
-    /// The last token was repeated somewhere on its way.
+    /// The last token was retransmitted somewhere along the ring.
     is_late: bool,
     /// The last time at which a token was probably lost.
     lost_at: Option<Instant>,
@@ -77,7 +77,7 @@ pub(crate) enum Pace {
 /// How long the token takes to come back if it is not held.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rotation {
-    /// Mean and mean deviation, as of RFC 6298; `None` before the first measurement.
+    /// Mean and mean deviation, as in RFC 6298; `None` before the first measurement.
     measured: Option<(Duration, Duration)>,
     /// The shortest one of this ring.
     min: Option<Duration>,
@@ -146,7 +146,7 @@ impl TokenRetransmitter {
         common.stats.on_token(common.now);
         common.trace.note(|| TraceEvent::TokenTaken { ring: self.ring, hop });
         if self.retained.as_ref().is_some_and(|retained| retained.copies > 1) {
-            // Unless the successor acknowledges that it has got both copies, the first one was lost.
+            // Unless the successor acknowledges that it received both copies, the first one was lost.
             self.lost_at = Some(common.now);
         }
         self.settle(common, hop);
@@ -161,9 +161,9 @@ impl TokenRetransmitter {
     /// The same for a regular token. `seq` is the token's: frames with higher sequence numbers prove that it has
     /// arrived.
     pub(crate) fn pass_ordered(&mut self, common: &mut Common, pace: Pace, hop: u64, seq: Seq, frame: Bytes) {
-        // An idle token is repeated late. So it goes over all links, and one that fails does not stop the ring. If a
-        // network has failed for all members, each of them would lose the token. So one that arrives late is forwarded
-        // over all links, too.
+        // An idle token is retransmitted late. So it goes over all links, and one that fails does not stop the ring. If a
+        // network has failed for all members, each of them would lose the token. So one that arrives late is forwarded over
+        // all links, too.
         let is_redundant = pace == Pace::Idle || self.is_late;
         let routing = if is_redundant { Routing::Redundant } else { Routing::Usual };
         self.pass_over(routing, pace, common, hop, seq, frame);
@@ -223,7 +223,7 @@ impl TokenRetransmitter {
         }
     }
 
-    /// The successor has got the token twice. If it was sent only twice, the first one was late, and none was lost.
+    /// The successor has received the token twice. If it was sent only twice, the first one was late, and none was lost.
     pub(crate) fn on_acknowledged(&mut self, common: &mut Common, hop: u64) {
         if let Some((_, lost_before)) = self.sent_twice.take_if(|(sent_twice, _)| *sent_twice == hop) {
             self.lost_at = lost_before;
@@ -231,7 +231,7 @@ impl TokenRetransmitter {
         self.settle(common, hop);
     }
 
-    /// A frame of this ring is here.
+    /// Handles a received frame of this ring as evidence that the token has arrived.
     pub(crate) fn settle_by_frame(&mut self, common: &mut Common, seq: Seq) {
         if self.retained.as_ref().is_some_and(|retained| retained.seq < seq) {
             self.retained = None;
@@ -249,10 +249,10 @@ impl TokenRetransmitter {
         self.rotation.min.unwrap_or_default()
     }
 
-    /// Another member misses the token. If this node would repeat it late, and does not know that it has arrived, it may be
-    /// lost: then it is retransmitted now.
+    /// Another member is waiting for the token. If this node would retransmit it late, and does not know that it has
+    /// arrived, it may be lost: then it is retransmitted now.
     pub(crate) fn on_missed(&mut self, common: &mut Common) {
-        // On its way, the token needs some time.
+        // The token may still be in flight.
         let is_doubtful = |retained: &Retained| {
             retained.pace != Pace::Busy && common.now.since(retained.sent_at) >= retained.wait / 2
         };
@@ -328,13 +328,13 @@ impl Rotation {
 /// A lost token or frame is remembered for this long. Meanwhile, each idle token is acknowledged.
 pub(crate) const LOSSES_REMEMBERED: Duration = Duration::from_secs(10);
 
-/// If no member waits for the token, it is repeated only if each hop took this long.
+/// If no member waits for the token, it is retransmitted only if each hop took this long.
 const HOP_SLOW: Duration = Duration::from_millis(1);
 /// The first wait on a new ring.
 const RESEND_WAIT_FIRST: Duration = Duration::from_millis(10);
 /// Within less time the successor may only be waiting for a CPU.
 const RESEND_WAIT_MIN: Duration = Duration::from_millis(1);
-/// A lost token must be repaired quickly, also if a rotation takes longer.
+/// A lost token must be repaired quickly, even if a rotation takes longer.
 const RESEND_WAIT_MAX: Duration = Duration::from_millis(20);
 /// While members wait for the token, the waits between this many copies are at most twice as long. On a path that loses
 /// 40 % of its packets, one token in 10,000 needs more. If the successor is paused, many copies would only fill its
