@@ -1,6 +1,6 @@
-//! Daemonising, and the PID file.
+//! Daemonisation and the PID file.
 //!
-//! Without `-f`, `corosync` runs itself again in a new session, and exits once that process has started or failed, with
+//! Without `-f`, `corosync` re-executes itself in a new session, and exits once that process has started or failed, with
 //! its exit status. That tells an init script whether the start succeeded.
 //!
 //! The child's standard error is a pipe to the parent, which forwards it to the caller. The byte [`END`] followed by the
@@ -79,7 +79,7 @@ fn forward(from: impl Read, to: &mut impl Write) -> io::Result<Option<u8>> {
 #[derive(Debug)]
 pub(crate) struct Launch {
     mode: Mode,
-    /// The PID file, if one is wanted.
+    /// The PID file, if any.
     pid_file: Option<PathBuf>,
     has_succeeded: bool,
 }
@@ -133,7 +133,7 @@ impl Launch {
         self.release(Exit::Done);
     }
 
-    /// The daemon exits with this status.
+    /// Reports that the daemon exits with this status.
     pub(crate) fn end(&mut self, exit: Exit) {
         if let Some(file) = self.pid_file.as_ref().filter(|_| self.has_succeeded) {
             let _ = fs::remove_file(file);

@@ -33,7 +33,7 @@ struct Turn {
     began: Instant,
     requests: u32,
     events: usize,
-    /// Events of these requests are left for later turns.
+    /// Events of these requests are deferred to later turns.
     leaves_events: bool,
 }
 
@@ -108,7 +108,7 @@ impl Clients {
         self.server.is_behind()
     }
 
-    /// Whether events are left for the next turn.
+    /// Whether events are deferred to the next turn.
     pub(crate) fn is_behind(&self) -> bool {
         self.server.is_behind()
     }
@@ -152,7 +152,7 @@ impl Clients {
         self.unflushed = true;
     }
 
-    /// Queues an event for a client. If this turn has sent much already, the event is left for the next one.
+    /// Queues an event for a client. If this turn has used up its budget, the event is deferred to the next one.
     pub(crate) fn notify(&mut self, client: ClientId, event: &Event) {
         self.server.notify(client, event);
         self.unflushed = true;
@@ -171,7 +171,7 @@ impl Clients {
         self.unflushed = true;
     }
 
-    /// Sets what one client may send at present, in addition to that.
+    /// Sets what one client may send at present, in addition to the global limit.
     pub(crate) fn set_client_flow_control(&mut self, client: ClientId, flow_control: FlowControl) {
         self.server.set_client_flow_control(client, flow_control as u32);
         self.unflushed = true;
@@ -186,7 +186,7 @@ impl Clients {
 }
 
 impl AsFd for Clients {
-    /// Readable while there are requests, or something else that [`Clients::poll`] must do.
+    /// Readable while there are requests, or other work for [`Clients::poll`].
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.server.as_fd()
     }

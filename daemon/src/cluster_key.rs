@@ -17,7 +17,7 @@ const KEY_BYTES: usize = 256;
 
 /// A salt for a batch of packets.
 ///
-/// If a virtual machine is restored from a snapshot and its hypervisor does not tell the kernel, the kernel repeats its
+/// If a virtual machine is restored from a snapshot and its hypervisor does not notify the kernel, the kernel repeats its
 /// random numbers for a while. The time-stamp counter, which differs by then, is therefore mixed in. If the kernel has no
 /// random numbers, that counter and the packet numbers must suffice.
 pub(crate) fn salt() -> Salt {
@@ -66,7 +66,7 @@ pub(crate) fn receive(running: &Config, wrapped: &[u8]) -> Result<ClusterKey, St
     if Fingerprint::of_wrapped(wrapped) == Some(present.fingerprint()) {
         return Ok(own.clone());
     }
-    // If this node missed the last change, the key is encrypted with the one that it stored then.
+    // If this node missed the last change, the key is encrypted with the key that it stored at that time.
     let key = present
         .unwrap_key(wrapped)
         .or_else(|| secret(running, stored(running)?).unwrap_key(wrapped))
@@ -105,7 +105,7 @@ pub(crate) fn install(running: &Config) -> io::Result<()> {
         })
 }
 
-/// The tag that all packets of the cluster have.
+/// The cluster tag that all packets carry.
 pub(crate) fn cluster_tag(config: &Config) -> u16 {
     present(config).tag()
 }
@@ -119,7 +119,7 @@ fn fingerprint(running: &Config, key: &ClusterKey) -> Fingerprint {
     secret(running, key.clone()).fingerprint()
 }
 
-/// The secret that another key would give in this cluster. Neither fingerprints nor encrypted keys depend on the cipher.
+/// The secret derived from another key in this cluster. Neither fingerprints nor encrypted keys depend on the cipher.
 fn secret(running: &Config, key: ClusterKey) -> ClusterSecret {
     ClusterSecret::new(&Protection::Aes256Gcm(key), &running.executive.links.cluster_name)
 }

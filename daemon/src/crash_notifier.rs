@@ -1,4 +1,4 @@
-//! The crash notifier: a small process that tells the other nodes when the daemon has crashed.
+//! The crash notifier: a small process that notifies the other nodes when the daemon has crashed.
 //!
 //! The daemon sends it an encrypted [`CrashNotice`] over a socket. When the daemon exits, the kernel closes that socket,
 //! and the notifier sends the last notice that it received. A daemon that leaves the ring cleanly withdraws the notice

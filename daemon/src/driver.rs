@@ -110,7 +110,7 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Sleeps until a source has input or a timer is due. If work is `left`, it only polls.
+    /// Sleeps until a source has input or a timer is due. If work is `left` over, it only polls.
     fn wait(&mut self, left: Pending) -> Woken {
         let timeout = match left {
             Pending::More => Some(Duration::ZERO),
@@ -138,7 +138,7 @@ impl<'a> Driver<'a> {
         timers.into_iter().flatten().min()
     }
 
-    /// Handles what has woken the loop. Returns whether there is more work that no descriptor shows.
+    /// Handles what has woken the loop. Returns whether there is more work that no descriptor signals.
     fn turn(&mut self, woken: Woken) -> Pending {
         let now = self.clock.now();
         if woken.threads {

@@ -88,14 +88,14 @@ pub(crate) struct Inspector {
     checks: Arc<()>,
 }
 
-/// The checks that may take long.
+/// The checks that may be slow.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum SlowCheck {
     StateDir,
     File,
 }
 
-/// How long a report waits for these.
+/// How long a report waits for the slow checks.
 const SLOW_CHECK_MAX: Duration = Duration::from_millis(500);
 
 /// The maximum number of threads that check the configuration file at once. All but the last one are hung.
@@ -115,7 +115,7 @@ impl Inspector {
         }
         let (told, looks) = sync_channel(2);
         let (state, tell) = (self.state.clone(), told.clone());
-        // This thread may hang for ever without keeping descriptors that the next daemon needs.
+        // This thread may hang forever without keeping descriptors that the next daemon needs.
         store.run(move || drop(tell.send((SlowCheck::StateDir, check_state(&state)))));
         if Arc::strong_count(&self.checks) <= CHECKS_MAX {
             let (preview, checks) = (reload.preview(), Arc::clone(&self.checks));
@@ -161,7 +161,7 @@ fn complete(mut facts: Facts, looks: &Receiver<(SlowCheck, Facts)>) -> Facts {
     facts
 }
 
-/// Adds what the kernel says about this process. The main loop runs in its first thread.
+/// Adds the kernel's information about this process. The main loop runs in its first thread.
 fn process(facts: &mut Facts) {
     if let Ok(stat) = fs::read_to_string("/proc/self/stat")
         && let Some((policy, cpu)) = scheduling(&stat, rustix::param::clock_ticks_per_second())
@@ -222,7 +222,7 @@ fn free_bytes(path: &Path) -> io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Compares the configuration file with what is in use. Blocks on the disk and on name resolution.
+/// Compares the configuration file with the active configuration. Blocks on the disk and on name resolution.
 fn check_file(preview: Preview) -> Facts {
     let (running, found) = preview();
     let mut facts = Facts::default();
@@ -256,7 +256,7 @@ fn add_file(facts: &mut Facts, found: &Found) {
             facts.add_all("restart", &candidate.delta.at_restart());
         }
         Err(Checked::Bad(lines)) => facts.add_all("error", lines),
-        // The other results belong to a file that a reload brings.
+        // The other results apply to a file that a reload introduces.
         Err(Checked::Good(_) | Checked::Unlisted) => {}
     }
 }

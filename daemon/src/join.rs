@@ -29,7 +29,7 @@ pub(crate) use self::{inviter::Invitations, joiner::run};
 /// What the new machine reports: its address on each link. The first one is that of the connection.
 type Addresses = Vec<(u8, IpAddr)>;
 
-/// What a new machine gets.
+/// What the cluster sends to a joining machine.
 #[derive(Debug)]
 struct Welcome {
     /// Its node id.

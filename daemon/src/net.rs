@@ -185,7 +185,7 @@ impl Socket {
         self.log.lost[failure as usize]
     }
 
-    /// How many datagrams one message may have.
+    /// Maximum number of datagrams in one GSO message.
     fn segments_max(&self) -> usize {
         let is_refused = self.gso_failed_at.is_some_and(|since| since.elapsed() < GSO_RETRY);
         if is_refused { 1 } else { self.state.max_gso_segments() }

@@ -67,12 +67,12 @@ pub(crate) enum Call {
     Collect {
         /// The time of the oldest row, as Unix time in milliseconds.
         since: u64,
-        /// Receives them.
+        /// The channel that receives them.
         steps: mpsc::Sender<HistoryStep>,
     },
-    /// This node's history was read for another node.
+    /// This node's history has been read on behalf of another node.
     Read(HistoryRequest, Bytes),
-    /// The history cannot be written, or can be again.
+    /// Writing the history has failed, or has recovered.
     Disk(Option<String>),
     /// The history thread has detected this event, and has already recorded it.
     Kept(NodeEvent),
@@ -171,7 +171,7 @@ impl Observer {
         let facts = event.facts();
         self.seen.count(&facts, unix_time());
         let suppressed = match event {
-            // With a short token timeout, an overloaded machine has many pauses a second.
+            // With a short token timeout, an overloaded machine has many pauses per second.
             NodeEvent::Paused { .. } => self.pauses.admit(std::time::Instant::now(), ()),
             NodeEvent::ClientCutOff { .. } => Some(std::mem::take(&mut self.cut_offs_suppressed)),
             _ => Some(0),
@@ -182,7 +182,7 @@ impl Observer {
         facts
     }
 
-    /// A client was disconnected because it broke a rule. It can repeat that forever, so the events are rate-limited.
+    /// A client was disconnected for misbehaving. It can repeat that forever, so the events are rate-limited.
     pub(crate) fn note_cut_off(&mut self, pid: u32, uid: Option<u32>, cause: &impl Display) {
         self.seen.cut_offs += 1;
         if let Some(suppressed) = self.cut_offs.admit(std::time::Instant::now(), ()) {
@@ -221,7 +221,7 @@ impl Observer {
         self.writer.end();
     }
 
-    /// The next call of a thread.
+    /// The next request from a thread.
     pub(crate) fn poll_call(&mut self, cx: &mut Context<'_>) -> Poll<Call> {
         // `self` has a sender, so the channel is never closed.
         self.calls.poll_recv(cx).map(|call| call.expect("the observer itself is a sender"))

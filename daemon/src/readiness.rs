@@ -14,7 +14,7 @@ use crate::net::Pending;
 pub(crate) struct Readiness {
     /// There may be requests that the descriptor does not show.
     has_more: bool,
-    /// The requests that were read last can wait until this time, and others with them.
+    /// The most recently read requests, and any that follow, can wait until this time.
     can_wait_until: Instant,
     is_paused: bool,
 }
@@ -31,7 +31,7 @@ impl Readiness {
         self.has_more || self.is_paused
     }
 
-    /// The loop has polled for requests; `left` tells whether there may be more.
+    /// The loop has polled for requests; `left` indicates whether there may be more.
     pub(crate) fn polled(&mut self, left: Pending) {
         self.has_more = left == Pending::More;
     }

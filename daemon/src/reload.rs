@@ -52,7 +52,7 @@ pub(crate) struct Reload {
 /// Reads and checks the configuration file.
 type Read = dyn Fn() -> Result<Config, Checked> + Send + Sync;
 
-/// Checks the file once, and returns the active configuration with the result. It may block for ever.
+/// Checks the file once, and returns the active configuration with the result. It may block forever.
 pub(crate) type Preview = Box<dyn FnOnce() -> (Arc<Config>, Found) + Send>;
 
 /// The last distributed file and key, while they are being written to this node's files.
@@ -65,11 +65,11 @@ struct Installations {
 }
 
 impl Installations {
-    /// Waits until both are in their files, because a reload reads them. If the disk refuses the key, it is returned: it is newer
-    /// than the one in the key file.
+    /// Waits until both are in their files, because a reload reads them. If the key cannot be written, it is returned: it is
+    /// newer than the one in the key file.
     ///
     /// # Errors
-    /// The disk refuses the configuration. The old file must not come back into use.
+    /// The configuration cannot be written. The old file must not be used again.
     fn finish(&self, running: &Config) -> Result<Option<ClusterKey>, Checked> {
         let install_key = |installation: &Arc<Installation>| {
             installation.finish(&running.key_file, || cluster_key::install(running)).is_ok()
@@ -272,7 +272,7 @@ impl Reload {
         cluster_key::draw(&self.running).map(|wrapped| KeyProposal { wrapped, allows_absent })
     }
 
-    /// The settings with the pending cluster key that is stored next to the key file. There is one if this node exited
+    /// The settings with the pending cluster key that is stored next to the key file. It exists if this node exited
     /// before it learned whether the others use it. Blocks on the disk.
     pub(crate) fn stored_proposal(&mut self) -> Option<ExecutiveSettings> {
         let key = cluster_key::stored(&self.running)?;

@@ -66,8 +66,8 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
             return Exit::Config;
         }
     };
-    // Must come before the first thread with a descriptor table of its own: a signal handler can run in any thread, and
-    // writes to a socket.
+    // Must come before the first thread with its own descriptor table: a signal handler can run in any thread, and writes
+    // to a socket.
     let signals = Signals::new();
     let log = match Log::start(&log_settings(&config, launch)) {
         Ok(log) => log,

@@ -1,9 +1,9 @@
 //! The state that a node keeps across restarts: the ring sequences that it may have used, and the votes.
 //!
-//! A ring id must never name two configurations, so the ring sequence is on stable storage before a ring with it can
-//! form. To avoid a write for each ring, the file holds a *mark* that is [`RESERVE`] ahead of the sequence in use.
-//! Every sequence up to the mark counts as used, and a restarted node continues above it. So only one failover in
-//! many waits for an fsync.
+//! A ring id must never identify two configurations, so the ring sequence is on stable storage before a ring with it can
+//! form. To avoid a write for each ring, the file holds a *mark* that is [`RESERVE`] ahead of the sequence in use. Every
+//! sequence up to the mark counts as used, and a restarted node continues above it. So only one failover in many waits
+//! for an fsync.
 //!
 //! The votes are small and change rarely, so each change is written completely.
 //!
@@ -90,7 +90,7 @@ pub(crate) enum Unusable {
     /// It could not be read.
     #[error("it cannot be read: {0}")]
     Unreadable(io::ErrorKind),
-    /// Its content is wrong.
+    /// Its content is invalid.
     #[error(transparent)]
     Record(#[from] RecordError),
     /// The original corosync wrote it. Its file has the same name and contains only the ring sequence, which says nothing

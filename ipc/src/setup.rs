@@ -100,7 +100,7 @@ impl HelloReply {
                     bytes[offset..offset + path.len()].copy_from_slice(path.as_bytes());
                 }
             }
-            // The number must be negative. The libraries take a positive number for success.
+            // The number must be negative. The libraries treat a positive number as success.
             Self::Refused(errno) => bytes[16..20].copy_from_slice(&(-errno.raw_os_error()).to_ne_bytes()),
         }
         bytes

@@ -93,12 +93,12 @@ impl ServerRings {
         Ok((rings, paths))
     }
 
-    /// Whether the client has mapped all files. It counts itself in each header afterwards.
+    /// Whether the client has mapped all files. The client increments a count in each header once it has.
     pub(crate) fn is_attached(&self) -> bool {
         self.headers.iter().all(|header| header.u32(REF_COUNT).load(Ordering::Acquire) >= 2)
     }
 
-    /// The id of the next request, as the shared memory has it now. The client may still change it.
+    /// The id of the next request, as currently in shared memory. The client may still change it.
     pub(crate) fn next_id(&self) -> Option<i32> {
         self.requests.peek().map(|id| i32::from_ne_bytes(id.to_ne_bytes()))
     }
@@ -118,7 +118,7 @@ impl ServerRings {
         self.events.write(event)
     }
 
-    /// Whether the client has events to read. It is the client that says so.
+    /// Whether the client has events to read. This is reported by the client.
     pub(crate) fn has_unread_events(&self) -> bool {
         !self.events.is_read()
     }

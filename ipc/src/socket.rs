@@ -1,8 +1,8 @@
 //! The socket transport: each message is one datagram between abstract sockets.
 //!
-//! Every process in the network namespace can send to an abstract socket, until that socket is connected to its client.
-//! The server therefore checks the credentials that the kernel attaches to each datagram. This transport has no
-//! doorbells: the stream socket carries nothing after the server's answer.
+//! Any process in the network namespace can send to an abstract socket, until that socket is connected to its client. The
+//! server therefore checks the credentials that the kernel attaches to each datagram. This transport has no doorbells:
+//! the stream socket carries nothing after the server's answer.
 
 use std::{
     io,
@@ -76,7 +76,7 @@ pub(crate) enum Read {
     Nothing,
     /// Only foreign datagrams were read and dropped. There may be a request behind them: try again.
     Later,
-    /// Descriptors were sent along with the next request. It was not read.
+    /// Descriptors were passed with the next request. It was not read.
     WithDescriptors,
 }
 
@@ -287,6 +287,6 @@ fn take(socket: BorrowedFd<'_>, scratch: &mut Scratch) -> Result<Option<Bytes>, 
     }
 }
 
-/// Most foreign datagrams that one call drops, so that other clients have their turn.
+/// Maximum number of foreign datagrams dropped per call, so that other clients are not starved.
 const STRANGERS_MAX: usize = 64;
 const BUFFER_BYTES: usize = MESSAGE_BYTES_MAX;

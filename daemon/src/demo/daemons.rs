@@ -199,7 +199,7 @@ impl Drop for Daemons {
 }
 
 fn terminate(child: &mut Child) {
-    // A child that was not waited for keeps its process id, so the signal cannot reach another process.
+    // A child that has not been reaped keeps its process id, so the signal cannot reach another process.
     if let Some(pid) = i32::try_from(child.id()).ok().and_then(Pid::from_raw) {
         let _ = kill_process(pid, Signal::TERM);
     }

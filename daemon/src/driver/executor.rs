@@ -171,7 +171,7 @@ impl<'a> Executor<'a> {
                 self.shutdown.exit_now(Exit::Killed);
             }
             Effect::Cloned => {
-                // The original may still be running.
+                // The original instance may still be running.
                 self.io.crash_notifier.withdraw();
                 self.shutdown.exit_now(Exit::Cloned);
             }
@@ -273,7 +273,7 @@ impl<'a> Executor<'a> {
         true
     }
 
-    /// A thread of the observer needs something. If it has timed out meanwhile, the answer is dropped.
+    /// Handles a request from an observer thread. If the thread has timed out, the reply is dropped.
     fn take_call(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(call) = self.io.observer.poll_call(cx) else { return false };
         match call {
@@ -312,7 +312,7 @@ impl<'a> Executor<'a> {
         is_renewed
     }
 
-    /// There is an answer for a client that has invited a new machine.
+    /// The reply to a client's invitation request is ready.
     fn take_invitation(&mut self, cx: &mut Context<'_>) -> bool {
         let Some((client, code)) = self.invitations.poll_answer(cx) else { return false };
         self.io.clients.reply(client, &Reply::Cfg(cfg::Reply::Command(Command::Invite, code)));

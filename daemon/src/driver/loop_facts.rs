@@ -15,7 +15,7 @@ use crate::{clock, inspector::Facts};
 /// The maximum number of links in a report. With eight links to each of 63 nodes, a report would be too long.
 const LINKS_MAX: usize = 64;
 
-/// The first facts of a report about this node. `running`: the active configuration.
+/// The initial facts of a report about this node. `running`: the active configuration.
 pub(super) fn collect(now: Instant, node: &Executive, sockets: &Sockets, running: &Config) -> Facts {
     let mut facts = Facts::default();
     facts.add("version", env!("CARGO_PKG_VERSION"));

@@ -35,7 +35,7 @@ impl Network {
         }
     }
 
-    /// Binds the missing sockets as far as possible, and closes obsolete ones.
+    /// Binds the missing sockets where possible, and closes obsolete ones.
     pub(super) fn bind(&mut self, now: Instant) {
         self.sockets.open(now, &mut self.endpoint, |socket| {
             socket.mark(self.dscp);

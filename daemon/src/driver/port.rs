@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
 };
 
-/// The user who has bound this address, or the wildcard address with its port. `None` if the kernel does not tell.
+/// The user who has bound this address, or the wildcard address with its port. `None` if the kernel does not report it.
 pub(super) fn user_of(address: SocketAddr) -> Option<u32> {
     ["/proc/self/net/udp", "/proc/self/net/udp6"].iter().find_map(|table| {
         let mut text = String::new();

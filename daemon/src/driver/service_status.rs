@@ -4,7 +4,7 @@ use protocol::Instant;
 
 use crate::systemd::Manager;
 
-/// What the service manager was told, and when it must hear from the daemon next.
+/// What was last sent to the service manager, and when the next keep-alive is due.
 #[derive(Debug)]
 pub(super) struct ServiceStatus {
     pub(super) manager: Manager,

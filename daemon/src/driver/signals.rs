@@ -1,4 +1,4 @@
-//! Signals, and what they request.
+//! Signal handling.
 
 use std::{
     collections::BTreeSet,

@@ -20,16 +20,16 @@ use crate::{
     start_error::StartError,
 };
 
-/// Where the node binds, and what is missing.
+/// The addresses that the node binds, and the sockets that are still missing.
 #[derive(Debug)]
 pub(super) struct Sockets {
-    /// Where to bind, by link.
+    /// The address to bind for each link.
     wanted: Addresses,
     /// The links without a socket.
     lacking: BTreeMap<LinkId, Unbound>,
     /// The next attempt to bind. `None`: no socket is missing.
     open_at: Option<Instant>,
-    /// When to close the sockets that are not wanted any more.
+    /// When to close the sockets that are no longer needed.
     close_at: Option<Instant>,
 }
 
@@ -102,7 +102,7 @@ impl Sockets {
         self.open_at.into_iter().chain(self.close_at).min()
     }
 
-    /// Opens the missing sockets as far as possible, and closes obsolete ones. `prepare` is called for each new one.
+    /// Opens the missing sockets where possible, and closes obsolete ones. `prepare` is called for each new one.
     pub(super) fn open(&mut self, now: Instant, endpoint: &mut Endpoint, prepare: impl Fn(&mut Socket)) {
         if self.close_at.take_if(|at| *at <= now).is_some() {
             endpoint.retain(|open| self.wanted.on(open.link) == Some(open.address));
@@ -135,7 +135,7 @@ impl Sockets {
         self.open_at = (!self.lacking.is_empty()).then(|| now + wait);
     }
 
-    /// Whether a link works.
+    /// Whether any link works.
     pub(super) fn any_open(&self) -> bool {
         self.lacking.len() < self.wanted.iter().count()
     }
@@ -160,7 +160,7 @@ impl Sockets {
         }
     }
 
-    /// Describes what the node is waiting for while no link works.
+    /// Describes what the node is waiting for when no link is up.
     pub(super) fn awaited(&self) -> String {
         let what = |unbound: &Unbound| match unbound.obstacle {
             Obstacle::Missing => {

@@ -11,7 +11,7 @@ use votes::VoteHistory;
 use super::{executor::Executor, network::Network};
 use crate::state_dir::{Loaded, LoadedVotes, Origin, StateDir, Unusable};
 
-/// The progress of the start. Afterwards, it retries the sockets that are missing.
+/// Startup progress. Afterwards, it retries the sockets that are missing.
 #[derive(Debug)]
 pub(crate) struct Startup {
     state: StateDir,
@@ -35,7 +35,7 @@ enum Step {
 const READ_MAX: Duration = Duration::from_secs(3);
 
 impl Startup {
-    /// The start of a node with this configuration and state directory.
+    /// Creates the startup state for a node with this configuration and state directory.
     pub(crate) fn new(config: &Config, state: StateDir) -> Self {
         Self { state, has_votes: config.quorum.is_some(), step: Step::Nothing }
     }
@@ -56,7 +56,7 @@ impl Startup {
         executor.node.wait_for(now, &format!("this node's stored state in {}", file.display()));
     }
 
-    /// Takes the steps that are possible now.
+    /// Runs the startup steps that can proceed now.
     pub(super) fn advance(&mut self, now: Instant, executor: &mut Executor<'_>) {
         if let Step::State { until } = self.step {
             let found = match executor.io.store.take_found() {

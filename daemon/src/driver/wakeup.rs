@@ -19,12 +19,12 @@ pub(crate) struct Wakeup(OwnedFd);
 impl Wakeup {
     /// Creates an eventfd that is already readable, so that the first turn polls all channels.
     ///
-    /// Call this before any thread starts that will use it. A thread with a descriptor table of its own has only the
+    /// Call this before any thread starts that will use it. A thread with its own descriptor table has only the
     /// descriptors that exist by then, see [`sys::separate_descriptors`](crate::sys::separate_descriptors).
     ///
     /// # Errors
     ///
-    /// If the process has no descriptor left.
+    /// If the process is out of file descriptors.
     pub(crate) fn new() -> io::Result<Arc<Self>> {
         Ok(Arc::new(Self(eventfd(1, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?)))
     }

@@ -57,7 +57,7 @@ pub(crate) struct Invitations {
 }
 
 impl Invitations {
-    /// There are none yet. `running`: the active configuration.
+    /// Starts with no invitations. `running`: the active configuration.
     pub(crate) fn new(running: &Config) -> Self {
         let (done, answers) = answers::channel(REQUESTS_MAX + 1);
         let (file, instance) = (running.file.clone(), running.ipc.instance.clone());
@@ -119,7 +119,7 @@ struct Inviter {
 /// An open invitation.
 struct Open {
     secret: Secret,
-    /// The addresses of the machine from link 0 on. Empty: the machine reports them.
+    /// The addresses of the machine starting with link 0. Empty: the machine reports them.
     addresses: Vec<String>,
     until: Instant,
 }
@@ -237,7 +237,7 @@ impl Inviter {
         let answer = choose((&open.addresses, &links), &told, from)
             .and_then(|addresses| self.admit(&name, &addresses));
         match &answer {
-            // An invitation is used up even if the machine does not get the reply.
+            // An invitation is consumed even if the machine does not get the reply.
             Ok(_) => drop(self.open.remove(&name)),
             Err(reason) => warn!(node = name, reason, "the new node cannot join"),
         }

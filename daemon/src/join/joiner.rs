@@ -154,7 +154,7 @@ fn ask(line: &InvitationLine) -> Result<Welcome, JoinError> {
     Err(JoinError::Unreachable(faults))
 }
 
-/// The addresses from which this machine reaches those of the cluster, by link. A link without a network of its own is
+/// The addresses from which this machine reaches those of the cluster, by link. A link without its own network is
 /// omitted, because its packets would follow another link's route.
 fn own_addresses(cluster: &[(u8, SocketAddr)]) -> Addresses {
     let mut own = Addresses::new();

@@ -29,7 +29,7 @@ use zeroize::Zeroizing;
 /// The shared secret.
 pub(super) type Secret = Zeroizing<[u8; 16]>;
 
-/// Tells secrets apart without revealing them.
+/// Identifies a secret without revealing it.
 pub(super) type SecretId = [u8; 8];
 
 const GREETING: [u8; 8] = *b"crsjoin1";
@@ -39,7 +39,7 @@ const TAG_BYTES: usize = 16;
 /// Longest message in bytes: a configuration file and a key.
 const MESSAGE_BYTES_MAX: usize = 1 << 19;
 
-/// The timeout for the first exchange. An unauthorised peer can occupy the node for this long.
+/// The timeout for the first exchange. An unauthorised peer can tie up the node for this long.
 const GREETING_MAX: Duration = Duration::from_secs(2);
 
 /// The timeout for each later message. The nodes of a cluster may need several seconds to agree.
@@ -180,7 +180,7 @@ fn nonce() -> io::Result<[u8; NONCE_BYTES]> {
     Ok(nonce)
 }
 
-/// Fills the buffer before this deadline, so that a slow sender cannot occupy the reader.
+/// Fills the buffer before this deadline, so that a slow sender cannot tie up the reader.
 fn read_until(stream: &mut TcpStream, mut buffer: &mut [u8], until: Instant) -> io::Result<()> {
     while !buffer.is_empty() {
         let left = until.saturating_duration_since(Instant::now());

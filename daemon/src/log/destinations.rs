@@ -41,7 +41,7 @@ const SYSLOG_SOCKET: &str = "/dev/log";
 /// The socket on which the journal takes entries with fields (systemd's native journal protocol).
 const JOURNAL_SOCKET: &str = "/run/systemd/journal/socket";
 
-/// What the destinations get their lines from: the registry with the filter for levels.
+/// The subscriber that feeds the destinations: the registry with the level filter.
 type Filtered = Layered<reload::Layer<EnvFilter, Registry>, Registry>;
 
 /// Formats the lines for one destination.
@@ -80,7 +80,7 @@ impl Destinations {
         Ok((Self { outputs, state }, layer, failures))
     }
 
-    /// Changes the destinations and the form of the lines, if the settings differ from the latest ones.
+    /// Changes the destinations and the line format, if the settings differ from the latest ones.
     pub(super) fn change(self: &Arc<Self>, settings: &LoggingSettings) {
         {
             let mut state = self.state();
@@ -92,7 +92,7 @@ impl Destinations {
         self.open_later(settings.clone());
     }
 
-    /// Opens these destinations, and uses them from then on. A file can take long to open, so a thread does it.
+    /// Opens these destinations, and uses them from then on. Opening a file can block, so a thread does it.
     fn open_later(self: &Arc<Self>, settings: LoggingSettings) {
         let destinations = Arc::clone(self);
         let open = move || destinations.open(&settings);
@@ -109,7 +109,7 @@ impl Destinations {
                 return;
             }
         };
-        // At the end, the old streams are dropped. That takes time if they are blocked, so the state is unlocked then.
+        // The old streams are dropped last, after the state is unlocked, because dropping a blocked stream takes time.
         let Opened { mut outputs, mut streams, failures } = opened;
         {
             let mut state = self.state();
@@ -234,7 +234,7 @@ impl Opened {
     }
 }
 
-/// Opens the log file for appending. A new file has mode 0640, as other logs have. If its directory is missing, it is
+/// Opens the log file for appending. A new file has mode 0640, like other logs. If its directory is missing, it is
 /// created: many configurations name `/var/log/cluster`, which some packages of corosync contain.
 fn append(path: &Path) -> io::Result<File> {
     let open = || OpenOptions::new().append(true).create(true).mode(0o640).open(path);

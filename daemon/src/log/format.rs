@@ -24,7 +24,7 @@ pub(super) struct Line {
     pub(super) fileline: bool,
 }
 
-/// The beginning of a log line.
+/// The prefix of a log line.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Prefix {
     /// Time and level.
@@ -34,18 +34,18 @@ pub(super) enum Prefix {
     /// The start of an entry with fields, see [`journal`]. The journal forwards the entry to a syslog daemon, if there is
     /// one.
     Journal {
-        /// As syslog(3) numbers it, from 0 to 23.
+        /// The syslog(3) facility number, 0 to 23.
         facility: u8,
     },
     /// Facility and priority in angle brackets, name and process (RFC 3164, section 4.1).
     Syslog {
-        /// As syslog(3) numbers it, from 0 to 23.
+        /// The syslog(3) facility number, 0 to 23.
         facility: u8,
     },
 }
 
 impl Prefix {
-    /// The beginning of a warning that does not come from `tracing`.
+    /// The prefix of a warning that does not come from `tracing`.
     pub(super) fn warn(self) -> String {
         let mut line = String::new();
         // Writing to a String never fails.

@@ -31,12 +31,12 @@ pub(crate) struct Flush {
 /// Opens a stream, at the start and whenever it is reopened.
 pub(super) type Open = Box<dyn FnMut() -> io::Result<Box<dyn Write + Send>> + Send>;
 
-/// Which table of descriptors the thread of a stream uses.
+/// Which descriptor table a stream's thread uses.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Descriptors {
-    /// Its own, at the start of the daemon; see [`sys::separate_descriptors`].
+    /// A private table, created at daemon startup; see [`sys::separate_descriptors`].
     Own,
-    /// That of the process. A later copy would keep connections open that the daemon has closed.
+    /// The process's table. A later copy would keep connections open that the daemon has closed.
     Shared,
 }
 
@@ -52,15 +52,14 @@ enum Request {
 /// Capacity of the queue, in lines.
 const LINES_MAX: usize = 4096;
 
-/// How long the start of the daemon waits for the stream to open. After that, lines are queued until it opens.
+/// How long daemon startup waits for the stream to open. After that, lines are queued until it opens.
 const OPEN_MAX: Duration = Duration::from_secs(1);
 
-/// How long the exit of the daemon waits for a stream that blocks.
+/// How long daemon shutdown waits for a stream that blocks.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
 impl Writer {
-    /// Starts a thread that writes to the stream that `open` returns. `warn` is the beginning of the thread's own
-    /// warnings.
+    /// Starts a thread that writes to the stream that `open` returns. `warn` is the prefix of the thread's own warnings.
     pub(super) fn start(mut open: Open, warn: String, descriptors: Descriptors) -> io::Result<(Self, Flush)> {
         let (requests, queue) = sync_channel(LINES_MAX);
         let (tell, opened) = sync_channel(1);
@@ -93,7 +92,7 @@ fn write_lines(
     for request in queue {
         let count = lost.swap(0, Ordering::Relaxed);
         if count > 0 {
-            // One write, because it can be one datagram.
+            // A single write, because the destination may be a datagram socket.
             let line =
                 format!("{warn}log: log stream was blocked or full, and lines were dropped lost={count}\n");
             if stream.write_all(line.as_bytes()).is_err() {

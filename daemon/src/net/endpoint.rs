@@ -28,7 +28,7 @@ impl Endpoint {
         self.sockets.push(socket);
     }
 
-    /// Closes all sockets whose address is not wanted any more.
+    /// Closes all sockets whose address is no longer needed.
     pub(crate) fn retain(&mut self, is_wanted: impl Fn(LinkAddress) -> bool) {
         self.sockets.retain(|socket| is_wanted(socket.bound));
     }
@@ -38,7 +38,7 @@ impl Endpoint {
         self.sockets.iter().any(|socket| socket.bound == address)
     }
 
-    /// Gives all datagrams this differentiated services code point from now on; see [`Socket::mark`].
+    /// Marks all datagrams with this differentiated services code point from now on; see [`Socket::mark`].
     pub(crate) fn mark(&self, dscp: u8) {
         self.sockets.iter().for_each(|socket| socket.mark(dscp));
     }
@@ -59,8 +59,8 @@ impl Endpoint {
         any
     }
 
-    /// Receives a batch of datagrams from each socket that has some; see [`Receiver::receive`]. If none is known to have
-    /// some, all are tried.
+    /// Receives a batch of datagrams from each socket that is readable; see [`Receiver::receive`]. If none is known to be
+    /// readable, all are tried.
     pub(crate) fn receive(&mut self, mut deliver: impl FnMut(&mut [Received<'_>])) -> io::Result<Pending> {
         let is_known = self.sockets.iter().any(|socket| !socket.ready.is_empty());
         let (mut left, mut failed) = (Pending::Drained, None);
@@ -96,7 +96,7 @@ impl Endpoint {
         reports.into_iter()
     }
 
-    /// Whether there are reports that the loop has not taken. They were found while sending, so no descriptor shows
+    /// Whether there are reports that the loop has not taken. They were found while sending, so no descriptor signals
     /// them.
     pub(crate) fn has_reports(&self) -> bool {
         self.sockets.iter().any(|socket| socket.errors.has_reports())

@@ -40,7 +40,7 @@ fn program(cluster_tag: u16) -> [SockFilter; 13] {
         step(BPF_LD | BPF_H | BPF_ABS, UDP_BYTES + 2),
         jump(BPF_JEQ, cluster_tag.into(), 0, 1),
         step(BPF_RET | BPF_K, ALL),
-        // The datagram is wrong.
+        // The datagram does not match.
         step(BPF_LD | BPF_W | BPF_ABS, random),
         step(BPF_ALU | BPF_AND | BPF_K, SAMPLE - 1),
         jump(BPF_JEQ, 0, 0, 1),

@@ -15,7 +15,7 @@ use tracing::warn;
 
 use crate::sys::{Message, PerMessage};
 
-/// Bytes that one message may have: the largest UDP payload, without the IPv6 and UDP headers.
+/// Maximum size of one message: the largest UDP payload, without the IPv6 and UDP headers.
 const RUN_BYTES_MAX: usize = 65_535 - 40 - 8;
 
 /// Why datagrams could not be sent.
@@ -68,7 +68,7 @@ struct Run {
     probe: bool,
 }
 
-/// A run to one address, or what of it reaches this address.
+/// The part of a run that is sent to one address.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parcel<'a> {
     pub(super) to: LinkAddress,
@@ -82,8 +82,8 @@ pub(super) struct Parcel<'a> {
     pub(super) probe: bool,
 }
 
-/// What to send to which address, in order. If the next parcel to an address follows in the batch and is not larger than a
-/// datagram of the last one, both are one message. So a token arrives together with the frames before it.
+/// The parcels to send, in order. If the next parcel to an address follows in the batch and is not larger than a datagram
+/// of the last one, the two are merged into one message. So a token arrives together with the frames before it.
 pub(super) fn parcels<'a>(
     bytes: &'a [u8],
     transmits: &[Transmit],
@@ -194,8 +194,7 @@ impl SendFailure {
 }
 
 impl SendLog {
-    /// Logs that an interface has refused a datagram although this size passed before, or is one that every link must
-    /// carry.
+    /// Logs that an interface has refused a datagram of a size that worked before, or that every link must support.
     pub(super) fn refused(&mut self, to: SocketAddr, size: usize, mtu: usize, local: Option<IpAddr>) {
         let failure = SendFailure::TooLarge as usize;
         self.count(to, 1);

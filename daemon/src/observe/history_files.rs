@@ -92,7 +92,7 @@ impl HistoryFiles {
     pub(super) fn read(&self, since: u64, bytes_max: usize) -> EventLog {
         let (mut rows, mut bytes) = (VecDeque::new(), 0);
         let segments = self.segments().unwrap_or_default();
-        // If segments were removed, the rest reaches back far enough only with an earlier row.
+        // If segments were removed, the remaining ones cover the range only if they contain an earlier row.
         let mut is_late = segments.first().is_some_and(|first| *first > 1);
         let mut is_long = false;
         for number in segments {
@@ -163,7 +163,7 @@ impl HistoryFiles {
 /// The extension of segments: each line is a JSON object.
 const SUFFIX: &str = ".jsonl";
 
-/// The first rows of a text that has whole rows: at most `bytes_max` bytes, and at least one row.
+/// The leading rows of a text made of whole rows: at most `bytes_max` bytes, but at least one row.
 fn whole_rows(rows: &str, bytes_max: usize) -> &str {
     let end = |part: &str| part.rfind('\n').map(|at| at + 1);
     let fitting = rows.get(..rows.floor_char_boundary(bytes_max)).and_then(end);

@@ -166,7 +166,7 @@ impl WriterThread {
         let mut told = 0;
         loop {
             let request = requests.recv_timeout(self.wait());
-            // Before the next row, so that readers know from which row on the timestamps are shifted.
+            // Before the next row, so that readers know where the shifted timestamps start.
             if let Some(by_ms) = self.time.look() {
                 let event = NodeEvent::ClockSet { by_ms };
                 self.add(&event);
@@ -239,7 +239,7 @@ impl WriterThread {
 
     fn sync(&mut self) {
         if !self.is_synced {
-            // A failure shows at the next write.
+            // A failure surfaces on the next write.
             let _ = self.history.sync();
             self.is_synced = true;
         }

@@ -151,7 +151,7 @@ impl Responder {
                     users.admit(uid, self.clone().answer(Connection::Local(Some(stream)), requester));
                 }
                 Ok((_, stream)) => forbid(stream),
-                // The process has no descriptor left.
+                // The process is out of file descriptors.
                 Err(_) => sleep(RETRY).await,
             }
             budget.limit().await;
@@ -303,7 +303,7 @@ async fn collect(mut steps: mpsc::Receiver<HistoryStep>) -> Collected {
     (whole, None)
 }
 
-/// Who has connected.
+/// The identity of a client.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Requester {
     /// Root, or the daemon's own user.
@@ -357,7 +357,7 @@ impl CpuBudget {
         Self { share: Share::new(Instant::now()), counted: cpu_time() }
     }
 
-    /// What the thread has used until now does not count.
+    /// Excludes the CPU time that the thread has used so far.
     fn skip(&mut self) {
         self.counted = cpu_time();
     }
@@ -395,7 +395,7 @@ fn refusal(status: &str, text: &'static str) -> Vec<Bytes> {
 
 /// A client's connection.
 enum Connection {
-    /// `None` only while it is closed.
+    /// `None` only while it is being closed.
     Local(Option<UnixStream>),
     Network(TcpStream),
 }
@@ -485,7 +485,7 @@ fn cpu_time() -> Duration {
     clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
-/// Runs a server on a thread of its own.
+/// Runs a server on a dedicated thread.
 fn spawn(name: &str, server: impl Future<Output = ()> + Send + 'static) {
     let serve = move || match runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime.block_on(server),

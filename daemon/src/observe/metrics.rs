@@ -50,7 +50,7 @@ pub(crate) struct HostStats {
     pub(crate) sockets: SocketStats,
 }
 
-/// What the observer has counted itself.
+/// The observer's own counters.
 #[derive(Clone, Debug)]
 pub(super) struct EventCounts {
     pub(super) node: NodeId,
@@ -64,11 +64,11 @@ pub(super) struct EventCounts {
     pub(super) events: BTreeMap<&'static str, u64>,
     /// When each event last occurred, as Unix time, by kind, node and cause.
     pub(super) latest: BTreeMap<(&'static str, NodeId, Option<&'static str>), Duration>,
-    /// Clients that were disconnected because they broke a rule.
+    /// Clients that were disconnected for misbehaving.
     pub(super) cut_offs: u64,
     /// Events that are missing in the history.
     pub(super) rows_lost: u64,
-    /// Whether the state directory can be written.
+    /// Whether the state directory is writable.
     pub(super) is_state_written: bool,
 }
 
@@ -93,7 +93,7 @@ impl EventCounts {
 }
 
 impl Snapshot {
-    /// Copies the figures of the node. This takes microseconds.
+    /// Copies the node's statistics. This takes microseconds.
     pub(super) fn take(now: Instant, node: &Executive, host: HostStats, seen: EventCounts) -> Self {
         let (ring, links) = (node.ring(), node.links());
         Self {

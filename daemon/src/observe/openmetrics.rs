@@ -24,7 +24,7 @@ impl Text {
         self.gauges(name, help, [(Labels::new(), value)]);
     }
 
-    /// Adds a counter, which only grows until the daemon exits.
+    /// Adds a counter, which only increases until the daemon exits.
     pub(super) fn counter(&mut self, name: &str, help: &str, value: u64) {
         self.counters(name, help, [(Labels::new(), value)]);
     }

@@ -14,7 +14,7 @@ pub(crate) type Found = Result<Box<Candidate>, Checked>;
 /// A valid configuration that is not active yet.
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    /// The new configuration. Keys that need a restart have their values in use.
+    /// The new configuration. Keys that need a restart keep their active values.
     pub(crate) config: Config,
     /// The differences from the active configuration, without a distributed cluster key.
     pub(crate) delta: Delta,
@@ -52,7 +52,8 @@ pub(super) fn validate(running: &Config, config: Config) -> Found {
     }
 }
 
-/// New addresses of this node that it cannot bind. If they were applied, the other nodes would lose it.
+/// New addresses of this node that it cannot bind. If they were applied, the other nodes would lose contact with this
+/// node.
 fn unavailable(running: &Config, new: &Config) -> impl Iterator<Item = String> {
     let present = move || running.cluster.local.bound.iter().map(|(_, address)| address);
     new.cluster.local.bound.iter().filter_map(move |(link, address)| {

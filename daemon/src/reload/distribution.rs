@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 
 use super::candidate::{Found, problems, validate};
 
-/// Where log files may be if another node sets their paths.
+/// The directory allowed for log files whose paths are set by another node.
 const LOG_DIRECTORY: &str = "/var/log";
 
 /// Checks a configuration that is being distributed, and adapts it to this node. `base` is the digest of the settings that
@@ -74,8 +74,8 @@ fn check_version(
              concurrent change: repeat the change"
         ));
     }
-    // After the removal of a node, the file is newer than what is in use, until that node has left. A text that is in the file
-    // already may come again.
+    // After the removal of a node, the file is newer than the active configuration, until that node has left. A text that is
+    // already in the file may be received again.
     let in_file = own.filter(|own| *own != text).map_or(0, ConfigText::version);
     if next <= in_file {
         return Err(format!(
@@ -84,7 +84,7 @@ fn check_version(
              running `corosyncctl config set totem.config_version {in_file}` on another node"
         ));
     }
-    // Each change raises the version by one, so this one was made from the version that is in use here.
+    // Each change raises the version by one, so this one was derived from the version that is active here.
     if next == present + 1 && base.is_some_and(|base| base != running.executive.common_digest()) {
         return Err(format!(
             "this node's settings differ from those of the node that made the change, but both have config_version \
@@ -175,7 +175,7 @@ pub(crate) fn take(running: &Config, text: &[u8]) -> bool {
     }
 }
 
-/// Puts the stored text into the file. Blocks on the disk.
+/// Writes the stored text to the file. Blocks on the disk.
 ///
 /// # Errors
 /// If the file cannot be replaced. That is logged.

@@ -1,4 +1,4 @@
-//! Writes what all nodes have agreed on to a file of this node: a new configuration, or a new cluster key.
+//! Writes a cluster-wide change to a local file: a new configuration, or a new cluster key.
 
 use std::{
     io,
@@ -34,8 +34,8 @@ impl Installation {
         Self(Mutex::new(Step::Due))
     }
 
-    /// Lets `install` replace the file now, unless that is done. If an administrator has changed the file since the last
-    /// attempt, that change wins. Blocks on the disk.
+    /// Lets `install` replace the file now, unless it already has. If an administrator has changed the file since the
+    /// last attempt, that change wins. Blocks on the disk.
     ///
     /// # Errors
     ///

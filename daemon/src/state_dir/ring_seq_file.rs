@@ -4,9 +4,9 @@
 //! corosync-ringid 1 node=00000002 mark=0000000000000c04 crc=5a0c9e3b
 //! ```
 //!
-//! The number after the name is the version of the format. A later release may add fields before the checksum without another
-//! version: this one ignores them. So a node can be downgraded. A new version is for a file that earlier releases
-//! must not use.
+//! The number after the name is the version of the format. A later release may add fields before the checksum without
+//! changing the version; this release ignores them, so a node can be downgraded. The version changes only for a file that
+//! earlier releases must not use.
 
 use protocol::{NodeId, RingSeq};
 

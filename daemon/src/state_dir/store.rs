@@ -154,7 +154,7 @@ impl Store {
         is_stored
     }
 
-    /// Requests that these votes are stored. They replace votes that are still waiting to be written.
+    /// Queues these votes for writing. They replace votes that are still waiting to be written.
     pub(crate) fn remember(&self, record: RecordId, votes: Box<StoredVotes>) {
         self.order(|work| work.votes = Some((record, votes)));
     }
@@ -182,7 +182,7 @@ impl Store {
                 self.waiting.take_if(|seq| *seq <= mark).map(Done::RingSeqStored)
             }
             Outcome::Remembered(record) => Some(Done::VotesStored(record)),
-            // If the start has continued without it, this late result is never taken.
+            // If startup has continued without it, this late result is never taken.
             Outcome::Read(found) => {
                 self.found = Some(found);
                 None
@@ -226,7 +226,7 @@ struct Helper {
 }
 
 impl Helper {
-    /// Does all pending work, until the [`Store`] is dropped.
+    /// Runs all pending work, until the [`Store`] is dropped.
     fn run(
         &self,
         wakeups: &Receiver<()>,

@@ -18,7 +18,7 @@
 //! postponed number=0 expected=2 2:1 3:1 tie_breaker=lowest wait_for_all=1 device_votes=0 master_wins=0
 //! ```
 //!
-//! As in the file with the ring sequence, a later release may add lines, and words like `name=value`.
+//! As in the ring sequence file, a later release may add lines, and words like `name=value`.
 
 use std::{fmt::Write, time::Duration};
 

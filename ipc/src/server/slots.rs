@@ -1,9 +1,9 @@
-//! The table of connections, by an id that is never reused.
+//! The table of connections, keyed by an id that is never reused.
 
 use crate::message::ClientId;
 
-/// A table whose slots are reused under new numbers. The low bits of a number are the slot. The high bits are a
-/// serial number that starts at 1.
+/// A table whose slots are reused under new ids. The low bits of an id are the slot; the high bits are a serial number
+/// that starts at 1.
 #[derive(Debug)]
 pub(super) struct Slots<T> {
     slots: Vec<Option<(u64, T)>>,
@@ -23,7 +23,7 @@ impl<T> Slots<T> {
         self.slots.len() - self.free.len()
     }
 
-    /// Stores the value that `make` returns for its number. `None` if all 65,536 slots are in use.
+    /// Stores the value that `make` returns for its id. `None` if all 65,536 slots are in use.
     pub(super) fn insert(&mut self, make: impl FnOnce(ClientId) -> T) -> Option<ClientId> {
         let index = match self.free.pop() {
             Some(index) => index,
@@ -77,7 +77,7 @@ fn split(id: ClientId) -> (u64, usize) {
 }
 
 const SLOT_BITS: u32 = 16;
-/// Most values at a time.
+/// Maximum number of entries.
 pub(super) const SLOTS: usize = 1 << SLOT_BITS;
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Reading clients' stream sockets, and closing all sockets of clients, without taking over descriptors that were sent
-//! along.
+//! Reads clients' stream sockets and closes their sockets, without accepting file descriptors passed over them.
 //!
 //! From Linux 6.16 on, the kernel refuses such descriptors. On older kernels, the server peeks before it reads.
 
@@ -15,7 +14,7 @@ use rustix::{
 
 use crate::shm::close_without_waiting;
 
-/// What happens to descriptors that a client sends along with its bytes.
+/// What happens to descriptors that a client passes with its bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Descriptors {
     /// The kernel refuses them.
@@ -24,7 +23,7 @@ pub(super) enum Descriptors {
     Possible,
 }
 
-/// What a socket had to read.
+/// The result of reading a socket.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Received {
     /// The number of bytes. 0: the client has closed the connection.
@@ -47,7 +46,7 @@ pub(super) fn receive(
             if seen.flags.contains(ReturnFlags::CTRUNC) {
                 return Ok(Received::WithDescriptors);
             }
-            // Descriptors may arrive at this moment, but only behind the bytes that were seen.
+            // Descriptors may arrive at this moment, but only after the bytes that were peeked.
             seen.bytes
         }
     };
@@ -58,7 +57,7 @@ pub(super) fn receive(
     Ok(Received::Bytes(bytes))
 }
 
-/// Reads bytes of a client that may have sent descriptors along, without waiting. For servers of other protocols on Unix
+/// Reads from a client that may have passed descriptors, without blocking. For servers of other protocols on Unix
 /// sockets, which close them with [`close_untrusted`].
 ///
 /// # Errors
@@ -83,7 +82,7 @@ impl Closer {
         Self { descriptors, delayed: Vec::new() }
     }
 
-    /// Ends the connection. [`Self::finish`] must be called afterwards.
+    /// Closes the connection. [`Self::finish`] must be called afterwards.
     pub(super) fn close(&mut self, socket: OwnedFd) {
         if self.descriptors == Descriptors::Possible {
             // After this call, nothing more can be sent to the socket.
@@ -110,8 +109,8 @@ impl Closer {
     }
 }
 
-/// Closes a connection of a client that may have sent descriptors along. The kernel can take as long as that client wants
-/// to close these, and this call does not wait for it. For servers of other protocols on Unix sockets.
+/// Closes the connection of a client that may have passed descriptors. The client controls how long the kernel takes to
+/// close them, so this call does not wait for that. For servers of other protocols on Unix sockets.
 pub fn close_untrusted(socket: OwnedFd) {
     let mut closer = Closer::new(Descriptors::Possible);
     closer.close(socket);

@@ -21,7 +21,8 @@ use crate::{
 pub(super) struct BufferPool {
     /// For multicasts, which are kept until the ring has sent them.
     multicasts: BytesMut,
-    /// For all other requests, which are dropped soon. In one block with a multicast, they would be kept with it.
+    /// For all other requests, which are dropped soon. If they shared a block with a multicast, it would keep them
+    /// allocated.
     others: BytesMut,
     scratch: Scratch,
 }
@@ -80,7 +81,7 @@ impl ClientChannel {
         }
     }
 
-    /// What is left when the connection has ended: the sockets that others could send descriptors to.
+    /// The sockets that remain after the connection has ended; other processes could have passed descriptors to them.
     pub(super) fn into_sockets(self) -> Option<[OwnedFd; 2]> {
         match self {
             Self::Rings(_) => None,
@@ -163,7 +164,7 @@ impl ClientChannel {
         }
     }
 
-    /// Whether the client has events to read, as far as its memory shows that.
+    /// Whether the client has events to read, according to its shared memory.
     pub(super) fn has_unread_events(&self) -> bool {
         matches!(self, Self::Rings(rings) if rings.has_unread_events())
     }

@@ -7,8 +7,8 @@ use crate::message::ClientId;
 
 /// The clients with requests, in the order of their turns.
 ///
-/// Each connection of a privileged user has its own turns. All connections of another user share theirs: a user with many
-/// connections would otherwise delay all others.
+/// Each connection of a privileged user gets its own turn. All connections of any other user share one, so that a user
+/// with many connections cannot delay everyone else.
 #[derive(Debug, Default)]
 pub(super) struct Turns {
     order: VecDeque<Next>,
@@ -29,7 +29,7 @@ impl Turns {
         self.len
     }
 
-    /// All clients, in no certain order.
+    /// All clients, in no particular order.
     pub(super) fn clients(&self) -> impl Iterator<Item = &ClientId> {
         let own = self.order.iter().filter_map(|next| match next {
             Next::Client(client) => Some(client),
@@ -38,7 +38,7 @@ impl Turns {
         own.chain(self.shared.values().flatten())
     }
 
-    /// Adds a client of this owner behind all others.
+    /// Adds a client of this owner to the end of the queue.
     pub(super) fn push(&mut self, client: ClientId, owner: QuotaOwner) {
         self.len += 1;
         if owner == QuotaOwner::Privileged {

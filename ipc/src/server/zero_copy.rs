@@ -11,9 +11,9 @@
 //! would raise SIGBUS. The payload is thus copied once, like that of all other messages, in spite of the name
 //! "zero-copy".
 //!
-//! A client can delay each access to its files, and other users can delay the removal of a name in `/dev/shm`, forever. So
-//! all this happens on a thread of its own, which has none of the daemon's sockets: not even SIGKILL ends a thread that
-//! waits there. The client's other requests wait meanwhile, as its library does.
+//! A client can block access to its files indefinitely, and other users can do the same to an unlink in `/dev/shm`. So all
+//! of this runs on a dedicated thread that holds none of the daemon's sockets: not even SIGKILL terminates a thread
+//! blocked there. The client's other requests wait in the meantime, as its library does.
 
 use std::{
     collections::BTreeMap,
@@ -40,7 +40,7 @@ use crate::{
     shm::leave_descriptors,
 };
 
-/// The thread that accesses the buffers. It ends when this value is dropped.
+/// The thread that accesses the buffers. It exits when this value is dropped.
 #[derive(Debug)]
 pub(super) struct BufferThread {
     jobs: Sender<ZeroCopyJob>,
@@ -102,7 +102,7 @@ impl BufferThread {
         self.results.take()
     }
 
-    /// Whether there are outcomes for which the descriptor is not readable.
+    /// Whether there are outcomes that the descriptor does not signal.
     pub(super) fn has_more(&self) -> bool {
         self.results.has_more()
     }

@@ -1,7 +1,7 @@
 //! Access control lists: a client of another user may use a file without being its owner.
 //!
-//! A server needs no privilege to write such a list for its own files, but needs several to change their owner, and to
-//! remove them afterwards. And a client that owns a file could let others in.
+//! A server needs no privilege to set an ACL on its own files, but needs several to change their owner, and to remove
+//! them afterwards. Also, a client that owns a file could grant access to others.
 
 use std::os::fd::BorrowedFd;
 
@@ -13,7 +13,7 @@ use rustix::{
 /// Lets this user read and write a file, besides its owner. No other user can.
 ///
 /// # Errors
-/// `NOTSUP`: the kernel was built without these lists for this file system.
+/// `NOTSUP`: the kernel was built without ACL support for this file system.
 pub(super) fn admit(file: BorrowedFd<'_>, uid: u32) -> Result<(), Errno> {
     fsetxattr(file, "system.posix_acl_access", &encode(uid), XattrFlags::empty())
 }
@@ -28,7 +28,7 @@ fn encode(uid: u32) -> Vec<u8> {
         (owner, READ_WRITE, NO_ID),
         (user, READ_WRITE, uid),
         (group, 0, NO_ID),
-        // The most that users and groups of the list can have.
+        // The mask: the maximum permissions of the users and groups in the ACL.
         (mask, READ_WRITE, NO_ID),
         (others, 0, NO_ID),
     ];

@@ -1,6 +1,6 @@
 //! Credentials of a socket's peer, as reported by the kernel.
 //!
-//! These are direct `libc` calls. A peer in another process namespace has process id 0 here, and rustix's type for
+//! These are direct `libc` calls. A peer in another PID namespace has process id 0 here, and rustix's type for
 //! credentials cannot hold 0.
 
 use std::{
@@ -13,7 +13,7 @@ use std::{
 /// Credentials of a client's process, as reported by the kernel: effective ids at the time of the connection.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Credentials {
-    /// Process id. It is 0 if the process is in another process namespace.
+    /// Process id. It is 0 if the process is in another PID namespace.
     pub pid: u32,
     /// Effective user id.
     pub uid: u32,
@@ -51,7 +51,7 @@ pub(crate) enum Datagram {
         /// `None` if the socket passes no credentials, or if the datagram was too long.
         uid: Option<u32>,
     },
-    /// Descriptors were sent along with it. It was not received.
+    /// Descriptors were passed with it. It was not received.
     WithDescriptors,
 }
 

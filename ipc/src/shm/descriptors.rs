@@ -1,4 +1,4 @@
-//! Descriptors that clients send along with bytes.
+//! File descriptors that clients pass over their sockets.
 //!
 //! If a receiver leaves such a descriptor unread, the kernel closes it in the receiver's thread. That can take as long
 //! as the sender wants: a TCP connection with `SO_LINGER`, for example, is closed only after its timeout.
@@ -13,8 +13,8 @@ use std::{
 
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-/// Forbids sending descriptors to this socket and to all sockets that it accepts. Returns whether the kernel can do
-/// this: Linux can from 6.16 on.
+/// Forbids sending descriptors to this socket and to all sockets that it accepts. Returns whether the kernel supports
+/// this (Linux 6.16 and later).
 pub(crate) fn refuse_descriptors(socket: BorrowedFd<'_>) -> bool {
     let passes: libc::c_int = 0;
     // SAFETY: `passes` has the given size and lives until the call returns. The call only reads it.
@@ -30,10 +30,10 @@ pub(crate) fn refuse_descriptors(socket: BorrowedFd<'_>) -> bool {
     result == 0
 }
 
-/// Closes sockets whose queues hold descriptors, and does not wait for these.
+/// Closes sockets whose queues hold descriptors, without waiting for those descriptors to close.
 ///
-/// The kernel does not wait if the thread that closes the last copy is ending. So a new thread copies the descriptor
-/// table, the sockets are closed here, and that thread ends.
+/// The kernel does not wait if the thread that closes the last copy is exiting. So a new thread copies the descriptor
+/// table, the sockets are closed here, and that thread exits.
 pub(crate) fn close_without_waiting(sockets: Vec<OwnedFd>) {
     let (has_copied, copied) = mpsc::channel();
     let (is_closed, closed) = mpsc::channel::<()>();
@@ -57,8 +57,8 @@ pub(crate) fn close_without_waiting(sockets: Vec<OwnedFd>) {
 /// The thread may use only these descriptors, and those that it opens afterwards. Linux before 5.9 cannot do this, and
 /// nothing changes.
 ///
-/// The thread no longer handles signals that request something of the process. Handlers write to a descriptor, and without
-/// it the request would be lost.
+/// The thread no longer handles the process's control signals. Handlers write to a descriptor, and without it the request
+/// would be lost.
 pub(crate) fn leave_descriptors(kept: &[BorrowedFd<'_>]) {
     leave_signals();
     let number = |kept: &BorrowedFd<'_>| libc::c_uint::try_from(kept.as_raw_fd()).ok();
@@ -74,7 +74,7 @@ pub(crate) fn leave_descriptors(kept: &[BorrowedFd<'_>]) {
     }
 }
 
-/// Leaves the signals that request something of the process to its other threads.
+/// Blocks the process's control signals in this thread, so that other threads handle them.
 fn leave_signals() {
     let mut requests = MaybeUninit::<libc::sigset_t>::uninit();
     // SAFETY: the call fills the set in.

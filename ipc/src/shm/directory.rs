@@ -26,8 +26,8 @@ use crate::message::Service;
 
 /// The base directory for the directories of all connections.
 ///
-/// No other user can list it. A user who lists a directory can hold its lock for as long as he wants. Nothing can then be
-/// created or deleted there, and a thread that tries waits in the kernel, where nothing can end it.
+/// No other user can list it. A user who lists a directory can hold its lock for as long as they want. Nothing can then
+/// be created or deleted there, and a thread that tries blocks uninterruptibly in the kernel.
 #[derive(Clone, Debug)]
 pub(crate) struct Location {
     directory: Arc<OwnedFd>,
@@ -49,8 +49,8 @@ pub(crate) struct SharedMemory {
 }
 
 impl SharedMemory {
-    /// Takes [`PRIVATE`] if it is a memory file system of its own that other users can neither list nor fill. Otherwise,
-    /// [`Self::find`] looks for a base directory in [`PUBLIC`].
+    /// Uses [`PRIVATE`] if it is a dedicated tmpfs that other users can neither list nor fill. Otherwise, [`Self::find`]
+    /// looks for a base directory in [`PUBLIC`].
     pub(crate) fn open() -> io::Result<Self> {
         let location =
             Location::open(PRIVATE).ok().filter(|location| is_private(&location.directory).unwrap_or(false));
@@ -71,7 +71,7 @@ impl SharedMemory {
     /// forever, it keeps no socket open that the next daemon needs.
     ///
     /// # Errors
-    /// `AGAIN`: it is not there yet. Or it cannot be created; the next call tries again.
+    /// `AGAIN`: it has not been found yet, or it cannot be created; the next call retries.
     pub(crate) fn find(&mut self, patience: Duration) -> Result<Location, Errno> {
         if let Some(location) = &self.location {
             return Ok(location.clone());
@@ -107,20 +107,20 @@ fn search() -> io::Result<mpsc::Receiver<Result<String, Errno>>> {
             let other = format!("{usual}-{}", random_name().map_err(|_| Errno::IO)?);
             claim(&other).map(|()| other)
         });
-        // The server may have ended meanwhile.
+        // The server may have shut down in the meantime.
         let _ = sender.send(path);
     };
     thread::Builder::new().name("place".to_owned()).spawn(run)?;
     Ok(found)
 }
 
-/// The directory in [`PUBLIC`] that all servers of this user share. It stays when they end: the next one finds it although
-/// another user holds the lock of [`PUBLIC`].
+/// The directory in [`PUBLIC`] that all servers of this user share. It is kept when they exit, so that the next server
+/// finds it even if another user holds the lock of [`PUBLIC`].
 fn usual_location() -> String {
     format!("{PUBLIC}/corosync-{}", geteuid().as_raw())
 }
 
-/// Creates this directory unless it is there, and lets clients open files in it.
+/// Creates this directory if it does not exist, and lets clients open files in it.
 ///
 /// # Errors
 /// `ACCESS`: others can list it or write to it, or it belongs to another user.
@@ -150,8 +150,8 @@ fn directory_at(path: &str) -> Result<OwnedFd, Errno> {
     fs::open(path, flags, Mode::empty())
 }
 
-/// Whether this is the root of a memory file system, and only this process's user can list it and write to it. A plain
-/// directory in `/run` does not count, because clients could fill `/run`.
+/// Whether this is the root of a tmpfs, and only this process's user can list it and write to it. A plain directory in
+/// `/run` does not count, because clients could fill `/run`.
 fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
     let (own, parent) = (fs::fstat(location)?, fs::statat(location, "..", AtFlags::empty())?);
     // Fails for a file system that is read-only here.
@@ -159,8 +159,8 @@ fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
     Ok(is_closed(&own) && own.st_dev != parent.st_dev && fs::fstatfs(location)?.f_type == TMPFS_MAGIC)
 }
 
-/// Removes the files that dead daemons have left behind for these services, on a thread of its own. Another user who
-/// lists `/dev/shm` can make that thread wait forever.
+/// Removes the files that dead daemons have left behind for these services, on a separate thread. Another user who lists
+/// `/dev/shm` can make that thread wait forever.
 ///
 /// # Errors
 /// The thread cannot be started.
@@ -191,8 +191,8 @@ fn remove_leftovers_in(location: &str, services: &[Service]) {
 fn remove_leftover(location: &OwnedFd, name: &str, services: &[Service]) -> Result<(), Errno> {
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let directory = fs::openat(location, name, flags, Mode::empty())?;
-    // The lock fails if the server is alive. A process id alone does not prove this: the server may be in another
-    // process namespace.
+    // The lock fails if the server is alive. A process id alone does not prove this: the server may be in another PID
+    // namespace.
     fs::flock(&directory, FlockOperation::NonBlockingLockExclusive)?;
     let known: Vec<String> = services.iter().flat_map(|service| all_files(*service)).collect();
     let mut found = Vec::new();
@@ -228,12 +228,12 @@ struct File {
     bytes: u64,
 }
 
-/// Whether a client can still change the size of its files, or return parts of their memory.
+/// Whether a client can still change the size of its files, or punch holes in them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Protection {
     /// It cannot. An access to the mapped files never waits for the client.
     Sealed,
-    /// It can. An access waits while the client returns the memory to the system.
+    /// It can. An access blocks while the client returns the memory to the system.
     Open,
 }
 
@@ -248,7 +248,7 @@ impl Directory {
             let _ = fs::unlinkat(&parent.directory, &name, AtFlags::REMOVEDIR);
         })?;
         let directory = Self { parent: parent.clone(), name, own, files: Vec::new(), is_removed: false };
-        // The lock marks the directory of a living server, see `remove_leftover`.
+        // The lock marks the directory of a running server, see `remove_leftover`.
         fs::flock(&directory.own, FlockOperation::NonBlockingLockExclusive)?;
         fs::fchmod(&directory.own, Mode::RWXU | Mode::XGRP | Mode::XOTH)?;
         Ok(directory)
@@ -280,11 +280,11 @@ impl Directory {
     /// afterwards, no process can.
     ///
     /// Real seals exist only for files without a name, which libqb's clients cannot open. So the files become immutable
-    /// and append-only instead. The kernel then refuses to truncate them and to punch holes. Only writes behind the end
-    /// are still possible, and these do not concern the mapped part.
+    /// and append-only instead. The kernel then refuses to truncate them and to punch holes. Only writes past the end are
+    /// still possible, and these do not affect the mapped part.
     ///
     /// # Errors
-    /// The client has truncated a file or punched a hole before.
+    /// The client has already truncated a file or punched a hole in it.
     pub(crate) fn seal(mut self) -> io::Result<Protection> {
         // Immutable files can no longer be deleted.
         self.remove();
@@ -369,7 +369,7 @@ fn random_name() -> io::Result<String> {
     Ok(bytes.into_iter().map(letter).collect())
 }
 
-/// A memory file system for this purpose only. The unit `run-corosync-ipc.mount` provides it.
+/// A dedicated tmpfs. The unit `run-corosync-ipc.mount` provides it.
 const PRIVATE: &str = "/run/corosync/ipc";
 /// Where libqb creates its files. All users can write to it.
 const PUBLIC: &str = "/dev/shm";

@@ -79,7 +79,7 @@ static LIST: [Entry; ENTRIES] = [const {
     }
 }; ENTRIES];
 
-/// The action for SIGBUS that was in force before ours.
+/// The SIGBUS action that was installed before ours.
 static BEFORE: OnceLock<libc::sigaction> = OnceLock::new();
 
 fn install() -> io::Result<()> {

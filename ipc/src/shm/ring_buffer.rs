@@ -131,7 +131,7 @@ impl Reader {
         if self.header.is_broken() { Err(RingError::Truncated) } else { Ok(payload) }
     }
 
-    /// The index behind a chunk of this length. An error if the chunk is longer than the written part.
+    /// The index after a chunk of this length. An error if the chunk is longer than the written part.
     fn end_of_chunk(&self, bytes: u32, write: u32) -> Result<u32, RingError> {
         if write >= WORDS {
             return Err(RingError::Index { index: write, words: WORDS });
@@ -208,7 +208,7 @@ impl Writer {
         if self.header.is_broken() { Err(WriteError::Broken(RingError::Truncated)) } else { Ok(()) }
     }
 
-    /// Whether the reader says that it has read all chunks.
+    /// Whether the reader reports that it has read all chunks.
     pub(super) fn is_read(&self) -> bool {
         self.header.u32(READ_INDEX).load(Ordering::Relaxed) == self.next
     }
