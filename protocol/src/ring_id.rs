@@ -31,13 +31,13 @@ impl fmt::Display for RingSeq {
 
 /// Representative and ring sequence number: identifies one regular configuration, permanently.
 ///
-/// The nonce is random for each attempt to form a ring. It keeps ids distinct even if a node lost its stored sequence,
-/// for example because its disk was rolled back to a snapshot. Users see only `rep` and `seq`.
+/// The nonce is random for each attempt to form a ring. It keeps ids distinct even if a node lost its stored sequence
+/// number, for example because its disk was rolled back to a snapshot. Users see only `rep` and `seq`.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct RingId {
     /// The counter. Ids are ordered by it first.
     pub seq: RingSeq,
-    /// The member with the lowest number, which proposed the ring.
+    /// The member with the lowest node id, which proposed the ring.
     pub rep: NodeId,
     /// Random bits, drawn for each proposal.
     pub nonce: u32,

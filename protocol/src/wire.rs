@@ -38,8 +38,8 @@ pub use self::{
     token::{RTR_MAX, RetransmitRange, Token},
 };
 
-/// Version of the frame formats. A node drops frames of another one. So a frame whose fields get another meaning becomes a new
-/// [`FrameKind`] instead, and the old kind is sent as long as there are nodes that need it.
+/// Version of the frame formats. A node drops frames of any other version. So a frame whose fields get another meaning
+/// becomes a new [`FrameKind`] instead, and the old kind is sent as long as there are nodes that need it.
 pub const VERSION: u8 = 1;
 
 /// Maximum number of members in a ring, a join or a commit token.

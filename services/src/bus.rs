@@ -112,7 +112,7 @@ impl Bus {
         );
     }
 
-    /// Ends a node without any announcement.
+    /// Stops a node without any announcement.
     pub(crate) fn crash(&mut self, node: u32) {
         self.nodes.remove(&node);
     }
@@ -405,7 +405,7 @@ fn index(address: &Address) -> (u32, u32) {
     (address.nodeid, address.pid)
 }
 
-/// The addresses of a node that has only this machine's own.
+/// The addresses of a node that has only a loopback address.
 pub(crate) fn local_host() -> Addresses {
     SocketAddr::from((Ipv4Addr::LOCALHOST, 5405)).into()
 }

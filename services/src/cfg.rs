@@ -1,6 +1,6 @@
 //! The cfg service: addresses and links of the nodes, and commands to the daemons.
 //!
-//! Requests for information are answered immediately from local data. Before a shutdown, the clients that track are asked
+//! Requests for information are answered immediately from local data. Before a shutdown, tracking clients are asked
 //! ([`shutdown`]). Killing a node and reloading the configuration are ordered messages; a reload takes two rounds
 //! ([`reload`]). Members report facts about themselves when a client requests that ([`inspection`]), and restart one at a
 //! time ([`restart`]). They wait for a member whose pause was announced ([`announced_pause`]).
@@ -82,7 +82,7 @@ enum ShutdownTracking {
     On,
 }
 
-/// Why a node is not removed at present.
+/// Why a node cannot be removed now.
 const OBJECTION: &str = "clients on this node, such as pacemaker, must approve a shutdown: stop them first (`systemctl \
  stop pacemaker`), or stop the whole node";
 
@@ -118,13 +118,13 @@ impl Cfg {
         }
     }
 
-    /// A service manager starts this daemon again after [`Effect::Restart`].
+    /// Declares that a service manager restarts this daemon after [`Effect::Restart`].
     pub(crate) fn allow_restarts(&mut self) {
         self.restarts.allow();
     }
 
     /// Sets how long tracking clients may take to object to a shutdown. `None`: the default. A shutdown that is already
-    /// pending keeps its time.
+    /// pending keeps its deadline.
     pub(crate) fn set_shutdown_timeout(&mut self, timeout: Option<Duration>) {
         self.shutdown_timeout = timeout.unwrap_or(shutdown::TIMEOUT);
     }
@@ -212,7 +212,7 @@ impl Cfg {
         self.on_finished(finished, map, out);
     }
 
-    /// Takes over settings that differ only in the cluster key.
+    /// Applies settings that differ only in the cluster key.
     pub(crate) fn adopt_key(&mut self, settings: &ExecutiveSettings, map: &mut Map) {
         self.digest = Digest::of(settings);
         self.key = settings.links.cluster_key();
@@ -354,7 +354,7 @@ impl Cfg {
         key: Option<KeyProposal>,
         out: &mut Outbox,
     ) {
-        // As with a reload, the request counts although its client is gone.
+        // As with a reload, the request takes effect even if its client is gone.
         let client = Some(client).filter(|client| self.clients.contains_key(client));
         let error = if key.is_none() {
             CsError::NotSupported
@@ -400,7 +400,7 @@ impl Cfg {
         self.decide_shutdown(now, out);
     }
 
-    /// Records a client's answer to a shutdown test. Without effect if the client was not asked.
+    /// Records a client's answer to a shutdown test. Has no effect if the client was not asked.
     fn on_answer(&mut self, now: Instant, client: ClientId, agrees: bool, out: &mut Outbox) {
         if let Some(conversation) = &mut self.shutdown
             && conversation.answer(client, agrees)
@@ -519,7 +519,7 @@ impl Cfg {
         self.pauses.settle(pause, can_wait, self.nodes.node(), (map, out))
     }
 
-    /// The members no longer wait for one of them.
+    /// Ends the wait for a paused member.
     pub(crate) fn end_pause(&mut self, map: &mut Map) {
         self.pauses.on_over(map);
     }
@@ -533,8 +533,8 @@ impl Cfg {
         self.reload.on_checked(check, checked, out);
     }
 
-    /// Takes the facts that the daemon has collected about this node, and sends them to the other members. They also
-    /// count if no ring delivers them.
+    /// Takes the facts that the daemon has collected about this node, and sends them to the other members. They are used
+    /// even if no ring delivers them.
     pub(crate) fn handle_inspected(&mut self, now: Instant, facts: String, map: &mut Map, out: &mut Outbox) {
         self.inspection.handle_facts(now, (self.nodes.node(), &facts), map, out);
         if self.ring.is_some() {
@@ -622,7 +622,7 @@ impl Cfg {
         self.ring.as_ref().map(|ring| ring.ring)
     }
 
-    /// The member with this number.
+    /// The member with this node id.
     fn member(&self, nodeid: u32) -> Option<Member> {
         let mut members = self.ring.iter().flat_map(|ring| &ring.members);
         members.find(|member| member.node.get() == nodeid).copied()

@@ -1,6 +1,6 @@
 //! The cmap service: keys and values that the node and its clients share.
 //!
-//! The map holds the configuration, the node's state, and values of clients. It is local: its keys are not replicated
+//! The main map holds the configuration, the node's state, and values of clients. It is local: its keys are not replicated
 //! to other nodes. A second map holds statistics ([`stats`]).
 
 mod access;
@@ -56,8 +56,8 @@ pub(crate) struct Cmap {
     traffic: Traffic,
     /// When the message counters were last written to the map for clients that track them.
     counted: Option<Instant>,
-    /// Whether there are such clients. The node asks for its next deadline in each turn, and there may be a thousand
-    /// clients.
+    /// Whether there are such clients. The node asks for its next deadline in each loop iteration, and there may be a
+    /// thousand clients.
     counts_are_tracked: bool,
     /// Triggered actions that the node has not executed yet.
     actions: Vec<Action>,
@@ -79,7 +79,7 @@ pub enum ConfigureReason {
     Reload,
 }
 
-/// With so many effects that the daemon has not carried out yet, notifications wait. Meanwhile the node does other work.
+/// Notifications are deferred while this many effects are pending, so that the node can do other work meanwhile.
 const EFFECTS_MAX: usize = 4096;
 
 impl Cmap {
@@ -352,7 +352,7 @@ impl Cmap {
                     MapId::Icmap => set(map, &key, value),
                     MapId::Stats => clear(&mut self.stats, &key, value),
                 };
-                // corosync's own tool shows the code, and nothing that would help.
+                // corosync's own tool shows only the error code, without an explanation.
                 if result == Err(CsError::Access)
                     && let Some(suppressed) = self.refusals.admit(now, ())
                 {

@@ -62,11 +62,11 @@ use crate::node::{
 /// not be lower.
 pub(crate) const MESSAGE_BYTES_MAX: usize = (1 << 20) + message::HEAD_BYTES_MAX;
 
-/// Most entries in each list of an event: corosync's library copies them into arrays of this size. Further members are
-/// left out. If more processes join or leave at once, clients get several events.
+/// Maximum number of entries in each list of an event: corosync's library copies them into arrays of this size. Further
+/// members are left out. If more processes join or leave at once, clients get several events.
 const EVENT_LIST_MAX: usize = 128;
 
-/// Most members in the reply to a membership request.
+/// Maximum number of members in the reply to a membership request.
 const MEMBERSHIP_LIST_MAX: usize = 384;
 
 /// The cpg service of one node.
@@ -257,7 +257,7 @@ impl Cpg {
         }
     }
 
-    /// Completes a sync: the groups take over the members that the nodes have reported.
+    /// Completes a sync: the groups adopt the members that the nodes have reported.
     ///
     /// Clients receive events in this order, at most one of each kind for each group (more if [`EVENT_LIST_MAX`] is
     /// exceeded): processes of lost nodes, processes of new nodes, processes that their nodes no longer report. Then
@@ -277,7 +277,7 @@ impl Cpg {
         };
         let before = std::mem::replace(&mut self.ring, ring);
         if before.members.is_empty() {
-            // The node's first ring is no change: clients get the same events as if they had connected in it.
+            // The node's first ring is not a change: clients get the same events as if they had connected in it.
             return;
         }
         for &client in self.connections.keys() {
@@ -365,7 +365,7 @@ impl Cpg {
         match connection.state {
             JoinState::Unjoined => {}
             JoinState::JoinStarted(_) | JoinState::Joined(_) => return CsError::Exist,
-            // libcpg repeats a busy request immediately. Before the first ring, that could take long.
+            // libcpg retries a busy request immediately. Before the first ring, that could take long.
             JoinState::LeaveStarted(_) if self.ring.members.is_empty() => return CsError::TryAgain,
             JoinState::LeaveStarted(_) => return CsError::Busy,
         }
@@ -391,8 +391,8 @@ impl Cpg {
         let Some(connection) = self.connections.get_mut(&client) else { return CsError::BadHandle };
         match connection.state {
             JoinState::Unjoined | JoinState::LeaveStarted(_) => CsError::NotExist,
-            // The leave follows the join. corosync is busy here, and libcpg repeats a busy request immediately. The join
-            // of a node that waits for its network could take long.
+            // The leave follows the join. corosync returns "busy" here, and libcpg retries a busy request immediately. The
+            // join of a node that waits for its network could take long.
             JoinState::JoinStarted(membership) | JoinState::Joined(membership) => {
                 connection.state = JoinState::LeaveStarted(membership);
                 connection.upload = None;
@@ -595,12 +595,12 @@ impl Cpg {
 
 /// Protection of slow readers: see [`overrun`].
 impl Cpg {
-    /// Whether so much was delivered to local clients that the server's statistics are needed.
+    /// Whether enough was delivered to local clients that the server's statistics are needed.
     pub(crate) fn wants_stats(&self) -> bool {
         self.unwatched >= overrun::CHECK_BYTES
     }
 
-    /// Checks how the clients read, and reports those that are overrun.
+    /// Checks the clients' read progress, and reports those that are overrun.
     pub(crate) fn handle_server_stats(&mut self, now: Instant, server: &ServerStats, out: &mut Outbox) {
         self.unwatched = 0;
         for stats in &server.clients {

@@ -73,12 +73,12 @@ impl Services {
         }
     }
 
-    /// Sets the accounts of this machine that need no `uidgid` section.
+    /// Sets the local users and groups that need no `uidgid` section.
     pub(crate) fn with_accounts(self, accounts: Accounts) -> Self {
         Self { admission: Admission::new(accounts), ..self }
     }
 
-    /// A service manager starts this daemon again after [`Effect::Restart`].
+    /// Declares that a service manager restarts this daemon after [`Effect::Restart`].
     pub(crate) fn allow_restarts(&mut self) {
         self.cfg.allow_restarts();
     }
@@ -90,7 +90,7 @@ impl Services {
         }
     }
 
-    /// Tells clients what the node waits for before it starts membership. `None`: it has started.
+    /// Publishes what the node waits for before it starts membership. `None`: it has started.
     pub(crate) fn tell_waiting(&mut self, what: Option<&str>) {
         match what {
             Some(what) => self.cmap.map().set(well_known::QUORUM_PENDING, format!("waiting for {what}")),
@@ -123,12 +123,12 @@ impl Services {
         self.cpg.processes_local()
     }
 
-    /// What was dropped so far.
+    /// Counters of dropped messages.
     pub(crate) fn dropped(&self) -> DroppedMessages {
         self.dropped
     }
 
-    /// Takes a configuration at its position among the deliveries.
+    /// Handles a configuration at its position among the deliveries.
     pub(crate) fn handle_configuration(
         &mut self,
         now: Instant,
@@ -165,7 +165,7 @@ impl Services {
         }
     }
 
-    /// Takes a message at its position in the total order.
+    /// Handles a message at its position in the total order.
     pub(crate) fn handle_delivery(&mut self, now: Instant, delivery: Delivery, out: &mut Outbox) {
         self.cmap.traffic().received(&delivery.message);
         let topic = Topic::of(&delivery.message);
@@ -224,12 +224,12 @@ impl Services {
     }
 
     /// Whether the other members can wait for this one, and nobody else can have quorum meanwhile. Without a quorum
-    /// provider, every part of the cluster counts as quorate anyway.
+    /// provider, every partition counts as quorate anyway.
     pub(crate) fn stands_without(&self, node: NodeId) -> bool {
         self.votequorum.as_ref().is_none_or(|votequorum| votequorum.stands_without(node))
     }
 
-    /// The members no longer wait for one of them.
+    /// Ends the wait for a paused member.
     pub(crate) fn end_pause(&mut self) {
         self.cfg.end_pause(self.cmap.map());
     }
@@ -407,7 +407,7 @@ impl Services {
         matches!(request, Request::Cmap(request) if self.cmap.wants_stats(now, client, request))
     }
 
-    /// Whether a client needs statistics that only the daemon has, or the node must know how its clients read.
+    /// Whether a client needs statistics that only the daemon has, or the node must know its clients' read progress.
     pub(crate) fn wants_host_stats(&self, now: Instant) -> bool {
         self.cmap.wants_host_stats(now) || self.cpg.wants_stats()
     }
@@ -426,13 +426,13 @@ impl Services {
     }
 
     /// Updates the statistics of the ring and the links in cmap. Clients are notified immediately: a client that starts to
-    /// track with its next request must not hear of keys that existed before.
+    /// track with its next request must not be notified of keys that existed before.
     pub(crate) fn refresh_stats(&mut self, now: Instant, node: &NodeStats<'_>, out: &mut Outbox) {
         self.cmap.refresh(now, node);
         self.publish(out);
     }
 
-    /// The node did not run for `delay`, up to now.
+    /// Records that the node was not scheduled for `delay`, up to now.
     pub(crate) fn on_miss(&mut self, now: Instant, delay: Duration) {
         self.cmap.on_miss(now, delay);
     }
@@ -558,8 +558,8 @@ impl Services {
         self.cmap.handle_timeout(now)
     }
 
-    /// Renews the quorum lease from the token's visits. Call this in every turn, and before a client is answered: the
-    /// answer is only as recent as the last check of the ring.
+    /// Renews the quorum lease from the token's visits. Call this in every loop iteration, and before a client is answered:
+    /// the answer is only as recent as the last check of the ring.
     pub(crate) fn watch(&mut self, now: Instant, ring: RingWatch, out: &mut Outbox) {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.watch(now, ring, out);
@@ -579,7 +579,7 @@ impl Services {
         }
     }
 
-    /// The votes that this node brings into a ring. Without a quorum provider, each of `nodes` nodes has one vote.
+    /// The votes that this node contributes to a ring. Without a quorum provider, each of `nodes` nodes has one vote.
     pub(crate) fn stake(&self, nodes: usize) -> Stake {
         self.votequorum.as_ref().map_or_else(|| Stake::equal(nodes), Votequorum::stake)
     }
@@ -610,8 +610,8 @@ impl Services {
     }
 
     /// The votes may have changed. Ends the sync, unless a quorum device has to vote first. Meanwhile clients have the old
-    /// configuration: otherwise pacemaker would fence the nodes of the other half, on either side. All members come here
-    /// at the same position in the total order.
+    /// configuration: otherwise pacemaker would fence the nodes of the other half, on either side. All members reach this
+    /// point at the same position in the total order.
     fn follow_votes(&mut self, now: Instant, out: &mut Outbox) {
         let is_open = self.votequorum.as_ref().is_some_and(Votequorum::awaits_device);
         let completion = if is_open { None } else { self.barrier.finish() };

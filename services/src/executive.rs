@@ -92,7 +92,7 @@ pub struct Executive {
     /// Where the links decrypt a segmented frame.
     train: Vec<u8>,
     addresses: AddressBook,
-    /// Brings the configuration file to nodes that have an older one.
+    /// Transfers the configuration file to nodes that have an older one.
     config_sync: ConfigSync,
     ring: Ring,
     services: Services,
@@ -167,7 +167,7 @@ impl Executive {
         Self::with(settings, ring, boot, now)
     }
 
-    /// Says what a node [`outside`](Self::outside) waits for: in the status line, and to clients.
+    /// Reports what a node [`outside`](Self::outside) waits for: in the status line, and to clients.
     pub fn wait_for(&mut self, now: Instant, what: &str) {
         self.status.set_waiting(Some(what));
         self.services.tell_waiting(Some(what));
@@ -175,15 +175,15 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Lets a node [`outside`](Self::outside) start membership. `stored`: the highest ring sequence on stable storage.
-    /// It replaces that of [`Boot`].
+    /// Lets a node [`outside`](Self::outside) start membership. `stored`: the highest ring sequence number on stable
+    /// storage. It replaces that of [`Boot`].
     pub fn enter(&mut self, now: Instant, stored: RingSeq) {
         self.notice_pause(now);
         if !self.departure.has_started() {
             self.status.set_waiting(None);
             self.services.tell_waiting(None);
             self.update_status();
-            // The peers got no hello so far. As after a pause, the next one is due now.
+            // The peers have not been sent a hello yet. As after a pause, the next one is due now.
             self.links.handle_pause(now);
             self.ring.start(now, stored);
         }
@@ -202,14 +202,14 @@ impl Executive {
         self.services.restore_votes(history);
     }
 
-    /// This node uses a configuration file with this text. `version`: its `totem.config_version`, 0 without one. Call
-    /// this when the node starts, and when a reload is applied. Nodes with an older file get this one.
+    /// Sets the text of the configuration file that this node uses. `version`: its `totem.config_version`, 0 without one.
+    /// Call this when the node starts, and when a reload is applied. Nodes with an older file get this one.
     pub fn keep_file(&mut self, now: Instant, version: u64, text: Bytes) {
         self.config_sync.keep(now, version, text);
         self.settle(now);
     }
 
-    /// Datagrams from the network, in the order in which they arrived.
+    /// Handles datagrams from the network, in the order in which they arrived.
     pub fn handle_datagrams(&mut self, now: Instant, datagrams: &mut [Received<'_>]) {
         self.notice_pause(now);
         if mutant!(TimersBeforeInputs) {
@@ -286,7 +286,7 @@ impl Executive {
         self.watch(now);
         let state = self.send_state();
         if !self.services.permits(now, client, &request, &mut self.out) {
-            // It is refused, whatever the ring could take.
+            // It is refused, regardless of the room in the ring's queue.
         } else if has_reply(&request) && !self.send_queue.admits(client, &request, &self.ring, state) {
             self.out.reply(client, Reply::Refused(CsError::TryAgain));
         } else {
@@ -396,7 +396,7 @@ impl Executive {
         self.ring.is_streaming()
     }
 
-    /// Clients are about to multicast several messages, although only one is here yet.
+    /// Clients are about to multicast several messages, although only one has arrived so far.
     pub fn expect_multicasts(&mut self, now: Instant) {
         self.ring.expect_messages(now);
     }
@@ -461,7 +461,7 @@ impl Executive {
         self.links.wants_crash_notice()
     }
 
-    /// The datagram that tells the other nodes that this daemon has crashed, for the crash notifier process. Get the salt
+    /// The datagram that notifies the other nodes that this daemon has crashed, for the crash notifier process. Get the salt
     /// as for [`transmits`](Self::transmits).
     pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
         self.links.crash_notice(salt)
@@ -565,10 +565,10 @@ impl Executive {
     /// Detects that this node runs again after a pause: a timeout should have been handled long ago. Heartbeats make
     /// sure that one is always due soon.
     ///
-    /// The cause may be a virtual machine that was stopped, a suspend, or a machine that is too busy. The datagrams
-    /// that wait in the sockets were meant for a node that was running. So the ring handles the pause before them:
-    /// after a long pause, no client gets a reply in the name of a configuration that has ended without this node. If the
-    /// pause was announced, the node stays in the ring, but without its quorum lease, until the others answer.
+    /// The cause may be a virtual machine that was stopped, a suspend, or a machine that is too busy. The datagrams that
+    /// wait in the sockets were meant for a node that was running. So the ring handles the pause before them: after a long
+    /// pause, no client gets a reply based on a configuration that has ended without this node. If the pause was announced,
+    /// the node stays in the ring, but without its quorum lease, until the others answer.
     fn notice_pause(&mut self, now: Instant) {
         let Some(before) = self.pause_detector.on_input(now) else { return };
         let late = self.poll_timeout().map_or(Duration::ZERO, |(at, _)| now.since(at.max(before)));

@@ -1,8 +1,8 @@
 //! Collects the event histories of all members for a local client.
 //!
-//! The node that wants them sends an ordered message. Each other member then reads its history and sends it in parts. A
-//! part follows when the one before it was delivered, so even long histories do not starve other messages. Members that
-//! do not answer, for example because their version has no history, are named at the end.
+//! The requesting node sends an ordered message. Each other member then reads its history and sends it in parts. Each part
+//! is sent after the previous one was delivered, so even long histories do not starve other messages. Members that do not
+//! answer, for example because their version has no history, are named at the end.
 //!
 //! A message, with big-endian integers:
 //!
@@ -31,7 +31,7 @@ use crate::node::{
     outbox::{OrderedMessage, Outbox, Topic},
 };
 
-/// Both sides of one node: its own request, and its answers to others.
+/// Both roles of one node: its own request, and its answers to others.
 #[derive(Debug)]
 pub(crate) struct HistoryExchange {
     this: NodeId,
@@ -218,7 +218,7 @@ const KIND_PART: u8 = 2;
 const KIND_LAST: u8 = 3;
 
 impl HistoryMessage {
-    /// Wraps the message for the ring. It waits like the messages of clients, and behind those that steer the cluster.
+    /// Wraps the message for the ring. It waits like the messages of clients, and behind control messages.
     fn send(self) -> OrderedMessage {
         let mut head = BytesMut::new();
         head.put_u8(Topic::History as u8);

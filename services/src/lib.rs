@@ -33,7 +33,7 @@ mod votequorum;
 
 pub use executive::Executive;
 
-/// Largest ordered message of a service in bytes. The ring's `message_bytes_max` must not be below.
+/// Largest ordered message of a service in bytes. The ring's `message_bytes_max` must not be lower.
 pub const MESSAGE_BYTES_MAX: usize = if cpg::MESSAGE_BYTES_MAX > evs::MESSAGE_BYTES_MAX {
     cpg::MESSAGE_BYTES_MAX
 } else {

@@ -82,7 +82,7 @@ pub(crate) struct Votequorum {
     window: Option<Instant>,
     /// The number of the last voter set that this node has proposed in this configuration.
     proposed: Option<u64>,
-    /// The last verdict, be it announced or not.
+    /// The last verdict, whether announced or not.
     quorate: Option<bool>,
     /// The last configuration that was announced as quorate.
     view: Option<View>,
@@ -123,7 +123,7 @@ pub(crate) struct Announcement {
     pub(crate) members: Arc<[u32]>,
 }
 
-/// This many rings are remembered. Views are announced long before as many rings have formed.
+/// This many rings are remembered. Views are announced long before that many rings have formed.
 const RINGS_MAX: usize = 32;
 
 /// A ring id as clients see it.
@@ -175,7 +175,7 @@ impl Votequorum {
         self.announce_stored(out);
     }
 
-    /// Renews the lease from the token's visits. Called in every turn, and before a client is answered.
+    /// Renews the lease from the token's visits. Called in every loop iteration, and before a client is answered.
     pub(crate) fn watch(&mut self, now: Instant, ring: RingWatch, out: &mut Outbox) {
         let notification = self.lease.watch(now, ring);
         self.notify(notification, out);
@@ -392,7 +392,7 @@ impl Votequorum {
         }
     }
 
-    /// An administrator ends waiting for all.
+    /// An administrator has cancelled `wait_for_all`.
     pub(crate) fn cancel_wait_for_all(&mut self, out: &mut Outbox) {
         self.multicast(&VoteMessage::Change(Change::CancelWaitForAll), out);
     }
@@ -562,7 +562,7 @@ impl Votequorum {
         self.clients.notify(out, |context| Event::NodeList { context, ring, members: Arc::clone(&members) });
     }
 
-    /// The votes that this node brings into a ring.
+    /// The votes that this node contributes to a ring.
     pub(crate) fn stake(&self) -> Stake {
         stake::of(&self.node)
     }

@@ -19,7 +19,7 @@ pub struct NodeVotes {
     own: VoteReport,
     /// The last configuration for which [`assemble`](Self::assemble) was called.
     vote_state: Option<VoteState>,
-    /// Nodes that announced their leave and have not been present since.
+    /// Nodes that announced their departure and have not been present since.
     gone: BTreeSet<u32>,
     /// A change of the configuration file that has not been delivered to the other members yet.
     unannounced: Option<Change>,
@@ -54,8 +54,8 @@ pub struct StoredVotes {
     pub lease: Duration,
 }
 
-/// A changed configuration file that all nodes have accepted, but that lacks nodes which still run. It is applied when
-/// they have stopped. Until then the previous votes stay in force, also on nodes that start again with this file.
+/// A changed configuration file that all nodes have accepted, but that lacks nodes which still run. It is applied when they
+/// have stopped. Until then the previous votes stay in force, even on nodes that start again with this file.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Postponed {
     /// The voter set of the file.
@@ -209,7 +209,7 @@ impl NodeVotes {
         verdict
     }
 
-    /// Checks whether a change would be accepted currently.
+    /// Checks whether a change would currently be accepted.
     ///
     /// # Errors
     /// The reason why it would be refused.

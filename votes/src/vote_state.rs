@@ -44,10 +44,10 @@ pub enum Change {
     Leaving,
 }
 
-/// Whether all living members of the configuration have received a change.
+/// Whether all live members of the configuration have received a change.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Effectiveness {
-    /// All living members have received it.
+    /// All live members have received it.
     Certain,
     /// The change was delivered while the configuration was ending. Some members, or even all others, may not have
     /// received it.
@@ -197,7 +197,7 @@ impl VoteState {
         voters.filter(|node| listed.votes(*node).is_none() && self.member(*node).is_none()).collect()
     }
 
-    /// Checks whether a change would be accepted currently. `tracked` is the minimum of expected votes.
+    /// Checks whether a change would currently be accepted. `tracked` is the minimum of expected votes.
     ///
     /// # Errors
     /// The reason why it would be refused.
@@ -276,7 +276,7 @@ impl VoteState {
         }
         let [voter_set] = &voter_sets[..] else {
             let last = voter_sets.last()?;
-            // Mostly, others with the same number come from files that were edited while nodes were down.
+            // Usually, others with the same number come from files that were edited while nodes were down.
             let mut files = voter_sets.iter().filter(|voter_set| voter_set.number == last.number);
             return Some(
                 files.find(|file| file.is_like(listed)).unwrap_or(last).numbered(self.next_number()),

@@ -17,9 +17,9 @@ pub struct Voter {
 /// one.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum TieBreaker {
-    /// The node with the lowest sequence that has votes.
+    /// The node with the lowest id that has votes.
     Lowest,
-    /// The node with the highest sequence that has votes.
+    /// The node with the highest id that has votes.
     Highest,
     /// The first of these nodes that has votes.
     List(Arc<[u32]>),
@@ -57,7 +57,7 @@ pub struct VoterSet {
     /// The expected votes: the sum when all nodes are present, including the device's votes.
     pub expected: u32,
     voters: Vec<Voter>,
-    /// One of two nodes has quorum alone (`two_node`). Without effect if there are more nodes.
+    /// One of two nodes has quorum alone (`two_node`). Has no effect if there are more nodes.
     pub two_node: bool,
     /// Without it, no half has quorum after an even split.
     pub tie_breaker: Option<TieBreaker>,
@@ -167,7 +167,7 @@ impl VoterSet {
         u64::from(votes) * 2 > u64::from(all)
     }
 
-    /// Whether all but the numbers is equal.
+    /// Whether both are equal except for their numbers.
     pub fn is_like(&self, other: &Self) -> bool {
         self.has_votes_of(other) && self.two_node == other.two_node && self.tie_breaker == other.tie_breaker
     }

@@ -11,7 +11,7 @@ use crate::{
 /// The values that one incarnation of a node starts from.
 #[derive(Clone, Copy, Debug)]
 pub struct Boot {
-    /// The random number of this incarnation.
+    /// The random id of this incarnation.
     pub id: BootId,
     /// The seed for random numbers, such as the nonces of ring ids.
     pub seed: u64,
@@ -30,10 +30,10 @@ pub struct RingSettings {
     pub token_retransmit: Duration,
     /// How long the token of an idle ring is held at the member that sent last.
     pub token_hold: Duration,
-    /// Time between two joins of a node that gathers. Above 16 nodes it is longer in proportion, because each join goes to
-    /// all nodes.
+    /// Time between two joins of a node that gathers. Above 16 nodes it grows proportionally, because each join goes to all
+    /// nodes.
     pub join: Duration,
-    /// How long a node waits for consensus before it leaves out unresponsive nodes.
+    /// How long a node waits for consensus before it excludes unresponsive nodes.
     pub consensus: Duration,
     /// Time between two merge-detects, which announce the ring to nodes outside it. It grows like `join`.
     pub merge: Duration,
@@ -63,15 +63,15 @@ pub struct RingSettings {
     pub peers: usize,
 }
 
-/// Up to this number of nodes, joins and merge-detects have their usual pace.
+/// Up to this number of nodes, joins and merge-detects are sent at their configured intervals.
 const CROWD: usize = 16;
 
 impl RingSettings {
     /// A network that loses one datagram in a hundred almost never carries so many without a loss.
     pub const SEGMENTATION_AFTER: u32 = 512;
 
-    /// These settings with the pace of a cluster of this size. Otherwise a ring of 64 nodes would need more CPU time
-    /// for joins than one machine has.
+    /// These settings with intervals scaled to the cluster size. Otherwise a ring of 64 nodes would need more CPU time for
+    /// joins than one machine has.
     pub(crate) fn paced(mut self) -> Self {
         let nodes = u32::try_from((self.peers + 1).max(CROWD)).unwrap_or(u32::MAX);
         let crowd = u32::try_from(CROWD).unwrap_or(1);

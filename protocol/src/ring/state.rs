@@ -1,7 +1,7 @@
 //! The states of the ring. [`State`] passes each event to the current one, which may request a change with a [`Step`].
 //!
-//! `gather` finds the members, `commit` collects their reports, `recovery` brings them to the same messages, and
-//! `operational` sequences, retransmits and delivers.
+//! `gather` finds the members, `commit` collects their reports, `recovery` exchanges missing messages, and `operational`
+//! sequences, retransmits and delivers.
 
 mod commit;
 mod gather;
@@ -29,7 +29,7 @@ pub(super) enum State {
     Commit(Commit),
     Recovery(Recovery),
     Operational(Box<Operational>),
-    /// Left permanently.
+    /// The node has left the ring permanently.
     Left,
 }
 
@@ -104,7 +104,7 @@ impl State {
         }
     }
 
-    /// This node does not reach a peer any more: the two cannot be in one ring.
+    /// A peer has become unreachable, so it cannot be in one ring with this node.
     pub(super) fn on_peer_down(&mut self, common: &mut Common, member: Member) -> Step {
         common.reach.down(member);
         let step = Step::gather(GatherCause::Unreachable(member.node));

@@ -11,8 +11,7 @@ use crate::{
 /// Counters of a ring since the node started. Frames from a node to itself are not counted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct RingStats {
-    /// Frames sent. A regular frame is counted once, at the node that has sequenced it, also if it is a segmented
-    /// frame.
+    /// Frames sent. A regular frame is counted once, at the node that has sequenced it, even if it is a segmented frame.
     pub sent: FrameCounts,
     /// Frames received.
     pub received: FrameCounts,
@@ -36,7 +35,7 @@ pub struct RingStats {
     pub consensus_timeouts: u64,
     /// How often the state Gather was entered since the last ring was installed.
     pub gathers_in_a_row: u32,
-    /// Why the last installed ring was given up.
+    /// Why the last installed ring was abandoned.
     pub given_up: Option<GatherCause>,
     /// When the last token arrived.
     pub token_at: Option<Instant>,
@@ -44,7 +43,7 @@ pub struct RingStats {
     pub token_interval: Duration,
     /// How long a token is held at this node, smoothed.
     pub token_held: Duration,
-    /// Frames that wait here when the token arrives, smoothed, in sixteenths of a frame.
+    /// Frames queued when the token arrives, smoothed, in sixteenths of a frame.
     pub backlog_sixteenths: u32,
 }
 

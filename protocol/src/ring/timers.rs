@@ -19,7 +19,7 @@ pub enum Timer {
     MergeDetect,
     /// A node that has started has listened for peers long enough.
     Listen,
-    /// Old messages that are missing do not come.
+    /// Missing messages of the old ring have not arrived.
     RecoveryStall,
     /// The disk has not answered in time.
     Storage,
@@ -110,14 +110,14 @@ impl Timers {
         *self = Self::default();
     }
 
-    /// The earliest timer armed; of several the first of [`TIMERS`].
+    /// The earliest armed timer. Ties are broken by the order of [`TIMERS`].
     pub(crate) fn next(&self) -> Option<(Instant, Timer)> {
         let earliest = self.due.iter().copied().min().filter(|&due| due < Instant::NEVER)?;
         let (_, timer) = self.due.iter().zip(TIMERS).find(|&(&due, _)| due == earliest)?;
         Some((earliest, timer))
     }
 
-    /// Disarms and gives the earliest timer that is due.
+    /// Disarms and returns the earliest timer that is due.
     pub(crate) fn expire(&mut self, now: Instant) -> Option<Timer> {
         let (_, timer) = self.next().filter(|&(due, _)| due <= now)?;
         self.disarm(timer);

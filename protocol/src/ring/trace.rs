@@ -1,7 +1,7 @@
-//! A journal of a ring's inner events, for tests.
+//! A trace of a ring's internal events, for tests.
 //!
 //! With it, the simulator checks extended virtual synchrony frame by frame, and injects faults in states that last
-//! microseconds. A ring starts with the journal off; then each event costs one comparison.
+//! microseconds. A ring starts with tracing off; then each event costs one comparison.
 
 use super::output::{Configuration, Guarantee};
 use crate::{identity::NodeId, ring_id::RingId, wire::Seq};
@@ -57,7 +57,7 @@ pub enum TraceEvent {
         aru: Seq,
         /// This node's own `aru`: it holds all frames up to this sequence number.
         own_aru: Seq,
-        /// The highest Sequence sequence that this node counts as stable.
+        /// The highest sequence number that this node counts as stable.
         stable: Seq,
     },
     /// The code has reached a rare branch.
@@ -115,14 +115,14 @@ pub enum Point {
     Alone,
 }
 
-/// The journal: off, or a list of events that grows until it is drained.
+/// The trace: off, or a list of events that grows until it is drained.
 #[derive(Debug, Default)]
 pub struct Trace {
     journal: Option<Vec<TraceEvent>>,
 }
 
 impl Trace {
-    /// Switches the journal on. It has no bound, so the caller must drain it regularly.
+    /// Enables tracing. The trace is unbounded, so the caller must drain it regularly.
     pub fn switch_on(&mut self) {
         self.journal.get_or_insert_default();
     }

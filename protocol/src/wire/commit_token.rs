@@ -70,7 +70,7 @@ pub struct CommitReport {
     pub delivered: Seq,
     /// All frames up to here are stable, according to this member.
     pub stable: Seq,
-    /// The highest Sequence sequence that the member has seen in a frame or token.
+    /// The highest sequence number that the member has seen in a frame or token.
     pub high_seen: Seq,
     /// Senders whose messages this member must deliver even beyond a hole. They result from earlier attempts that
     /// failed late.

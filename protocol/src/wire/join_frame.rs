@@ -18,7 +18,7 @@ use crate::ring_id::RingSeq;
 /// | ..     | chosen   | one bit for each member                                             |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Join {
-    /// The sender's highest ring sequence number. The new ring's sequence will be above those of all members.
+    /// The sender's highest ring sequence number. The new ring's number will be above those of all members.
     pub ring_seq: RingSeq,
     /// Distinguishes a new join from one that was delayed.
     pub serial: u32,

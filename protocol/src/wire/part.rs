@@ -9,10 +9,10 @@ pub const PART_HEAD_BYTES: usize = 12;
 
 /// A fragment of a frame that does not fit one datagram.
 ///
-/// This concerns commit tokens and joins of large rings, and ordered frames that were sequenced when the paths carried
-/// more. The receiver reassembles the fragments. If some are lost and the frame is sent again, the new fragments
-/// complete the old ones. If the path MTU has changed in between, they do not fit: the digest shows that, and the
-/// receiver drops them and waits for the next sending.
+/// This applies to commit tokens and joins of large rings, and ordered frames that were sequenced when the paths had a
+/// larger MTU. The receiver reassembles the fragments. If some are lost and the frame is sent again, the new fragments
+/// complete the old ones. If the path MTU has changed in between, they do not fit: the digest shows that, and the receiver
+/// drops them and waits for the next transmission.
 ///
 /// | bytes  | field | note                                       |
 /// |--------|-------|--------------------------------------------|

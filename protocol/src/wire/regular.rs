@@ -124,12 +124,12 @@ pub struct Entry<'a> {
 pub enum Lane {
     /// Messages of clients.
     Client = 0,
-    /// Messages of the sync, and control messages. They go before the rest of a client's message.
+    /// Sync and control messages. They take priority over the rest of a client's message.
     Urgent = 1,
 }
 
 impl Lane {
-    /// The message sequence that has this lane and this count.
+    /// The message number for this lane and this count.
     pub fn number(self, count: u32) -> u32 {
         count << 1 | self as u32
     }

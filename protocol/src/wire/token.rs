@@ -44,13 +44,13 @@ pub struct Token {
     pub complete: u16,
     /// Requests for retransmission.
     pub rtr: Vec<RetransmitRange>,
-    /// So many of the next members should keep their visits short, because a client at the member behind them waits for
-    /// each of its messages. This is a hint: no guarantee depends on it.
+    /// The number of following members that should keep their visits short, because a client at the member behind them waits
+    /// for each of its messages. This is a hint: no guarantee depends on it.
     pub haste: u8,
 }
 
-/// A range of sequence numbers whose frames a member misses. `ring` is the ring that sequenced them: the token's own
-/// ring, or an old one during recovery.
+/// A range of sequence numbers whose frames a member lacks. `ring` is the ring that sequenced them: the token's own ring, or
+/// an old one during recovery.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct RetransmitRange {
     /// The ring in which the sequence numbers were assigned.

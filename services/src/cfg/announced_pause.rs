@@ -75,7 +75,7 @@ impl PauseAnnouncements {
         Ok(())
     }
 
-    /// Removes a client whose connection is gone. The announcement counts all the same.
+    /// Removes a client whose connection is gone. The announcement stays in effect.
     pub(super) fn forget(&mut self, client: ClientId) {
         self.pending.take_if(|pending| pending.client == client);
     }
@@ -120,7 +120,7 @@ impl PauseAnnouncements {
         takes_effect
     }
 
-    /// The members no longer wait.
+    /// Ends the wait for the paused member.
     pub(super) fn on_over(&mut self, map: &mut Map) {
         self.awaited = None;
         published::pause(map, None);
@@ -143,7 +143,7 @@ impl PauseAnnouncements {
         self.pending.as_ref().map(|pending| pending.until)
     }
 
-    /// Answers the client that waits, if it has announced the pause of such a member.
+    /// Answers the waiting client, if it has announced the pause of such a member.
     fn reply(&mut self, answer: CsError, out: &mut Outbox, is_it: impl Fn(Member) -> bool) {
         if let Some(pending) = self.pending.take_if(|pending| is_it(pending.target)) {
             out.reply(pending.client, AnyReply::Cfg(Reply::Command(Command::ExpectPause, answer)));

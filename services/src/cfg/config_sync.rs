@@ -1,4 +1,4 @@
-//! Config sync: brings a newer configuration file to a node that missed a change.
+//! Config sync: transfers a newer configuration file to a node that missed a change.
 //!
 //! Such a node may know too few nodes to enter their ring. So this does not use the ring, but single frames between two
 //! nodes that have a session. The node with the newer file starts, and the other one fetches the text piece by piece. The
@@ -45,26 +45,26 @@ const FORMAT: u8 = 1;
 /// Bytes before those of the text.
 const HEAD_BYTES: usize = 19;
 
-/// Longest text in bytes. The daemon reads no longer file.
+/// Maximum length of a text in bytes. The daemon does not read longer files.
 const TEXT_BYTES_MAX: usize = 1 << 18;
 
-/// Most bytes in one frame. It stays far below the sizes that only some networks carry well.
+/// Maximum frame size in bytes. It stays far below the sizes that only some networks carry well.
 const FRAME_BYTES_MAX: usize = 8 * 1024;
 
-/// The size of a frame that each session carries.
+/// A frame size that every session can carry.
 const FRAME_BYTES_MIN: usize = 400;
 
 /// Time between the first announcements to one node, and their number.
 const NEWS_INTERVAL: Duration = Duration::from_secs(1);
 const NEWS_QUICK: u8 = 30;
 
-/// Time between further announcements. The node cannot use the file, or has an older version of this client.
+/// Time between further announcements. The node cannot use the file, or has an older version of the daemon.
 const NEWS_INTERVAL_LONG: Duration = Duration::from_secs(60);
 
 /// After a change, the members of the ring have the new file, too. This is time for them to install it.
 const SETTLE: Duration = Duration::from_secs(2);
 
-/// A file that the daemon has got, but could not use, is fetched again after this time.
+/// A file that the daemon has received, but could not use, is fetched again after this time.
 const AGAIN: Duration = Duration::from_secs(50);
 
 /// What this node serves to others, and what it fetches.
@@ -137,7 +137,7 @@ impl From<TryGetError> for NoteError {
 }
 
 impl ConfigSync {
-    /// This node uses a file of this version from now on.
+    /// Records that this node now uses a file of this version.
     pub(crate) fn keep(&mut self, now: Instant, version: u64, text: Bytes) {
         let is_newer = version > self.version;
         (self.version, self.text) = (version, text);

@@ -9,7 +9,7 @@
 //! Each node writes the facts of all members to its cmap ([`super::published`]). This service does not interpret them. The
 //! message has one position in the total order, so all members read their clocks at nearly the same moment.
 //!
-//! Clients with the lowest right can request this. So a node has one inspection at a time, with a pause after each.
+//! Clients with read-only access can request this. So a node has one inspection at a time, with a pause after each.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -50,7 +50,7 @@ struct InspectionRound {
 /// How long members may take. A daemon that waits for its disk reports without it after half a second.
 const REPORT_MAX: Duration = Duration::from_millis(800);
 
-/// Facts that are younger than this are not collected again. Each collection writes to the disks of all members.
+/// Facts that are more recent than this are not collected again. Each collection writes to the disks of all members.
 const FRESH: Duration = Duration::from_millis(300);
 
 impl Inspection {
@@ -109,7 +109,7 @@ impl Inspection {
         }
     }
 
-    /// Ends a round whose time is over. If the ring has not even delivered the message, this node reports alone before that.
+    /// Ends a round that has timed out. If the ring has not even delivered the message, this node reports alone before that.
     pub(super) fn handle_timeout(&mut self, now: Instant, me: NodeId, map: &mut Map, out: &mut Outbox) {
         let Some(round) = self.round.as_mut().filter(|round| round.until <= now) else { return };
         if round.missing.contains(&me) && !round.is_alone {

@@ -53,16 +53,16 @@ use crate::node::{
     settings::{CommonSettings, SEPARATOR},
 };
 
-/// Most bytes of the lines in one verdict. The last line then gives the number of lines that were left out.
+/// Maximum size in bytes of the lines in one verdict. The last line then gives the number of lines that were left out.
 pub(super) const LINES_BYTES_MAX: usize = 32 * 1024;
 
-/// Most bytes of the facts of one node.
+/// Maximum size in bytes of the facts of one node.
 pub(super) const FACTS_BYTES_MAX: usize = 8 * 1024;
 
 /// A decoded message.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum CfgMessage {
-    /// The daemon of this incarnation must Exit immediately. A later incarnation of the node is not affected.
+    /// The daemon of this incarnation must exit immediately. A later incarnation of the node is not affected.
     Kill {
         /// Node and incarnation.
         target: Member,
@@ -73,7 +73,7 @@ pub(super) enum CfgMessage {
     ExpectPause {
         /// Node and incarnation.
         target: Member,
-        /// How long they wait at most. Zero: they no longer do.
+        /// The maximum wait. Zero revokes the announcement.
         seconds: u32,
     },
     /// This member must leave the ring and start again.
@@ -314,7 +314,7 @@ impl CfgMessage {
     }
 }
 
-/// The start of a text, at most `bytes_max` bytes, cut between characters.
+/// Truncates a text to at most `bytes_max` bytes, at a character boundary.
 fn cut(text: &str, bytes_max: usize) -> &str {
     text.get(..text.floor_char_boundary(bytes_max)).unwrap_or_default()
 }

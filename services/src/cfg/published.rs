@@ -44,7 +44,7 @@ const ERROR_MESSAGE: Key = Key::constant("config.reload_error_message");
 
 const WAITS_FOR: Key = Key::constant("config.reload_waits_for");
 
-/// Most bytes of a text. Clients have buffers of [`Value::BYTES_MAX`], including the final zero.
+/// Maximum length of a text in bytes. Clients have buffers of [`Value::BYTES_MAX`], including the final zero.
 const TEXT_BYTES_MAX: usize = Value::BYTES_MAX - 1;
 
 /// Writes the reasons of a refused reload. Clients see the start and the end of the reload, as for one that is applied.
@@ -90,7 +90,7 @@ pub(super) fn facts(map: &mut Map, node: NodeId, facts: &str) {
     }
 }
 
-/// Deletes the facts of all other nodes than these: they are of an earlier inspection.
+/// Deletes the facts of all nodes but these: they are from an earlier inspection.
 pub(super) fn forget_facts(map: &mut Map, except: &BTreeSet<NodeId>) {
     let is_kept = |key: &str| except.iter().any(|node| key == format!("{FACTS_PREFIX}{node}"));
     let keys = map.iter(FACTS_PREFIX).map(|(key, _)| key.clone());
@@ -127,7 +127,7 @@ fn forget_reasons(map: &mut Map) {
     map.delete(ERROR_MESSAGE.as_str());
 }
 
-/// Cuts a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in cmap cannot contain.
+/// Truncates a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in cmap cannot contain.
 fn text(text: &str) -> String {
     let text = text.replace('\0', " ");
     text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default().to_owned()

@@ -25,8 +25,8 @@
 //!
 //! A request can carry a [`Proposal`]: a new cluster key (`corosyncctl key rotate`) or a new configuration file
 //! (`corosyncctl config`). Then each node stores that before its verdict, and uses it instead of its own file. Such a
-//! request has a round of its own, because it can be refused although all present files are good. For example, a node
-//! that is absent would keep the old key, and could not rejoin.
+//! request has a round of its own, because it can be refused although all current files are valid. For example, a node that
+//! is absent would keep the old key, and could not rejoin.
 //!
 //! If a new configuration file lacks a member, that member is removed (`corosyncctl node remove`). It agrees, unless
 //! its clients want to be asked before it stops. At the last verdict it leaves, and the others install the new
@@ -48,10 +48,10 @@ use crate::node::{
     settings::{CommonSettings, ExecutiveSettings},
 };
 
-/// Longest time for a node's check of its file. The check resolves host names, which can be slow.
+/// Timeout for a node's check of its file. The check resolves host names, which can be slow.
 const CHECK_MAX: Duration = Duration::from_secs(10);
 
-/// Longest time until a request is delivered, in each ring.
+/// Timeout for the delivery of a request, in each ring.
 const ORDER_MAX: Duration = Duration::from_secs(10);
 
 /// Why a cluster key is not replaced while nodes are absent.
@@ -62,11 +62,11 @@ const ABSENT: &str = "it is not in the ring, and could not rejoin with the old k
 const TOO_MANY: &str =
     "the new list lacks this node and at least half of the members: remove nodes one at a time";
 
-/// Why a request that brings something is refused after a partition. Otherwise this node would change its configuration
-/// alone, and report success.
+/// Why a request with a proposal is refused after a partition. Otherwise this node would change its configuration alone, and
+/// report success.
 const LOST_QUORUM: &str = "quorum was lost after the request: retry when the cluster has quorum";
 
-/// A request that changes of the ring have ended this many times is not repeated any more.
+/// A request is abandoned after membership changes have interrupted it this many times.
 const ATTEMPTS_MAX: u8 = 5;
 
 /// The local state of reloads: requests of this node, and the current round.
@@ -102,7 +102,7 @@ pub(super) struct Reload {
 pub(super) struct Delivered {
     /// Its number.
     pub(super) number: u64,
-    /// What it brings to all nodes.
+    /// The proposal that it distributes to all nodes.
     pub(super) proposal: Option<Proposal>,
 }
 
@@ -375,7 +375,7 @@ impl Reload {
                 self.staying = members.iter().copied().filter(|node| !leaving.contains(node)).collect();
             }
             ReloadOutcome::Applied(_) => self.leaving.clear(),
-            // A node list that waits for a member is in the files. What was refused is not.
+            // A node list that waits for a member is in the files. A refused one is not.
             _ if has_proposal => {}
             _ => self.leaving.retain(|node| members.contains(node)),
         }
@@ -446,7 +446,7 @@ impl Reload {
                 self.send(now, (asked.clients, asked.proposal), asked.attempts + 1, out);
             }
         }
-        // Also behind a repeated request, because that can be refused.
+        // Also after a repeated request, because that can be refused.
         let may_apply = self.leaving_agreed || !self.others_may_have_quorum;
         if has_left && may_apply && self.staying.first() == Some(&me) {
             self.ask(now, None, None, out);
@@ -504,8 +504,8 @@ impl PendingReload {
 }
 
 impl ReloadRound {
-    /// Evaluates the verdicts. All members come to the same result, because they have the same verdicts. Each then
-    /// applies its own settings.
+    /// Evaluates the verdicts. All members reach the same result, because they have the same verdicts. Each then applies its
+    /// own settings.
     fn outcome(self) -> ReloadOutcome {
         let leaving = self.leaving();
         let objects = |node: &NodeId| matches!(self.verdicts.get(node), Some(Some(CheckVerdict::Bad(_))));

@@ -7,8 +7,8 @@
 //!     | <-- reply ------ | <------------------------------ RestartAnswer - |   leaves if it has agreed
 //! ```
 //!
-//! All members receive the requests in one order. From the first one until that member is back, or a minute later, no other
-//! member agrees. So two members never restart at the same time, however many clients request it.
+//! All members receive the requests in the same order. From the first one until that member is back, or a minute later, no
+//! other member agrees. So two members never restart at the same time, however many clients request it.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ use crate::node::outbox::Outbox;
 /// One member's record of restarts.
 #[derive(Debug, Default)]
 pub(super) struct Restarts {
-    /// A service manager starts this daemon again.
+    /// Whether a service manager restarts this daemon.
     is_possible: bool,
     pending: Option<PendingRestart>,
     /// The member that restarts, and how long the others wait for it.
@@ -42,11 +42,11 @@ struct PendingRestart {
 /// How long a member may take to answer. A member of an earlier release may never answer.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-/// After this time, another member may restart although the last one is not back.
+/// After this time, another member may restart even if the last one is not back.
 const AWAY_MAX: Duration = Duration::from_secs(60);
 
 impl Restarts {
-    /// A service manager starts this daemon again when it ends for a restart.
+    /// Declares that a service manager restarts this daemon when it exits for a restart.
     pub(super) fn allow(&mut self) {
         self.is_possible = true;
     }
@@ -143,7 +143,7 @@ impl Restarts {
         self.pending.as_ref().map(|pending| pending.until)
     }
 
-    /// Answers the client that waits for this node.
+    /// Answers the client that waits for this node's restart.
     fn reply(&mut self, node: NodeId, answer: CsError, out: &mut Outbox) {
         if let Some(pending) = self.pending.take_if(|pending| pending.target.node == node) {
             out.reply(pending.client, AnyReply::Cfg(Reply::Command(Command::RestartNode, answer)));

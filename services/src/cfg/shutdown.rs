@@ -69,7 +69,7 @@ impl ShutdownPoll {
         asked
     }
 
-    /// The result, if all clients have answered or the time is over.
+    /// The result, if all clients have answered or the timeout has expired.
     pub(super) fn decision(&self, now: Instant) -> Option<ShutdownDecision> {
         if !self.waiting.is_empty() && now < self.until {
             return None;

@@ -19,7 +19,7 @@ const RESERVED: [&str; 10] = [
     "uidgid.",
 ];
 
-/// Keys that clients may set all the same. An entry with a dot at its end is a prefix.
+/// Keys that clients may set nevertheless. An entry with a dot at its end is a prefix.
 const SETTABLE: [&str; 10] = [
     "cfg.shutdown_timeout",
     "logging.debug",
@@ -33,10 +33,10 @@ const SETTABLE: [&str; 10] = [
     "uidgid.uid.",
 ];
 
-/// Those of them that clients may delete, too: the default applies then.
+/// The subset that clients may delete, too: the default applies then.
 const DELETABLE: [&str; 6] = [
     "cfg.shutdown_timeout",
-    // corosync-qdevice reads these keys, also when they change.
+    // corosync-qdevice reads these keys, and tracks their changes.
     "logging.logger_subsys.QDEVICE.",
     "quorum.device.heuristics.",
     "quorum.device.net.",

@@ -20,7 +20,7 @@ pub(crate) enum Action {
     Authorise,
     /// Form the ring again.
     Gather,
-    /// Change the amount of logging.
+    /// Change the log level.
     LogLevel(Verbosity),
     /// Cancel `wait_for_all` on all nodes.
     CancelWaitForAll,
@@ -48,7 +48,7 @@ pub(super) fn requested(key: &str, value: &Value) -> Option<Action> {
     }
 }
 
-/// The action that a change triggers, also one by the configuration file.
+/// The action that a change triggers, including a change from the configuration file.
 pub(super) fn of(record: &JournalEntry) -> Option<Action> {
     let key = record.key.as_str();
     if key.starts_with("uidgid.") && record.author != Author::Node {

@@ -18,14 +18,14 @@ pub(super) struct Connection {
     trackings: BTreeMap<u64, Tracking>,
 }
 
-/// Most iterations that one connection may have open.
+/// Maximum number of iterations that one connection may have open.
 pub(super) const ITERATIONS_MAX: usize = 64;
 
-/// Most trackings that one connection may have open.
+/// Maximum number of trackings that one connection may have open.
 pub(super) const TRACKINGS_MAX: usize = 128;
 
-/// Most trackings of one connection that the same key may match. Each of them gets an event with the key's old and new
-/// value.
+/// Maximum number of trackings of one connection that the same key may match. Each of them gets an event with the key's old
+/// and new value.
 pub(super) const OVERLAPS_MAX: usize = 8;
 
 /// An iteration over the keys. It sees changes that are made while it is open.
@@ -120,7 +120,7 @@ impl Connection {
         Ok(handle)
     }
 
-    /// The most trackings that match the same key as this new one.
+    /// The largest number of trackings that match the same key as this new one.
     fn overlaps(&self, new: &Tracking) -> usize {
         // Between the names of two trackings, no tracking starts to match. So these names are enough.
         let names = self.trackings.values().map(|tracking| tracking.name.as_bytes());
@@ -164,7 +164,7 @@ impl Tracking {
         self.covers(record.key.as_str().as_bytes()) && self.track_type & record.change.bit() != 0
     }
 
-    /// Whether it is about this key.
+    /// Whether the tracking matches this key.
     fn covers(&self, key: &[u8]) -> bool {
         let name = self.name.as_bytes();
         // An empty name matches all keys, with or without the prefix flag.

@@ -1,4 +1,4 @@
-//! The map: the value of each key, and a journal of changes.
+//! The key-value store: the value of each key, and a journal of changes.
 //!
 //! Access rules are in [`super::access`], notification of clients in [`super::connection`].
 
@@ -58,11 +58,11 @@ struct ClientUsage {
 pub(crate) struct Full;
 
 impl Map {
-    /// Most keys that clients may write, all clients together. There is a limit, because keys outlive the connections
-    /// that created them.
+    /// Maximum number of keys that clients may write, all clients together. There is a limit, because keys outlive the
+    /// connections that created them.
     pub(crate) const CLIENT_KEYS_MAX: usize = 16_384;
 
-    /// Most bytes of these keys and their values.
+    /// Maximum total size in bytes of these keys and their values.
     pub(crate) const CLIENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
     /// The value of a key.

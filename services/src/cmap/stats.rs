@@ -23,13 +23,13 @@ use values::{Stat, StatsSnapshot, connection};
 use super::map::Map;
 use crate::node::effect::ClientChange;
 
-/// Statistics that are younger than this are not refreshed for a read.
+/// Statistics that are more recent than this are not refreshed for a read.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval of refreshes while a client tracks the statistics.
 pub(super) const TRACK_INTERVAL: Duration = Duration::from_millis(1_500);
 
-/// Most scheduling misses that are kept.
+/// Maximum number of scheduling misses that are kept.
 const MISSES_MAX: usize = 10;
 
 /// The statistics map and the state that is needed to update it.
@@ -118,7 +118,7 @@ impl Stats {
     }
 
     /// A client selects this map. If its own connection is not in it yet, the next read refreshes all values. Otherwise they
-    /// grow old as usual: a refresh takes milliseconds, and clients can select the map endlessly.
+    /// expire as usual: a refresh takes milliseconds, and clients can select the map endlessly.
     pub(super) fn select(&mut self, client: ClientId) {
         self.clients.insert(client);
         if !self.connections.contains_key(&client) {

@@ -21,7 +21,7 @@ pub(crate) const LOGGING_DEBUG: Key = Key::constant("logging.debug");
 /// Milliseconds that clients have to object to a shutdown.
 pub(crate) const SHUTDOWN_TIMEOUT: Key = Key::constant("cfg.shutdown_timeout");
 
-/// 1 while the map takes over a new configuration. qdevice waits until it is 0 again.
+/// 1 while cmap applies a new configuration. qdevice waits until it is 0 again.
 pub(crate) const TOTEM_RELOADING: Key = Key::constant("config.totemconfig_reload_in_progress");
 
 /// Always has the same value as [`TOTEM_RELOADING`].

@@ -18,7 +18,7 @@ pub(super) struct Connection {
     /// must then start the message again.
     pub(super) upload: Option<FragmentCheck>,
     pub(super) iterations: Iterations,
-    /// How the client reads the messages of its group.
+    /// The client's progress in reading its group's messages.
     pub(super) reading: ReadProgress,
 }
 
@@ -62,12 +62,12 @@ impl Connection {
         }
     }
 
-    /// The process id for the group's members. `requested`: what the client calls its own.
+    /// The process id for the group's members. `requested`: the id that the client claims.
     ///
-    /// The two differ for a client in another process namespace, as containers have them, and for one that has forked
-    /// since it connected. A client looks for the requested id in the lists of members. But an unprivileged client could
-    /// request another client's id, so an unprivileged client gets the kernel's. Without one (0), only the requested id
-    /// is left; [`displaces`](Self::displaces) limits the harm.
+    /// The two differ for a client in another PID namespace, such as a container, and for one that has forked since it
+    /// connected. A client looks for the requested id in the lists of members. But an unprivileged client could request
+    /// another client's id, so an unprivileged client gets the kernel's. Without one (0), only the requested id is left;
+    /// [`displaces`](Self::displaces) limits the harm.
     pub(super) fn process_id(&self, requested: u32) -> u32 {
         match self.caller.process.pid {
             pid if pid != 0 && self.caller.priority == Priority::Unprivileged => pid,

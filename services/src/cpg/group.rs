@@ -144,7 +144,7 @@ pub(super) struct Groups {
 }
 
 impl Groups {
-    /// Most memberships of one node's processes together. All nodes ignore further joins in the same way. Each
+    /// Maximum number of memberships of all processes of one node. All nodes ignore further joins in the same way. Each
     /// membership needs a connection, so a correct node does not reach this limit.
     pub(super) const NODE_MEMBERSHIPS_MAX: usize = 16_384;
 
@@ -153,7 +153,7 @@ impl Groups {
         self.groups.get(name)
     }
 
-    /// As [`group`](Self::group), for changes.
+    /// As [`group`](Self::group), but mutable.
     pub(super) fn group_mut(&mut self, name: &[u8]) -> Option<&mut Group> {
         self.groups.get_mut(name)
     }

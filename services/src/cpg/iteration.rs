@@ -12,7 +12,7 @@ pub(super) struct Iterations {
     open: BTreeMap<u64, Iteration>,
 }
 
-/// Most iterations that one connection may have open.
+/// Maximum number of iterations that one connection may have open.
 pub(super) const ITERATIONS_MAX: usize = 16;
 
 impl Iterations {

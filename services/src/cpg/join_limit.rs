@@ -18,7 +18,7 @@ pub(super) struct JoinLimit {
 /// Shortest time between two joins. The server has the same limit for connections.
 const INTERVAL: Duration = Duration::from_millis(30);
 
-/// Joins without a pause: as many as a user can have connections.
+/// The burst size: as many as a user can have connections.
 pub(super) const BURST: u32 = 64;
 
 impl JoinLimit {

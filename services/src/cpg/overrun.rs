@@ -1,9 +1,9 @@
 //! Protects clients from members of their group that send faster than they can read.
 //!
 //! The server disconnects a client whose unread events exceed its memory. A member of the group could cause that on all
-//! nodes: it only has to send. For clients of one [`Priority`](crate::node::rights::Priority), nothing here changes that:
-//! either side could be at fault, and a slow reader must not get rid of the senders. But an unprivileged client must not
-//! cost a node its resource manager.
+//! nodes: it only has to send. Between clients of the same [`Priority`](crate::node::rights::Priority), nothing here changes
+//! that: either side could be at fault, and a slow reader must not get the senders disconnected. But an unprivileged client
+//! must not cost a node its resource manager.
 //!
 //! ```text
 //!   a reader is behind, and reads        all nodes
@@ -29,7 +29,7 @@ const STOPPED_AFTER: Duration = Duration::from_secs(1);
 /// A user is at fault if its clients sent more than one `SHARE`th of a group's latest messages.
 const SHARE: u64 = 16;
 
-/// How a client reads its group's messages, as far as the server's statistics show.
+/// A client's progress in reading its group's messages, as far as the server's statistics show.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct ReadProgress {
     /// Events that it had read at the last check.
@@ -40,7 +40,7 @@ pub(super) struct ReadProgress {
 }
 
 impl ReadProgress {
-    /// Takes the statistics of the server. Returns whether the client is overrun, at most once in [`STOPPED_AFTER`].
+    /// Evaluates the server's statistics. Returns whether the client is overrun, at most once in [`STOPPED_AFTER`].
     pub(super) fn is_overrun(&mut self, now: Instant, stats: &ClientStats) -> bool {
         let read = stats.events.saturating_sub(u64::from(stats.queued_events));
         if read > self.read || self.read_at.is_none() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use protocol::Instant;
 
-/// How late the node was in the last seconds.
+/// How late the node was scheduled in the last few seconds.
 #[derive(Debug, Default)]
 pub(super) struct Lateness {
     /// The start of the current period.
@@ -26,15 +26,15 @@ const PERIOD: Duration = Duration::from_secs(5);
 const SLOW_PERCENT: u128 = 10;
 const SLOW_DELAYS: u32 = 8;
 
-/// Shorter delays do not count: the scheduler of a good machine causes them, too.
+/// Shorter delays do not count: the scheduler of a healthy machine causes them, too.
 pub(crate) const DELAY_MIN: Duration = Duration::from_millis(20);
 
 /// After a report, this many periods must be good before there is another one: ten minutes.
 const SILENT: u32 = 120;
 
 impl Lateness {
-    /// The node was late by this time. Returns the share of the last period for which it was late, in per cent, if the
-    /// machine has become slow.
+    /// Records a scheduling delay. Returns the share of the last period for which it was late, in per cent, if the machine
+    /// has become slow.
     pub(super) fn add(&mut self, now: Instant, late: Duration) -> Option<u32> {
         let period = now.since(self.since);
         let mut slow = None;

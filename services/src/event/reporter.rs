@@ -27,19 +27,19 @@ pub(crate) struct Reporter {
     poor: BTreeSet<NodeId>,
     /// When packets of a node were last reported as refused, and why.
     rejected: BTreeMap<NodeId, (Instant, Discriminant<DatagramError>)>,
-    /// When packets of a node were last refused, and why, for people.
+    /// When packets of a node were last refused, and why, as readable text.
     refusals: BTreeMap<NodeId, (Instant, &'static str)>,
     lateness: Lateness,
 }
 
-/// Time between two reports that the packets of a node are refused for the same reason. A node with a wrong key sends for
-/// ever.
+/// Time between two reports that the packets of a node are refused for the same reason. A node with a wrong key keeps
+/// sending indefinitely.
 const REJECTED_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A node whose packets are refused sends again within this time.
 const REFUSAL_MAX: Duration = Duration::from_secs(30);
 
-/// Nodes whose packets are reported as refused in this time. Numbers in forged packets can be any.
+/// Maximum number of nodes reported as rejected in this interval. Forged packets can carry any node id.
 const REJECTED_MAX: usize = 32;
 
 impl Reporter {
@@ -83,7 +83,7 @@ impl Reporter {
             }
             LinkEvent::PeerDown { member, cause } => Some(NodeEvent::PeerDown { node: member.node, cause }),
             LinkEvent::Link { node, link, frame_bytes } => {
-                // The first link of a peer comes with the peer, and the last one goes with it.
+                // A peer's first link is covered by the peer-up event, and its last link by the peer-down event.
                 let has_others = to(node).any(|other| other.link != link && other.is_connected);
                 let address = to(node).find(|status| status.link == link).map(|status| status.address);
                 let changed = PeerLink { node, link, address };
@@ -124,7 +124,7 @@ impl Reporter {
         }
     }
 
-    /// Adds to an event of the services what only the links know.
+    /// Completes an event of the services with details that only the links know.
     pub(crate) fn complete(event: NodeEvent, links: &Links) -> NodeEvent {
         let NodeEvent::SlowToken { rotation, limit, .. } = event else { return event };
         let answers =
@@ -176,7 +176,7 @@ impl Reporter {
         recent.map(|(_, why)| *why)
     }
 
-    /// The node has done something later than it had to. Call this with zero if it was in time.
+    /// Records a scheduling delay. Call this with zero if the node was on time.
     pub(crate) fn on_late(&mut self, now: Instant, late: Duration) -> Option<NodeEvent> {
         self.lateness.add(now, late).map(|percent| NodeEvent::Slow { percent })
     }

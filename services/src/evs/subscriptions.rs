@@ -27,7 +27,7 @@ struct Joined {
 struct SlotSet(Vec<u64>);
 
 impl Subscriptions {
-    /// Most joins that one client may have at a time.
+    /// Maximum number of joins that one client may have at a time.
     pub(super) const ENTRIES_MAX: usize = 1024;
 
     /// Adds a client without groups.

@@ -2,8 +2,8 @@
 //!
 //! A node applies a reload when it has the last verdict, and the others do so up to one rotation of the token later. They
 //! must receive the token until then. If two nodes keep a connected link with its addresses, they do. If this node has no
-//! such link to a peer, all its links keep their old addresses for one more token timeout. The peer comes to the same
-//! result, so both change at about the same time, and their session survives.
+//! such link to a peer, all its links keep their old addresses for one more token timeout. The peer reaches the same result,
+//! so both change at about the same time, and their session survives.
 //!
 //! ```text
 //!   last verdict       all nodes have it              addresses change
@@ -97,7 +97,7 @@ impl AddressBook {
     }
 }
 
-/// `settings`, but all links that exist stay, with their addresses.
+/// `settings`, but all existing links keep their current addresses.
 fn with_present_addresses(settings: &LinkSettings, present: &Links) -> LinkSettings {
     let mut settings = settings.clone();
     for peer in &mut settings.peers {

@@ -8,9 +8,9 @@
 //! Control messages do not wait here either. The exception is a join or leave of a process that has messages waiting:
 //! it must not overtake them, so it takes its position among client messages.
 //!
-//! A client that sends endlessly is held alone, before the queue is full. So there is always room for others. Its limit
-//! is a multiple of the room that is left (dynamic thresholds, Choudhury and Hahne 1998): one client gets two thirds of
-//! the queue, and several get equal shares.
+//! A client that sends endlessly is throttled individually, before the queue is full. So there is always room for others.
+//! Its limit is a multiple of the room that is left (dynamic thresholds, Choudhury and Hahne 1998): one client gets two
+//! thirds of the queue, and several get equal shares.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -55,19 +55,19 @@ pub(crate) struct Backpressure {
     /// They are held until no more bytes than this are left.
     open_at: usize,
     flow: FlowControl,
-    /// Clients that are held alone, with their [sender ids](OrderedMessage::sender_id).
+    /// Clients that are throttled individually, with their [sender ids](OrderedMessage::sender_id).
     held: BTreeMap<ClientId, u64>,
-    /// The client whose message the ring has taken last, with its client.
+    /// The client whose message the ring has taken last, with its sender id.
     latest: Option<(ClientId, u64)>,
     waiting: VecDeque<OrderedMessage>,
     waiting_bytes: usize,
 }
 
-/// Most bytes of clients' multicasts that wait here. This is several times what the server reads of their requests at
-/// once, and nothing more comes after clients were held.
+/// Maximum bytes of client multicasts that wait here. This is several times what the server reads of their requests at once,
+/// and nothing more comes after clients were held.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A client with fewer bytes in the queue than this is not held alone. So few clients are.
+/// A client with fewer bytes in the queue than this is never throttled individually, so few clients are.
 const SHARE_BYTES_MIN: usize = 256 * 1024;
 
 impl Backpressure {
@@ -104,8 +104,8 @@ impl Backpressure {
         self.waiting.is_empty()
     }
 
-    /// Takes a message of [`Class::Client`] or [`Class::Control`]. A client message goes to the ring at once or in a
-    /// later [`Self::flush`], and never overtakes another one on the way there.
+    /// Accepts a message of [`Class::Client`] or [`Class::Control`]. A client message goes to the ring at once or in a later
+    /// [`Self::flush`], and never overtakes another one on the way.
     ///
     /// Messages of the node itself about joins and leaves are never dropped. Their number is bounded by the number of
     /// clients.
@@ -162,8 +162,8 @@ impl Backpressure {
         (std::mem::replace(&mut self.flow, flow) != flow).then_some(flow)
     }
 
-    /// Decides whether a client is held alone. Call this after [`assess`](Self::assess) until it returns `None`. Returns a
-    /// client and its new state.
+    /// Decides whether a client is throttled individually. Call this after [`assess`](Self::assess) until it returns `None`.
+    /// Returns a client and its new state.
     pub(crate) fn assess_client(&mut self, queue: &impl Queue) -> Option<(ClientId, FlowControl)> {
         let free = self.hold_above.saturating_sub(queue.queued_bytes());
         if let Some((client, sender_id)) = self.latest.take()

@@ -53,7 +53,7 @@ impl DropLog {
             | DatagramError::Open { cause: OpenError::Replay(_), .. } => {
                 debug!(%source, cause = %error, suppressed, "datagram dropped");
             }
-            // A node of another release tries again forever, and one of the next release may send what is new.
+            // A node of another release retries indefinitely, and one of the next release may send unknown frames.
             DatagramError::OtherVersion { .. } => {}
             DatagramError::LinkFrame { cause: LinkFrameError::Kind { .. }, .. } => {
                 debug!(%source, cause = %error, suppressed, "datagram dropped");

@@ -38,8 +38,8 @@ impl PauseDetector {
         self.token_timeout = token_timeout;
     }
 
-    /// Notes an input. Returns the time of the previous one, if that was long enough ago for a timeout to be late.
-    /// This check saves a look at all timers for every batch of datagrams.
+    /// Notes an input. Returns the time of the previous one, if that was long enough ago for a timeout to be late. This
+    /// check avoids scanning all timers for every batch of datagrams.
     pub(super) fn on_input(&mut self, now: Instant) -> Option<Instant> {
         let before = std::mem::replace(&mut self.latest, now);
         (now.since(before) >= DELAY_MIN.min(self.token_timeout / 2)).then_some(before)

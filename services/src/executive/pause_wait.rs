@@ -48,7 +48,7 @@ impl PauseWait {
         }
     }
 
-    /// Notices that the ring no longer waits for a member.
+    /// Detects that the ring no longer waits for a member.
     pub(super) fn watch(&mut self, now: Instant, ring: &Ring, services: &mut Services, out: &mut Outbox) {
         let Some((_, until)) = self.awaited.filter(|_| ring.awaited().is_none()) else { return };
         let cause = if !ring.is_operational() {

@@ -11,9 +11,10 @@ pub struct ExecutiveStats {
     pub frames_malformed: u64,
     /// Ordered messages that were dropped.
     pub messages: DroppedMessages,
-    /// How often this node did not run for half of the token timeout or longer although it had to.
+    /// How often this node was not scheduled for half of the token timeout or longer while it had work to do.
     pub pauses: u64,
-    /// For how long, in total, this node did not run although it had to. Delays of some milliseconds are not counted.
+    /// Total time for which this node was not scheduled while it had work to do. Delays of a few milliseconds are not
+    /// counted.
     pub late: Duration,
     /// The last of these pauses that was not announced: when it ended, and by how much the node was late.
     pub last_pause: Option<(Instant, Duration)>,

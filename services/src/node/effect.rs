@@ -95,7 +95,7 @@ pub enum Checked {
     Unlisted,
 }
 
-/// Amount of logging, as set by `logging.debug`.
+/// The log level, as set by `logging.debug`.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Verbosity {
     /// "off": the level of the configuration, without its debug settings.
@@ -113,7 +113,7 @@ pub struct HistoryRequest {
     pub by: NodeId,
     /// Its number for this request.
     pub number: u64,
-    /// Only later rows are of interest: milliseconds since 1970.
+    /// Only rows after this time are wanted, in milliseconds since 1970.
     pub since: u64,
 }
 
@@ -169,7 +169,7 @@ pub enum DisconnectCause {
     /// Another client with this process id joins the same group, and has a higher priority.
     #[error("the client joined a group with the pid of another process")]
     ProcessIdClaimed,
-    /// The node leaves the ring; all clients are disconnected before.
+    /// The node leaves the ring; all clients are disconnected first.
     #[error("the node is leaving")]
     Leaving,
 }
@@ -187,8 +187,8 @@ impl DisconnectCause {
 pub enum Effect {
     /// Datagrams wait in [`Executive::transmits`](crate::Executive::transmits): send them and clear it.
     Transmit,
-    /// Put the ring sequence on stable storage off the event loop, then submit [`Done::RingSeqStored`]. This and all other
-    /// asynchronous effects may never complete: the node and the cluster keep running.
+    /// Put the ring sequence number on stable storage off the event loop, then submit [`Done::RingSeqStored`]. This and all
+    /// other asynchronous effects may never complete: the node and the cluster keep running.
     StoreRingSeq(RingSeq),
     /// Put these votes on stable storage off the event loop, replacing any earlier ones, then submit
     /// [`Done::VotesStored`]. The next incarnation gets them by

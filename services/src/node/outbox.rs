@@ -93,7 +93,7 @@ impl OrderedMessage {
     /// Identifies the sender in the ring's queue: the process id, or one for each client if the process is
     /// unknown. The node's own messages have 0.
     pub(crate) fn sender_id(&self) -> u64 {
-        // Client ids are small, so their complements are no process ids.
+        // Client ids are small, so their complements are never valid process ids.
         let client = self.origin.map_or(0, |client| !client.0);
         self.process.map_or(client, u64::from)
     }
@@ -108,7 +108,7 @@ pub(crate) struct ExpectedPause {
     pub(crate) by: NodeId,
     /// The member that will be paused.
     pub(crate) member: Member,
-    /// How long the others wait at most. Zero: they no longer do.
+    /// The maximum wait. Zero revokes the announcement.
     pub(crate) lasts: Duration,
 }
 
@@ -127,7 +127,7 @@ pub(crate) struct Outbox {
     pub(crate) reconfigure: Option<Box<ExecutiveSettings>>,
     /// The voter set of a configuration file that is applied when some nodes have stopped.
     pub(crate) postponed: Option<Arc<VoterSet>>,
-    /// The members wait for one of them from now on, or no longer.
+    /// The wait for a paused member starts or ends.
     pub(crate) pause: Option<ExpectedPause>,
     /// Clients that were disconnected. The server reports nothing more of them, so the node must forget them itself.
     pub(crate) disconnected: Vec<ClientId>,

@@ -11,7 +11,7 @@ use throttle::Throttle;
 
 /// What the clients of a user or group may do. Each right includes those before it.
 ///
-/// A section of the configuration can give all but the last one.
+/// A section of the configuration can grant all but the last one.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Right {
     /// Read members, links, quorum, cmap and statistics.
@@ -26,7 +26,7 @@ pub enum Right {
 }
 
 impl Right {
-    /// The rights that a section can give, the lowest first.
+    /// The rights that a section can grant, the lowest first.
     pub const ALL: [Self; 3] = [Self::Read, Self::Use, Self::Manage];
 
     /// The name in the configuration file and in cmap.
@@ -39,7 +39,7 @@ impl Right {
         }
     }
 
-    /// The right with this name, if a section can give it.
+    /// The right with this name, if a section can grant it.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|right| right.name() == name)
     }
@@ -54,14 +54,14 @@ pub struct Access {
     pub gids: BTreeMap<u32, Right>,
 }
 
-/// Accounts of this machine that need no entry in [`Access`].
+/// Local users and groups that need no entry in [`Access`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Accounts {
     /// The user that runs the daemon. Like root's, its clients have all rights.
     pub own_uid: u32,
     /// The group of pacemaker's daemons, if this machine has it. Its clients may always [use](Right::Use) the cluster:
-    /// pacemakerd admits them through cmap, but when the daemon restarts below them, they connect before that, and
-    /// would exit without a retry if they were refused.
+    /// pacemakerd admits them through cmap, but when the daemon restarts under them, they connect before that, and would
+    /// exit without a retry if they were refused.
     pub pacemaker_gid: Option<u32>,
 }
 
@@ -132,7 +132,7 @@ pub(crate) struct Admission {
 pub(crate) enum Permission {
     /// It may.
     Granted,
-    /// It lacks the right. With what to log, at most once a second for each call.
+    /// It lacks the right. Carries the denial to log, at most once a second for each call.
     Denied(Option<Denial>),
     /// The client has been disconnected.
     Gone,
@@ -143,8 +143,8 @@ impl Admission {
         Self { accounts, ..Self::default() }
     }
 
-    /// Applies the accounts of a new configuration. A group of pacemaker that is known stays: a name service that does
-    /// not answer during a reload must not cost the node its resources.
+    /// Applies the users and groups of a new configuration. A known pacemaker group is kept: a name service that does not
+    /// answer during a reload must not cost the node its resources.
     pub(crate) fn reconfigure(&mut self, accounts: Accounts) {
         let pacemaker_gid = self.accounts.pacemaker_gid.or(accounts.pacemaker_gid);
         self.accounts = Accounts { pacemaker_gid, ..accounts };
@@ -232,7 +232,7 @@ impl Admission {
     }
 }
 
-/// Gives an account this right, unless it has a higher one.
+/// Grants a user or group this right, unless it has a higher one.
 pub(crate) fn raise(rights: &mut BTreeMap<u32, Right>, id: u32, right: Right) {
     let held = rights.entry(id).or_insert(right);
     *held = right.max(*held);
@@ -252,7 +252,7 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             cfg::Request::LocalGet => (Read, "corosync_cfg_local_get"),
             cfg::Request::TrackStop => (Read, "corosync_cfg_trackstop"),
             cfg::Request::Inspect => (Read, "corosyncctl doctor"),
-            // A client that tracks can object to a shutdown.
+            // A tracking client can object to a shutdown.
             cfg::Request::TrackStart { .. } => (Manage, "corosync_cfg_trackstart"),
             cfg::Request::ReplyToShutdown { .. } => (Manage, "corosync_cfg_replyto_shutdown"),
             cfg::Request::TryShutdown { .. } => (Manage, "corosync_cfg_try_shutdown"),

@@ -20,7 +20,7 @@ pub struct ExecutiveSettings {
     pub ring: RingSettings,
     /// Peers, keys and timeouts of the links. The peers have all their addresses, also on links that this node lacks.
     pub links: LinkSettings,
-    /// How quorum is decided. `None`: there is no quorum provider, and every part of the cluster counts as quorate.
+    /// How quorum is decided. `None`: there is no quorum provider, and every partition counts as quorate.
     pub quorum: Option<votes::Settings>,
     /// The addresses at which the other nodes reach this one. `links` has the peers' addresses.
     pub addresses: Addresses,

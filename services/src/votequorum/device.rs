@@ -20,7 +20,7 @@ pub(super) struct LocalDevice {
     /// The state that was sent to the others and is not delivered yet. There is only one at a time, so a device cannot
     /// flood the ring.
     announced: Option<Device>,
-    /// When the device counts as dead, unless it polls before.
+    /// When the device counts as dead, unless it polls first.
     deadline: Option<Instant>,
     /// Whether the device was reported to vote for this node.
     is_told_to_vote: bool,
@@ -33,8 +33,8 @@ impl LocalDevice {
         device
     }
 
-    /// Takes over the device's votes, and `master_wins` if it has changed in the settings. Returns whether the device's
-    /// state has changed.
+    /// Applies the device's votes, and `master_wins` if it has changed in the settings. Returns whether the device's state
+    /// has changed.
     pub(super) fn configure(&mut self, settings: Option<&DeviceSettings>) -> bool {
         let before = self.state;
         self.state.votes = settings.map_or(0, |settings| settings.votes);

@@ -21,11 +21,11 @@ const ASSUMED: BootId = BootId(0);
 #[derive(Debug, Default)]
 pub(super) struct LeaseHolders {
     /// The members of the installed configuration, with the lengths of their leases. They are recorded even if the
-    /// configuration has no quorum here, or if its sync is not complete here: other members may have got further.
+    /// configuration has no quorum here, or if its sync is not complete here: other members may be further along.
     members: Vec<(Member, Duration)>,
     /// Members of former configurations, and when their leases expire.
     former: BTreeMap<Member, Instant>,
-    /// Members that have announced their leave. They hold no lease.
+    /// Members that have announced their departure. They hold no lease.
     departed: BTreeSet<Member>,
 }
 
@@ -36,8 +36,8 @@ impl LeaseHolders {
         self.former.extend(nodes.map(|node| (Member { node, boot: ASSUMED }, until)));
     }
 
-    /// The configuration is replaced by one of `members`. Returns all possible lease holders with the rest of their
-    /// leases, for the other members; this node only if its own lease is valid.
+    /// The configuration is replaced by one of `members`. Returns all possible lease holders with their remaining lease
+    /// times, for the other members; this node only if its own lease is valid.
     pub(super) fn retire(
         &mut self,
         now: Instant,
@@ -70,7 +70,7 @@ impl LeaseHolders {
         }
     }
 
-    /// The longest lease that another node may hold from now on, without the margin for clocks of different speed.
+    /// The longest lease that another node may hold from now on, without the margin for clock drift.
     pub(super) fn longest(&self, now: Instant) -> Duration {
         let members = self.members.iter().map(|(_, length)| *length);
         let former = self.former.values().map(|until| without_margin(until.since(now)));
@@ -84,14 +84,14 @@ impl LeaseHolders {
         }
     }
 
-    /// A member has announced its leave.
+    /// A member has announced its departure.
     pub(super) fn depart(&mut self, node: NodeId) {
         let member = self.members.iter().find(|(member, _)| member.node == node);
         self.departed.extend(member.map(|(member, _)| *member));
     }
 
-    /// The sync is complete: unites what its `members` know of lease holders outside. `parts`: what they have sent, and
-    /// when that came.
+    /// The sync is complete: merges what its `members` know of lease holders outside the configuration. `parts`: what they
+    /// have sent, and when it arrived.
     pub(super) fn unite(
         &mut self,
         now: Instant,
@@ -136,7 +136,7 @@ impl LeaseHolders {
 }
 
 /// Whether the members whose last configuration had quorum have more than half of all votes. Then they know all lease
-/// holders together: each other configuration with quorum contained one of them. That is not so if a quorum device
+/// holders together: any other configuration with quorum contained one of them. This does not hold if a quorum device
 /// decides alone.
 fn is_known_by_majority(parts: &BTreeMap<NodeId, (SyncPart, Instant)>) -> bool {
     let vote_reports = || parts.values().map(|(part, _)| &part.vote_report);

@@ -63,24 +63,25 @@ pub(crate) struct QuorumLease {
     device_wait: Duration,
 }
 
-/// The length of a lease, with a margin for clocks of different speed.
+/// The length of a lease, with a margin for clock drift.
 pub(crate) fn with_margin(lease: Duration) -> Duration {
     lease + lease / 64
 }
 
-/// The reverse of [`with_margin`], in whole milliseconds. What that leaves out is much less than the margin.
+/// The inverse of [`with_margin`], in whole milliseconds. The rounding error is much less than the margin.
 pub(crate) fn without_margin(rest: Duration) -> Duration {
     let lease = rest - rest / 65;
     lease - Duration::from_nanos(u64::from(lease.subsec_nanos() % 1_000_000))
 }
 
-/// The length of a lease. In a ring that lasts, the second-to-last visit of the token is older only if two rotations in a
-/// row take about a token timeout each.
+/// The length of a lease. In a stable ring, the second-to-last visit of the token is older only if two rotations in a row
+/// take about a token timeout each.
 pub(crate) fn length_for(token_timeout: Duration) -> Duration {
     token_timeout * 2
 }
 
-/// How long a lease may last at least after the end of a ring, if there are two nodes and a quorum device. Otherwise zero.
+/// The minimum time that a lease may last after the end of a ring, if there are two nodes and a quorum device. Otherwise
+/// zero.
 ///
 /// If one machine loses power, its connection to corosync-qnetd stays open for up to 1.2 times the device's timeout. Only
 /// then does the device vote for the other node. Without this time, that node would lose quorum meanwhile, and pacemaker
@@ -136,8 +137,8 @@ impl QuorumLease {
         self.device_wait = device_wait;
     }
 
-    /// How much longer the lease of another member may be valid, if it has this length: counted from the last visit of
-    /// the token here, with a margin for clocks of different speed. Zero if this node was in no configuration.
+    /// How much longer the lease of another member may be valid, if it has this length: counted from the last visit of the
+    /// token here, with a margin for clock drift. Zero if this node was in no configuration.
     pub(crate) fn remaining(&self, now: Instant, length: Duration) -> Duration {
         let Some(last) = self.last_visit else { return Duration::ZERO };
         with_margin(length).saturating_sub(now.since(last))
@@ -154,8 +155,8 @@ impl QuorumLease {
         self.handle_timeout(now)
     }
 
-    /// The ring is installed, as far as this node knows; the others may have gone on already. A lease that has expired
-    /// is granted again when the token is back.
+    /// The ring is installed, as far as this node knows; the others may have moved on already. A lease that has expired is
+    /// granted again when the token is back.
     fn renew(&mut self, now: Instant, visits: Option<Visits>) -> Option<Notification> {
         if matches!(self.decision, LeaseDecision::Quorate | LeaseDecision::Delayed(_)) {
             let expires = visits.map(|visits| visits.previous + self.usual_length());
@@ -170,8 +171,8 @@ impl QuorumLease {
         self.handle_timeout(now)
     }
 
-    /// The configuration is ending. If the ring has gone through several states within one turn, its visits are not
-    /// known: then it counts as installed until now.
+    /// The configuration is ending. If the ring has gone through several states within one loop iteration, its visits are
+    /// not known: then it counts as installed until now.
     pub(crate) fn interrupt(&mut self, now: Instant) {
         self.end(Visits { previous: now, last: now });
     }

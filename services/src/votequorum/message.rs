@@ -18,7 +18,7 @@
 //!
 //! - the vote report,
 //! - the length of the sender's lease in milliseconds (4),
-//! - the lease holders: a count (2), and for each the node (4), the incarnation (8) and the rest of its lease in
+//! - the lease holders: a count (2), and for each the node (4), the incarnation (8) and its remaining lease time in
 //!   milliseconds (4),
 //! - the view in which the sender's clients have quorum (seq 8, rep 4, nonce 4; all zero if there is none),
 //! - the name of the sender's device: a count (1) and bytes.
@@ -45,8 +45,8 @@ pub(crate) struct SyncPart {
     pub(crate) vote_report: VoteReport,
     /// The length of its quorum lease in the new configuration.
     pub(crate) lease: Duration,
-    /// Lost members that may still hold a lease, and the rest of each lease. If the sender's own lease is valid, the
-    /// sender is listed, too.
+    /// Lost members that may still hold a lease, and the remaining time of each lease. If the sender's own lease is valid,
+    /// the sender is listed, too.
     pub(crate) lease_holders: Vec<(Member, Duration)>,
     /// The view in which its clients have quorum.
     pub(crate) view: Option<RingId>,
@@ -63,7 +63,7 @@ pub(crate) enum VoteMessage {
     Register(DeviceName),
 }
 
-/// Most lease holders in a part. No cluster has as many members.
+/// Maximum number of lease holders in a part. No cluster has that many members.
 const LEASE_HOLDERS_MAX: usize = 4_096;
 
 /// Why a message was dropped.

@@ -3,8 +3,8 @@
 use protocol::wire::Stake;
 use votes::NodeVotes;
 
-/// The votes that this node brings into a ring, in halves of a vote: the tie-breaker has one half more. While the
-/// node waits for all, only a ring of all nodes has quorum. With `two_node` a ring still prefers both nodes.
+/// The votes that this node contributes to a ring, in halves of a vote: the tie-breaker has one half more. While the node
+/// waits for all, only a ring of all nodes has quorum. With `two_node` a ring still prefers both nodes.
 pub(super) fn of(node: &NodeVotes) -> Stake {
     let own = node.own();
     let verdict = node.vote_state().map(votes::VoteState::verdict);

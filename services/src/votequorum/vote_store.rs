@@ -30,8 +30,8 @@ pub(super) struct VoteStore {
     /// the others. Otherwise its next incarnation would use the votes in the configuration file, as if no others had
     /// ever been set.
     unreadable: bool,
-    /// The longest lease that other nodes may hold if this node ends. An incarnation that finds no record expects the length
-    /// that follows from the configuration file.
+    /// The longest lease that other nodes may hold if this node stops. An incarnation that finds no record expects the
+    /// length that follows from the configuration file.
     lease: Duration,
 }
 
@@ -41,7 +41,7 @@ impl VoteStore {
         Self { lease, ..Self::default() }
     }
 
-    /// Takes the votes that earlier incarnations of this node have stored.
+    /// Restores the votes that earlier incarnations of this node have stored.
     pub(super) fn restore(&mut self, history: &VoteHistory) {
         if let VoteHistory::Stored(votes) = history {
             self.latest = Some(votes.clone());

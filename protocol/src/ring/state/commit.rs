@@ -1,13 +1,13 @@
 //! Commit: a ring is proposed, and its members report what they hold of their old rings.
 //!
-//! **The ring id** must never name two lists of members. A node has the sequence on stable storage before it forwards
-//! the commit token, so its next incarnation starts above this ring. If the disk does not answer in time, the node
-//! continues without it: a full disk must not cost the cluster a node. Ids stay unique all the same:
+//! **The ring id** must never name two lists of members. A node has the sequence number on stable storage before it forwards
+//! the commit token, so its next incarnation starts above this ring. If the disk does not answer in time, the node continues
+//! without it: a full disk must not cost the cluster a node. Ids stay unique nevertheless:
 //!
-//! - The id contains the node that proposes the ring. Within one incarnation a node never uses a sequence twice.
-//! - If the proposer's disk has not answered, the proposer raises the sequence by a random step of up to 2^32 before
-//!   another node sees the id. Its next incarnation, which starts from what the disk holds, comes to the same number in
-//!   one of some 10^9 cases; and then the two nonces are equal in one of 2^32.
+//! - The id contains the node that proposes the ring. Within one incarnation a node never reuses a sequence number.
+//! - If the proposer's disk has not answered, the proposer raises the sequence number by a random step of up to 2^32 before
+//!   another node sees the id. Its next incarnation, which starts from what the disk holds, reaches the same number in about
+//!   one case in 10^9, and even then the two nonces are equal in only one case in 2^32.
 //! - What the other members have stored only lets their own next incarnations start above this ring.
 
 use tracing::debug;
@@ -75,7 +75,7 @@ impl Commit {
         pass(common, &mut self.retransmitter, &mut token);
     }
 
-    /// This node proposes the ring and cannot store its sequence: it takes one that its next incarnation will not
+    /// This node proposes the ring and cannot store its sequence number, so it picks one that its next incarnation will not
     /// reach. No other node has seen the token yet.
     fn rename(&mut self, common: &mut Common, token: &mut CommitToken) {
         token.ring.seq = RingSeq(token.ring.seq.0.saturating_add(u64::from(common.random())));
@@ -88,7 +88,7 @@ impl Commit {
         let ours =
             token.ring == self.retransmitter.ring() && token.members().eq(self.members.iter().copied());
         let complete = token.entries.iter().all(|entry| entry.report.is_some());
-        // Before this node's own report has left, no genuine token can contain it.
+        // Before this node's own report has been sent, no genuine token can contain it.
         if !ours || self.waiting.is_some() || !complete {
             return Step::Stay;
         }
@@ -123,7 +123,7 @@ impl Commit {
         Step::Stay
     }
 
-    /// A join counts if its sender has chosen other members, or has given up this ring.
+    /// A join counts if its sender has chosen other members, or has abandoned this ring.
     pub(crate) fn on_join(&self, from: Member, join: &Join) -> Step {
         let gave_up = join.ring_seq >= self.retransmitter.ring().seq;
         let dissents = !join.reach.marked(join.chosen).eq(self.members.iter().copied());

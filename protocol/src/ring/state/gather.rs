@@ -18,21 +18,21 @@ use crate::{
     wire::{CommitEntry, CommitToken, Join, MEMBERS_MAX, Marks, MergeDetect, ReachTable, Regular},
 };
 
-/// A node of another ring that would not admit this one is waited for during this many join intervals: it may not know
-/// yet that it reaches this node.
+/// Number of join intervals to wait for a node of another ring that would not admit this one: it may not know yet that it
+/// reaches this node.
 const DECLINE_JOINS: u32 = 8;
-/// With this many considered members, two joins of one node are at least a join interval apart; with fewer, in proportion
+/// With this many considered members, two joins of one node are at least a join interval apart; with fewer, proportionally
 /// less.
 const CROWD_MAX: u32 = 128;
-/// The least number of members for that proportion.
+/// The lower bound on the number of members in that calculation.
 const CROWD_MIN: u32 = 12;
-/// Above this value, no frame raises the ring sequence number by more than [`SEQ_STEP_MAX`]: a single frame must not
-/// use up all numbers. A node without a good record starts from the time of day, which is far below.
+/// Above this value, no frame raises the ring sequence number by more than [`SEQ_STEP_MAX`]: a single frame must not use up
+/// all numbers. A node without a valid stored number starts from the time of day, which is far below.
 const SEQ_FREE: u64 = 1 << 62;
 const SEQ_STEP_MAX: u64 = 1 << 32;
-/// Missing links are waited for during at most this many consensus timeouts.
+/// Maximum number of consensus timeouts to wait for missing links.
 const LINKS_CONSENSUS: u32 = 4;
-/// Nodes that leave together are waited for during the join interval divided by this.
+/// The join interval divided by this is the wait for other nodes that leave at the same time.
 const LEAVE_DIVISOR: u32 = 5;
 
 /// The sets of Amir et al. 1995, section 4.2. They only grow. The choice among nodes that do not all reach each other
@@ -43,14 +43,14 @@ const LEAVE_DIVISOR: u32 = 5;
 #[derive(Debug)]
 pub(crate) struct Gather {
     began: Instant,
-    /// When a link or a set changed last.
+    /// When a link or a set last changed.
     changed: Instant,
     /// Members that are considered.
     proc: BTreeSet<Member>,
-    /// Considered members that are over: they have left, or a newer incarnation has replaced them.
+    /// Considered members whose incarnations have ended: they have left, or a newer incarnation has replaced them.
     fail: BTreeSet<Member>,
-    /// Members that have participated, here or elsewhere. A member that has not, and that is not up here, counts as
-    /// dead: old news of its links must not keep the others from forming a ring.
+    /// Members that have participated, here or elsewhere. A member that has not, and that is not up here, counts as dead:
+    /// stale reports of its links must not keep the others from forming a ring.
     heard: BTreeSet<Member>,
     /// The members that each of them has chosen, from its latest join.
     proposals: BTreeMap<Member, Vec<Member>>,
@@ -65,7 +65,7 @@ pub(crate) struct Gather {
     /// What the last join contained, and when it was sent.
     announced: Announced,
     joined: Option<Instant>,
-    /// A join is due that was put off.
+    /// A deferred join is due.
     join_pending: bool,
     /// No ring is proposed before this.
     not_before: Instant,
@@ -74,7 +74,7 @@ pub(crate) struct Gather {
     listens_until: Instant,
 }
 
-/// What a join contains. A change of it is news for the others.
+/// What a join contains. Any change must be announced to the others.
 #[derive(Debug, Default, Eq, PartialEq)]
 struct Announced {
     proc: usize,
@@ -84,7 +84,7 @@ struct Announced {
 }
 
 impl Gather {
-    /// Starts with all members of the installed ring and all peers that are up. `without` is over.
+    /// Starts with all members of the installed ring and all peers that are up. The incarnation `without` has ended.
     pub(crate) fn new(common: &mut Common, cause: GatherCause, without: Option<Member>) -> Self {
         common.timers.clear();
         common.reach.on_gather();
@@ -123,7 +123,7 @@ impl Gather {
         gather
     }
 
-    /// Considers more members, as far as there is room. A member that is over is considered, too: a join can report a
+    /// Considers more members, as far as there is room. A member that has ended is considered, too: a join can report a
     /// member as failed only if it also lists it.
     fn consider(&mut self, common: &Common, members: impl Iterator<Item = Member>) {
         for member in members {
@@ -161,7 +161,7 @@ impl Gather {
         step
     }
 
-    /// Considered members that participate or still may, and are not over.
+    /// Considered members that participate or still may, and have not ended.
     fn candidates(&self, common: &Common) -> impl Iterator<Item = Member> {
         let present = |member: &Member| self.heard.contains(member) || common.reach.reaches(*member);
         self.proc.difference(&self.fail).copied().filter(present)
@@ -283,7 +283,7 @@ impl Gather {
         self.update(common)
     }
 
-    /// `member` is over.
+    /// The incarnation `member` has ended.
     pub(crate) fn on_gone(&mut self, common: &mut Common, member: Member) -> Step {
         if member != common.me && self.proc.contains(&member) {
             self.fail.insert(member);
@@ -311,7 +311,7 @@ impl Gather {
         self.update(common)
     }
 
-    /// Considered peers that are up, and of which neither a join nor a merge-detect has come.
+    /// Considered peers that are up, but have sent neither a join nor a merge-detect.
     fn silent(&self, common: &Common) -> impl Iterator<Item = Member> {
         let heard = |m: &Member| self.proposals.contains_key(m) || self.elsewhere.contains_key(m);
         self.reached(common)
@@ -331,7 +331,7 @@ impl Gather {
         })
     }
 
-    /// Chosen members that have chosen others than this node has.
+    /// Chosen members whose choice differs from this node's.
     fn dissenters(&self, common: &Common) -> impl Iterator<Item = Member> {
         let agrees = |proposal: &Vec<Member>| *proposal == self.chosen;
         let others = self.chosen.iter().copied().filter(|&member| member != common.me);
@@ -356,11 +356,11 @@ impl Gather {
         Step::Commit(CommitToken { ring, hop: 0, entries })
     }
 
-    /// Whether the choice leaves out a node that gathers, too, and that this node or a chosen member reaches. Links
-    /// come up and break pair by pair, so the missing ones get a moment.
+    /// Whether the choice leaves out a node that gathers, too, and that this node or a chosen member reaches. Links come up
+    /// and break pair by pair, so the missing ones get a short grace period.
     fn may_still_be_linked(&self, common: &Common) -> bool {
         let near = |member| self.chosen.iter().any(|&chosen| common.reach.says(chosen, member));
-        // For members out of reach there is only hearsay: another member has received a join from them.
+        // For unreachable members there is only indirect evidence: another member has received a join from them.
         let gathers = |member| match common.reach.reaches(member) {
             true => self.proposals.contains_key(&member),
             false => self.heard.contains(&member) && near(member),

@@ -48,7 +48,7 @@ pub(crate) struct Operational {
     acceleration: Acceleration,
     relaying: Relaying,
     segmentation: Segmentation,
-    /// Frames that were sequenced and are not sent yet; they leave when the work on the token is done.
+    /// Frames that were sequenced and are not sent yet; they are sent once the token has been processed.
     batch: Vec<Bytes>,
     /// `token.aru` as it was forwarded at the previous visit.
     aru_prev: Seq,
@@ -56,7 +56,7 @@ pub(crate) struct Operational {
     seq_prev: Seq,
     /// What was stable here when the token was forwarded. When it comes back, all members know that.
     stable_prev: Seq,
-    /// At the last visit, this node requested the frames up to this Sequence sequence that it lacked.
+    /// At the last visit, this node requested its missing frames up to this sequence number.
     missed_to: Seq,
     /// The highest sequence number known to be assigned, and the member that has sequenced it. The token is held there.
     last: (Seq, NodeId),
@@ -68,9 +68,9 @@ pub(crate) struct Operational {
     heard: u32,
     /// The current visit of the token, or the last one.
     visit: Visit,
-    /// When this node sequenced frames last.
+    /// When this node last sequenced frames.
     sequenced_at: Instant,
-    /// When a token last came that showed that a member lacked frames.
+    /// When a token last showed that a member lacked frames.
     missed_at: Option<Instant>,
     /// When this node forwarded the token. `None` before the first time: other members may still have to install the
     /// ring.
@@ -150,7 +150,7 @@ impl Operational {
         }
     }
 
-    /// The token is here. It is new, and every frame that came before it has been handled.
+    /// Handles a visit of the token. The token is new, and every frame that arrived before it has been handled.
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) {
         common.timers.arm(Timer::TokenLoss, common.now + common.absence_max());
         common.timers.disarm(Timer::TokenHold);
@@ -193,8 +193,8 @@ impl Operational {
         self.settle(common);
     }
 
-    /// When this node sequences the messages that wait here. If its clients stream, it collects some: as long as more
-    /// come, and for a bounded time. It does not if another member is known to wait for the token.
+    /// When this node sequences its queued messages. If its clients stream, it batches them while more arrive, for a bounded
+    /// time. It does not if another member is known to wait for the token.
     fn sequences_from(&self, common: &Common, token: &Token) -> Instant {
         let lacks = !rules::lacks_nothing(token) || common.installed.queue.aru() < token.seq;
         let is_urgent = lacks
@@ -215,7 +215,7 @@ impl Operational {
         self.demand.due(common.now, since, backlog(common, limits), enough.min(limits.max_messages))
     }
 
-    /// Most frames that are sequenced at once, in flow control's units.
+    /// Maximum number of frames sequenced at once, in flow control's units.
     fn batch_max(&self, common: &Common) -> u32 {
         if self.demand.has_rivals(common.now) {
             batch_frames(self.retransmitter.rotation_min())
@@ -224,11 +224,11 @@ impl Operational {
         }
     }
 
-    /// The work on the token is done. It is forwarded, or held until the timer expires.
+    /// Called once the token has been processed: forwards it, or holds it until the timer expires.
     fn pass_or_hold(&mut self, common: &mut Common, token: Token) {
         if alone(common) {
             self.seq_prev = token.seq;
-            // It has no one to send them to.
+            // There are no other members to send them to.
             self.batch.clear();
             self.held = Some(token);
             return self.send_alone(common);
@@ -268,7 +268,7 @@ impl Operational {
         common.installed.safe_max > self.stable_prev
     }
 
-    /// The token has come with this `aru`.
+    /// Updates the stable sequence number from the token's `aru`.
     pub(crate) fn learn_stable(&mut self, common: &mut Common, aru: Seq) {
         let stable = rules::stable_after_rotation(self.aru_prev, aru);
         common.installed.stable = common.installed.stable.max(stable);
@@ -288,7 +288,7 @@ impl Operational {
         again + fresh
     }
 
-    /// Sequences messages that have come since the token is here. The allowance is that of one visit.
+    /// Sequences messages that were queued while the token was held. The allowance is that of one visit.
     fn send_more(&mut self, common: &mut Common, token: &mut Token) {
         let limits = limits(common);
         let backlog = backlog(common, limits);
@@ -302,9 +302,9 @@ impl Operational {
 
     /// Sequences waiting messages, up to this weight. Urgent ones may use the second limit. Returns the weight.
     ///
-    /// This may be only a batch, and the token is held for the next one. If another member has more messages than it
-    /// may send, all frames are sequenced at once, so that the token can overtake them. An interactive client counts
-    /// more than that.
+    /// This may be only a batch, and the token is held for the next one. If another member has more messages than it may
+    /// send, all frames are sequenced at once, so that the token can overtake them. An interactive client takes priority
+    /// over that.
     fn sequence(&mut self, common: &mut Common, token: &mut Token, fresh_max: u32, urgent_max: u32) -> u32 {
         if common.now < self.visit.sequences_from {
             return 0;
@@ -357,8 +357,8 @@ impl Operational {
         }
     }
 
-    /// Sends the frames of this visit and forwards the token. In an accelerated ring the last frames follow the token.
-    /// All of this is one list of outputs, and nothing comes between.
+    /// Sends the frames of this visit and forwards the token. In an accelerated ring the last frames follow the token. All
+    /// of this is one list of outputs, and nothing is interleaved.
     fn pass(&mut self, common: &mut Common, mut token: Token) {
         let pace = self.pace(common, &token);
         self.seq_prev = token.seq;
@@ -369,7 +369,7 @@ impl Operational {
         common.timers.disarm(Timer::TokenHold);
         token.token_seq = token.token_seq.saturating_add(1);
         self.hasten(common, &mut token);
-        // Where nothing waits, throughput is not the limit. A safe message would wait one rotation longer.
+        // Without a backlog, throughput is not the bottleneck. A safe message would wait one rotation longer.
         let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
         let datagrams = self.batch.iter().map(|frame| common.datagrams(frame));
         let follow = if is_busy { self.acceleration.split(token.seq, datagrams) } else { 0 };
@@ -416,7 +416,7 @@ impl Operational {
         common.timers.disarm(Timer::TokenLoss);
     }
 
-    /// A message was queued: of this client, or of the node itself.
+    /// Handles a message queued by this client, or by the node itself.
     pub(crate) fn on_multicast(&mut self, common: &mut Common, client: Option<u64>) {
         self.demand.on_queued(common.now, client);
         if !common.packer.has_sendable() {
@@ -426,7 +426,7 @@ impl Operational {
             return self.send_alone(common);
         }
         if let Some(token) = &self.held {
-            // More messages may follow at once. They leave together, when all inputs of this moment are handled.
+            // More messages may follow at once. They are sent together once all pending inputs are handled.
             self.visit.sequences_from = self.sequences_from(common, token);
             common.timers.arm(Timer::TokenHold, self.visit.sequences_from);
         } else if self.defers_cancel {
@@ -436,7 +436,7 @@ impl Operational {
         }
     }
 
-    /// The token hold is over, or messages have come, or another member requests the token.
+    /// The token hold is over, or messages were queued, or another member requests the token.
     fn end_hold(&mut self, common: &mut Common) {
         let Some(mut token) = self.held.take() else { return };
         if common.packer.has_sendable() {
@@ -447,7 +447,7 @@ impl Operational {
         self.settle(common);
     }
 
-    /// The next call is due, or the end of the wait.
+    /// The next roll call is due, or the wait has ended.
     fn call_again(&mut self, common: &mut Common) {
         if self.roll_call.as_ref().is_some_and(|roll_call| !roll_call.call(common)) {
             self.end_roll_call(common);
@@ -461,7 +461,7 @@ impl Operational {
             Timer::TokenRetransmit => self.retransmitter.resend(common),
             Timer::RollCall => self.call_again(common),
             Timer::TokenHold if self.held.is_some() => self.end_hold(common),
-            // The hold-cancel brought no token.
+            // The token did not arrive after the hold-cancel.
             Timer::TokenHold if common.packer.has_sendable() && rules::may_request_token(self.cancels) => {
                 self.cancel_hold(common);
             }
@@ -529,7 +529,7 @@ impl Operational {
         self.merge.on_merge_detect(common, from, notice)
     }
 
-    /// A peer has come up. If it is a new incarnation of a member, that member is over.
+    /// A peer has come up. If it is a new incarnation of a member, that member has ended.
     pub(crate) fn on_peer_up(&mut self, common: &mut Common, peer: Member) -> Step {
         let mut members = common.installed.members.iter().copied();
         match members.find(|member| member.node == peer.node && *member != peer) {
@@ -540,7 +540,7 @@ impl Operational {
         }
     }
 
-    /// A peer is down or over. If it is a member, the ring ends with `step`.
+    /// A peer is down, or its incarnation has ended. If it is a member, the ring ends with `step`.
     pub(crate) fn on_peer_gone(&mut self, common: &mut Common, peer: Member, step: Step) -> Step {
         if common.installed.has_member(peer) { step } else { self.merge.on_peer(common) }
     }
@@ -550,7 +550,7 @@ impl Operational {
         self.roll_call.as_ref().map(RollCall::awaited)
     }
 
-    /// A member will be paused, and the others wait for it until then. If that is over already, they wait no longer.
+    /// A member will be paused, and the others wait for it until then. A time in the past ends the wait.
     pub(crate) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
         if until > common.now {
             self.roll_call = Some(RollCall::new(common, node, until));
@@ -565,7 +565,7 @@ impl Operational {
         common.timers.disarm(Timer::RollCall);
     }
 
-    /// Another member calls, or answers a call of this node.
+    /// Handles a roll call from another member, or an answer to this node's call.
     pub(crate) fn on_roll_call(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
         if call.ring != common.installed.ring || !common.installed.has_member(from) {
             return;
@@ -585,7 +585,7 @@ impl Operational {
         common.send_over(Routing::Redundant, Destination::Node(from.node), frame);
     }
 
-    /// How long the token may have been held since it came here last, or may still be held.
+    /// How long the token may have been held since its last visit, or may still be held.
     pub(crate) fn hold(&self, common: &Common) -> Duration {
         // A member that has requested the token, or has sent since, may keep it while it sends steadily.
         let is_taken = self.is_requested() || self.last.1 != common.me.node;
@@ -639,8 +639,8 @@ fn limits(common: &Common) -> FlowLimits {
     FlowLimits::new(terms.window, common.installed.members.len(), common.settings.max_messages)
 }
 
-/// Frames that wait here, at most as many as one visit can send. More must not give this node a larger share than a
-/// node with a shorter queue.
+/// The local backlog in frames, capped at what one visit can send. A longer queue must not give this node a larger share
+/// than a node with a shorter queue.
 fn backlog(common: &Common, limits: FlowLimits) -> u32 {
     let frames = common.packer.queued_bytes().div_ceil(common.frame_bytes().min(FRAME_BYTES_USUAL));
     u32::try_from(frames).unwrap_or(u32::MAX).min(limits.max_messages)

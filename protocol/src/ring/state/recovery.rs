@@ -18,13 +18,13 @@ use crate::{
     wire::{CommitToken, Join, MergeDetect, Regular, Seq, Terms, Token},
 };
 
-/// A node waits for missing messages during this many token timeouts while the token circulates.
+/// Number of token timeouts that a node waits for missing messages while the token circulates.
 const STALL_TOKENS: u32 = 4;
 
 /// From the second visit of the commit token to the installation (Amir et al. 1995, section 4.4).
 ///
 /// Old frames are retransmitted unchanged, with the id and the sequence numbers of the ring that ordered them. The new
-/// ring's token carries the requests for them. So a later attempt can use what this one has brought, if this one fails.
+/// ring's token carries the requests for them. So a later attempt can use what this one has recovered, if this one fails.
 #[derive(Debug)]
 pub(crate) struct Recovery {
     pub(crate) retransmitter: TokenRetransmitter,
@@ -104,7 +104,7 @@ impl Recovery {
         Step::Stay
     }
 
-    /// The stall timer starts again whenever a missing frame comes.
+    /// The stall timer restarts whenever a missing frame arrives.
     fn watch_progress(&mut self, common: &mut Common) {
         let lacking = self.plan.needs(&common.installed).count();
         if lacking == 0 {
@@ -161,8 +161,8 @@ impl Recovery {
         self.members.contains(&member)
     }
 
-    /// The token circulates, and a missing frame does not come. This node leaves out the members that hold it. They
-    /// merge again later, with nothing to recover.
+    /// The token circulates, and a missing frame does not arrive. This node excludes the members that hold it. They merge
+    /// again later, with nothing to recover.
     fn on_stall(&self, common: &mut Common) -> Step {
         let Some(lacking) = self.plan.needs(&common.installed).next() else { return Step::Stay };
         self.plan.holders(lacking).for_each(|holder| common.reach.set_unresponsive(holder));

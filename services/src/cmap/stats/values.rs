@@ -22,7 +22,7 @@ pub(crate) struct NodeStats<'a> {
     pub(crate) ring: &'a Ring,
     pub(crate) links: &'a Links,
     pub(crate) sockets: &'a SocketStats,
-    /// Knows whose packets are refused.
+    /// Tracks the nodes whose packets are rejected.
     pub(crate) reporter: &'a Reporter,
     /// Bytes that wait for room in the ring's queue.
     pub(crate) waiting_bytes: usize,
@@ -65,7 +65,7 @@ pub(super) enum Stat {
 #[derive(Debug, Default)]
 pub(super) struct StatsSnapshot(BTreeMap<Key, Stat>);
 
-/// A node that was refused for its release, and is still there, is refused again within this time.
+/// A node that was refused for its protocol version, and is still running, is refused again within this time.
 const REFUSED_MAX: Duration = Duration::from_secs(30);
 
 /// The MTU that knet reports for a node's link to itself.
@@ -195,8 +195,8 @@ impl StatsSnapshot {
             self.count(prefix, &format!("{name}_packets"), count.datagrams);
             self.count(prefix, &format!("{name}_bytes"), count.bytes);
         }
-        // The kinds of refused datagrams are not told apart: all count as data. None is passed to the system twice; the
-        // ring repeats what is needed.
+        // Refused datagrams are not counted by kind: all count as data. None is passed to the system twice; the ring
+        // retransmits what is needed.
         self.count(prefix, "tx_total_errors", unsent);
         self.count(prefix, "rx_total_retries", 0);
         for kind in ["data", "ping", "pong", "pmtu"] {
@@ -273,7 +273,7 @@ impl StatsSnapshot {
     }
 }
 
-/// What the keys of a client's connection begin with, before the last dot.
+/// The prefix of the keys of a client's connection, without the last dot.
 pub(super) fn connection(client: &ClientStats) -> String {
     format!("stats.ipcs.service{}.{}.{:#x}", client.service as u8, client.pid, client.client.0)
 }

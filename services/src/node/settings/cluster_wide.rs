@@ -14,7 +14,7 @@ use votes::TieBreaker;
 
 use super::ExecutiveSettings;
 
-/// The common settings of one node, as names and values for humans.
+/// The common settings of one node, as human-readable names and values.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct CommonSettings {
     /// The nodes of the node list, ascending.
@@ -24,7 +24,7 @@ pub(crate) struct CommonSettings {
     pub(crate) values: BTreeMap<String, String>,
 }
 
-/// Stands between a name and its value in a text.
+/// Separates a name from its value in a text.
 pub(crate) const SEPARATOR: &str = " = ";
 
 /// One hash for each section of the configuration. Equal sections have equal hashes. Different sections may collide,

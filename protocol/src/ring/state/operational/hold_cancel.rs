@@ -76,8 +76,8 @@ impl Operational {
         common.timers.arm(Timer::TokenHold, common.now + wait);
     }
 
-    /// A new frame has come, and an earlier one is missing. Only the token can carry a request for it, and the sender
-    /// may keep the token while it sends. If this request is lost, a later frame causes another one.
+    /// A new frame has arrived, and an earlier one is missing. Only the token can carry a request for it, and the sender may
+    /// keep the token while it sends. If this request is lost, a later frame causes another one.
     pub(super) fn request_repair(&mut self, common: &mut Common, sender: NodeId) {
         let waited = common.now.since(self.repair_requested_at.max(common.visits.last));
         if waited >= REPAIR_PATIENCE && self.held.is_none() {
@@ -102,7 +102,7 @@ impl Operational {
             self.retransmitter.accepted().saturating_add(self.retransmitter.members().saturating_sub(1));
         self.requested = self.requested.max(notice.token_seq.min(newest));
         if self.held.is_none() {
-            // It may be on its way, or lost.
+            // It may be in flight, or lost.
             return self.retransmitter.on_missed(common);
         }
         if self.is_requested() {
@@ -113,16 +113,16 @@ impl Operational {
         }
     }
 
-    /// Whether another member has requested the token, also by haste, and has not been visited since.
+    /// Whether another member has requested the token, or has set `haste`, and has not been visited since.
     pub(super) fn is_requested(&self) -> bool {
         self.visit.is_hasty
             || self.requested.saturating_add(self.retransmitter.members()) > self.retransmitter.accepted()
     }
 
-    /// Sets the token's haste if a client here is interactive, and counts it down otherwise. Haste must not keep a
-    /// token moving that has no other reason to come back.
+    /// Sets the token's `haste` if a client here is interactive, and counts it down otherwise. Haste must not keep a token
+    /// moving that has no other reason to come back.
     pub(super) fn hasten(&mut self, common: &Common, token: &mut Token) {
-        // If the token has overtaken frames, the client may still wait for its message of the visit before.
+        // If the token has overtaken frames, the client may still wait for its message from the previous visit.
         let is_between = self.sequenced_at >= common.visits.previous && self.flow.others_wait(token);
         let returns = self.comes_back || self.visit.sequenced_at.is_some() || is_between;
         self.has_hastened = returns && self.demand.is_interactive(common.now);
@@ -131,7 +131,7 @@ impl Operational {
     }
 }
 
-/// A hold-cancel that brought no token is sent again after the hold time divided by this, at the latest.
+/// An unanswered hold-cancel is sent again after the hold time divided by this, at the latest.
 const CANCEL_AGAIN_DIVISOR: u32 = 8;
 
 /// A member that lacks a frame requests the token only after this time without a visit or a request. In a busy ring, the token

@@ -1,8 +1,8 @@
 //! Merging: changing from an installed ring to a better one. Usually that is a larger ring, with nodes that this one
 //! has detected. It can also be the same ring without a member whose links are poor.
 //!
-//! A node that reaches others outside its ring sends merge-detects repeatedly: its ring, which nodes reach each other,
-//! and which members it would choose. A ring is given up only when all members of the better ring have chosen just that
+//! A node that reaches others outside its ring sends merge-detects repeatedly: its ring, which nodes reach each other, and
+//! which members it would choose. A ring is abandoned only when all members of the better ring have chosen exactly that
 //! ring. So a node that reaches only some members, or that flaps, costs no membership change.
 
 use std::{
@@ -48,7 +48,7 @@ pub(crate) struct Merge {
     chosen: Vec<Member>,
     /// The version of this node's row that the others know.
     row: u32,
-    /// When a link or a notice changed last.
+    /// When a link or a notice last changed.
     changed: Instant,
     /// Since when nodes outside the ring are known.
     met: Option<Instant>,
@@ -87,12 +87,12 @@ impl Merge {
         merge
     }
 
-    /// Peers that are up and not in the ring. An earlier incarnation of a member is none.
+    /// Peers that are up and not in the ring. An earlier incarnation of a member does not count.
     fn foreign_nodes(&self, common: &Common) -> impl Iterator<Item = Member> {
         common.reach.peers().filter(|peer| !common.installed.has_node(peer.node))
     }
 
-    /// The links report a change of a node that is no member.
+    /// The links report a change of a node that is not a member.
     pub(crate) fn on_peer(&mut self, common: &mut Common) -> Step {
         self.changed = common.now;
         self.announce_soon(common);
@@ -204,7 +204,7 @@ impl Merge {
         }
         let with = ready.iter().filter_map(|m| self.notices.get(m)).flat_map(|notice| &notice.members);
         let all: BTreeSet<_> = ring.iter().chain(&ready).chain(with).copied().take(MEMBERS_MAX).collect();
-        // A damped node has no part in this, also if another ring lists it.
+        // A damped node is excluded, even if another ring lists it.
         let all: Vec<_> = all.into_iter().filter(|m| !damped.contains(m)).collect();
         let group = common.reach.group_if_better(&all, ring);
         let heard = |m: &Member| common.installed.has_member(*m) || ready.contains(m);
@@ -214,7 +214,7 @@ impl Merge {
         (ring.clone(), None)
     }
 
-    /// The time from which this node would merge with `foreign`. A ring comes as a whole or not at all, so this is the
+    /// The time from which this node would merge with `foreign`. A ring is admitted as a whole or not at all, so this is the
     /// latest time of all its members that are up: admitting some of them now would cost another change for the rest.
     fn damped_until(&self, common: &Common, foreign: Member) -> Instant {
         let members = self.notices.get(&foreign).map_or(&[][..], |notice| &notice.members);

@@ -1,7 +1,7 @@
 //! The roll call: a ring stays together while its token is at a member whose pause was announced.
 //!
-//! A virtual machine that moves to another host is paused for seconds, and the token always ends there. No other member
-//! can replace it: the member may have sequenced frames with it, and sequences more when it continues. So the others
+//! A virtual machine that moves to another host is paused for seconds, and the token always gets stuck there. No other
+//! member can replace it: the member may have sequenced frames with it, and sequences more when it continues. So the others
 //! wait. Meanwhile each of them calls the others repeatedly, and they answer:
 //!
 //! ```text
@@ -29,7 +29,7 @@ use crate::{
 /// A member is called when its last answer is older than the token timeout divided by this.
 const CALLS: u32 = 8;
 
-/// That is checked so often in a token timeout. So a call that was lost, or its answer, is soon repeated.
+/// Number of checks per token timeout, so that a lost call or answer is soon repeated.
 const LOOKS: u32 = 16;
 
 /// A member counts as away when its last answer is older than the token timeout divided by this.
@@ -113,7 +113,7 @@ impl RollCall {
         self.awaited != common.me.node && common.now.since(common.visits.last) > longest
     }
 
-    /// The last time at which all others were in the ring for certain. The awaited member does not count.
+    /// The last time at which all other members were known to be in the ring. The awaited member does not count.
     fn all_present(&self, now: Instant) -> Instant {
         let others = self.others.iter().filter(|other| other.node != self.awaited);
         others.map(|other| other.answered).min().unwrap_or(now)
