@@ -1,7 +1,7 @@
 //! Mutants: protocol rules that a test can break on purpose, one at a time, to check the simulator's invariants.
 //!
 //! An invariant that never fails proves nothing. So each rule named here can be switched off for the current thread.
-//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is one expression at the sequence
+//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is one expression at the place
 //! number of the rule:
 //!
 //! ```text
@@ -129,7 +129,7 @@ mutants! {
     PlanIgnoresOthers,
     /// Safe messages that no member has recorded as stable are delivered in the old regular configuration.
     UnprovenSafeInRegular,
-    /// The plan does not unite the obligations of all members.
+    /// The plan does not merge the obligations of all members.
     ObligationsNotUnited,
     /// A member that completes a recovery does not take over the obligations.
     ObligationsForgotten,

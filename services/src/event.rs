@@ -274,7 +274,7 @@ pub enum SocketObstacle {
 /// The parts of the state directory. Each has its own writer thread.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum StoredFiles {
-    /// The ring sequence and the votes.
+    /// The ring sequence number and the votes.
     State,
     /// The event history.
     History,

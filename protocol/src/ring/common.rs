@@ -177,7 +177,7 @@ impl Common {
     }
 
     /// Requests that this ring sequence number is put on stable storage, if it is not there yet. Call it as soon as the
-    /// sequence may be needed: then a ring rarely waits for the disk.
+    /// number may be needed: then a ring rarely waits for the disk.
     pub(crate) fn store(&mut self, seq: RingSeq) {
         let due = self.now + ANSWER_MAX.min(self.settings.token_timeout / 4);
         if let Some(seq) = self.storage.want(seq, due) {

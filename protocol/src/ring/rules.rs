@@ -197,7 +197,7 @@ pub(super) fn may_pass_commit_token(from: Member, predecessor: Member) -> bool {
     from == predecessor || mutant!(CommitTokenFromAnyMember)
 }
 
-/// The commit token moves on when the ring's sequence is on stable storage, or when the disk is overdue.
+/// The commit token moves on when the ring sequence number is on stable storage, or when the disk is overdue.
 ///
 /// Amir, section 5; deviation 21. Broken by: RingSeqNotStored.
 pub(super) fn waits_for_storage() -> bool {

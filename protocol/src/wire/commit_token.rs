@@ -53,7 +53,7 @@ pub struct CommitEntry {
 /// | 24..32 | aru          | it holds (or has delivered) all up to here                     |
 /// | 32..40 | delivered    | delivered up to here                                           |
 /// | 40..48 | stable       | known to be held by all members of the old ring up to here     |
-/// | 48..56 | high_seen    | the highest Sequence sequence that it has seen                             |
+/// | 48..56 | high_seen    | the highest sequence number that it has seen                               |
 /// | 56..58 | count        | obligations, at most [`MEMBERS_MAX`]                           |
 /// | ..     | obligations  | 4 each, ascending                                              |
 /// | ..     | held         | 2 = bytes of the bit map, then the bit map                    |

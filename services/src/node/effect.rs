@@ -31,7 +31,7 @@ pub enum ClientChange {
 /// An asynchronous effect has completed.
 #[derive(Clone, Debug)]
 pub enum Done {
-    /// [`Effect::StoreRingSeq`]: this sequence is on stable storage.
+    /// [`Effect::StoreRingSeq`]: this sequence number is on stable storage.
     RingSeqStored(RingSeq),
     /// [`Effect::StoreVotes`]: this record is on stable storage, and replaces all earlier ones.
     VotesStored(RecordId),

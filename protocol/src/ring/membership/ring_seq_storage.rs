@@ -17,7 +17,7 @@ pub(crate) const ANSWER_MAX: Duration = Duration::from_millis(100);
 pub(crate) struct Storage {
     /// Everything up to here is on stable storage.
     durable: RingSeq,
-    /// The highest sequence that was needed so far.
+    /// The highest sequence number that was needed so far.
     wanted: RingSeq,
     /// The request that has no answer yet, and when it is overdue. There is one at a time.
     request: Option<(RingSeq, Instant)>,
@@ -45,7 +45,7 @@ impl Storage {
         self.request.take_if(|(asked, _)| *asked <= seq);
     }
 
-    /// Until when a ring with this sequence waits. `None` if it need not, because the sequence is stored.
+    /// Until when a ring with this sequence number waits. `None` if it need not, because the number is stored.
     pub(crate) fn waits_until(&self, seq: RingSeq) -> Option<Instant> {
         (seq > self.durable).then(|| self.request.map_or(Instant::ZERO, |(_, due)| due))
     }
