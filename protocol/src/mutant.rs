@@ -1,18 +1,18 @@
 //! Mutants: protocol rules that a test can break on purpose, one at a time, to check the simulator's invariants.
 //!
 //! An invariant that never fails proves nothing. So each rule named here can be switched off for the current thread.
-//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is one expression at the place
-//! number of the rule:
+//! Then `tests/run mutants` shows that the simulator detects the fault. The switch is one expression in the code
+//! of the rule:
 //!
 //! ```text
 //! let stable = if mutant!(OneVisitStability) { token.aru } else { self.aru_prev.min(token.aru) };
 //! ```
 //!
 //! Without the cargo feature `mutants` the expression is the constant `false`, and the compiler removes it. With the
-//! feature, the switch is a thread-local variable. It is the only exception from the rule that a node's whole state is
+//! feature, the switch is a thread-local variable. It is the only exception to the rule that a node's whole state is
 //! in its value.
 
-/// Whether the rule is broken currently. The name is one of [`Mutant`](crate::mutant::Mutant)'s variants.
+/// Whether the rule is currently broken. The name is one of [`Mutant`](crate::mutant::Mutant)'s variants.
 #[macro_export]
 macro_rules! mutant {
     ($name:ident) => {
