@@ -43,7 +43,7 @@ use crate::{
 const SEND_QUEUE_BYTES_MAX: usize = 8 << 20;
 /// The group of pacemaker's daemons, which may always connect.
 const PACEMAKER_GROUP: &str = "haclient";
-/// How long a node that starts waits for frames of other nodes before it sends its first join.
+/// How long a starting node listens for frames from other nodes before it sends its first join.
 const LISTEN: Duration = Duration::from_millis(300);
 
 /// Checks the whole file. Returns `None` only if an error was reported.
@@ -190,8 +190,8 @@ fn below(
     }
 }
 
-/// `given`, or `least` if the file has no value or a lower one. corosync accepts a `consensus` that is too short for
-/// the token timeout, and such files are usual: `token_coefficient` is easily forgotten.
+/// `given`, or `least` if the file has no value or a lower one. corosync accepts a `consensus` that is too short for the
+/// token timeout, and such files are common: `token_coefficient` is easily forgotten.
 fn at_least(
     given: Setting<u64>,
     least: Setting<u64>,
@@ -207,7 +207,7 @@ fn at_least(
     least
 }
 
-/// The default of a key, whatever the file has.
+/// The default of a key, regardless of the file.
 fn default(section: &Found, name: &'static str) -> Setting<u64> {
     Found::new(section.location.clone(), section.section).integer(name)
 }
@@ -312,7 +312,8 @@ fn protection(
     })
 }
 
-/// Reads the key file. The outer `None` follows after an error. The inner one: there is no key, and none is needed.
+/// Reads the key file. The outer `None` means an error was reported; the inner one means there is no key and none is
+/// needed.
 fn key(
     totem: &Found,
     is_local: bool,
@@ -336,7 +337,7 @@ fn key(
             Some(Some(file.key))
         }
         Err(KeyFileError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
-            // A first try on one machine works without a key.
+            // A first test on a single machine works without a key.
             if is_local && !PROTECTION.iter().any(|key| totem.has(key)) {
                 report.warning(
                     location,
@@ -357,8 +358,8 @@ fn key(
     }
 }
 
-/// The longest default of `hold`, whatever the number of nodes. The links ping all nodes if the token is absent for
-/// longer than 300 ms.
+/// The maximum default for `hold`, regardless of cluster size. The links ping all nodes if the token is absent for longer
+/// than 300 ms.
 const HOLD_MAX_MS: u64 = 180;
 
 /// The keys that decide how packets are protected.
@@ -485,7 +486,7 @@ fn ipc(
         if !section.has("uid") && !section.has("gid") {
             report.warning(&section.location, "[[uidgid]] has no effect without `uid` or `gid`");
         }
-        // An invalid right was reported.
+        // An invalid access level has already been reported.
         let right = Right::from_name(&section.text("may").value).unwrap_or(Right::Read);
         let user = account(section, "uid", "user", &|name| host.user(name), report);
         let group = account(section, "gid", "group", &|name| host.group(name), report);
@@ -500,7 +501,7 @@ fn ipc(
     Some(IpcSettings { transport, instance, uids, gids })
 }
 
-/// The number of a user or group. `None` if the section has none, or after an error was reported.
+/// A user or group id. `None` if the section has none, or after an error was reported.
 fn account(
     section: &Found,
     key: &'static str,

@@ -68,7 +68,7 @@ fn prefix(found: &Found, index: usize) -> String {
     }
 }
 
-/// Converts a name to a valid part of a cmap key: other characters than letters, digits and `-` become `_`.
+/// Converts a name to a valid part of a cmap key: characters other than letters, digits and `-` become `_`.
 fn map_name(name: &str) -> String {
     name.chars()
         .map(|letter| if letter.is_ascii_alphanumeric() || letter == '-' { letter } else { '_' })
@@ -132,7 +132,7 @@ impl Entries {
         for (kind, rights) in [("uid", &config.ipc.uids), ("gid", &config.ipc.gids)] {
             for (number, right) in rights {
                 let value = match right {
-                    // corosync's value; it knows no other right.
+                    // corosync's value; it has no other access level.
                     Right::Use => TypedValue::U8(1),
                     Right::Read | Right::Manage | Right::Own => TypedValue::String(right.name().to_owned()),
                 };

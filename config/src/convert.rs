@@ -22,8 +22,8 @@ use crate::{
 pub struct Conversion {
     /// The text of `corosync.toml`.
     pub text: String,
-    /// The differences: first all changed or dropped keys in the order of the old file, then all keys that the old
-    /// file leaves to a default that differs.
+    /// The differences: first all changed or dropped keys in the order of the old file, then all unset keys whose default
+    /// differs.
     pub changes: Vec<Change>,
 }
 
@@ -43,9 +43,9 @@ pub struct Change {
 /// How a key is converted.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Fate {
-    /// The same value, written in another way.
+    /// The same value, spelt differently.
     Respelt(String),
-    /// The key has another name in the new file.
+    /// The key has a different name in the new file.
     Renamed {
         /// Full name in the new file.
         key: String,
@@ -54,7 +54,7 @@ pub enum Fate {
     },
     /// The key has no effect, for this reason. The new file contains it as a comment, or not at all.
     Dropped(&'static str),
-    /// The old file does not have the key, and this daemon has another default: this value.
+    /// The old file does not have the key, and this daemon has a different default, given here.
     OtherDefault(String),
 }
 
@@ -103,8 +103,8 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     Ok(Conversion { text: written(&document, file_name), changes })
 }
 
-/// A text for the old file after its conversion: comments that say which file is in use. `kept` is the name that the old
-/// file has now.
+/// The replacement text for the old file after conversion: comments that say which file is in use. `kept` is the name
+/// that the old file has now.
 pub fn pointer(new: &Path, kept: &Path) -> String {
     let name = |path: &Path| path.to_string_lossy().replace(char::is_control, "");
     format!(
@@ -196,7 +196,7 @@ fn other_defaults(document: &Document) -> impl Iterator<Item = (String, &'static
     })
 }
 
-/// One line about all keys that the file leaves to a default that differs from corosync's. `None` if there are none.
+/// One line about all keys that are unset and whose default differs from corosync's. `None` if there are none.
 pub(crate) fn defaults_note(document: &Document) -> Option<String> {
     let listed = other_defaults(document).map(|(key, theirs, ours)| format!("{key} {ours} ({theirs})"));
     let listed: Vec<String> = listed.collect();

@@ -15,11 +15,11 @@ use crate::{
     settings::{Config, KeyChange, LogLevel, NodeSettings, QuorumSettings},
 };
 
-/// The changes by a reload.
+/// The changes made by a reload.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Delta {
     applied: Vec<KeyChange>,
-    /// Changes that take effect at a restart, without those of earlier reloads.
+    /// Changes that take effect at a restart, excluding those from earlier reloads.
     at_restart: Vec<KeyChange>,
 }
 
@@ -42,8 +42,8 @@ impl Refusal {
 
 /// The configuration that the node uses after a reload of `file`, and the changes.
 ///
-/// Some keys change only when the node restarts. They keep their values in use, so that the next reload is compared
-/// with what runs. [`Config::cmap_entries`] has their names as `config.restart_needed`.
+/// Some keys change only when the node restarts. They keep their active values, so that the next reload is compared with
+/// the running configuration. [`Config::cmap_entries`] lists their names in `config.restart_needed`.
 ///
 /// # Errors
 /// All changes that no reload can make. In this case no change may be applied.
@@ -54,7 +54,7 @@ pub fn reload(running: &Config, file: Config) -> Result<(Config, Delta), Vec<Ref
         match keys::find(change.key).map_or(Reloadable::Always, |key| key.reload) {
             Reloadable::Always => applied.push(change),
             Reloadable::AtRestart => at_restart.push(change),
-            // Changes of other nodes have the name of the section.
+            // Changes to other nodes are reported under the name of the section.
             Reloadable::ForOthers => refusals.push(Refusal { change, remedy: STOP_THIS }),
             Reloadable::Never(remedy) => refusals.push(Refusal { change, remedy }),
         }
@@ -79,7 +79,7 @@ impl Delta {
         self.applied.iter().map(KeyChange::to_string).collect()
     }
 
-    /// The changes that take effect when the node restarts, one line for each. A change is named only by the first
+    /// The changes that take effect when the node restarts, one line for each. A change is listed only by the first
     /// reload that finds it.
     pub fn at_restart(&self) -> Vec<String> {
         self.at_restart.iter().map(|change| format!("{change} when this node restarts")).collect()

@@ -26,7 +26,7 @@ pub enum Severity {
     Error,
     /// The configuration can be used, but an administrator should check this.
     Warning,
-    /// A setting has no effect, without any loss.
+    /// A setting has no effect, which is harmless.
     Note,
 }
 
@@ -67,7 +67,7 @@ impl Diagnostics {
         self.list.iter()
     }
 
-    /// Whether a later attempt may succeed without a change of the file: the name server or an address of this machine is
+    /// Whether a later attempt may succeed without a change to the file: the name server or an address of this machine is
     /// missing, and there is no other error.
     pub fn may_pass(&self) -> bool {
         self.may_pass

@@ -1,4 +1,4 @@
-//! Changes single keys and nodes in the text of a configuration file. Comments, order and layout stay.
+//! Edits individual keys and nodes in the text of a configuration file. Comments, order and layout are preserved.
 //!
 //! A change is made at the byte offsets of the affected parts (`edit/outline.rs`). Then the daemon's parser reads the new
 //! text. If it finds any other difference, the change is refused. So an unusual layout leads to an error, and never to a
@@ -40,7 +40,7 @@ pub struct ConfigText {
     file_name: String,
 }
 
-/// A node in the text. Values are as the file has them.
+/// A node in the text. Values are as written in the file.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct ListedNode {
     /// `nodeid`.
@@ -118,7 +118,7 @@ impl ConfigText {
         found.map(|(.., value)| value)
     }
 
-    /// Gives a key this value, which is written as in either syntax, without quotation marks.
+    /// Sets a key. The value is written as in either syntax, without quotation marks.
     ///
     /// # Errors
     /// See [`EditError`]. Rules that involve several keys are not checked.
@@ -128,7 +128,7 @@ impl ConfigText {
         self.put(section.path, 0, name, Some(&written))
     }
 
-    /// Removes a key, so that it has its default. Without effect if the file does not have it.
+    /// Removes a key, so that its default applies. Does nothing if the file does not have it.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -167,8 +167,8 @@ impl ConfigText {
         }
     }
 
-    /// Checks the text on this machine, which is the node with this number. If neither addresses nor names tell that,
-    /// the text gets `system.local_nodeid`.
+    /// Checks the text on this machine, which is the node with this id. If neither addresses nor names identify the node,
+    /// `system.local_nodeid` is added to the text.
     ///
     /// # Errors
     /// As for [`parse`](crate::parse).
@@ -216,12 +216,12 @@ impl ConfigText {
     pub fn lists(&self, node: &NodeSettings) -> bool {
         let address = |text: &String| {
             let ip = text.parse::<IpAddr>().ok();
-            // A node without a name is called like its address, which can be a host name.
+            // A node without a name is named after its address, which can be a host name.
             *text == node.name || node.addresses.iter().any(|(_, address)| Some(address.ip()) == ip)
         };
         self.nodes().iter().any(|listed| match listed.nodeid {
             Some(nodeid) => nodeid == node.node.get(),
-            // Its number is computed from its address.
+            // Its id is computed from its address.
             None => listed.name.as_ref() == Some(&node.name) || listed.addresses.values().any(address),
         })
     }
@@ -288,7 +288,7 @@ impl ConfigText {
         self.change_expected(-i64::from(votes))
     }
 
-    /// Gives a key of the node at this index of the list a value, or removes the key.
+    /// Sets or removes a key of the node at this index.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -318,7 +318,7 @@ impl ConfigText {
         links
     }
 
-    /// Changes the addresses of the node at this index of the list, in the order of its links. Other links stay.
+    /// Changes the addresses of the node at this index of the list, in the order of its links. Other links are unchanged.
     ///
     /// # Errors
     /// See [`EditError`].
@@ -377,7 +377,7 @@ impl ConfigText {
         self.accept(text, &full_name, |statements| statements.retain(|statement| !is_meant(statement)))
     }
 
-    /// Takes a new text, if it differs from the old one only in what `without` removes.
+    /// Accepts a new text, if it differs from the old one only in what `without` removes.
     fn accept(
         &mut self,
         text: String,
@@ -398,7 +398,7 @@ impl ConfigText {
         Ok(())
     }
 
-    /// All that a text states, in the order of the parser.
+    /// All statements in a text, in parser order.
     fn statements(&self, text: &str) -> Result<Vec<Statement>, Diagnostics> {
         let mut report = Report::default();
         let mut statements = Vec::new();
@@ -429,7 +429,7 @@ impl ConfigText {
         }
     }
 
-    /// A value as the file has it.
+    /// A value as written in the file.
     fn written(&self, section: &Section, name: &str, text: &str) -> Result<String, EditError> {
         let text = text.trim();
         let Some(key) = section.key(name) else {
@@ -444,7 +444,7 @@ impl ConfigText {
         })
     }
 
-    /// The start of the lines of comments that stand directly above this line.
+    /// The start of the comment lines directly above this line.
     fn comments_above(&self, mut start: usize) -> usize {
         while let Some(above) = self.text[..start].strip_suffix('\n') {
             let line = above.rfind('\n').map_or(0, |end| end + 1);
@@ -522,8 +522,8 @@ fn conf_value(key: &Key, value: &Value) -> String {
     }
 }
 
-/// Collects the keys of a section and of those in it. The section has this path, and this index among those of its
-/// name. `counts`: how many sections that can occur more than once were found so far.
+/// Collects the keys of a section and its subsections. The section has this path, and this index among those of its name.
+/// `counts`: how many sections that can occur more than once were found so far.
 fn flatten(
     table: &Table<'_>,
     (path, index): (&str, usize),

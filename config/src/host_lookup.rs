@@ -1,4 +1,4 @@
-//! Queries to this machine that a configuration needs: addresses, names, accounts and the key file.
+//! Host lookups that a configuration needs: addresses, names, accounts and the key file.
 
 use std::{
     io,
@@ -18,9 +18,9 @@ pub(crate) trait Host {
     fn is_local(&self, address: SocketAddr) -> bool;
     /// The host name.
     fn host_name(&self) -> String;
-    /// A user's number; `None` if there is no such user.
+    /// A user's id; `None` if there is no such user.
     fn user(&self, name: &str) -> io::Result<Option<u32>>;
-    /// A group's number; `None` if there is no such group.
+    /// A group's id; `None` if there is no such group.
     fn group(&self, name: &str) -> io::Result<Option<u32>>;
     /// Reads the cluster key from its file.
     fn key(&self, path: &Path) -> Result<KeyFile, KeyFileError>;
@@ -58,8 +58,8 @@ impl Host for ThisHost {
     }
 }
 
-/// Whether an interface has this address. With `net.ipv4.ip_nonlocal_bind`, which load balancers need, a socket can be bound to
-/// any address, also to those of the other nodes.
+/// Whether an interface has this address. With `net.ipv4.ip_nonlocal_bind`, which load balancers need, a socket can be bound
+/// to any address, including those of the other nodes.
 fn has_interface(address: IpAddr) -> bool {
     // All of 127.0.0.0/8 belongs to this machine, and only 127.0.0.1 is listed.
     if address.is_loopback() {

@@ -1,7 +1,8 @@
-//! The line with which a new machine joins a cluster: where a node listens for it, and a secret that works once.
+//! The invitation string that a new machine uses to join a cluster: the addresses on which a node listens, and a
+//! single-use secret.
 //!
 //! `corosyncctl node add` prints it, and `corosync join` reads it. It consists of lower-case letters and digits, 5 bits
-//! each, so that it survives shells, chats and telephones:
+//! each, so that it can be pasted into a shell or chat, or read over the phone:
 //!
 //! | bytes | field     | note                                                         |
 //! |--------|-----------|--------------------------------------------------------------|
@@ -19,7 +20,7 @@ use zeroize::Zeroizing;
 /// The content of the line.
 #[derive(Clone, Eq, PartialEq)]
 pub struct InvitationLine {
-    /// What the machine must know.
+    /// The secret that the joining machine must know.
     pub secret: Zeroizing<[u8; 16]>,
     /// The node's addresses by link, at least one.
     pub addresses: Vec<(u8, SocketAddr)>,
@@ -31,15 +32,15 @@ impl std::fmt::Debug for InvitationLine {
     }
 }
 
-/// Why a text is no invitation.
+/// Why a string is not a valid invitation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 pub enum InvitationError {
-    /// It is incomplete or has a mistake.
+    /// It is incomplete or mistyped.
     #[error(
         "this invitation is incomplete or has a mistake: copy the whole line that `corosyncctl node add` has printed"
     )]
     Damaged,
-    /// A later version has made it.
+    /// It was created by a later version.
     #[error("this invitation comes from a later version of corosync: install that version here, too")]
     Later,
 }
@@ -63,7 +64,7 @@ impl InvitationLine {
         base32().encode(&bytes)
     }
 
-    /// Reads what [`to_text`](Self::to_text) has made. Upper-case letters are accepted, too.
+    /// Parses the output of [`to_text`](Self::to_text). Upper-case letters are accepted, too.
     ///
     /// # Errors
     /// See [`InvitationError`].

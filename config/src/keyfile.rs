@@ -3,7 +3,7 @@
 //! When a new key is distributed (`corosyncctl key rotate`), each node first stores it beside the key file, in the file
 //! [`offered`], encrypted with the current key. When all nodes have it, the key file is replaced, and that file is removed.
 //! No copy of the former key remains. If a change was refused or interrupted, the file stays until the next change. Without
-//! the current key, it is of no use.
+//! the current key, it is useless.
 
 use std::{
     ffi::OsString,
@@ -119,7 +119,7 @@ pub fn offered(path: &Path) -> PathBuf {
     with_ending(path, ".new")
 }
 
-/// One change can begin while the key of the last one is still written.
+/// A change can start while the previous change's key is still being written.
 static CHANGES: Mutex<()> = Mutex::new(());
 
 /// Stores a new key beside the key file `path`, on stable storage. `wrapped`: the key, encrypted with `present`. That is the
@@ -160,7 +160,7 @@ pub fn stored(path: &Path) -> Option<Vec<u8>> {
     Some(wrapped)
 }
 
-/// Puts the key in use into the key file `path`. The replacement is atomic.
+/// Writes the active key to the key file `path`. The replacement is atomic.
 ///
 /// # Errors
 /// If it cannot be replaced.
@@ -175,7 +175,7 @@ pub fn install(path: &Path, (key, fingerprint): (&ClusterKey, Fingerprint)) -> i
     Ok(())
 }
 
-/// Whether a file has this key.
+/// Whether a file contains this key.
 fn has(path: &Path, key: &ClusterKey) -> bool {
     let file = open_regular(path).ok().flatten();
     file.and_then(|mut file| read_key(&mut file).ok()).is_some_and(|stored| stored == key.0)
@@ -184,7 +184,7 @@ fn has(path: &Path, key: &ClusterKey) -> bool {
 /// The permissions of a key file.
 const KEY_MODE: u32 = 0o400;
 
-/// Replaces a file atomically and durably. It gets these permissions.
+/// Replaces a file atomically and durably, with these permissions.
 pub(crate) fn write(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     let temporary = with_ending(path, ".tmp");
     match fs::remove_file(&temporary) {

@@ -98,7 +98,7 @@ pub struct Key {
     pub name: &'static str,
     /// The values that the key accepts.
     pub kind: Kind,
-    /// The meaning of a missing key.
+    /// What applies if the key is missing.
     pub fallback: Fallback,
     /// Where the name comes from.
     pub origin: Origin,
@@ -114,8 +114,8 @@ pub struct Key {
     pub reload: Reloadable,
     /// Whether all nodes must have the same value. A reload compares these values, and is refused if they differ.
     pub common: bool,
-    /// Whether corosync accepts every number: 0 then stands for the default, and a number above the maximum is
-    /// reduced. This applies only to the syntax of `corosync.conf`.
+    /// Whether corosync accepts any number: 0 then stands for the default, and a number above the maximum is reduced.
+    /// This applies only to the syntax of `corosync.conf`.
     pub any_number: bool,
 }
 
@@ -170,7 +170,7 @@ impl Key {
         Self { common: true, ..self }
     }
 
-    /// corosync accepts every number; see [`Key::any_number`].
+    /// corosync accepts any number; see [`Key::any_number`].
     const fn any_number(self) -> Self {
         Self { any_number: true, ..self }
     }
@@ -197,10 +197,10 @@ pub enum Reloadable {
     Always,
     /// A reload changes it for the other nodes of the list. It is refused if it would change this node's own value.
     ForOthers,
-    /// A reload leaves it as it is, and changes all else. The new value takes effect when the node restarts. Nodes with
-    /// different values form one cluster.
+    /// A reload leaves it unchanged and applies everything else. The new value takes effect when the node restarts. Nodes
+    /// with different values can still form one cluster.
     AtRestart,
-    /// A reload is refused if it would change the key. What to do instead.
+    /// A reload is refused if it would change the key. The field says what to do instead.
     Never(&'static str),
 }
 
@@ -214,7 +214,7 @@ pub(crate) const STOP_THIS: &str =
 /// The values that a key accepts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Kind {
-    /// A whole number from `min` to `max`, both included.
+    /// An integer from `min` to `max`, inclusive.
     Integer {
         /// Smallest value.
         min: u64,
@@ -232,7 +232,7 @@ pub enum Kind {
         /// Maximum length in bytes.
         bytes_max: usize,
     },
-    /// A file name. Relative names start at the directory of the configuration file.
+    /// A file name. Relative names are resolved against the directory of the configuration file.
     Path,
     /// An IP address or a host name.
     Address,
@@ -249,15 +249,15 @@ pub enum Kind {
 /// Type of the cmap entry of a key, the same as in corosync.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum MapType {
-    /// An unsigned number of 8 bits.
+    /// An 8-bit unsigned integer.
     U8,
-    /// An unsigned number of 16 bits.
+    /// A 16-bit unsigned integer.
     U16,
-    /// An unsigned number of 32 bits.
+    /// A 32-bit unsigned integer.
     U32,
-    /// An unsigned number of 64 bits.
+    /// A 64-bit unsigned integer.
     U64,
-    /// A signed number of 32 bits.
+    /// A 32-bit signed integer.
     I32,
     /// A string; a boolean becomes `yes` or `no`.
     Text,
@@ -312,8 +312,8 @@ pub enum Origin {
     New,
 }
 
-/// Whether a section or key has an effect. Names of corosync without an effect are accepted, reported with the
-/// reason, and passed on to cmap. All other unknown names are errors.
+/// Whether a section or key has an effect. corosync keys that have no effect here are accepted, reported with the reason,
+/// and passed on to cmap. All other unknown names are errors.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Support {
     /// Supported.

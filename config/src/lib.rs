@@ -1,8 +1,8 @@
 //! Reads `corosync.toml` or `corosync.conf`: returns either a valid configuration or all errors with their positions.
 //!
-//! [`load`] reads a file and the files that belong to it: the key file and the directory `uidgid.d`. It resolves
-//! names, and determines which node of the list this one is. All problems are reported at once, each with its
-//! position. A configuration with errors is never partly used. [`keys`] is the table of all keys.
+//! [`load`] reads a file and the files that belong to it: the key file and the directory `uidgid.d`. It resolves names,
+//! and determines which entry is the local node. All problems are reported at once, each with its position. A
+//! configuration with errors is never partly used. [`keys`] is the table of all keys.
 
 #![forbid(unsafe_code)]
 
@@ -81,9 +81,9 @@ pub fn text_of(path: &Path) -> io::Result<String> {
     read_text(path)
 }
 
-/// Reads and checks a configuration file for a reload. If the daemon has found the file by itself, this differs from [`load`]
-/// in two cases. A `corosync.conf` that was changed after the `corosync.toml` in use is an error: otherwise, the
-/// program that has changed it would believe that the cluster has the change. So is a [`successor`].
+/// Reads and checks a configuration file for a reload. If the daemon chose the file by default, this differs from [`load`] in
+/// two cases. A `corosync.conf` that was changed after the `corosync.toml` in use is an error: otherwise, the program that
+/// has changed it would believe that the cluster has the change. So is a [`successor`].
 ///
 /// # Errors
 /// As for [`load`].
@@ -101,15 +101,15 @@ pub fn load_for_reload(path: &Path, choice: FileChoice) -> Result<Config, Diagno
     load(path)
 }
 
-/// The `corosync.toml` that has appeared beside a `corosync.conf` in use: the next start reads it. `choice`: how the daemon has
-/// chosen `path`.
+/// The `corosync.toml` that has appeared beside a `corosync.conf` in use: the next start reads it. `choice`: how the daemon
+/// chose `path`.
 pub fn next_file(path: &Path, choice: FileChoice) -> Option<PathBuf> {
     let next = path.with_file_name(NATIVE);
     let is_read = choice == FileChoice::Found && path.file_name()? == CONF && next.symlink_metadata().is_ok();
     is_read.then_some(next)
 }
 
-/// The problem with a `corosync.conf` in use if there is a [`next_file`]: it would undo a change of the old one.
+/// The problem with a `corosync.conf` in use if there is a [`next_file`]: it would undo changes made to the old file.
 pub fn successor(path: &Path, choice: FileChoice) -> Option<Diagnostics> {
     let next = next_file(path, choice)?;
     let mut report = Report::default();
@@ -141,10 +141,10 @@ fn start_of(path: &Path) -> Location {
     Location { file: path.to_string_lossy().into(), line: 1, column: 1 }
 }
 
-/// The warning about a file that all users may write.
+/// The warning about a world-writable file.
 const EXPOSED: &str = "this file is world-writable, so any user can grant themselves access: chmod o-w";
 
-/// The version of corosync whose files and interfaces this project has.
+/// The corosync version whose files and interfaces this project is compatible with.
 pub const COROSYNC_VERSION: &str = "3.1.10";
 
 /// The name of a configuration file in TOML.
@@ -175,7 +175,8 @@ fn unreadable(file_name: &str, error: &io::Error) -> Diagnostics {
     Diagnostics::from(report)
 }
 
-/// Checks the text of a configuration. Relative file names start at `directory`, which may also contain `uidgid.d`.
+/// Checks the text of a configuration. Relative file names are resolved against `directory`, which may also contain
+/// `uidgid.d`.
 ///
 /// # Errors
 /// As for [`load`].

@@ -17,13 +17,13 @@ use crate::{
     keyfile::{sync_directory, with_ending, write},
 };
 
-/// One change can begin while the files of the last one are still written.
+/// A change can start while the previous change's files are still being written.
 static CHANGES: Mutex<()> = Mutex::new(());
 
 /// Permissions of a configuration file that does not exist yet.
 const MODE: u32 = 0o644;
 
-/// The file with the last text.
+/// The file with the previous text.
 pub fn old(path: &Path) -> PathBuf {
     with_ending(path, ".old")
 }
@@ -38,7 +38,7 @@ pub fn store(path: &Path, text: &str) -> io::Result<()> {
     write(&with_ending(&path, ".new"), text.as_bytes(), mode(&path))
 }
 
-/// Puts the stored text into the file, and keeps the last one beside it.
+/// Installs the stored text as the file, and keeps the previous version beside it.
 ///
 /// # Errors
 /// If the file cannot be replaced. It is left unchanged.
@@ -53,7 +53,7 @@ pub fn install(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes this text into the file, and keeps the last one beside it. The file need not exist.
+/// Writes this text to the file, and keeps the previous version beside it. The file need not exist.
 ///
 /// # Errors
 /// If the file cannot be replaced. It is left unchanged.
@@ -64,7 +64,7 @@ pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     write(&path, text.as_bytes(), mode(&path))
 }
 
-/// Replaces the file of a node that was removed from its cluster by comments that say so. The daemon does not start
+/// Replaces the file of a node that was removed from its cluster with comments that say so. The daemon does not start
 /// with it, and [`is_vacant`] is true for it.
 ///
 /// # Errors
@@ -88,7 +88,7 @@ pub fn is_vacant(directory: &Path) -> bool {
     })
 }
 
-/// The file itself, if `path` is a link to it.
+/// The file itself, if `path` is a symlink to it.
 fn target(path: &Path) -> PathBuf {
     fs::canonicalize(path).unwrap_or_else(|_| path.to_owned())
 }

@@ -16,7 +16,7 @@ use crate::diagnostic::Diagnostic;
 pub struct Config {
     /// The name of the file.
     pub file: PathBuf,
-    /// How the daemon has chosen it. A reload does not change this.
+    /// How the daemon chose it. A reload does not change this.
     pub choice: FileChoice,
     /// The text of the file.
     pub text: Arc<str>,
@@ -52,7 +52,7 @@ impl Config {
         self.quorum.is_none() && self.cluster.nodes.len() > 1
     }
 
-    /// `totem.config_version`: grows with each change that `corosyncctl` makes. 0 without one.
+    /// `totem.config_version`: increases with each change that `corosyncctl` makes. 0 without one.
     pub fn version(&self) -> u64 {
         let version = self.entries.iter().find(|(name, _)| name == "totem.config_version");
         match version {
@@ -63,14 +63,14 @@ impl Config {
 
     /// The configuration as cmap entries, with corosync's names and types, sorted by name.
     ///
-    /// Contains all keys of the file, also those without an effect. Of the keys that the file does not have, only
+    /// Contains all keys of the file, including those without an effect. Of the keys that the file does not have, only
     /// those that clients rely on are included. `runtime.config.totem.*` are the values in use, and
     /// `config.restart_needed` names the keys whose values in the file take effect only when the node restarts.
     pub fn cmap_entries(&self) -> impl Iterator<Item = (&str, &TypedValue)> {
         self.entries.iter().map(|(name, value)| (name.as_str(), value))
     }
 
-    /// Uses this cluster key in place of the one in the key file. Without effect if the cluster has no key.
+    /// Uses this cluster key in place of the one in the key file. Does nothing if the cluster has no key.
     pub fn set_key(&mut self, key: ClusterKey) {
         let protection = &mut self.executive.links.protection;
         *protection = match protection {
@@ -80,7 +80,7 @@ impl Config {
         };
     }
 
-    /// Takes over the values of `running` for all keys that change only when the node restarts.
+    /// Copies the values from `running` for all keys that change only when the node restarts.
     pub(crate) fn keep_until_restart(&mut self, running: &Self) {
         let (was, is) = (&running.executive, &mut self.executive);
         is.links.netmtu = was.links.netmtu;
@@ -138,7 +138,7 @@ pub enum TypedValue {
     String(String),
 }
 
-/// The section `quorum`, without contradictions. See votequorum(5).
+/// The section `quorum`, with conflicts resolved. See votequorum(5).
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct QuorumSettings {
     /// The votes when all nodes are present: `expected_votes`, or else the sum of the votes of all nodes and of the
@@ -212,8 +212,8 @@ pub struct NodeSettings {
     pub node: NodeId,
     /// `name`, or the text of the node's first address if it has no name.
     pub name: String,
-    /// `ring0_addr` to `ring7_addr`: where the other nodes reach the node. At least one address, each with the port of
-    /// its link.
+    /// `ring0_addr` to `ring7_addr`: the addresses at which the other nodes reach the node. At least one address, each
+    /// with the port of its link.
     pub addresses: Addresses,
     /// Where the node binds its sockets: the same, except for links with `ring0_bind` to `ring7_bind`.
     pub bound: Addresses,
@@ -262,7 +262,7 @@ pub struct LoggingSettings {
     pub logfile_level: LogLevel,
     /// `syslog_priority`: the lowest level that is written to syslog.
     pub syslog_level: LogLevel,
-    /// `syslog_facility`, as syslog(3) numbers it.
+    /// `syslog_facility`, as a syslog(3) facility number.
     pub syslog_facility: u8,
     /// `fileline`: whether log lines contain the source file and line number.
     pub fileline: bool,
@@ -332,7 +332,7 @@ pub enum LogLevel {
     Info,
     /// Internal decisions.
     Debug,
-    /// Single frames.
+    /// Individual frames.
     Trace,
 }
 

@@ -13,7 +13,7 @@ pub(crate) use self::sendmmsg::{Message, PerMessage, send};
 pub(crate) fn ticks() -> Option<u64> {
     #[cfg(target_arch = "x86_64")]
     {
-        // SAFETY: each x86-64 CPU has this instruction. It reads a register and accesses no memory.
+        // SAFETY: every x86-64 CPU has this instruction. It reads a register and accesses no memory.
         Some(unsafe { std::arch::x86_64::_rdtsc() })
     }
     #[cfg(not(target_arch = "x86_64"))]
@@ -21,7 +21,7 @@ pub(crate) fn ticks() -> Option<u64> {
 }
 
 /// Gives the calling thread its own descriptor table, a copy of the current one. If a disk never responds, not even
-/// SIGKILL ends the thread that waits for it. With its own table, this thread does not keep sockets open that the
+/// SIGKILL terminates the thread that waits for it. With its own table, this thread does not keep sockets open that the
 /// next daemon needs.
 ///
 /// Call this at the start of a thread, before sockets exist. The thread may use only descriptors that are open now or
@@ -65,7 +65,7 @@ pub(crate) fn schedule_real_time() -> io::Result<()> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Locks pages in memory from their first use until the process ends.
+/// Locks pages in memory from their first use until the process exits.
 ///
 /// # Errors
 ///
@@ -83,10 +83,10 @@ pub(crate) fn lock_memory() -> io::Result<()> {
 pub(crate) fn keep_freed_memory() {
     #[cfg(target_env = "gnu")]
     {
-        // Each larger block is a mapping of its own. Messages are smaller, and the send queue has 8 MiB.
+        // Each larger block gets its own mapping. Messages are smaller, and the send queue has 8 MiB.
         const BLOCK_BYTES_MAX: libc::c_int = 2 << 20;
         const KEPT_BYTES_MAX: libc::c_int = 16 << 20;
-        // SAFETY: the call changes a number of the allocator, and takes no pointers.
+        // SAFETY: the call changes an allocator parameter, and takes no pointers.
         unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, BLOCK_BYTES_MAX) };
         // SAFETY: as above.
         unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, KEPT_BYTES_MAX) };

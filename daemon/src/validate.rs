@@ -48,7 +48,8 @@ fn print(diagnostic: &Diagnostic) {
     }
 }
 
-/// The problem with its line of `source`, underlined. `None` if it has no line of its own, or the file has changed.
+/// The problem with its line of `source`, underlined. `None` if it does not refer to a specific line, or the file has
+/// changed.
 fn underlined(diagnostic: &Diagnostic, source: &str) -> Option<String> {
     let location = &diagnostic.location;
     if (location.line, location.column) == (1, 1) {

@@ -246,7 +246,7 @@ fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     }
 }
 
-/// Prints why the nodes have refused a reload. `done` is the name in JSON for what has not been done.
+/// Prints why the nodes have refused a reload. `done` is the JSON key for the action that did not happen.
 fn tell_refusals(daemon: &Daemon, as_json: bool, done: &str, text: &str) -> Result<Exit, Failure> {
     let refusals = last_reload::refusals(&daemon.cmap()?)?;
     print(

@@ -12,7 +12,7 @@ use crate::node_list::text;
 /// The reasons of each node that has refused it, by nodeid.
 ///
 /// # Errors
-/// Those of [`Client::entries`].
+/// The errors of [`Client::entries`].
 pub(crate) fn refusals(map: &Client) -> Result<BTreeMap<u32, Vec<String>>, Error> {
     const PREFIX: &str = "config.reload_error.";
     let entries = map.entries(PREFIX)?;
@@ -32,7 +32,7 @@ pub(crate) fn listed(refusals: &BTreeMap<u32, Vec<String>>) -> String {
 /// Removed nodes that are still running: the new configuration takes effect when corosync has stopped on them.
 ///
 /// # Errors
-/// Those of [`Client::get`].
+/// The errors of [`Client::get`].
 pub(crate) fn waits_for(map: &Client) -> Result<Vec<u32>, Error> {
     let nodes = text(map, "config.reload_waits_for")?;
     Ok(nodes.iter().flat_map(|nodes| nodes.split(", ")).filter_map(|node| node.parse().ok()).collect())

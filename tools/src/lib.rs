@@ -110,7 +110,7 @@ fn say(line: &str) {
     let _ = writeln!(io::stderr(), "{line}");
 }
 
-/// Parses a positive number in the way of corosync's tools.
+/// Parses a positive number as corosync's tools do.
 fn positive(text: &str) -> Option<u32> {
     text.trim().parse().ok().filter(|&number| number > 0)
 }

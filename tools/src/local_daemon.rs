@@ -22,7 +22,7 @@ pub(crate) struct Daemon {
 /// Exit status if the daemon stays busy: corosync's number for `CS_ERR_TRY_AGAIN`.
 pub(crate) const BUSY: u8 = 6;
 
-/// The shortest time in which a connection has to be answered.
+/// The minimum timeout for the daemon to answer a connection.
 const ANSWER_MIN: Duration = Duration::from_secs(1);
 
 impl Daemon {
@@ -72,8 +72,8 @@ impl Daemon {
 }
 
 impl Daemon {
-    /// The failure of a call. If the daemon was busy all the time, a second line says what the node waits for, and the
-    /// exit status is [`BUSY`].
+    /// The failure of a call. If the daemon was busy throughout, a second line says what the node waits for, and the exit
+    /// status is [`BUSY`].
     pub(crate) fn failure(&self, message: impl Display, error: &Error) -> Failure {
         if !matches!(error, Error::Service(CsError::TryAgain)) {
             return Failure::new(message);

@@ -31,7 +31,7 @@ pub(crate) type Nodes = BTreeMap<u32, Node>;
 /// Reads the nodes from `nodelist.node.*`.
 ///
 /// # Errors
-/// Those of [`Client::entries`].
+/// The errors of [`Client::entries`].
 pub(crate) fn nodes(cmap: &Client) -> Result<Nodes, Error> {
     Ok(collect(cmap.entries(PREFIX)?.iter().map(|(key, value)| (key.as_str(), value))))
 }
@@ -39,7 +39,7 @@ pub(crate) fn nodes(cmap: &Client) -> Result<Nodes, Error> {
 /// The value of a text key. `None` if the key does not exist or has another type.
 ///
 /// # Errors
-/// Those of [`Client::get`]. A missing key is not an error.
+/// The errors of [`Client::get`]. A missing key is not an error.
 pub(crate) fn text(cmap: &Client, key: &str) -> Result<Option<String>, Error> {
     match cmap.get(key) {
         Ok(value) => Ok(value.as_str().map(str::to_owned)),

@@ -16,12 +16,12 @@ pub(crate) struct Interfaces {
     pub(crate) ports: [u16; LinkId::COUNT],
     /// The priority of each link, by number.
     pub(crate) priorities: [u8; LinkId::COUNT],
-    /// Where the file has a section for a link.
+    /// The position of each link's section in the file.
     pub(crate) locations: BTreeMap<LinkId, Location>,
 }
 
 impl Interfaces {
-    /// Reads the sections. An invalid value was reported, and then the result is not used.
+    /// Reads the sections. Invalid values have already been reported; in that case the result is not used.
     pub(crate) fn read(document: &Document, report: &mut Report) -> Self {
         let first = document.once("totem").integer("mcastport").value;
         let mut interfaces = Self {

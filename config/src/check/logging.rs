@@ -9,13 +9,13 @@ use crate::{
     settings::{LogLevel, LoggingSettings, Subsystem, Timestamp},
 };
 
-/// Checks the section and its subsections. Relative file names start at `directory`.
+/// Checks the section and its subsections. Relative file names are resolved against `directory`.
 pub(crate) fn check(document: &Document, directory: &Path, report: &mut Report) -> LoggingSettings {
     let section = document.once("logging");
     let (to_stderr, to_syslog) = (section.boolean("to_stderr").value, section.boolean("to_syslog"));
     LoggingSettings {
         to_stderr,
-        // As in corosync, a file that only switches standard error off has a log nevertheless.
+        // As in corosync, logging stays enabled if the file only turns off standard error.
         to_syslog: to_syslog.value || !to_stderr && !to_syslog.is_given(),
         level: level(&section, report).unwrap_or_default(),
         timestamp: match section.text("timestamp").value.as_str() {

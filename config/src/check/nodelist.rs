@@ -1,5 +1,5 @@
-//! Checks the node list: numbers, names and addresses must be unique, and every pair of nodes needs a common link.
-//! Determines which node of the list is this one.
+//! Checks the node list: node ids, names and addresses must be unique, and every pair of nodes needs a common link.
+//! Determines which entry is the local node.
 
 use std::{
     collections::BTreeMap,
@@ -27,9 +27,9 @@ pub(crate) const NODES_MAX: usize = 128;
 #[derive(Clone, Copy, Debug)]
 struct Keys {
     link: LinkId,
-    /// Where the other nodes reach the node.
+    /// The address at which the other nodes reach the node.
     address: &'static str,
-    /// Where the node binds.
+    /// The address that the node binds.
     bind: &'static str,
 }
 
@@ -113,8 +113,8 @@ fn no_nodes(dialect: Dialect) -> &'static str {
     }
 }
 
-/// Warns about links that only some nodes have: an address may be forgotten. Also about settings of links that no node
-/// has.
+/// Warns about links that only some nodes have: an address may have been forgotten. Also warns about settings of links
+/// that no node has.
 fn gaps(sections: &[Found], interfaces: &Interfaces, report: &mut Report) {
     for Keys { link, address, .. } in Keys::all() {
         let have = sections.iter().filter(|node| node.has(address)).count();
@@ -136,7 +136,7 @@ fn gaps(sections: &[Found], interfaces: &Interfaces, report: &mut Report) {
 /// A node, with the positions of its addresses in the file.
 struct Node {
     settings: NodeSettings,
-    /// How messages name it.
+    /// The name used in messages.
     label: String,
     location: Location,
     homes: Vec<Home>,
@@ -151,7 +151,7 @@ struct Home {
     bound: SocketAddr,
 }
 
-/// The nodes checked so far, and the numbers, names and addresses in use.
+/// The nodes checked so far, and the ids, names and addresses in use.
 #[derive(Default)]
 struct List {
     nodes: Vec<Node>,
@@ -162,7 +162,7 @@ struct List {
     keys: BTreeMap<IpAddr, (&'static str, Owner)>,
 }
 
-/// The node that already uses a number, name or address.
+/// The node that already uses an id, name or address.
 #[derive(Clone)]
 struct Owner {
     label: String,
@@ -279,7 +279,7 @@ impl List {
         Some(Home { link: keys.link, location, text: text.value, address, bound })
     }
 
-    /// Warns if an address is there on two links.
+    /// Warns if the same address is used on two links.
     fn compare_links(
         &mut self,
         key: &'static str,
@@ -297,7 +297,7 @@ impl List {
         }
     }
 
-    /// The number of a node without `nodeid`: its IPv4 address, as in corosync, even if the node is reached at an IPv6 address.
+    /// The id of a node without `nodeid`: its IPv4 address, as in corosync, even if the node is reached at an IPv6 address.
     /// `None` after an error was reported.
     fn number(
         &mut self,
@@ -327,8 +327,8 @@ impl List {
     }
 }
 
-/// Records the node that uses a number, name or address. Reports an error if another node already uses it, and then
-/// returns `false`.
+/// Records the node that uses an id, name or address. Reports an error if another node already uses it, and then returns
+/// `false`.
 fn claim<K: Ord>(
     owners: &mut BTreeMap<K, Owner>,
     thing: K,
@@ -345,12 +345,12 @@ fn claim<K: Ord>(
     true
 }
 
-/// Resolves the addresses of the nodes, and computes their missing numbers.
+/// Resolves the addresses of the nodes, and computes their missing node ids.
 struct Resolver<'a> {
     host: &'a dyn Host,
     interfaces: &'a Interfaces,
     ip_version: Setting<String>,
-    /// Whether the highest bit of a number that is computed from an address is cleared.
+    /// Whether to clear the highest bit of a node id that is computed from an address.
     clear_high_bit: bool,
 }
 
@@ -405,7 +405,7 @@ fn usable(address: IpAddr) -> bool {
     !address.is_unspecified() && !address.is_multicast() && !broadcast
 }
 
-/// Determines which node of the list is this one.
+/// Determines which entry of the list is the local node.
 fn local<'n>(
     nodes: &'n [Node],
     local_nodeid: &Setting<u64>,
@@ -503,8 +503,8 @@ fn one_family(nodes: &[Node], report: &mut Report) {
     }
 }
 
-/// Warns about a loopback address on a link to other machines: they cannot reach it. A system may give it to its own host name, in
-/// `/etc/hosts`, and then only this node reads it in the list.
+/// Warns about a loopback address on a link to other machines: they cannot reach it. A system may map its own host name to
+/// loopback in `/etc/hosts`, in which case only this node resolves the entry that way.
 fn loopback(nodes: &[Node], report: &mut Report) {
     let homes = || nodes.iter().flat_map(|node| &node.homes);
     let is_loopback = |home: &Home| home.address.ip().is_loopback();

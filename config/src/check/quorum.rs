@@ -1,9 +1,9 @@
 //! Checks the section `quorum`. Most rules are those of [`votes::Options`]; this module adds the positions in the
 //! file.
 //!
-//! It also checks what depends on the file: keys without an effect, nodes that are not in the list, numbers of votes
-//! that can never be reached, and settings that corosync-qdevice rejects. Where features exclude each other, the one
-//! that gives quorum to fewer partitions stays on: tools write such files for a moment, and corosync runs with them.
+//! It also checks what depends on the file: keys without an effect, nodes that are not in the list, vote counts that can
+//! never be reached, and settings that corosync-qdevice rejects. Where features exclude each other, the one that gives
+//! quorum to fewer partitions stays on: tools write such files temporarily, and corosync runs with them.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -45,7 +45,7 @@ pub(crate) fn check(
     Checker { cluster, section: &section, device, net, report }.check()
 }
 
-/// The special features that are on, without contradictions.
+/// The special features that are enabled, with conflicts resolved.
 struct Features {
     two_node: bool,
     wait_for_all: Option<bool>,
@@ -123,7 +123,7 @@ impl Checker<'_> {
         }
         if features.two_node && self.cluster.nodes.len() == 2 {
             if features.tie_breaker.is_some() {
-                // As in corosync, which also keeps the waiting that two_node has enabled.
+                // As in corosync, which also keeps the wait_for_all that two_node has enabled.
                 self.turned_off("two_node", &mut features.two_node, "auto_tie_breaker");
                 features.wait_for_all = features.wait_for_all.or(Some(true));
             } else {
@@ -291,7 +291,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Reports numbers of votes with which the cluster could never be quorate.
+    /// Reports vote counts with which the cluster could never be quorate.
     fn reachable(&mut self, settings: &votes::Settings, options: &Options) {
         let expected = settings.voter_set.expected;
         let total = settings.voter_set.total() + settings.device.map_or(0, |device| device.votes);
@@ -367,7 +367,7 @@ impl Checker<'_> {
         location.unwrap_or_else(|| self.section.location.clone())
     }
 
-    /// The position of a key, if the section or that of the device has it.
+    /// The position of a key, if this section or the device section has it.
     fn location(&self, name: &str) -> Option<Location> {
         let mut given = [Some(self.section), self.device].into_iter().flatten().flat_map(Found::given);
         given.find(|(key, ..)| key.name == name).map(|(_, location, _)| location.clone())

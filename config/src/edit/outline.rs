@@ -14,7 +14,7 @@ use crate::parser::{conf_syntax, tree::Dialect};
 pub(super) struct Part {
     /// Full name, such as `nodelist.node`.
     pub(super) path: String,
-    /// Its lines, from its header on. In corosync.toml, sections inside it are not among them.
+    /// Its lines, starting at its header. In corosync.toml, subsections are not included.
     pub(super) lines: Range<usize>,
     /// Where a new key goes: the start of a line. `None` if the section has no lines of its own, as in `totem.token=1`
     /// at the start of a TOML file.
@@ -194,7 +194,7 @@ fn lines_of(text: &str, range: &Range<usize>) -> Range<usize> {
     start..end
 }
 
-/// The spaces at the beginning of these lines.
+/// The indentation of these lines.
 fn indent(text: &str, lines: &Range<usize>) -> String {
     text[lines.clone()].chars().take_while(|letter| [' ', '\t'].contains(letter)).collect()
 }

@@ -60,7 +60,7 @@ pub(super) const fn address(name: &'static str) -> Key {
     key(name, Kind::Address)
 }
 
-/// A key for the address of a node on a further link.
+/// A key for the address of a node on an additional link.
 pub(super) const fn link_address(name: &'static str, example: &'static str, doc: &'static str) -> Key {
     address(name).absent("the node does not have this link", example).reloads().common().doc(doc)
 }
@@ -87,12 +87,12 @@ pub(super) const fn tie_breaker(name: &'static str) -> Key {
     key(name, Kind::TieBreaker)
 }
 
-/// A key of corosync that this daemon does not need.
+/// A corosync key that this daemon does not need.
 pub(super) const fn no_effect(name: &'static str, reason: &'static str) -> Key {
     Key { support: Support::Moot(reason), ..key(name, Kind::Any) }
 }
 
-/// A key of corosync that this daemon rejects.
+/// A corosync key that this daemon rejects.
 pub(super) const fn refused(name: &'static str, reason: &'static str) -> Key {
     Key { support: Support::Refused(reason), ..key(name, Kind::Any) }
 }

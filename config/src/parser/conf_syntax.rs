@@ -2,7 +2,7 @@
 //! begin with `#`. See corosync.conf(5).
 //!
 //! The parser reads all lines in one pass, without recursion, and reports every invalid line. Alternative names that
-//! corosync accepts are replaced by the usual ones ([`ALIASES`]).
+//! corosync accepts are replaced by the canonical ones ([`ALIASES`]).
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -12,7 +12,7 @@ use crate::diagnostic::{Location, Report, quoted};
 /// Maximum nesting depth of sections. Valid files need three levels.
 const DEPTH_MAX: usize = 8;
 
-/// Alternative names of corosync: a key, or one value of a key, that has another name in the table of keys.
+/// Alternative names that corosync accepts: a key, or one value of a key, that has another name in the table of keys.
 const ALIASES: &[Alias] = &[
     Alias { section: "totem.interface", name: "ringnumber", value: None, new_name: "linknumber" },
     Alias { section: "logging", name: "to_file", value: None, new_name: "to_logfile" },

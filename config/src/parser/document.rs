@@ -31,7 +31,7 @@ pub(crate) fn dialect_of(path: &Path, text: &str) -> Dialect {
     }
 }
 
-/// The error message for a file that has the other syntax.
+/// The error message for a file that uses the other syntax.
 fn other_syntax(dialect: Dialect, text: &str) -> Option<&'static str> {
     match dialect {
         Dialect::Toml if conf_syntax::is_text_of_it(text) => Some(
@@ -305,7 +305,7 @@ impl Reader<'_> {
 
     fn unknown(&mut self, item: &Item<'_>, section: &Section) {
         if self.report.is_full() {
-            // It is only counted, so it needs no message.
+            // The problem is only counted, so it needs no message.
             return match self.dialect {
                 Dialect::Conf => self.report.warning(&item.location, ""),
                 Dialect::Toml => self.report.error(&item.location, ""),
@@ -324,7 +324,7 @@ impl Reader<'_> {
             message.push_str(&format!("; it belongs to {}", home.header()));
         }
         match self.dialect {
-            // corosync ignores it, and a cluster that runs today must start.
+            // corosync ignores it, and an existing cluster must still start.
             Dialect::Conf => self.report.warning(&item.location, message),
             Dialect::Toml => self.report.error(&item.location, message),
         }

@@ -62,7 +62,7 @@ pub(crate) fn convert(key: &Key, scalar: Scalar<'_>) -> Result<Meaning, String> 
     }
 }
 
-/// Makes a relative file name absolute, starting at `directory`.
+/// Makes a relative file name absolute, relative to `directory`.
 pub(crate) fn absolute(directory: &Path, path: &str) -> PathBuf {
     let path = directory.join(path);
     std::path::absolute(&path).unwrap_or(path)
@@ -194,7 +194,7 @@ pub(crate) fn from_text(key: &Key, text: &str) -> Result<Value, String> {
     }
 }
 
-/// The usual name of a syslog priority that has two. corosync accepts both, in any case.
+/// The canonical name of a syslog priority that has two. corosync accepts both, case-insensitively.
 fn usual<'t>(text: &'t str, choices: &[&'static str]) -> &'t str {
     let usual = match text.to_ascii_lowercase().as_str() {
         "panic" => "emerg",
@@ -265,7 +265,7 @@ fn choice(key: &Key, text: &str, choices: &[&str]) -> Result<String, String> {
     Err(format!("{} is {}, but must be {}", key.name, quoted(text), alternatives(choices)))
 }
 
-/// Checks `lowest`, `highest`, or a list of nodeids; the result has one space between the numbers.
+/// Checks `lowest`, `highest`, or a list of nodeids; the result has one space between the ids.
 fn tie_breaker(key: &Key, text: &str) -> Result<String, String> {
     if text == "lowest" || text == "highest" {
         return Ok(text.to_owned());

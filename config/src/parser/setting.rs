@@ -28,7 +28,7 @@ pub(crate) struct Other {
     pub(crate) text: String,
 }
 
-/// The content of the file for one key.
+/// What the file contains for one key.
 #[derive(Clone, Debug)]
 pub(crate) enum Entry {
     /// A valid value with its position.

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A description of the problem, and when it was made.
+/// A description of the problem, and when it was last updated.
 #[derive(Debug, Default)]
 pub(super) struct Health(Option<(String, Instant)>);
 

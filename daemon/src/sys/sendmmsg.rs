@@ -34,9 +34,9 @@ struct SegmentControl {
 
 impl SegmentControl {
     fn new(segment: u16) -> Self {
-        // SAFETY: the structure has only integers.
+        // SAFETY: the structure contains only integers.
         let mut header: libc::cmsghdr = unsafe { zeroed() };
-        // SAFETY: this computes a number.
+        // SAFETY: pure arithmetic.
         header.cmsg_len = unsafe { libc::CMSG_LEN(size_of::<u16>() as _) } as _;
         header.cmsg_level = libc::SOL_UDP;
         header.cmsg_type = libc::UDP_SEGMENT;
@@ -44,7 +44,7 @@ impl SegmentControl {
     }
 }
 
-/// Sends messages in their order. Returns how many were sent, which is at least one.
+/// Sends messages in order. Returns how many were sent, which is at least one.
 ///
 /// # Errors
 ///
@@ -74,7 +74,7 @@ fn header(
     slice: &mut libc::iovec,
     control: Option<&mut SegmentControl>,
 ) -> libc::mmsghdr {
-    // SAFETY: the structure has only integers and pointers, and null pointers are valid in it.
+    // SAFETY: the structure contains only integers and pointers, and null pointers are valid in it.
     let mut header: libc::mmsghdr = unsafe { zeroed() };
     let message = &mut header.msg_hdr;
     message.msg_name = address.as_ptr().cast_mut().cast();

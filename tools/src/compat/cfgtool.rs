@@ -234,7 +234,7 @@ fn shutdown(daemon: &Daemon, force: bool) -> Result<u8, Failure> {
     writeln!(io::stdout(), "Shutting down corosync")?;
     let how = if force { Shutdown::Regardless } else { Shutdown::Request };
     match cfg.shutdown(how) {
-        // The daemon may end before its reply arrives.
+        // The daemon may exit before its reply arrives.
         Ok(()) | Err(Error::Disconnected) => Ok(0),
         Err(error) => Err(Failure::new(format_args!("Could not shutdown (error = {})", error.code() as i32))),
     }

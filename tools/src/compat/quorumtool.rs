@@ -172,8 +172,8 @@ impl Printer<'_> {
         out.flush()
     }
 
-    /// Gives nodes without a name in the configuration the host names of their addresses, as corosync's tool does. JSON
-    /// has the configuration's names only.
+    /// Names nodes that have no configured name by reverse lookup of their addresses, as corosync's tool does. JSON
+    /// output uses only configured names.
     fn name(&mut self, report: &mut Report) {
         if self.style.addresses {
             report.members.iter_mut().for_each(|member| self.services.resolve(member));

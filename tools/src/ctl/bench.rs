@@ -44,7 +44,7 @@ const SMALL: usize = 64;
 /// Size of large messages in bytes.
 const LARGE: usize = 64 * 1024;
 
-/// The parts of the time for round trips, small and large messages, in tenths.
+/// The share of the run time spent on round trips, small messages and large messages, in tenths.
 const PARTS: [u32; 3] = [2, 3, 5];
 
 /// What was measured.
@@ -96,7 +96,7 @@ fn measure(
     Ok(Results { members: snapshot.members.len(), round_trips, small, large, limit })
 }
 
-/// The most bytes in flight: a share of what all nodes together may send in one rotation of the token.
+/// Maximum bytes in flight: a share of what all nodes together may send in one rotation of the token.
 fn in_flight_max(bench: &Bench, daemon: &Daemon, snapshot: &Snapshot) -> Result<usize, Failure> {
     const WINDOW: u32 = 512;
     const FRAME_BYTES: u32 = 1_400;
@@ -108,7 +108,7 @@ fn in_flight_max(bench: &Bench, daemon: &Daemon, snapshot: &Snapshot) -> Result<
     Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
-/// A user that may only read cannot send.
+/// A read-only user cannot send.
 fn explain(error: Error) -> Failure {
     match error {
         Error::Service(CsError::Access) => Failure::new(
@@ -161,7 +161,7 @@ impl Results {
     }
 }
 
-/// The line that says what is measured now.
+/// The progress line that shows the current measurement.
 struct Progress {
     is_shown: bool,
 }
@@ -169,7 +169,7 @@ struct Progress {
 impl Progress {
     fn show(&self, what: &str) {
         if self.is_shown {
-            // There is no other place to report an error of this output.
+            // An error writing this output cannot be reported anywhere.
             let _ = write!(io::stderr(), "\r\x1b[K{what} ...");
         }
     }

@@ -1,5 +1,5 @@
-//! Finds the nodes that bad connections have in common. Both ends of a connection report a fault, so it alone does not say
-//! at which end the cause is.
+//! Finds the nodes that faulty connections have in common. Both ends of a connection report a fault, so a single
+//! connection does not show which end causes it.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +11,8 @@ pub(super) fn pair(one: u32, other: u32) -> Pair {
     (one.min(other), one.max(other))
 }
 
-/// The nodes at which the faults of these connections probably are, each with its connections. A connection that has no
-/// end in common with another one counts for both of its nodes.
+/// The nodes that probably cause the faults of these connections, each with its connections. A connection that has no end
+/// in common with another one counts for both of its nodes.
 pub(super) fn ends(mut pairs: BTreeSet<Pair>) -> Vec<(BTreeSet<u32>, BTreeSet<Pair>)> {
     let mut ends = Vec::new();
     while let Some(&(one, other)) = pairs.first() {
@@ -32,7 +32,7 @@ pub(super) fn ends(mut pairs: BTreeSet<Pair>) -> Vec<(BTreeSet<u32>, BTreeSet<Pa
 }
 
 /// Whether these are all connections between `nodes` nodes. Then they have no end in common, but perhaps a switch. Two nodes
-/// have only one connection, so it says nothing.
+/// have only one connection, so nothing can be inferred.
 pub(super) fn are_all(pairs: usize, nodes: usize) -> bool {
     nodes > 2 && pairs == nodes * (nodes - 1) / 2
 }

@@ -101,7 +101,7 @@ pub(super) fn refused(error: EditError) -> Failure {
     Failure::with_code(error, Exit::Config as u8)
 }
 
-/// The configuration file of this node's daemon, with changes that the nodes do not have yet.
+/// The configuration file of this node's daemon, with changes that have not been distributed yet.
 #[derive(Debug)]
 pub(super) struct File {
     pub(super) path: PathBuf,
@@ -110,9 +110,9 @@ pub(super) struct File {
     before: ConfigText,
     /// The version that the daemon uses.
     version: u64,
-    /// The number of this node.
+    /// The id of this node.
     node: u32,
-    /// The nodes that the daemon uses.
+    /// The daemon's active node list.
     running: Nodes,
 }
 
@@ -139,7 +139,7 @@ impl File {
                 return Ok(Self { path, before: text.clone(), text, version, node, running });
             }
             if Instant::now() >= until {
-                // A change of this text would take back later ones on all nodes, and remove nodes that it lacks.
+                // Editing this text would revert later changes on all nodes, and remove the nodes that it lacks.
                 return Err(Failure::with_code(
                     format_args!(
                         "{} has config_version {}, but the cluster uses version {version}: the file is outdated, and \
@@ -156,7 +156,7 @@ impl File {
         }
     }
 
-    /// The index of a node in the list, by its name or number, and its number.
+    /// The index and id of a node in the list, looked up by name or id.
     pub(super) fn find(&self, name: &str) -> Result<(usize, Option<u32>), Failure> {
         let nodes = self.text.nodes();
         let number = |node: &ListedNode| self.number(node);
@@ -169,8 +169,8 @@ impl File {
         Ok((index, nodes.get(index).and_then(number)))
     }
 
-    /// The index of a node that gets another name or address. If the file leaves out its number, the number goes into it:
-    /// otherwise the node would not recognise itself in the new list.
+    /// The index of a node whose name or address is being changed. If the file omits its id, the id is added; otherwise
+    /// the node would not recognise itself in the new list.
     pub(super) fn numbered(&mut self, name: &str) -> Result<usize, Failure> {
         let (index, nodeid) = self.find(name)?;
         if let (Some(nodeid), None) = (nodeid, self.text.nodes()[index].nodeid) {
@@ -179,7 +179,7 @@ impl File {
         Ok(index)
     }
 
-    /// The number of a node. If the file leaves it out, the daemon has computed it from the address.
+    /// The id of a node. If the file omits it, the daemon has computed it from the address.
     fn number(&self, listed: &ListedNode) -> Option<u32> {
         let is_same = |node: &Node| {
             let mut addresses = node.addresses.values();
@@ -218,7 +218,7 @@ impl File {
         Ok(())
     }
 
-    /// Checks that an edited text still lists all nodes that run. Another command takes a node out, after more checks.
+    /// Checks that an edited text still lists all running nodes. Removing a node is a separate command with more checks.
     fn check_kept(&self, daemon: &Daemon) -> Result<(), Failure> {
         let numbers =
             |text: &ConfigText| text.nodes().iter().map(|node| self.number(node)).collect::<Vec<_>>();
@@ -238,8 +238,8 @@ impl File {
         ))
     }
 
-    /// Checks the changed text here and distributes it to all nodes. `None`: they use it. Otherwise nothing has changed, and
-    /// the reasons are printed.
+    /// Checks the changed text here and distributes it to all nodes. `None`: all nodes have applied it. Otherwise nothing
+    /// has changed, and the reasons are printed.
     pub(super) fn distribute(
         &mut self,
         daemon: &Daemon,
@@ -322,11 +322,11 @@ pub(super) fn report(daemon: &Daemon, as_json: bool, text: &str) -> Result<Exit,
     Ok(Exit::Done)
 }
 
-/// Lets the administrator edit a copy of the file, and distributes it to all nodes. The copy stays if the nodes do not take
+/// Lets the administrator edit a copy of the file, and distributes it to all nodes. The copy is kept if the nodes reject
 /// it.
 fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
-    // Otherwise the administrator would type for nothing.
+    // Otherwise the administrator's edits would be wasted.
     force.check(daemon)?;
     let name = file.path.file_name().and_then(OsStr::to_str).unwrap_or("corosync.toml");
     let draft = file.path.with_file_name(format!("edit.{name}"));

@@ -51,7 +51,7 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
             .map_err(|error| Failure::new(format_args!("cannot write {}: {error}", output.display())))?;
         if options.pointer {
             let left = leave_pointer(&options.file, output).map_err(|error| {
-                // Half of the change would be worse than none: the next start would read the new file.
+                // A partial change would be worse than none: the next start would read the new file.
                 let _ = fs::remove_file(output);
                 Failure::new(format_args!("cannot replace {name}: {error}"))
             })?;
@@ -95,15 +95,15 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
     })
 }
 
-/// Replaces the old file by comments that name the new one. Returns the name under which the old text is kept; it must
-/// be free. The old name has a complete file at any time.
+/// Replaces the old file with comments that name the new one. Returns the name under which the old text is kept; that
+/// name must be unused. The old name refers to a complete file at all times.
 fn leave_pointer(old: &Path, new: &Path) -> io::Result<PathBuf> {
     let with = |ending: &str| {
         let mut name = old.as_os_str().to_owned();
         name.push(ending);
         PathBuf::from(name)
     };
-    // The daemon has other texts in files that end in `.new`.
+    // The daemon uses files ending in `.new` for other purposes.
     let (kept, temporary) = (with(".old"), with(".pointer"));
     write_new(&temporary, &pointer(&path::absolute(new)?, &path::absolute(&kept)?))?;
     let replaced = fs::hard_link(old, &kept).and_then(|()| fs::rename(&temporary, old));

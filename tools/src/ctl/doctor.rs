@@ -26,7 +26,7 @@ pub(super) use self::{cluster_facts::reports, facts::Facts};
 use super::{Exit, key::words, print, snapshot::label};
 use crate::{Failure, local_daemon::Daemon};
 
-/// How long to wait for a daemon or for pacemaker. An administrator wants an answer now.
+/// How long to wait for a daemon or for pacemaker. Short, because the command is interactive.
 const ANSWER_SECONDS: u32 = 2;
 
 /// What was found.

@@ -47,22 +47,22 @@ pub(super) struct Row {
     pub(super) on: u32,
     /// The ring that was installed last, for example `1.4c`.
     pub(super) ring: Option<String>,
-    /// The number of messages that were delivered in this ring before.
+    /// The number of messages delivered in this ring before the event.
     pub(super) message: u64,
     /// The kind of event.
     pub(super) kind: String,
     /// Whether an administrator should act.
     pub(super) warning: bool,
-    /// The nodes that it is about. Of a ring: the members of the last ring that it lacks.
+    /// The nodes that the event concerns. For a ring: the members of the previous ring that it lacks.
     pub(super) nodes: Vec<u32>,
     pub(super) link: Option<u8>,
     /// The cause in one word.
     pub(super) cause: Option<String>,
-    /// Of a ring: its members.
+    /// For a ring: its members.
     pub(super) members: Vec<u32>,
-    /// Of a pause: its length.
+    /// For a pause: its duration.
     pub(super) lasted_ms: Option<i64>,
-    /// Of a change of the time of day: by how many milliseconds it is later than before.
+    /// For a wall-clock step: how far the clock moved forward, in milliseconds.
     pub(super) clock_moved_ms: Option<i64>,
     /// The event as a sentence without its subject.
     pub(super) text: String,
@@ -79,13 +79,13 @@ impl Row {
 pub(super) struct Incident {
     /// When it began, in milliseconds since 1970.
     pub(super) time: i64,
-    /// The nodes with which it began.
+    /// The nodes where it started.
     pub(super) nodes: Vec<u32>,
     /// The cause in one word.
     pub(super) cause: String,
     /// The cause in a sentence.
     pub(super) text: String,
-    /// What followed from it, in sentences.
+    /// Its consequences, as sentences.
     pub(super) effects: Vec<String>,
 }
 
@@ -109,7 +109,7 @@ impl Names {
         }
     }
 
-    /// A sentence of another node, with the names of the nodes that it mentions by number.
+    /// Adds node names to a sentence from another node that mentions nodes by id.
     pub(super) fn complete(&self, text: &str) -> String {
         let text = printable(text);
         let (mut out, mut rest) = (String::new(), text.as_str());
@@ -129,7 +129,7 @@ impl Names {
     }
 }
 
-/// What precedes the number of a node in a sentence.
+/// The text that precedes a node id in a sentence.
 const NODE: &str = "node ";
 
 /// The merged history of the cluster.
@@ -149,7 +149,7 @@ impl Timeline {
     /// Fetches and merges the event logs of all nodes.
     pub(super) fn take(period: &Period, daemon: &Daemon) -> Result<Self, Failure> {
         let logs = fetch::logs(period.since.as_millisecond(), &period.state_dir, daemon.instance())?;
-        // Without a daemon, nodes have only numbers.
+        // Without a daemon, only node ids are known.
         let nodes = daemon.cmap().ok().and_then(|map| node_list::nodes(&map).ok()).unwrap_or_default();
         let named = nodes.into_iter().filter_map(|(node, settings)| Some((node, settings.name?)));
         let names = Names(named.collect());
@@ -187,7 +187,7 @@ impl Timeline {
         out + &self.listing()
     }
 
-    /// All events in order. What several nodes have seen at once is one line.
+    /// All events in order. An event that several nodes saw at the same time is shown as one line.
     fn listing(&self) -> String {
         let (mut out, mut day) = (String::new(), String::new());
         let mut rows = self.rows.iter().peekable();
@@ -225,7 +225,7 @@ impl Timeline {
 /// Incidents that are shown as text.
 const INCIDENTS_SHOWN: usize = 20;
 
-/// Rows of several nodes within this time are one line, if they say the same.
+/// Identical rows from several nodes within this time are merged into one line.
 const SAME_MS: i64 = 2_000;
 
 pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
@@ -238,7 +238,7 @@ fn is_same(row: &Row, next: &Row) -> bool {
     next.text == row.text && next.time - row.time <= SAME_MS
 }
 
-/// A local time. An impossible one is shown as its number.
+/// A local time. An out-of-range time is shown as a number.
 pub(super) fn shown(milliseconds: i64, format: &str) -> String {
     match Timestamp::from_millisecond(milliseconds) {
         Ok(time) => time.to_zoned_datetime(TimeZone::system()).strftime(format).to_string(),

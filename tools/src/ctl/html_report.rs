@@ -24,16 +24,16 @@ pub(super) struct Report {
     period: Period,
 }
 
-/// Width of the picture. `page.js` has the same one.
+/// Width of the chart. `page.js` uses the same value.
 const WIDTH: f64 = 1000.0;
 /// Height of the row of one node, and of what it shows.
 const LANE: usize = 54;
 const RING_HEIGHT: usize = 16;
 const QUORUM_HEIGHT: usize = 5;
-/// Number of times below the picture.
+/// Number of time labels below the chart.
 const TICKS: u32 = 5;
 
-/// A shape in the picture that lasts for some time.
+/// A bar in the chart that spans a period of time.
 #[derive(Debug, PartialEq)]
 struct Bar {
     /// The row of the node, from 0.
@@ -103,7 +103,7 @@ fn page(timeline: &Timeline) -> String {
 fn picture(timeline: &Timeline, page: &mut String) {
     let rows = &timeline.rows;
     let (Some(first), Some(last)) = (rows.first(), rows.last()) else {
-        // The script needs a picture.
+        // The script needs a chart.
         *page +=
             "<svg id=\"picture\" data-begin=\"0\" data-end=\"1\"></svg><button id=\"all\">all</button>\n";
         return;
@@ -204,7 +204,7 @@ fn bars(node: u32, lane: usize, rows: &[Row], end: i64) -> Vec<Bar> {
     bars
 }
 
-/// The rows that `begins` selects, each with the time until the next one, or until the daemon has ended.
+/// The rows that `begins` selects, each with the time until the next one, or until the daemon exited.
 fn spans<'a>(
     node: u32,
     own: &[&'a Row],
@@ -214,7 +214,7 @@ fn spans<'a>(
 ) -> Vec<(i64, i64, &'a Row)> {
     let mut spans = Vec::new();
     let mut open: Option<&Row> = None;
-    // If it has crashed, the others have seen when.
+    // If it crashed, the other nodes recorded when.
     let lost = |since: i64, until: i64| {
         let mut others = rows.iter().filter(|row| row.time > since && row.kind == "ring");
         others.find(|row| row.nodes.contains(&node)).map_or(until, |row| row.time.min(until))

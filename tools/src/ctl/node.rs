@@ -162,7 +162,7 @@ fn add(
     Ok(Exit::Done)
 }
 
-/// Checks whether the nodes would accept these addresses, before the administrator goes to the new machine.
+/// Checks whether the nodes would accept these addresses, before the administrator switches to the new machine.
 fn dry_run(
     file: &File,
     index: Option<usize>,
@@ -252,7 +252,7 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
         say("The removed node still has the cluster key. Run `corosyncctl key rotate` to invalidate it.");
     }
     if member == Some(snapshot.node) {
-        // The daemon here is stopping, and answers nothing more.
+        // The local daemon is stopping and no longer responds.
         let text = "this node was removed from the cluster";
         print(as_json, &json!({ "applied": true, "message": text }), &format!("{text}\n"))?;
         return Ok(Exit::Done);
@@ -260,7 +260,7 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     report(daemon, as_json, &format!("{name} was removed from the cluster"))
 }
 
-/// Waits until this node's daemon does not list the node any more.
+/// Waits until this node's daemon no longer lists the node.
 fn wait_until_gone(daemon: &Daemon, nodeid: u32) -> Result<(), Failure> {
     let until = Instant::now() + REMOVAL_MAX;
     while node_list::nodes(&daemon.cmap()?)?.contains_key(&nodeid) {

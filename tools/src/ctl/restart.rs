@@ -33,13 +33,13 @@ pub(crate) struct Restart {
     nodes: Vec<String>,
 }
 
-/// How long a node may take until it is back.
+/// How long a node may take to rejoin.
 const BACK_MAX: Duration = Duration::from_secs(60);
 
 /// How long a node may take to report that it can restart.
 const REPORT_MAX: Duration = Duration::from_secs(5);
 
-/// How often to look for a node or its report.
+/// How often to poll for a node or its report.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long to wait for an answer while this node's own daemon may be restarting, in seconds.
@@ -88,7 +88,7 @@ fn order(snapshot: &Snapshot, names: &[String]) -> Result<Vec<u32>, Failure> {
     Ok(order)
 }
 
-/// Checks that the cluster can do without the node for some seconds, and lets it restart.
+/// Checks that the cluster can tolerate losing the node for a few seconds, and tells it to restart.
 fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure> {
     let snapshot = check(daemon, members, node)?;
     let label = snapshot.label(node);
@@ -106,7 +106,7 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
              release accepts the file, run `systemctl restart corosync` there"
         )));
     }
-    // The node's report can take seconds, in which another member may be lost.
+    // The node's report can take seconds, during which another member may be lost.
     check(daemon, members, node)?;
     let is_own = node == snapshot.node;
     let joins = if is_own { None } else { joins(&map, node)? };
@@ -118,7 +118,7 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
     Ok(Target { node, label, joins })
 }
 
-/// Checks that all members are there, and that the others have quorum without this one.
+/// Checks that all members are present, and that the others have quorum without this one.
 fn check(daemon: &Daemon, members: &[u32], node: u32) -> Result<Snapshot, Failure> {
     let snapshot = Snapshot::take(daemon)?;
     let label = snapshot.label(node);
@@ -140,8 +140,8 @@ fn check(daemon: &Daemon, members: &[u32], node: u32) -> Result<Snapshot, Failur
     Ok(snapshot)
 }
 
-/// Why the node would not come back, as its own daemon reports. It is asked again for some time: a busy one may not report at
-/// once, and a new cluster key may be on its way into the key file. One of an older release never reports.
+/// Why the node would not rejoin, according to its own daemon. The query is retried for a while, because a busy daemon may
+/// not report at once and a new cluster key may not be in the key file yet. A daemon from an older release never reports.
 fn obstacle(cfg: &cfg::Client, map: &cmap::Client, node: u32) -> Result<Option<String>, Error> {
     let until = Instant::now() + REPORT_MAX;
     loop {
@@ -173,11 +173,11 @@ fn refusal(daemon: &Daemon, label: &str, error: &Error) -> Failure {
     Failure::new(format_args!("cannot restart {label}: {why}"))
 }
 
-/// Waits until the node is back. Returns its version.
+/// Waits until the node has rejoined. Returns its version.
 fn wait(daemon: &Daemon, members: &[u32], target: &Target) -> Result<String, Failure> {
     let (daemon, until) = (daemon.within(ANSWER_SECONDS), Instant::now() + BACK_MAX);
     loop {
-        // Meanwhile this node's daemon may be busy or away.
+        // The local daemon may be busy or down in the meantime.
         if let Ok(Some(version)) = returned(&daemon, members, target) {
             return Ok(version);
         }

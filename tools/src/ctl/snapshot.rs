@@ -34,7 +34,7 @@ pub(crate) struct Snapshot {
     pub(crate) nodes: BTreeMap<u32, Node>,
     /// Votes and quorum settings; `None` without a quorum provider.
     pub(crate) votes: Option<Votes>,
-    /// The configuration file that the daemon has read, if it names it.
+    /// The configuration file that the daemon has read, if it reports one.
     pub(crate) file: Option<String>,
     /// Keys whose new values take effect only when this node restarts.
     pub(crate) restart_needed: Vec<String>,
@@ -54,7 +54,7 @@ pub(crate) struct Node {
     pub(crate) refused: Option<String>,
     /// Why this node drops packets of a node that is not connected, for example because it has a different key.
     pub(crate) rejected: Option<String>,
-    /// The longest time that the others will wait, if a pause of the node was announced.
+    /// How long at most the others will wait, if a pause of the node was announced.
     pub(crate) pause_seconds: Option<u32>,
 }
 
@@ -68,7 +68,7 @@ pub(crate) struct Link {
     pub(crate) destination: IpAddr,
     /// Whether packets pass in both directions. For this node itself, whether it has a socket with this address.
     pub(crate) is_connected: bool,
-    /// Whether frames of the ring take this link.
+    /// Whether ring traffic uses this link.
     pub(crate) is_in_use: bool,
     /// The largest frame that the link carries, in bytes.
     pub(crate) mtu: u32,
@@ -78,9 +78,9 @@ pub(crate) struct Link {
     pub(crate) lost_from_percent: u32,
     /// Lost packets to the node, in percent.
     pub(crate) lost_to_percent: u32,
-    /// `good`, `doubtful`, `suspect` or `poor`. A ring leaves out a node with only poor links if it can.
+    /// `good`, `doubtful`, `suspect` or `poor`. A ring excludes a node with only poor links if it can.
     pub(crate) quality: Option<String>,
-    /// For how long the link has been connected or not, in seconds.
+    /// How long the link has been in its current state, in seconds.
     pub(crate) state_seconds: Option<u32>,
 }
 
@@ -173,13 +173,13 @@ impl Snapshot {
         self.members.contains(&node)
     }
 
-    /// Number and name of a node, for example `node 2 "beta"`.
+    /// Id and name of a node, for example `node 2 "beta"`.
     pub(crate) fn label(&self, node: u32) -> String {
         label(node, self.nodes.get(&node).and_then(|node| node.name.as_deref()))
     }
 }
 
-/// Number and name of a node.
+/// Id and name of a node.
 pub(crate) fn label(node: u32, name: Option<&str>) -> String {
     match name {
         Some(name) => format!("node {node} \"{}\"", name.escape_debug()),
@@ -187,7 +187,7 @@ pub(crate) fn label(node: u32, name: Option<&str>) -> String {
     }
 }
 
-/// The keys that a reload has left as they were until this node restarts.
+/// The keys whose changes take effect only when this node restarts.
 pub(crate) fn restart_needed(map: &cmap::Client) -> Result<Vec<String>, Error> {
     let keys = text(map, "config.restart_needed")?;
     Ok(keys.iter().flat_map(|keys| keys.split(", ")).map(str::to_owned).collect())
@@ -211,7 +211,7 @@ pub(crate) fn add_links(daemon: &Daemon, snapshot: &mut Snapshot) -> Result<(), 
         listed.rejected = text(&figures, &format!("stats.knet.node{node}.rejected"))?;
         let status = match cfg.node_status(*node) {
             Ok(status) => status,
-            // A member that is not in the configuration any more.
+            // A member that is no longer in the configuration.
             Err(Error::Service(_)) => continue,
             Err(error) => return Err(error.into()),
         };

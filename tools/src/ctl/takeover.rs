@@ -38,12 +38,12 @@ pub(crate) struct Takeover {
     back: bool,
 }
 
-/// How long all nodes may take to confirm that the cluster is whole, before the first daemon stops.
+/// How long all nodes may take to confirm that the cluster is complete, before the first daemon stops.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(5);
 /// How long pacemaker may take to start on all nodes, once they are in one ring. After that the takeover continues without
 /// the attributes that are not restored yet.
 const PACEMAKER_MAX: Duration = Duration::from_secs(20);
-/// The same on the way back. After that, the nodes have to converge on their own.
+/// The same for a rollback. After that, the nodes have to converge on their own.
 const RETURN_MAX: Duration = Duration::from_secs(60);
 /// How often the nodes are asked for their state.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -65,17 +65,17 @@ impl Implementation {
         }
     }
 
-    /// How long the nodes may take to form a ring with this daemon, before all go back. The resources are without
-    /// supervision meanwhile.
+    /// How long the nodes may take to form a ring with this daemon, before all roll back. Resources are unmanaged during
+    /// this time.
     fn formation_max(self) -> Duration {
         match self {
-            // Its links count as up after some round trips, which take longer the longer the token timeout is.
+            // Its links count as up after a few round trips, whose duration grows with the token timeout.
             Self::Old => Duration::from_secs(20),
             Self::New => Duration::from_secs(10),
         }
     }
 
-    /// The word that the script has for it.
+    /// The script's name for it.
     fn word(self) -> &'static str {
         match self {
             Self::Old => "old",
@@ -93,7 +93,7 @@ impl fmt::Display for Implementation {
     }
 }
 
-/// Changes all nodes, or only checks whether they can change.
+/// Switches all nodes, or only checks whether they can be switched.
 pub(crate) fn run(options: &Takeover, as_json: bool) -> Result<Exit, Failure> {
     if !rustix::process::geteuid().is_root() {
         return Err(Failure::new("only root can run a takeover"));
@@ -102,7 +102,7 @@ pub(crate) fn run(options: &Takeover, as_json: bool) -> Result<Exit, Failure> {
     let mut cluster = Cluster::connect(Progress::new(as_json))?;
     let Outcome { exit, word, text } = cluster.lead(target, options)?;
     let Cluster { nodes, progress } = cluster;
-    // This waits until the script has ended on all nodes. After a check, it leaves nothing behind.
+    // This waits until the script has exited on all nodes. After a check, it leaves nothing behind.
     drop(nodes);
     progress.finish(word, &text);
     Ok(exit)
@@ -111,9 +111,9 @@ pub(crate) fn run(options: &Takeover, as_json: bool) -> Result<Exit, Failure> {
 /// The result of a takeover.
 struct Outcome {
     exit: Exit,
-    /// For scripts.
+    /// Machine-readable code.
     word: &'static str,
-    /// For people.
+    /// Human-readable text.
     text: String,
 }
 
@@ -130,7 +130,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Connects to all nodes that the daemon on this node has in its list.
+    /// Connects to all nodes in the local daemon's node list.
     fn connect(progress: Progress) -> Result<Self, Failure> {
         let cannot_run = |error: io::Error| Failure::new(format_args!("cannot run sh or ssh: {error}"));
         let mut here = Node::connect("", "this node", None).map_err(cannot_run)?;
@@ -154,7 +154,7 @@ impl Cluster {
         Ok(Self { nodes, progress })
     }
 
-    /// All steps in order.
+    /// Runs all steps in order.
     fn lead(&mut self, target: Implementation, options: &Takeover) -> Result<Outcome, Failure> {
         let states = self.ask("state");
         if let Some(names) = self.lost() {
@@ -180,7 +180,7 @@ impl Cluster {
         let is_prepared = self.prepare(target);
         let has_changed = is_prepared && self.change(target);
         let daemon = if has_changed { target } else { target.other() };
-        // Before the first daemon stops, there is no way back to go, and the supervision need not wait for one.
+        // Before the first daemon stops, there is nothing to roll back, so supervision need not wait for a rollback.
         let is_settled = has_changed || !is_prepared || self.go_back(daemon);
         if !is_settled || !self.end(daemon) {
             let text =
@@ -199,7 +199,7 @@ impl Cluster {
         })
     }
 
-    /// Gives each node both packages, because each node may have to go back by itself.
+    /// Copies both packages to each node, because each node may have to roll back on its own.
     fn distribute_packages(&mut self, options: &Takeover) -> Result<(), Failure> {
         if let Some(package) = &options.package {
             let name = package.display();
@@ -241,7 +241,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Whether all nodes can change. Reports all findings at once.
+    /// Whether all nodes can be switched. Reports all findings at once.
     fn check(&mut self, target: Implementation) -> bool {
         let answers = self.ask(&format!("check {} {}", target.word(), self.nodes.len()));
         let checks: Vec<_> = self.nodes.iter().map(|node| node.name.as_str()).zip(&answers).collect();
@@ -253,7 +253,8 @@ impl Cluster {
         is_possible
     }
 
-    /// Does all that is possible while the present daemon runs. Whether all nodes live and are ready for the change.
+    /// Does everything that is possible while the current daemon is running. Returns whether all nodes are alive and
+    /// ready to switch.
     fn prepare(&mut self, target: Implementation) -> bool {
         let (before, word) = (target.other(), target.word());
         self.order(&format!("begin {}", self.nodes.len()), "prepared")
@@ -264,10 +265,10 @@ impl Cluster {
             && self.order_one("confirm")
     }
 
-    /// Whether all live nodes have changed.
+    /// Switches the nodes. Returns whether all live nodes have switched.
     fn change(&mut self, target: Implementation) -> bool {
         let before = target.other();
-        // A node on which this fails is missing in the ring.
+        // A node on which this fails is missing from the ring.
         self.order(
             &format!("swap {}", target.word()),
             &format!("{before} has been stopped and {target} started"),
@@ -275,16 +276,16 @@ impl Cluster {
         self.gather(target, target.formation_max())
     }
 
-    /// Whether all live nodes have gone back.
+    /// Rolls back. Returns whether all live nodes have rolled back.
     fn go_back(&mut self, daemon: Implementation) -> bool {
         self.order(&format!("swap {}", daemon.word()), &format!("back to {daemon}"));
         self.gather(daemon, RETURN_MAX)
     }
 
-    /// Ends the maintenance, and tells the nodes that they stay with this daemon.
+    /// Ends maintenance mode, and tells the nodes to keep this daemon.
     fn end(&mut self, daemon: Implementation) -> bool {
         self.order_one("supervise") && {
-            // A node that is lost now ends it by itself.
+            // A node that is lost now ends maintenance mode on its own.
             self.order(&format!("finish {}", daemon.word()), "finished");
             true
         }
@@ -316,7 +317,7 @@ impl Cluster {
         }
     }
 
-    /// Gives all nodes a command, and waits for all answers.
+    /// Sends a command to all nodes, and waits for all answers.
     fn ask(&mut self, command: &str) -> Vec<Answer> {
         let were_lost: Vec<bool> = self.nodes.iter().map(|node| node.is_lost).collect();
         let answers: Vec<Answer> = thread::scope(|scope| {
@@ -333,7 +334,7 @@ impl Cluster {
         answers
     }
 
-    /// Gives all nodes a command. Returns whether all have carried it out.
+    /// Sends a command to all nodes. Returns whether all have carried it out.
     fn order(&mut self, command: &str, text: &str) -> bool {
         let answers = self.ask(command);
         let mut done = Vec::new();
@@ -350,7 +351,7 @@ impl Cluster {
         done.len() == self.nodes.len()
     }
 
-    /// Gives one node a command for the whole cluster. Returns whether it has been carried out.
+    /// Sends a cluster-wide command to one node. Returns whether it has been carried out.
     fn order_one(&mut self, command: &str) -> bool {
         while let Some(node) = self.nodes.iter_mut().find(|node| !node.is_lost) {
             let answer = node.ask(command);
@@ -380,14 +381,14 @@ fn names<'a>(nodes: &[(&'a Node, &Answer)], accept: impl Fn(&str) -> bool) -> Ve
     accepted.map(|&(node, _)| node.name.as_str()).collect()
 }
 
-/// Whether a node is in one ring with all these nodes. The script prints its state in one line: that of the unit, the
+/// Whether a node is in one ring with all these nodes. The script prints its state in one line: the unit state, the
 /// daemon, whether there is quorum, whether pacemaker has its attributes back, and the members.
 fn has_joined(state: &str, daemon: Implementation, nodes: &BTreeSet<&str>) -> bool {
     let words: Vec<&str> = state.split(' ').collect();
     words.starts_with(&["active", daemon.word(), "yes"]) && nodes.iter().all(|node| words[3..].contains(node))
 }
 
-/// Whether pacemaker has the node's attributes back.
+/// Whether pacemaker has restored the node's attributes.
 fn is_ready(state: &str) -> bool {
     state.split(' ').nth(3) == Some("yes")
 }

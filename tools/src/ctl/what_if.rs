@@ -1,4 +1,5 @@
-//! Calculates quorum for the present or an assumed set of nodes, with the same code as the daemon ([`votes::evaluate`]).
+//! Calculates quorum for the present or a hypothetical set of nodes, with the same code as the daemon
+//! ([`votes::evaluate`]).
 //!
 //! Each node's vote report is built from the data of this node. Unknown data is assumed, and each [`Assumption`] is
 //! printed.
@@ -39,13 +40,13 @@ pub(crate) struct Explanation {
     pub(crate) verdict: Option<Verdict>,
     /// Nodes with votes that are not members.
     pub(crate) missing: Vec<u32>,
-    /// The missing nodes whose return, each on its own, would give quorum.
+    /// The missing nodes whose return alone would restore quorum.
     pub(crate) sufficient: Vec<u32>,
     /// Whether the vote of the quorum device alone would give quorum.
     pub(crate) device_suffices: bool,
 }
 
-/// The assumed changes to the present state.
+/// The hypothetical changes to the present state.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Change {
     pub(crate) lost: BTreeSet<u32>,

@@ -129,7 +129,7 @@ impl Services {
         }
     }
 
-    /// The addresses of a node that is not in the configuration (any more).
+    /// The addresses of a node that is not, or no longer, in the configuration.
     fn addresses(&self, nodeid: u32) -> Node {
         let addresses = self.cfg.node_addresses(nodeid).unwrap_or_default();
         let addresses = (0..).zip(addresses.iter().map(ToString::to_string)).collect();

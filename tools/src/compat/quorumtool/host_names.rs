@@ -8,22 +8,22 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Host names as this machine finds them: in `/etc/hosts`, from a name server, and so on.
+/// Host names as this machine resolves them: from `/etc/hosts`, from a name server, and so on.
 #[derive(Debug, Default)]
 pub(super) struct HostNames {
-    /// `None` for an address without a name. A name server that is down is asked once only, so that it delays the first
+    /// `None` for an address without a name. A name server that is down is queried only once, so that it delays the first
     /// report and no later one.
     found: BTreeMap<String, Option<String>>,
 }
 
-/// How long all look-ups together may take. Without its name, a node is shown with its address.
+/// Total timeout for all lookups. A node whose name is not resolved is shown by address.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
 
-/// How often the running look-ups are checked.
+/// How often the running lookups are checked.
 const LOOK_PERIOD: Duration = Duration::from_millis(5);
 
 impl HostNames {
-    /// Looks up these addresses. Those that are host names already have no other name.
+    /// Looks up these addresses. Entries that are already host names get no other name.
     pub(super) fn look_up(&mut self, addresses: BTreeSet<String>) {
         let new = addresses.into_iter().filter(|address| !self.found.contains_key(address));
         let mut running: Vec<_> = new.map(|address| (start(&address), address)).collect();
@@ -53,10 +53,10 @@ fn start(address: &str) -> Option<Child> {
 
 /// Finishes a lookup and returns the name, if one was found.
 fn name(mut process: Child) -> Option<String> {
-    // This fails if the process has ended by itself.
+    // This fails if the process has already exited.
     let _ = process.kill();
     let output = process.wait_with_output().ok()?;
-    // The address, the name, and other names.
+    // The address, the canonical name, and aliases.
     String::from_utf8_lossy(&output.stdout).split_whitespace().nth(1).map(str::to_owned)
 }
 

@@ -34,7 +34,7 @@ struct Shared {
 struct Watch {
     quorum: quorum::Client,
     cmap: cmap::Client,
-    /// When the messages were counted for the first time, and how many there were.
+    /// The time and value of the first message count.
     since: Instant,
     before: u64,
 }
@@ -42,17 +42,17 @@ struct Watch {
 /// Other clients are quiet if they send fewer messages per second. An idle pacemaker sends a few.
 const OTHERS_MAX: u64 = 50;
 
-/// How long to listen before the start.
+/// How long to watch for other traffic before starting.
 const LISTEN: Duration = Duration::from_millis(500);
 
 /// The polling interval.
 const POLL: Duration = Duration::from_millis(200);
 
 impl Guard {
-    /// Listens for a while, and starts the thread.
+    /// Watches for other traffic briefly, then starts the thread.
     ///
     /// # Errors
-    /// If other clients send.
+    /// If other clients are sending.
     pub(super) fn start(daemon: &Daemon) -> Result<Self, Failure> {
         let (quorum, cmap) = (daemon.quorum()?, daemon.cmap()?);
         quorum.track_start(TrackFlags::CHANGES_ONLY)?;
@@ -77,7 +77,7 @@ impl Guard {
     /// Whether the measurement may continue.
     ///
     /// # Errors
-    /// If it may not.
+    /// If the measurement must stop.
     pub(super) fn check(&self) -> Result<(), Failure> {
         self.0.reason.get().map_or(Ok(()), |reason| Err(Failure::new(reason)))
     }
@@ -94,13 +94,13 @@ impl Guard {
 }
 
 impl Watch {
-    /// Why the measurement must stop, if so.
+    /// Why the measurement must stop, if it must.
     fn poll(&self, sent: &AtomicU64) -> Result<Option<String>, Error> {
         if self.quorum.dispatch(Some(Duration::ZERO))?.is_some() {
             return Ok(Some("stopped: membership or quorum has changed".to_owned()));
         }
         let received = received(&self.cmap)?.saturating_sub(self.before);
-        // In this order: each own message that was delivered is among those that were sent.
+        // Read in this order, so that each of our delivered messages is already counted as sent.
         let rate = others(received, sent.load(Ordering::SeqCst), self.since.elapsed());
         Ok(rate.map(|rate| {
             format!(
@@ -110,14 +110,14 @@ impl Watch {
     }
 }
 
-/// The messages that other clients send in a second, if these are too many. Messages of the measurement that are still in
-/// flight hide some of them, but not for long.
+/// The message rate of other clients, per second, if it is too high. Messages of the measurement that are still in flight
+/// hide some of them, but not for long.
 fn others(received: u64, sent: u64, time: Duration) -> Option<u64> {
     let others = received.saturating_sub(sent) as f64 / time.as_secs_f64().max(LISTEN.as_secs_f64());
     (others > OTHERS_MAX as f64).then_some(others as u64)
 }
 
-/// The number of client messages that the ring has delivered here: those of all nodes.
+/// The number of client messages that the ring has delivered here, from all nodes.
 fn received(cmap: &cmap::Client) -> Result<u64, Error> {
     let mut all = 0;
     for service in ["runtime.services.cpg.", "runtime.services.evs."] {

@@ -13,11 +13,11 @@ use crate::{Failure, local_daemon::Daemon};
 pub(super) enum Limit {
     /// Packets are lost and retransmitted: the share of all frames, in percent.
     Losses(f64),
-    /// An interface of this node sends nearly as fast as it can. With its speed in Mb/s.
+    /// An interface of this node is close to saturation. Carries its speed in Mb/s.
     Interface { name: String, mbit: u64 },
-    /// The daemon of a node has no more CPU time. With the share that it uses of one CPU, in percent.
+    /// A node's daemon is CPU-bound. Carries its usage of one CPU, in percent.
     Cpu { node: String, percent: u64 },
-    /// The measurement had to wait because of its share of the window, in percent. More may help, or not.
+    /// The measurement had to wait because of its share of the window, in percent. A larger share may or may not help.
     Share(u32),
     /// None of these: messages wait for the token.
     Latency,
@@ -44,17 +44,17 @@ pub(super) struct Meter {
     daemons: BTreeMap<u32, Used>,
 }
 
-/// CPU time of a daemon, and the time of its clock.
+/// CPU time of a daemon, and its clock reading.
 #[derive(Clone, Copy, Debug)]
 struct Used {
     cpu_ms: u64,
     clock_ms: u64,
 }
 
-/// Above this share, an interface or a CPU is the limit.
+/// Above this share, an interface or a CPU is the bottleneck.
 const BUSY: f64 = 0.85;
 
-/// Above this share, losses are the limit: each of them costs a rotation of the token.
+/// Above this share, packet loss is the bottleneck: each loss costs a token rotation.
 const RESENT: f64 = 0.01;
 
 impl Meter {
@@ -63,7 +63,7 @@ impl Meter {
         Ok(Self { sample: Sample::take(daemon)?, daemons, sent: sent(), at: Instant::now() })
     }
 
-    /// Evaluates the measurement that has ended now.
+    /// Evaluates the measurement that has just ended.
     pub(super) fn stop(self, daemon: &Daemon, streamed: &Streamed, share: u32) -> Result<Limit, Failure> {
         let (time, sent, daemons) = (self.at.elapsed(), sent(), used(daemon)?);
         let sample = Sample::take(daemon)?;

@@ -1,4 +1,4 @@
-//! Sends messages to a group of its own, and times their delivery.
+//! Sends messages to a private group, and times their delivery.
 //!
 //! The node that holds the token delivers its own agreed messages before any peer has them, so their delivery says nothing about
 //! the network. Every measurement therefore ends with a safe message, which is delivered only when all nodes have it.
@@ -16,7 +16,7 @@ use crate::{Failure, local_daemon::Daemon};
 /// The only member of the benchmark's group.
 pub(super) struct Load {
     client: cpg::Client,
-    /// The most bytes in flight.
+    /// Maximum bytes in flight.
     in_flight_max: usize,
     /// Messages that were sent and delivered so far.
     sent: u64,
@@ -39,7 +39,7 @@ impl Streamed {
     }
 }
 
-/// The ring delivers a message within this time, or the measurement ends.
+/// Delivery timeout; the measurement is aborted if it expires.
 const DELIVERY_MAX: Duration = Duration::from_secs(2);
 
 /// How long to wait for events while nothing may be sent.
@@ -75,7 +75,7 @@ impl Load {
         Ok(times)
     }
 
-    /// Sends messages as fast as the ring takes them, with a limit on the bytes in flight.
+    /// Sends messages as fast as the ring accepts them, with a limit on the bytes in flight.
     pub(super) fn stream(
         &mut self,
         bytes: usize,

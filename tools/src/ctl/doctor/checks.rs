@@ -9,7 +9,7 @@ mod tests;
 
 use super::{cluster_facts::Cluster, finding::Finding};
 
-/// All findings, the worst first.
+/// All findings, most severe first.
 pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
     let checks: [fn(&Cluster) -> Vec<Finding>; 10] = [
         ring_health::check,
@@ -42,12 +42,11 @@ fn list(items: impl IntoIterator<Item = String>) -> String {
     }
 }
 
-/// The nodes whose value differs from that of most nodes. If several values are equally frequent, the one of the lowest node
-/// counts.
+/// The nodes whose value differs from that of most nodes. In a tie, the value of the lowest node id wins.
 fn outliers<'a, T: Eq + 'a>(values: impl IntoIterator<Item = (u32, &'a T)>) -> Vec<u32> {
     let values: Vec<(u32, &T)> = values.into_iter().collect();
     let count = |value: &T| values.iter().filter(|(_, other)| *other == value).count();
-    // Of several maxima, the last one is returned.
+    // If there are several maxima, the last one is returned.
     let usual = values.iter().rev().max_by_key(|(_, value)| count(value)).map(|(_, value)| *value);
     values.iter().filter(|(_, value)| Some(*value) != usual).map(|(node, _)| *node).collect()
 }

@@ -23,7 +23,7 @@ pub(super) struct Cluster {
     /// All configured nodes and all members of the ring.
     pub(super) nodes: BTreeMap<u32, Node>,
     pub(super) quorum: Quorum,
-    /// `None` if pacemaker does not run on this node.
+    /// `None` if pacemaker is not running on this node.
     pub(super) pacemaker: Option<Pacemaker>,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Node {
     pub(super) refused: Option<String>,
     /// Why this node drops its packets, although it is not connected.
     pub(super) rejected: Option<String>,
-    /// The longest time that the others will wait, if a pause of the node was announced.
+    /// How long at most the others will wait, if a pause of the node was announced.
     pub(super) pause_seconds: Option<u32>,
     /// What it has reported about itself.
     pub(super) facts: Option<Facts>,
@@ -54,12 +54,12 @@ pub(super) struct Quorum {
     pub(super) reason: Option<String>,
     /// What this node waits for before it looks for a ring.
     pub(super) waits_for: Option<String>,
-    /// Members whose loss would end quorum, each on its own.
+    /// Members whose loss alone would cost quorum.
     pub(super) decisive: BTreeSet<u32>,
 }
 
 impl Cluster {
-    /// Asks all members. Takes two seconds at most, unless the daemon is busy.
+    /// Queries all members. Takes two seconds at most, unless the daemon is busy.
     pub(super) fn collect(daemon: &Daemon, cfg: &cfg::Client) -> Result<Self, Failure> {
         let map = daemon.cmap()?;
         let mut reports = reports(cfg, &map)?;
@@ -85,12 +85,12 @@ impl Cluster {
         })
     }
 
-    /// Number and name of a node, for example `node 2 "beta"`.
+    /// Id and name of a node, for example `node 2 "beta"`.
     pub(super) fn label(&self, node: u32) -> String {
         snapshot::label(node, self.nodes.get(&node).and_then(|node| node.name.as_deref()))
     }
 
-    /// The fingerprint of the cluster key, and the seconds since its file was changed, on the node where that is longest ago.
+    /// The fingerprint of the cluster key, and the seconds since its file was changed, on the node with the oldest file.
     pub(super) fn key(&self) -> Option<(&str, u64)> {
         let keys = self.facts().filter_map(|(_, facts)| Some((facts.key.as_deref()?, facts.key_age_s?)));
         keys.max_by_key(|(_, age)| *age)
@@ -108,10 +108,10 @@ impl Cluster {
     }
 }
 
-/// Requests a report of each member, and returns those that came.
+/// Requests a report from each member, and returns those that arrived.
 ///
 /// # Errors
-/// If the connection fails. A daemon that has no such request, because it is older, is no error.
+/// If the connection fails. An older daemon that does not support the request is not an error.
 pub(crate) fn reports(cfg: &cfg::Client, map: &cmap::Client) -> Result<BTreeMap<u32, Facts>, Error> {
     const PREFIX: &str = "runtime.facts.";
     match cfg.inspect() {
@@ -144,7 +144,7 @@ fn waits_for(map: &cmap::Client) -> Result<Option<String>, Error> {
     Ok(pending.filter(|pending| pending.starts_with("waiting for ")))
 }
 
-/// The members whose loss would end quorum, calculated with the daemon's own arithmetic.
+/// The members whose loss would cost quorum, calculated with the daemon's own arithmetic.
 fn decisive(snapshot: &Snapshot) -> Result<BTreeSet<u32>, Failure> {
     let mut decisive = BTreeSet::new();
     if snapshot.votes.is_none() || !snapshot.quorate || snapshot.members.len() < 2 {

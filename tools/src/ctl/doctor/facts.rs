@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-/// The facts of one node. A fact is missing if the node's version does not know it, or could not find it out.
+/// The facts of one node. A fact is missing if the node's version does not know it, or could not determine it.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Facts {
     pub(crate) version: Option<String>,
@@ -29,7 +29,7 @@ pub(crate) struct Facts {
     pub(super) next_file: Option<String>,
     /// What a reload would change.
     pub(super) changes: Vec<String>,
-    /// Faults in the configuration file.
+    /// Errors in the configuration file.
     pub(super) errors: Vec<String>,
     /// What takes effect when the node restarts.
     pub(super) restart: Vec<String>,
@@ -37,19 +37,19 @@ pub(crate) struct Facts {
     pub(super) key: Option<String>,
     pub(super) key_age_s: Option<u64>,
     pub(super) state_dir: Option<String>,
-    /// Free space there in bytes.
+    /// Free space in the state directory, in bytes.
     pub(super) state_free: Option<u64>,
     /// How long it took to store a small file.
     pub(super) state_write_us: Option<u64>,
     pub(super) state_error: Option<String>,
-    /// What did not answer in time: `state_dir`, `file`.
+    /// The checks that timed out: `state_dir`, `file`.
     pub(super) late: Vec<String>,
 }
 
 /// The sections of the configuration that have a hash each.
 pub(super) const SECTIONS: [&str; 3] = ["nodelist", "totem", "quorum"];
 
-/// The beginning of what a reload would change if the key file differs from the key in use.
+/// The prefix of the reported change when the key file differs from the active key.
 pub(super) const KEY_CHANGE: &str = "totem.keyfile ";
 
 /// The most recent scheduling pause of a daemon.
@@ -74,7 +74,7 @@ pub(super) struct Link {
     pub(super) node: u32,
     pub(super) number: u32,
     pub(super) is_up: bool,
-    /// Lost packets, in percent: from the other node or to it, whichever is more.
+    /// Lost packets, in percent: from the other node or to it, whichever is higher.
     pub(super) lost_percent: u64,
     /// Path MTU in bytes; 0 if it is not known.
     pub(super) mtu: u64,
@@ -91,7 +91,7 @@ impl Facts {
         facts
     }
 
-    /// Why the node would not come back into its ring if its daemon restarted now, as far as its files tell.
+    /// Why the node would not rejoin its ring if its daemon restarted now, judging by its files.
     pub(crate) fn obstacle(&self) -> Option<String> {
         if let Some(error) = self.errors.first() {
             return Some(format!("its configuration file cannot be used: {error}"));

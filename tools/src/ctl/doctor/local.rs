@@ -13,16 +13,16 @@ use corosync_client::Error;
 use super::finding::{Finding, Level::Critical};
 use crate::local_daemon::Daemon;
 
-/// Where the service has its configuration.
+/// The service's configuration directory.
 const DIRECTORY: &str = "/etc/corosync";
 
-/// How long to check the file. Name servers may not answer.
+/// Timeout for checking the file. Name servers may not answer.
 const CHECK_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum number of configuration errors to list.
 const FAULTS_MAX: usize = 4;
 
-/// `error`: why this node's daemon cannot be asked.
+/// `error`: why this node's daemon cannot be queried.
 pub(super) fn findings(daemon: &Daemon, error: &Error) -> Vec<Finding> {
     // Other users cannot read the key, and would report that as a fault.
     let can_check = daemon.is_the_systems() && rustix::process::geteuid().is_root();
@@ -57,7 +57,7 @@ fn check() -> Result<Option<Diagnostics>, RecvTimeoutError> {
     receiver.recv_timeout(CHECK_MAX)
 }
 
-/// A finding for each of the first faults.
+/// A finding for each of the first few errors.
 fn faults(problems: &Diagnostics) -> Vec<Finding> {
     let errors = problems.iter().filter(|problem| problem.severity == Severity::Error).take(FAULTS_MAX);
     let finding = |error: &Diagnostic| {

@@ -48,7 +48,7 @@ pub(super) fn ask() -> Receiver<Option<Pacemaker>> {
     receiver
 }
 
-/// The answer, if it comes within this time. `None`: pacemaker does not run, or this user may not ask it.
+/// The answer, if it comes within this time. `None`: pacemaker is not running, or this user may not query it.
 pub(super) fn finish(answer: &Receiver<Option<Pacemaker>>, wait: Duration) -> Option<Pacemaker> {
     answer.recv_timeout(wait).ok().flatten()
 }

@@ -15,13 +15,13 @@ struct BadLink<'a> {
     pairs: BTreeSet<Pair>,
 }
 
-/// A node whose packets are refused is reported again in this time, as long as it sends.
+/// A node whose packets are refused is reported again within this time, as long as it keeps sending.
 const REFUSED_MS: i64 = 900_000;
 
 /// Reports of the same fault by the same node follow each other within this time.
 const REPEATED_MS: i64 = 30_000;
 
-/// Adds what was wrong without the loss of a node.
+/// Adds the faults that did not cause the loss of a node.
 pub(super) fn add(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut Vec<Incident>) {
     for row in rows.iter().filter(|row| row.warning) {
         let was_away = |time: i64| losses.iter().any(|loss| loss.node == row.on && loss.covers(time));
@@ -65,7 +65,7 @@ pub(super) fn add(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut 
     }
 }
 
-/// Whether the packets are refused because another machine uses the number of the node, which is reported as well.
+/// Whether the packets are refused because another machine uses the same node id, which is reported as well.
 fn is_duplicate(row: &Row, rows: &[Row]) -> bool {
     let is_other = |other: &Row| {
         let is_same = other.kind == "duplicate_node" && other.nodes == row.nodes;
@@ -74,7 +74,7 @@ fn is_duplicate(row: &Row, rows: &[Row]) -> bool {
     row.cause() == "other_address" && rows.iter().any(is_other)
 }
 
-/// Whether the pause of this row was announced, so that the others have waited.
+/// Whether the pause of this row was announced, so that the others waited.
 fn was_announced(row: &Row, rows: &[Row]) -> bool {
     let is_about_it = |other: &&Row| {
         let is_one = ["pause_expected", "pause_over"].contains(&other.kind.as_str());
@@ -121,12 +121,12 @@ fn what(kind: &str) -> Option<&'static str> {
 }
 
 impl BadLink<'_> {
-    /// `location` names the nodes at which the fault is.
+    /// `location` names the nodes where the fault is located.
     fn incident(&self, nodes: BTreeSet<u32>, location: &str, rows: &[Row], names: &Names) -> Incident {
         let kind = &self.row.kind;
         let network = self.row.link.map_or("the network".to_owned(), |link| format!("link {link}"));
         let text = format!("{network} {location} {}.", what(kind).unwrap_or_default());
-        // The report of another node says more about a node than its own one.
+        // Another node's report about a node is more informative than its own.
         let is_report = |row: &&Row| {
             let is_same = (&row.kind, row.link) == (kind, self.row.link);
             is_same

@@ -8,32 +8,32 @@ use super::{Names, Row, duration};
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Loss {
     pub(super) node: u32,
-    /// When it had joined the ring that has lost it.
+    /// When it joined the ring that lost it.
     pub(super) joined: i64,
-    /// When the first and the last node have lost it.
+    /// When the first and the last node detected the loss.
     pub(super) start: i64,
     pub(super) end: i64,
     /// The nodes that continued without it.
     pub(super) by: BTreeSet<u32>,
-    /// When it was in a ring with them again.
+    /// When it rejoined them.
     pub(super) back: Option<i64>,
 }
 
 /// A cause in one word, and in a sentence that names the node.
 pub(super) type Cause = (&'static str, String);
 
-/// What belongs to a loss happens at most this long before it: the timeouts for a lost peer and for its token.
+/// Events related to a loss precede it by at most this long: the peer timeout plus the token timeout.
 const BEFORE_MS: i64 = 15_000;
 
-/// What belongs to a loss follows within this time.
+/// Events related to a loss follow it within this time.
 const AFTER_MS: i64 = 3_000;
 
 /// Clocks that differ by less are not corrected.
 const CLOCKS_MS: i64 = 1_000;
 
 impl Loss {
-    /// Whether this time is shortly before or after the loss. What has happened in earlier and later rings of the node belongs
-    /// to other losses.
+    /// Whether this time is shortly before or after the loss. Events in the node's earlier and later rings belong to other
+    /// losses.
     pub(super) fn is_near(&self, time: i64) -> bool {
         let end = self.back.unwrap_or(i64::MAX).min(self.end + AFTER_MS);
         time > self.joined && (self.start - BEFORE_MS..=end).contains(&time)
@@ -52,7 +52,7 @@ impl Loss {
         if let Some(row) = last.filter(|row| row.kind == "stopped" && self.is_near(row.time)) {
             return Some(stopped(row.cause(), &node));
         }
-        // The row comes when the node runs again.
+        // The row is written when the node resumes.
         let is_meanwhile = |row: &&Row| {
             let began = row.time - row.lasted_ms.unwrap_or_default();
             row.kind == "paused" && began <= self.end && row.time >= self.start - CLOCKS_MS
@@ -80,13 +80,13 @@ impl Loss {
         }
     }
 
-    /// Whether the others had waited for the node, and the announced time was over.
+    /// Whether the others had waited for the node, and the announced time had expired.
     fn was_awaited(&self, rows: &[Row]) -> bool {
         let is_end = |row: &&Row| row.kind == "pause_over" && row.cause() == "time_over";
         rows.iter().filter(is_end).any(|row| row.nodes.contains(&self.node) && self.is_near(row.time))
     }
 
-    /// The cause as far as the others can see it, and the node itself without knowing it.
+    /// The cause as observed by the other nodes, or indirectly by the node itself.
     pub(super) fn seen_cause(&self, rows: &[Row], names: &Names) -> Cause {
         let (node, others) = (names.label(self.node), names.list(&self.by));
         let near = || rows.iter().filter(move |row| self.is_near(row.time));
@@ -96,7 +96,7 @@ impl Loss {
         if about().any(|row| row.kind == "ring" && row.cause() == "left") {
             return stopped("asked", &node);
         }
-        // If only one of many complains about the node, the fault is at its own end.
+        // If only one of many nodes reports a problem with the node, the fault is at the reporter's end.
         let has = |kind: &str| {
             let reports = about().filter(|row| row.kind == kind && self.is_open(row, rows));
             reports.map(|row| row.on).collect::<BTreeSet<u32>>().len() * 2 > self.by.len()
@@ -137,7 +137,7 @@ impl Loss {
         }
     }
 
-    /// Whether a fault had not ended when the node was lost.
+    /// Whether a fault was still active when the node was lost.
     fn is_open(&self, row: &Row, rows: &[Row]) -> bool {
         let end = match row.kind.as_str() {
             "peer_poor" => "peer_good",

@@ -27,11 +27,11 @@ pub(super) struct EventLogs {
     pub(super) rows: Vec<Row>,
     /// Members that have not answered.
     missing: Vec<u32>,
-    /// The daemon has stopped before it had all event logs.
+    /// The daemon stopped collecting before it had all event logs.
     is_cut: bool,
-    /// These are this node's files, because its daemon does not run.
+    /// These are this node's files, because its daemon is not running.
     is_offline: bool,
-    /// Nodes whose earlier events are missing, and when the rest begins.
+    /// Nodes whose earlier events are missing, and when their remaining events start.
     begins: BTreeMap<u32, i64>,
 }
 
@@ -48,7 +48,7 @@ struct End {
 /// The daemon answers within seconds.
 const ANSWER_MAX: Duration = Duration::from_secs(20);
 
-/// The longest answer. More could only come from something that is no daemon.
+/// Maximum response size. Anything larger cannot come from a daemon.
 const ANSWER_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Gets all rows from this time on, in milliseconds since 1970.
@@ -106,7 +106,7 @@ fn parse(answer: &[u8]) -> Result<EventLogs, String> {
     Ok(EventLogs { rows, missing, is_cut, is_offline: false, begins })
 }
 
-/// The rows in a text. What is no row is left out, for example the end that a crash has cut.
+/// Parses the rows in a text. Anything else is skipped, such as a last line truncated by a crash.
 fn rows(text: &str) -> impl Iterator<Item = Row> {
     let row = |line: &str| serde_json::from_str::<Row>(line).ok().filter(|row| row.on > 0 && row.time > 0);
     text.lines().filter_map(row)
@@ -127,7 +127,7 @@ fn read(directory: &Path) -> io::Result<(String, bool)> {
 }
 
 impl EventLogs {
-    /// What the reader must know about them.
+    /// Caveats about these logs, for the reader.
     pub(super) fn notes(&self, names: &Names) -> Vec<String> {
         let told: BTreeSet<u32> = self.rows.iter().map(|row| row.on).collect();
         let mut notes = Vec::new();

@@ -7,7 +7,7 @@ use std::{
 
 use super::{Incident, Names, Row, capital, degradations, duration, explain::Loss, printable};
 
-/// What happens to several nodes within this time belongs together.
+/// Events on several nodes within this time are treated as one incident.
 const TOGETHER_MS: i64 = 5_000;
 
 /// A loss of quorum follows its cause within this time.
@@ -64,8 +64,8 @@ fn is_echo(loss: &Loss, all: &[Loss], rows: &[Row], names: &Names) -> bool {
     let has_cause = |loss: &Loss| loss.own_cause(rows, names).is_some();
     let is_heavier = |other: &Loss| {
         let (own, others) = (weight(loss, all), weight(other, all));
-        // Of nodes that have lost each other alike, the one that was paused or has exited is the cause. If there is none,
-        // the highest number speaks for all.
+        // Among nodes that lost each other symmetrically, the one that was paused or exited is the cause. If there is
+        // none, the highest node id represents all of them.
         others > own || others == own && !has_cause(loss) && (has_cause(other) || other.node > loss.node)
     };
     let is_lost =
@@ -78,7 +78,7 @@ fn weight(loss: &Loss, all: &[Loss]) -> usize {
     loss.by.len() + all.iter().filter(|other| other.by.contains(&loss.node) && overlap(other, loss)).count()
 }
 
-/// Whether both nodes were away at the same time.
+/// Whether both nodes were out of the ring at the same time.
 fn overlap(one: &Loss, other: &Loss) -> bool {
     let is_before = |one: &Loss, other: &Loss| other.back.is_none_or(|back| one.start < back);
     is_before(one, other) && is_before(other, one)
@@ -113,7 +113,7 @@ fn add_loss(loss: &Loss, all: &[Loss], rows: &[Row], names: &Names, incidents: &
     };
     let is_known = |known: &&mut Incident| {
         let is_near = known.cause == cause && (known.time - loss.start).abs() <= TOGETHER_MS;
-        // A node that was back meanwhile was lost again. But parts of a split network may find each other for moments.
+        // A node that rejoined in between was lost again. But the partitions of a split network may merge briefly.
         is_near && (loss.joined < known.time || cause == "split" && known.text == text)
     };
     match incidents.iter_mut().find(is_known) {
@@ -134,22 +134,22 @@ fn add_loss(loss: &Loss, all: &[Loss], rows: &[Row], names: &Names, incidents: &
     }
 }
 
-/// The rings into which the nodes have fallen apart at a loss, as far as their event logs tell.
+/// The rings into which the cluster split at a loss, according to the event logs.
 fn parts(loss: &Loss, rows: &[Row]) -> Vec<Vec<u32>> {
     let is_part = |row: &&Row| row.kind == "ring" && !row.nodes.is_empty() && loss.is_near(row.time);
-    // The last ring of each node counts: it takes some steps until all have noticed everything.
+    // Use each node's last ring, because membership takes several steps to converge.
     let rings: BTreeMap<u32, &Vec<u32>> =
         rows.iter().filter(is_part).map(|row| (row.on, &row.members)).collect();
     rings.into_values().collect::<BTreeSet<_>>().into_iter().cloned().collect()
 }
 
-/// Whether no part has a majority, or there are more than two. Otherwise the nodes of the smaller one were cut off.
+/// Whether no partition has a majority, or there are more than two. Otherwise the nodes of the smaller one were cut off.
 fn is_split(parts: &[Vec<u32>]) -> bool {
     let nodes: usize = parts.iter().map(Vec::len).sum();
     parts.len() > 2 || parts.len() == 2 && parts.iter().all(|part| part.len() * 2 <= nodes)
 }
 
-/// The node that has lost all others at once, and these others, if only its own event log tells that.
+/// The node that lost all others at once, and those others, if only its own event log shows this.
 fn alone(loss: &Loss, all: &[Loss], rows: &[Row]) -> Option<(u32, Vec<u32>)> {
     let node = loss.by.first().copied().filter(|_| loss.by.len() == 1)?;
     let is_alone = |row: &Row| row.kind == "ring" && row.members == [node] && loss.is_near(row.time);
@@ -164,9 +164,9 @@ fn alone(loss: &Loss, all: &[Loss], rows: &[Row]) -> Option<(u32, Vec<u32>)> {
     (others.len() > 1 && rows.iter().any(is_alone)).then_some((node, others))
 }
 
-/// Adds which nodes had no quorum, and for how long, to what has caused it. `incidents`: newest first.
+/// Adds which nodes had no quorum, and for how long, to the incident that caused it. `incidents`: newest first.
 fn add_quorum(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut Vec<Incident>) {
-    // Other incidents often follow, because the machines have more to do then. They have not ended quorum.
+    // Other incidents often follow, because the machines are under more load then. They did not cause the loss of quorum.
     let has_cost_votes = |known: &Incident| {
         let is_device = |row: &Row| row.kind == "device_lost" && row.time == known.time;
         losses.iter().any(|loss| loss.start == known.time) || rows.iter().any(is_device)

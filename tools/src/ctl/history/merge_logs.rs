@@ -11,7 +11,7 @@ use super::Row;
 /// A position in the total order at which the same thing happens to all members.
 type Position = (String, u64, String);
 
-/// Differences below this come from the ring itself: its members reach a position one after the other.
+/// Differences below this come from the ring itself: its members reach a position at slightly different times.
 const TRUST_MS: i64 = 1_000;
 
 /// The kinds of events that have such a position.
@@ -36,8 +36,8 @@ pub(super) fn merge(rows: Vec<Row>) -> (Vec<Row>, Vec<(u32, i64)>) {
             }
         }
         merged.extend(log);
-        // The next event log needs a position in common with one of those that are corrected. If none has one, clocks are
-        // all there is.
+        // The next event log needs a position in common with a log that is already corrected. If none has one, only the
+        // clocks can be used.
         let is_linked = |log: &[Row]| log.iter().filter_map(position).any(|at| anchors.contains_key(&at));
         let linked = logs.iter().find(|(_, log)| is_linked(log));
         next = linked.or_else(|| logs.first_key_value()).map(|(node, _)| *node);
@@ -60,15 +60,16 @@ fn reference(logs: &BTreeMap<u32, Vec<Row>>) -> Option<u32> {
     };
     let friends =
         |own: &BTreeMap<Position, i64>| positions.values().filter(|other| agrees(own, other)).count();
-    // Of equal ones, the lowest number.
+    // In a tie, the lowest node id wins.
     positions.iter().rev().max_by_key(|(_, own)| friends(own)).map(|(node, _)| *node)
 }
 
-/// Corrects the times of an event log where they disagree with the anchors. Returns by how much the last ones were ahead.
+/// Corrects the times of an event log where they disagree with the anchors. Returns how far ahead the last timestamps
+/// were.
 fn correct(log: &mut [Row], anchors: &BTreeMap<Position, i64>) -> i64 {
     let difference = |row: &Row| Some(row.time - anchors.get(&position(row)?)?);
     let differences: Vec<Option<i64>> = log.iter().map(difference).collect();
-    // Before the first common position, its difference is the best guess, without the changes of the clock until then.
+    // Before the first common position, its offset is the best estimate, excluding clock steps up to that point.
     let until = differences.iter().position(Option::is_some).unwrap_or(log.len());
     let moved: i64 = log.iter().take(until).filter_map(|row| row.clock_moved_ms).sum();
     let mut ahead = differences.get(until).copied().flatten().unwrap_or_default() - moved;

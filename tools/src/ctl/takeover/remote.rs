@@ -20,7 +20,7 @@ const SSH: [&str; 9] = [
     "-oConnectTimeout=5",
     "-oServerAliveInterval=1",
     "-oServerAliveCountMax=3",
-    // A connection that is shared with other programs would have their settings.
+    // A connection shared with other programs would use their settings.
     "-oControlPath=none",
     "-T",
     "-l",
@@ -28,7 +28,7 @@ const SSH: [&str; 9] = [
     "--",
 ];
 
-/// A node with the script.
+/// A node that runs the script.
 #[derive(Debug)]
 pub(super) struct Node {
     /// The nodeid, as the script prints it.
@@ -60,7 +60,7 @@ pub(super) enum End {
 }
 
 impl Node {
-    /// Starts the script on another machine, or on this one without a host. It does not wait for the connection.
+    /// Starts the script on another machine, or locally if no host is given. It does not wait for the connection.
     pub(super) fn connect(id: &str, name: &str, host: Option<&str>) -> io::Result<Self> {
         let bytes = AGENT.len();
         let start = format!(
@@ -70,12 +70,12 @@ impl Node {
             None => Command::new("sh"),
             Some(host) => {
                 let mut command = Command::new("ssh");
-                // The shell of the user there may be another one.
+                // The remote user may have a different shell.
                 command.args(SSH).args([host, "sh"]);
                 command
             }
         };
-        // ssh joins the words, and the shell there splits them again.
+        // ssh joins the words, and the remote shell splits them again.
         let start = if host.is_some() { format!("'{start}'") } else { start };
         let mut child = command.args(["-c", &start]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let input = Arc::new(Mutex::new(child.stdin.take().expect("the input is piped")));
@@ -99,12 +99,12 @@ impl Node {
         self
     }
 
-    /// Gives the node a command, and waits until it has ended.
+    /// Sends a command to the node, and waits until it has finished.
     pub(super) fn ask(&mut self, command: &str) -> Answer {
         self.send(command, "")
     }
 
-    /// Gives the node a command that reads this text.
+    /// Sends a command to the node, with this text as its input.
     pub(super) fn send(&mut self, command: &str, text: &str) -> Answer {
         if let Some(input) = &self.input {
             // If the connection has ended, so has the output.
@@ -128,10 +128,10 @@ impl Node {
 }
 
 impl Drop for Node {
-    /// Waits until the script has ended, so that it leaves nothing behind.
+    /// Waits until the script has exited, so that it leaves nothing behind.
     fn drop(&mut self) {
         self.input = None;
-        // There is nothing to do about a failure.
+        // A failure here cannot be handled.
         let _ = self.child.wait();
     }
 }

@@ -16,7 +16,7 @@ use crate::{Failure, local_daemon::Daemon};
 /// A link, by node and number.
 pub(crate) type LinkKey = (u32, usize);
 
-/// What is read at once.
+/// The values read in one sample.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
     pub(crate) at: Instant,
@@ -24,7 +24,7 @@ pub(crate) struct Sample {
     /// Bytes of ring frames from and to the node, by link.
     pub(crate) links: BTreeMap<LinkKey, Bytes>,
     pub(crate) ring: RingCounters,
-    /// Connections of clients, by the beginning of their keys.
+    /// Client connections, by key prefix.
     pub(crate) clients: BTreeMap<String, Client>,
 }
 
@@ -36,11 +36,11 @@ pub(crate) struct Bytes {
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct RingCounters {
-    /// Visits of the token.
+    /// Number of tokens received.
     pub(crate) tokens: u64,
     /// Frames with messages that this node has sent.
     pub(crate) frames: u64,
-    /// Frames that were sent again, because another node lacked them.
+    /// Frames retransmitted because another node missed them.
     pub(crate) resent: u64,
 }
 
@@ -86,7 +86,7 @@ impl Sample {
         Ok(Self { at: Instant::now(), snapshot, links, ring, clients })
     }
 
-    /// The growth of a counter in a second. A counter that was reset counts from 0.
+    /// The per-second rate of a counter. A counter that was reset counts from 0.
     pub(crate) fn rate(before: u64, now: u64, time: Duration) -> f64 {
         let growth = now.checked_sub(before).unwrap_or(now);
         if time.is_zero() { 0.0 } else { growth as f64 / time.as_secs_f64() }

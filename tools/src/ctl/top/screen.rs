@@ -1,4 +1,4 @@
-//! The terminal of `top`.
+//! Terminal handling for `top`.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ pub(super) fn run(
     interval: Duration,
     mut next: impl FnMut() -> Result<View, Failure>,
 ) -> Result<(), Failure> {
-    // The first failure ends the tool before it takes the terminal.
+    // A failure on the first sample exits the tool before it takes over the terminal.
     let mut shown = Ok(next()?);
     let mut terminal = ratatui::try_init().inspect_err(|_| ratatui::restore())?;
     let ended = loop {

@@ -29,7 +29,7 @@ struct LinkRow {
     state: &'static str,
     latency_us: u32,
     lost_percent: u32,
-    /// Bytes of messages and tokens that the node sends in a second.
+    /// Bytes of messages and tokens that the node sends per second.
     sends: f64,
 }
 
@@ -224,7 +224,7 @@ fn links(before: &Sample, now: &Sample) -> Vec<LinkRow> {
     rows
 }
 
-/// An amount of bytes in its unit.
+/// Formats a byte count with its unit.
 pub(crate) fn amount(bytes: f64) -> String {
     let units = [(1e9, "GB"), (1e6, "MB"), (1e3, "kB")];
     let fits = units.into_iter().find(|(size, _)| bytes >= *size);

@@ -17,15 +17,15 @@ use super::{
 
 const RELOAD: &str = "corosyncctl reload";
 
-/// The remedy if files differ that are in use: no reload would accept them. Changes are refused until then, because each could undo
-/// what was edited on another node.
+/// The remedy if the active files differ: no reload would accept them. Changes are refused until this is fixed, because each
+/// could undo what was edited on another node.
 const CHOOSE: &str = "corosyncctl config set totem.config_version NUMBER, with a higher number than now, on a node with \
  the correct file: it is copied to all nodes";
 
-/// A key that is older than this may be replaced, in seconds.
+/// Key age, in seconds, above which rotation is suggested.
 const KEY_AGE_MAX_S: u64 = 365 * 86_400;
 
-/// Settings in use, and files.
+/// Checks the active settings and the files.
 pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     let files: BTreeSet<&Vec<String>> =
         cluster.facts().filter_map(|(_, facts)| facts.file.as_ref()).collect();
@@ -72,7 +72,7 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-/// Nodes that still use `corosync.conf`, although there is a `corosync.toml` by now.
+/// Nodes that still use `corosync.conf`, although a `corosync.toml` now exists.
 fn next_files(cluster: &Cluster) -> Option<Finding> {
     let can_start = cluster.facts().filter(|(_, facts)| facts.errors.is_empty());
     let next: Vec<(u32, &str)> =
@@ -120,7 +120,7 @@ pub(super) fn check_keys(cluster: &Cluster) -> Vec<Finding> {
             findings.push(Finding::new(Warning, "key_file_differs", text, ROTATE).about([node]));
         }
     }
-    // A file can also be younger than its key, for example after a copy.
+    // A file can also be newer than its key, for example after a copy.
     let age = cluster.facts().filter_map(|(_, facts)| facts.key_age_s).max();
     if let Some(age) = age.filter(|age| *age > KEY_AGE_MAX_S) {
         let text = format!("the cluster key has not been rotated for {}", words(Duration::from_secs(age)));
@@ -139,7 +139,7 @@ pub(super) fn check_versions(cluster: &Cluster) -> Vec<Finding> {
     let older = versions().filter(|(_, version)| numbers(version) < numbers(newest));
     let finding = |(node, version): (u32, &str)| {
         let text = format!("runs version {version}, while other nodes run {newest}");
-        // Often only the restart is missing.
+        // Often the node only needs a restart.
         let remedy = format!("install version {newest} if it is not there yet; systemctl restart corosync");
         Finding::new(Warning, "old_version", text, remedy).at(node)
     };

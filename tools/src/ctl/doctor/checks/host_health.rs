@@ -15,7 +15,7 @@ use super::super::{
 /// The state directory needs a few kilobytes, and other processes write to the same disk.
 const FREE_BYTES_MIN: u64 = 16 << 20;
 
-/// A store that takes longer than this delays the start of a ring now and then.
+/// Writes that take longer than this occasionally delay ring formation.
 const WRITE_MAX: Duration = Duration::from_millis(200);
 
 /// Clocks that differ by more make logs hard to compare. The ring does not depend on them.
@@ -100,7 +100,7 @@ pub(super) fn check_clocks(cluster: &Cluster) -> Vec<Finding> {
         cluster.facts().filter_map(|(node, facts)| Some((node, facts.clock_ms?))).collect();
     let seconds = |ms: u64| format!("{}.{} s", ms / 1_000, ms % 1_000 / 100);
     if let [(one, early), (other, late)] = clocks[..] {
-        // Neither is right by majority.
+        // There is no majority to decide which clock is right.
         let distance = early.abs_diff(late);
         let text = format!("their clocks differ by {}", seconds(distance));
         let finding = Finding::new(Warning, "clocks", text, SYNCHRONISE).about([one, other]);
@@ -118,7 +118,7 @@ pub(super) fn check_clocks(cluster: &Cluster) -> Vec<Finding> {
     wrong.map(finding).collect()
 }
 
-/// The token timeout against latencies and pauses.
+/// Checks the token timeout against measured latencies and pauses.
 pub(super) fn check_timeouts(cluster: &Cluster) -> Vec<Finding> {
     let mut findings = Vec::new();
     let members = cluster.members().count() as u64;

@@ -1,5 +1,5 @@
-//! The links between all nodes. Each node reports its own links, so most faults are reported from both ends. If all links of
-//! one node have the same fault, the cause is probably there, and only this node is named.
+//! Checks the links between all nodes. Each node reports its own links, so most faults are reported from both ends. If all
+//! links of one node have the same fault, the cause is probably there, and only this node is named.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +16,9 @@ const LOST_PERCENT_MAX: u64 = 5;
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Fault {
     Down,
-    /// With the share of lost packets in percent.
+    /// Carries the packet loss in percent.
     Loses,
-    /// With the path MTU in bytes.
+    /// Carries the path MTU in bytes.
     Narrow,
 }
 

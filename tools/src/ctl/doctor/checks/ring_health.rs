@@ -86,7 +86,7 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
     findings
 }
 
-/// Quorum now, and after one more failure.
+/// Checks quorum now, and after one more node failure.
 pub(super) fn check_quorum(cluster: &Cluster) -> Vec<Finding> {
     let quorum = &cluster.quorum;
     if quorum.waits_for.is_some() {
@@ -124,7 +124,7 @@ pub(super) fn check_quorum(cluster: &Cluster) -> Vec<Finding> {
     }]
 }
 
-/// Where pacemaker and the ring disagree, and what keeps pacemaker from its work.
+/// Finds disagreements between pacemaker and the ring, and anything that blocks pacemaker.
 pub(super) fn check_pacemaker(cluster: &Cluster) -> Vec<Finding> {
     let Some(pacemaker) = &cluster.pacemaker else { return Vec::new() };
     let mut findings = Vec::new();
