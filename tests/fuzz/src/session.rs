@@ -6,7 +6,7 @@ use ipc::message::{ClientId, Encode, Event, Incoming, Reply, Request, Service, c
 use protocol::{BootId, Instant, RingSeq, crypto::Salt, ring::Boot};
 use services::{
     Executive,
-    executive::{ClientChange, Done, Effect, ClientProcess},
+    executive::{ClientChange, ClientProcess, Done, Effect},
 };
 
 use crate::{input::Input, ipc_message::sized, memory};
@@ -82,7 +82,11 @@ impl Node {
                 let client = ClientId(self.next);
                 self.next += 1;
                 self.clients[place] = Some((service, client));
-                self.executive.handle_client(self.now, client, ClientChange::Joined(service, ClientProcess::ROOT));
+                self.executive.handle_client(
+                    self.now,
+                    client,
+                    ClientChange::Joined(service, ClientProcess::ROOT),
+                );
                 self.drain();
             }
             (_, Some((service, client))) => self.request(place, service, client, input),

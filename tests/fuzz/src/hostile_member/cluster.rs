@@ -10,7 +10,9 @@ use protocol::{
 };
 use services::{
     Executive,
-    executive::{Checked, ClientChange, Done, Effect, ExecutiveSettings, HistoryStep, ClientProcess, Received},
+    executive::{
+        Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, HistoryStep, Received,
+    },
 };
 
 use super::lies::Known;

@@ -111,7 +111,7 @@ fn a_change_with_everything_in_its_place_satisfies_all() {
 fn origin_is_checked() {
     let mut rings = Rings::new();
     rings.delivers(&[0], 1, 1, Agreed);
-    noticed(ring_origin::check, &rings, "never numbered");
+    noticed(ring_origin::check, &rings, "never sequenced");
     let mut rings = Rings::new();
     rings.numbers(0, 1, Agreed);
     rings.delivers(&[1], 1, 2, Agreed);
