@@ -127,7 +127,7 @@ fn module(subsystem: Subsystem) -> &'static str {
         Subsystem::Totem => "protocol",
         Subsystem::Knet => "protocol::links",
         Subsystem::Serv => "services",
-        Subsystem::Sync => "services::sync",
+        Subsystem::Sync => "services::node::sync",
         Subsystem::Ipc => "ipc",
         Subsystem::Cpg => "services::cpg",
         Subsystem::Cfg => "services::cfg",
@@ -135,5 +135,41 @@ fn module(subsystem: Subsystem) -> &'static str {
         Subsystem::Evs => "services::evs",
         Subsystem::Quorum => "services::quorum",
         Subsystem::Votequorum => "services::votequorum",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use protocol::NodeId;
+    use services::event::NodeEvent;
+
+    use super::*;
+
+    #[test]
+    fn each_subsystem_names_a_module_that_exists() {
+        use Subsystem::{Cfg, Cmap, Cpg, Evs, Knet, Quorum, Sync, Votequorum};
+        let top = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for subsystem in [Knet, Sync, Cpg, Cfg, Cmap, Evs, Quorum, Votequorum] {
+            let (package, path) = module(subsystem).split_once("::").expect("a module of a crate");
+            let file = top.join(package).join("src").join(path.replace("::", "/")).with_extension("rs");
+            assert!(file.exists(), "{subsystem:?}: {}", file.display());
+        }
+    }
+
+    #[test]
+    fn an_event_is_logged_at_the_level_of_its_subsystem() {
+        let node = NodeId::new(2).expect("not zero");
+        let event = NodeEvent::PeerDown { node, cause: protocol::links::DownCause::Silent };
+        let is_logged = |subsystem| {
+            let log = tempfile::NamedTempFile::new().expect("a temporary file");
+            let subscriber = tracing_subscriber::registry()
+                .with(filter(LogLevel::Warn, &BTreeMap::from([(subsystem, LogLevel::Info)])))
+                .with(tracing_subscriber::fmt::layer().with_writer(log.reopen().expect("it exists")));
+            tracing::subscriber::with_default(subscriber, || log_event(&event.facts(), None, 0));
+            std::fs::read_to_string(log.path()).expect("it exists").contains("node 2 is unreachable")
+        };
+        assert_eq!([Subsystem::Knet, Subsystem::Cfg].map(is_logged), [true, false]);
     }
 }

@@ -1,11 +1,8 @@
 //! The log line of a node event. No other code logs these events.
 
 use protocol::{NodeId, RingId};
-use services::event::EventFacts;
+use services::event::{EventFacts, EventKind as Kind};
 use tracing::{Level, error, field::display, info, warn};
-
-/// The component that the lines are attributed to.
-const TARGET: &str = concat!(env!("CARGO_BIN_NAME"), "::event");
 
 /// Logs an event. The journal derives `MESSAGE_ID` from the field `event`.
 ///
@@ -17,10 +14,39 @@ pub(crate) fn log_event(facts: &EventFacts, ring: Option<RingId>, suppressed: u6
     let (ring, cause) = (ring.map(display), facts.cause.map(display));
     let suppressed = (suppressed > 0).then_some(suppressed);
     let text = facts.notes.iter().fold(facts.text.clone(), |text, note| text + "; " + note);
-    // The level of a `tracing` call must be a constant.
-    match facts.level {
-        Level::ERROR => error!(target: TARGET, event, node, link, ring, cause, suppressed, "{text}"),
-        Level::WARN => warn!(target: TARGET, event, node, link, ring, cause, suppressed, "{text}"),
-        _ => info!(target: TARGET, event, node, link, ring, cause, suppressed, "{text}"),
+    // The target and the level of a `tracing` call must be constants.
+    macro_rules! log {
+        ($target:literal) => {
+            match facts.level {
+                Level::ERROR => error!(target: $target, event, node, link, ring, cause, suppressed, "{text}"),
+                Level::WARN => warn!(target: $target, event, node, link, ring, cause, suppressed, "{text}"),
+                _ => info!(target: $target, event, node, link, ring, cause, suppressed, "{text}"),
+            }
+        };
+    }
+    // The target decides which `logger_subsys` section applies.
+    match facts.kind {
+        Kind::PEER_UP
+        | Kind::PEER_DOWN
+        | Kind::LINK_UP
+        | Kind::LINK_DOWN
+        | Kind::PATH_MTU
+        | Kind::LOSSES
+        | Kind::LOSSES_OVER
+        | Kind::PEER_POOR
+        | Kind::PEER_GOOD
+        | Kind::REJECTED
+        | Kind::DUPLICATE_NODE
+        | Kind::ADDRESS_TAKEN => log!("protocol::links::event"),
+        Kind::QUORUM_LOST
+        | Kind::QUORUM_MISSING
+        | Kind::QUORUM_GAINED
+        | Kind::SLOW_TOKEN
+        | Kind::DEVICE_LOST
+        | Kind::DEVICE_VOTES => log!("services::votequorum::event"),
+        Kind::RELOADED | Kind::RELOAD_REFUSED | Kind::KEY_CHANGED => log!("services::cfg::event"),
+        Kind::RING => log!("protocol::ring::event"),
+        Kind::CLIENT_CUT_OFF => log!("ipc::event"),
+        _ => log!("corosync::event"),
     }
 }
