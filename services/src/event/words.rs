@@ -72,7 +72,7 @@ pub(super) const fn down(cause: DownCause) -> (&'static str, &'static str) {
         DownCause::Crashed => ("crashed", "its daemon crashed or was killed"),
         DownCause::BaseSizeLost => (
             "base_size_lost",
-            "only small packets pass; check the MTU of all interfaces and firewalls on the path",
+            "only packets below 576 bytes (IPv6: 1280) pass; check the MTU of all interfaces and firewalls on the path",
         ),
         DownCause::Replaced => ("restarted", "it restarted"),
         DownCause::Reconfigured => ("reconfigured", "the configuration changed"),
