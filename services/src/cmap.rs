@@ -54,7 +54,7 @@ pub(crate) struct Cmap {
     stats: Stats,
     members: Members,
     traffic: Traffic,
-    /// When the message counters were last written to the map for clients that track them.
+    /// When the message counters were last written to cmap for clients that track them.
     counted: Option<Instant>,
     /// Whether there are such clients. The node asks for its next deadline in each loop iteration, and there may be a
     /// thousand clients.

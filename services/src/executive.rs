@@ -90,7 +90,7 @@ pub struct Executive {
     nodes_configured: usize,
     links: Links,
     /// Where the links decrypt a segmented frame.
-    train: Vec<u8>,
+    reassembly_buffer: Vec<u8>,
     addresses: AddressBook,
     /// Transfers the configuration file to nodes that have an older one.
     config_sync: ConfigSync,
@@ -137,7 +137,7 @@ impl Executive {
             node,
             nodes_configured: settings.links.peers.len() + 1,
             links: Links::new(links, boot.id, boot.seed, now),
-            train: Vec::new(),
+            reassembly_buffer: Vec::new(),
             addresses: AddressBook::new(node, addresses),
             config_sync: ConfigSync::default(),
             send_queue: SendQueue::new(&settings.ring),
@@ -215,9 +215,10 @@ impl Executive {
         if mutant!(TimersBeforeInputs) {
             self.handle_timeout(now);
         }
-        let mut train = std::mem::take(&mut self.train);
+        let mut reassembly_buffer = std::mem::take(&mut self.reassembly_buffer);
         for received in datagrams {
-            let opened = self.links.handle_datagram(now, received.source, received.datagram, &mut train);
+            let opened =
+                self.links.handle_datagram(now, received.source, received.datagram, &mut reassembly_buffer);
             // A datagram that completes a peer's session may be followed by frames of that peer. The ring must learn of
             // the peer first.
             while let Some(event) = self.links.poll_event() {
@@ -245,7 +246,7 @@ impl Executive {
                 }
             }
         }
-        self.train = train;
+        self.reassembly_buffer = reassembly_buffer;
         self.ring.handle_drained(now);
         self.settle(now);
     }

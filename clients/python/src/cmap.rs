@@ -83,7 +83,7 @@ fn read(value: &Bound<'_, PyAny>, kind: Option<&str>) -> PyResult<Value> {
         Some(name) => Kind::ALL
             .into_iter()
             .find(|kind| kind.name() == name)
-            .ok_or_else(|| PyValueError::new_err(format!("the map has no type {name:?}")))?,
+            .ok_or_else(|| PyValueError::new_err(format!("cmap has no type {name:?}")))?,
         None if value.is_instance_of::<PyString>() => Kind::String,
         None if value.is_instance_of::<PyBytes>() => Kind::Binary,
         None if value.is_instance_of::<PyFloat>() => Kind::Double,

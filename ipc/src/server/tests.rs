@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// A user who may not connect.
-const STRANGER: u32 = 65_534;
+const OTHER_USER: u32 = 65_534;
 /// A user whom the access rules permit.
 const FRIEND: u32 = 43_210;
 /// Longer than anything takes that does not hang.
@@ -281,11 +281,11 @@ fn files_lose_their_names_when_the_client_has_mapped_them() {
 fn rules_apply_to_the_next_connection() {
     let running = Running::start("rules", Transport::SharedMemory, Limits::default());
     let connect = || open(&running.instance).map(|mut client| is_answered(&mut client));
-    let Some(refused) = as_user(STRANGER, connect) else { return };
+    let Some(refused) = as_user(OTHER_USER, connect) else { return };
     assert!(matches!(refused, Err(ConnectionError::Refused(Errno::ACCESS))), "{refused:?}");
-    let rules = AccessRules { gids: BTreeSet::from([STRANGER]), ..AccessRules::default() };
+    let rules = AccessRules { gids: BTreeSet::from([OTHER_USER]), ..AccessRules::default() };
     running.with(|server| server.set_rules(rules));
-    assert!(matches!(as_user(STRANGER, connect), Some(Ok(true))));
+    assert!(matches!(as_user(OTHER_USER, connect), Some(Ok(true))));
     let friend = as_user(FRIEND, connect);
     assert!(matches!(friend, Some(Err(ConnectionError::Refused(Errno::ACCESS)))), "{friend:?}");
 }
@@ -294,15 +294,15 @@ fn rules_apply_to_the_next_connection() {
 fn descriptors_that_others_send_along_delay_nobody() {
     let running = Running::start("descriptors", Transport::SharedMemory, Limits::default());
     let (mut good, _) = running.join();
-    let Some(stranger) = as_user(STRANGER, || dial(&running.instance)) else { return };
-    let stranger = stranger.expect("it listens");
+    let Some(other_user) = as_user(OTHER_USER, || dial(&running.instance)) else { return };
+    let other_user = other_user.expect("it listens");
     let friend = as_user(FRIEND, || open(&running.instance).expect("permitted")).expect("as before");
     let (first, second) = (Lingering::new(), Lingering::new());
     let start = Instant::now();
-    first.send(&stranger, &Hello::USUAL.encode()[..5]);
+    first.send(&other_user, &Hello::USUAL.encode()[..5]);
     second.send(friend.events.readiness().stream(), &[0]);
     assert!(is_answered(&mut good));
-    drop((stranger, friend));
+    drop((other_user, friend));
     assert!(is_answered(&mut good));
     assert!(is_answered(&mut open(&running.instance).expect("accepted")));
     assert!(start.elapsed() < LINGER / 2, "it took {:?}", start.elapsed());
@@ -336,7 +336,7 @@ fn what_others_send_to_a_clients_socket_is_dropped() {
         cpg::Request::LocalGet.encode(&mut bytes);
         net::send(datagrams_to(&names), &bytes, SendFlags::empty()).is_ok()
     };
-    assert_eq!(as_user(STRANGER, send), Some(true));
+    assert_eq!(as_user(OTHER_USER, send), Some(true));
     let own = cpg::Request::MembershipGet { group: GroupName::new(b"g") };
     let attach = || {
         let mut sockets = ClientSockets::attach(&names).expect("they are the client's");
@@ -359,7 +359,7 @@ fn no_user_can_open_the_files_of_another_one() {
     let Some((_socket, file)) = as_user(FRIEND, connect) else { return };
     let read = || File::open(&file).map(drop).map_err(|error| error.kind());
     assert_eq!(as_user(FRIEND, read), Some(Ok(())));
-    assert_eq!(as_user(STRANGER, read), Some(Err(ErrorKind::PermissionDenied)));
+    assert_eq!(as_user(OTHER_USER, read), Some(Err(ErrorKind::PermissionDenied)));
 }
 
 #[test]
@@ -400,7 +400,7 @@ fn a_name_that_another_user_has_taken_is_waited_for() {
             });
             (socket, waiting)
         };
-        let Some(squatter) = as_user(STRANGER, squat) else { return };
+        let Some(squatter) = as_user(OTHER_USER, squat) else { return };
         if backlog != Some(8) && names::user_of(&address).is_none() {
             println!("skipped: the kernel does not tell the user of a name");
             continue;
@@ -435,7 +435,7 @@ fn one_user_with_many_busy_clients_delays_no_other_user() {
         done.send(inputs).is_ok()
     });
     running.commands.send(command).expect("it runs");
-    stands.recv_timeout(LONG).expect("it stands still");
+    stands.recv_timeout(LONG).expect("it is paused");
     for client in friends.iter_mut().chain([&mut root]) {
         for _ in 0..100 {
             let sent = client.requests.try_send(&cpg::Request::LocalGet, Urgency::Other);

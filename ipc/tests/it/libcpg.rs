@@ -52,9 +52,9 @@ fn a_stranger_is_refused_with_access() {
             return println!("skipped: no setpriv");
         }
         let _daemon = Daemon::start(with_libqbs_names(Transport::SharedMemory));
-        let stranger = ["--reuid", "1234", "--regid", "1234", "--clear-groups"];
+        let other_user = ["--reuid", "1234", "--regid", "1234", "--clear-groups"];
         let output =
-            Command::new("setpriv").args(stranger).arg(client).arg("check").output().expect("it runs");
+            Command::new("setpriv").args(other_user).arg(client).arg("check").output().expect("it runs");
         let error = String::from_utf8_lossy(&output.stderr).into_owned();
         if error.starts_with("setpriv:") {
             return println!("skipped: cannot become another user here");

@@ -13,7 +13,7 @@ use crate::node::{
     rights::{Access, Right, raise},
 };
 
-/// An action that a change of the map has triggered.
+/// An action that a change of cmap has triggered.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Action {
     /// Update the users and groups that may connect; see [`access`].
@@ -88,7 +88,7 @@ pub(super) fn is_ordered(key: &[u8]) -> bool {
         .any(|ordered| ordered.as_str().as_bytes() == key)
 }
 
-/// Reads the allowed users and groups from the map. Their keys end in the id. The value is the name of a right, or
+/// Reads the allowed users and groups from cmap. Their keys end in the id. The value is the name of a right, or
 /// corosync's `u8` value 1, which stands for [`Right::Use`]. Keys under `uidgid.config.` come from the configuration
 /// file; clients that manage may add others. If an id has two keys, the higher right counts.
 pub(super) fn access(map: &Map) -> Access {

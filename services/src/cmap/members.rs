@@ -107,7 +107,7 @@ impl Members {
         true
     }
 
-    /// Completes a sync: writes the members' versions to the map, and warns if they differ.
+    /// Completes a sync: writes the members' versions to cmap, and warns if they differ.
     pub(super) fn activate(&mut self, completion: &Completion, map: &mut Map) {
         let own = version(map);
         let staged = std::mem::take(&mut self.staged);

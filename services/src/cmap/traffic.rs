@@ -9,7 +9,7 @@ use crate::node::{outbox::Topic, sync};
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     counts: [[Counts; KINDS]; Service::ALL.len()],
-    /// A counter has changed since the last write to the map.
+    /// A counter has changed since the last write to cmap.
     changed: bool,
 }
 
@@ -37,7 +37,7 @@ impl Traffic {
         }
     }
 
-    /// Writes the counters to the map, except those that are 0 in both directions.
+    /// Writes the counters to cmap, except those that are 0 in both directions.
     pub(super) fn write(&mut self, map: &mut Map) {
         if !std::mem::take(&mut self.changed) {
             return;

@@ -21,7 +21,7 @@ pub fn run(bytes: &[u8]) {
     let mut input = Input(bytes);
     let first = input.u8();
     match first % 4 {
-        _ if first >= 0xe0 => trains(&mut input),
+        _ if first >= 0xe0 => segmented_frames(&mut input),
         0 => headers(input.0),
         1 => link_frames(input.0),
         2 => openings(&mut input),
@@ -92,7 +92,7 @@ fn openings(input: &mut Input<'_>) {
 }
 
 /// A sender seals two segmented frames. Their segments arrive in any order, and some are modified or truncated.
-fn trains(input: &mut Input<'_>) {
+fn segmented_frames(input: &mut Input<'_>) {
     let mut sealer = Sealer::new(&SECRETS[0], SENDER);
     let (mut batch, mut places) = (SealBuffer::default(), Vec::new());
     let frames = [1, 2].map(|fill| vec![fill; 49 + usize::from(input.u8()) * 3]);

@@ -10,7 +10,7 @@ fn head(name: u8) -> Vec<u8> {
 }
 
 /// A sealed datagram with this many bytes behind its header, and its segments with pieces of this size.
-fn train(name: u8, bytes: usize, piece_bytes: usize) -> (Vec<u8>, Vec<Vec<u8>>) {
+fn segmented(name: u8, bytes: usize, piece_bytes: usize) -> (Vec<u8>, Vec<Vec<u8>>) {
     let whole = [head(name), (0..bytes).map(|at| (at % 251) as u8).collect()].concat();
     let mut data = whole.clone();
     data.resize(bytes + bytes.div_ceil(piece_bytes) * Header::BYTES, 0xee);
@@ -34,13 +34,13 @@ fn reassembled<'a>(segments: impl IntoIterator<Item = &'a Vec<u8>>) -> Vec<Vec<u
 fn segments_are_these_bytes() {
     let segment =
         |index: u8, piece: &[u8]| [&[0x20, 9, 9, 9, 9, 0x04, index, 3][..], &[9; 28], piece].concat();
-    assert_eq!(train(9, 7, 3).1, [segment(0, &[0, 1, 2]), segment(1, &[3, 4, 5]), segment(2, &[6])]);
+    assert_eq!(segmented(9, 7, 3).1, [segment(0, &[0, 1, 2]), segment(1, &[3, 4, 5]), segment(2, &[6])]);
 }
 
 #[test]
 fn a_segmented_frame_of_any_length_is_put_together_as_it_was_sealed() {
     for bytes in 21..=20 * SEGMENTS_MAX {
-        let (whole, segments) = train(1, bytes, 20);
+        let (whole, segments) = segmented(1, bytes, 20);
         assert_eq!(reassembled(&segments), [whole], "{bytes} bytes");
     }
 }
@@ -58,7 +58,7 @@ fn a_frame_needs_as_many_datagrams_as_the_ring_expects() {
 
 #[test]
 fn a_lost_or_overtaken_segment_costs_its_own_segmented_frame_and_no_other() {
-    let ((_, first), (whole, second)) = (train(1, 70, 20), train(2, 70, 20));
+    let ((_, first), (whole, second)) = (segmented(1, 70, 20), segmented(2, 70, 20));
     for order in [&[1, 2, 3][..], &[0, 2, 3], &[0, 1, 2], &[0, 2, 1, 3], &[3, 2, 1, 0]] {
         let arriving = order.iter().map(|&index| &first[index]).chain(&second);
         assert_eq!(reassembled(arriving), std::slice::from_ref(&whole), "{order:?}");
@@ -67,23 +67,24 @@ fn a_lost_or_overtaken_segment_costs_its_own_segmented_frame_and_no_other() {
 
 #[test]
 fn duplicates_and_late_segments_of_another_segmented_frame_do_no_harm() {
-    let ((_, old), (whole, new)) = (train(1, 50, 20), train(2, 50, 20));
+    let ((_, old), (whole, new)) = (segmented(1, 50, 20), segmented(2, 50, 20));
     let arriving = [&new[0], &old[1], &new[1], &new[0], &new[1], &old[2], &new[2], &new[2]];
     assert_eq!(reassembled(arriving), [whole]);
 }
 
 #[test]
 fn segments_of_another_shape_or_beyond_the_limit_are_not_taken() {
-    let (whole, right) = train(1, 60, 20);
-    let ((_, wider), (_, narrower), (_, longer)) = (train(1, 63, 21), train(1, 57, 19), train(1, 80, 20));
+    let (whole, right) = segmented(1, 60, 20);
+    let ((_, wider), (_, narrower), (_, longer)) =
+        (segmented(1, 63, 21), segmented(1, 57, 19), segmented(1, 80, 20));
     let arriving =
         [&right[0], &wider[1], &narrower[1], &longer[1], &right[1], &wider[2], &longer[2], &right[2]];
     assert_eq!(reassembled(arriving), [whole]);
 
     let largest = FRAME_BYTES_MAX + TAG_BYTES;
-    assert_eq!(reassembled(&train(1, largest, 9_000).1).len(), 1);
-    assert_eq!(reassembled(&train(1, largest + 1, 9_000).1).len(), 0);
-    assert_eq!(reassembled(&train(1, 120_000, 60_000).1).len(), 0);
+    assert_eq!(reassembled(&segmented(1, largest, 9_000).1).len(), 1);
+    assert_eq!(reassembled(&segmented(1, largest + 1, 9_000).1).len(), 0);
+    assert_eq!(reassembled(&segmented(1, 120_000, 60_000).1).len(), 0);
 }
 
 #[test]

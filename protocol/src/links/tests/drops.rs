@@ -38,8 +38,8 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
     let mut world = World::together(2);
     let ours = settings(2, 2);
     let two = node(2);
-    let stranger = member(2, 99);
-    let good = forge(&ours, stranger, Class::Link, &hello());
+    let outsider = member(2, 99);
+    let good = forge(&ours, outsider, Class::Link, &hello());
     let with = |at: usize, byte: u8| {
         let mut datagram = good.clone();
         datagram[at] = byte;
@@ -63,21 +63,21 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
         (
             "another cluster",
             home(2),
-            forge(&other_name, stranger, Class::Link, &hello()),
+            forge(&other_name, outsider, Class::Link, &hello()),
             DatagramError::OtherCluster { ours: tag("alpha"), theirs: tag("beta") },
             |d| &mut d.other_cluster,
         ),
         (
             "another suite",
             home(2),
-            forge(&other_suite, stranger, Class::Link, &hello()),
+            forge(&other_suite, outsider, Class::Link, &hello()),
             DatagramError::OtherSuite { node: two, ours: aes, theirs: other_suite.protection.suite() },
             |d| &mut d.other_suite,
         ),
         (
             "no protection",
             home(2),
-            forge(&cleartext, stranger, Class::Link, &hello()),
+            forge(&cleartext, outsider, Class::Link, &hello()),
             DatagramError::OtherSuite { node: two, ours: aes, theirs: cleartext.protection.suite() },
             |d| &mut d.other_suite,
         ),
@@ -88,42 +88,42 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
         (
             "another address",
             home(3),
-            forge(&other_key, stranger, Class::Link, &hello()),
+            forge(&other_key, outsider, Class::Link, &hello()),
             DatagramError::UnlistedSource { node: two, source_address: home(3) },
             |d| &mut d.unlisted_source,
         ),
         (
             "another port",
             SocketAddr::new(home(2).ip(), 5406),
-            forge(&ours, stranger, Class::Frame, b"data"),
+            forge(&ours, outsider, Class::Frame, b"data"),
             DatagramError::UnlistedSource { node: two, source_address: SocketAddr::new(home(2).ip(), 5406) },
             |d| &mut d.unlisted_source,
         ),
         (
             "unproven",
             home(2),
-            forge(&ours, stranger, Class::Frame, b"data"),
+            forge(&ours, outsider, Class::Frame, b"data"),
             DatagramError::Unproven { node: two },
             |d| &mut d.unproven,
         ),
         (
             "length",
             home(2),
-            forge(&ours, stranger, Class::Link, &[1; 39]),
+            forge(&ours, outsider, Class::Link, &[1; 39]),
             DatagramError::LinkFrame { node: two, cause: LinkFrameError::Length { have: 39 } },
             |d| &mut d.link_frame,
         ),
         (
             "kind",
             home(2),
-            forge(&ours, stranger, Class::Link, &[9; 40]),
+            forge(&ours, outsider, Class::Link, &[9; 40]),
             DatagramError::LinkFrame { node: two, cause: LinkFrameError::Kind { kind: 9 } },
             |d| &mut d.link_frame,
         ),
         (
             "another key",
             home(2),
-            forge(&other_key, stranger, Class::Link, &hello()),
+            forge(&other_key, outsider, Class::Link, &hello()),
             DatagramError::Open { node: two, cause: OpenError::Forged },
             |d| &mut d.forged,
         ),
@@ -164,7 +164,7 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
             home(2),
             forge(
                 &ours,
-                stranger,
+                outsider,
                 Class::Link,
                 &LinkFrame {
                     kind: Kind::Pong(Echo { session: BootId(1), challenge: Challenge(0) }),

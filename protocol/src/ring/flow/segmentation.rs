@@ -68,46 +68,46 @@ mod tests {
     };
 
     /// The token comes with this `aru`, after this node has forwarded it with the sequence number `passed`.
-    fn visit(trains: &mut Segmentation, passed: u64, aru: u64) {
+    fn visit(segmentation: &mut Segmentation, passed: u64, aru: u64) {
         let ring = RingId { seq: RingSeq(4), rep: NodeId::new(1).unwrap(), nonce: 0 };
-        trains.on_token(&Token { seq: Seq(passed), aru: Seq(aru), ..Token::first(ring) }, Seq(passed));
+        segmentation.on_token(&Token { seq: Seq(passed), aru: Seq(aru), ..Token::first(ring) }, Seq(passed));
     }
 
     /// How many frames are sequenced until segmented frames begin.
-    fn wait(trains: &mut Segmentation) -> usize {
-        let single = || (!trains.is_allowed()).then(|| trains.on_sequenced(1));
+    fn wait(segmentation: &mut Segmentation) -> usize {
+        let single = || (!segmentation.is_allowed()).then(|| segmentation.on_sequenced(1));
         std::iter::from_fn(single).count()
     }
 
     #[test]
     fn frames_that_the_token_has_overtaken_are_no_loss() {
-        let mut trains = Segmentation::new(Some(10));
-        assert_eq!(wait(&mut trains), 10);
+        let mut segmentation = Segmentation::new(Some(10));
+        assert_eq!(wait(&mut segmentation), 10);
         for (passed, aru) in [(10, 0), (20, 10), (30, 20)] {
-            visit(&mut trains, passed, aru);
+            visit(&mut segmentation, passed, aru);
         }
-        assert!(trains.is_allowed());
-        visit(&mut trains, 40, 29);
-        assert!(!trains.is_allowed(), "a member lacks a frame although no request has come here");
+        assert!(segmentation.is_allowed());
+        visit(&mut segmentation, 40, 29);
+        assert!(!segmentation.is_allowed(), "a member lacks a frame although no request has come here");
     }
 
     #[test]
     fn each_failed_attempt_doubles_the_wait_and_a_long_one_ends_that() {
-        let mut trains = Segmentation::new(Some(10));
-        visit(&mut trains, 1, 0);
+        let mut segmentation = Segmentation::new(Some(10));
+        visit(&mut segmentation, 1, 0);
         for (lasts, next_wait) in [(0, 20), (WORTHWHILE - 1, 40), (5, 80), (WORTHWHILE, 10)] {
-            wait(&mut trains);
-            trains.on_sequenced(lasts);
+            wait(&mut segmentation);
+            segmentation.on_sequenced(lasts);
             // One loss shows in several visits.
-            (0..3).for_each(|_| visit(&mut trains, 1, 0));
-            assert_eq!(wait(&mut trains), next_wait);
+            (0..3).for_each(|_| visit(&mut segmentation, 1, 0));
+            assert_eq!(wait(&mut segmentation), next_wait);
         }
     }
 
     #[test]
     fn a_ring_with_a_member_that_cannot_receive_segmented_frames_has_none() {
-        let mut trains = Segmentation::new(None);
-        trains.on_sequenced(u32::MAX);
-        assert!(!trains.is_allowed());
+        let mut segmentation = Segmentation::new(None);
+        segmentation.on_sequenced(u32::MAX);
+        assert!(!segmentation.is_allowed());
     }
 }

@@ -27,8 +27,8 @@ fn messages_of_other_groups_and_of_strangers_are_not_delivered() {
     let (a, b) = (bus.member(1, "g", 10), bus.member(2, "h", 20));
     bus.forget();
     bus.multicast(b, "in h");
-    let stranger = CpgContent::Message(Bytes::from_static(b"spoof"));
-    let (head, body) = HeadPool::default().encode(10, &group("g").expect("short"), stranger);
+    let outsider = CpgContent::Message(Bytes::from_static(b"spoof"));
+    let (head, body) = HeadPool::default().encode(10, &group("g").expect("short"), outsider);
     bus.deliver(2, [head, body].concat().into());
     bus.settle();
     assert_eq!(bus.told(a), NONE);
