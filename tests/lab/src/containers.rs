@@ -1,6 +1,6 @@
 //! Test machines with a real systemd, for tests that install packages or manage services.
 //!
-//! Each node is a `systemd-nspawn` container with a minimal Debian system ([`image`]) that has Debian's corosync and
+//! Each node is a `systemd-nspawn` container with a minimal Debian system (see `image.rs`) that has Debian's corosync and
 //! pacemaker. Its files survive a power failure. `/opt/ours.deb` is this project's package.
 
 pub(crate) mod image;
