@@ -393,7 +393,7 @@ impl Links {
         source: LinkAddress,
         datagram: &'d mut [u8],
     ) -> Result<Option<Opened<'d>>, DatagramError> {
-        let data = datagram.len();
+        let datagram_bytes = datagram.len();
         let sealed = Sealed::parse(datagram)?;
         let Header { sender: node, session: boot, class, .. } = sealed.header;
         self.filter(&sealed.header)?;
@@ -428,7 +428,7 @@ impl Links {
         }
         match class {
             Class::Frame => {
-                link.traffic.received_frames.count(1, data);
+                link.traffic.received_frames.count(1, datagram_bytes);
                 Ok(Some(Opened { from, frame }))
             }
             Class::Link => {
@@ -442,7 +442,7 @@ impl Links {
                     _ if bytes > base => &mut traffic.received_size_tests,
                     _ => &mut traffic.received_pings,
                 };
-                counter.count(1, data);
+                counter.count(1, datagram_bytes);
                 let result = self.on_proven(now, index, at, frame, bytes);
                 self.hasten(index);
                 result.map(|()| None)

@@ -411,7 +411,7 @@ impl Links {
             }
         }
         let frame = LinkFrame { kind, avoided, versions: self.versions, challenge, tally };
-        let data = self.post(Class::Link, Some(node), Recipients::One(to), &frame.encode_padded(bytes));
+        let sent_bytes = self.post(Class::Link, Some(node), Recipients::One(to), &frame.encode_padded(bytes));
         if let Some((index, at)) = position {
             let traffic = &mut self.peers[index].links[at].traffic;
             let counter = match kind {
@@ -419,7 +419,7 @@ impl Links {
                 _ if bytes > base => &mut traffic.sent_size_tests,
                 _ => &mut traffic.sent_pings,
             };
-            counter.count(1, data);
+            counter.count(1, sent_bytes);
         }
     }
 

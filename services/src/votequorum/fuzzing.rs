@@ -5,14 +5,14 @@ use votes::{Effectiveness, VoteState};
 use super::message::{SyncPart, VoteMessage};
 
 /// Decodes a part of the sync. If that succeeds, it survives encoding and decoding, and can be evaluated.
-pub fn part(bytes: &[u8]) -> Option<VoteState> {
+pub(crate) fn part(bytes: &[u8]) -> Option<VoteState> {
     let part = SyncPart::decode(bytes).ok()?;
     assert_eq!(SyncPart::decode(&part.encode()).as_ref(), Ok(&part));
     Some(VoteState::new(vec![part.vote_report]))
 }
 
 /// Decodes a change. If that succeeds, it survives encoding and decoding, and can be applied.
-pub fn change(vote_state: Option<VoteState>, bytes: &[u8]) {
+pub(crate) fn change(vote_state: Option<VoteState>, bytes: &[u8]) {
     let Ok((ring, ordered)) = VoteMessage::decode(bytes) else { return };
     assert_eq!(VoteMessage::decode(&ordered.encode(&ring)), Ok((ring, ordered.clone())));
     if let (Some(mut vote_state), VoteMessage::Change(change)) = (vote_state, ordered) {

@@ -48,15 +48,15 @@ def stop(pid):
 
 
 def registers(thread, kind):
-    bytes = ctypes.create_string_buffer(16384)
-    piece = Piece(ctypes.addressof(bytes), len(bytes))
+    buffer = ctypes.create_string_buffer(16384)
+    piece = Piece(ctypes.addressof(buffer), len(buffer))
     ptrace(GETREGSET, thread, kind, ctypes.addressof(piece))
-    return bytes.raw[: piece.len]
+    return buffer.raw[: piece.len]
 
 
 def set_registers(thread, kind, value):
-    bytes = ctypes.create_string_buffer(value, len(value))
-    piece = Piece(ctypes.addressof(bytes), len(bytes))
+    buffer = ctypes.create_string_buffer(value, len(value))
+    piece = Piece(ctypes.addressof(buffer), len(buffer))
     ptrace(SETREGSET, thread, kind, ctypes.addressof(piece))
 
 

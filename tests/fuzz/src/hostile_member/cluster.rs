@@ -295,7 +295,7 @@ impl Cluster {
             let data = &batch.bytes()[transmit.start..transmit.start + transmit.len];
             let header = data.first_chunk().map(Header::decode).expect("it has a header");
             let header = header.expect("what a node sends has a header that is right");
-            let frame = data[Header::BYTES..bytes.len() - TAG_BYTES].to_vec();
+            let frame = data[Header::BYTES..data.len() - TAG_BYTES].to_vec();
             let addresses = batch.addresses(transmit.to);
             for to in addresses.filter_map(|to| index_of(&to.address)) {
                 if self.flying.len() == FLYING_MAX {
