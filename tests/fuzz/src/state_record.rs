@@ -2,8 +2,10 @@
 
 // The daemon is a program, not a library, so its source files are included here. The records need no other part of
 // it.
+#[expect(dead_code, reason = "the limit on the size is for the code that reads the file")]
 #[path = "../../../daemon/src/state_dir/ring_seq_file.rs"]
 mod ring_seq_file;
+#[expect(dead_code, reason = "the limit on the size is for the code that reads the file")]
 #[path = "../../../daemon/src/state_dir/votes_file.rs"]
 mod votes_file;
 
