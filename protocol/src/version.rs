@@ -20,7 +20,7 @@ pub struct Versions {
 
 impl Versions {
     /// The versions of this release.
-    pub const OURS: Self = Self { oldest: 1, newest: 1 };
+    pub const OURS: Self = Self { oldest: 2, newest: 2 };
 
     /// Whether both have a version in common. If this holds for every pair of members of a ring, then all of them have one
     /// in common.
