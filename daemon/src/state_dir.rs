@@ -32,7 +32,7 @@ pub(crate) use self::store::Store;
 use self::{
     filesystem::{Directory, Disk},
     ring_seq_file::{Record, RecordError},
-    votes_file::VoteReports,
+    votes_file::VotesRecord,
 };
 
 /// Distance between the mark on disk and the ring sequence for which it was written.
@@ -165,17 +165,17 @@ impl<D: Disk> StateDir<D> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return LoadedVotes::Missing,
             Err(error) => return LoadedVotes::Unusable(Unusable::Unreadable(error.kind())),
         };
-        match VoteReports::decode(&bytes) {
-            Ok(vote_reports) if vote_reports.node == self.node => LoadedVotes::Stored(vote_reports.votes),
-            Ok(vote_reports) => LoadedVotes::Unusable(Unusable::Foreign(vote_reports.node)),
+        match VotesRecord::decode(&bytes) {
+            Ok(record) if record.node == self.node => LoadedVotes::Stored(record.votes),
+            Ok(record) => LoadedVotes::Unusable(Unusable::Foreign(record.node)),
             Err(error) => LoadedVotes::Unusable(error.into()),
         }
     }
 
     /// Writes the votes to stable storage, with the same guarantees as [`store`](Self::store).
     pub(crate) fn store_votes(&self, votes: &StoredVotes) -> io::Result<()> {
-        let vote_reports = VoteReports { node: self.node, votes: votes.clone() };
-        self.replace(&self.votes_name(), vote_reports.encode().as_bytes())
+        let record = VotesRecord { node: self.node, votes: votes.clone() };
+        self.replace(&self.votes_name(), record.encode().as_bytes())
     }
 
     /// Writes a small file to stable storage, and removes it. Blocks until the disk responds.

@@ -32,7 +32,6 @@ use protocol::{
     links::{Addresses, LinkId, LinkSettings},
 };
 use tracing::{info, trace, warn};
-use votes::Effectiveness;
 
 use self::{
     announced_pause::PauseAnnouncements,
@@ -50,7 +49,7 @@ use crate::{
         effect::{CheckId, Checked, DisconnectCause, Effect, FileProposal, KeyProposal, Proposal},
         outbox::{ExpectedPause, Outbox, RingNeed},
         settings::{Digest, ExecutiveSettings},
-        sync::Completion,
+        sync::{Completion, Effectiveness},
     },
 };
 

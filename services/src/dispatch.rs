@@ -17,7 +17,7 @@ use protocol::{
     wire::Stake,
 };
 use tracing::{info, trace};
-use votes::Effectiveness;
+use votes::Change;
 
 use crate::{
     cfg::{self, Cfg},
@@ -31,7 +31,7 @@ use crate::{
         outbox::{Outbox, RingNeed, Topic},
         rights::{Admission, Permission},
         settings::ExecutiveSettings,
-        sync::{Barrier, SyncOutput},
+        sync::{Barrier, Effectiveness, SyncOutput},
     },
     quorum::Quorum,
     votequorum::{self, RingWatch, Votequorum},
@@ -84,9 +84,9 @@ impl Services {
     }
 
     /// Submits the votes that earlier incarnations of this node have stored.
-    pub(crate) fn restore_votes(&mut self, history: votes::VoteHistory) {
+    pub(crate) fn restore_votes(&mut self, history: votes::VoteHistory, out: &mut Outbox) {
         if let Some(votequorum) = &mut self.votequorum {
-            votequorum.restore_votes(history);
+            votequorum.restore_votes(history, out);
         }
     }
 
@@ -194,7 +194,8 @@ impl Services {
                 self.dropped.unfit += u64::from(!fits);
                 self.settle_pause(out);
                 if let (Some(listed), Some(votequorum)) = (out.postponed.take(), &mut self.votequorum) {
-                    votequorum.postpone(&listed, out);
+                    votequorum.wish(now, &listed, out);
+                    votequorum.write_keys(self.cmap.map());
                 }
             }
             Some(Topic::Cfg) => self.dropped.unsynchronised += 1,
@@ -355,8 +356,13 @@ impl Services {
     /// Why an action that a client requests through cmap is impossible.
     fn objection(&self, request: &ipc::message::cmap::Request) -> Option<CsError> {
         match (self.cmap.requested(request)?, &self.votequorum) {
-            (Action::ExpectedVotes(votes), Some(votequorum)) => votequorum.check_expected(votes).err(),
-            (Action::ExpectedVotes(_) | Action::CancelWaitForAll, None) => Some(CsError::NotSupported),
+            (Action::ExpectedVotes(votes), Some(votequorum)) => {
+                votequorum.check(&Change::Expected(votes)).err()
+            }
+            (Action::ForceQuorum, Some(votequorum)) => votequorum.check(&Change::Force).err(),
+            (Action::ExpectedVotes(_) | Action::CancelWaitForAll | Action::ForceQuorum, None) => {
+                Some(CsError::NotSupported)
+            }
             _ => None,
         }
     }
@@ -391,6 +397,12 @@ impl Services {
                         votequorum.cancel_wait_for_all(out);
                     }
                     self.cmap.map().set(well_known::CANCEL_WAIT_FOR_ALL, 0_u8);
+                }
+                Action::ForceQuorum => {
+                    if let Some(votequorum) = &mut self.votequorum {
+                        votequorum.force(out);
+                    }
+                    self.cmap.map().set(well_known::FORCE_QUORUM, 0_u8);
                 }
                 Action::ExpectedVotes(votes) => {
                     if let Some(votequorum) = &mut self.votequorum {
@@ -530,6 +542,7 @@ impl Services {
     /// for its token with them.
     pub(crate) fn reconfigure(
         &mut self,
+        now: Instant,
         settings: &ExecutiveSettings,
         token_timeout: Duration,
         out: &mut Outbox,
@@ -539,7 +552,7 @@ impl Services {
         self.cmap.reconfigure(settings.addresses_by_node());
         // The quorum provider cannot be added or removed while the node runs.
         if let (Some(votequorum), Some(quorum)) = (&mut self.votequorum, &settings.quorum) {
-            votequorum.reconfigure(quorum.clone(), token_timeout, out);
+            votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), token_timeout, out);
             votequorum.write_keys(self.cmap.map());
         }
     }
@@ -551,8 +564,10 @@ impl Services {
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         self.cfg.handle_timeout(now, self.cmap.map(), out);
         self.history.handle_timeout(now, out);
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.handle_timeout(now, out);
+        if let Some(votequorum) = &mut self.votequorum
+            && votequorum.handle_timeout(now, out)
+        {
+            votequorum.write_keys(self.cmap.map());
         }
         self.announce_quorum(out);
         self.cmap.handle_timeout(now)
@@ -623,24 +638,13 @@ impl Services {
         if let Some(completion) = &completion {
             self.cmap.activate(completion);
             self.cfg.activate(now, completion, self.cmap.map(), out);
-        }
-        if self.barrier.admits_clients() {
-            self.reload_if_due(now, out);
-        }
-        if let Some(completion) = &completion {
             self.cpg.activate(completion, out);
-        }
-    }
-
-    fn reload_if_due(&mut self, now: Instant, out: &mut Outbox) {
-        if self.votequorum.as_mut().is_some_and(Votequorum::take_due_reload) {
-            self.cfg.reload(now, out);
         }
     }
 
     fn announce_quorum(&mut self, out: &mut Outbox) {
         if let Some(votequorum) = &self.votequorum {
-            self.cfg.set_quorum(votequorum.is_quorate(), votequorum.others_may_have_quorum());
+            self.cfg.set_quorum(votequorum.is_quorate(), !votequorum.is_quorate());
         }
         if let Some(announcement) = self.votequorum.as_mut().and_then(Votequorum::take_announcement) {
             self.quorum.announce(&announcement, out);

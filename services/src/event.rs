@@ -19,7 +19,7 @@ use protocol::{
     ring::GatherCause,
 };
 use tracing::Level;
-use votes::Reason;
+use votes::{Obstacle, Reason};
 
 pub use self::kind::EventKind;
 use self::words::{down, gather, list, refusal, verdict};
@@ -62,6 +62,15 @@ pub enum NodeEvent {
     QuorumMissing(Reason),
     /// Clients were told that there is quorum.
     QuorumGained(Reason),
+    /// An administrator has stated that the absent nodes are off.
+    QuorumForced {
+        /// The node on which the command was run.
+        by: NodeId,
+        /// The voters that were absent.
+        absent: Vec<NodeId>,
+    },
+    /// The votes in this node's configuration file are not in force.
+    VotesWait(Obstacle),
     /// A peer is reachable.
     PeerUp {
         /// The peer.
@@ -436,6 +445,16 @@ impl NodeEvent {
             }
             Self::QuorumGained(reason) => {
                 EventFacts::new(Kind::QUORUM_GAINED, format!("quorum gained: {reason}")).because(verdict(*reason))
+            }
+            Self::QuorumForced { by, absent } => {
+                let without = if absent.is_empty() { String::new() } else { format!(" without {}", list(absent)) };
+                let text = format!("an administrator on node {by} forced the members to continue{without}");
+                let facts = EventFacts::new(Kind::QUORUM_FORCED, text).about(absent).because("forced").warns();
+                facts.note("absent nodes that run or start out of reach can cause split brain")
+            }
+            Self::VotesWait(obstacle) => {
+                let facts = EventFacts::new(Kind::VOTES_WAIT, format!("a change of the voters is waiting: {obstacle}"));
+                facts.because("configuration").warns_if(!matches!(obstacle, Obstacle::NotJoined(_)))
             }
             Self::PeerUp { node, address } => {
                 let text = format!("node {node} is reachable");

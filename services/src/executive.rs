@@ -132,7 +132,8 @@ impl Executive {
         let links = settings.usable_links();
         let cfg = Cfg::new(&settings.addresses, &settings.links, Digest::of(&settings));
         let token_timeout = settings.ring.token_timeout;
-        let votequorum = settings.quorum.map(|quorum| Votequorum::new(quorum, node, token_timeout));
+        let (this, cluster) = (Member { node, boot: boot.id }, settings.cluster_id());
+        let votequorum = settings.quorum.map(|quorum| Votequorum::new(quorum, this, cluster, token_timeout));
         let mut executive = Self {
             node,
             nodes_configured: settings.links.peers.len() + 1,
@@ -199,7 +200,7 @@ impl Executive {
     /// Submits the votes that earlier incarnations of this node have stored. If a quorum provider is configured, call
     /// this before the node starts membership.
     pub fn restore_votes(&mut self, history: votes::VoteHistory) {
-        self.services.restore_votes(history);
+        self.services.restore_votes(history, &mut self.out);
     }
 
     /// Sets the text of the configuration file that this node uses. `version`: its `totem.config_version`, 0 without one.
@@ -682,7 +683,7 @@ impl Executive {
         self.pause_detector.set_token_timeout(settings.ring.token_timeout);
         self.addresses.reconfigure(now, settings, &mut self.links);
         self.ring.reconfigure(&settings.ring);
-        self.services.reconfigure(settings, self.ring.token_timeout(), &mut self.out);
+        self.services.reconfigure(now, settings, self.ring.token_timeout(), &mut self.out);
         self.update_status();
     }
 

@@ -18,6 +18,7 @@ mod stake;
 mod tests;
 mod trackers;
 mod vote_store;
+mod wait_report;
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -37,8 +38,8 @@ use protocol::{
 };
 use tracing::{debug, info, warn};
 use votes::{
-    Change, DeviceSettings, Effectiveness, NodeVotes, Reason, Refusal, Settings, VoteHistory, VoteReport,
-    VoterSet,
+    Change, ClusterId, DeviceSettings, DiskId, NodeVotes, Obstacle, Reason, Refusal, Settings, VoteHistory,
+    VoteReport, VoteState, VoterSet,
 };
 
 pub(crate) use self::lease::RingWatch;
@@ -52,6 +53,7 @@ use self::{
     rotation_monitor::RotationMonitor,
     trackers::Trackers,
     vote_store::VoteStore,
+    wait_report::WaitReport,
 };
 use crate::{
     cmap::Map,
@@ -59,7 +61,7 @@ use crate::{
     node::{
         effect::RecordId,
         outbox::{OrderedMessage, Outbox, RingNeed},
-        sync::Completion,
+        sync::{Completion, Effectiveness},
     },
 };
 
@@ -80,8 +82,7 @@ pub(crate) struct Votequorum {
     clients: Trackers,
     /// When `last_man_standing` lowers the expected votes, unless the configuration changes before.
     window: Option<Instant>,
-    /// The number of the last voter set that this node has proposed in this configuration.
-    proposed: Option<u64>,
+    wait: WaitReport,
     /// The last verdict, whether announced or not.
     quorate: Option<bool>,
     /// The last configuration that was announced as quorate.
@@ -134,13 +135,20 @@ pub(crate) fn client_ring(ring: &RingId) -> ClientRingId {
 /// Events from the ring and from other nodes.
 impl Votequorum {
     /// The service of a node that is in no configuration yet, without clients.
-    pub(crate) fn new(settings: Settings, this: NodeId, token_timeout: Duration) -> Self {
+    pub(crate) fn new(
+        settings: Settings,
+        member: Member,
+        cluster: ClusterId,
+        token_timeout: Duration,
+    ) -> Self {
+        let this = member.node;
         let device = LocalDevice::new(settings.device.as_ref());
         let lease = QuorumLease::new(token_timeout, lease::device_wait(&settings));
         Self {
             this,
-            node: NodeVotes::new(settings, VoteHistory::FirstStart),
-            store: VoteStore::new(lease.length()),
+            // The incarnation is random, so it can identify the record that it may have to begin.
+            node: NodeVotes::new(settings, VoteHistory::FirstStart, DiskId(member.boot.0)),
+            store: VoteStore::new(cluster, lease.length()),
             lease,
             rotations: RotationMonitor::default(),
             device,
@@ -150,7 +158,7 @@ impl Votequorum {
             roster: Roster::new(this),
             clients: Trackers::default(),
             window: None,
-            proposed: None,
+            wait: WaitReport::default(),
             quorate: None,
             view: None,
             rings: VecDeque::new(),
@@ -161,12 +169,12 @@ impl Votequorum {
     }
 
     /// Restores the votes that earlier incarnations of this node have stored. Call this before anything else.
-    pub(crate) fn restore_votes(&mut self, history: VoteHistory) {
-        self.store.restore(&history);
+    pub(crate) fn restore_votes(&mut self, history: VoteHistory, out: &mut Outbox) {
         let mut settings = self.node.settings().clone();
         settings.wait_for_all &= !mutant!(RestartForgetsToWait);
-        self.node = NodeVotes::new(settings, history);
-        self.device = LocalDevice::new(self.node.settings().device.as_ref());
+        self.node = NodeVotes::new(settings, self.store.restore(history), self.node.own().disk);
+        // A new id should be on disk before a ring gives it a seat.
+        self.store_votes(out);
     }
 
     /// A record of votes is on stable storage.
@@ -209,9 +217,9 @@ impl Votequorum {
         out: &mut Outbox,
     ) -> Bytes {
         if self.configuration.installed.replace(*ring).is_none() {
-            // They differ if a changed file is applied later.
-            let voter_sets = [&self.node.settings().voter_set, &self.node.own().voter_set];
-            let voters = voter_sets.into_iter().flat_map(|voter_set| voter_set.voters());
+            let voters = [&self.node.settings().voter_set, self.node.voter_set()]
+                .into_iter()
+                .flat_map(VoterSet::seats);
             let others = voters.filter(|voter| voter.node != self.this.get());
             // Other nodes may hold leases as long as those of the last incarnation.
             let until = now + lease::with_margin(self.store.lease().max(self.lease.length()));
@@ -258,8 +266,9 @@ impl Votequorum {
         self.revoke_stale_lease(&staged, out);
         self.roster
             .set_devices(staged.iter().filter_map(|(node, (part, _))| Some((*node, part.device.clone()?))));
+        let before = self.node.own().known.decided.clone();
         self.node.assemble(staged.into_values().map(|(part, _)| part.vote_report).collect());
-        self.proposed = None;
+        self.log_decision(before.as_deref());
         self.quorate = None;
         self.store.begin(self.holders.longest(now));
         self.store_votes(out);
@@ -344,9 +353,19 @@ impl Votequorum {
         effectiveness: Effectiveness,
         out: &mut Outbox,
     ) {
-        if let Err(refusal) = self.node.apply(sender.get(), change, effectiveness) {
-            debug!(node = %sender, %refusal, "change of votes refused");
+        let (before, was_waiting) = (self.node.voter_set().clone(), self.node.own().is_waiting);
+        if let Err(refusal) = self.node.apply(sender.get(), change) {
+            info!(node = %sender, %refusal, "change of votes refused");
             return;
+        }
+        self.log_decision(Some(&before));
+        if self.node.voter_set().version.forced > before.version.forced
+            || was_waiting && *change == Change::CancelWaitForAll
+        {
+            let absent =
+                before.seats().iter().filter(|seat| !self.configuration.members.contains(&seat.node));
+            let absent = absent.filter_map(|seat| NodeId::new(seat.node)).collect();
+            out.events.push(NodeEvent::QuorumForced { by: sender, absent });
         }
         if *change == Change::Leaving {
             self.holders.depart(sender);
@@ -365,41 +384,76 @@ impl Votequorum {
         self.holders.expect_length(lease::length_for(token_timeout));
     }
 
-    /// The configuration file on this node has another voter set now, and is applied when some nodes have stopped.
-    pub(crate) fn postpone(&mut self, listed: &VoterSet, out: &mut Outbox) {
-        self.node.postpone(listed);
-        self.store_votes(out);
-        if let Some(change) = self.node.removal() {
-            self.multicast(&VoteMessage::Change(change), out);
+    fn log_decision(&self, before: Option<&VoterSet>) {
+        let after = self.node.voter_set();
+        if after.version != before.map(|before| before.version).unwrap_or_default() {
+            info!("the voter set is now {after}");
         }
     }
 
-    /// Whether such a file must be applied now, and perhaps no other node remembers that. `true` is returned once in each
-    /// configuration.
-    pub(crate) fn take_due_reload(&mut self) -> bool {
-        self.node.take_due_reload()
+    /// The configuration file on this node has these votes now, although the rest of it applies later.
+    pub(crate) fn wish(&mut self, now: Instant, settings: &Settings, out: &mut Outbox) {
+        let change = self.node.wish(settings);
+        self.multicast(&VoteMessage::Change(change), out);
+        out.events.extend(self.wait.update(now, self.node.waiting()));
     }
 
     /// The configuration file has changed on this node.
-    pub(crate) fn reconfigure(&mut self, settings: Settings, token_timeout: Duration, out: &mut Outbox) {
+    pub(crate) fn reconfigure(
+        &mut self,
+        now: Instant,
+        (settings, cluster): (Settings, ClusterId),
+        token_timeout: Duration,
+        out: &mut Outbox,
+    ) {
         self.lease.set_token_timeout(token_timeout);
-        let has_other_device = self.device.configure(settings.device.as_ref());
-        let change = self.node.reconfigure(settings);
-        self.store_votes(out);
-        self.multicast(&VoteMessage::Change(change), out);
-        if has_other_device {
+        self.store.set_cluster(cluster);
+        self.wish(now, &settings, out);
+        if self.device.configure(settings.device.as_ref()) {
             self.announce_device(out);
         }
+        self.node.reconfigure(settings);
+        self.store_votes(out);
+    }
+
+    /// Why the votes of a file with these settings could not take effect in this ring now. `None` also if the present file has
+    /// the same votes.
+    #[allow(dead_code, reason = "for commands")]
+    pub(crate) fn obstacle(&self, settings: &Settings) -> Option<Obstacle> {
+        let is_new = settings.voter_set != self.node.settings().voter_set;
+        self.node.vote_state().filter(|_| is_new)?.obstacle(&settings.voter_set)
+    }
+
+    /// Whether only force gives the members quorum, or lets the votes of this node's file take effect.
+    #[allow(dead_code, reason = "for commands")]
+    pub(crate) fn needs_force(&self) -> bool {
+        !self.is_quorate()
+            || matches!(self.node.waiting(), Some(Obstacle::OthersCouldWin(_) | Obstacle::LosesQuorum { .. }))
+    }
+
+    /// Whether a voter set in force has a seat for this node.
+    #[allow(dead_code, reason = "for commands")]
+    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
+        self.node
+            .vote_state()
+            .is_none_or(|state| state.tally().sets().iter().any(|set| set.seat(node.get()).is_some()))
+    }
+
+    /// Whether the other members have quorum without this one, by their own vote reports.
+    #[allow(dead_code, reason = "for commands")]
+    pub(crate) fn keeps_quorum_without(&self, node: NodeId) -> bool {
+        let others = |state: &VoteState| state.tally().only(|member| member.node != node.get()).verdict();
+        self.node.vote_state().is_some_and(|state| others(state).is_quorate())
+    }
+
+    /// An administrator states that the absent nodes are off.
+    pub(crate) fn force(&mut self, out: &mut Outbox) {
+        self.multicast(&VoteMessage::Change(Change::Force), out);
     }
 
     /// An administrator has cancelled `wait_for_all`.
     pub(crate) fn cancel_wait_for_all(&mut self, out: &mut Outbox) {
         self.multicast(&VoteMessage::Change(Change::CancelWaitForAll), out);
-    }
-
-    /// Checks a number of expected votes that a client is about to write to cmap.
-    pub(crate) fn check_expected(&self, expected_votes: u32) -> Result<(), CsError> {
-        self.check(&Change::Expected(expected_votes))
     }
 
     /// A client has written the number of expected votes to cmap.
@@ -413,34 +467,38 @@ impl Votequorum {
         self.multicast(&VoteMessage::Change(Change::Leaving), out);
     }
 
-    /// Handles the timers that have expired.
-    pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
+    /// Handles the timers that have expired. Returns whether the keys in cmap are out of date.
+    pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         let notification = self.lease.handle_timeout(now);
         // If the lease has expired, the event says so at warning level.
         if notification == Some(Notification { quorate: true }) {
             info!("the leases of lost nodes have expired: quorum announced");
         }
         self.notify(notification, out);
-        if self.window.is_some_and(|at| at <= now) {
-            self.window = None;
-            if let Some(change) = self.node.shrink() {
-                self.multicast(&VoteMessage::Change(change), out);
-            }
+        // Each member has a window, but one message is enough.
+        if self.window.take_if(|at| *at <= now).is_some()
+            && self.configuration.members.first() == Some(&self.this.get())
+        {
+            self.multicast(&VoteMessage::Change(Change::Shrink), out);
         }
         if self.device.handle_timeout(now) {
             self.announce_device(out);
         }
+        self.wait.handle_timeout(now).map(|event| out.events.push(event)).is_some()
     }
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        [self.lease.poll_timeout(), self.window, self.device.deadline()].into_iter().flatten().min()
+        [self.lease.poll_timeout(), self.window, self.device.deadline(), self.wait.poll_timeout()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 
 /// What follows from a change of votes.
 impl Votequorum {
-    /// The votes may have changed: re-evaluates quorum, notifies clients, and proposes a new voter set if one is due.
+    /// The votes may have changed: notifies clients and administrators.
     fn settle(&mut self, now: Instant, out: &mut Outbox) {
         let Some(vote_state) = self.node.vote_state() else { return };
         let (verdict, pending) = (vote_state.verdict(), vote_state.is_pending());
@@ -469,7 +527,15 @@ impl Votequorum {
             }
             self.notify(notification, out);
         }
-        self.propose(now, out);
+        if !pending {
+            out.events.extend(self.wait.update(now, self.node.waiting()));
+        }
+        match self.node.settings().last_man_standing {
+            Some(window) if self.node.vote_state().is_some_and(VoteState::can_shrink) => {
+                self.window.get_or_insert(now + window);
+            }
+            _ => self.window = None,
+        }
     }
 
     /// When a new view may be announced, if not immediately: lost members may still hold their leases.
@@ -479,22 +545,6 @@ impl Votequorum {
             return None;
         }
         self.holders.expire_at(now)
-    }
-
-    fn propose(&mut self, now: Instant, out: &mut Outbox) {
-        if let Some(change) = self.node.propose()
-            && let Change::Elect(next) = &change
-            && self.proposed != Some(next.number)
-        {
-            self.proposed = Some(next.number);
-            self.multicast(&VoteMessage::Change(change), out);
-        }
-        match self.node.settings().last_man_standing {
-            Some(window) if self.node.can_shrink() => {
-                self.window.get_or_insert(now + window);
-            }
-            _ => self.window = None,
-        }
     }
 
     fn notify(&mut self, notification: Option<Notification>, out: &mut Outbox) {
@@ -526,17 +576,12 @@ impl Votequorum {
 
     /// The verdict on the votes of the current members; `None` before the first ring.
     pub(crate) fn verdict(&self) -> Option<votes::Verdict> {
-        self.node.vote_state().map(votes::VoteState::verdict)
+        self.node.vote_state().map(VoteState::verdict)
     }
 
     /// Whether the vote of the quorum device decides, and it has not voted for the current configuration yet.
     pub(crate) fn awaits_device(&self) -> bool {
-        self.node.vote_state().is_some_and(votes::VoteState::is_pending)
-    }
-
-    /// Whether nodes outside of the current configuration may have quorum.
-    pub(crate) fn others_may_have_quorum(&self) -> bool {
-        self.node.others_may_have_quorum()
+        self.node.vote_state().is_some_and(VoteState::is_pending)
     }
 
     /// Whether the current members are known to have quorum. The vote of a quorum device may still be missing.
@@ -576,6 +621,7 @@ impl Votequorum {
             members: &self.configuration.members,
             is_quorate: self.view.is_some(),
             is_decided: self.quorate.is_some(),
+            wait: &self.wait,
             delayed_by: self.lease.is_delayed().then_some(&self.holders),
         };
         keys.write(map);
@@ -583,15 +629,14 @@ impl Votequorum {
 
     /// Stores the votes if they or the leases have changed.
     fn store_votes(&mut self, out: &mut Outbox) {
-        if self.store.write(&self.node, self.lease.length(), out) {
-            self.announce_stored(out);
-        }
+        self.store.write(&self.node, self.lease.length(), out);
+        self.announce_stored(out);
     }
 
     fn announce_stored(&mut self, out: &mut Outbox) {
-        let Some(number) = self.node.vote_state().and_then(votes::VoteState::elected) else { return };
-        if self.configuration.current && self.store.take_announcement(number) {
-            self.multicast(&VoteMessage::Change(Change::Stored(number)), out);
+        let Some(proposal) = self.node.vote_state().and_then(VoteState::proposal) else { return };
+        if self.configuration.current && self.store.take_announcement(proposal.version) {
+            self.multicast(&VoteMessage::Change(Change::Stored(Arc::clone(proposal))), out);
         }
     }
 
@@ -736,12 +781,12 @@ impl Votequorum {
     }
 
     /// Checks a change of votes on this node.
-    fn check(&self, change: &Change) -> Result<(), CsError> {
+    pub(crate) fn check(&self, change: &Change) -> Result<(), CsError> {
         if !self.configuration.current {
             return Err(CsError::TryAgain);
         }
         self.node.check(change).map_err(|refusal| {
-            info!(%refusal, "change of votes refused");
+            warn!(%refusal, "change of votes refused");
             if matches!(refusal, Refusal::UnknownNode(_)) {
                 CsError::NameNotFound
             } else {
@@ -816,8 +861,8 @@ impl Votequorum {
     /// cannot be combined with a device.
     fn device_allowed(&self) -> Result<(), CsError> {
         let settings = self.node.settings();
-        let excluded = settings.voter_set.two_node
-            || settings.voter_set.tie_breaker.is_some()
+        let excluded = settings.voter_set.rules().two_node
+            || settings.voter_set.rules().tie_breaker.is_some()
             || settings.last_man_standing.is_some()
             || settings.downscale_floor.is_some();
         if excluded { Err(CsError::Access) } else { Ok(()) }

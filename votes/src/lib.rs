@@ -1,14 +1,17 @@
-//! Quorum calculation.
+//! Quorum calculation, and the one rule by which its inputs change.
 //!
-//! This crate is pure arithmetic. [`evaluate`] computes a [`Verdict`] with its reason from the vote reports of the
-//! members that are present. [`VoteState`] is the state that the members of one configuration agree on. [`NodeVotes`]
-//! is the state that one node keeps from one configuration to the next. None of them handles rings, messages or
-//! clients. The service votequorum collects the vote reports. A client can also build vote reports itself, to compute
-//! the result of a planned change.
+//! A [`VoterSet`] is everything that the verdict depends on. To prevent split brain, it comes into force in one way:
 //!
-//! To prevent split brain, two partitions of a cluster must never both have quorum. With a fixed number of votes, a
-//! majority ensures that. Most features change the number of votes; the additional rules for them are described at
-//! [`VoterSet`].
+//! > A ring that wins every voter set in force, and also the new one, proposes it. It is decided when members have stored
+//! > it that win each older set, and leave the other voters unable to win it, even with the quorum device.
+//!
+//! So every ring that wins a replaced voter set contains a node that knows a successor, and has to win that, too. Files,
+//! reloads, restarts and last man standing only express a [`Wish`]. The only exception is [`Change::Force`]. The reasons
+//! are in `docs/decisions/0014-one-rule-for-changes.md`.
+//!
+//! [`VoteState`] is what the members of one configuration agree on, and the only writer of voter sets. [`NodeVotes`] is what
+//! one node keeps from one configuration to the next. This crate handles no rings, messages or clients. A client can build
+//! vote reports itself, and [`evaluate`] them to compute the result of a planned change.
 
 #![forbid(unsafe_code)]
 
@@ -20,10 +23,12 @@ mod verdict;
 mod vote_report;
 mod vote_state;
 mod voter_set;
+mod wish;
 
-pub use node_votes::{NodeVotes, Postponed, StoredVotes, VoteHistory};
-pub use settings::{Caution, Contradiction, DeviceOptions, DeviceSettings, Options, Settings};
-pub use verdict::{Reason, Verdict, evaluate};
-pub use vote_report::{Device, VoteReport};
-pub use vote_state::{Change, Effectiveness, Refusal, VoteState};
-pub use voter_set::{TieBreaker, Voter, VoterSet, VotesError};
+pub use node_votes::{ClusterId, NodeVotes, StoredVotes, VoteHistory};
+pub use settings::{Caution, Contradiction, DeviceOptions, DeviceSettings, Options, Settings, Voter};
+pub use verdict::{Reason, Tally, Verdict, evaluate};
+pub use vote_report::{Device, KnownSets, VoteReport};
+pub use vote_state::{Change, Obstacle, Refusal, VoteState};
+pub use voter_set::{DiskId, Rules, Seat, TieBreaker, Version, VoterSet, VotesError};
+pub use wish::Wish;

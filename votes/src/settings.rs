@@ -2,7 +2,16 @@
 
 use std::{sync::Arc, time::Duration};
 
-use crate::{TieBreaker, Voter, VoterSet, VotesError};
+use crate::{Rules, Seat, TieBreaker, VoterSet, VotesError};
+
+/// A node of the node list, and its votes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Voter {
+    /// The node's id.
+    pub node: u32,
+    /// The node's votes; 0 for a node that does not participate in quorum.
+    pub votes: u32,
+}
 
 /// The options of the section `quorum` and of the node list.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -49,11 +58,11 @@ pub struct DeviceOptions {
 }
 
 /// The checked settings of a node.
-#[derive(Clone, Debug, Eq, PartialEq)]
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct Settings {
     /// The id of this node.
     pub node: u32,
-    /// The voter set of the configuration file. Its number is 0.
+    /// The voter set of the configuration file.
     pub voter_set: Arc<VoterSet>,
     /// After a start, there is no quorum until all nodes were present at the same time.
     pub wait_for_all: bool,
@@ -71,7 +80,7 @@ pub struct Settings {
 }
 
 /// The checked settings of a quorum device.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct DeviceSettings {
     /// The device's votes.
     pub votes: u32,
@@ -169,10 +178,10 @@ pub enum Caution {
     /// The number of votes is odd, so there is never a tie.
     #[error("auto_tie_breaker has no effect with an odd number of votes ({0}): they cannot be split evenly")]
     TieBreakerOdd(u32),
-    /// Quorum depends on the times between failures, and nodes need all others after a start.
+    /// Quorum depends on the times between failures, and on the nodes that were left last.
     #[error(
-        "last_man_standing: quorum depends on the times between failures, and a node that starts has no \
-         quorum until all nodes are present or it joins a quorate partition"
+        "last_man_standing: quorum depends on the times between failures, and after an outage it needs a majority of the \
+         nodes that were running last"
     )]
     LastManStanding,
     /// Nodes that leave cannot reduce the expected votes, because the minimum is not below them.
@@ -181,9 +190,9 @@ pub enum Caution {
          nodes"
     )]
     DownscaleIgnored,
-    /// After a start, nodes need all others.
+    /// After a shutdown, quorum depends on the nodes that left last.
     #[error(
-        "allow_downscale: a node that starts has no quorum until all nodes are present or it joins a quorate partition"
+        "allow_downscale: after a shutdown of the cluster, quorum needs a majority of the nodes that stopped last"
     )]
     Downscale,
     /// The device's vote gives quorum to any partition, and has so little weight that the others can have a majority, too.
@@ -250,12 +259,16 @@ impl Options {
         if voters.iter().any(|voter| voter.node == self.node && voter.votes == 0) {
             cautions.push(Caution::NoVotes);
         }
-        let voter_set = match VoterSet::new(0, voters, expected) {
-            Ok(mut voter_set) => {
-                voter_set.two_node = two_node;
-                voter_set.tie_breaker.clone_from(&self.tie_breaker);
-                Arc::new(voter_set)
-            }
+        let rules = Rules {
+            extra_votes: expected - total,
+            device_votes: device.map_or(0, |device| device.votes),
+            master_wins: device.is_some_and(|device| device.master_wins),
+            two_node,
+            tie_breaker: self.tie_breaker.clone(),
+        };
+        let seats = voters.iter().map(|&Voter { node, votes }| Seat { node, votes, disk: None });
+        let voter_set = match VoterSet::new(seats.collect(), rules) {
+            Ok(voter_set) => Arc::new(voter_set),
             Err(error) => {
                 wrong.push(error.into());
                 return Err(wrong);

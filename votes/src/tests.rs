@@ -1,6 +1,6 @@
-//! Tests of each feature. `tests/two_sides/main.rs` shows that two partitions never both have quorum.
+//! Tests of each feature. The model in `tests/sim/model` shows that two partitions never both have quorum.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::*;
 
@@ -32,7 +32,13 @@ fn cautions(options: &Options) -> Vec<Caution> {
 
 /// Node `node` of a cluster in which all nodes have the same options.
 fn node(options: &Options, node: u32) -> NodeVotes {
-    NodeVotes::new(file(options, node), VoteHistory::FirstStart)
+    NodeVotes::new(file(options, node), VoteHistory::FirstStart, DiskId(node.into()))
+}
+
+/// The same node after a restart.
+fn restarted(node: &NodeVotes) -> NodeVotes {
+    let record = node.stored_votes(ClusterId::default(), Duration::ZERO);
+    NodeVotes::new(node.settings().clone(), VoteHistory::Stored(record), DiskId(0))
 }
 
 /// Makes the nodes members of one configuration. All must reach the same verdict.
@@ -40,44 +46,35 @@ fn assemble(nodes: &mut [&mut NodeVotes]) -> Verdict {
     let vote_reports: Vec<VoteReport> = nodes.iter().map(|node| node.vote_report()).collect();
     let verdicts: Vec<Verdict> = nodes.iter_mut().map(|node| node.assemble(vote_reports.clone())).collect();
     assert!(verdicts.windows(2).all(|pair| pair[0] == pair[1]), "{verdicts:?}");
-    verdicts[0]
+    store(nodes)
 }
 
 /// Delivers a change to all members; all accept it, or all refuse it. Then the members store new voter sets.
 fn apply(nodes: &mut [&mut NodeVotes], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
-    let mut verdict = deliver(nodes, sender, change)?;
-    for stores in nodes.iter().map(|node| node.own().node).collect::<Vec<_>>() {
-        if let Some(number) = nodes[0].vote_state().and_then(VoteState::elected) {
-            verdict = deliver(nodes, stores, &Change::Stored(number))?;
+    deliver(nodes, sender, change)?;
+    Ok(store(nodes))
+}
+
+/// The members store what is proposed.
+fn store(nodes: &mut [&mut NodeVotes]) -> Verdict {
+    while let Some(proposal) = nodes[0].vote_state().and_then(VoteState::proposal).cloned() {
+        for sender in nodes.iter().map(|node| node.own().node).collect::<Vec<_>>() {
+            deliver(nodes, sender, &Change::Stored(Arc::clone(&proposal))).expect("it is taken");
         }
     }
-    Ok(verdict)
+    nodes[0].vote_state().expect("assembled").verdict()
 }
 
 /// Delivers a change to all members; all accept it, or all refuse it.
 fn deliver(nodes: &mut [&mut NodeVotes], sender: u32, change: &Change) -> Result<Verdict, Refusal> {
-    let mut results: Vec<_> =
-        nodes.iter_mut().map(|node| node.apply(sender, change, Effectiveness::Certain)).collect();
+    let mut results: Vec<_> = nodes.iter_mut().map(|node| node.apply(sender, change)).collect();
     assert!(results.windows(2).all(|pair| pair[0] == pair[1]), "{results:?}");
     results.remove(0)
 }
 
-/// Applies all proposals of the members.
-fn agree(nodes: &mut [&mut NodeVotes]) {
-    while let Some((sender, change)) =
-        nodes.iter().find_map(|node| node.propose().map(|change| (node.own().node, change)))
-    {
-        apply(nodes, sender, &change).expect("a proposal that is not out of date");
-    }
-}
-
 /// The window of last man standing ends.
 fn window_ends(nodes: &mut [&mut NodeVotes]) {
-    let (sender, change) = nodes
-        .iter()
-        .find_map(|node| node.shrink().map(|change| (node.own().node, change)))
-        .expect("there is something to shrink");
-    apply(nodes, sender, &change).expect("a proposal that is not out of date");
+    apply(nodes, nodes[0].own().node, &Change::Shrink).expect("the members have quorum");
 }
 
 /// Creates the first nodes of a cluster, one variable for each.
@@ -88,7 +85,7 @@ macro_rules! nodes {
     };
 }
 
-mod reload;
+mod changes;
 
 #[test]
 fn more_than_half_of_the_votes_is_quorum() {
@@ -136,7 +133,7 @@ fn each_of_two_nodes_goes_on_alone_once_both_were_there() {
     assert_eq!(assemble(&mut [&mut a]).reason, Reason::WaitingForAll { missing: 1 });
     assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::Majority);
     assert_eq!(assemble(&mut [&mut a]).reason, Reason::TwoNode);
-    let mut again = node(&options, 2);
+    let mut again = restarted(&b);
     assert_eq!(assemble(&mut [&mut again]).reason, Reason::WaitingForAll { missing: 1 });
     assert_eq!(assemble(&mut [&mut a, &mut again]).reason, Reason::Majority);
 }
@@ -149,7 +146,7 @@ fn waiting_for_all_ends_with_all_or_with_a_part_that_has_quorum_and_begins_again
     assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::WaitingForAll { missing: 1 });
     assert_eq!(assemble(&mut [&mut a, &mut b, &mut c]).reason, Reason::Majority);
     assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::Majority);
-    let mut again = node(&options, 3);
+    let mut again = restarted(&c);
     assert_eq!(assemble(&mut [&mut b, &mut again]).reason, Reason::Majority, "b has quorum still");
     assert_eq!(assemble(&mut [&mut b]).reason, Reason::TooFew { missing: 1 });
     assert_eq!(assemble(&mut [&mut again]).reason, Reason::TooFew { missing: 1 });
@@ -216,9 +213,9 @@ fn the_last_man_stands_when_the_losses_are_a_window_apart() {
     let options = Options { last_man_standing: true, tie_breaker: Some(TieBreaker::Lowest), ..options(4) };
     nodes!(options => a b c d);
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d]).is_quorate());
-    assert!(!a.can_shrink());
+    assert!(!a.vote_state().is_some_and(VoteState::can_shrink));
     assert!(assemble(&mut [&mut a, &mut b, &mut c]).is_quorate());
-    assert!(a.can_shrink());
+    assert!(a.vote_state().is_some_and(VoteState::can_shrink));
     window_ends(&mut [&mut a, &mut b, &mut c]);
     assert_eq!(a.vote_state().expect("assembled").verdict().expected, 3);
     assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::Majority);
@@ -249,7 +246,6 @@ fn nodes_that_were_left_out_do_not_take_quorum_from_the_last_men() {
 
     // When the nodes are together again, all have their votes again.
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut f]).is_quorate());
-    agree(&mut [&mut a, &mut b, &mut c, &mut f]);
     assert_eq!(a.vote_state().expect("assembled").verdict().expected, 6);
 }
 
@@ -259,30 +255,14 @@ fn a_shrink_that_may_not_have_reached_all_takes_a_majority_of_both() {
     nodes!(options => a b c d e);
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]).is_quorate());
     assert!(assemble(&mut [&mut a, &mut b, &mut c]).is_quorate());
-    let shrink = a.shrink().expect("two are missing");
     // The configuration ends before the message has reached all members.
-    for node in [&mut a, &mut b] {
-        node.apply(1, &shrink, Effectiveness::Uncertain).expect("it is taken");
-    }
+    deliver(&mut [&mut a, &mut b], 1, &Change::Shrink).expect("it is taken");
     let verdict = assemble(&mut [&mut a, &mut b]);
     assert_eq!(verdict.reason, Reason::TooFew { missing: 1 }, "two of three, but only two of five");
     let verdict = assemble(&mut [&mut a, &mut b, &mut d]);
     assert!(verdict.is_quorate(), "two of three, and three of five");
-    agree(&mut [&mut a, &mut b, &mut d]);
-    assert_eq!(a.vote_state().expect("assembled").voter_sets().len(), 1, "now it is certain");
+    assert_eq!(a.vote_state().expect("assembled").tally().sets().len(), 1, "now it is certain");
     assert_eq!(a.vote_state().expect("assembled").verdict().expected, 4, "and the fourth has its vote back");
-}
-
-#[test]
-fn nodes_that_may_have_forgotten_something_count_when_all_are_there_or_one_with_quorum() {
-    let options = Options { last_man_standing: true, ..options(3) };
-    nodes!(options => a b c);
-    assert!(!assemble(&mut [&mut a, &mut b]).is_quorate());
-    assert!(assemble(&mut [&mut a, &mut b, &mut c]).is_quorate());
-    assert!(assemble(&mut [&mut b, &mut c]).is_quorate());
-    let mut again = node(&options, 1);
-    assert!(assemble(&mut [&mut again, &mut b, &mut c]).is_quorate());
-    assert!(assemble(&mut [&mut again, &mut b]).is_quorate());
 }
 
 #[test]
@@ -291,13 +271,10 @@ fn a_node_that_leaves_takes_its_vote_along_down_to_the_floor() {
     nodes!(options => a b c d);
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d]).is_quorate());
     apply(&mut [&mut a, &mut b, &mut c, &mut d], 4, &Change::Leaving).expect("it is taken");
-    agree(&mut [&mut a, &mut b, &mut c, &mut d]);
     assert_eq!(assemble(&mut [&mut a, &mut b, &mut c]).expected, 3);
     apply(&mut [&mut a, &mut b, &mut c], 3, &Change::Leaving).expect("it is taken");
-    agree(&mut [&mut a, &mut b, &mut c]);
     assert_eq!(assemble(&mut [&mut a, &mut b]).expected, 2);
     apply(&mut [&mut a, &mut b], 2, &Change::Leaving).expect("it is taken");
-    agree(&mut [&mut a, &mut b]);
     assert_eq!(assemble(&mut [&mut a]).reason, Reason::TooFew { missing: 1 }, "2 is the floor");
 }
 
@@ -308,7 +285,6 @@ fn leave_in_order(nodes: &mut [&mut NodeVotes]) -> Vec<u32> {
         let members = &mut nodes[..leaver as usize];
         assert!(assemble(members).is_quorate());
         apply(members, leaver, &Change::Leaving).expect("it is taken");
-        agree(members);
         expected.push(assemble(&mut nodes[..leaver as usize - 1]).expected);
     }
     expected
@@ -329,14 +305,10 @@ fn a_cluster_that_was_shut_down_in_order_has_quorum_when_it_is_back() {
     let options = Options { allow_downscale: true, expected_votes_tracking: true, ..options(5) };
     nodes!(options => a b c d e);
     leave_in_order(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    let again = |node: &NodeVotes| {
-        NodeVotes::new(node.settings().clone(), VoteHistory::Stored(node.stored_votes(Duration::ZERO)))
-    };
-    let [mut a, mut b, mut c, mut d, mut e] = [&a, &b, &c, &d, &e].map(again);
+    let [mut a, mut b, mut c, mut d, mut e] = [&a, &b, &c, &d, &e].map(restarted);
     assert!(!assemble(&mut [&mut d, &mut e]).is_quorate());
-    assert!(!assemble(&mut [&mut a, &mut b, &mut d, &mut e]).is_quorate(), "the third one has a vote");
+    assert!(!assemble(&mut [&mut c, &mut d, &mut e]).is_quorate(), "one of the last three");
     assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]).is_quorate());
-    agree(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
     assert_eq!(a.vote_state().expect("assembled").verdict().expected, 5, "all have their votes again");
 }
 
@@ -383,7 +355,7 @@ fn with_device() -> Options {
 }
 
 fn device(casts: bool) -> Device {
-    Device { registered: true, alive: true, polled: true, casts, master_wins: false, votes: 1 }
+    Device { registered: true, alive: true, polled: true, casts, master_wins: false }
 }
 
 #[test]
@@ -413,7 +385,7 @@ fn a_devices_vote_counts_once_and_for_one_configuration() {
     assert!(!b.vote_state().is_some_and(VoteState::is_pending) && !b.own().quorate);
 
     // A node that has just started does not end the quorum of the others.
-    let mut again = node(&options, 2);
+    let mut again = restarted(&b);
     assert!(!assemble(&mut [&mut again]).is_quorate());
     let verdict = assemble(&mut [&mut a, &mut again]);
     assert!(verdict.is_quorate());
@@ -432,15 +404,24 @@ fn waiting_for_all_is_not_armed_while_the_device_has_not_spoken() {
 }
 
 #[test]
-fn a_master_needs_no_majority() {
+fn a_master_needs_no_majority_once_a_ring_with_quorum_has_allowed_it() {
     let options =
-        Options { device: Some(DeviceOptions { votes: Some(1), ..Default::default() }), ..options(5) };
-    nodes!(options => a);
-    assemble(&mut [&mut a]);
+        Options { device: Some(DeviceOptions { votes: Some(1), ..Default::default() }), ..options(3) };
+    nodes!(options => a b c);
     let master = Device { master_wins: true, ..device(true) };
-    assert_eq!(apply(&mut [&mut a], 1, &Change::Device(master)).map(|v| v.reason), Ok(Reason::Master));
-    let verdict = apply(&mut [&mut a], 1, &Change::Device(Device { casts: false, ..master }));
-    assert_eq!(verdict.map(|verdict| verdict.is_quorate()), Ok(false));
+    let reason = |node: &mut NodeVotes, device| {
+        assemble(&mut [&mut *node]);
+        apply(&mut [node], 1, &Change::Device(device)).expect("it is taken").reason
+    };
+    assert_eq!(reason(&mut a, master), Reason::TooFew { missing: 1 });
+    assemble(&mut [&mut a, &mut b, &mut c]);
+    assert_eq!(reason(&mut a, master), Reason::Master);
+    assert_eq!(reason(&mut a, Device { casts: false, ..master }), Reason::TooFew { missing: 2 });
+    assert_eq!(
+        reason(&mut a, device(true)),
+        Reason::TooFew { missing: 1 },
+        "the device no longer asks for it"
+    );
 }
 
 #[test]
@@ -457,8 +438,7 @@ fn a_master_beside_which_the_others_have_a_majority_is_warned_of() {
         let mut nodes: Vec<NodeVotes> = (1..=count).map(|number| node(&options, number)).collect();
         let (one, others) = nodes.split_at_mut(1);
         assemble(&mut [&mut one[0]]);
-        let votes = one[0].settings().device.map_or(0, |device| device.votes);
-        let master = Change::Device(Device { master_wins: true, votes, ..self::device(true) });
+        let master = Change::Device(Device { master_wins: true, ..self::device(true) });
         assert_eq!(apply(&mut [&mut one[0]], 1, &master).map(|verdict| verdict.is_quorate()), Ok(true));
         let rest = assemble(&mut others.iter_mut().collect::<Vec<_>>());
         assert_eq!(rest.is_quorate(), least.is_some(), "{count} nodes");
@@ -476,7 +456,7 @@ fn an_operator_changes_votes_within_limits_and_the_last_of_two_is_checked_again(
     assert_eq!(apply(&mut [&mut a, &mut b, &mut c], 1, &change).map(|v| v.quorum), Ok(3));
     let refusal = Refusal::BelowTotal { expected: 2, total: 3 };
     assert_eq!(apply(&mut [&mut a, &mut b, &mut c], 2, &Change::Expected(2)), Err(refusal));
-    let refusal = Refusal::LosesQuorum { quorum: 4, total: 3 };
+    let refusal = Refusal::from(Obstacle::LosesQuorum { quorum: 4, total: 3 });
     assert_eq!(a.check(&Change::Expected(6)), Err(refusal));
     assert_eq!(a.check(&Change::Votes { node: 9, votes: 1 }), Err(Refusal::UnknownNode(9)));
     let verdict = apply(&mut [&mut a, &mut b, &mut c], 2, &Change::Votes { node: 2, votes: 4 });
@@ -541,7 +521,7 @@ fn contradictions_are_refused_each_with_its_reason() {
         assert_eq!(wrong(&options), [contradiction], "{options:?}");
     }
     let one_node = settings(&Options { device: device_with(1), ..options(1) });
-    assert_eq!(one_node.voter_set.expected, 2, "the first node of a cluster may have a device");
+    assert_eq!(one_node.voter_set.expected(), 2, "the first node of a cluster may have a device");
 }
 
 #[test]
@@ -553,7 +533,7 @@ fn what_is_allowed_but_dangerous_or_useless_is_said() {
     assert_eq!(cautions(&not), [Caution::TwoNodeWithoutWaiting]);
     let three = Options { two_node: true, ..options(3) };
     assert_eq!(cautions(&three), [Caution::TwoNodeIgnored(3)]);
-    assert!(!settings(&three).voter_set.two_node && !settings(&three).wait_for_all);
+    assert!(!settings(&three).voter_set.rules().two_node && !settings(&three).wait_for_all);
     let odd = Options { tie_breaker: Some(TieBreaker::Lowest), ..options(3) };
     assert_eq!(cautions(&odd), [Caution::TieBreakerOdd(3)]);
     assert_eq!(cautions(&Options { allow_downscale: true, ..options(2) }), [Caution::DownscaleIgnored]);
@@ -569,7 +549,7 @@ fn defaults_are_corosyncs() {
     let device = settings(&Options { device: Some(DeviceOptions::default()), ..options(4) });
     let DeviceSettings { votes, timeout, sync_timeout, .. } = device.device.expect("there is one");
     assert_eq!((votes, timeout, sync_timeout), (3, Duration::from_secs(10), Duration::from_secs(30)));
-    assert_eq!(device.voter_set.expected, 7, "the device's votes are expected, too");
+    assert_eq!(device.voter_set.expected(), 7, "the device's votes are expected, too");
     let window = settings(&Options { last_man_standing: true, ..options(4) }).last_man_standing;
     assert_eq!(window, Some(Duration::from_secs(10)));
 }
@@ -579,7 +559,7 @@ fn the_order_of_vote_reports_does_not_matter() {
     let options = Options { tie_breaker: Some(TieBreaker::Highest), ..options(6) };
     let mut vote_reports: Vec<VoteReport> =
         [2, 4, 6].map(|number| node(&options, number).vote_report()).into();
-    vote_reports[0].voter_set = Arc::new(vote_reports[0].voter_set.numbered(3));
+    vote_reports[0].known.decided = "version=0.3 2:1:2 4:1:4 5:1:5".parse().ok().map(Arc::new);
     let verdict = evaluate(&vote_reports);
     for _ in 0..3 {
         vote_reports.rotate_left(1);

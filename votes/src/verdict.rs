@@ -2,10 +2,10 @@
 
 use std::{fmt, sync::Arc};
 
-use crate::{VoteReport, VoterSet};
+use crate::{Device, KnownSets, Seat, Version, VoteReport, VoterSet};
 
 /// Whether the members that are present have quorum, and why.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub struct Verdict {
     /// The reason. It also determines whether there is quorum.
     pub reason: Reason,
@@ -27,7 +27,7 @@ impl Verdict {
 }
 
 /// Why there is quorum, or why there is none.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
 pub enum Reason {
     /// Quorum: more than half of the votes are present.
     Majority,
@@ -94,173 +94,189 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Computes the verdict for the members that are present.
-///
-/// Every member with the same vote reports reaches the same verdict; the order of the vote reports does not matter. If all
-/// vote reports share one voter set, this takes a few nanoseconds for each vote report.
+/// Computes the verdict for the members that are present. The order of the vote reports does not matter.
 pub fn evaluate(vote_reports: &[VoteReport]) -> Verdict {
-    let voter_sets = in_force(vote_reports);
-    let counts: Vec<Count<'_>> =
-        voter_sets.iter().map(|voter_set| Count::of(voter_set, vote_reports)).collect();
-    let casts = device_votes(vote_reports);
-    let verdict = decide(vote_reports, &counts, casts);
-    if verdict.is_quorate() || casts.is_some() {
-        return verdict;
-    }
-    let with_device = vote_reports
-        .iter()
-        .filter(|vote_report| vote_report.device.registered)
-        .map(|vote_report| vote_report.device.votes);
-    let Some(votes) = with_device.min() else { return verdict };
-    let master = vote_reports
-        .iter()
-        .any(|vote_report| vote_report.device.registered && vote_report.device.master_wins);
-    let assumed = Cast { votes, master };
-    Verdict { device_decides: decide(vote_reports, &counts, Some(assumed)).is_quorate(), ..verdict }
+    Tally::of(vote_reports).verdict()
 }
 
-/// The voter sets in which quorum requires a majority, ascending. These are the voter sets in force with the highest
-/// number, and all pending ones that may have replaced them.
-pub(crate) fn in_force(vote_reports: &[VoteReport]) -> Vec<Arc<VoterSet>> {
-    let mut found: Vec<Arc<VoterSet>> = Vec::new();
-    let Some(latest) = vote_reports.iter().map(|vote_report| vote_report.voter_set.number).max() else {
-        return found;
-    };
-    for vote_report in vote_reports {
-        let own = std::iter::once(&vote_report.voter_set);
-        for voter_set in own.chain(&vote_report.pending).filter(|voter_set| voter_set.number >= latest) {
-            let same = |other: &Arc<VoterSet>| Arc::ptr_eq(other, voter_set) || other == voter_set;
-            if !found.iter().any(same) {
-                found.push(Arc::clone(voter_set));
-            }
+/// Some nodes, counted by the voter sets in force.
+#[derive(Clone, Debug)]
+pub struct Tally<'a> {
+    /// Ascending by node.
+    members: Vec<&'a VoteReport>,
+    /// Ascending.
+    sets: Vec<Arc<VoterSet>>,
+}
+
+/// What the quorum device adds to a partition.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Cast {
+    Nothing,
+    Votes,
+    /// Its votes, and quorum if the voter set has `master_wins`.
+    Master,
+}
+
+impl<'a> Tally<'a> {
+    /// The members of a ring, counted by the voter sets that they know.
+    pub fn of(members: &'a [VoteReport]) -> Self {
+        Self::new(members, &KnownSets::union(members.iter().map(|member| &member.known)))
+    }
+
+    /// Until the cluster is founded, the members' files are in force.
+    pub(crate) fn new(members: &'a [VoteReport], known: &KnownSets) -> Self {
+        let files = members.iter().map(|member| &member.wish.file).filter(|_| known.decided.is_none());
+        let mut sets: Vec<_> = files.chain(&known.decided).chain(&known.pending).cloned().collect();
+        sets.sort_unstable();
+        sets.dedup();
+        let mut members: Vec<_> = members.iter().collect();
+        members.sort_by_key(|member| member.node);
+        Self { members, sets }
+    }
+
+    /// Some of the members, counted by the same voter sets.
+    #[must_use]
+    pub fn only(&self, is_kept: impl Fn(&VoteReport) -> bool) -> Self {
+        Self {
+            members: self.members.iter().copied().filter(|member| is_kept(member)).collect(),
+            sets: self.sets.clone(),
         }
     }
-    found.sort_unstable();
-    found
-}
 
-/// The device's vote for this partition.
-#[derive(Clone, Copy)]
-struct Cast {
-    votes: u32,
-    /// Whether this vote alone gives quorum (`master_wins`).
-    master: bool,
-}
-
-/// The device's votes. They count once, however many members the device has informed. If members are configured with
-/// different numbers, the smallest one counts.
-fn device_votes(vote_reports: &[VoteReport]) -> Option<Cast> {
-    let casting = || {
-        vote_reports
-            .iter()
-            .map(|vote_report| vote_report.device)
-            .filter(|device| device.alive && device.casts)
-    };
-    let votes = casting().map(|device| device.votes).min()?;
-    Some(Cast { votes, master: casting().any(|device| device.master_wins) })
-}
-
-/// The votes that are present, counted by one voter set.
-struct Count<'a> {
-    voter_set: &'a VoterSet,
-    /// Votes of all members that are present.
-    present: u32,
-    /// Votes of the members whose votes count even if nodes are missing.
-    counted: u32,
-    /// The expected votes; at least the votes that are present.
-    expected: u32,
-}
-
-impl<'a> Count<'a> {
-    fn of(voter_set: &'a VoterSet, vote_reports: &[VoteReport]) -> Self {
-        let (mut present, mut counted, mut device) = (0u32, 0u32, 0);
-        for vote_report in vote_reports {
-            let votes = voter_set.votes(vote_report.node).unwrap_or(0);
-            present = present.saturating_add(votes);
-            if !vote_report.history_lost {
-                counted = counted.saturating_add(votes);
-            }
-            if vote_report.device.registered {
-                device = device.max(vote_report.device.votes);
-            }
-        }
-        let expected = voter_set.expected.max(present.saturating_add(device));
-        Self { voter_set, present, counted, expected }
+    /// The voter sets in force, ascending. Quorum has to be won in each of them.
+    pub fn sets(&self) -> &[Arc<VoterSet>] {
+        &self.sets
     }
 
-    /// The votes that quorum requires: more than half.
-    fn quorum(&self) -> u32 {
-        self.expected / 2 + 1
+    /// The members, ascending by node.
+    pub(crate) fn members(&self) -> &[&'a VoteReport] {
+        &self.members
     }
-}
 
-fn decide(vote_reports: &[VoteReport], counts: &[Count<'_>], cast: Option<Cast>) -> Verdict {
-    let device = cast.map_or(0, |cast| cast.votes);
-    let missing = |count: &Count<'_>| count.expected.saturating_sub(count.present.saturating_add(device));
-    // If all nodes are present, there is no other partition. So even members with lost history count.
-    let all = counts.iter().all(|count| missing(count) == 0);
-    let waiting = vote_reports.iter().any(|vote_report| vote_report.is_waiting);
-    // Nodes that the latest voter set lacks are not awaited, if no other nodes can have a majority.
-    let latest = counts.iter().max_by_key(|count| count.voter_set.number);
-    let all_stay = latest.is_some_and(|count| missing(count) == 0)
-        && counts.iter().all(|count| count.counted.saturating_add(device) >= count.quorum());
-    let released = all
-        || all_stay
-        || vote_reports.iter().any(|vote_report| vote_report.quorate && !vote_report.is_waiting);
-    let are_two = vote_reports.len() <= 2;
+    pub(crate) fn member(&self, node: u32) -> Option<&'a VoteReport> {
+        Some(self.members[self.members.binary_search_by_key(&node, |member| member.node).ok()?])
+    }
 
-    let mut verdict: Option<Verdict> = None;
-    for count in counts {
-        let votes = if all { count.present } else { count.counted };
-        let total = votes.saturating_add(device);
-        let half = u64::from(total) * 2 == u64::from(count.expected);
-        // Without a rule and without a device, a voter set gives no quorum to the other half. So a rule that an operator has
-        // just added counts at once, even if the other half is dead and cannot agree.
-        let rules = match latest {
-            Some(latest) if half && count.voter_set.is_undecided_by_halves() => latest.voter_set,
-            _ => count.voter_set,
+    /// The verdict.
+    pub fn verdict(&self) -> Verdict {
+        let devices = || self.members.iter().map(|member| member.device);
+        let cast = |casting: &dyn Fn(&Device) -> bool| match devices()
+            .filter(casting)
+            .map(|it| it.master_wins)
+            .max()
+        {
+            None => Cast::Nothing,
+            Some(false) => Cast::Votes,
+            Some(true) => Cast::Master,
         };
-        let two_node = are_two && rules.two_node && count.voter_set.voters().len() == 2;
-        let quorum = if two_node { 1 } else { count.quorum() };
-        let reason = if waiting && !released {
-            Reason::WaitingForAll { missing: missing(count) }
-        } else if total >= quorum {
-            if two_node && total < count.quorum() { Reason::TwoNode } else { Reason::Majority }
-        } else if cast.is_some_and(|cast| cast.master) {
-            Reason::Master
-        } else {
-            let rule = rules.tie_breaker.as_ref().filter(|_| half);
-            let tie = rule.map(|rule| tie(rule.holder(count.voter_set), vote_reports, all));
-            tie.unwrap_or(Reason::TooFew { missing: quorum - total })
-        };
-        let next = Verdict { reason, expected: count.expected, total, quorum, device_decides: false };
+        let verdict = self.decide(cast(&|device| device.alive && device.casts));
+        let device_decides =
+            !verdict.is_quorate() && self.decide(cast(&|device| device.registered)).is_quorate();
+        Verdict { device_decides, ..verdict }
+    }
+
+    fn decide(&self, cast: Cast) -> Verdict {
         // A reason against quorum is reported before one for it, and a special reason before a plain majority.
-        if verdict.is_none_or(|verdict| rank(next.reason) > rank(verdict.reason)) {
-            verdict = Some(next);
+        let rank = |verdict: &Verdict| (verdict.is_quorate(), verdict.reason == Reason::Majority);
+        let worst = self.sets.iter().map(|set| self.count(set, cast)).min_by_key(rank);
+        let nobody =
+            Verdict { reason: Reason::Nobody, expected: 0, total: 0, quorum: 1, device_decides: false };
+        let verdict = worst.unwrap_or(nobody);
+        self.awaited_votes(cast)
+            .map_or(verdict, |missing| Verdict { reason: Reason::WaitingForAll { missing }, ..verdict })
+    }
+
+    /// The votes that `wait_for_all` still waits for. Nodes that were taken out of all files are not awaited, except with
+    /// `two_node`, where nothing else keeps them from having quorum.
+    fn awaited_votes(&self, cast: Cast) -> Option<u32> {
+        let is_released = self.members.iter().any(|member| member.quorate && !member.is_waiting);
+        if is_released || !self.members.iter().any(|member| member.is_waiting) {
+            return None;
         }
+        let missing = |set: &Arc<VoterSet>| {
+            set.expected() - count(set, |seat| self.member(seat.node).is_some(), cast).total
+        };
+        let is_pair = self.sets.iter().any(|set| set.rules().two_node);
+        let is_all_listed = !is_pair && self.members.iter().all(|member| missing(&member.wish.file) == 0);
+        self.sets.iter().map(missing).max().filter(|missing| *missing > 0 && !is_all_listed)
     }
-    let none = Verdict { reason: Reason::Nobody, expected: 0, total: 0, quorum: 1, device_decides: false };
-    verdict.unwrap_or(none)
+
+    fn count(&self, set: &VoterSet, cast: Cast) -> Verdict {
+        let is_whole = self.is_whole(set);
+        count(set, |seat| is_whole || self.holds(set, seat), cast)
+    }
+
+    /// Whether a member has this seat of `set`: it is the node, with the state directory that the seat was given to.
+    pub(crate) fn holds(&self, set: &VoterSet, seat: &Seat) -> bool {
+        let Some(member) = self.member(seat.node) else { return false };
+        let is_own = |seat: &Seat| seat.disk == Some(member.disk);
+        // A seat without a state directory belongs to the one that a ring with quorum has proposed for it.
+        let is_proposed = || self.sets.iter().filter_map(|set| set.seat(seat.node)).any(is_own);
+        let is_founder = member.may_found && set.version == Version::default();
+        is_own(seat) || seat.disk.is_none() && (is_founder || is_proposed())
+    }
+
+    /// The members that have no vote in a voter set in force, although their own file gives them one.
+    pub fn without_vote(&self) -> Vec<u32> {
+        let has_vote = |node| {
+            self.sets
+                .iter()
+                .all(|set| set.seat(node).is_some_and(|seat| self.is_whole(set) || self.holds(set, seat)))
+        };
+        let listed = self.members.iter().filter_map(|member| member.wish.file.seat(member.node));
+        listed.filter(|seat| seat.votes > 0 && !has_vote(seat.node)).map(|seat| seat.node).collect()
+    }
+
+    /// Whether all nodes of `set` and of the members' files are present, so that those with a new state directory count, too.
+    /// Nobody else can have quorum then, unless their former selves still run and had quorum together. That is excluded for
+    /// those that would need only the quorum device for it. The others could found a second cluster anyway.
+    fn is_whole(&self, set: &VoterSet) -> bool {
+        let is_present = |set: &VoterSet| set.seats().iter().all(|seat| self.member(seat.node).is_some());
+        let lost_win = |cast| count(set, |seat| !self.holds(set, seat), cast).is_quorate();
+        is_present(set)
+            && set.seats().iter().any(|seat| !self.holds(set, seat))
+            && self.members.iter().all(|member| is_present(&member.wish.file))
+            && lost_win(Cast::Master) == lost_win(Cast::Nothing)
+    }
+
+    /// Whether the members win `set` if the quorum device votes for them, and the other voters cannot win it, even with the
+    /// device. With `two_node` the other node always can, so only the first part is required.
+    pub(crate) fn dominates(&self, set: &VoterSet) -> bool {
+        let others = count(set, |seat| !self.holds(set, seat), Cast::Master);
+        self.count(set, Cast::Master).is_quorate()
+            && (!others.is_quorate() || set.rules().two_node || self.is_whole(set))
+    }
+
+    /// Whether the members have more than half of the expected votes in each voter set, and no device decides alone. Then
+    /// every partition with quorum contains one of them, except with `two_node`.
+    pub fn is_majority(&self) -> bool {
+        let has_half = |set: &VoterSet| self.count(set, Cast::Nothing).total > set.expected() / 2;
+        self.sets.iter().all(|set| !set.rules().master_wins && has_half(set))
+    }
 }
 
-fn rank(reason: Reason) -> u8 {
-    match reason {
-        Reason::Majority => 0,
-        Reason::TwoNode | Reason::TieWon { .. } | Reason::Master => 1,
-        Reason::TooFew { .. } | Reason::TieLost { .. } | Reason::WaitingForAll { .. } | Reason::Nobody => 2,
-    }
-}
-
-/// The result if exactly half of the votes are present. Both halves select the same `holder`, because it follows from the
-/// voter set.
-fn tie(holder: Option<u32>, vote_reports: &[VoteReport], all: bool) -> Reason {
-    let here = |holder| {
-        vote_reports
-            .iter()
-            .any(|vote_report| vote_report.node == holder && (all || !vote_report.history_lost))
+/// The verdict of one voter set on a partition with some of its seats.
+fn count(set: &VoterSet, has: impl Fn(&Seat) -> bool, cast: Cast) -> Verdict {
+    let (rules, expected) = (set.rules(), set.expected());
+    let votes =
+        set.seats().iter().filter(|seat| has(seat)).map(|seat| seat.votes).reduce(|sum, votes| sum + votes);
+    // The device votes for nodes, never by itself.
+    let cast = if votes.is_some() { cast } else { Cast::Nothing };
+    let total = votes.unwrap_or(0) + if cast == Cast::Nothing { 0 } else { rules.device_votes };
+    let quorum = if rules.two_node { 1 } else { expected / 2 + 1 };
+    let reason = if total > expected / 2 {
+        Reason::Majority
+    } else if total >= quorum {
+        Reason::TwoNode
+    } else if cast == Cast::Master && rules.master_wins {
+        Reason::Master
+    } else if rules.tie_breaker.is_some() && total * 2 == expected {
+        match set.tie_breaker_node() {
+            Some(holder) if set.seat(holder).is_some_and(&has) => Reason::TieWon { holder },
+            holder => Reason::TieLost { holder },
+        }
+    } else {
+        Reason::TooFew { missing: quorum - total }
     };
-    match holder {
-        Some(holder) if here(holder) => Reason::TieWon { holder },
-        holder => Reason::TieLost { holder },
-    }
+    Verdict { reason, expected, total, quorum, device_decides: false }
 }

@@ -2,40 +2,76 @@
 
 use std::sync::Arc;
 
-use crate::VoterSet;
+use crate::{DiskId, VoterSet, Wish};
 
 /// One member's contribution to the verdict. The verdict depends on the members' vote reports and on nothing else.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct VoteReport {
     /// The node's id.
     pub node: u32,
-    /// The node's votes. They are used when it joins a voter set that does not contain it yet.
-    pub votes: u32,
-    /// The voter set that is in force for this node.
-    pub voter_set: Arc<VoterSet>,
-    /// Voter sets that may have replaced `voter_set`, at most [`Self::PENDING_MAX`]. The node cannot determine
-    /// whether another node already uses them.
-    pub pending: Vec<Arc<VoterSet>>,
+    /// The id of its state directory.
+    pub disk: DiskId,
+    /// Whether it votes by its file while no member knows a voter set. A node does not if it was added to an existing cluster,
+    /// or if its stored votes were damaged.
+    pub may_found: bool,
+    /// The voter sets that it knows.
+    pub known: KnownSets,
+    /// What its configuration file asks for.
+    pub wish: Wish,
+    /// An operator has set votes since the node has read its file.
+    pub is_overridden: bool,
     /// Whether the node had quorum in its last configuration.
     pub quorate: bool,
     /// Whether the node waits for all nodes (`wait_for_all`): it has not had quorum since it started, or since it lost
     /// quorum.
     pub is_waiting: bool,
-    /// Set if the node may have lost a change of the voter set. Either it started with a feature that changes
-    /// voter sets automatically, or its stored votes were unreadable. Its votes count when all nodes are present, or
-    /// after it has joined a quorate partition.
-    pub history_lost: bool,
     /// Whether the node has announced that it leaves.
     pub leaving: bool,
     /// The state of the node's quorum device.
     pub device: Device,
-    /// Whether the node waits for all nodes whenever it starts or has lost quorum (`wait_for_all`).
-    pub wait_for_all: bool,
 }
 
 impl VoteReport {
-    /// Maximum number of pending voter sets; one more than a node can collect without an operator.
-    pub const PENDING_MAX: usize = 8;
+    /// The node has read its configuration file again.
+    pub(crate) fn set_wish(&mut self, wish: Wish) {
+        self.is_waiting &= wish.wait_for_all;
+        self.is_overridden = false;
+        self.wish = wish;
+    }
+}
+
+/// The latest voter set that is known to be decided, and the proposals after it. Any of them may be decided elsewhere, so
+/// all are in force.
+#[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
+pub struct KnownSets {
+    /// `None` until the cluster is founded.
+    pub decided: Option<Arc<VoterSet>>,
+    /// Ascending. A node keeps at most [`Self::PENDING_MAX`].
+    pub pending: Vec<Arc<VoterSet>>,
+}
+
+impl KnownSets {
+    /// Maximum number of pending voter sets. They only add up while disks do not store them.
+    pub const PENDING_MAX: usize = 16;
+
+    /// What all of `parts` know together.
+    pub(crate) fn union<'a>(parts: impl Iterator<Item = &'a Self> + Clone) -> Self {
+        // Two decided sets with one version come from force or `two_node` on both sides. Either of them will do.
+        let decided = parts.clone().filter_map(|part| part.decided.as_ref()).max().cloned();
+        let is_later =
+            |set: &&Arc<VoterSet>| decided.as_ref().is_none_or(|decided| set.version > decided.version);
+        let mut proposals: Vec<_> = parts.flat_map(|part| &part.pending).filter(is_later).cloned().collect();
+        proposals.sort_unstable();
+        let mut union = Self { decided, pending: Vec::new() };
+        proposals.into_iter().for_each(|proposal| union.add(proposal));
+        union
+    }
+
+    /// Adds the latest proposal. It replaces an earlier one that differs only in its version.
+    pub(crate) fn add(&mut self, proposal: Arc<VoterSet>) {
+        self.pending.retain(|earlier| !earlier.is_like(&proposal));
+        self.pending.push(proposal);
+    }
 }
 
 /// The state of a quorum device, as one node sees it.
@@ -49,8 +85,6 @@ pub struct Device {
     pub polled: bool,
     /// The device votes for this configuration.
     pub casts: bool,
-    /// The device's vote alone gives quorum.
+    /// The device wants its vote alone to give quorum.
     pub master_wins: bool,
-    /// Number of the device's votes.
-    pub votes: u32,
 }

@@ -1,20 +1,41 @@
-//! The voter set: the nodes with votes, the number of expected votes, and the rules for an even split.
+//! The voter set, and its text form for the state directory, for other nodes and for tools:
+//!
+//! ```text
+//! version=0.3 expected=4 device=1 1:1:5f3a09c1d2e4b677 2:1:0c11aa904be27d35 3:1
+//! ```
+//!
+//! A seat is the node, its votes and the id of its state directory. The other words are `master_wins=1`, `two_node=1`, and
+//! `tie_breaker=` with `lowest`, `highest` or a list of nodes. Unknown words with `=` are ignored.
 
-use std::sync::Arc;
+use std::{fmt, str::FromStr, sync::Arc};
 
-/// A node and its votes.
+/// Identifies the content of a state directory. A node that loses its stored votes gets a new id, because it no longer knows
+/// the voter sets that it has witnessed.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct Voter {
+pub struct DiskId(pub u64);
+
+/// A node's place in a voter set.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Seat {
     /// The node's id.
     pub node: u32,
-    /// The node's votes; 0 for a node that does not participate in quorum.
+    /// Its votes; may be 0.
     pub votes: u32,
+    /// The state directory with which the node has these votes. `None` in a configuration file, and for a node that has been
+    /// absent since the cluster was founded.
+    pub disk: Option<DiskId>,
+}
+
+/// The order of voter sets. That of a configuration file has the default, which is the lowest.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Version {
+    /// How often quorum was forced. A forced voter set outranks the changes that only the absent nodes know.
+    pub forced: u32,
+    /// Grows with each proposal.
+    pub number: u64,
 }
 
 /// The rule that selects the half that keeps quorum after an even split: the half with a certain node.
-///
-/// The node follows from the voter set, not from the nodes that were present recently. So both halves select the same
-/// one.
 #[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum TieBreaker {
     /// The node with the lowest id that has votes.
@@ -25,46 +46,33 @@ pub enum TieBreaker {
     List(Arc<[u32]>),
 }
 
-impl TieBreaker {
-    /// The tie-breaker node; `None` if no candidate has votes.
-    pub(crate) fn holder(&self, voter_set: &VoterSet) -> Option<u32> {
-        let mut voters = voter_set.voters().iter().filter(|voter| voter.votes > 0).map(|voter| voter.node);
-        match self {
-            Self::Lowest => voters.next(),
-            Self::Highest => voters.next_back(),
-            Self::List(nodes) => {
-                nodes.iter().copied().find(|&node| voter_set.votes(node).is_some_and(|votes| votes > 0))
-            }
-        }
-    }
-}
-
-/// The nodes with votes, the expected votes, and the rules for an even split.
-///
-/// Every node starts with the voter set of its configuration file. While all nodes have the same voter set, any two
-/// majorities of it share a node. So two partitions that cannot reach each other never both have quorum.
-///
-/// Several features change the voter set: last man standing, downscaling, an operator's command, and a reload. A
-/// change creates a new voter set with a higher number. It requires quorum under the old voter set, and all members
-/// of the configuration must store it; see [`Change::Elect`](crate::Change::Elect). So any later partition with quorum
-/// contains a node that has the new voter set, and uses it. While it is uncertain which voter set is in force, quorum
-/// requires a majority in each of them. The rules for an even split belong to the voter set, because two halves with
-/// different rules could both have quorum.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
-pub struct VoterSet {
-    /// Number of changes so far; 0 for the voter set of a configuration file. The highest number is in force.
-    pub number: u64,
-    /// The expected votes: the sum when all nodes are present, including the device's votes.
-    pub expected: u32,
-    voters: Vec<Voter>,
-    /// One of two nodes has quorum alone (`two_node`). Has no effect if there are more nodes.
+/// What the verdict depends on besides the seats.
+#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Rules {
+    /// By how much the expected votes exceed those of the seats and the device.
+    pub extra_votes: u32,
+    /// The votes of the quorum device; 0 without one.
+    pub device_votes: u32,
+    /// The device may give quorum to any one voter (`master_wins`).
+    pub master_wins: bool,
+    /// One of two nodes has quorum alone (`two_node`). Has no effect with another number of seats.
     pub two_node: bool,
     /// Without it, no half has quorum after an even split.
     pub tie_breaker: Option<TieBreaker>,
 }
 
+/// Everything that the verdict depends on. Two partitions that count by the same voter set never both have quorum, except
+/// with `two_node`, or with `master_wins` beside a majority.
+#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct VoterSet {
+    /// Its place in the order of voter sets.
+    pub version: Version,
+    seats: Vec<Seat>,
+    rules: Rules,
+}
+
 /// Why a voter set is invalid.
-#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+#[derive(Clone, Copy, Debug, Eq, Hash, PartialEq, thiserror::Error)]
 pub enum VotesError {
     /// The sum of all votes exceeds [`VoterSet::VOTES_MAX`].
     #[error("the total of all votes exceeds {}", VoterSet::VOTES_MAX)]
@@ -78,102 +86,155 @@ pub enum VotesError {
     /// There are more than [`VoterSet::VOTERS_MAX`] nodes.
     #[error("more than {} nodes", VoterSet::VOTERS_MAX)]
     TooLarge,
+    /// The text is not that of a voter set.
+    #[error("the voter set is malformed")]
+    Malformed,
 }
 
 impl VoterSet {
-    /// Maximum sum of the votes of all nodes and the device. Twice this value still fits a `u32`.
+    /// Maximum of the expected votes. Twice this value still fits a `u32`.
     pub const VOTES_MAX: u32 = i32::MAX as u32;
 
-    /// Maximum number of nodes.
+    /// Maximum number of seats, and of tie-breakers.
     pub const VOTERS_MAX: usize = 1_024;
 
-    /// A voter set of these voters, without rules for an even split. `expected` should be at least the sum of their votes.
+    /// Maximum length of the text form in bytes.
+    pub const TEXT_BYTES_MAX: usize = 160 + (39 + 11) * Self::VOTERS_MAX;
+
+    /// A voter set with the default version.
     ///
     /// # Errors
-    /// If the votes or the voters exceed their limits, or a node is listed twice.
-    pub fn new(number: u64, mut voters: Vec<Voter>, expected: u32) -> Result<Self, VotesError> {
-        if voters.len() > Self::VOTERS_MAX {
+    /// If the votes or the seats exceed their limits, or a node is listed twice.
+    pub fn new(mut seats: Vec<Seat>, mut rules: Rules) -> Result<Self, VotesError> {
+        let listed = if let Some(TieBreaker::List(nodes)) = &rules.tie_breaker { nodes.len() } else { 0 };
+        if seats.len().max(listed) > Self::VOTERS_MAX {
             return Err(VotesError::TooLarge);
         }
-        voters.sort_unstable();
-        if let Some(pair) = voters.windows(2).find(|pair| pair[0].node == pair[1].node) {
+        seats.sort_unstable();
+        if let Some(pair) = seats.windows(2).find(|pair| pair[0].node == pair[1].node) {
             return Err(VotesError::Twice(pair[0].node));
         }
-        let total: u64 = voters.iter().map(|voter| u64::from(voter.votes)).sum();
-        if total.max(expected.into()) > Self::VOTES_MAX.into() {
+        let total: u64 = seats.iter().map(|seat| u64::from(seat.votes)).sum();
+        if total + u64::from(rules.device_votes) + u64::from(rules.extra_votes) > Self::VOTES_MAX.into() {
             return Err(VotesError::TooMany);
         }
         if total == 0 {
             return Err(VotesError::None);
         }
-        Ok(Self { number, expected, voters, two_node: false, tie_breaker: None })
+        rules.two_node &= seats.len() == 2;
+        Ok(Self { version: Version::default(), seats, rules })
     }
 
-    /// The next voter set: other votes and the same rules.
-    pub(crate) fn next(&self, number: u64, voters: Vec<Voter>, expected: u32) -> Result<Self, VotesError> {
-        let two_node = self.two_node && voters.len() == 2;
-        Ok(Self { two_node, tie_breaker: self.tie_breaker.clone(), ..Self::new(number, voters, expected)? })
-    }
-
-    /// Whether no half has quorum after an even split: there is no rule for that, and no quorum device.
-    pub(crate) fn is_undecided_by_halves(&self) -> bool {
-        !self.two_node && self.tie_breaker.is_none() && self.expected == self.total()
-    }
-
-    /// The same votes with the rules of `other`.
+    /// The same voter set with `expected` expected votes, but at least those of the seats and the device.
     #[must_use]
-    pub(crate) fn ruled_by(&self, other: &Self) -> Self {
-        Self { two_node: other.two_node, tie_breaker: other.tie_breaker.clone(), ..self.clone() }
+    pub fn expecting(&self, expected: u32) -> Self {
+        let extra_votes =
+            expected.min(Self::VOTES_MAX).saturating_sub(self.total() + self.rules.device_votes);
+        Self { rules: Rules { extra_votes, ..self.rules.clone() }, ..self.clone() }
     }
 
-    /// The same voter set with another number.
-    #[must_use]
-    pub fn numbered(&self, number: u64) -> Self {
-        Self { number, ..self.clone() }
+    /// The seats, ascending by node.
+    pub fn seats(&self) -> &[Seat] {
+        &self.seats
     }
 
-    /// The same voter set with at least `expected` expected votes.
-    #[must_use]
-    pub(crate) fn raised(&self, expected: u32) -> Self {
-        Self { expected: self.expected.max(expected.min(Self::VOTES_MAX)), ..self.clone() }
+    /// The seat of a node.
+    pub fn seat(&self, node: u32) -> Option<&Seat> {
+        self.seats.get(self.seats.binary_search_by_key(&node, |seat| seat.node).ok()?)
     }
 
-    /// The voters, ascending by node.
-    pub fn voters(&self) -> &[Voter] {
-        &self.voters
+    /// The rules.
+    pub fn rules(&self) -> &Rules {
+        &self.rules
     }
 
-    /// A node's votes, if it is a voter.
-    pub fn votes(&self, node: u32) -> Option<u32> {
-        let position = self.voters.binary_search_by_key(&node, |voter| voter.node).ok()?;
-        Some(self.voters[position].votes)
+    /// The votes of all seats, without the device's.
+    pub fn total(&self) -> u32 {
+        self.seats.iter().map(|seat| seat.votes).sum()
+    }
+
+    /// The expected votes, of which quorum requires more than half.
+    pub fn expected(&self) -> u32 {
+        self.total() + self.rules.device_votes + self.rules.extra_votes
     }
 
     /// The node whose half keeps quorum after an even split. `None` if there is no tie-breaker, or none of its candidates has
     /// votes.
     pub fn tie_breaker_node(&self) -> Option<u32> {
-        self.tie_breaker.as_ref()?.holder(self)
+        let mut voters = self.seats.iter().filter(|seat| seat.votes > 0).map(|seat| seat.node);
+        match self.rules.tie_breaker.as_ref()? {
+            TieBreaker::Lowest => voters.next(),
+            TieBreaker::Highest => voters.next_back(),
+            TieBreaker::List(nodes) => {
+                nodes.iter().copied().find(|node| voters.clone().any(|voter| voter == *node))
+            }
+        }
     }
 
-    /// Sum of the votes of all voters, without the device's.
-    pub fn total(&self) -> u32 {
-        self.voters.iter().fold(0, |sum, voter| sum.saturating_add(voter.votes))
-    }
-
-    /// Whether these nodes have more than half of all votes. `device`: the votes of the quorum device, which counts as absent.
-    pub fn is_majority(&self, nodes: impl Iterator<Item = u32>, device: u32) -> bool {
-        let votes = nodes.fold(0u32, |sum, node| sum.saturating_add(self.votes(node).unwrap_or(0)));
-        let all = self.expected.max(self.total().saturating_add(device));
-        u64::from(votes) * 2 > u64::from(all)
-    }
-
-    /// Whether both are equal except for their numbers.
+    /// Whether both are equal except for their versions.
     pub fn is_like(&self, other: &Self) -> bool {
-        self.has_votes_of(other) && self.two_node == other.two_node && self.tie_breaker == other.tie_breaker
+        self.seats == other.seats && self.rules == other.rules
     }
+}
 
-    /// Whether voters and expected votes are equal.
-    pub(crate) fn has_votes_of(&self, other: &Self) -> bool {
-        self.expected == other.expected && self.voters == other.voters
+impl fmt::Display for VoterSet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Rules { device_votes, master_wins, two_node, ref tie_breaker, .. } = self.rules;
+        write!(f, "version={}.{} expected={}", self.version.forced, self.version.number, self.expected())?;
+        let words =
+            [("device", device_votes), ("master_wins", master_wins.into()), ("two_node", two_node.into())];
+        words
+            .iter()
+            .filter(|(_, value)| *value > 0)
+            .try_for_each(|(name, value)| write!(f, " {name}={value}"))?;
+        match tie_breaker {
+            None => {}
+            Some(TieBreaker::Lowest) => f.write_str(" tie_breaker=lowest")?,
+            Some(TieBreaker::Highest) => f.write_str(" tie_breaker=highest")?,
+            Some(TieBreaker::List(nodes)) => {
+                write!(f, " tie_breaker={}", nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(","))?;
+            }
+        }
+        self.seats.iter().try_for_each(|Seat { node, votes, disk }| match disk {
+            Some(DiskId(disk)) => write!(f, " {node}:{votes}:{disk:016x}"),
+            None => write!(f, " {node}:{votes}"),
+        })
+    }
+}
+
+impl FromStr for VoterSet {
+    type Err = VotesError;
+
+    fn from_str(text: &str) -> Result<Self, VotesError> {
+        fn number<T: FromStr>(text: &str) -> Result<T, VotesError> {
+            text.parse().map_err(|_| VotesError::Malformed)
+        }
+        let (mut seats, mut rules, mut version, mut expected) = (Vec::new(), Rules::default(), None, 0);
+        for word in text.split(' ') {
+            match word.split_once('=') {
+                Some(("version", value)) => version = value.split_once('.'),
+                Some(("expected", value)) => expected = number(value)?,
+                Some(("device", value)) => rules.device_votes = number(value)?,
+                Some(("master_wins", value)) => rules.master_wins = value == "1",
+                Some(("two_node", value)) => rules.two_node = value == "1",
+                Some(("tie_breaker", "lowest")) => rules.tie_breaker = Some(TieBreaker::Lowest),
+                Some(("tie_breaker", "highest")) => rules.tie_breaker = Some(TieBreaker::Highest),
+                Some(("tie_breaker", list)) => {
+                    let nodes = list.split_terminator(',').map(number).collect::<Result<_, _>>()?;
+                    rules.tie_breaker = Some(TieBreaker::List(nodes));
+                }
+                Some(_) => {}
+                None => {
+                    let mut parts = word.splitn(3, ':');
+                    let (node, votes) =
+                        (number(parts.next().unwrap_or(""))?, number(parts.next().unwrap_or(""))?);
+                    let disk = parts.next().map(|disk| u64::from_str_radix(disk, 16).map(DiskId)).transpose();
+                    seats.push(Seat { node, votes, disk: disk.map_err(|_| VotesError::Malformed)? });
+                }
+            }
+        }
+        let (forced, count) = version.ok_or(VotesError::Malformed)?;
+        let version = Version { forced: number(forced)?, number: number(count)? };
+        Ok(Self { version, ..Self::new(seats, rules)?.expecting(expected) })
     }
 }

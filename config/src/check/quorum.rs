@@ -87,9 +87,9 @@ impl Checker<'_> {
         let votes: BTreeMap<NodeId, u32> =
             self.cluster.nodes.iter().map(|node| (node.node, node.votes)).collect();
         Some(QuorumSettings {
-            expected_votes: settings.voter_set.expected,
+            expected_votes: settings.voter_set.expected(),
             votes,
-            two_node: settings.voter_set.two_node,
+            two_node: settings.voter_set.rules().two_node,
             wait_for_all: settings.wait_for_all,
             last_man_standing: settings.last_man_standing.is_some(),
             last_man_standing_window: milliseconds(&self.section.integer("last_man_standing_window")),
@@ -293,7 +293,7 @@ impl Checker<'_> {
 
     /// Reports vote counts with which the cluster could never be quorate.
     fn reachable(&mut self, settings: &votes::Settings, options: &Options) {
-        let expected = settings.voter_set.expected;
+        let expected = settings.voter_set.expected();
         let total = settings.voter_set.total() + settings.device.map_or(0, |device| device.votes);
         let majority = expected / 2 + 1;
         let remedy = format!("remove expected_votes, or set it to {total}");

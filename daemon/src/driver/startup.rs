@@ -124,18 +124,13 @@ fn history(state: &StateDir, votes: LoadedVotes) -> VoteHistory {
     let file = state.votes_file();
     let file = file.display();
     match votes {
-        LoadedVotes::Stored(memory) => {
-            let (number, expected) = (memory.voter_set.number, memory.voter_set.expected);
-            info!(
-                changes = number,
-                expected,
-                highest = memory.expected_max,
-                "loaded the votes from the state directory"
-            );
-            VoteHistory::Stored(memory)
+        LoadedVotes::Stored(votes) => {
+            let voter_set = votes.known.decided.as_ref().map(tracing::field::display);
+            info!(voter_set, "loaded the votes from the state directory");
+            VoteHistory::Stored(votes)
         }
         LoadedVotes::Missing => {
-            info!(%file, "no votes are stored: using the votes in the configuration file");
+            info!(%file, "no votes are stored: this node founds a cluster, or gets its vote from a partition with quorum");
             VoteHistory::FirstStart
         }
         LoadedVotes::Unusable(cause) => {

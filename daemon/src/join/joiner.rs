@@ -17,11 +17,14 @@ use config::{
 };
 use protocol::crypto::ClusterKey;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+use votes::{DiskId, StoredVotes};
 
 use super::{Addresses, OtherVersion, Welcome, decode_answer, encode_addresses, secure_channel::Channel};
 use crate::{
     cli::{CONFIG_DIR, Exit, tell},
-    net, validate,
+    net,
+    state_dir::StateDir,
+    validate,
 };
 
 /// The connect timeout for each address of the cluster.
@@ -198,6 +201,14 @@ fn write(
         keyfile::create(&path, &key).map_err(failed(&path))?;
     }
     let config = text.check_as(nodeid, directory).ok();
+    if let Some(config) = config.as_ref().filter(|config| config.quorum.is_some()) {
+        // Without a record, several new machines could found a second cluster.
+        let state = StateDir::new(&config.system.state_dir, config.cluster.local.node);
+        let record = |disk| StoredVotes::joining(config.executive.cluster_id(), DiskId(disk));
+        let stored =
+            getrandom::u64().map_err(io::Error::other).and_then(|disk| state.store_votes(&record(disk)));
+        stored.map_err(failed(&state.votes_file()))?;
+    }
     replace::replace(&file, text.as_str()).map_err(failed(&file))?;
     Ok((file, config))
 }

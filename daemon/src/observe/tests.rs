@@ -161,6 +161,8 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::QuorumLost { reason: None },
         NodeEvent::QuorumMissing(votes::Reason::Nobody),
         NodeEvent::QuorumGained(votes::Reason::Majority),
+        NodeEvent::QuorumForced { by: node, absent: vec![node] },
+        NodeEvent::VotesWait(votes::Obstacle::NoQuorum),
         NodeEvent::PeerUp { node, address: Some(address) },
         NodeEvent::PeerDown { node, cause: DownCause::Silent },
         NodeEvent::LinkUp(peer_link),

@@ -7,7 +7,6 @@
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    time::Duration,
 };
 
 use super::{filesystem::Directory, *};
@@ -506,27 +505,11 @@ fn a_disk_that_does_not_wait_for_contents_leaves_files_that_are_not_believed() {
     assert!(crashes.seen.iter().filter(damaged).count() > 100, "files that are not whole were tried");
 }
 
-/// Stored votes with this number of expected votes.
-fn stored_votes(expected: u32) -> StoredVotes {
-    let voters = [votes::Voter { node: 1, votes: 1 }];
-    let voter_set = |number: u32| {
-        votes::VoterSet::new(number.into(), voters.to_vec(), number).expect("votes that can be counted")
-    };
-    StoredVotes {
-        voter_set: voter_set(expected),
-        pending: vec![voter_set(expected + 1)],
-        listed: voter_set(1),
-        postponed: None,
-        expected_max: expected,
-        lease: Duration::from_secs(2),
-    }
-}
-
 /// Stores a series of vote changes, with ring sequences in between.
 fn votes_history(disk: &Recorder, changes: u32) {
     let state = StateDir { disk, node: node() };
     for expected in 1..=changes {
-        while state.store_votes(&stored_votes(expected)).is_err() {}
+        while state.store_votes(&votes_file::example(expected)).is_err() {}
         disk.record(Step::PromiseVotes(expected));
         while state.store(RingSeq(u64::from(expected) * RESERVE)).is_err() {}
     }
@@ -545,7 +528,7 @@ fn try_votes(disk: Recorder, tearing: Tearing) -> u64 {
             match (StateDir { disk: image, node: node() }.load_votes()) {
                 LoadedVotes::Stored(found) => {
                     assert!(found.expected_max >= promised);
-                    assert_eq!(found, stored_votes(found.expected_max));
+                    assert_eq!(found, votes_file::example(found.expected_max));
                 }
                 LoadedVotes::Missing => assert_eq!(promised, 0, "a promise without a file"),
                 LoadedVotes::Unusable(cause) => panic!("{cause}"),

@@ -26,8 +26,8 @@ pub(crate) enum RecordError {
         /// Length of the file in bytes.
         have: usize,
     },
-    /// A later release wrote the file.
-    #[error("its version is not {VERSION}")]
+    /// Another release wrote the file.
+    #[error("it has the format of another release")]
     Version,
     /// The checksum does not match, or a field is missing.
     #[error("its content is damaged")]

@@ -306,8 +306,6 @@ impl Helper {
 mod tests {
     use std::{future::poll_fn, sync::mpsc::channel};
 
-    use votes::{Voter, VoterSet};
-
     use super::*;
     use crate::state_dir::{Loaded, LoadedVotes, Origin};
 
@@ -362,17 +360,7 @@ mod tests {
     }
 
     fn stored_votes(expected: u32) -> Box<StoredVotes> {
-        let voter_set = VoterSet::new(1, vec![Voter { node: 1, votes: 1 }], expected).expect("votes");
-        let listed = voter_set.clone();
-        let lease = Duration::from_secs(2);
-        Box::new(StoredVotes {
-            voter_set,
-            pending: Vec::new(),
-            listed,
-            postponed: None,
-            expected_max: expected,
-            lease,
-        })
+        Box::new(crate::state_dir::votes_file::example(expected))
     }
 
     #[tokio::test(flavor = "current_thread")]

@@ -1,4 +1,4 @@
-use std::{fs, os::unix::fs::PermissionsExt, time::Duration};
+use std::{fs, os::unix::fs::PermissionsExt};
 
 use super::*;
 
@@ -128,16 +128,7 @@ fn a_directory_that_was_removed_is_made_again() {
 fn votes_that_cannot_be_believed_are_named_as_such() {
     let (_parent, state) = fresh();
     assert_eq!(state.load_votes(), LoadedVotes::Missing);
-    let voters = vec![votes::Voter { node: 1, votes: 1 }, votes::Voter { node: 2, votes: 3 }];
-    let voter_set = votes::VoterSet::new(7, voters, 9).expect("votes that can be counted");
-    let votes = StoredVotes {
-        listed: voter_set.clone(),
-        postponed: None,
-        pending: Vec::new(),
-        voter_set,
-        expected_max: 9,
-        lease: Duration::from_secs(2),
-    };
+    let votes = votes_file::example(9);
     state.store_votes(&votes).expect("stored");
     assert_eq!(state.load_votes(), LoadedVotes::Stored(votes.clone()));
     let whole = fs::read(state.votes_file()).expect("it is there");

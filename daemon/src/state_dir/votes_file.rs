@@ -1,63 +1,56 @@
 //! The format of the votes file: readable lines with a checksum.
 //!
 //! ```text
-//! corosync-votes 1 node=00000002 highest=5 lease=2000
-//! listed number=0 expected=3 1:1 2:1 3:1
-//! goes number=1 expected=5 1:3 2:1 3:1
-//! doubt number=2 expected=4 1:2 2:1 3:1
+//! corosync-votes 2 node=00000002 disk=0c11aa904be27d35 may_found=1 name=… key=… nodes=… highest=5 lease=2000
+//! decided version=0.1 expected=2 1:1:5f3a09c1d2e4b677 2:1:0c11aa904be27d35
+//! pending version=0.2 expected=3 1:2:5f3a09c1d2e4b677 2:1:0c11aa904be27d35
 //! crc=5a0c9e3b
 //! ```
 //!
-//! `lease` is the longest quorum lease that other nodes may hold when this node exits, in milliseconds. Earlier releases did not
-//! write it. `listed` is the voter set of the configuration file. `goes` is the one in force. Each `doubt` line is a pending
-//! one that may have replaced it. A voter set ends with its rule for an even split, if it has one: `two_node=1`, or
-//! `tie_breaker=` and `lowest`, `highest` or a list of nodes. If a changed file waits until some nodes have stopped, a
-//! `postponed` line has its voter set, and what is in force until then:
-//!
-//! ```text
-//! postponed number=0 expected=2 2:1 3:1 tie_breaker=lowest wait_for_all=1 device_votes=0 master_wins=0
-//! ```
-//!
-//! As in the ring sequence file, a later release may add lines, and words like `name=value`.
+//! The first line has the fields of [`StoredVotes`]: `name`, `key` and `nodes` are the hashes that identify the cluster, and
+//! `lease` is in milliseconds. The other lines are the voter sets in force; a node has none before it has been in a ring with
+//! quorum. As in the ring sequence file, a later release may add lines, and words like `name=value`.
 
-use std::{fmt::Write, time::Duration};
+use std::{fmt::Write, sync::Arc, time::Duration};
 
 use protocol::NodeId;
-use votes::{Postponed, StoredVotes, TieBreaker, VoteReport, Voter, VoterSet};
+use votes::{ClusterId, DiskId, KnownSets, StoredVotes, VoterSet};
 
 use super::ring_seq_file::{RecordError, checked, crc32};
 
 /// The content of the votes file of `node`.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct VoteReports {
+pub(super) struct VotesRecord {
     pub(super) node: NodeId,
     pub(super) votes: StoredVotes,
 }
 
-/// Maximum length of the file: all voter sets at their largest, with 22 bytes for each voter, and 11 bytes for each node in
-/// the list of tie-breakers.
-pub(super) const BYTES_MAX: usize =
-    192 + (3 + VoteReport::PENDING_MAX) * (96 + (22 + 11) * VoterSet::VOTERS_MAX);
+/// Maximum length of the file.
+pub(super) const BYTES_MAX: usize = 256 + (1 + KnownSets::PENDING_MAX) * (9 + VoterSet::TEXT_BYTES_MAX);
 
 const MAGIC: &str = "corosync-votes ";
-const VERSION: u32 = 1;
+const VERSION: u32 = 2;
 
-impl VoteReports {
+impl VotesRecord {
     pub(super) fn encode(&self) -> String {
-        let StoredVotes { voter_set, pending, listed, postponed, expected_max, lease } = &self.votes;
-        let (node, lease) = (self.node.get(), lease.as_nanos().div_ceil(1_000_000));
-        let mut text = format!("{MAGIC}{VERSION} node={node:08x} highest={expected_max} lease={lease}\n");
-        put(&mut text, "listed", listed);
-        put(&mut text, "goes", voter_set);
-        pending.iter().for_each(|voter_set| put(&mut text, "doubt", voter_set));
-        if let Some(postponed) = postponed.as_deref() {
-            put(&mut text, "postponed", &postponed.listed);
-            text.pop();
-            let Postponed { device_votes, .. } = postponed;
-            let [wait_for_all, master_wins] = [postponed.wait_for_all, postponed.master_wins].map(u8::from);
-            let _ = write!(text, " wait_for_all={wait_for_all} device_votes={device_votes}");
-            let _ = writeln!(text, " master_wins={master_wins}");
-        }
+        let StoredVotes {
+            cluster: ClusterId { name, key, nodes },
+            disk,
+            may_found,
+            known,
+            expected_max,
+            lease,
+        } = &self.votes;
+        let mut text = format!(
+            "{MAGIC}{VERSION} node={:08x} disk={:016x} may_found={} name={name:016x} key={key:016x} nodes={nodes:016x} \
+             highest={expected_max} lease={}\n",
+            self.node.get(),
+            disk.0,
+            u8::from(*may_found),
+            lease.as_nanos().div_ceil(1_000_000)
+        );
+        text.extend(known.decided.iter().map(|set| format!("decided {set}\n")));
+        text.extend(known.pending.iter().map(|set| format!("pending {set}\n")));
         let crc = crc32(text.as_bytes());
         let _ = writeln!(text, "crc={crc:08x}");
         text
@@ -65,208 +58,125 @@ impl VoteReports {
 
     /// Reads a file of this release, or of a later one with the same version.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        vote_reports_of(checked(bytes, MAGIC, VERSION)?).ok_or(RecordError::Damaged)
+        parse(checked(bytes, MAGIC, VERSION)?).ok_or(RecordError::Damaged)
     }
 }
 
-fn put(text: &mut String, name: &str, voter_set: &VoterSet) {
-    let _ = write!(text, "{name} number={} expected={}", voter_set.number, voter_set.expected);
-    for Voter { node, votes } in voter_set.voters() {
-        let _ = write!(text, " {node}:{votes}");
-    }
-    if voter_set.two_node {
-        text.push_str(" two_node=1");
-    }
-    match &voter_set.tie_breaker {
-        None => {}
-        Some(TieBreaker::Lowest) => text.push_str(" tie_breaker=lowest"),
-        Some(TieBreaker::Highest) => text.push_str(" tie_breaker=highest"),
-        Some(TieBreaker::List(nodes)) => {
-            let nodes = nodes.iter().take(VoterSet::VOTERS_MAX).map(u32::to_string);
-            let _ = write!(text, " tie_breaker={}", nodes.collect::<Vec<_>>().join(","));
-        }
-    }
-    text.push('\n');
-}
-
-fn postponed_of(line: &str) -> Option<Postponed> {
-    let is_set = |name| field(line, name).map(|value| value == "1");
-    Some(Postponed {
-        listed: voter_set_of(line)?,
-        wait_for_all: is_set("wait_for_all")?,
-        device_votes: field(line, "device_votes")?.parse().ok()?,
-        master_wins: is_set("master_wins")?,
-    })
-}
-
-fn vote_reports_of(text: &str) -> Option<VoteReports> {
+fn parse(text: &str) -> Option<VotesRecord> {
     let head = text.lines().next()?;
-    let node = u32::from_str_radix(field(head, "node")?, 16).ok()?;
-    let expected_max = field(head, "highest")?.parse().ok()?;
-    let lease = Duration::from_millis(field(head, "lease").map_or(Some(0), |ms| ms.parse().ok())?);
-    let listed = voter_sets(text, "listed").next()??;
-    let voter_set = voter_sets(text, "goes").next()??;
-    let pending = voter_sets(text, "doubt").take(VoteReport::PENDING_MAX).collect::<Option<_>>()?;
-    let postponed = match text.lines().find(|line| line.starts_with("postponed ")) {
-        Some(line) => Some(Box::new(postponed_of(line)?)),
-        None => None,
+    let field = |name: &str| head.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+    let hex = |name| u64::from_str_radix(field(name)?, 16).ok();
+    let sets = |name| -> Option<Vec<_>> {
+        text.lines()
+            .filter_map(|line| line.strip_prefix(name))
+            .map(|set| set.parse().ok().map(Arc::new))
+            .collect()
     };
-    let votes = StoredVotes { voter_set, pending, listed, postponed, expected_max, lease };
-    Some(VoteReports { node: NodeId::new(node)?, votes })
-}
-
-/// The value of a word `name=value`.
-fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
-    line.split(' ')
-        .filter_map(|word| word.split_once('='))
-        .find(|(found, _)| *found == name)
-        .map(|(_, value)| value)
-}
-
-/// The voter sets in the lines that begin with `name`. `None`: such a line is not valid.
-fn voter_sets<'a>(text: &'a str, name: &'a str) -> impl Iterator<Item = Option<VoterSet>> + 'a {
-    text.lines().filter(move |line| line.split(' ').next() == Some(name)).map(voter_set_of)
-}
-
-fn voter_set_of(line: &str) -> Option<VoterSet> {
-    let (number, expected) = (field(line, "number")?.parse().ok()?, field(line, "expected")?.parse().ok()?);
-    let voter =
-        |(node, votes): (&str, &str)| Some(Voter { node: node.parse().ok()?, votes: votes.parse().ok()? });
-    let voters = line.split(' ').filter_map(|word| word.split_once(':')).take(VoterSet::VOTERS_MAX);
-    let mut voter_set = VoterSet::new(number, voters.map(voter).collect::<Option<_>>()?, expected).ok()?;
-    voter_set.two_node = field(line, "two_node") == Some("1");
-    voter_set.tie_breaker = match field(line, "tie_breaker") {
-        None | Some("none") => None,
-        Some("lowest") => Some(TieBreaker::Lowest),
-        Some("highest") => Some(TieBreaker::Highest),
-        Some(list) => {
-            let nodes = list.split(',').take(VoterSet::VOTERS_MAX).map(|node| node.parse().ok());
-            Some(TieBreaker::List(nodes.collect::<Option<_>>()?))
-        }
+    let pending = sets("pending ").filter(|pending| pending.len() <= KnownSets::PENDING_MAX)?;
+    let votes = StoredVotes {
+        cluster: ClusterId { name: hex("name")?, key: hex("key")?, nodes: hex("nodes")? },
+        disk: DiskId(hex("disk")?),
+        may_found: field("may_found")? == "1",
+        known: KnownSets { decided: sets("decided ")?.pop(), pending },
+        expected_max: field("highest")?.parse().ok()?,
+        lease: Duration::from_millis(field("lease")?.parse().ok()?),
     };
-    Some(voter_set)
+    Some(VotesRecord { node: NodeId::new(hex("node")?.try_into().ok()?)?, votes })
+}
+
+/// Votes for tests: one decided and one pending voter set, which expect `expected` votes and one more.
+#[cfg(test)]
+pub(super) fn example(expected: u32) -> StoredVotes {
+    let set = |number: u32| {
+        Arc::new(format!("version=0.{number} expected={number} 1:1:a").parse().expect("a voter set"))
+    };
+    StoredVotes {
+        known: KnownSets { decided: Some(set(expected)), pending: vec![set(expected + 1)] },
+        expected_max: expected,
+        lease: Duration::from_secs(2),
+        ..StoredVotes::joining(ClusterId { name: 1, key: 2, nodes: 3 }, DiskId(10))
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use votes::{Rules, Seat, TieBreaker, Version};
+
     use super::*;
 
-    fn voter_set(number: u64, votes: &[u32], expected: u32) -> VoterSet {
-        let voters = (1..).zip(votes).map(|(node, &votes)| Voter { node, votes }).collect();
-        VoterSet::new(number, voters, expected).expect("votes that can be counted")
-    }
-
-    fn vote_reports() -> VoteReports {
-        let (mut listed, mut pair) = (voter_set(0, &[1, 1, 1], 3), voter_set(0, &[1, 1], 2));
-        listed.tie_breaker = Some(TieBreaker::List([3, 1].into()));
-        pair.two_node = true;
-        let votes = StoredVotes {
-            voter_set: voter_set(1, &[3, 1, 1], 5),
-            pending: vec![voter_set(2, &[2, 1, 1], 4)],
-            listed,
-            postponed: Some(Box::new(Postponed {
-                listed: pair,
-                wait_for_all: true,
-                device_votes: 1,
-                master_wins: false,
-            })),
-            expected_max: 5,
-            lease: Duration::from_secs(2),
-        };
-        VoteReports { node: NodeId::new(2).expect("not 0"), votes }
+    fn record() -> VotesRecord {
+        VotesRecord { node: NodeId::new(2).expect("not 0"), votes: example(5) }
     }
 
     #[test]
     fn a_record_reads_like_this() {
-        let text = vote_reports().encode();
+        let text = record().encode();
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(
-            lines[..5],
+            lines[..3],
             [
-                "corosync-votes 1 node=00000002 highest=5 lease=2000",
-                "listed number=0 expected=3 1:1 2:1 3:1 tie_breaker=3,1",
-                "goes number=1 expected=5 1:3 2:1 3:1",
-                "doubt number=2 expected=4 1:2 2:1 3:1",
-                "postponed number=0 expected=2 1:1 2:1 two_node=1 wait_for_all=1 device_votes=1 master_wins=0",
+                "corosync-votes 2 node=00000002 disk=000000000000000a may_found=0 name=0000000000000001 \
+                 key=0000000000000002 nodes=0000000000000003 highest=5 lease=2000",
+                "decided version=0.5 expected=5 1:1:000000000000000a",
+                "pending version=0.6 expected=6 1:1:000000000000000a",
             ]
         );
-        assert!(lines[5].starts_with("crc=") && lines.len() == 6);
-        assert_eq!(VoteReports::decode(text.as_bytes()), Ok(vote_reports()));
-    }
-
-    #[test]
-    fn each_tie_breaker_is_read_again() {
-        for tie_breaker in [None, Some(TieBreaker::Lowest), Some(TieBreaker::Highest)] {
-            let mut votes = vote_reports();
-            votes.votes.voter_set.tie_breaker = tie_breaker;
-            assert_eq!(VoteReports::decode(votes.encode().as_bytes()), Ok(votes));
-        }
+        assert!(lines[3].starts_with("crc=") && lines.len() == 4);
+        assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record()));
     }
 
     #[test]
     fn no_part_of_a_record_and_no_wrong_bit_is_taken_for_one() {
-        let good = vote_reports().encode().into_bytes();
+        let good = record().encode().into_bytes();
         for len in 0..good.len() {
-            assert!(VoteReports::decode(&good[..len]).is_err(), "{len} bytes");
+            assert!(VotesRecord::decode(&good[..len]).is_err(), "{len} bytes");
         }
         for bit in 0..good.len() * 8 {
             let mut bad = good.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(VoteReports::decode(&bad).is_err(), "bit {bit}");
+            assert!(VotesRecord::decode(&bad).is_err(), "bit {bit}");
         }
-        assert!(VoteReports::decode(&[&good[..], b"\n"].concat()).is_err());
+        assert!(VotesRecord::decode(&[&good[..], b"\n"].concat()).is_err());
     }
 
     #[test]
     fn a_later_version_is_named_as_such() {
-        let later = vote_reports().encode().replacen(" 1 ", " 2 ", 1);
-        assert_eq!(VoteReports::decode(later.as_bytes()), Err(RecordError::Version));
+        let later = record().encode().replacen(" 2 ", " 3 ", 1);
+        assert_eq!(VotesRecord::decode(later.as_bytes()), Err(RecordError::Version));
     }
 
     #[test]
     fn lines_and_fields_of_a_later_release_are_ignored() {
-        let text = vote_reports().encode();
+        let text = record().encode();
         let body =
             text[..text.len() - 13].replace(" expected=5 ", " expected=5 since=99 ") + "device votes=3\n";
         let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
-        assert_eq!(VoteReports::decode(later.as_bytes()), Ok(vote_reports()));
+        assert_eq!(VotesRecord::decode(later.as_bytes()), Ok(record()));
     }
 
     #[test]
-    fn a_file_of_an_earlier_release_has_no_lease() {
-        let text = vote_reports().encode();
-        let body = text[..text.len() - 13].replace(" lease=2000", "");
-        let earlier = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
-        let found = VoteReports::decode(earlier.as_bytes()).expect("it is whole");
-        assert_eq!(found.votes, StoredVotes { lease: Duration::ZERO, ..vote_reports().votes });
-    }
-
-    #[test]
-    fn the_largest_memory_fits() {
-        let voters = || (0..1_024).map(|index| Voter { node: u32::MAX - index, votes: 1_000_000 }).collect();
+    fn the_largest_record_fits() {
+        let seats = (0..1_024).map(|index| Seat {
+            node: u32::MAX - index,
+            votes: 1_000_000,
+            disk: Some(DiskId(u64::MAX)),
+        });
         let tie_breaker = Some(TieBreaker::List(vec![u32::MAX; VoterSet::VOTERS_MAX].into()));
-        let large = |number| {
-            let mut large = VoterSet::new(number, voters(), i32::MAX as u32).expect("countable");
-            large.tie_breaker.clone_from(&tie_breaker);
-            large
-        };
-        let pending = vec![large(u64::MAX); VoteReport::PENDING_MAX];
+        let rules = Rules { device_votes: 1_000_000_000, master_wins: true, tie_breaker, ..Rules::default() };
+        let mut large = VoterSet::new(seats.collect(), rules).expect("countable");
+        large.version = Version { forced: u32::MAX, number: u64::MAX };
+        let large = Arc::new(large);
+        let known =
+            KnownSets { pending: vec![Arc::clone(&large); KnownSets::PENDING_MAX], decided: Some(large) };
         let votes = StoredVotes {
-            voter_set: large(u64::MAX),
-            pending,
-            listed: large(u64::MAX),
-            postponed: Some(Box::new(Postponed {
-                listed: large(u64::MAX),
-                wait_for_all: true,
-                device_votes: u32::MAX,
-                master_wins: true,
-            })),
+            known,
             expected_max: u32::MAX,
             lease: Duration::from_millis(u64::MAX),
+            ..example(1)
         };
-        let vote_reports = VoteReports { node: NodeId::new(u32::MAX).expect("not 0"), votes };
-        let text = vote_reports.encode();
+        let record = VotesRecord { node: NodeId::new(u32::MAX).expect("not 0"), votes };
+        let text = record.encode();
         assert!(text.len() <= BYTES_MAX, "{} bytes", text.len());
-        assert_eq!(VoteReports::decode(text.as_bytes()), Ok(vote_reports));
+        assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record));
     }
 }

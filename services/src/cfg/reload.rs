@@ -34,7 +34,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
     time::Duration,
 };
 
@@ -358,7 +357,7 @@ impl Reload {
         let round = self.round.take()?;
         let (check, served, has_proposal) = (round.check, round.served.clone(), round.proposal.is_some());
         let quorum = round.settings.as_ref().and_then(|settings| settings.quorum.as_ref());
-        let listed = quorum.map(|quorum| Arc::clone(&quorum.voter_set));
+        let listed = quorum.cloned();
         let members: Vec<NodeId> = round.verdicts.keys().copied().collect();
         let outcome = round.outcome();
         out.effects.push_back(match &outcome {

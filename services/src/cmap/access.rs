@@ -20,7 +20,7 @@ const RESERVED: [&str; 10] = [
 ];
 
 /// Keys that clients may set nevertheless. An entry with a dot at its end is a prefix.
-const SETTABLE: [&str; 10] = [
+const SETTABLE: [&str; 11] = [
     "cfg.shutdown_timeout",
     "logging.debug",
     "logging.logger_subsys.QDEVICE.",
@@ -28,6 +28,7 @@ const SETTABLE: [&str; 10] = [
     "quorum.device.heuristics.",
     "quorum.device.net.",
     "quorum.expected_votes",
+    "quorum.force",
     "runtime.force_gather",
     "uidgid.gid.",
     "uidgid.uid.",

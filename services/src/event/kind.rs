@@ -30,6 +30,8 @@ kinds! {
     QUORUM_LOST "quorum_lost" "7f6826a134cc4c11a60b8dd1b082f9a5"
     QUORUM_MISSING "quorum_missing" "3dc753bffb5b45adab277030a173838a"
     QUORUM_GAINED "quorum_gained" "e91a3253b8bf44a78bddc7ab843e8c2a"
+    QUORUM_FORCED "quorum_forced" "0b6f4e1c52a7483d9c3e8a71d5f2b904"
+    VOTES_WAIT "votes_wait" "c47d21e9836b4f05a1be70f9264d8c3a"
     PEER_UP "peer_up" "ec1a5eb3206e48a49c2110f6ad089431"
     PEER_DOWN "peer_down" "389e6aa5af0444f3b7492439334bf505"
     LINK_UP "link_up" "aa76b8e9d17d4e598e6123d6f814f50d"

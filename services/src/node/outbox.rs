@@ -1,6 +1,6 @@
 //! The output of the services: ordered messages for the ring, and effects for the daemon.
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
 use ipc::message::{ClientId, Reply};
@@ -8,7 +8,6 @@ use protocol::{
     Member, NodeId, RingId,
     ring::{Class, Guarantee},
 };
-use votes::VoterSet;
 
 use crate::{
     event::NodeEvent,
@@ -126,7 +125,7 @@ pub(crate) struct Outbox {
     /// Settings that are in force from now on.
     pub(crate) reconfigure: Option<Box<ExecutiveSettings>>,
     /// The voter set of a configuration file that is applied when some nodes have stopped.
-    pub(crate) postponed: Option<Arc<VoterSet>>,
+    pub(crate) postponed: Option<votes::Settings>,
     /// The wait for a paused member starts or ends.
     pub(crate) pause: Option<ExpectedPause>,
     /// Clients that were disconnected. The server reports nothing more of them, so the node must forget them itself.

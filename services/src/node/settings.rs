@@ -35,6 +35,12 @@ impl ExecutiveSettings {
         Digest::of(self).parts()
     }
 
+    /// What tells this cluster from others that the machine has been in.
+    pub fn cluster_id(&self) -> votes::ClusterId {
+        let name = cluster_wide::hash(std::iter::once(self.links.cluster_name.as_bytes()));
+        votes::ClusterId { name, key: self.links.cluster_key().0, nodes: self.common_digest()[0] }
+    }
+
     /// The addresses of each node, this one included.
     pub(crate) fn nodes(&self) -> BTreeMap<NodeId, &Addresses> {
         let peers = self.links.peers.iter().map(|peer| (peer.node, &peer.addresses));

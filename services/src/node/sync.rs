@@ -47,6 +47,16 @@ pub(crate) struct Barrier {
     phase: SyncPhase,
 }
 
+/// Whether all live members of the configuration have received a message.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Effectiveness {
+    /// All live members have received it.
+    Certain,
+    /// The message was delivered while the configuration was ending. Some members, or even all others, may not have
+    /// received it.
+    Uncertain,
+}
+
 /// The progress of a configuration's sync.
 #[derive(Debug)]
 enum SyncPhase {

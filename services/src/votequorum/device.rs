@@ -33,11 +33,10 @@ impl LocalDevice {
         device
     }
 
-    /// Applies the device's votes, and `master_wins` if it has changed in the settings. Returns whether the device's state
+    /// Applies `master_wins` if it has changed in the settings. Returns whether the device's state
     /// has changed.
     pub(super) fn configure(&mut self, settings: Option<&DeviceSettings>) -> bool {
         let before = self.state;
-        self.state.votes = settings.map_or(0, |settings| settings.votes);
         let master_wins = settings.is_some_and(|settings| settings.master_wins);
         if std::mem::replace(&mut self.master_wins, master_wins) != master_wins {
             self.state.master_wins = master_wins;
@@ -107,7 +106,7 @@ impl LocalDevice {
         self.name = None;
         self.deadline = None;
         // The next device starts with the settings, as the first one did.
-        self.state = Device { votes: self.state.votes, master_wins: self.master_wins, ..Device::default() };
+        self.state = Device { master_wins: self.master_wins, ..Device::default() };
     }
 
     pub(super) fn rename(&mut self, name: DeviceName) {

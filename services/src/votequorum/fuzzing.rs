@@ -1,6 +1,6 @@
 //! Entry points for the fuzz targets: vote reports and changes of votes.
 
-use votes::{Effectiveness, VoteState};
+use votes::VoteState;
 
 use super::message::{SyncPart, VoteMessage};
 
@@ -16,9 +16,7 @@ pub(crate) fn change(vote_state: Option<VoteState>, bytes: &[u8]) {
     let Ok((ring, ordered)) = VoteMessage::decode(bytes) else { return };
     assert_eq!(VoteMessage::decode(&ordered.encode(&ring)), Ok((ring, ordered.clone())));
     if let (Some(mut vote_state), VoteMessage::Change(change)) = (vote_state, ordered) {
-        for effectiveness in [Effectiveness::Uncertain, Effectiveness::Certain] {
-            // The change may be refused, but must not panic.
-            let _ = vote_state.apply(ring.rep.get(), &change, effectiveness);
-        }
+        // The change may be refused, but must not panic.
+        let _ = vote_state.apply(ring.rep.get(), &change);
     }
 }

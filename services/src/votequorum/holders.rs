@@ -139,13 +139,6 @@ impl LeaseHolders {
 /// holders together: any other configuration with quorum contained one of them. This does not hold if a quorum device
 /// decides alone.
 fn is_known_by_majority(parts: &BTreeMap<NodeId, (SyncPart, Instant)>) -> bool {
-    let vote_reports = || parts.values().map(|(part, _)| &part.vote_report);
-    let device = vote_reports().map(|vote_report| vote_report.device.votes).max().unwrap_or(0);
-    let quorate =
-        || vote_reports().filter(|vote_report| vote_report.quorate).map(|vote_report| vote_report.node);
-    vote_reports().all(|vote_report| {
-        let mut voter_sets = std::iter::once(&vote_report.voter_set).chain(&vote_report.pending);
-        !vote_report.device.master_wins
-            && voter_sets.all(|voter_set| voter_set.is_majority(quorate(), device))
-    })
+    let vote_reports: Vec<_> = parts.values().map(|(part, _)| part.vote_report.clone()).collect();
+    votes::Tally::of(&vote_reports).only(|member| member.quorate).is_majority()
 }

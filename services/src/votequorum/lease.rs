@@ -89,7 +89,7 @@ pub(crate) fn length_for(token_timeout: Duration) -> Duration {
 /// would only delay the new view.
 pub(crate) fn device_wait(settings: &Settings) -> Duration {
     let device = settings.device.filter(|device| device.votes > 0 && settings.lease);
-    let device = device.filter(|_| settings.voter_set.voters().len() == 2);
+    let device = device.filter(|_| settings.voter_set.seats().len() == 2);
     device.map_or(Duration::ZERO, |device| device.timeout * 3 / 2)
 }
 

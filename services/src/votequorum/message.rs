@@ -2,17 +2,15 @@
 //!
 //! Integers are big-endian. A vote report:
 //!
-//! | bytes  | field      | note                                                      |
-//! |--------|------------|-----------------------------------------------------------|
-//! | 0..4   | node       |                                                           |
-//! | 4..8   | votes      | used if it joins a voter set that does not contain it yet |
-//! | 8..10  | flags      | see [`bit`]                                               |
-//! | 10..14 | device     | the device's votes                                        |
-//! | 14..   | voter sets | a count (1), then the voter sets                          |
+//! | bytes  | field      | note                                                            |
+//! |--------|------------|-----------------------------------------------------------------|
+//! | 0..4   | node       |                                                                 |
+//! | 4..12  | disk       | the id of its state directory                                   |
+//! | 12..14 | flags      | see [`bit`]                                                     |
+//! | 14..   | wish       | `wait_for_all` (1), the floor of downscaling (4, 0: none), file |
+//! | ..     | voter sets | a count (1), the decided one if flagged, then the pending ones  |
 //!
-//! A voter set has a number (8), the expected votes (4), a count of voters (2), for each voter the node (4) and its votes
-//! (4), and the rule for an even split (1): 0 none, 1 lowest, 2 highest, 3 list, 4 `two_node`. A list has a count (2) and
-//! nodes (4 each). The first voter set of a vote report is in force, the others are pending.
+//! A voter set is a length (2) and its text: see [`VoterSet`].
 //!
 //! A part of the sync consists of:
 //!
@@ -35,7 +33,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::votequorum::DeviceName;
 use protocol::{BootId, Member, NodeId, RingId, RingSeq};
-use votes::{Change, Device, TieBreaker, VoteReport, Voter, VoterSet, VotesError};
+use votes::{Change, Device, DiskId, KnownSets, VoteReport, VoterSet, VotesError, Wish};
 
 use crate::node::outbox::Topic;
 
@@ -87,9 +85,10 @@ impl From<TryGetError> for MessageError {
 mod bit {
     pub(super) const QUORATE: u16 = 1;
     pub(super) const WAITING: u16 = 1 << 1;
-    pub(super) const HISTORY_LOST: u16 = 1 << 2;
+    pub(super) const MAY_FOUND: u16 = 1 << 2;
     pub(super) const LEAVING: u16 = 1 << 3;
-    pub(super) const WAIT_FOR_ALL: u16 = 1 << 5;
+    pub(super) const OVERRIDDEN: u16 = 1 << 4;
+    pub(super) const DECIDED: u16 = 1 << 5;
     pub(super) const REGISTERED: u16 = 1 << 6;
     pub(super) const ALIVE: u16 = 1 << 7;
     pub(super) const POLLED: u16 = 1 << 8;
@@ -100,14 +99,15 @@ mod bit {
 /// The kinds of changes.
 mod kind {
     pub(super) const DEVICE: u8 = 1;
-    pub(super) const RECONFIGURED: u8 = 2;
-    pub(super) const ELECT: u8 = 3;
+    pub(super) const WISH: u8 = 2;
+    pub(super) const SHRINK: u8 = 3;
     pub(super) const EXPECTED: u8 = 4;
     pub(super) const VOTES: u8 = 5;
     pub(super) const CANCEL_WAIT_FOR_ALL: u8 = 6;
     pub(super) const LEAVING: u8 = 7;
     pub(super) const REGISTER: u8 = 8;
     pub(super) const STORED: u8 = 9;
+    pub(super) const FORCE: u8 = 10;
 }
 
 impl SyncPart {
@@ -162,23 +162,15 @@ impl VoteMessage {
         out.put_u32(ring.rep.get());
         out.put_u32(ring.nonce);
         match self {
-            Self::Change(Change::Device(device)) => {
-                out.put_u16(device_flags(device));
-                out.put_u32(device.votes);
-            }
-            Self::Change(Change::Reconfigured { listed, wait_for_all, device_votes }) => {
-                out.put_u16(flags(&[(*wait_for_all, bit::WAIT_FOR_ALL)]));
-                out.put_u32(*device_votes);
-                put_voter_set(&mut out, listed);
-            }
-            Self::Change(Change::Elect(voter_set)) => put_voter_set(&mut out, voter_set),
+            Self::Change(Change::Device(device)) => out.put_u16(device_flags(*device)),
+            Self::Change(Change::Wish(wish)) => put_wish(&mut out, wish),
             Self::Change(Change::Expected(expected)) => out.put_u32(*expected),
             Self::Change(Change::Votes { node, votes }) => {
                 out.put_u32(*node);
                 out.put_u32(*votes);
             }
-            Self::Change(Change::Stored(number)) => out.put_u64(*number),
-            Self::Change(Change::CancelWaitForAll | Change::Leaving) => {}
+            Self::Change(Change::Stored(voter_set)) => put_voter_set(&mut out, voter_set),
+            Self::Change(Change::CancelWaitForAll | Change::Leaving | Change::Shrink | Change::Force) => {}
             Self::Register(name) => put_name(&mut out, Some(name)),
         }
         out.freeze()
@@ -187,8 +179,9 @@ impl VoteMessage {
     fn kind(&self) -> u8 {
         match self {
             Self::Change(Change::Device(_)) => kind::DEVICE,
-            Self::Change(Change::Reconfigured { .. }) => kind::RECONFIGURED,
-            Self::Change(Change::Elect(_)) => kind::ELECT,
+            Self::Change(Change::Wish(_)) => kind::WISH,
+            Self::Change(Change::Shrink) => kind::SHRINK,
+            Self::Change(Change::Force) => kind::FORCE,
             Self::Change(Change::Expected(_)) => kind::EXPECTED,
             Self::Change(Change::Votes { .. }) => kind::VOTES,
             Self::Change(Change::CancelWaitForAll) => kind::CANCEL_WAIT_FOR_ALL,
@@ -205,18 +198,15 @@ impl VoteMessage {
         let kind = rest.try_get_u8()?;
         let (seq, rep, nonce) = (RingSeq(rest.try_get_u64()?), get_node(&mut rest)?, rest.try_get_u32()?);
         let change = match kind {
-            kind::DEVICE => Change::Device(get_device(rest.try_get_u16()?, rest.try_get_u32()?)),
-            kind::RECONFIGURED => {
-                let wait_for_all = rest.try_get_u16()? & bit::WAIT_FOR_ALL != 0;
-                let device_votes = rest.try_get_u32()?;
-                Change::Reconfigured { listed: get_voter_set(&mut rest)?, wait_for_all, device_votes }
-            }
-            kind::ELECT => Change::Elect(get_voter_set(&mut rest)?),
+            kind::DEVICE => Change::Device(get_device(rest.try_get_u16()?)),
+            kind::WISH => Change::Wish(get_wish(&mut rest)?),
+            kind::SHRINK => Change::Shrink,
+            kind::FORCE => Change::Force,
             kind::EXPECTED => Change::Expected(rest.try_get_u32()?),
             kind::VOTES => Change::Votes { node: rest.try_get_u32()?, votes: rest.try_get_u32()? },
             kind::CANCEL_WAIT_FOR_ALL => Change::CancelWaitForAll,
             kind::LEAVING => Change::Leaving,
-            kind::STORED => Change::Stored(rest.try_get_u64()?),
+            kind::STORED => Change::Stored(get_voter_set(&mut rest)?),
             kind::REGISTER => {
                 let name = get_name(&mut rest)?;
                 let name = name.ok_or(MessageError::Value { field: "device name", value: 0 })?;
@@ -234,54 +224,66 @@ fn count(len: usize) -> u16 {
 }
 
 fn put_vote_report(out: &mut BytesMut, vote_report: &VoteReport) {
+    let KnownSets { decided, pending } = &vote_report.known;
     out.put_u32(vote_report.node);
-    out.put_u32(vote_report.votes);
+    out.put_u64(vote_report.disk.0);
     let own = [
         (vote_report.quorate, bit::QUORATE),
         (vote_report.is_waiting, bit::WAITING),
-        (vote_report.history_lost, bit::HISTORY_LOST),
+        (vote_report.may_found, bit::MAY_FOUND),
         (vote_report.leaving, bit::LEAVING),
-        (vote_report.wait_for_all, bit::WAIT_FOR_ALL),
+        (vote_report.is_overridden, bit::OVERRIDDEN),
+        (decided.is_some(), bit::DECIDED),
     ];
-    out.put_u16(flags(&own) | device_flags(&vote_report.device));
-    out.put_u32(vote_report.device.votes);
-    let pending = vote_report.pending.get(..VoteReport::PENDING_MAX).unwrap_or(&vote_report.pending);
-    out.put_u8(u8::try_from(1 + pending.len()).unwrap_or(u8::MAX));
-    put_voter_set(out, &vote_report.voter_set);
-    pending.iter().for_each(|voter_set| put_voter_set(out, voter_set));
+    out.put_u16(flags(&own) | device_flags(vote_report.device));
+    put_wish(out, &vote_report.wish);
+    out.put_u8(u8::try_from(pending.len()).unwrap_or(u8::MAX));
+    decided.iter().chain(pending).for_each(|voter_set| put_voter_set(out, voter_set));
 }
 
 fn get_vote_report(rest: &mut &[u8]) -> Result<VoteReport, MessageError> {
-    let (node, votes) = (get_node(rest)?.get(), rest.try_get_u32()?);
-    let flags = rest.try_get_u16()?;
-    let device = get_device(flags, rest.try_get_u32()?);
-    let voter_sets = rest.try_get_u8()?;
-    if voter_sets == 0 || usize::from(voter_sets) > 1 + VoteReport::PENDING_MAX {
-        return Err(MessageError::Value { field: "number of voter sets", value: voter_sets.into() });
-    }
-    let voter_set = Arc::new(get_voter_set(rest)?);
-    let pending =
-        (1..voter_sets).map(|_| get_voter_set(rest).map(Arc::new)).collect::<Result<Vec<_>, _>>()?;
+    let (node, disk, flags) = (get_node(rest)?.get(), DiskId(rest.try_get_u64()?), rest.try_get_u16()?);
     let is = |bit| flags & bit != 0;
+    let (wish, count) = (get_wish(rest)?, rest.try_get_u8()?);
+    if usize::from(count) > KnownSets::PENDING_MAX {
+        return Err(MessageError::Value { field: "number of voter sets", value: count.into() });
+    }
+    let decided = is(bit::DECIDED).then(|| get_voter_set(rest)).transpose()?;
+    let pending = (0..count).map(|_| get_voter_set(rest)).collect::<Result<_, _>>()?;
     Ok(VoteReport {
         node,
-        votes,
-        voter_set,
-        pending,
+        disk,
+        may_found: is(bit::MAY_FOUND),
+        known: KnownSets { decided, pending },
+        wish,
+        is_overridden: is(bit::OVERRIDDEN),
         quorate: is(bit::QUORATE),
         is_waiting: is(bit::WAITING),
-        history_lost: is(bit::HISTORY_LOST),
         leaving: is(bit::LEAVING),
-        device,
-        wait_for_all: is(bit::WAIT_FOR_ALL),
+        device: get_device(flags),
     })
+}
+
+fn put_wish(out: &mut BytesMut, wish: &Wish) {
+    out.put_u8(wish.wait_for_all.into());
+    out.put_u32(wish.downscale_floor.map_or(0, |floor| floor.max(1)));
+    put_voter_set(out, &wish.file);
+}
+
+fn get_wish(rest: &mut &[u8]) -> Result<Wish, MessageError> {
+    let (wait_for_all, floor) = (rest.try_get_u8()? != 0, rest.try_get_u32()?);
+    let file = get_voter_set(rest)?;
+    if file.version != votes::Version::default() {
+        return Err(VotesError::Malformed.into());
+    }
+    Ok(Wish { wait_for_all, downscale_floor: Some(floor).filter(|floor| *floor > 0), file })
 }
 
 fn flags(flags: &[(bool, u16)]) -> u16 {
     flags.iter().filter(|(on, _)| *on).fold(0, |sum, (_, bit)| sum | bit)
 }
 
-fn device_flags(device: &Device) -> u16 {
+fn device_flags(device: Device) -> u16 {
     flags(&[
         (device.registered, bit::REGISTERED),
         (device.alive, bit::ALIVE),
@@ -291,7 +293,7 @@ fn device_flags(device: &Device) -> u16 {
     ])
 }
 
-fn get_device(flags: u16, votes: u32) -> Device {
+fn get_device(flags: u16) -> Device {
     let is = |bit| flags & bit != 0;
     Device {
         registered: is(bit::REGISTERED),
@@ -299,62 +301,20 @@ fn get_device(flags: u16, votes: u32) -> Device {
         polled: is(bit::POLLED),
         casts: is(bit::CASTS),
         master_wins: is(bit::MASTER_WINS),
-        votes,
     }
-}
-
-fn put_split_rule(out: &mut BytesMut, voter_set: &VoterSet) {
-    match &voter_set.tie_breaker {
-        None => out.put_u8(if voter_set.two_node { 4 } else { 0 }),
-        Some(TieBreaker::Lowest) => out.put_u8(1),
-        Some(TieBreaker::Highest) => out.put_u8(2),
-        Some(TieBreaker::List(nodes)) => {
-            let nodes = nodes.get(..VoterSet::VOTERS_MAX).unwrap_or(nodes);
-            out.put_u8(3);
-            out.put_u16(count(nodes.len()));
-            nodes.iter().for_each(|node| out.put_u32(*node));
-        }
-    }
-}
-
-fn get_tie_breaker(rule: u8, rest: &mut &[u8]) -> Result<Option<TieBreaker>, MessageError> {
-    Ok(match rule {
-        0 | 4 => None,
-        1 => Some(TieBreaker::Lowest),
-        2 => Some(TieBreaker::Highest),
-        3 => {
-            let count = rest.try_get_u16()?;
-            if count == 0 || usize::from(count) > VoterSet::VOTERS_MAX {
-                return Err(MessageError::Value { field: "number of tie-breakers", value: count.into() });
-            }
-            let nodes = (0..count).map(|_| rest.try_get_u32()).collect::<Result<Arc<[u32]>, _>>()?;
-            Some(TieBreaker::List(nodes))
-        }
-        value => return Err(MessageError::Value { field: "rule for an even split", value: value.into() }),
-    })
 }
 
 fn put_voter_set(out: &mut BytesMut, voter_set: &VoterSet) {
-    out.put_u64(voter_set.number);
-    out.put_u32(voter_set.expected);
-    out.put_u16(count(voter_set.voters().len()));
-    for voter in voter_set.voters() {
-        out.put_u32(voter.node);
-        out.put_u32(voter.votes);
-    }
-    put_split_rule(out, voter_set);
+    const { assert!(VoterSet::TEXT_BYTES_MAX <= u16::MAX as usize) };
+    let text = voter_set.to_string();
+    out.put_u16(count(text.len()));
+    out.put_slice(text.as_bytes());
 }
 
-fn get_voter_set(rest: &mut &[u8]) -> Result<VoterSet, MessageError> {
-    let (number, expected) = (rest.try_get_u64()?, rest.try_get_u32()?);
-    let voters = rest.try_get_u16()?;
-    let mut voter = || Ok(Voter { node: rest.try_get_u32()?, votes: rest.try_get_u32()? });
-    let voters = (0..voters).map(|_| voter()).collect::<Result<Vec<_>, MessageError>>()?;
-    let mut voter_set = VoterSet::new(number, voters, expected)?;
-    let rule = rest.try_get_u8()?;
-    voter_set.two_node = rule == 4;
-    voter_set.tie_breaker = get_tie_breaker(rule, rest)?;
-    Ok(voter_set)
+fn get_voter_set(rest: &mut &[u8]) -> Result<Arc<VoterSet>, MessageError> {
+    let len = rest.try_get_u16()?;
+    let text = rest.split_off(..usize::from(len)).ok_or(MessageError::Truncated)?;
+    Ok(Arc::new(std::str::from_utf8(text).map_err(|_| VotesError::Malformed)?.parse()?))
 }
 
 fn put_name(out: &mut BytesMut, name: Option<&DeviceName>) {
@@ -388,31 +348,31 @@ fn get_lease_holder(rest: &mut &[u8]) -> Result<(Member, Duration), MessageError
 mod tests {
     use super::*;
 
-    fn voter_set(number: u64) -> VoterSet {
-        let voters = (1..=3).map(|node| Voter { node, votes: node }).collect();
-        let mut voter_set = VoterSet::new(number, voters, 7).expect("a voter set");
-        match number {
-            5 => voter_set.tie_breaker = Some(TieBreaker::List([3, 1].into())),
-            6 => voter_set.tie_breaker = Some(TieBreaker::Lowest),
-            8 => voter_set.tie_breaker = Some(TieBreaker::Highest),
-            _ => voter_set.two_node = true,
-        }
-        voter_set
+    fn voter_set(number: u64) -> Arc<VoterSet> {
+        Arc::new(
+            format!("version=0.{number} expected=7 tie_breaker=3,1 1:1:ab 2:2 3:3")
+                .parse()
+                .expect("a voter set"),
+        )
+    }
+
+    fn wish() -> Wish {
+        Wish { file: voter_set(0), wait_for_all: true, downscale_floor: Some(4) }
     }
 
     fn part() -> SyncPart {
         SyncPart {
             vote_report: VoteReport {
                 node: 2,
-                votes: 3,
-                voter_set: Arc::new(voter_set(5)),
-                pending: vec![Arc::new(voter_set(6))],
+                disk: DiskId(3),
+                may_found: true,
+                known: KnownSets { decided: Some(voter_set(5)), pending: vec![voter_set(6)] },
+                wish: wish(),
+                is_overridden: false,
                 quorate: true,
                 is_waiting: false,
-                history_lost: true,
                 leaving: false,
-                device: get_device(bit::REGISTERED | bit::CASTS, 9),
-                wait_for_all: true,
+                device: get_device(bit::REGISTERED | bit::CASTS),
             },
             lease: Duration::from_millis(1_500),
             lease_holders: vec![(
@@ -429,16 +389,16 @@ mod tests {
     }
 
     fn all() -> Vec<VoteMessage> {
-        let reconfigured = Change::Reconfigured { listed: voter_set(0), wait_for_all: true, device_votes: 4 };
         let changes = [
-            Change::Device(get_device(bit::ALIVE | bit::POLLED, 1)),
-            reconfigured,
-            Change::Elect(voter_set(8)),
+            Change::Device(get_device(bit::ALIVE | bit::POLLED)),
+            Change::Wish(wish()),
+            Change::Shrink,
+            Change::Force,
             Change::Expected(3),
             Change::Votes { node: 1, votes: 2 },
             Change::CancelWaitForAll,
             Change::Leaving,
-            Change::Stored(8),
+            Change::Stored(voter_set(8)),
         ];
         let name = DeviceName::new(b"Qdevice").expect("a name");
         changes.map(VoteMessage::Change).into_iter().chain([VoteMessage::Register(name)]).collect()
@@ -459,7 +419,11 @@ mod tests {
             [3, 5, 0, 0, 0, 0, 0, 0, 0, 12, 0, 0, 0, 1, 0x0a, 0x0b, 0x0c, 0x0d, 0, 0, 0, 1, 0, 0, 0, 2];
         assert_eq!(bytes[..], hand);
         let part = part().encode();
-        assert_eq!(part[..15], [0, 0, 0, 2, 0, 0, 0, 3, 0x02, 0x65, 0, 0, 0, 9, 2]);
+        assert_eq!(part[..19], [0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 3, 0x02, 0x65, 1, 0, 0, 0, 4]);
+        assert!(
+            part[21..]
+                .starts_with(b"version=0.0 expected=7 tie_breaker=3,1 1:1:00000000000000ab 2:2 3:3\x01")
+        );
     }
 
     #[test]

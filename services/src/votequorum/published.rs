@@ -1,10 +1,10 @@
 //! The keys that votequorum publishes in cmap.
 
-use ipc::message::cmap::Key;
+use ipc::message::cmap::{Key, Value};
 use protocol::NodeId;
 use votes::NodeVotes;
 
-use super::{device::LocalDevice, holders::LeaseHolders};
+use super::{device::LocalDevice, holders::LeaseHolders, wait_report::WaitReport};
 use crate::cmap::{Map, well_known::QUORUM_PENDING};
 
 /// The state that the keys show.
@@ -18,6 +18,7 @@ pub(super) struct QuorumKeys<'a> {
     pub(super) is_quorate: bool,
     /// The current votes have a verdict.
     pub(super) is_decided: bool,
+    pub(super) wait: &'a WaitReport,
     /// The lost nodes whose leases delay the verdict, if it is delayed.
     pub(super) delayed_by: Option<&'a LeaseHolders>,
 }
@@ -26,7 +27,7 @@ impl QuorumKeys<'_> {
     /// Why a verdict is not announced yet; empty if it is.
     fn pending(&self) -> String {
         if !self.is_decided && self.node.vote_state().is_some() {
-            return "a change of votes is not confirmed by all members yet".to_owned();
+            return "the quorum device has not voted for these members yet".to_owned();
         }
         let Some(holders) = self.delayed_by else { return String::new() };
         let nodes: Vec<String> = holders.nodes().map(|node| node.to_string()).collect();
@@ -48,14 +49,18 @@ impl QuorumKeys<'_> {
         const QUORATE: Key = Key::constant("runtime.quorum.quorate");
         const REASON: Key = Key::constant("runtime.quorum.reason");
         const MISSING: Key = Key::constant("runtime.quorum.missing_votes");
+        const VOTER_SETS: Key = Key::constant("runtime.quorum.voter_sets");
+        const WITHOUT_VOTE: Key = Key::constant("runtime.quorum.without_vote");
+        const OBSTACLE: Key = Key::constant("runtime.quorum.waiting");
+        const CHANGING: Key = Key::constant("runtime.quorum.changing");
 
         let settings = self.node.settings();
         map.set(THIS_NODE, self.this.get());
-        map.set(TWO_NODE, u8::from(self.node.own().voter_set.two_node));
+        map.set(TWO_NODE, u8::from(self.node.voter_set().rules().two_node));
         if settings.expected_votes_tracking {
             map.set(TRACKED, self.node.expected_max());
         }
-        map.set(FLOOR, settings.downscale_floor.unwrap_or(settings.voter_set.expected));
+        map.set(FLOOR, settings.downscale_floor.unwrap_or(settings.voter_set.expected()));
         if let (Some(lowest), Some(highest)) = (self.members.first(), self.members.last()) {
             map.set(LOWEST, *lowest);
             map.set(HIGHEST, *highest);
@@ -75,7 +80,20 @@ impl QuorumKeys<'_> {
             let verdict = vote_state.verdict();
             map.set(REASON, verdict.reason.to_string().as_str());
             map.set(MISSING, verdict.quorum.saturating_sub(verdict.total));
+            let tally = vote_state.tally();
+            let sets: Vec<String> = tally.sets().iter().map(ToString::to_string).collect();
+            // Clients cannot read a longer value. Tools then count by the node list.
+            map.set(
+                VOTER_SETS,
+                Some(sets.join("\n")).filter(|text| text.len() < Value::BYTES_MAX).unwrap_or_default(),
+            );
+            map.set(
+                WITHOUT_VOTE,
+                tally.without_vote().iter().map(u32::to_string).collect::<Vec<_>>().join(" "),
+            );
         }
+        map.set(OBSTACLE, self.wait.reported().map(ToString::to_string).unwrap_or_default());
+        map.set(CHANGING, u8::from(self.wait.poll_timeout().is_some()));
         map.set(QUORUM_PENDING, self.pending().as_str());
     }
 }

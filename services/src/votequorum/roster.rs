@@ -81,29 +81,28 @@ impl Roster {
         };
         let verdict = match node.vote_state() {
             Some(vote_state) => vote_state.verdict(),
-            None => Verdict { total: 0, ..votes::evaluate(std::slice::from_ref(vote_report)) },
+            None => Verdict { total: 0, ..votes::evaluate(std::slice::from_ref(node.own())) },
         };
         let device = match state {
             NodeState::Dead => Device::default(),
             // A client on this node sees the effect of its calls immediately, not only when the ring has delivered them.
-            _ if nodeid == self.this.get() => {
-                Device { votes: vote_report.device.votes, ..local_device.state() }
-            }
+            _ if nodeid == self.this.get() => local_device.state(),
             _ => vote_report.device,
         };
-        let (settings, voter_set) = (node.settings(), &node.own().voter_set);
+        let (settings, voter_set) = (node.settings(), node.voter_set());
         let flags = InfoFlags::default()
-            .with(InfoFlags::TWO_NODE, voter_set.two_node)
+            .with(InfoFlags::TWO_NODE, voter_set.rules().two_node)
             .with(InfoFlags::QUORATE, is_quorate)
             .with(InfoFlags::WAIT_FOR_ALL, settings.wait_for_all)
             .with(InfoFlags::LAST_MAN_STANDING, settings.last_man_standing.is_some())
-            .with(InfoFlags::AUTO_TIE_BREAKER, voter_set.tie_breaker.is_some())
+            .with(InfoFlags::AUTO_TIE_BREAKER, voter_set.rules().tie_breaker.is_some())
             .with(InfoFlags::ALLOW_DOWNSCALE, settings.downscale_floor.is_some())
             .with(InfoFlags::QDEVICE_REGISTERED, device.registered)
             .with(InfoFlags::QDEVICE_ALIVE, device.alive)
             .with(InfoFlags::QDEVICE_CAST_VOTE, device.casts)
             .with(InfoFlags::QDEVICE_MASTER_WINS, device.master_wins);
-        let votes = vote_report.voter_set.votes(nodeid).unwrap_or(vote_report.votes);
+        let has_vote = node.vote_state().is_none_or(|state| !state.tally().without_vote().contains(&nodeid));
+        let votes = voter_set.seat(nodeid).filter(|_| has_vote).map_or(0, |seat| seat.votes);
         let name = if nodeid == self.this.get() {
             local_device.name()
         } else {
@@ -113,12 +112,12 @@ impl Roster {
             nodeid,
             state,
             votes,
-            expected_votes: vote_report.voter_set.expected,
+            expected_votes: voter_set.expected(),
             highest_expected: verdict.expected,
             total_votes: verdict.total,
             quorum: verdict.quorum,
             flags,
-            qdevice_votes: device.votes,
+            qdevice_votes: if state == NodeState::Dead { 0 } else { voter_set.rules().device_votes },
             qdevice_name: name.cloned(),
         })
     }

@@ -6,20 +6,18 @@ use votes::NodeVotes;
 /// The votes that this node contributes to a ring, in halves of a vote: the tie-breaker has one half more. While the node
 /// waits for all, only a ring of all nodes has quorum. With `two_node` a ring still prefers both nodes.
 pub(super) fn of(node: &NodeVotes) -> Stake {
-    let own = node.own();
-    let verdict = node.vote_state().map(votes::VoteState::verdict);
-    let expected = verdict.map_or(0, |verdict| verdict.expected).max(own.voter_set.expected);
-    let expected = u64::from(expected);
+    let (own, voter_set) = (node.own(), node.voter_set());
+    let expected = u64::from(voter_set.expected());
     // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring seems to have quorum
     // that has none.
     let scale = (2 * expected).div_ceil(u16::MAX.into()).max(1);
     let fit = |halves: u64| u16::try_from(halves).unwrap_or(u16::MAX);
     let halves = |votes: u32| fit(2 * u64::from(votes) / scale);
-    let decides = own.voter_set.tie_breaker_node() == Some(own.node);
-    let device = if own.device.registered && own.device.alive { own.device.votes } else { 0 };
+    let decides = voter_set.tie_breaker_node() == Some(own.node);
+    let device = if own.device.registered && own.device.alive { voter_set.rules().device_votes } else { 0 };
     let needed = if own.is_waiting { 2 * expected } else { expected + 1 };
     Stake {
-        votes: halves(own.voter_set.votes(own.node).unwrap_or(0)).saturating_add(decides.into()),
+        votes: halves(voter_set.seat(own.node).map_or(0, |seat| seat.votes)).saturating_add(decides.into()),
         device: halves(device),
         needed: fit(needed.div_ceil(scale)),
     }

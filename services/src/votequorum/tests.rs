@@ -109,7 +109,12 @@ impl Cluster {
         let id = NodeId::new(node).expect("not zero");
         let (settings, _) = Options { node, ..self.options.clone() }.check().expect("options that fit");
         let cfg = Cfg::new(&crate::bus::local_host(), &crate::bus::alone(id), Digest::default());
-        let votes = Votequorum::new(settings, id, TOKEN);
+        let votes = Votequorum::new(
+            settings,
+            Member { node: id, boot: BootId(self.boots) },
+            ClusterId::default(),
+            TOKEN,
+        );
         let host = Host {
             services: Services::new(id, self.boots, cfg, Cmap::default(), Some(votes)),
             member: Member { node: id, boot: BootId(self.boots) },
@@ -187,11 +192,13 @@ impl Cluster {
         let host = self.host(node);
         host.disk.stored.clone_from(&stored);
         host.disk.damaged = damaged;
-        host.services.restore_votes(match stored {
+        let history = match stored {
             _ if damaged => VoteHistory::Unreadable,
             Some(votes) => VoteHistory::Stored(votes),
             None => VoteHistory::FirstStart,
-        });
+        };
+        host.services.restore_votes(history, &mut host.out);
+        host.collect();
     }
 
     fn order(&mut self, node: u32) -> bool {

@@ -1,16 +1,16 @@
 //! Votes on stable storage, and the announcement that they are stored.
 //!
-//! A new voter set is pending until all members have announced that they have stored it
+//! A proposed voter set is pending until enough members have announced that they have stored it
 //! ([`Change::Stored`](votes::Change::Stored)). So quorum never depends on votes that nodes would forget if they crashed
-//! together. A node that cannot write to its disk announces nothing. Then quorum still needs a majority of both the old
-//! and the new voter set.
+//! together. A node that cannot write to its disk announces nothing.
 //!
 //! The record also holds how long other nodes may rely on quorum after this one has stopped. Its next incarnation waits for
 //! that time. Leases are longer than usual in a ring that needs a poor link.
 
 use std::time::Duration;
 
-use votes::{NodeVotes, StoredVotes, VoteHistory};
+use tracing::warn;
+use votes::{ClusterId, KnownSets, NodeVotes, StoredVotes, Version, VoteHistory};
 
 use crate::node::{
     effect::{Effect, RecordId},
@@ -20,16 +20,16 @@ use crate::node::{
 /// The last record of votes, and whether it is on stable storage.
 #[derive(Debug, Default)]
 pub(super) struct VoteStore {
+    cluster: ClusterId,
     /// The votes in the last record, or those that were on disk when the node started.
     latest: Option<StoredVotes>,
     number: u64,
     stored: u64,
-    /// The last voter set that this node has announced as stored in this configuration.
-    announced: Option<u64>,
-    /// The stored votes could not be read. They are not overwritten until this node has learnt the current votes from
-    /// the others. Otherwise its next incarnation would use the votes in the configuration file, as if no others had
-    /// ever been set.
-    unreadable: bool,
+    /// The last proposal that this node has announced as stored in this configuration.
+    announced: Option<Version>,
+    /// The record on disk was unreadable, or of another cluster. The cause may be a slow disk or a typing mistake, so the record
+    /// stays until this node knows a voter set.
+    spares_record: bool,
     /// The longest lease that other nodes may hold if this node stops. An incarnation that finds no record expects the
     /// length that follows from the configuration file.
     lease: Duration,
@@ -37,17 +37,33 @@ pub(super) struct VoteStore {
 
 impl VoteStore {
     /// Nothing is stored. `lease`: the length of a lease by the configuration file.
-    pub(super) fn new(lease: Duration) -> Self {
-        Self { lease, ..Self::default() }
+    pub(super) fn new(cluster: ClusterId, lease: Duration) -> Self {
+        Self { cluster, lease, ..Self::default() }
     }
 
-    /// Restores the votes that earlier incarnations of this node have stored.
-    pub(super) fn restore(&mut self, history: &VoteHistory) {
-        if let VoteHistory::Stored(votes) = history {
-            self.latest = Some(votes.clone());
-            self.lease = self.lease.max(votes.lease);
+    /// Takes what earlier incarnations of this node have stored, and returns what of it counts in this cluster.
+    pub(super) fn restore(&mut self, history: VoteHistory) -> VoteHistory {
+        self.spares_record = history != VoteHistory::FirstStart;
+        match &history {
+            VoteHistory::Stored(votes) if votes.cluster.is_same(self.cluster) => {
+                (self.latest, self.spares_record) = (Some(votes.clone()), false);
+                self.lease = self.lease.max(votes.lease);
+            }
+            VoteHistory::Stored(_) => {
+                warn!(
+                    "the stored votes are ignored: they belong to a cluster with another name, or with another key and node \
+                     list"
+                );
+                return VoteHistory::FirstStart;
+            }
+            VoteHistory::FirstStart | VoteHistory::Unreadable => {}
         }
-        self.unreadable = *history == VoteHistory::Unreadable;
+        history
+    }
+
+    /// The key or the node list may have changed.
+    pub(super) fn set_cluster(&mut self, cluster: ClusterId) {
+        self.cluster = cluster;
     }
 
     /// A configuration starts, so this node must announce again what it has stored. `lease`: the longest lease of the
@@ -62,22 +78,17 @@ impl VoteStore {
         self.lease
     }
 
-    /// Writes a new record if the votes have changed or `lease` is longer. `false`: the stored votes are unreadable and must
-    /// not be overwritten yet.
-    pub(super) fn write(&mut self, node: &NodeVotes, lease: Duration, out: &mut Outbox) -> bool {
-        self.unreadable &= node.own().history_lost;
-        if self.unreadable {
-            return false;
-        }
+    /// Writes a new record if the votes have changed or `lease` is longer.
+    pub(super) fn write(&mut self, node: &NodeVotes, lease: Duration, out: &mut Outbox) {
+        self.spares_record &= node.own().known == KnownSets::default();
         self.lease = self.lease.max(lease);
-        let votes = node.stored_votes(self.lease);
-        if self.latest.as_ref() != Some(&votes) {
+        let votes = node.stored_votes(self.cluster, self.lease);
+        if !self.spares_record && self.latest.as_ref() != Some(&votes) {
             self.latest = Some(votes.clone());
             self.number += 1;
             out.effects
                 .push_back(Effect::StoreVotes { record: RecordId(self.number), votes: Box::new(votes) });
         }
-        true
     }
 
     /// This record is on stable storage, and replaces all earlier ones.
@@ -85,8 +96,8 @@ impl VoteStore {
         self.stored = self.stored.max(record.0);
     }
 
-    /// Whether the voter set with this number must be announced as stored now. `true` once in each configuration.
-    pub(super) fn take_announcement(&mut self, number: u64) -> bool {
-        self.stored == self.number && self.announced.replace(number) != Some(number)
+    /// Whether the proposal with this version must be announced as stored now. `true` once in each configuration.
+    pub(super) fn take_announcement(&mut self, version: Version) -> bool {
+        self.stored == self.number && self.announced.replace(version) != Some(version)
     }
 }

@@ -1,12 +1,13 @@
 //! Collects nodes, votes and links from the daemon on this machine.
 
-use std::{collections::BTreeMap, net::IpAddr, time::Duration};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use corosync_client::{
     CsError, Error, cmap,
     quorum::{self, QuorumType, RingId, TrackFlags},
     votequorum::{self, Info, InfoFlags, NodeState},
 };
+use votes::VoterSet;
 
 use crate::{
     Failure, last_reload,
@@ -93,8 +94,12 @@ pub(crate) struct Votes {
     pub(crate) reason: Option<String>,
     /// `runtime.quorum.pending`: why the daemon has not announced its verdict yet.
     pub(crate) pending: Option<String>,
-    /// `quorum.auto_tie_breaker` and `quorum.auto_tie_breaker_node`.
-    pub(crate) tie_breaker: Option<votes::TieBreaker>,
+    /// `runtime.quorum.waiting`: why the votes of this node's file are not in force.
+    pub(crate) waiting: Option<String>,
+    /// `runtime.quorum.voter_sets`: those in force, ascending. Empty before the first ring.
+    pub(crate) voter_sets: Vec<Arc<VoterSet>>,
+    /// `runtime.quorum.without_vote`: members that have not been given their votes yet.
+    pub(crate) without_vote: Vec<u32>,
     /// `quorum.device.model`, if a device is configured.
     pub(crate) device_model: Option<String>,
     /// `quorum.device.votes`, or the value that the daemon reports.
@@ -157,8 +162,12 @@ impl Snapshot {
         }
         let info = votequorum.info(0)?;
         let configured = number(map, "quorum.device.votes")?;
+        let voter_sets = text(map, "runtime.quorum.voter_sets")?.unwrap_or_default();
+        let without_vote = text(map, "runtime.quorum.without_vote")?.unwrap_or_default();
         self.votes = Some(Votes {
-            tie_breaker: tie_breaker(map)?,
+            waiting: text(map, "runtime.quorum.waiting")?.filter(|text| !text.is_empty()),
+            voter_sets: voter_sets.lines().filter_map(|line| line.parse().ok().map(Arc::new)).collect(),
+            without_vote: without_vote.split(' ').filter_map(|node| node.parse().ok()).collect(),
             device_model: text(map, "quorum.device.model")?,
             device_votes: configured.unwrap_or(info.qdevice_votes),
             reason: text(map, "runtime.quorum.reason")?,
@@ -251,20 +260,6 @@ fn configured(map: &cmap::Client) -> Result<BTreeMap<u32, Node>, Error> {
     let node =
         |node: node_list::Node| Node { name: node.name, votes: node.votes.unwrap_or(1), ..Node::default() };
     Ok(node_list::nodes(map)?.into_iter().map(|(number, listed)| (number, node(listed))).collect())
-}
-
-fn tie_breaker(map: &cmap::Client) -> Result<Option<votes::TieBreaker>, Failure> {
-    if number(map, "quorum.auto_tie_breaker")?.unwrap_or(0) == 0 {
-        return Ok(None);
-    }
-    let nodes = text(map, "quorum.auto_tie_breaker_node")?;
-    Ok(Some(match nodes.as_deref() {
-        None | Some("lowest") => votes::TieBreaker::Lowest,
-        Some("highest") => votes::TieBreaker::Highest,
-        Some(list) => {
-            votes::TieBreaker::List(list.split_whitespace().filter_map(|word| word.parse().ok()).collect())
-        }
-    }))
 }
 
 /// The value of a key; `None` if the key does not exist.

@@ -1,6 +1,6 @@
 //! Formats the results as text and as JSON. Both have the same content.
 
-use std::fmt::Write;
+use std::{collections::BTreeSet, fmt::Write};
 
 use corosync_client::{quorum::RingId, votequorum::InfoFlags};
 use serde_json::{Value, json};
@@ -40,7 +40,8 @@ pub(crate) fn status(snapshot: &Snapshot) -> String {
         let is_local = *number == snapshot.node;
         let state = if snapshot.is_here(*number) { "member" } else { "not in the ring" };
         let this = if is_local { ", this node" } else { "" };
-        let _ = writeln!(out, "  {:<28} {state}{this}", snapshot.label(*number));
+        let vote = if lacks_vote(snapshot, *number) { ", no vote yet" } else { "" };
+        let _ = writeln!(out, "  {:<28} {state}{this}{vote}", snapshot.label(*number));
         if let Some(seconds) = node.pause_seconds {
             let _ = writeln!(out, "    pause announced: the other nodes wait up to {seconds} s");
         }
@@ -114,9 +115,23 @@ pub(crate) fn explain(snapshot: &Snapshot, explanation: &Explanation) -> String 
     self::explanation(&mut out, votes, Some(verdict.reason));
     line(&mut out, "Votes", &counted(verdict));
     out.push('\n');
-    for (number, node) in &snapshot.nodes {
-        let presence = if snapshot.is_here(*number) { "present" } else { "missing" };
-        let _ = writeln!(out, "  {:<28} {:>4}  {presence}", snapshot.label(*number), plural(node.votes));
+    let seats = || votes.voter_sets.iter().flat_map(|set| set.seats());
+    for number in snapshot.nodes.keys().copied().chain(seats().map(|seat| seat.node)).collect::<BTreeSet<_>>()
+    {
+        let listed =
+            snapshot.nodes.get(&number).filter(|_| votes.voter_sets.is_empty()).map(|node| node.votes);
+        let count = seats().find(|seat| seat.node == number).map(|seat| seat.votes).or(listed);
+        let presence = match (snapshot.is_here(number), snapshot.nodes.contains_key(&number)) {
+            _ if lacks_vote(snapshot, number) => {
+                "present, but new or with a new state directory: its vote does not count yet"
+            }
+            (true, _) => "present",
+            (false, false) => "missing; no longer listed, but still a voter",
+            (false, true) if count.is_none() => "missing; becomes a voter when it joins",
+            (false, true) => "missing",
+        };
+        let _ =
+            writeln!(out, "  {:<28} {:>4}  {presence}", snapshot.label(number), plural(count.unwrap_or(0)));
     }
     if votes.device_model.is_some() {
         let _ =
@@ -195,25 +210,31 @@ fn explanation(out: &mut String, votes: &Votes, calculated: Option<Reason>) {
     if let Some(pending) = &votes.pending {
         line(out, "Pending", pending);
     }
+    if let Some(waiting) = &votes.waiting {
+        line(out, "Waiting", &format!("a change of the voters: {waiting}"));
+    }
+    if votes.voter_sets.len() > 1 {
+        for set in &votes.voter_sets {
+            let nodes: Vec<String> = set.seats().iter().map(|seat| seat.node.to_string()).collect();
+            line(
+                out,
+                "Voters",
+                &format!("quorum is needed among nodes {} ({} votes)", nodes.join(", "), set.expected()),
+            );
+        }
+    }
+}
+
+fn lacks_vote(snapshot: &Snapshot, node: u32) -> bool {
+    snapshot.votes.as_ref().is_some_and(|votes| votes.without_vote.contains(&node))
 }
 
 fn remedy(snapshot: &Snapshot, explanation: &Explanation) -> String {
     let mut text = whose_return(snapshot, explanation);
-    match explanation.verdict.map(|verdict| verdict.reason) {
-        Some(Reason::WaitingForAll { .. }) => text.push_str(
-            "\nIf the missing nodes are certainly powered off, this command ends the wait:\n  corosync-cmapctl -s \
-             quorum.cancel_wait_for_all u8 1",
-        ),
-        Some(Reason::TooFew { .. } | Reason::TieLost { .. }) if !explanation.missing.is_empty() => {
-            let present = explanation.verdict.map_or(0, |verdict| verdict.total);
-            let _ = write!(
-                text,
-                "\nIf the missing nodes are certainly powered off, this command lets the remaining nodes continue \
-                 without them:\n  corosync-quorumtool -e {present}"
-            );
-        }
-        _ => {}
-    }
+    text.push_str(
+        "\nIf all other nodes are certainly powered off, this command lets the members continue without them:\n  corosyncctl \
+         quorum force",
+    );
     text
 }
 
@@ -379,6 +400,9 @@ fn votes_json(votes: &Votes) -> Value {
         "quorum": info.quorum,
         "reason": votes.reason,
         "pending": votes.pending,
+        "waiting": votes.waiting,
+        "voter_sets": votes.voter_sets.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "without_vote": votes.without_vote,
         "state": state_name(info.state),
         "two_node": votes.has(InfoFlags::TWO_NODE),
         "wait_for_all": votes.has(InfoFlags::WAIT_FOR_ALL),

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use clap::Args;
 use corosync_client::votequorum::InfoFlags;
-use votes::{Device, Verdict, VoteReport, Voter, VoterSet, evaluate};
+use votes::{Device, DiskId, KnownSets, Rules, Seat, Verdict, Version, VoteReport, VoterSet, Wish, evaluate};
 
 use super::snapshot::{Snapshot, Votes};
 use crate::Failure;
@@ -75,9 +75,9 @@ pub(crate) enum Assumption {
     AtOnce,
     /// All remaining nodes can reach each other, and so can all lost nodes.
     Connected,
-    /// Nodes that are not members have the same configuration, votes and features as this one.
+    /// Nodes that are not members have the same configuration as this one, and have kept their state directories.
     SameConfiguration,
-    /// No change of votes is pending.
+    /// The voter sets in force stay the same.
     Settled,
     /// A quorum device that votes continues to vote for the remaining nodes.
     DeviceStays,
@@ -91,8 +91,10 @@ impl Assumption {
         match self {
             Self::AtOnce => "everything is lost at the same time, and nothing else changes",
             Self::Connected => "the remaining nodes can all reach each other, and so can the lost nodes",
-            Self::SameConfiguration => "nodes that are not members have the same configuration as this node",
-            Self::Settled => "no change of votes is pending",
+            Self::SameConfiguration => {
+                "nodes that are not members have the same configuration as this node, and their state directories"
+            }
+            Self::Settled => "the voters do not change meanwhile",
             Self::DeviceStays => "the quorum device votes for the remaining nodes",
             Self::Noticed => "all nodes have detected the loss, which takes about 1.5 token timeouts",
         }
@@ -151,9 +153,11 @@ pub(crate) fn find(snapshot: &Snapshot, name: &str) -> Result<u32, Failure> {
 
 /// Explains why there is quorum or not.
 pub(crate) fn explain(snapshot: &Snapshot) -> Result<Explanation, Failure> {
-    let has_votes = |number: &u32| snapshot.nodes.get(number).is_some_and(|node| node.votes > 0);
-    let missing: Vec<u32> =
-        snapshot.nodes.keys().copied().filter(|node| !snapshot.is_here(*node)).filter(has_votes).collect();
+    let sets = snapshot.votes.iter().flat_map(|votes| &votes.voter_sets);
+    let seated = sets.flat_map(|set| set.seats()).filter(|seat| seat.votes > 0).map(|seat| seat.node);
+    let listed = snapshot.nodes.iter().filter(|(_, node)| node.votes > 0).map(|(number, _)| *number);
+    let missing: BTreeSet<u32> = seated.chain(listed).filter(|node| !snapshot.is_here(*node)).collect();
+    let missing = Vec::from_iter(missing);
     let Some(votes) = &snapshot.votes else {
         return Ok(Explanation { verdict: None, missing, sufficient: Vec::new(), device_suffices: false });
     };
@@ -222,17 +226,27 @@ pub(crate) fn what_if(snapshot: &Snapshot, change: &Change) -> Result<Outcome, F
 struct Polling<'a> {
     snapshot: &'a Snapshot,
     votes: &'a Votes,
-    voter_set: Arc<VoterSet>,
+    known: KnownSets,
+    file: Arc<VoterSet>,
 }
 
 impl<'a> Polling<'a> {
     fn new(snapshot: &'a Snapshot, votes: &'a Votes) -> Result<Self, Failure> {
-        let voters = snapshot.nodes.iter().map(|(number, node)| Voter { node: *number, votes: node.votes });
-        let mut voter_set = VoterSet::new(0, voters.collect(), votes.info.expected_votes)
+        // Before the cluster is founded, the daemon counts by the files.
+        let (files, mut pending): (Vec<_>, Vec<_>) =
+            votes.voter_sets.iter().cloned().partition(|set| set.version == Version::default());
+        let decided = (files.is_empty() && !pending.is_empty()).then(|| pending.remove(0));
+        let seats = snapshot.nodes.iter().map(|(&node, listed)| Seat {
+            node,
+            votes: listed.votes.max(1),
+            disk: None,
+        });
+        let rules = Rules { device_votes: votes.device_votes, ..Rules::default() };
+        let listed = VoterSet::new(seats.collect(), rules)
             .map_err(|error| Failure::new(format_args!("invalid votes: {error}")))?;
-        voter_set.two_node = votes.has(InfoFlags::TWO_NODE);
-        voter_set.tie_breaker.clone_from(&votes.tie_breaker);
-        Ok(Self { snapshot, votes, voter_set: Arc::new(voter_set) })
+        let file =
+            files.into_iter().next().unwrap_or_else(|| Arc::new(listed.expecting(votes.info.expected_votes)));
+        Ok(Self { snapshot, votes, known: KnownSets { decided, pending }, file })
     }
 
     /// The vote reports of these nodes. `device` is whether the device votes for them; `None` for its present state.
@@ -242,21 +256,22 @@ impl<'a> Polling<'a> {
 
     fn vote_report(&self, node: u32, device: Option<bool>) -> VoteReport {
         let quorate = self.snapshot.quorate && self.snapshot.is_here(node);
-        let shrinks =
-            self.votes.has(InfoFlags::LAST_MAN_STANDING) || self.votes.has(InfoFlags::ALLOW_DOWNSCALE);
         let registered = self.votes.has(InfoFlags::QDEVICE_REGISTERED);
         let casts = device.unwrap_or(self.votes.has(InfoFlags::QDEVICE_CAST_VOTE));
         let is_configured = self.votes.device_model.is_some();
         let wait_for_all = self.votes.has(InfoFlags::WAIT_FOR_ALL);
+        let has_vote = !self.votes.without_vote.contains(&node);
+        let disk = self.votes.voter_sets.iter().find_map(|set| set.seat(node)?.disk).filter(|_| has_vote);
         VoteReport {
             node,
-            votes: self.snapshot.nodes.get(&node).map_or(0, |node| node.votes),
-            voter_set: Arc::clone(&self.voter_set),
-            pending: Vec::new(),
+            disk: disk.unwrap_or(DiskId(0)),
+            may_found: has_vote,
+            known: self.known.clone(),
+            wish: Wish { file: Arc::clone(&self.file), wait_for_all, downscale_floor: None },
+            is_overridden: false,
             quorate,
             // A node that is not quorate must wait for all nodes again; see votequorum(5).
             is_waiting: wait_for_all && !quorate,
-            history_lost: shrinks && !quorate,
             leaving: false,
             device: Device {
                 registered: registered || (is_configured && device == Some(true)),
@@ -264,9 +279,7 @@ impl<'a> Polling<'a> {
                 polled: casts,
                 casts,
                 master_wins: self.votes.has(InfoFlags::QDEVICE_MASTER_WINS),
-                votes: self.votes.device_votes,
             },
-            wait_for_all,
         }
     }
 }
@@ -277,7 +290,7 @@ mod tests {
         quorum::RingId,
         votequorum::{Info, NodeState},
     };
-    use votes::{Reason, TieBreaker};
+    use votes::Reason;
 
     use super::*;
     use crate::ctl::snapshot::Node;
@@ -312,7 +325,12 @@ mod tests {
                 info,
                 reason: None,
                 pending: None,
-                tie_breaker: None,
+                waiting: None,
+                voter_sets: vec![voter_set(
+                    nodes,
+                    if flags.contains(InfoFlags::TWO_NODE) { " two_node=1" } else { "" },
+                )],
+                without_vote: Vec::new(),
                 device_model: None,
                 device_votes: 0,
             }),
@@ -320,6 +338,11 @@ mod tests {
             restart_needed: Vec::new(),
             waits_for: Vec::new(),
         }
+    }
+
+    fn voter_set(nodes: u32, rules: &str) -> Arc<VoterSet> {
+        let seats: Vec<String> = (1..=nodes).map(|node| format!("{node}:1:{node}")).collect();
+        Arc::new(format!("version=0.1{rules} {}", seats.join(" ")).parse().expect("a voter set"))
     }
 
     fn none() -> InfoFlags {
@@ -371,7 +394,7 @@ mod tests {
     #[test]
     fn a_tie_goes_to_the_side_of_the_node_that_decides() {
         let mut four = cluster(4, &[1, 2, 3, 4], InfoFlags::AUTO_TIE_BREAKER);
-        four.votes.as_mut().expect("a provider").tie_breaker = Some(TieBreaker::Highest);
+        four.votes.as_mut().expect("a provider").voter_sets = vec![voter_set(4, " tie_breaker=highest")];
         let outcome = what_if(&four, &lose(&[3, 4])).expect("votes that make sense");
         let lost = Reason::TieLost { holder: Some(4) };
         assert_eq!(reasons(&outcome), (lost, Some(Reason::TieWon { holder: 4 })));
@@ -392,6 +415,7 @@ mod tests {
         let mut two = cluster(2, &[1, 2], flags);
         let votes = two.votes.as_mut().expect("a provider");
         (votes.info.expected_votes, votes.device_votes) = (3, 1);
+        votes.voter_sets = vec![voter_set(2, " device=1")];
         votes.device_model = Some("net".to_owned());
         let outcome = what_if(&two, &lose(&[2])).expect("votes that make sense");
         assert_eq!(reasons(&outcome), (Reason::Majority, Some(Reason::TooFew { missing: 1 })));

@@ -1,321 +1,507 @@
-//! Configuration files that change while the nodes run or while they are down.
+//! The rule for changes: files, restarts, devices, lost and full disks, and force.
 
 use super::*;
 
-#[test]
-fn a_reload_takes_a_majority_of_the_old_and_the_new_until_all_know() {
-    let (old, new) = (options(3), options(5));
-    nodes!(old => a b c);
-    assemble(&mut [&mut a, &mut b, &mut c]);
-    let change = a.reconfigure(settings(&new));
-    let verdict = apply(&mut [&mut a, &mut b, &mut c], 1, &change).expect("it is taken");
-    assert_eq!(verdict.reason, Reason::Majority);
-    agree(&mut [&mut a, &mut b, &mut c]);
-    assert_eq!(a.vote_state().expect("assembled").verdict().quorum, 3);
-    assert!(!assemble(&mut [&mut a, &mut b]).is_quorate());
+/// Nodes that are put into rings by hand.
+struct Cluster {
+    nodes: BTreeMap<u32, NodeVotes>,
+    /// What each node has on its disk.
+    records: BTreeMap<u32, VoteHistory>,
+    /// The nodes that cannot write.
+    full: Vec<u32>,
+    ring: Vec<u32>,
+    disks: u64,
+}
 
-    // A node that was down during the reload, and still has the old file, does not bring the old votes back.
-    let mut late = node(&old, 3);
-    assert!(!assemble(&mut [&mut late]).is_quorate());
-    assert_eq!(assemble(&mut [&mut a, &mut b, &mut late]).quorum, 3);
+impl Cluster {
+    /// The nodes of this file, before their first ring.
+    fn blank(options: &Options) -> Self {
+        let mut cluster = Self {
+            nodes: BTreeMap::new(),
+            records: BTreeMap::new(),
+            full: Vec::new(),
+            ring: Vec::new(),
+            disks: 0,
+        };
+        cluster.start(&ids(options), options);
+        cluster
+    }
+
+    /// The same in one ring.
+    fn of(options: &Options) -> Self {
+        let mut cluster = Self::blank(options);
+        cluster.ring(&ids(options));
+        cluster
+    }
+
+    /// Starts or restarts nodes with this file.
+    fn start(&mut self, nodes: &[u32], options: &Options) {
+        for &node in nodes {
+            self.disks += 1;
+            let history = self.records.get(&node).cloned().unwrap_or_default();
+            self.nodes.insert(node, NodeVotes::new(file(options, node), history, DiskId(self.disks)));
+            self.write(node);
+        }
+    }
+
+    /// Starts a node on a new machine.
+    fn replace(&mut self, node: u32, options: &Options) {
+        self.records.remove(&node);
+        self.start(&[node], options);
+    }
+
+    fn write(&mut self, node: u32) -> bool {
+        let record = self.nodes[&node].stored_votes(ClusterId::default(), Duration::ZERO);
+        let has_room = !self.full.contains(&node);
+        self.records.extend(has_room.then_some((node, VoteHistory::Stored(record))));
+        has_room
+    }
+
+    /// Forms a ring and lets it settle. Returns whether it has quorum.
+    fn ring(&mut self, members: &[u32]) -> bool {
+        self.ring = members.to_vec();
+        let reports: Vec<VoteReport> = members.iter().map(|node| self.nodes[node].vote_report()).collect();
+        for node in members {
+            self.nodes.get_mut(node).expect("it runs").assemble(reports.clone());
+        }
+        self.store()
+    }
+
+    /// The same with the vote of the quorum device.
+    fn ring_with_device(&mut self, members: &[u32]) -> bool {
+        self.ring(members);
+        self.send(&Change::Device(device(true))).expect("it is taken")
+    }
+
+    fn store(&mut self) -> bool {
+        let mut announced = Vec::new();
+        loop {
+            let writers: Vec<u32> = self.ring.clone().into_iter().filter(|node| self.write(*node)).collect();
+            let proposal = self.state().proposal().filter(|proposal| !announced.contains(*proposal));
+            let Some(proposal) = proposal.cloned() else { return self.state().verdict().is_quorate() };
+            for node in writers {
+                self.deliver(node, &Change::Stored(Arc::clone(&proposal))).expect("it is taken");
+            }
+            announced.push(proposal);
+        }
+    }
+
+    fn deliver(&mut self, sender: u32, change: &Change) -> Result<Verdict, Refusal> {
+        let members = self.nodes.iter_mut().filter(|(node, _)| self.ring.contains(node));
+        deliver(&mut members.map(|(_, votes)| votes).collect::<Vec<_>>(), sender, change)
+    }
+
+    /// The first member sends a change. Returns whether the ring has quorum then.
+    fn send(&mut self, change: &Change) -> Result<bool, Refusal> {
+        self.deliver(self.ring[0], change)?;
+        Ok(self.store())
+    }
+
+    /// The members that this file lists reload it. Returns whether the ring has quorum then.
+    fn reload(&mut self, options: &Options) -> bool {
+        for node in self.ring.clone().into_iter().filter(|node| ids(options).contains(node)) {
+            let votes = self.nodes.get_mut(&node).expect("it runs");
+            let change = votes.wish(&file(options, node));
+            votes.reconfigure(file(options, node));
+            self.deliver(node, &change).expect("it is taken");
+        }
+        self.store()
+    }
+
+    fn state(&self) -> &VoteState {
+        self.nodes[&self.ring[0]].vote_state().expect("assembled")
+    }
+
+    fn expected(&self) -> u32 {
+        self.state().verdict().expected
+    }
+
+    fn waiting(&self) -> Option<Obstacle> {
+        self.nodes[&self.ring[0]].waiting()
+    }
+}
+
+fn ids(options: &Options) -> Vec<u32> {
+    options.nodes.iter().map(|voter| voter.node).collect()
+}
+
+/// The same options for these nodes.
+fn listing(nodes: &[u32], options: &Options) -> Options {
+    Options { nodes: nodes.iter().map(|&node| Voter { node, votes: 1 }).collect(), ..options.clone() }
+}
+
+/// Three nodes, of which one has five votes.
+fn heavy(node: u32) -> Options {
+    let mut options = options(3);
+    options.nodes[node as usize - 1].votes = 5;
+    options
+}
+
+fn pair() -> Options {
+    Options { two_node: true, ..options(2) }
+}
+
+#[test]
+fn a_listed_node_becomes_a_voter_when_it_is_a_member() {
+    let mut cluster = Cluster::of(&options(3));
+    assert!(cluster.reload(&options(6)));
+    assert_eq!((cluster.expected(), cluster.waiting()), (3, Some(Obstacle::NotJoined(vec![4, 5, 6]))));
+    assert!(cluster.ring(&[1, 2]), "a failure is survived as before");
+    cluster.start(&[4], &options(6));
+    assert!(!cluster.ring(&[3, 4]), "it has no vote yet");
+    assert_eq!(cluster.state().tally().without_vote(), [4]);
+    assert!(cluster.ring(&[1, 2, 3, 4]));
+    assert_eq!((cluster.expected(), cluster.state().tally().without_vote()), (4, vec![]));
+    assert!(cluster.reload(&options(4)));
+    assert_eq!(cluster.waiting(), None);
+}
+
+#[test]
+fn a_pair_stays_a_pair_until_its_third_node_arrives() {
+    let mut cluster = Cluster::of(&pair());
+    cluster.reload(&options(3));
+    assert!(cluster.ring(&[2]));
+    cluster.start(&[3], &options(3));
+    assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[2]));
+}
+
+#[test]
+fn a_single_node_does_not_depend_on_the_device_of_the_pair_that_it_will_be() {
+    let mut cluster = Cluster::of(&options(1));
+    cluster.ring_with_device(&[1]);
+    cluster.reload(&with_device());
+    assert_eq!(cluster.expected(), 1);
+    cluster.start(&[2], &with_device());
+    assert!(cluster.ring(&[1, 2]));
+    assert_eq!(cluster.expected(), 3);
+}
+
+#[test]
+fn a_file_that_would_end_quorum_waits_and_can_be_taken_back() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[1, 2]);
+    let obstacle = Some(Obstacle::LosesQuorum { total: 2, quorum: 4 });
+    assert_eq!(cluster.state().obstacle(&settings(&heavy(3)).voter_set), obstacle);
+    assert!(cluster.reload(&heavy(3)));
+    assert_eq!((cluster.expected(), cluster.waiting()), (3, obstacle));
+    assert!(cluster.reload(&options(3)));
+    assert_eq!(cluster.waiting(), None);
+
+    cluster.reload(&heavy(3));
+    cluster.start(&[3], &heavy(3));
+    assert!(cluster.ring(&[1, 2, 3]));
+    assert_eq!((cluster.expected(), cluster.waiting()), (7, None), "it applies as soon as it can");
+}
+
+#[test]
+fn a_partition_without_quorum_changes_nothing() {
+    let tie_breaker = |node| Options { tie_breaker: Some(TieBreaker::List([node].into())), ..options(4) };
+    let mut cluster = Cluster::of(&options(4));
+    for half in [[1, 2], [3, 4]] {
+        cluster.ring(&half);
+        assert!(!cluster.reload(&tie_breaker(half[0])));
+        assert_eq!(cluster.waiting(), Some(Obstacle::NoQuorum));
+    }
+    assert!(cluster.ring(&[1, 2, 3, 4]));
+    assert_eq!(cluster.waiting(), Some(Obstacle::FilesDiffer(vec![3, 4])));
+    cluster.reload(&tie_breaker(3));
+    assert!(cluster.ring(&[3, 4]) && !cluster.ring(&[1, 2]));
+}
+
+#[test]
+fn the_stored_voter_set_holds_at_a_start() {
+    let mut cluster = Cluster::of(&options(5));
+    let shorter = listing(&[3, 4, 5], &options(5));
+    cluster.start(&[4, 5], &shorter);
+    assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[4, 5]));
+    cluster.start(&[3], &shorter);
+    assert!(cluster.ring(&[3, 4, 5]));
+    assert!(cluster.ring(&[4, 5]) && !cluster.ring(&[1, 2, 3]), "with quorum, the files are followed");
+}
+
+#[test]
+fn one_stray_file_changes_nothing() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.start(&[1], &heavy(1));
+    assert!(cluster.ring(&[1, 2, 3]));
+    assert_eq!((cluster.expected(), cluster.waiting()), (3, Some(Obstacle::FilesDiffer(vec![2, 3]))));
+    // Nor does a file that only lists the node that has it.
+    cluster.start(&[1], &options(1));
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]));
+}
+
+#[test]
+fn files_that_differ_keep_no_listed_member_from_its_vote() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.reload(&options(4));
+    let mut stray = options(4);
+    stray.nodes[3].votes = 9;
+    cluster.start(&[4], &stray);
+    cluster.ring(&[1, 2, 3, 4]);
+    assert_eq!(cluster.expected(), 4, "the voters say how many");
+    cluster.start(&[5], &options(5));
+    cluster.ring(&[1, 2, 3, 4, 5]);
+    assert_eq!(cluster.expected(), 4, "no voter lists it");
+}
+
+#[test]
+fn running_nodes_are_removed_while_they_can_store_it() {
+    for (count, staying) in [(2, &[1][..]), (4, &[3, 4]), (5, &[1, 2, 3])] {
+        let mut cluster = Cluster::of(&options(count));
+        assert!(cluster.reload(&listing(staying, &options(count))));
+        assert!(cluster.ring(staying), "{count} nodes");
+        assert_eq!(cluster.expected() as usize, staying.len());
+    }
+}
+
+#[test]
+fn a_proposal_is_in_force_beside_the_old_set_until_enough_disks_have_it() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.full = vec![2, 3];
+    assert!(cluster.reload(&heavy(1)));
+    assert_eq!(cluster.waiting(), Some(Obstacle::NotStored(vec![2, 3])));
+    assert!(!cluster.ring(&[1]) && !cluster.ring(&[2, 3]) && cluster.ring(&[1, 2]));
+    cluster.start(&[2, 3], &heavy(1));
+    assert!(cluster.ring(&[2, 3]) && !cluster.ring(&[1]), "they have forgotten it");
+
+    // One full disk holds up nothing.
+    cluster.full = vec![3];
+    cluster.ring(&[1, 2, 3]);
+    assert_eq!(cluster.waiting(), None);
+    assert!(cluster.ring(&[1]) && !cluster.ring(&[2, 3]));
+}
+
+#[test]
+fn proposals_that_no_disk_stores_do_not_pile_up() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.full = vec![1, 2, 3];
+    let with = |votes| Change::Votes { node: 1, votes };
+    for votes in (2..).take(KnownSets::PENDING_MAX) {
+        assert_eq!(cluster.send(&with(votes)), Ok(true));
+    }
+    assert_eq!(cluster.send(&with(99)), Err(Obstacle::TooManyPending.into()));
+    cluster.full.clear();
+    assert!(cluster.ring(&[1, 2, 3]));
+    assert_eq!(cluster.state().known().pending, []);
+}
+
+#[test]
+fn the_device_is_no_witness() {
+    let mut cluster = Cluster::of(&with_device());
+    assert!(cluster.ring_with_device(&[1]));
+    assert!(cluster.reload(&options(1)), "the survivor keeps quorum");
+    assert_eq!((cluster.expected(), cluster.waiting()), (3, Some(Obstacle::OthersCouldWin(vec![2]))));
+    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert_eq!((cluster.expected(), cluster.waiting()), (1, None));
+}
+
+#[test]
+fn a_new_device_has_no_votes_in_the_old_voter_set() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring_with_device(&[3]);
+    assert!(!cluster.reload(&Options { device: Some(DeviceOptions::default()), ..options(3) }));
+}
+
+#[test]
+fn a_new_state_directory_has_no_vote_until_a_ring_with_quorum_gives_it_one() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.replace(2, &options(3));
+    assert!(!cluster.ring(&[2, 3]));
+    assert_eq!(cluster.waiting(), Some(Obstacle::NoQuorum));
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]));
+}
+
+#[test]
+fn all_nodes_together_have_quorum_with_new_state_directories() {
+    for (count, lost) in [(2, &[2][..]), (3, &[1, 2]), (4, &[3, 4])] {
+        let mut cluster = Cluster::of(&options(count));
+        lost.iter().for_each(|node| cluster.replace(*node, &options(count)));
+        assert!(cluster.ring(&ids(&options(count))), "{count} nodes");
+        assert_eq!(cluster.waiting(), None);
+    }
+}
+
+#[test]
+fn new_machines_do_not_revive_the_voter_set_of_a_stale_node() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[1, 2]);
+    cluster.reload(&options(7));
+    cluster.start(&[4, 5, 6, 7], &options(7));
+    cluster.ring(&[1, 2, 4, 5, 6, 7]);
+    [1, 2].into_iter().for_each(|node| cluster.replace(node, &options(7)));
+    assert!(cluster.ring(&[4, 5, 6, 7]) && !cluster.ring(&[1, 2, 3]));
+}
+
+#[test]
+fn the_replaced_one_of_a_pair_with_a_device_may_still_run() {
+    let mut cluster = Cluster::of(&with_device());
+    cluster.replace(2, &with_device());
+    assert!(!cluster.ring(&[1, 2]) && cluster.ring_with_device(&[1, 2]));
+    assert_eq!(cluster.waiting(), Some(Obstacle::OthersCouldWin(vec![2])));
+    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert!(cluster.ring_with_device(&[2]));
+}
+
+#[test]
+fn an_absent_founder_is_expected_and_votes_once_a_ring_with_quorum_has_seen_it() {
+    let mut cluster = Cluster::blank(&options(3));
+    assert!(cluster.ring(&[1, 2]));
+    assert_eq!((cluster.expected(), cluster.waiting()), (3, None));
+    assert!(!cluster.ring(&[2, 3]));
+    cluster.full = vec![1, 2, 3];
+    assert!(cluster.ring(&[1, 2, 3]) && cluster.ring(&[2, 3]), "even before that is stored");
+}
+
+#[test]
+fn only_nodes_that_agree_and_were_in_no_cluster_found_one() {
+    let mut cluster = Cluster::blank(&options(3));
+    let joined = StoredVotes::joining(ClusterId::default(), DiskId(99));
+    cluster.records.insert(3, VoteHistory::Stored(joined));
+    cluster.start(&[3], &options(3));
+    assert!(!cluster.ring(&[2, 3]));
+    cluster.start(&[1], &heavy(1));
+    assert!(cluster.ring(&[1, 2]));
+    assert_eq!(cluster.state().known(), &KnownSets::default());
+}
+
+#[test]
+fn force_restores_quorum_in_one_step_and_ends_when_the_nodes_return() {
+    let waits = Options { wait_for_all: Some(true), ..options(5) };
+    for change in
+        [Change::Force, Change::Expected(2), Change::Expected(3), Change::Votes { node: 1, votes: 3 }]
+    {
+        let mut cluster = Cluster::of(&waits);
+        assert!(!cluster.ring(&[1, 2]));
+        assert_eq!(cluster.send(&change), Ok(true));
+        if let Change::Expected(expected) = change {
+            assert_eq!(cluster.expected(), expected);
+        }
+        cluster.start(&[1, 2], &waits);
+        assert!(cluster.ring(&[1, 2]) || change == Change::Expected(3), "{change:?} survives a restart");
+        assert!(cluster.ring(&[1, 2, 3]));
+        assert_eq!(cluster.expected(), 3);
+        assert!(cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]), "{change:?}");
+        assert!(cluster.ring(&[1, 2, 3, 4, 5]));
+        assert_eq!(cluster.expected(), 5);
+    }
+}
+
+#[test]
+fn force_outranks_changes_that_only_the_absent_nodes_know() {
+    let mut cluster = Cluster::of(&options(5));
+    cluster.ring(&[2, 3, 4, 5]);
+    [6, 7].into_iter().for_each(|expected| assert_eq!(cluster.send(&Change::Expected(expected)), Ok(true)));
+    cluster.ring(&[1]);
+    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert!(cluster.ring(&[1, 2]));
+}
+
+#[test]
+fn values_that_would_give_no_quorum_force_nothing() {
+    let mut cluster = Cluster::of(&options(5));
+    cluster.ring(&[1, 2]);
+    let short = |total, quorum| Err(Obstacle::LosesQuorum { total, quorum }.into());
+    assert_eq!(cluster.send(&Change::Expected(4)), short(2, 3));
+    assert_eq!(cluster.send(&Change::Votes { node: 1, votes: 2 }), short(3, 4));
+    assert_eq!(cluster.send(&Change::Expected(6)), Err(Obstacle::NoQuorum.into()));
+    assert_eq!(cluster.send(&Change::Expected(5)), Ok(false));
+}
+
+#[test]
+fn a_majority_lowers_the_expected_votes_without_force() {
+    let mut cluster = Cluster::of(&options(5));
+    cluster.ring(&[1, 2, 3]);
+    assert_eq!(cluster.send(&Change::Expected(3)), Ok(true));
+    assert_eq!(cluster.nodes[&1].voter_set().version.forced, 0);
+    assert!(cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]));
+}
+
+#[test]
+fn votes_of_an_operator_last_until_the_next_reload() {
+    for tracking in [false, true] {
+        let options = Options { expected_votes_tracking: tracking, ..options(3) };
+        let mut cluster = Cluster::of(&options);
+        assert_eq!(cluster.send(&Change::Expected(5)), Ok(true));
+        cluster.start(&[1, 2], &options);
+        cluster.ring(&[1, 2, 3]);
+        assert_eq!(cluster.expected(), 5);
+        cluster.start(&[1, 2, 3], &options);
+        assert!(!cluster.ring(&[1, 2]) && cluster.ring(&[1, 2, 3]));
+        assert_eq!(cluster.expected(), if tracking { 5 } else { 3 }, "all have read their files again");
+        assert_eq!(cluster.send(&Change::Expected(4)), Ok(true));
+        assert_eq!(cluster.expected(), 4);
+        cluster.reload(&options);
+        assert_eq!(cluster.expected(), 3);
+    }
 }
 
 #[test]
 fn a_reload_takes_no_quorum_from_the_last_men() {
-    let options = Options { last_man_standing: true, ..options(5) };
-    nodes!(options => a b c d e);
-    assert!(assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]).is_quorate());
-    assert!(assemble(&mut [&mut a, &mut b, &mut c]).is_quorate());
-    window_ends(&mut [&mut a, &mut b, &mut c]);
-    assert!(assemble(&mut [&mut a, &mut b]).is_quorate());
-    window_ends(&mut [&mut a, &mut b]);
-    for (node, change) in [(1, a.reconfigure(file(&options, 1))), (2, b.reconfigure(file(&options, 2)))] {
-        let verdict = apply(&mut [&mut a, &mut b], node, &change).expect("it is taken");
-        assert_eq!((verdict.reason, verdict.expected), (Reason::Majority, 2));
+    let options = Options { last_man_standing: true, expected_votes_tracking: true, ..options(5) };
+    let mut cluster = Cluster::of(&options);
+    for members in [&[1, 2, 3][..], &[1, 2]] {
+        cluster.ring(members);
+        assert_eq!(cluster.send(&Change::Shrink), Ok(true));
     }
-    // A file that lists other nodes counts.
-    let change = a.reconfigure(file(&self::options(4), 1));
-    assert!(!apply(&mut [&mut a, &mut b], 1, &change).expect("it is taken").is_quorate());
+    assert!(cluster.reload(&options));
+    cluster.start(&[1, 2, 3, 4, 5], &options);
+    assert!(cluster.ring(&[1, 2]) && !cluster.ring(&[3, 4, 5]), "nor does a restart");
+    assert!(cluster.ring(&[1, 2, 3]));
+    assert_eq!(cluster.expected(), 3);
 }
 
 #[test]
-fn a_node_finds_again_what_it_remembers_unless_its_file_has_changed() {
-    let options = options(3);
-    nodes!(options => a b c);
-    assemble(&mut [&mut a, &mut b, &mut c]);
-    apply(&mut [&mut a, &mut b, &mut c], 1, &Change::Expected(5)).expect("it is taken");
-    let votes = a.stored_votes(Duration::ZERO);
-    let again = NodeVotes::new(settings(&options), VoteHistory::Stored(votes.clone()));
-    assert_eq!((again.own().voter_set.expected, again.own().voter_set.number), (5, 1));
-    let other = NodeVotes::new(settings(&self::options(4)), VoteHistory::Stored(votes.clone()));
-    assert_eq!((other.own().voter_set.expected, other.own().voter_set.number), (4, 1));
-    let tracking = Options { expected_votes_tracking: true, ..self::options(4) };
-    let tracking = NodeVotes::new(settings(&tracking), VoteHistory::Stored(votes));
-    assert_eq!(tracking.own().voter_set.expected, 5, "the start uses at least the highest value so far");
+fn one_of_a_pair_goes_on_when_the_other_is_taken_from_the_list() {
+    let mut cluster = Cluster::of(&pair());
+    assert!(cluster.ring(&[1]) && cluster.reload(&options(1)));
+    assert_eq!(cluster.state().verdict().reason, Reason::Majority);
+
+    // After a start, the other node may have been running alone all the time.
+    let mut cluster = Cluster::of(&pair());
+    cluster.start(&[1], &options(1));
+    assert!(!cluster.ring(&[1]));
+    assert_eq!(cluster.send(&Change::CancelWaitForAll), Ok(true));
 }
 
 #[test]
-fn one_of_two_nodes_keeps_quorum_when_the_other_is_taken_from_the_list() {
-    let two = Options { two_node: true, ..options(2) };
-    nodes!(two => a b);
-    assert!(assemble(&mut [&mut a, &mut b]).is_quorate());
-    assert_eq!(assemble(&mut [&mut a]).reason, Reason::TwoNode);
-    let change = a.reconfigure(settings(&options(1)));
-    assert!(apply(&mut [&mut a], 1, &change).expect("it is taken").is_quorate());
-    agree(&mut [&mut a]);
-    let verdict = a.vote_state().expect("assembled").verdict();
-    assert_eq!((verdict.reason, verdict.expected), (Reason::Majority, 1));
-
-    // The rule ended with that voter set.
-    let change = a.reconfigure(settings(&options(2)));
-    apply(&mut [&mut a], 1, &change).expect("it is taken");
-    agree(&mut [&mut a]);
-    assert_eq!(assemble(&mut [&mut a]).reason, Reason::TooFew { missing: 1 });
-}
-
-/// These nodes start again with a new file. A reload has read it before, and waits until removed nodes have stopped.
-fn start_again(nodes: &mut [&mut NodeVotes], new: &Options) {
-    for node in nodes {
-        let settings = file(new, node.own().node);
-        node.postpone(&settings.voter_set);
-        **node = NodeVotes::new(settings, VoteHistory::Stored(node.stored_votes(Duration::ZERO)));
-    }
-}
-
-/// The reload that is due now is applied on all members.
-fn reload(nodes: &mut [&mut NodeVotes], new: &Options) {
-    assert!(nodes.iter_mut().any(|node| node.take_due_reload()), "no node knows that a reload is due");
-    for position in 0..nodes.len() {
-        let node = nodes[position].own().node;
-        let change = nodes[position].reconfigure(file(new, node));
-        apply(nodes, node, &change).expect("it is taken");
-    }
-    agree(nodes);
-    assert!(!nodes.iter_mut().any(|node| node.take_due_reload()), "one reload is enough");
-}
-
-/// The same nodes, without the first `count` of them.
-fn without_first(count: u32, options: &Options) -> Options {
-    let nodes = options.nodes.iter().copied().filter(|voter| voter.node > count).collect();
-    Options { node: count + 1, nodes, ..options.clone() }
-}
-
-#[test]
-fn nodes_that_start_before_a_postponed_file_is_applied_keep_the_votes_in_force() {
-    let old = options(5);
-    let new = without_first(2, &old);
-    nodes!(old => a b c d e);
-    assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    start_again(&mut [&mut d, &mut e], &new);
-    assert!(!assemble(&mut [&mut d, &mut e]).is_quorate(), "two of five");
-    assert!(!d.take_due_reload(), "nodes 1 to 3 may have quorum");
-    assert!(assemble(&mut [&mut a, &mut b, &mut c]).is_quorate(), "three of five");
-
-    // They start once more. Then the removed nodes have stopped.
-    start_again(&mut [&mut d, &mut e], &new);
-    assert!(!assemble(&mut [&mut d, &mut e]).is_quorate(), "two of five");
-    start_again(&mut [&mut d, &mut e], &new);
-    assert!(assemble(&mut [&mut c, &mut d, &mut e]).is_quorate());
-    reload(&mut [&mut c, &mut d, &mut e], &new);
-    assert!(assemble(&mut [&mut d, &mut e]).is_quorate(), "two of three");
-}
-
-#[test]
-fn all_nodes_that_stay_have_quorum_whatever_else_is_configured() {
-    let waits = Options { wait_for_all: Some(true), ..options(5) };
-    let shrinks = Options { last_man_standing: true, ..waits.clone() };
-    let leaves = Options { allow_downscale: true, ..options(5) };
-    for old in [options(5), waits, shrinks, leaves] {
-        let new = without_first(2, &old);
-        nodes!(old => a b c d e);
-        assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-        // The whole cluster is switched off. The removed nodes are not switched on again.
-        start_again(&mut [&mut c, &mut d, &mut e], &new);
-        assemble(&mut [&mut c, &mut d, &mut e]);
-        reload(&mut [&mut c, &mut d, &mut e], &new);
-        assert!(c.vote_state().expect("assembled").verdict().is_quorate(), "{old:?}");
-    }
-}
-
-#[test]
-fn two_of_three_nodes_stay_and_become_a_pair() {
-    let (old, new) = (options(3), Options { two_node: true, ..without_first(1, &options(3)) });
-    nodes!(old => a b c);
-    assemble(&mut [&mut a, &mut b, &mut c]);
-    start_again(&mut [&mut b, &mut c], &new);
-    assemble(&mut [&mut b, &mut c]);
-    reload(&mut [&mut b, &mut c], &new);
-    assert!(b.vote_state().expect("assembled").verdict().is_quorate());
-    assert_eq!(assemble(&mut [&mut b]).reason, Reason::TwoNode);
-}
-
-#[test]
-fn one_of_a_pair_stays() {
-    let old = Options { two_node: true, ..options(2) };
-    let new = Options { two_node: false, ..without_first(1, &old) };
-    nodes!(old => a b);
-    assemble(&mut [&mut a, &mut b]);
-    // The other node may still run. The new file no longer lists its address.
-    start_again(&mut [&mut b], &new);
-    assert_eq!(assemble(&mut [&mut b]).reason, Reason::WaitingForAll { missing: 1 });
-    assert!(!b.take_due_reload());
-    // An operator confirms that it is off.
-    assert_eq!(
-        apply(&mut [&mut b], 2, &Change::CancelWaitForAll).map(|verdict| verdict.reason),
-        Ok(Reason::TwoNode)
-    );
-    reload(&mut [&mut b], &new);
-    assert_eq!(assemble(&mut [&mut b]).reason, Reason::Majority);
-}
-
-#[test]
-fn half_of_the_nodes_can_be_removed_one_by_one() {
-    let old = options(4);
-    nodes!(old => a b c d);
-    assemble(&mut [&mut a, &mut b, &mut c, &mut d]);
-    let listed = Arc::clone(&file(&without_first(2, &old), 3).voter_set);
-    c.postpone(&listed);
-    d.postpone(&listed);
-    assert_eq!(c.removal(), None, "all are here");
-    assert!(assemble(&mut [&mut b, &mut c, &mut d]).is_quorate());
-    let change = c.removal().expect("node 1 has stopped");
-    assert_eq!(d.removal(), Some(change.clone()));
-    apply(&mut [&mut b, &mut c, &mut d], 3, &change).expect("it is taken");
-    assert_eq!(assemble(&mut [&mut c, &mut d]).reason, Reason::Majority);
-}
-
-#[test]
-fn a_node_that_was_down_when_a_postponed_file_was_applied_catches_up() {
-    let old = options(5);
-    let new = without_first(1, &old);
-    nodes!(old => a b c d e);
-    assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    for node in [&mut b, &mut c, &mut d] {
-        let change = node.reconfigure(file(&new, node.own().node));
-        assert!(matches!(change, Change::Reconfigured { .. }));
-    }
-    start_again(&mut [&mut e], &new);
-    assemble(&mut [&mut b, &mut c, &mut d, &mut e]);
-    agree(&mut [&mut b, &mut c, &mut d, &mut e]);
-    reload(&mut [&mut b, &mut c, &mut d, &mut e], &new);
-    assert_eq!(e.stored_votes(Duration::ZERO).postponed, None);
-}
-
-#[test]
-fn another_quorum_device_counts_when_the_file_is_applied() {
-    let old = options(5);
-    let new = Options { device: Some(DeviceOptions::default()), ..without_first(2, &old) };
-    nodes!(old => a b c d e);
-    assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    start_again(&mut [&mut d, &mut e], &new);
-    assert_eq!(assemble(&mut [&mut d, &mut e]).expected, 5);
-    assert_eq!((d.settings().device, d.own().device.votes), (None, 0));
-}
-
-#[test]
-fn a_tie_is_broken_by_the_rule_in_force() {
-    let list = |nodes: &[u32]| Some(TieBreaker::List(nodes.into()));
-    let old = Options { tie_breaker: list(&[1, 3]), ..options(4) };
-    let new = Options { tie_breaker: list(&[3]), ..without_first(1, &old) };
-    nodes!(old => a b c d);
-    assemble(&mut [&mut a, &mut b, &mut c, &mut d]);
-    start_again(&mut [&mut c, &mut d], &new);
-    assert_eq!(assemble(&mut [&mut a, &mut b]).reason, Reason::TieWon { holder: 1 });
-    assert_eq!(assemble(&mut [&mut c, &mut d]).reason, Reason::TieLost { holder: Some(1) });
-}
-
-#[test]
-fn a_new_tie_breaker_counts_when_all_members_have_it() {
-    let old = Options { tie_breaker: Some(TieBreaker::Lowest), ..options(2) };
-    let new = Options { tie_breaker: Some(TieBreaker::Highest), ..options(2) };
-    nodes!(old => a b);
-    assemble(&mut [&mut a, &mut b]);
-    // Both have the new file, but the ring breaks before they have told each other.
-    let _ = (a.reconfigure(file(&new, 1)), b.reconfigure(file(&new, 2)));
-    assert_eq!(assemble(&mut [&mut a]).reason, Reason::TieLost { holder: Some(2) });
-    assert_eq!(assemble(&mut [&mut b]).reason, Reason::TieLost { holder: Some(1) });
-    assert!(assemble(&mut [&mut a, &mut b]).is_quorate());
-    agree(&mut [&mut a, &mut b]);
-    assert_eq!(assemble(&mut [&mut b]).reason, Reason::TieWon { holder: 2 });
-    assert_eq!(assemble(&mut [&mut a]).reason, Reason::TieLost { holder: Some(2) });
-}
-
-#[test]
-fn a_postponed_file_may_get_other_rules_before_it_is_applied() {
-    let old = Options { tie_breaker: Some(TieBreaker::Lowest), ..options(2) };
-    nodes!(old => a b);
-    assemble(&mut [&mut a, &mut b]);
-    let changed = without_first(1, &old);
-    b.postpone(&file(&changed, 2).voter_set);
-    let again = Options { tie_breaker: None, ..changed };
-    b = NodeVotes::new(file(&again, 2), VoteHistory::Stored(b.stored_votes(Duration::ZERO)));
-    assert_eq!(assemble(&mut [&mut a]).reason, Reason::TieWon { holder: 1 });
-    assert_eq!(assemble(&mut [&mut b]).reason, Reason::TieLost { holder: Some(1) });
-}
-
-#[test]
-fn a_rule_that_is_changed_by_restarts_counts_when_all_files_have_it() {
-    let (pair, plain) = (Options { two_node: true, ..options(2) }, options(2));
-    for (old, new) in [(&pair, &plain), (&plain, &pair)] {
-        for order in [[1, 2], [2, 1]] {
-            nodes!(old => a b);
-            assemble(&mut [&mut a, &mut b]);
-            for number in order {
-                let node = if number == 1 { &mut a } else { &mut b };
-                let votes = node.stored_votes(Duration::ZERO);
-                *node = NodeVotes::new(file(new, number), VoteHistory::Stored(votes));
-                assemble(&mut [&mut a, &mut b]);
-                agree(&mut [&mut a, &mut b]);
-            }
-            assert_eq!(assemble(&mut [&mut b]).is_quorate(), new.two_node, "{order:?}");
-        }
-    }
-}
-
-#[test]
-fn a_rule_for_an_even_split_can_be_added_when_the_other_half_is_dead() {
-    let (plain, pair) = (options(2), Options { two_node: true, ..options(2) });
-    let lowest = Options { tie_breaker: Some(TieBreaker::Lowest), ..options(2) };
-    for with_rule in [pair, lowest] {
-        nodes!(plain => a b);
-        assemble(&mut [&mut a, &mut b]);
-        assert!(!assemble(&mut [&mut a]).is_quorate());
-        // It is added, taken away by mistake, and added again.
-        for options in [&with_rule, &plain, &with_rule] {
-            let change = a.reconfigure(file(options, 1));
-            let verdict = apply(&mut [&mut a], 1, &change).expect("it is taken");
-            assert_eq!(verdict.is_quorate(), *options == with_rule);
-        }
-        agree(&mut [&mut a]);
-        assert!(assemble(&mut [&mut a]).is_quorate());
-    }
-}
-
-#[test]
-fn waiting_for_all_does_not_wait_for_nodes_that_were_removed() {
+fn waiting_for_all_does_not_wait_for_nodes_that_no_file_lists() {
     let old = Options { wait_for_all: Some(true), ..options(5) };
-    let new = without_first(2, &old);
-    nodes!(old => a b c d e);
-    assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    assert!(!assemble(&mut [&mut d, &mut e]).is_quorate());
-    // Nodes 1 and 2 are broken.
-    c = node(&old, 3);
-    assert_eq!(assemble(&mut [&mut c, &mut d, &mut e]).reason, Reason::WaitingForAll { missing: 2 });
-    for (node, change) in [(3, c.reconfigure(file(&new, 3))), (4, d.reconfigure(file(&new, 4)))] {
-        apply(&mut [&mut c, &mut d, &mut e], node, &change).expect("it is taken");
-    }
-    assert!(c.vote_state().expect("assembled").verdict().is_quorate());
+    let mut cluster = Cluster::of(&old);
+    cluster.start(&[3, 4, 5], &old);
+    assert!(!cluster.ring(&[3, 4, 5]));
+    assert!(cluster.reload(&listing(&[3, 4, 5], &old)));
 }
 
 #[test]
-fn a_file_that_was_put_back_counts() {
-    let old = options(5);
-    nodes!(old => a b c d e);
-    assemble(&mut [&mut a, &mut b, &mut c, &mut d, &mut e]);
-    a.postpone(&file(&without_first(2, &old), 3).voter_set);
-    let votes = a.stored_votes(Duration::ZERO);
-    let mut again = NodeVotes::new(file(&old, 1), VoteHistory::Stored(votes));
-    assemble(&mut [&mut again]);
-    assert!(!again.take_due_reload());
-    assert_eq!(again.own().voter_set.total(), 5);
+fn a_cluster_is_the_same_until_its_name_or_both_its_key_and_its_nodes_change() {
+    let id = |name, key, nodes| ClusterId { name, key, nodes };
+    let same = [id(1, 1, 1), id(1, 2, 1), id(1, 1, 2), id(1, 2, 2), id(2, 1, 1)]
+        .map(|other| id(1, 1, 1).is_same(other));
+    assert_eq!(same, [true, true, true, false, false]);
+}
+
+#[test]
+fn a_voter_set_is_read_as_it_is_written() {
+    for text in [
+        "version=0.0 expected=3 1:1 2:1 3:1",
+        "version=2.9 expected=9 device=2 master_wins=1 1:1:00000000000000ab 7:3",
+        "version=0.1 expected=2 two_node=1 1:1 2:1",
+        "version=0.1 expected=2 tie_breaker=lowest 1:1 2:1",
+        "version=0.1 expected=2 tie_breaker=highest 1:1 2:1",
+        "version=0.1 expected=2 tie_breaker=2,1 1:1 2:1",
+    ] {
+        assert_eq!(text.parse::<VoterSet>().map(|set| set.to_string()).as_deref(), Ok(text));
+    }
+    for text in
+        ["", "1:1", "version=1 1:1", "version=0.1 1", "version=0.1 1:1:x", "version=0.1 device=-1 1:1"]
+    {
+        assert_eq!(text.parse::<VoterSet>(), Err(VotesError::Malformed), "{text}");
+    }
+    assert_eq!("version=0.1 1:1 1:2".parse::<VoterSet>(), Err(VotesError::Twice(1)));
+    let with_seats = |count: usize| {
+        let seats: String =
+            (1..=count).flat_map(|node| [" ".to_owned(), node.to_string(), ":1".to_owned()]).collect();
+        format!("version=0.1{seats}").parse::<VoterSet>().err()
+    };
+    assert_eq!([with_seats(1_024), with_seats(1_025)], [None, Some(VotesError::TooLarge)]);
 }

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use protocol::ring::RingSettings;
-use votes::Effectiveness;
 
 use super::*;
 use crate::node::{effect::Accounts, outbox::OrderedMessage};

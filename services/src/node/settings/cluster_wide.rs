@@ -75,15 +75,15 @@ impl CommonSettings {
     fn quorum(&mut self, settings: &ExecutiveSettings) {
         let Some(quorum) = &settings.quorum else { return };
         let mut add = |key: &str, value: String| self.add(format!("quorum.{key}"), value);
-        add("expected_votes", quorum.voter_set.expected.to_string());
-        for voter in quorum.voter_set.voters() {
+        add("expected_votes", quorum.voter_set.expected().to_string());
+        for voter in quorum.voter_set.seats() {
             add(&format!("votes of node {}", voter.node), voter.votes.to_string());
         }
-        add("two_node", quorum.voter_set.two_node.to_string());
+        add("two_node", quorum.voter_set.rules().two_node.to_string());
         add("wait_for_all", quorum.wait_for_all.to_string());
         add("expected_votes_tracking", quorum.expected_votes_tracking.to_string());
         add("lease", quorum.lease.to_string());
-        let tie_breaker = match &quorum.voter_set.tie_breaker {
+        let tie_breaker = match &quorum.voter_set.rules().tie_breaker {
             None => "none".to_owned(),
             Some(TieBreaker::Lowest) => "lowest".to_owned(),
             Some(TieBreaker::Highest) => "highest".to_owned(),
@@ -149,7 +149,7 @@ impl Digest {
 }
 
 /// FNV-1a with 64 bits. Unlike the standard library's hasher, it gives the same value in every release.
-fn hash<'a>(texts: impl Iterator<Item = &'a [u8]>) -> u64 {
+pub(super) fn hash<'a>(texts: impl Iterator<Item = &'a [u8]>) -> u64 {
     let mut hasher = FnvHasher::default();
     for text in texts {
         hasher.write(text);

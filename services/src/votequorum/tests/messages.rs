@@ -35,8 +35,13 @@ fn a_message_of_another_configuration_changes_nothing() {
 fn a_device_with_more_votes_than_can_be_counted_breaks_no_other_node() {
     let mut cluster = Cluster::of(options(3));
     let ring = cluster.nodes[&1].ring.expect("it is in one");
-    let device = votes::Device { registered: true, votes: u32::MAX, ..votes::Device::default() };
-    let message = VoteMessage::Change(Change::Device(device)).encode(&ring);
+    let text = b"version=0.0 expected=3 device=4294967295 1:1 2:1 3:1";
+    let mut message =
+        VoteMessage::Change(Change::Wish(votes::Wish::of(&options(3).check().expect("valid").0)))
+            .encode(&ring)
+            .to_vec();
+    message.truncate(23);
+    let message = [&message[..], &[0, 52], text].concat().into();
     let (now, sender) = (cluster.now, cluster.nodes[&2].member.node);
     let host = cluster.host(1);
     let delivery = Delivery { sender, guarantee: Guarantee::Agreed, message, rest: Vec::new() };

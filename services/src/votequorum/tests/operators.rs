@@ -49,7 +49,7 @@ fn two_operators_at_once_end_with_the_last_of_them_everywhere() {
         let reader = cluster.connect(node, Service::Votequorum);
         assert_eq!(cluster.info(reader, 0).expect("it is here").highest_expected, 4);
     }
-    assert_eq!(cluster.told(votes), ["4 4 9"], "the first was overtaken before all had stored it");
+    assert_eq!(cluster.told(votes), ["4 4 9"], "the first was overtaken before enough had stored it");
 }
 
 #[test]
@@ -122,14 +122,14 @@ fn expected_votes_written_to_one_node_s_map_hold_everywhere_or_nowhere() {
 }
 
 #[test]
-fn votes_that_an_operator_has_set_go_alone_only_when_all_members_have_stored_them() {
+fn votes_that_an_operator_has_set_go_alone_only_when_enough_members_have_stored_them() {
     let mut cluster = Cluster::of(options(3));
     let (votes, _) = cluster.listen(1);
-    cluster.host(3).disk.full = true;
+    [2, 3].into_iter().for_each(|node| cluster.host(node).disk.full = true);
     assert_eq!(cluster.ask(votes, Request::SetVotes { nodeid: 1, votes: 3 }), CsError::Ok);
     let info = cluster.info(votes, 1).expect("it is there");
-    assert_eq!((info.total_votes, info.quorum, info.votes), (3, 2, 1), "node 3 could forget it");
-    assert!(cluster.quorate(1), "a full disk on one node costs no quorum");
+    assert_eq!((info.total_votes, info.quorum, info.votes), (3, 2, 1), "nodes 2 and 3 could forget it");
+    assert!(cluster.quorate(1), "full disks cost no quorum");
     cluster.host(3).disk.full = false;
     cluster.settle();
     let info = cluster.info(votes, 1).expect("it is there");

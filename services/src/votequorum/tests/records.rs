@@ -19,9 +19,9 @@ fn nodes_that_start_again_without_the_others_go_by_the_votes_that_they_had() {
 #[test]
 fn a_node_whose_memory_cannot_be_read_counts_when_all_are_there() {
     let mut cluster = Cluster::of(options(3));
-    cluster.start(3);
-    cluster.host(3).services.restore_votes(VoteHistory::Unreadable);
-    cluster.start(2);
+    cluster.host(3).disk.damaged = true;
+    cluster.restart(3);
+    cluster.restart(2);
     cluster.form(&[2, 3]);
     cluster.settle();
     cluster.pass(milliseconds(2_100));
@@ -56,5 +56,8 @@ fn a_memory_that_cannot_be_read_is_missed_however_often_the_node_starts() {
     cluster.restart(3);
     cluster.form(&[1, 2, 3]);
     cluster.settle();
-    assert_eq!(cluster.host(3).disk.stored.as_ref().map(|votes| votes.voter_set.total()), Some(5));
+    assert_eq!(
+        cluster.host(3).disk.stored.as_ref().and_then(|votes| Some(votes.known.decided.as_ref()?.total())),
+        Some(5)
+    );
 }

@@ -131,7 +131,7 @@ fn nodes_with_quorum_do_not_wait_for_one_that_leaves_or_restarts() {
     cluster.settle();
     assert!(cluster.quorate(1), "it has announced its leave");
 
-    cluster.start(2);
+    cluster.restart(2);
     cluster.form(&[1, 2]);
     cluster.settle();
     assert!(cluster.quorate(1), "its earlier incarnation is over, and node 1 knows all other lease holders");

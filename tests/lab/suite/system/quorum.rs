@@ -18,7 +18,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Libquorum] a_change_reaches_every_one_of_many_clients,
         [Libquorum] one_degraded_node_costs_the_others_no_quorum,
         [DebianCorosync, Libquorum] expected_votes_that_are_tracked_outlive_a_power_cut_of_all_nodes,
-        [DebianCorosync, Libquorum] votes_go_alone_only_when_the_node_with_the_full_disk_has_stored_them,
+        [DebianCorosync, Libquorum] one_full_disk_holds_up_no_change_of_votes,
     ]
 }
 
@@ -72,18 +72,16 @@ fn expected_votes_that_are_tracked_outlive_a_power_cut_of_all_nodes() {
     cluster.node(1).wait_log("loaded the votes from the state directory");
 }
 
-fn votes_go_alone_only_when_the_node_with_the_full_disk_has_stored_them() {
+fn one_full_disk_holds_up_no_change_of_votes() {
     let mut cluster = tracking();
     cluster.node_mut(3).break_state(StateFault::Full);
     let mut watch = cluster.watch(1, 1, false);
     watch.wait_quorum(0, true, &ALL);
     quorumtool(&cluster, 1, &["-e", "5"]);
     cluster.node(3).wait_log("the state directory cannot be written");
-    let info = watch.info();
-    assert_eq!((info.expected, info.quorate), (3, true), "node 3 would lose it in a crash");
+    assert!(info_when(&mut watch, |info| info.expected == 5).quorate);
     assert!(cluster.node_mut(3).daemon().is_running());
     cluster.node_mut(3).fix_state(StateFault::Full);
-    assert!(info_when(&mut watch, |info| info.expected == 5).quorate);
     cluster.node(3).wait_log("the state directory can be written again");
 }
 

@@ -54,6 +54,8 @@ pub(super) struct Quorum {
     pub(super) reason: Option<String>,
     /// What this node waits for before it looks for a ring.
     pub(super) waits_for: Option<String>,
+    /// Why the votes of this node's file are not in force.
+    pub(super) waiting: Option<String>,
     /// Members whose loss alone would cost quorum.
     pub(super) decisive: BTreeSet<u32>,
 }
@@ -133,6 +135,7 @@ impl Quorum {
             has_provider: votes.is_some(),
             reason: votes.and_then(|votes| votes.reason.clone()),
             waits_for: None,
+            waiting: votes.and_then(|votes| votes.waiting.clone()),
             decisive: decisive(snapshot)?,
         })
     }

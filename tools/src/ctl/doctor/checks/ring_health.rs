@@ -92,10 +92,20 @@ pub(super) fn check_quorum(cluster: &Cluster) -> Vec<Finding> {
     if quorum.waits_for.is_some() {
         return Vec::new();
     }
+    let waiting = quorum.waiting.iter().map(|obstacle| {
+        let text = format!("a change of the voters is waiting: {obstacle}");
+        Finding::new(Warning, "votes_wait", text, "corosyncctl quorum explain")
+    });
+    check_votes(cluster).into_iter().chain(waiting).collect()
+}
+
+fn check_votes(cluster: &Cluster) -> Vec<Finding> {
+    let quorum = &cluster.quorum;
     if !quorum.is_quorate {
         let reason = quorum.reason.as_deref().unwrap_or("this node is not in a ring yet");
         let text = format!("there is no quorum: {reason}");
-        return vec![Finding::new(Critical, "no_quorum", text, "corosyncctl quorum explain")];
+        let remedy = "corosyncctl quorum explain; if the missing nodes are certainly powered off: corosyncctl quorum force";
+        return vec![Finding::new(Critical, "no_quorum", text, remedy)];
     }
     if !quorum.has_provider && cluster.nodes.len() > 1 {
         let text = "no quorum provider is configured: a network partition would cause split brain";

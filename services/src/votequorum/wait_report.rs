@@ -1,0 +1,46 @@
+//! Tells administrators why the votes of this node's file are not in force.
+
+use std::time::Duration;
+
+use protocol::Instant;
+use votes::Obstacle;
+
+use crate::event::NodeEvent;
+
+/// Every change passes through differing files and unfinished writes. They are reported only if they last this long.
+const CHANGE_MAX: Duration = Duration::from_secs(2);
+
+/// The present obstacle.
+#[derive(Debug, Default)]
+pub(super) struct WaitReport {
+    obstacle: Option<Obstacle>,
+    /// When it is reported, if it has not been yet.
+    due: Option<Instant>,
+}
+
+impl WaitReport {
+    /// Records the present obstacle. Returns the event for one that is new and will not pass by itself.
+    pub(super) fn update(&mut self, now: Instant, obstacle: Option<Obstacle>) -> Option<NodeEvent> {
+        if obstacle != self.obstacle {
+            let may_pass = matches!(obstacle, Some(Obstacle::NotStored(_) | Obstacle::FilesDiffer(_)));
+            self.due = obstacle.as_ref().map(|_| if may_pass { now + CHANGE_MAX } else { now });
+            self.obstacle = obstacle;
+        }
+        self.handle_timeout(now)
+    }
+
+    /// Returns the event for an obstacle that has lasted.
+    pub(super) fn handle_timeout(&mut self, now: Instant) -> Option<NodeEvent> {
+        self.due.take_if(|due| *due <= now).and(self.obstacle.clone()).map(NodeEvent::VotesWait)
+    }
+
+    /// When to call [`Self::handle_timeout`]. `Some` while a change is on its way.
+    pub(super) fn poll_timeout(&self) -> Option<Instant> {
+        self.due
+    }
+
+    /// The obstacle that was reported.
+    pub(super) fn reported(&self) -> Option<&Obstacle> {
+        self.obstacle.as_ref().filter(|_| self.due.is_none())
+    }
+}

@@ -1,0 +1,92 @@
+//! Wishes: which voter set the members would like to have. Nothing here can cause split brain, because
+//! [`VoteState`](crate::VoteState) applies the same rule to every wish.
+
+use std::sync::Arc;
+
+use crate::{Rules, Seat, Settings, Tally, VoteReport, VoterSet, VotesError};
+
+/// What a node's configuration file asks for.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct Wish {
+    /// The voter set of the file.
+    pub file: Arc<VoterSet>,
+    /// Whether the node waits for all nodes whenever it starts or has lost quorum (`wait_for_all`).
+    pub wait_for_all: bool,
+    /// With downscaling, the node gives up its seat when it leaves, unless fewer votes than these would be expected then.
+    pub downscale_floor: Option<u32>,
+}
+
+impl Wish {
+    /// The wish of a node with these settings.
+    pub fn of(settings: &Settings) -> Self {
+        let Settings { wait_for_all, downscale_floor, .. } = *settings;
+        Self { file: Arc::clone(&settings.voter_set), wait_for_all, downscale_floor }
+    }
+}
+
+/// The file that the members agree on: all members that it lists have it, and they have at least half of the members' votes.
+/// The others are being removed, and tools often leave their files as they are.
+pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'a VoterSet> {
+    let votes = |member: &&VoteReport| latest.seat(member.node).map_or(0, |seat| seat.votes);
+    let present: u32 = tally.members().iter().map(votes).sum();
+    tally.members().iter().map(|member| &*member.wish.file).find(|file| {
+        let listed = || tally.members().iter().filter(|member| file.seat(member.node).is_some());
+        listed().all(|member| *member.wish.file == **file) && 2 * listed().map(votes).sum::<u32>() >= present
+    })
+}
+
+/// The voter set that follows from `file`. A node gets a seat when it is a member, so that a node that never arrives costs
+/// nothing. Votes that an operator has set stay until the seats change.
+pub(crate) fn of_file(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> Result<VoterSet, VotesError> {
+    let seat = |listed: &Seat| {
+        let is_staying = tally.member(listed.node).is_some_and(|member| !member.leaving);
+        latest
+            .seat(listed.node)
+            .map(|seat| Seat { disk: seat.disk, ..*listed })
+            .or(is_staying.then_some(*listed))
+    };
+    let seats: Vec<Seat> = file.seats().iter().filter_map(seat).collect();
+    let has_same_nodes = seats.iter().map(|seat| seat.node).eq(latest.seats().iter().map(|seat| seat.node));
+    if has_same_nodes && tally.members().iter().any(|member| member.is_overridden) {
+        return unchanged(tally, latest);
+    }
+    let mut rules = file.rules().clone();
+    rules.master_wins |= tally.members().iter().any(|member| member.device.master_wins);
+    if seats.len() < file.seats().len() {
+        // A pair stays a pair until its third node arrives, and a single node does not depend on a device.
+        rules.two_node = latest.rules().two_node && rules.device_votes == 0;
+        rules.device_votes *= u32::from(seats.len() > 1);
+    }
+    seated(tally, seats, rules)
+}
+
+/// The latest voter set, with seats for the members that all voters list. This is the wish if no file is agreed or can apply.
+pub(crate) fn unchanged(tally: &Tally<'_>, latest: &VoterSet) -> Result<VoterSet, VotesError> {
+    let (voters, others): (Vec<&VoteReport>, Vec<_>) =
+        tally.members().iter().partition(|member| latest.seat(member.node).is_some());
+    let listed =
+        |member: &&VoteReport| voters.iter().map(|voter| voter.wish.file.seat(member.node).copied()).min()?;
+    let new = others.iter().filter(|member| !member.leaving).filter_map(listed);
+    seated(tally, latest.seats().iter().copied().chain(new).collect(), latest.rules().clone())
+}
+
+/// The voter set of the members alone: the wish of last man standing, and what an operator forces.
+pub(crate) fn of_members(tally: &Tally<'_>, latest: &VoterSet, rules: Rules) -> Result<VoterSet, VotesError> {
+    let seat =
+        |member: &&VoteReport| latest.seat(member.node).or(member.wish.file.seat(member.node)).copied();
+    seated(tally, tally.members().iter().filter_map(seat).collect(), rules)
+}
+
+/// Gives the seats to the state directories that the members have now, and takes them from those that leave with downscaling.
+fn seated(tally: &Tally<'_>, mut seats: Vec<Seat>, rules: Rules) -> Result<VoterSet, VotesError> {
+    let mut expected = seats.iter().fold(rules.extra_votes, |sum, seat| sum.saturating_add(seat.votes));
+    seats.retain_mut(|seat| {
+        let Some(member) = tally.member(seat.node) else { return true };
+        seat.disk = Some(member.disk);
+        let is_given_up =
+            member.leaving && member.wish.downscale_floor.is_some_and(|floor| expected - seat.votes >= floor);
+        expected -= if is_given_up { seat.votes } else { 0 };
+        !is_given_up
+    });
+    VoterSet::new(seats, rules)
+}
