@@ -7,6 +7,7 @@ mod blame;
 mod config;
 mod convert;
 mod doctor;
+mod force;
 mod history;
 mod html_report;
 mod key;
@@ -70,7 +71,7 @@ enum Command {
     Top(Top),
     /// Measure node-to-node latency and throughput. Stops if other clients are sending.
     Bench(Bench),
-    /// Explain the quorum state, or simulate node failures.
+    /// Explain the quorum state, simulate node failures, or force quorum.
     #[command(subcommand)]
     Quorum(Quorum),
     /// Show recent incidents with their causes, and the merged event log of all nodes.
@@ -113,6 +114,11 @@ enum Quorum {
     ///
     /// Shows quorum for the remaining nodes, and for the lost nodes in case they are only partitioned (split brain).
     WhatIf(WhatIf),
+    /// Continue without the absent nodes. Only safe if they are certainly powered off.
+    ///
+    /// The members become the only voters at once, also across restarts. Nodes that return get their votes back. If the absent
+    /// nodes run or start out of reach of the members, both sides can have quorum (split brain).
+    Force,
 }
 
 const EXIT_STATUS: &str = "\
@@ -191,6 +197,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
             print(options.json, &status::status_json(&snapshot), &status::status(&snapshot))?;
             Ok(exit(snapshot.quorate))
         }
+        Command::Quorum(Quorum::Force) => force::run(daemon, options.json),
         Command::Quorum(Quorum::Explain) => {
             let snapshot = Snapshot::take(daemon)?;
             let explanation = what_if::explain(&snapshot)?;
