@@ -46,8 +46,8 @@ pub enum DatagramError {
     },
     /// The datagram is sealed with a cluster key that was replaced while this node ran.
     #[error(
-        "node {node} uses the former cluster key: it was offline or partitioned during the key rotation; copy the key \
-         file to it, and reload the configuration there"
+        "node {node} uses the former cluster key: if it was a member when the rotation began, it switches by \
+         itself; if not, copy the key file to it, and reload the configuration there"
     )]
     FormerKey {
         /// The claimed sender.

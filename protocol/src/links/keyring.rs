@@ -19,7 +19,7 @@
 //! The next key comes from the key files, or a node has distributed it (*proposed*). A proposed key is stored on each
 //! node before the reload is applied. So a node that missed the decision, because it was restarted or cut off at that
 //! moment, still has the key. It changes to it as soon as a peer uses it, because that peer knows that the reload was
-//! applied.
+//! applied. A key from the key file displaces a proposed one only until its reload is applied or it is dropped.
 //!
 //! The former key is dropped when all peers have sent with the new one. If one is missing, it is dropped after a minute.
 //! After that, its datagrams are still recognised, so that the log can distinguish a node that was offline from an attacker.
@@ -39,6 +39,8 @@ pub(super) struct Keyring {
     /// This node seals with it.
     present: ClusterSecret,
     second: Option<SecondKey>,
+    /// The proposed key, while the second key is one from the key file. An absent node may use it.
+    displaced: Option<ClusterSecret>,
     /// Verifiers for the most recently replaced keys, at most [`SIGNS_MAX`].
     former: Vec<KeySign>,
 }
@@ -75,7 +77,7 @@ const SIGNS_MAX: usize = 4;
 impl Keyring {
     /// Accepts one key.
     pub(super) const fn new(present: ClusterSecret) -> Self {
-        Self { present, second: None, former: Vec::new() }
+        Self { present, second: None, displaced: None, former: Vec::new() }
     }
 
     /// Checks cheaply that a link frame was made with an accepted key.
@@ -135,7 +137,12 @@ impl Keyring {
         let known = self.second.as_ref().filter(|second| second.is_next(key)).map(|second| second.role);
         // The check of a reload accepts a proposed key again. It stays a proposed one.
         let role = known.filter(|known| *known == Role::Proposed).unwrap_or(role);
-        self.second = Some(SecondKey { secret: next, role, since: now });
+        let before = self.second.replace(SecondKey { secret: next, role, since: now });
+        if role == Role::Proposed {
+            self.displaced = None;
+        } else if let Some(SecondKey { secret, role: Role::Proposed, .. }) = before {
+            self.displaced = Some(secret);
+        }
         known.is_none()
     }
 
@@ -148,6 +155,7 @@ impl Keyring {
         self.former.push(self.present.sign());
         std::mem::swap(&mut self.present, &mut second.secret);
         (second.role, second.since) = (Role::Former, now);
+        self.displaced = None;
         true
     }
 }
@@ -244,6 +252,9 @@ impl Links {
             session.end_change();
         }
         self.keyring.second = None;
+        if let Some(proposed) = self.keyring.displaced.take() {
+            self.expect_key(now, proposed, Role::Proposed);
+        }
     }
 
     /// Reports a peer that still seals with the former key, once after each change. It was offline during the change, or not
@@ -260,7 +271,8 @@ impl Links {
         peer.key_reported = Some(now);
         tracing::warn!(
             node = %peer.node, address = %peer.address(),
-            "node uses the former cluster key: copy the key file to it, and reload the configuration there"
+            "node uses the former cluster key: if it was a member when the rotation began, it switches by itself; if not, \
+             copy the key file to it, and reload the configuration there"
         );
     }
 }

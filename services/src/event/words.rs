@@ -125,12 +125,14 @@ pub(super) const fn refusal(cause: &DatagramError) -> (&'static str, &'static st
             ("other_cluster", "the node has a different totem.cluster_name")
         }
         DatagramError::OtherSuite { .. } => ("other_cipher", "the node has a different totem.crypto_cipher"),
-        DatagramError::OtherKey { .. } => {
-            ("other_key", "the node has a different cluster key; copy the cluster's key file to it")
-        }
-        DatagramError::FormerKey { .. } => {
-            ("former_key", "the node still has the previous cluster key; copy the cluster's key file to it")
-        }
+        DatagramError::OtherKey { .. } => (
+            "other_key",
+            "the node has a different cluster key; if that lasts, copy the key file of the quorate nodes to the others",
+        ),
+        DatagramError::FormerKey { .. } => (
+            "former_key",
+            "the node still has the previous cluster key; if that lasts, copy this node's key file to it",
+        ),
         DatagramError::UnlistedSource { .. } => {
             ("other_address", "they come from an address that is not in the node list")
         }

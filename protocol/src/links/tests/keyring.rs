@@ -245,6 +245,20 @@ fn a_node_that_was_restarted_during_the_change_adopts_the_key_that_it_has_stored
 }
 
 #[test]
+fn a_refused_reload_with_another_key_file_does_not_destroy_a_proposed_key() {
+    let mut world = together(3);
+    (1..=3).for_each(|boot| world.offer(boot, 8));
+    world.kill(3);
+    (1..=2).for_each(|boot| world.accept(boot, 9));
+    world.run(ms(61_000));
+    // The lost node had applied the proposed key.
+    world.start(3, 3, 33);
+    world.apply(33, 8);
+    world.run(ms(2_000));
+    assert_eq!(world.sealing_with(8), 3);
+}
+
+#[test]
 fn a_node_that_was_cut_off_at_the_decision_adopts_the_key_and_keeps_its_session() {
     let mut world = together(3);
     (1..=3).for_each(|boot| world.offer(boot, 8));

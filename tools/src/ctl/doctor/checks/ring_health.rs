@@ -37,8 +37,7 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
         }
         if let Some(rejected) = &state.rejected {
             let text = format!("not in the ring because its packets are dropped: {rejected}");
-            let remedy =
-                "copy the key file and the totem section from another node, then: systemctl restart corosync";
+            let remedy = "if that lasts, copy the key file and the totem section from a quorate node, then: systemctl restart corosync";
             findings.push(Finding::new(Warning, "rejected", text, remedy).at(node));
             continue;
         }
