@@ -2,8 +2,8 @@
 //!
 //! When a new key is distributed (`corosyncctl key rotate`), each node first stores it beside the key file, in the file
 //! [`offered`], encrypted with the current key. When all nodes have it, the key file is replaced, and that file is removed.
-//! No copy of the former key remains. If a change was refused or interrupted, the file stays until the next change. Without
-//! the current key, it is useless.
+//! No copy of the former key remains. If a change was interrupted, a lost node may use the new key. So the file stays until
+//! the next change, which needs all nodes. Without the current key, it is useless.
 
 use std::{
     ffi::OsString,
@@ -137,11 +137,15 @@ pub fn offer(path: &Path, present: (&ClusterKey, Fingerprint), wrapped: &[u8]) -
     write(&offered(path), wrapped, KEY_MODE)
 }
 
-/// Writes the key file of a new node. The key of another cluster is kept beside it.
+/// Writes the key file of a new node. The key of another cluster is kept beside it. `pending`: what [`offer`] has stored on
+/// the inviting node, or nothing. An absent node may use that key.
 ///
 /// # Errors
 /// If it cannot be written.
-pub fn create(path: &Path, key: &ClusterKey) -> io::Result<()> {
+pub fn create(path: &Path, key: &ClusterKey, pending: &[u8]) -> io::Result<()> {
+    if !pending.is_empty() {
+        write(&offered(path), pending, KEY_MODE)?;
+    }
     if has(path, key) {
         return Ok(());
     }

@@ -1,9 +1,10 @@
 //! Replaces the configuration file atomically.
 //!
-//! | file                | has                                                                             |
-//! |---------------------|---------------------------------------------------------------------------------|
-//! | `corosync.toml.new` | the next text, while the nodes decide about it                                  |
-//! | `corosync.toml.old` | the last text                                                                   |
+//! | file                   | has                                                             |
+//! |------------------------|-----------------------------------------------------------------|
+//! | `corosync.toml.new`    | the next text, while the nodes decide about it                  |
+//! | `corosync.toml.old`    | the last text                                                   |
+//! | `corosync.toml.agreed` | digests of the last texts, each with the ring that agreed on it |
 
 use std::{
     fs, io,
@@ -62,6 +63,45 @@ pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     let path = target(path);
     keep(&path)?;
     write(&path, text.as_bytes(), mode(&path))
+}
+
+/// The same as [`replace`], if the file still has the text `expected`. `None`: it cannot be read.
+///
+/// # Errors
+/// If the file has changed, or cannot be replaced.
+pub fn exchange(path: &Path, expected: Option<&str>, text: &str) -> io::Result<()> {
+    let _changes = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
+    let path = target(path);
+    if crate::text_of(&path).ok().as_deref() != expected {
+        return Err(io::Error::other("the file has changed meanwhile"));
+    }
+    keep(&path)?;
+    write(&path, text.as_bytes(), mode(&path))
+}
+
+/// Stores a line about the text with this digest, on stable storage. Call this before that text replaces the file. The lines
+/// about the last texts stay, so the file has its line whenever the machine crashes.
+///
+/// # Errors
+/// If it cannot be written.
+pub fn record(path: &Path, digest: u64, line: &str) -> io::Result<()> {
+    const LINES_MAX: usize = 4;
+    let _changes = CHANGES.lock().unwrap_or_else(PoisonError::into_inner);
+    let (path, key) = (records(path), format!("{digest:016x} "));
+    let before = crate::text_of(&path).unwrap_or_default();
+    let others = before.lines().filter(|line| !line.starts_with(&key)).take(LINES_MAX - 1);
+    let text = others.fold(format!("{key}{line}\n"), |text, line| text + line + "\n");
+    write(&path, text.as_bytes(), MODE)
+}
+
+/// What [`record`] has stored about the text with this digest.
+pub fn recorded(path: &Path, digest: u64) -> Option<String> {
+    let (text, key) = (crate::text_of(&records(path)).ok()?, format!("{digest:016x} "));
+    text.lines().find_map(|line| line.strip_prefix(&key)).map(str::to_owned)
+}
+
+fn records(path: &Path) -> PathBuf {
+    with_ending(path, ".agreed")
 }
 
 /// Replaces the file of a node that was removed from its cluster with comments that say so. The daemon does not start

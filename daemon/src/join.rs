@@ -39,6 +39,8 @@ struct Welcome {
     text: String,
     /// `None`: the cluster has no key.
     key: Option<ClusterKey>,
+    /// The encrypted key of an interrupted rotation. Empty: there is none.
+    pending_key: Vec<u8>,
 }
 
 /// Why a message cannot be decoded. It was authentic, so the other side runs a different version.
@@ -74,10 +76,10 @@ fn encode_answer(answer: &Result<Welcome, String>) -> Vec<u8> {
             out.put_u8(0);
             out.put_slice(reason.as_bytes());
         }
-        Ok(Welcome { nodeid, file_name, text, key }) => {
+        Ok(Welcome { nodeid, file_name, text, key, pending_key }) => {
             out.put_u8(1);
             out.put_u32(*nodeid);
-            for part in [file_name.as_bytes(), text.as_bytes()] {
+            for part in [file_name.as_bytes(), text.as_bytes(), pending_key] {
                 out.put_u32(u32::try_from(part.len()).unwrap_or(u32::MAX));
                 out.put_slice(part);
             }
@@ -101,11 +103,11 @@ fn decode_answer(mut data: &[u8]) -> Result<Result<Welcome, String>, OtherVersio
         let bytes = usize::try_from(data.try_get_u32()?).unwrap_or(usize::MAX);
         let (part, rest) = data.split_at_checked(bytes).ok_or(OtherVersion)?;
         data = rest;
-        text(part)
+        Ok::<_, OtherVersion>(part)
     };
-    let (file_name, text) = (part()?, part()?);
+    let (file_name, text, pending_key) = (text(part()?)?, text(part()?)?, part()?.to_vec());
     let key = (!data.is_empty()).then(|| ClusterKey(data.to_vec().into()));
-    Ok(Ok(Welcome { nodeid, file_name, text, key }))
+    Ok(Ok(Welcome { nodeid, file_name, text, key, pending_key }))
 }
 
 #[cfg(test)]
@@ -124,6 +126,7 @@ mod tests {
             file_name: "corosync.toml".to_owned(),
             text: "[totem]\n".to_owned(),
             key: Some(ClusterKey(vec![7; 64].into())),
+            pending_key: vec![8; 3],
         };
         let bytes = encode_answer(&Ok(welcome));
         let answer = decode_answer(&bytes).expect("of this version").expect("welcome");
@@ -132,6 +135,7 @@ mod tests {
             (4, "corosync.toml", "[totem]\n")
         );
         assert_eq!(answer.key.map(|key| key.0.to_vec()), Some(vec![7; 64]));
+        assert_eq!(answer.pending_key, [8; 3]);
         for length in 0..bytes.len() - 64 {
             assert!(decode_answer(&bytes[..length]).is_err(), "{length}");
         }

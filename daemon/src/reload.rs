@@ -1,11 +1,11 @@
 //! Reads and checks the configuration file in a separate thread, and keeps the result until the cluster has decided.
 
+mod agreement;
 mod candidate;
 mod distribution;
 mod installation;
 
 use std::{
-    io,
     path::{Path, PathBuf},
     sync::Arc,
     task::{Context, Poll, ready},
@@ -15,9 +15,11 @@ use std::{
 use bytes::Bytes;
 use config::{Config, Delta, FileChoice, LogLevel, LoggingSettings, replace};
 use protocol::crypto::ClusterKey;
-use services::executive::{CheckId, Checked, ExecutiveSettings, KeyProposal, Proposal};
+use services::executive::{
+    Agreement, CheckId, Checked, ExecutiveSettings, FileProposal, InstalledFile, KeyProposal,
+};
 use tokio::sync::mpsc;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 pub(crate) use self::candidate::Found;
 use self::{
@@ -45,8 +47,33 @@ pub(crate) struct Reload {
     installations: Installations,
     /// This node was removed from the cluster.
     is_retired: bool,
-    renewals: mpsc::Sender<()>,
-    renewed: mpsc::Receiver<()>,
+    /// The configuration file, once the installations are finished.
+    file: InstalledFile,
+    /// Counts the changes to the files.
+    changes: u64,
+    writes: mpsc::Sender<Write>,
+    written: mpsc::Receiver<Write>,
+}
+
+/// What a check uses instead of this node's files.
+pub(crate) enum Source {
+    Key(KeyProposal),
+    File(FileProposal, Agreement),
+}
+
+/// What a thread has written.
+enum Write {
+    /// All changes up to this number.
+    Changes(u64),
+    Newer,
+}
+
+/// What the node must learn about its files.
+pub(crate) enum Written {
+    /// This file and the key in use are on the disk.
+    Installed(InstalledFile),
+    /// A newer configuration from another node is in the file. A reload must apply it.
+    Newer,
 }
 
 /// Reads and checks the configuration file.
@@ -59,7 +86,7 @@ pub(crate) type Preview = Box<dyn FnOnce() -> (Arc<Config>, Found) + Send>;
 #[derive(Clone, Debug, Default)]
 struct Installations {
     /// A configuration file.
-    file: Option<Arc<Installation>>,
+    file: Option<(Arc<Installation>, InstalledFile)>,
     /// A cluster key.
     key: Option<Arc<Installation>>,
 }
@@ -76,8 +103,8 @@ impl Installations {
         };
         let has_key = self.key.as_ref().is_none_or(install_key);
         let file = &running.file;
-        if let Some(installation) = &self.file
-            && let Err(error) = installation.finish(file, || distribution::install(file))
+        if let Some((installation, stored)) = &self.file
+            && let Err(error) = installation.finish(file, || distribution::install(file, stored))
         {
             return Err(Checked::Bad(vec![format!(
                 "{}: the file is older than the configuration that all nodes agreed on, and cannot be replaced: \
@@ -98,9 +125,11 @@ impl Reload {
 
     fn with(read: Arc<Read>, running: Config) -> Self {
         let (done, outcomes) = mpsc::channel(CHECKS_MAX + 1);
-        let (renewals, renewed) = mpsc::channel(1);
+        let (writes, written) = mpsc::channel(CHECKS_MAX);
         Self {
             read,
+            file: agreement::file_of(&running),
+            changes: 0,
             running: Arc::new(running),
             done,
             outcomes,
@@ -110,14 +139,19 @@ impl Reload {
             proposed: None,
             installations: Installations::default(),
             is_retired: false,
-            renewals,
-            renewed,
+            writes,
+            written,
         }
     }
 
     /// The active configuration.
     pub(crate) fn running(&self) -> &Config {
         &self.running
+    }
+
+    /// The configuration file.
+    pub(crate) fn file(&self) -> &InstalledFile {
+        &self.file
     }
 
     /// The log settings of the active configuration with another level. `None`: the level without debugging, at most
@@ -142,7 +176,7 @@ impl Reload {
 
     /// Starts a check. Results of earlier checks are discarded. `proposal`: a new cluster key or configuration file, which
     /// the check stores.
-    pub(crate) fn check(&mut self, check: CheckId, proposal: Option<Proposal>) {
+    pub(crate) fn check(&mut self, check: CheckId, proposal: Option<Source>) {
         self.candidate = None;
         self.wanted = Some(check);
         let (read, running, done) = (Arc::clone(&self.read), Arc::clone(&self.running), self.done.clone());
@@ -156,11 +190,11 @@ impl Reload {
                     validate(&running, config)
                 };
                 match &proposal {
-                    Some(Proposal::Key(proposal)) => read().and_then(decide)?.with_key(&running, proposal),
-                    Some(Proposal::File(proposal)) => {
-                        distribution::check_and_store(&running, proposal, decide)
+                    Some(Source::Key(proposal)) => read().and_then(decide)?.with_key(&running, proposal),
+                    Some(Source::File(proposal, agreement)) => {
+                        distribution::check_and_store(&running, (proposal, *agreement), decide)
                     }
-                    Some(Proposal::Unknown(_)) | None => read().and_then(decide),
+                    None => read().and_then(decide),
                 }
             });
             drop(done.blocking_send((check, found)));
@@ -185,59 +219,92 @@ impl Reload {
     /// Activates the configuration that this check found. `None` if there is none.
     pub(crate) fn apply(&mut self, check: CheckId) -> Option<(Arc<Config>, Delta)> {
         let (_, candidate) = self.candidate.take_if(|(found, _)| *found == check)?;
-        let Candidate { config, delta, proposed, has_new_file } = *candidate;
+        let Candidate { config, delta, proposed, file, has_new_file } = *candidate;
         self.running = Arc::new(config);
-        if has_new_file {
-            self.install_file();
-        }
         if proposed.is_some() {
-            self.install_key();
+            self.installations.key = Some(Arc::new(Installation::new()));
         }
+        self.change_file(file, has_new_file);
         Some((Arc::clone(&self.running), delta))
     }
 
-    /// Installs the file that this check has stored, but does not activate it.
+    /// Installs the file that this check has found, but does not activate it.
     pub(crate) fn keep(&mut self, check: CheckId) {
-        if self.candidate.take_if(|(found, _)| *found == check).is_some() {
-            self.install_file();
+        if let Some((_, candidate)) = self.candidate.take_if(|(found, _)| *found == check) {
+            self.change_file(candidate.file, candidate.has_new_file);
         }
     }
 
-    /// Installs the stored configuration file, in a separate thread.
-    fn install_file(&mut self) {
-        self.installations.file = Some(Arc::new(Installation::new()));
-        if let Err(error) = self.install("file") {
-            error!(%error, "cannot write the new configuration file yet: retrying at the next reload or at shutdown");
+    /// `is_stored`: the text is beside the configuration file, and must replace it.
+    fn change_file(&mut self, mut file: InstalledFile, is_stored: bool) {
+        if is_stored {
+            self.installations.file = Some((Arc::new(Installation::new()), file.clone()));
+        } else if file.digest == self.file.digest {
+            // The check may have read the record too early, or it could not be written.
+            file.agreement = file.agreement.max(self.file.agreement);
         }
+        self.file = file;
+        self.install();
     }
 
     /// Finishes the installations in a separate thread. Failures are logged there.
-    fn install(&self, thread: &str) -> io::Result<()> {
-        let (installations, running) = (self.installations.clone(), Arc::clone(&self.running));
-        let install = move || drop(installations.finish(&running));
-        thread::Builder::new().name(thread.to_owned()).spawn(install).map(drop)
+    fn install(&mut self) {
+        self.changes += 1;
+        let changes = self.changes;
+        self.write(move |installations, running| {
+            matches!(installations.finish(running), Ok(None)).then_some(Write::Changes(changes))
+        });
     }
 
-    /// Writes a newer configuration from another node to this node's file, in a separate thread. [`Self::poll_renewed`]
-    /// reports when that is done.
-    pub(crate) fn take_newer(&self, text: Bytes) {
-        let (running, renewals) = (Arc::clone(&self.running), self.renewals.clone());
-        let installations = self.installations.clone();
-        let take = move || {
-            // An older one must not replace it later.
-            if installations.finish(&running).is_ok() && distribution::take(&running, &text) {
-                // If the channel is full, a reload is due anyway.
-                let _ = renewals.try_send(());
+    /// Writes a newer configuration from another node to this node's file, in a separate thread.
+    pub(crate) fn take_newer(&self, text: Bytes, agreement: Agreement) {
+        // An older one must not replace it later.
+        self.write(move |installations, running| {
+            (installations.finish(running).is_ok() && distribution::take(running, &text, agreement))
+                .then_some(Write::Newer)
+        });
+    }
+
+    /// Stores the agreement of this file, in a separate thread.
+    pub(crate) fn record(&mut self, file: InstalledFile) {
+        if file.digest == self.file.digest {
+            self.file.agreement = file.agreement;
+        }
+        self.write(move |_, running| {
+            if let Err(error) = agreement::record(&running.file, &file) {
+                warn!(
+                    file = %running.file.display(), %error,
+                    "cannot record next to the file that the cluster has agreed on it: after a restart, this node hands it \
+                     to outdated nodes only when it is in a quorate ring"
+                );
             }
-        };
-        if let Err(error) = thread::Builder::new().name("file".to_owned()).spawn(take) {
-            error!(%error, "cannot adopt the newer configuration of another node");
+            None
+        });
+    }
+
+    /// Runs `write` in a separate thread. [`Self::poll_written`] reports its result.
+    fn write(&self, write: impl FnOnce(&Installations, &Config) -> Option<Write> + Send + 'static) {
+        let (installations, running, writes) =
+            (self.installations.clone(), Arc::clone(&self.running), self.writes.clone());
+        let run = move || write(&installations, &running).map(|written| writes.blocking_send(written));
+        if let Err(error) = thread::Builder::new().name("file".to_owned()).spawn(run) {
+            error!(%error, "cannot start a thread to write the configuration file or the key file: run `corosyncctl reload`");
         }
     }
 
-    /// Whether a newer configuration was written to this node's file. A reload must apply it.
-    pub(crate) fn poll_renewed(&mut self, cx: &mut Context<'_>) -> bool {
-        matches!(self.renewed.poll_recv(cx), Poll::Ready(Some(())))
+    /// What was written to this node's files.
+    pub(crate) fn poll_written(&mut self, cx: &mut Context<'_>) -> Poll<Written> {
+        loop {
+            match ready!(self.written.poll_recv(cx)) {
+                Some(Write::Newer) => return Poll::Ready(Written::Newer),
+                Some(Write::Changes(changes)) if changes == self.changes => {
+                    return Poll::Ready(Written::Installed(self.file.clone()));
+                }
+                // A later change is not written yet.
+                Some(Write::Changes(_)) => {}
+                None => return Poll::Pending,
+            }
+        }
     }
 
     /// The node was removed from the cluster: [`Self::finish`] moves its configuration file away.
@@ -268,8 +335,8 @@ impl Reload {
     }
 
     /// Generates a new cluster key and encrypts it for the other nodes. `None` if the cluster has no key.
-    pub(crate) fn draw_key(&self, allows_absent: bool) -> Option<KeyProposal> {
-        cluster_key::draw(&self.running).map(|wrapped| KeyProposal { wrapped, allows_absent })
+    pub(crate) fn draw_key(&self, force: bool) -> Option<KeyProposal> {
+        cluster_key::draw(&self.running).map(|wrapped| KeyProposal { wrapped, force })
     }
 
     /// The settings with the pending cluster key that is stored next to the key file. It exists if this node exited
@@ -296,16 +363,9 @@ impl Reload {
         let mut config = Config::clone(&self.running);
         config.set_key(key);
         self.running = Arc::new(config);
-        self.install_key();
-        Some(Arc::clone(&self.running))
-    }
-
-    /// Writes the cluster key in use to the key file, in a separate thread.
-    fn install_key(&mut self) {
         self.installations.key = Some(Arc::new(Installation::new()));
-        if let Err(error) = self.install("key") {
-            error!(%error, "cannot write the new cluster key to the key file yet: retrying at the next reload");
-        }
+        self.install();
+        Some(Arc::clone(&self.running))
     }
 
     /// The result of the check that the node waits for.
@@ -353,7 +413,6 @@ mod tests {
     };
 
     use config::keyfile;
-    use services::executive::FileProposal;
 
     use super::*;
 
@@ -441,7 +500,7 @@ mod tests {
         let mut reload = file.reload_with_key();
         for check in (1..20).step_by(2) {
             let key = reload.draw_key(false).expect("the cluster has a key");
-            reload.check(CheckId(check), Some(Proposal::Key(key)));
+            reload.check(CheckId(check), Some(Source::Key(key)));
             checked(&mut reload).await.1.expect("a good key");
             let (config, _) = reload.apply(CheckId(check)).expect("it was found");
             reload.check(CheckId(check + 1), None);
@@ -458,7 +517,7 @@ mod tests {
         let mut reload = file.reload_with_key();
         let in_file = || keyfile::read(&file.0.path().join("authkey")).expect("a key").key.0;
         let (old, key) = (in_file(), reload.draw_key(false).expect("the cluster has a key"));
-        reload.check(CheckId(1), Some(Proposal::Key(key)));
+        reload.check(CheckId(1), Some(Source::Key(key)));
         checked(&mut reload).await.1.expect("a good key");
         // The key file is replaced by way of this name.
         let obstacle = file.0.path().join("authkey.tmp");
@@ -486,7 +545,10 @@ mod tests {
         let text = fs::read_to_string(file.path()).expect("it is there");
         let text = text.replace("token = 1000", "token = 2000\nconfig_version = 1");
         let base = reload.running().executive.common_digest();
-        reload.check(CheckId(1), Some(Proposal::File(FileProposal { text: text.into(), base })));
+        reload.check(
+            CheckId(1),
+            Some(Source::File(FileProposal { text: text.into(), base, force: false }, Agreement::default())),
+        );
         assert_eq!(checked(&mut reload).await, (1, Ok(2_000)));
         // The last text would be kept under this name.
         let obstacle = replace::old(&file.path());
@@ -499,6 +561,30 @@ mod tests {
         fs::remove_dir(&obstacle).expect("it is empty");
         reload.check(CheckId(3), None);
         assert_eq!(checked(&mut reload).await, (3, Ok(2_000)));
+    }
+
+    #[tokio::test]
+    async fn a_file_is_reported_when_it_is_on_the_disk() {
+        let file = File::new();
+        let mut reload = file.reload();
+        let text = fs::read_to_string(file.path()).expect("it is there");
+        let text = text.replace("token = 1000", "token = 2000\nconfig_version = 1");
+        let proposal = FileProposal {
+            text: text.clone().into(),
+            base: reload.running().executive.common_digest(),
+            force: false,
+        };
+        let agreement = Agreement { seq: 4, rep: 1, round: 1 };
+        reload.check(CheckId(1), Some(Source::File(proposal, agreement)));
+        assert_eq!(checked(&mut reload).await, (1, Ok(2_000)));
+        // The report of an earlier change arrives late.
+        reload.writes.try_send(Write::Changes(reload.changes)).expect("there is room");
+        reload.apply(CheckId(1)).expect("it was found");
+        let Written::Installed(installed) = poll_fn(|cx| reload.poll_written(cx)).await else {
+            panic!("nothing was taken")
+        };
+        assert_eq!(fs::read_to_string(file.path()).expect("it is there"), text);
+        assert_eq!((installed.version, installed.agreement), (1, Some(agreement)));
     }
 
     #[tokio::test]

@@ -7,7 +7,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use config::{Config, Diagnostics, FileChoice, LoggingSettings, Severity};
 use protocol::{BootId, RingSeq, ring::Boot};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
@@ -164,7 +163,6 @@ fn start(
     // The stored ring sequence replaces this one.
     let boot = Boot { id: BootId(random()?), seed: random()?, ring_seq: RingSeq::default() };
     let entries = cmap_keys::of(&config);
-    let (version, text) = (config.version(), Bytes::copy_from_slice(config.text.as_bytes()));
     let mut clock = Clock::new();
     let now = clock.now();
     let mut node = Executive::outside(config.executive.clone(), boot, now);
@@ -172,9 +170,9 @@ fn start(
         node.allow_restarts();
     }
     node.configure(now, ConfigureReason::Start, entries);
-    node.keep_file(now, version, text);
     let sched_rr = config.system.sched_rr;
     let mut reload = Reload::new(file.to_owned(), config);
+    node.keep_file(now, reload.file().clone());
     if let Some(settings) = reload.stored_proposal() {
         node.propose_key(now, &settings);
     }

@@ -2,7 +2,7 @@
 //!
 //! Requests for information are answered immediately from local data. Before a shutdown, tracking clients are asked
 //! ([`shutdown`]). Killing a node and reloading the configuration are ordered messages; a reload takes two rounds
-//! ([`reload`]). Members report facts about themselves when a client requests that ([`inspection`]), and restart one at a
+//! ([`reload`]), and its effects on the disks are confirmed ([`settlement`]). Members report facts about themselves when a client requests that ([`inspection`]), and restart one at a
 //! time ([`restart`]). They wait for a member whose pause was announced ([`announced_pause`]).
 
 mod announced_pause;
@@ -15,6 +15,7 @@ mod node_table;
 mod published;
 mod reload;
 mod restart;
+mod settlement;
 mod shutdown;
 #[cfg(test)]
 mod tests;
@@ -28,18 +29,19 @@ use ipc::message::{
 };
 use protocol::{
     Instant, Member, NodeId, RingId,
-    crypto::Fingerprint,
     links::{Addresses, LinkId, LinkSettings},
 };
 use tracing::{info, trace, warn};
 
+pub(crate) use self::settlement::VoteFacts;
 use self::{
     announced_pause::PauseAnnouncements,
     inspection::Inspection,
-    message::CfgMessage,
+    message::{CfgMessage, MemberState},
     node_table::NodeTable,
     reload::{Delivered, Finished, Reload, ReloadOutcome},
     restart::Restarts,
+    settlement::Settlement,
     shutdown::{ShutdownDecision, ShutdownPoll},
 };
 use crate::{
@@ -47,6 +49,7 @@ use crate::{
     event::NodeEvent,
     node::{
         effect::{CheckId, Checked, DisconnectCause, Effect, FileProposal, KeyProposal, Proposal},
+        installed_file::InstalledFile,
         outbox::{ExpectedPause, Outbox, RingNeed},
         settings::{Digest, ExecutiveSettings},
         sync::{Completion, Effectiveness},
@@ -66,12 +69,11 @@ pub(crate) struct Cfg {
     pauses: PauseAnnouncements,
     /// The configuration whose sync completed last.
     ring: Option<Completion>,
-    /// Digest of this node's settings. It is compared with the digests of the other nodes.
-    digest: Digest,
-    /// The cluster key that this node uses; 0 without one.
-    key: Fingerprint,
-    /// Digests and keys that the members have sent in the current round of the sync.
-    staged: BTreeMap<NodeId, (Digest, Fingerprint)>,
+    settlement: Settlement,
+    /// The text of this node's configuration file.
+    text: Bytes,
+    /// This node was removed from the cluster, and is leaving.
+    is_retired: bool,
 }
 
 /// Whether a client is asked before the node stops.
@@ -101,6 +103,8 @@ pub(crate) fn ring_need(request: &Request) -> RingNeed {
 impl Cfg {
     /// A service without clients. Other nodes reach this node at `addresses`; all links count as disconnected.
     pub(crate) fn new(addresses: &Addresses, links: &LinkSettings, digest: Digest) -> Self {
+        let key = links.cluster_key();
+        let own = MemberState { settings: digest, key, stored_key: key, file: InstalledFile::default() };
         Self {
             nodes: NodeTable::new(addresses, links),
             clients: BTreeMap::new(),
@@ -111,9 +115,9 @@ impl Cfg {
             restarts: Restarts::default(),
             pauses: PauseAnnouncements::default(),
             ring: None,
-            digest,
-            key: links.cluster_key(),
-            staged: BTreeMap::new(),
+            settlement: Settlement::new(links.node, own),
+            text: Bytes::new(),
+            is_retired: false,
         }
     }
 
@@ -140,6 +144,7 @@ impl Cfg {
             return;
         }
         self.reload.forget(client);
+        self.settlement.forget(client);
         self.inspection.forget(client);
         self.restarts.forget(client);
         self.pauses.forget(client);
@@ -167,21 +172,14 @@ impl Cfg {
         self.reload.interrupt(out);
     }
 
-    /// Starts a round of the sync and returns this node's digest and its cluster key.
+    /// Starts a round of the sync and returns this node's part.
     pub(crate) fn begin_sync(&mut self) -> Bytes {
-        self.staged.clear();
-        self.digest.parts().into_iter().chain([self.key.0]).flat_map(u64::to_be_bytes).collect()
+        self.settlement.begin_sync().encode()
     }
 
-    /// Stores the digest and the cluster key of `sender`. A shorter part is ignored, and so is what a later version has
-    /// appended.
+    /// Stores the part of `sender`. A malformed one is ignored.
     pub(crate) fn stage(&mut self, sender: NodeId, part: &[u8]) {
-        let bytes = part.as_chunks().0;
-        if let [a, b, c, key, ..] = bytes {
-            let parts = [a, b, c].map(|bytes| u64::from_be_bytes(*bytes));
-            let key = Fingerprint(u64::from_be_bytes(*key));
-            self.staged.insert(sender, (Digest::from_parts(parts), key));
-        }
+        self.settlement.members.extend(MemberState::decode(part).ok().map(|state| (sender, state)));
     }
 
     /// Completes a sync: continues with reloads, and warns about members whose settings differ from this node's.
@@ -195,10 +193,10 @@ impl Cfg {
         map: &mut Map,
         out: &mut Outbox,
     ) {
-        for (node, (digest, key)) in std::mem::take(&mut self.staged) {
-            published::key(map, node, key);
-            let differences = self.digest.differences(digest);
-            if !differences.is_empty() && completion.members.iter().any(|member| member.node == node) {
+        for (&node, state) in &self.settlement.members {
+            published::key(map, node, state.key);
+            let differences = self.settlement.own.settings.differences(state.settings);
+            if !differences.is_empty() {
                 let sections = differences.join(", ");
                 warn!(%node, sections, "node runs with a different configuration: reload it on all nodes");
             }
@@ -207,15 +205,46 @@ impl Cfg {
         self.restarts.on_ring(&completion.members, out);
         self.pauses.on_ring(out);
         let survivors: Vec<NodeId> = completion.survivors.iter().map(|member| member.node).collect();
-        let finished = self.reload.resume(now, (&self.members(), &survivors), self.nodes.node(), out);
-        self.on_finished(finished, map, out);
+        let finished = self.reload.resume(now, &survivors, self.nodes.node(), out);
+        self.on_finished(now, finished, map, out);
     }
 
-    /// Applies settings that differ only in the cluster key.
-    pub(crate) fn adopt_key(&mut self, settings: &ExecutiveSettings, map: &mut Map) {
-        self.digest = Digest::of(settings);
-        self.key = settings.links.cluster_key();
-        published::key(map, self.nodes.node(), self.key);
+    /// Takes the steps that are due. Call this in a synchronised ring, after anything that concerns reloads or votes. Returns
+    /// whether quorum must be forced now.
+    #[must_use]
+    pub(crate) fn advance(&mut self, now: Instant, votes: &VoteFacts<'_>, out: &mut Outbox) -> bool {
+        let Some(ring) = self.ring_id() else { return false };
+        let (me, members) = (self.nodes.node(), self.members());
+        let ring = (ring, members.as_slice());
+        if let Some(agreement) = self.settlement.agreement(ring, votes) {
+            self.settlement.own.file.agreement = Some(agreement);
+            out.agreed = Some(InstalledFile { text: self.text.clone(), ..self.settlement.own.file.clone() });
+        }
+        self.settlement.report(out);
+        let forces = self.settlement.confirm(ring, votes, out);
+        if !self.is_retired && !self.is_tracked() && self.settlement.is_removed(&members, votes) {
+            warn!("this node is removed from the cluster: leaving");
+            out.effects.push_back(Effect::Retire);
+            (self.is_retired, out.leave) = (true, true);
+        }
+        self.reload.apply_postponed(now, &members, votes.is_voter, (me, out));
+        let objection = |by, proposal: &Proposal| self.settlement.objection(by, proposal);
+        self.reload.begin(now, ring, (votes.is_quorate(), &self.nodes.peers()), objection, (me, out));
+        forces
+    }
+
+    /// This file and the cluster key in use are on the disk.
+    pub(crate) fn keep_file(&mut self, mut file: InstalledFile) {
+        self.text = std::mem::take(&mut file.text);
+        let own = &mut self.settlement.own;
+        (own.file, own.stored_key) = (file, own.key);
+    }
+
+    /// Records the settings and the cluster key that this node uses from now on.
+    pub(crate) fn adopt(&mut self, settings: &ExecutiveSettings, map: &mut Map) {
+        let own = &mut self.settlement.own;
+        (own.settings, own.key) = (Digest::of(settings), settings.links.cluster_key());
+        published::key(map, self.nodes.node(), own.key);
     }
 
     /// Replaces the list of nodes after a reload.
@@ -227,8 +256,9 @@ impl Cfg {
     pub(crate) fn handle_timeout(&mut self, now: Instant, map: &mut Map, out: &mut Outbox) {
         self.decide_shutdown(now, out);
         let finished = self.reload.handle_timeout(now, self.nodes.node(), out);
-        self.on_finished(finished, map, out);
+        self.on_finished(now, finished, map, out);
         self.inspection.handle_timeout(now, self.nodes.node(), map, out);
+        self.settlement.handle_timeout(now, out);
         self.restarts.handle_timeout(now, out);
         self.pauses.handle_timeout(now, out);
     }
@@ -238,7 +268,7 @@ impl Cfg {
         let shutdown = self.shutdown.as_ref().map(ShutdownPoll::until);
         let (reload, inspection) = (self.reload.poll_timeout(), self.inspection.poll_timeout());
         let others = [reload, inspection, self.restarts.poll_timeout(), self.pauses.poll_timeout()];
-        others.into_iter().chain([shutdown]).flatten().min()
+        others.into_iter().chain([shutdown, self.settlement.poll_timeout()]).flatten().min()
     }
 }
 
@@ -303,13 +333,13 @@ impl Cfg {
                 let members = self.members();
                 return self.inspection.ask(now, client, (self.nodes.node(), &members), out);
             }
-            Request::RotateKey { allows_absent } => {
+            Request::RotateKey { force } => {
                 info!("key rotation requested by a client");
-                return out.effects.push_back(Effect::DrawKey { client, allows_absent });
+                return out.effects.push_back(Effect::DrawKey { client, force });
             }
-            Request::ReplaceConfig { text } => {
+            Request::ReplaceConfig { text, force } => {
                 info!("cluster-wide configuration change requested by a client");
-                let proposal = FileProposal { text, base: self.digest.parts() };
+                let proposal = FileProposal { text, base: self.settlement.own.settings.parts(), force };
                 if self.reload.ask(now, Some(client), Some(Proposal::File(proposal)), out) {
                     return;
                 }
@@ -338,11 +368,6 @@ impl Cfg {
     /// Starts a reload after a signal, as [`Request::ReloadConfig`] does for a client.
     pub(crate) fn reload(&mut self, now: Instant, out: &mut Outbox) {
         self.reload.ask(now, None, None, out);
-    }
-
-    /// Whether the current members have quorum, and whether others may have it.
-    pub(crate) fn set_quorum(&mut self, quorate: bool, others: bool) {
-        self.reload.set_quorum(quorate, others);
     }
 
     /// Sends a new cluster key to all nodes. `None`: the cluster has none.
@@ -484,20 +509,28 @@ impl Cfg {
                     Some(Proposal::Unknown(_)) => "something unknown",
                 };
                 info!(node = %sender, brings, "reload requested: checking the configuration");
-                let members = self.members();
-                let ring = self
-                    .ring_id()
-                    .filter(|_| effectiveness == Effectiveness::Certain)
-                    .map(|ring| (ring, members.as_slice()));
-                self.reload.on_request(now, (sender, Delivered { number, proposal }), ring, me, out);
+                let is_current = effectiveness == Effectiveness::Certain;
+                self.reload.on_request((sender, Delivered { number, proposal }), is_current, me);
+                None
+            }
+            CfgMessage::State(state) => {
+                published::key(map, sender, state.key);
+                self.settlement.members.insert(sender, state);
                 None
             }
             CfgMessage::CheckVerdict { round, verdict } => {
                 self.reload.on_verdict(now, sender, (round, verdict), me, out)
             }
         };
-        self.on_finished(finished, map, out);
+        self.on_finished(now, finished, map, out);
         true
+    }
+
+    /// A message was delivered during the sync, and is dropped. A request for a reload is repeated after the sync.
+    pub(crate) fn handle_dropped(&mut self, sender: NodeId, message: &Bytes) {
+        if let Ok(CfgMessage::Reload { number, proposal }) = CfgMessage::decode(message) {
+            self.reload.on_request((sender, Delivered { number, proposal }), false, self.nodes.node());
+        }
     }
 
     /// The announced pause that was delivered just now. Pass it back to [`settle_pause`](Self::settle_pause).
@@ -523,13 +556,20 @@ impl Cfg {
         self.pauses.on_over(map);
     }
 
-    /// Sends this node's verdict, after the daemon has checked the configuration file.
-    pub(crate) fn handle_checked(&mut self, check: CheckId, checked: Checked, out: &mut Outbox) {
+    /// Sends this node's verdict, after the daemon has checked the configuration file. `obstacle`: why its votes cannot
+    /// take effect in this ring.
+    pub(crate) fn handle_checked(
+        &mut self,
+        check: CheckId,
+        checked: Checked,
+        obstacle: Option<String>,
+        out: &mut Outbox,
+    ) {
         let checked = match checked {
             Checked::Unlisted if self.is_tracked() => Checked::Bad(vec![OBJECTION.to_owned()]),
             checked => checked,
         };
-        self.reload.on_checked(check, checked, out);
+        self.reload.on_checked(check, checked, obstacle, out);
     }
 
     /// Takes the facts that the daemon has collected about this node, and sends them to the other members. They are used
@@ -552,27 +592,32 @@ impl Cfg {
         true
     }
 
-    fn on_finished(&mut self, finished: Option<Finished>, map: &mut Map, out: &mut Outbox) {
-        let Some(Finished { clients, command, by, outcome }) = finished else { return };
+    fn on_finished(&mut self, now: Instant, finished: Option<Finished>, map: &mut Map, out: &mut Outbox) {
+        let Some(Finished { clients, command, by, outcome, unconfirmed }) = finished else { return };
+        if let Some(command) = unconfirmed {
+            self.settlement.expect(now, command);
+        }
         let error = match &outcome {
-            ReloadOutcome::Applied(_) | ReloadOutcome::Postponed(_) | ReloadOutcome::Removed(_) => {
-                CsError::Ok
-            }
+            ReloadOutcome::Applied(_) | ReloadOutcome::Postponed(_) => CsError::Ok,
             ReloadOutcome::Refused(_) => CsError::InvalidParam,
+            ReloadOutcome::NoQuorum(..) => CsError::FailedOperation,
+            ReloadOutcome::InDoubt => CsError::Interrupt,
             ReloadOutcome::Interrupted => CsError::TryAgain,
             ReloadOutcome::GivenUp => CsError::Timeout,
         };
         match outcome {
             ReloadOutcome::Applied(settings) => {
-                self.digest = Digest::of(&settings);
                 out.events.push(NodeEvent::ReloadApplied { by });
                 let key = settings.links.cluster_key();
                 out.events.extend(
-                    (key != self.key)
+                    (key != self.settlement.own.key)
                         .then_some(NodeEvent::KeyChanged { fingerprint: key, is_adopted: false }),
                 );
-                self.key = key;
-                self.members().into_iter().for_each(|node| published::key(map, node, self.key));
+                self.adopt(&settings, map);
+                for (&node, state) in &mut self.settlement.members {
+                    state.key = key;
+                    published::key(map, node, key);
+                }
                 published::forget(map);
                 out.reconfigure = Some(settings);
             }
@@ -585,24 +630,14 @@ impl Cfg {
                 );
                 published::postponed(map, &nodes);
             }
-            ReloadOutcome::Removed(leaving) => {
-                let nodes = leaving.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-                if leaving.contains(&self.nodes.node()) {
-                    warn!(%by, "this node is removed from the cluster: leaving");
-                    out.leave = true;
-                } else {
-                    info!(%by, nodes, "nodes are removed from the cluster: the new node list applies when they have left");
-                }
-                published::postponed(map, &nodes);
+            ReloadOutcome::Refused(reasons) => refuse(by, error, &reasons, (map, out)),
+            ReloadOutcome::NoQuorum(node, reason) => {
+                refuse(by, error, &BTreeMap::from([(node, vec![reason])]), (map, out));
             }
-            ReloadOutcome::Refused(reasons) => {
-                for (node, lines) in &reasons {
-                    lines.iter().for_each(|line| warn!(%node, "reload: {line}"));
-                }
-                let reason = reasons.values().flatten().next().cloned().unwrap_or_default();
-                let nodes = reasons.keys().copied().collect();
-                out.events.push(NodeEvent::ReloadRefused { by, nodes, reason });
-                published::refused(map, error, &reasons);
+            ReloadOutcome::InDoubt => {
+                warn!(
+                    "reload interrupted at its last step: not applied on this node, but other nodes may have applied it"
+                );
             }
             ReloadOutcome::Interrupted => {
                 warn!("reload refused: the membership kept changing; configuration unchanged");
@@ -639,4 +674,19 @@ impl Cfg {
     fn members(&self) -> Vec<NodeId> {
         self.ring.iter().flat_map(|ring| &ring.members).map(|member| member.node).collect()
     }
+}
+
+/// Logs and publishes why a reload was refused.
+fn refuse(
+    by: NodeId,
+    error: CsError,
+    reasons: &BTreeMap<NodeId, Vec<String>>,
+    (map, out): (&mut Map, &mut Outbox),
+) {
+    for (node, lines) in reasons {
+        lines.iter().for_each(|line| warn!(%node, "reload: {line}"));
+    }
+    let reason = reasons.values().flatten().next().cloned().unwrap_or_default();
+    out.events.push(NodeEvent::ReloadRefused { by, nodes: reasons.keys().copied().collect(), reason });
+    published::refused(map, error, reasons);
 }

@@ -20,7 +20,7 @@ use tracing::{info, trace};
 use votes::Change;
 
 use crate::{
-    cfg::{self, Cfg},
+    cfg::{self, Cfg, VoteFacts},
     cmap::{self, Cmap, ConfigureReason, NodeStats, action::Action, well_known},
     cpg::{self, Cpg},
     evs::{self, Evs},
@@ -28,6 +28,7 @@ use crate::{
     node::{
         counters::DroppedMessages,
         effect::{Accounts, CheckId, Checked, ClientChange, Effect, HistoryRequest, KeyProposal, RecordId},
+        installed_file::InstalledFile,
         outbox::{Outbox, RingNeed, Topic},
         rights::{Admission, Permission},
         settings::ExecutiveSettings,
@@ -197,8 +198,12 @@ impl Services {
                     votequorum.wish(now, &listed, out);
                     votequorum.write_keys(self.cmap.map());
                 }
+                self.advance_cfg(now, out);
             }
-            Some(Topic::Cfg) => self.dropped.unsynchronised += 1,
+            Some(Topic::Cfg) => {
+                self.dropped.unsynchronised += 1;
+                self.cfg.handle_dropped(delivery.sender, &delivery.message);
+            }
             Some(Topic::Cmap) => {
                 let fits = self.cmap.handle_message(delivery.sender, &delivery.message);
                 self.dropped.unfit += u64::from(!fits);
@@ -489,7 +494,39 @@ impl Services {
 
     /// This node's configuration was checked.
     pub(crate) fn handle_checked(&mut self, check: CheckId, checked: Checked, out: &mut Outbox) {
-        self.cfg.handle_checked(check, checked, out);
+        let obstacle = match (&checked, &self.votequorum) {
+            (Checked::Good(settings), Some(votequorum)) => settings
+                .quorum
+                .as_ref()
+                .and_then(|quorum| votequorum.obstacle(quorum))
+                .map(|obstacle| obstacle.to_string()),
+            _ => None,
+        };
+        self.cfg.handle_checked(check, checked, obstacle, out);
+    }
+
+    /// This file and the cluster key in use are on the disk.
+    pub(crate) fn keep_file(&mut self, now: Instant, file: InstalledFile, out: &mut Outbox) {
+        self.cfg.keep_file(file);
+        self.advance_cfg(now, out);
+    }
+
+    /// Lets cfg take the steps that depend on the votes. New settings must be applied first.
+    fn advance_cfg(&mut self, now: Instant, out: &mut Outbox) {
+        if !self.barrier.is_complete() || out.reconfigure.is_some() {
+            return;
+        }
+        let votes = self.votequorum.as_ref();
+        let facts = VoteFacts {
+            quorate: votes.map(Votequorum::is_quorate),
+            needs_force: votes.is_some_and(Votequorum::needs_force),
+            is_voter: &|node| votes.is_some_and(|votes| votes.is_voter(node)),
+        };
+        if self.cfg.advance(now, &facts, out)
+            && let Some(votequorum) = &mut self.votequorum
+        {
+            votequorum.force(out);
+        }
     }
 
     /// The daemon has generated a new cluster key for a client. `None`: the cluster has none.
@@ -510,7 +547,7 @@ impl Services {
 
     /// This node has changed to a cluster key without a reload.
     pub(crate) fn adopt_key(&mut self, settings: &ExecutiveSettings) {
-        self.cfg.adopt_key(settings, self.cmap.map());
+        self.cfg.adopt(settings, self.cmap.map());
     }
 
     /// Collects the histories of the other members, from this time on: milliseconds since 1970.
@@ -555,6 +592,7 @@ impl Services {
             votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), token_timeout, out);
             votequorum.write_keys(self.cmap.map());
         }
+        self.advance_cfg(now, out);
     }
 
     /// Handles the timers that have expired.
@@ -640,12 +678,10 @@ impl Services {
             self.cfg.activate(now, completion, self.cmap.map(), out);
             self.cpg.activate(completion, out);
         }
+        self.advance_cfg(now, out);
     }
 
     fn announce_quorum(&mut self, out: &mut Outbox) {
-        if let Some(votequorum) = &self.votequorum {
-            self.cfg.set_quorum(votequorum.is_quorate(), !votequorum.is_quorate());
-        }
         if let Some(announcement) = self.votequorum.as_mut().and_then(Votequorum::take_announcement) {
             self.quorum.announce(&announcement, out);
             if let Some(votequorum) = &self.votequorum {

@@ -18,7 +18,6 @@ mod status_line;
 
 use std::time::Duration;
 
-use bytes::Bytes;
 pub use ipc::message::ClientId;
 use ipc::message::{
     CsError, Reply, Request, ServerStats,
@@ -62,6 +61,7 @@ pub use crate::{
             Effect, FileProposal, FlowControl, HistoryRequest, HistoryStep, KeyProposal, Proposal, Received,
             RecordId, Right, Verbosity,
         },
+        installed_file::{Agreement, InstalledFile},
         settings::ExecutiveSettings,
     },
 };
@@ -203,10 +203,11 @@ impl Executive {
         self.services.restore_votes(history, &mut self.out);
     }
 
-    /// Sets the text of the configuration file that this node uses. `version`: its `totem.config_version`, 0 without one.
-    /// Call this when the node starts, and when a reload is applied. Nodes with an older file get this one.
-    pub fn keep_file(&mut self, now: Instant, version: u64, text: Bytes) {
-        self.config_sync.keep(now, version, text);
+    /// This configuration file and the cluster key in use are on stable storage. Call this at the start, and when all that
+    /// [`Effect::Apply`], [`Effect::KeepFile`] and [`Effect::KeyAdopted`] have changed so far is written.
+    pub fn keep_file(&mut self, now: Instant, file: InstalledFile) {
+        self.config_sync.keep(now, file.clone());
+        self.services.keep_file(now, file, &mut self.out);
         self.settle(now);
     }
 
@@ -539,6 +540,10 @@ impl Executive {
                 break;
             }
         }
+        if let Some(file) = self.out.agreed.take() {
+            self.config_sync.keep(now, file.clone());
+            self.out.effects.push_back(Effect::RecordAgreement(file));
+        }
         self.watch(now);
         self.ring.set_stake(now, self.services.stake(self.nodes_configured));
         self.publish(now);
@@ -738,7 +743,9 @@ impl Executive {
                 self.links.send(now, Destination::Node(node), Routing::Usual, &frame);
                 self.announce_transmits();
             }
-            config_sync::Output::Take(text) => self.out.effects.push_back(Effect::TakeFile(text)),
+            config_sync::Output::Take(text, agreement) => {
+                self.out.effects.push_back(Effect::TakeFile(text, agreement))
+            }
         }
     }
 

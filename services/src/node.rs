@@ -2,6 +2,7 @@
 
 pub(crate) mod counters;
 pub(crate) mod effect;
+pub(crate) mod installed_file;
 pub(crate) mod outbox;
 pub(crate) mod rights;
 pub(crate) mod settings;

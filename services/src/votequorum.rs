@@ -418,21 +418,18 @@ impl Votequorum {
 
     /// Why the votes of a file with these settings could not take effect in this ring now. `None` also if the present file has
     /// the same votes.
-    #[allow(dead_code, reason = "for commands")]
     pub(crate) fn obstacle(&self, settings: &Settings) -> Option<Obstacle> {
         let is_new = settings.voter_set != self.node.settings().voter_set;
         self.node.vote_state().filter(|_| is_new)?.obstacle(&settings.voter_set)
     }
 
     /// Whether only force gives the members quorum, or lets the votes of this node's file take effect.
-    #[allow(dead_code, reason = "for commands")]
     pub(crate) fn needs_force(&self) -> bool {
         !self.is_quorate()
             || matches!(self.node.waiting(), Some(Obstacle::OthersCouldWin(_) | Obstacle::LosesQuorum { .. }))
     }
 
     /// Whether a voter set in force has a seat for this node.
-    #[allow(dead_code, reason = "for commands")]
     pub(crate) fn is_voter(&self, node: NodeId) -> bool {
         self.node
             .vote_state()

@@ -126,8 +126,9 @@ Exit status:
   0   success; `status`, `quorum`: quorate
   1   failure; `takeover`: all nodes still run the previous daemon
   2   invalid command line
-  3   `status`, `quorum`: not quorate; `node`, `config`, `restart`, `pause-expected`: refused to protect quorum
+  3   `status`, `quorum`: not quorate; `node`, `config`, `key`, `restart`, `pause-expected`: refused to protect quorum
   4   `takeover`: some nodes are unreachable and will finish on their own
+  5   `node`, `config`, `key rotate`, `reload`: the outcome is unknown
   6   the daemon is busy, for example because the node has not joined a ring
   8   invalid configuration or failed precondition, nothing was changed; `key status`: the keys differ
   10  `doctor`: warnings, but nothing critical
@@ -140,6 +141,7 @@ enum Exit {
     Failed = 1,
     NotQuorate = 3,
     Unfinished = 4,
+    Unknown = 5,
     Config = 8,
     Warned = 10,
     Critical = 11,
@@ -228,29 +230,82 @@ fn print(as_json: bool, json: &Value, text: &str) -> io::Result<()> {
 
 /// Reloads the configuration on all nodes and waits for the result. If nodes have rejected it, prints their reasons.
 fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    match daemon.cfg()?.reload() {
-        Ok(()) => {
-            let map = daemon.cmap()?;
-            let (keys, nodes) = (snapshot::restart_needed(&map)?, last_reload::waits_for(&map)?);
-            let mut text = if nodes.is_empty() {
-                "all nodes have applied their configuration".to_owned()
-            } else {
-                format!("all nodes have accepted their configuration; {}", status::waits_for(&nodes))
-            };
-            if !keys.is_empty() {
-                text = format!("{text}; this node needs a restart for {}", keys.join(", "));
-            }
-            let json =
-                json!({ "reloaded": true, "message": text, "restart_needed": keys, "waits_for": nodes });
-            print(as_json, &json, &format!("{text}\n"))?;
-            Ok(Exit::Done)
-        }
-        Err(Error::Service(CsError::InvalidParam)) => {
-            let text = "a node rejected its configuration: nothing has changed on any node";
-            tell_refusals(daemon, as_json, "reloaded", text)
-        }
-        Err(error) => Err(daemon.failure(&error, &error)),
+    if let Err(error) = daemon.cfg()?.reload() {
+        let refused = "a node rejected its configuration: nothing has changed on any node";
+        let unknown = "some nodes may have applied their configuration: run `corosyncctl reload` again";
+        return tell_failure(daemon, &error, as_json, "reloaded", (refused, unknown));
     }
+    let nodes = last_reload::waits_for(&daemon.cmap()?)?;
+    let text = if nodes.is_empty() {
+        "all nodes have applied their configuration".to_owned()
+    } else {
+        format!("all nodes have accepted their configuration; {}", status::waits_for(&nodes))
+    };
+    tell_applied(daemon, as_json, json!({ "reloaded": true, "waits_for": nodes }), (text, "this node"))
+}
+
+/// Prints that a configuration was applied, and what of it is not in effect yet. `who` needs the restart.
+fn tell_applied(
+    daemon: &Daemon,
+    as_json: bool,
+    mut json: serde_json::Value,
+    (mut text, who): (String, &str),
+) -> Result<Exit, Failure> {
+    let map = daemon.cmap()?;
+    let (keys, waiting) = (snapshot::restart_needed(&map)?, last_reload::votes_wait_for(&map)?);
+    if !keys.is_empty() {
+        text = format!("{text}; {who} needs a restart for {}", keys.join(", "));
+    }
+    if let Some(waiting) = &waiting {
+        text = format!("{text}\nthe new votes are not in effect yet: {waiting}");
+    }
+    (json["message"], json["restart_needed"], json["votes_wait_for"]) =
+        (json!(text), json!(keys), json!(waiting));
+    print(as_json, &json, &format!("{text}\n"))?;
+    Ok(Exit::Done)
+}
+
+/// Prints why a reload or a cluster-wide change has not succeeded. `done` is the JSON key for the action. `refused` is the text
+/// if nodes have rejected it, and `unknown` says what to do if the outcome is unknown.
+fn tell_failure(
+    daemon: &Daemon,
+    error: &Error,
+    as_json: bool,
+    done: &str,
+    (refused, unknown): (&str, &str),
+) -> Result<Exit, Failure> {
+    let cause = match error {
+        Error::Service(CsError::InvalidParam) => return tell_refusals(daemon, as_json, done, refused),
+        Error::Service(CsError::FailedOperation) => {
+            let reasons: Vec<String> =
+                last_reload::refusals(&daemon.cmap()?)?.into_values().flatten().collect();
+            let text = format!("nothing has changed: {}", reasons.join("; "));
+            return Err(Failure::with_code(text, Exit::NotQuorate as u8));
+        }
+        Error::Service(CsError::Busy) => {
+            return Err(Failure::new("another change is in progress: try again"));
+        }
+        Error::Service(CsError::Interrupt) => "not all nodes have confirmed the change",
+        Error::Disconnected => "the daemon has ended the connection",
+        error => return Err(daemon.failure(error, error)),
+    };
+    let text = format!("the outcome is unknown, because {cause}; {unknown}");
+    print(as_json, &json!({ done: null, "outcome": "unknown", "message": text }), &format!("{text}\n"))?;
+    Ok(Exit::Unknown)
+}
+
+/// Waits until clients are told that this partition has quorum. That takes until the leases of lost nodes have expired.
+fn await_quorum(daemon: &Daemon) -> Result<(), Failure> {
+    const LEASES_MAX: std::time::Duration = std::time::Duration::from_secs(120);
+    let (quorum, start) = (daemon.quorum()?, std::time::Instant::now());
+    while !quorum.quorate()? {
+        if start.elapsed() >= LEASES_MAX {
+            let text = "the change was made, but this partition still has no quorum: see `corosyncctl quorum explain`";
+            return Err(Failure::with_code(text, Exit::NotQuorate as u8));
+        }
+        std::thread::sleep(std::time::Duration::from_millis(20));
+    }
+    Ok(())
 }
 
 /// Prints why the nodes have refused a reload. `done` is the JSON key for the action that did not happen.

@@ -1,6 +1,10 @@
 //! The result of the last reload, which the daemon publishes in cmap.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    thread,
+    time::{Duration, Instant},
+};
 
 use corosync_client::{
     Error,
@@ -36,4 +40,22 @@ pub(crate) fn listed(refusals: &BTreeMap<u32, Vec<String>>) -> String {
 pub(crate) fn waits_for(map: &Client) -> Result<Vec<u32>, Error> {
     let nodes = text(map, "config.reload_waits_for")?;
     Ok(nodes.iter().flat_map(|nodes| nodes.split(", ")).filter_map(|node| node.parse().ok()).collect())
+}
+
+/// Waits for the end of a change of the votes, and returns what the votes of the file still wait for, if anything.
+///
+/// # Errors
+/// The errors of [`Client::get`].
+pub(crate) fn votes_wait_for(map: &Client) -> Result<Option<String>, Error> {
+    const CHANGE_MAX: Duration = Duration::from_secs(10);
+    let until = Instant::now() + CHANGE_MAX;
+    while matches!(map.get("runtime.quorum.changing"), Ok(Value::U8(1))) {
+        if Instant::now() >= until {
+            return Ok(Some(
+                "the nodes have not stored the new votes yet: see `corosyncctl quorum explain`".to_owned(),
+            ));
+        }
+        thread::sleep(Duration::from_millis(10));
+    }
+    Ok(text(map, "runtime.quorum.waiting")?.filter(|waiting| !waiting.is_empty()))
 }

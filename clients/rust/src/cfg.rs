@@ -71,25 +71,28 @@ calls! {
     fn shutdown(how: Shutdown) -> ()
         = Ask::new(Request::TryShutdown { flags: how as u32 }, |reply| command(reply, Command::TryShutdown));
 
-    /// Reloads the configuration on all nodes. Waits for the result. If it fails, the configuration is unchanged on all
-    /// nodes. If the membership changes meanwhile, the request is repeated.
+    /// Reloads the configuration on all nodes. Waits for the result. If the membership changes meanwhile, the request is
+    /// repeated.
     ///
     /// # Errors
+    /// [`CsError::Interrupt`]: the outcome is unknown. With the other codes, the configuration is unchanged on all nodes.
     /// [`CsError::InvalidParam`]: the file of a node is not valid; the logs contain the node and the line.
     /// [`CsError::Busy`]: this connection already waits for a reload. [`CsError::Timeout`]: the ring did not deliver the request.
     fn reload() -> () = Ask::new(Request::ReloadConfig, |reply| command(reply, Command::ReloadConfig));
 
-    /// Rotates the cluster key on all nodes. Waits for the result. If it fails, all nodes keep the current key. The nodes
-    /// also read their configuration files, as in a [reload](Self::reload).
+    /// Rotates the cluster key on all nodes, and waits until all members have written it. The nodes also read their
+    /// configuration files, as in a [reload](Self::reload).
     ///
-    /// `allows_absent`: configured nodes may be offline. They keep the old key, and cannot rejoin until the key file is
-    /// copied to them.
+    /// `force`: the absent nodes are off. They keep the old key, and cannot rejoin until the key file is copied to them.
+    /// Without quorum, the members get it.
     ///
     /// # Errors
+    /// [`CsError::Interrupt`]: the outcome is unknown; when the nodes are connected again, all use the same key. With the
+    /// other codes, this request has changed nothing. [`CsError::FailedOperation`]: there is no quorum.
     /// [`CsError::InvalidParam`]: a node is absent, or a configuration file is not valid; the logs say which.
     /// [`CsError::NotSupported`]: the cluster has no key. [`CsError::Busy`]: a reload is in progress.
-    fn rotate_key(allows_absent: bool) -> ()
-        = Ask::new(Request::RotateKey { allows_absent }, |reply| command(reply, Command::RotateKey));
+    fn rotate_key(force: bool) -> ()
+        = Ask::new(Request::RotateKey { force }, |reply| command(reply, Command::RotateKey));
 
     /// Collects a health report from each member: version, clock, disk, packet loss and so on. Waits for up to two seconds.
     /// cmap then has a key `runtime.facts.NODEID` for each member that answered. A node that is not in a ring reports only
@@ -120,15 +123,19 @@ calls! {
     fn expect_pause(nodeid: u32, seconds: u32) -> ()
         = Ask::new(Request::ExpectPause { nodeid, seconds }, |reply| command(reply, Command::ExpectPause));
 
-    /// Replaces the configuration files of all nodes with this text, and applies it. Waits for the result. If it fails,
-    /// all files stay as they are. `totem.config_version` must be higher in the new text than in the current one. Requires
-    /// root.
+    /// Replaces the configuration files of all nodes with this text, applies it, and waits until all members have written
+    /// it. `totem.config_version` must be higher in the new text than in the current one. Requires root.
+    ///
+    /// `force`: the absent nodes are off. If they are needed for quorum or for the change, they lose their votes.
     ///
     /// # Errors
+    /// [`CsError::Interrupt`]: the outcome is unknown; when the nodes are connected again, all have the same file. With the
+    /// other codes, all files stay as they are. [`CsError::FailedOperation`]: there is no quorum, or too few nodes are present
+    /// for this change of the votes.
     /// [`CsError::InvalidParam`]: a node cannot use the text; the logs and the keys `config.reload_error.*` say why.
     /// [`CsError::Busy`]: a reload is in progress.
-    fn replace_config(text: &str) -> ()
-        = Ask::new(Request::ReplaceConfig { text: Bytes::copy_from_slice(text.as_bytes()) },
+    fn replace_config(text: &str, force: bool) -> ()
+        = Ask::new(Request::ReplaceConfig { text: Bytes::copy_from_slice(text.as_bytes()), force },
             |reply| command(reply, Command::ReplaceConfig));
 
     /// Lets a new machine join through the local node, or revokes an earlier invitation for the same name. Requires root.

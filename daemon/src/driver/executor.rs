@@ -5,7 +5,6 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use bytes::Bytes;
 use config::{LogLevel, LoggingSettings};
 use ipc::message::{
     Reply,
@@ -15,7 +14,7 @@ use protocol::Instant;
 use services::{
     Executive,
     event::StoredFiles,
-    executive::{CheckId, Checked, ConfigureReason, Done, Effect, Proposal, Verbosity},
+    executive::{CheckId, Checked, ConfigureReason, Done, Effect, Verbosity},
 };
 use tracing::{debug, error, info, warn};
 
@@ -31,6 +30,7 @@ use crate::{
     log::{self, Log},
     observe::{Call, HostStats, Observer},
     reload::Reload,
+    reload::{Source, Written},
     state_dir::Store,
 };
 
@@ -129,17 +129,22 @@ impl<'a> Executor<'a> {
             Effect::Event(position, event) => self.io.observer.note(position, &event),
             Effect::History(step) => self.io.observer.carry_out(step),
             Effect::Check(check) => self.io.reload.check(check, None),
-            Effect::CheckKey(check, key) => self.io.reload.check(check, Some(Proposal::Key(key))),
-            Effect::CheckFile(check, file) => self.io.reload.check(check, Some(Proposal::File(file))),
+            Effect::CheckKey(check, key) => self.io.reload.check(check, Some(Source::Key(key))),
+            Effect::CheckFile(check, file, agreement) => {
+                self.io.reload.check(check, Some(Source::File(file, agreement)))
+            }
             Effect::KeepFile(check) => self.io.reload.keep(check),
-            Effect::TakeFile(text) => self.io.reload.take_newer(text),
-            Effect::Retire { by } => {
-                info!(%by, "this node was removed: its configuration file will be renamed after it leaves the ring");
+            Effect::TakeFile(text, agreement) => self.io.reload.take_newer(text, agreement),
+            Effect::RecordAgreement(file) => self.io.reload.record(file),
+            Effect::Retire => {
+                info!(
+                    "this node was removed: its configuration file will be renamed after it leaves the ring"
+                );
                 self.io.reload.retire();
             }
             Effect::Invite(client, invitation) => self.invitations.ask(client, invitation),
-            Effect::DrawKey { client, allows_absent } => {
-                self.done.push_back(Done::KeyDrawn(client, self.io.reload.draw_key(allows_absent)));
+            Effect::DrawKey { client, force } => {
+                self.done.push_back(Done::KeyDrawn(client, self.io.reload.draw_key(force)));
             }
             Effect::KeyAdopted => {
                 if let Some(config) = self.io.reload.adopt_key() {
@@ -195,7 +200,6 @@ impl<'a> Executor<'a> {
         self.io.network.sockets.change(now, config.cluster.local.bound.clone(), until);
         // Clients that track these keys are notified. The access rules of the IPC server are derived from them too.
         self.node.configure(now, ConfigureReason::Reload, cmap_keys::of(&config));
-        self.node.keep_file(now, config.version(), Bytes::copy_from_slice(config.text.as_bytes()));
         config.warnings.iter().for_each(|warning| warn!("{warning}"));
         for line in delta.lines() {
             info!("configuration changed: {line}");
@@ -241,7 +245,7 @@ impl<'a> Executor<'a> {
             self.take_checked(now, cx),
             self.take_call(now, cx),
             self.take_report(now, cx),
-            self.take_renewal(now, cx),
+            self.take_written(now, cx),
             self.take_invitation(cx),
             self.io.crash_notifier.poll_started(cx),
         ];
@@ -302,14 +306,15 @@ impl<'a> Executor<'a> {
         true
     }
 
-    /// A newer configuration from another node was written to the file.
-    fn take_renewal(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        let is_renewed = self.io.reload.poll_renewed(cx);
-        if is_renewed {
-            self.node.reload(now);
-            self.carry_out(now);
+    /// The configuration file or the key file was written.
+    fn take_written(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
+        match self.io.reload.poll_written(cx) {
+            Poll::Ready(Written::Installed(file)) => self.node.keep_file(now, file),
+            Poll::Ready(Written::Newer) => self.node.reload(now),
+            Poll::Pending => return false,
         }
-        is_renewed
+        self.carry_out(now);
+        true
     }
 
     /// The reply to a client's invitation request is ready.

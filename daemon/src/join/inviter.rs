@@ -18,7 +18,7 @@ use config::{
     Config,
     edit::{ConfigText, ListedNode},
 };
-use corosync_client::{Error, cfg, cmap, quorum};
+use corosync_client::{Error, cfg, cmap};
 use ipc::message::{ClientId, CsError, cfg::Invitation};
 use throttle::Throttle;
 use tokio::sync::mpsc as answers;
@@ -35,9 +35,6 @@ const OPEN_MAX: usize = 16;
 
 /// Interval for checking connections and expired invitations, while there are any.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// How long a joining machine waits for quorum.
-const QUORUM_MAX: Duration = Duration::from_secs(10);
 
 /// The maximum number of client requests queued for the thread.
 const REQUESTS_MAX: usize = 16;
@@ -262,10 +259,9 @@ impl Inviter {
         let present = config::text_of(&self.file).map_err(|error| error.to_string())?;
         let mut text = ConfigText::new(&present, &self.file).map_err(|error| error.to_string())?;
         let nodeid = enlist(&mut text, name, addresses).map_err(|error| error.to_string())?;
-        if text.as_str() != present {
-            text.raise_version(0).map_err(|error| error.to_string())?;
-            self.distribute(text.as_str())?;
-        }
+        // Also if the list stays as it is: only a quorate ring may replace a node.
+        text.raise_version(0).map_err(|error| error.to_string())?;
+        self.distribute(text.as_str())?;
         let config = config::load(&self.file).map_err(|problems| problems.to_string())?;
         text.set_local_nodeid(None).map_err(|error| error.to_string())?;
         let file_name = self.file.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -274,6 +270,7 @@ impl Inviter {
             file_name,
             text: text.as_str().to_owned(),
             key: config.executive.links.protection.key().cloned(),
+            pending_key: config::keyfile::stored(&config.key_file).unwrap_or_default(),
         })
     }
 
@@ -282,18 +279,18 @@ impl Inviter {
         const BUSY_MAX: Duration = Duration::from_secs(10);
         let instance = self.instance.as_deref();
         let told = |error: Error| error.to_string();
-        // The votes of the previously added machine already count while its daemon is still starting.
-        let until = Instant::now() + QUORUM_MAX;
-        let quorum = quorum::Client::connect(instance).map_err(told)?.with_busy_timeout(BUSY_MAX);
-        while !quorum.quorate().map_err(told)? {
-            if Instant::now() >= until {
-                return Err("the cluster has no quorum; run `corosyncctl quorum explain` there".to_owned());
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
         let client = cfg::Client::connect(instance).map_err(told)?;
-        match client.with_busy_timeout(BUSY_MAX).replace_config(text) {
+        match client.with_busy_timeout(BUSY_MAX).replace_config(text, false) {
             Ok(()) => Ok(()),
+            Err(Error::Service(CsError::FailedOperation)) => {
+                Err("the cluster has no quorum for this change; run `corosyncctl quorum explain` there"
+                    .to_owned())
+            }
+            Err(Error::Service(CsError::Interrupt)) => {
+                Err("not all nodes have confirmed the new node list, so it may or \
+                may not have this machine: run this command again when the nodes are connected"
+                    .to_owned())
+            }
             Err(Error::Service(CsError::InvalidParam)) => {
                 let reasons = cmap::Client::connect(instance)
                     .and_then(|map| map.get("config.reload_error_message"))

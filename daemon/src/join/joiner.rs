@@ -115,10 +115,10 @@ fn join(line: &str, directory: &Path, force: bool) -> Result<(PathBuf, Option<Co
         return Err(JoinError::Occupied(directory.to_owned()));
     }
     try_to_write(directory).map_err(|error| JoinError::Directory(directory.to_owned(), error))?;
-    let Welcome { nodeid, file_name, text, key } = ask(&line)?;
+    let Welcome { nodeid, file_name, text, key, pending_key } = ask(&line)?;
     // The node may use another name, but here the daemon must find the file.
     let file_name = FILES[usize::from(file_name.ends_with(".conf"))];
-    write(directory, file_name, (nodeid, &text), key)
+    write(directory, file_name, (nodeid, &text), (key, &pending_key))
 }
 
 /// Writes and removes a small file. The invitation is single-use, and from then on the cluster counts this machine's
@@ -180,7 +180,7 @@ fn write(
     directory: &Path,
     file_name: &str,
     (nodeid, text): (u32, &str),
-    key: Option<ClusterKey>,
+    (key, pending_key): (Option<ClusterKey>, &[u8]),
 ) -> Result<(PathBuf, Option<Config>), JoinError> {
     let failed = |path: &Path| {
         let path = path.to_owned();
@@ -198,7 +198,7 @@ fn write(
     let mut text = ConfigText::new(text, &file).map_err(unusable)?;
     if let Some(key) = key {
         let path = directory.join(text.get("totem.keyfile").unwrap_or_else(|| KEY_FILE.to_owned()));
-        keyfile::create(&path, &key).map_err(failed(&path))?;
+        keyfile::create(&path, &key, pending_key).map_err(failed(&path))?;
     }
     let config = text.check_as(nodeid, directory).ok();
     if let Some(config) = config.as_ref().filter(|config| config.quorum.is_some()) {
@@ -278,7 +278,7 @@ ring0_addr = \"127.0.0.4\"
         for (name, text) in [("corosync.conf", "totem {\n}\n"), ("authkey", "of another cluster")] {
             fs::write(directory.path().join(name), text).expect("the directory is ours");
         }
-        let written = write(directory.path(), "corosync.toml", (4, TEXT), Some(key)).expect("written");
+        let written = write(directory.path(), "corosync.toml", (4, TEXT), (Some(key), &[])).expect("written");
         // Both addresses are on this machine, so the node id must select one.
         let config = written.1.expect("a good configuration");
         assert_eq!((config.cluster.local.node.get(), config.version()), (4, 0));

@@ -4,8 +4,9 @@ use std::io;
 
 use config::{Config, Delta, Diagnostics, Severity};
 use protocol::crypto::ClusterKey;
-use services::executive::{Checked, KeyProposal};
+use services::executive::{Checked, InstalledFile, KeyProposal};
 
+use super::agreement;
 use crate::cluster_key;
 
 /// The result of a check: a valid configuration, or what is wrong.
@@ -20,6 +21,8 @@ pub(crate) struct Candidate {
     pub(crate) delta: Delta,
     /// The cluster key in `config`, if another node has distributed it.
     pub(super) proposed: Option<ClusterKey>,
+    /// The file that it comes from.
+    pub(super) file: InstalledFile,
     /// Its text was distributed, and is stored beside the configuration file.
     pub(crate) has_new_file: bool,
 }
@@ -37,13 +40,19 @@ impl Candidate {
 
 /// Decides whether a valid configuration can replace the active one.
 pub(super) fn validate(running: &Config, config: Config) -> Found {
-    let file = config.file.clone();
+    let (file, installed) = (config.file.clone(), agreement::file_of(&config));
     let of_file = |problem: String| format!("{}: {problem}", file.display());
     match config::reload(running, config) {
         Ok((config, delta)) => {
             let missing: Vec<String> = unavailable(running, &config).map(of_file).collect();
             if missing.is_empty() {
-                Ok(Box::new(Candidate { config, delta, proposed: None, has_new_file: false }))
+                Ok(Box::new(Candidate {
+                    config,
+                    delta,
+                    proposed: None,
+                    file: installed,
+                    has_new_file: false,
+                }))
             } else {
                 Err(Checked::Bad(missing))
             }

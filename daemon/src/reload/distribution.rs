@@ -10,17 +10,24 @@ use config::{
     edit::{ConfigText, EditError},
     replace,
 };
-use services::executive::{Checked, FileProposal};
+use services::executive::{Agreement, Checked, FileProposal, InstalledFile};
 use tracing::{error, info, warn};
 
-use super::candidate::{Found, problems, validate};
+use super::{
+    agreement,
+    candidate::{Found, problems, validate},
+};
 
 /// The directory allowed for log files whose paths are set by another node.
 const LOG_DIRECTORY: &str = "/var/log";
 
-/// Checks a configuration that is being distributed, and adapts it to this node. `base` is the digest of the settings that
-/// it was derived from, or `None` if other nodes already use it. Blocks on DNS.
-fn check(running: &Config, text: &[u8], base: Option<[u64; 3]>) -> Result<(ConfigText, Config), Checked> {
+/// Checks a configuration from another node, and adapts it to this node. `own` is the text in this node's file. `is_next`
+/// says why the new text must not follow it. Blocks on DNS.
+fn check(
+    running: &Config,
+    (own, text): (Option<&ConfigText>, &[u8]),
+    is_next: impl FnOnce(&ConfigText) -> Result<(), String>,
+) -> Result<(ConfigText, Config), Checked> {
     let file = &running.file;
     let refuse = |why: String| Checked::Bad(vec![format!("{}: {why}", file.display())]);
     let text =
@@ -29,9 +36,8 @@ fn check(running: &Config, text: &[u8], base: Option<[u64; 3]>) -> Result<(Confi
         EditError::Syntax(found) => Checked::Bad(problems(&found)),
         error => refuse(error.to_string()),
     })?;
-    let own = own_text(running);
-    let adapted = text.set_local_nodeid(own.as_ref().and_then(ConfigText::local_nodeid).as_deref());
-    check_version(running, own.as_ref(), &text, base).map_err(refuse)?;
+    let adapted = text.set_local_nodeid(own.and_then(ConfigText::local_nodeid).as_deref());
+    is_next(&text).map_err(refuse)?;
     if !text.lists(&running.cluster.local) {
         return Err(Checked::Unlisted);
     }
@@ -42,7 +48,7 @@ fn check(running: &Config, text: &[u8], base: Option<[u64; 3]>) -> Result<(Confi
     let directory = file.parent().unwrap_or(Path::new("."));
     let config = text.check_as(running.cluster.local.node.get(), directory);
     let config = config.map_err(|found| Checked::Bad(problems(&found)))?;
-    let forbidden_paths = forbidden_paths(running, own.as_ref(), (&text, &config));
+    let forbidden_paths = forbidden_paths(running, own, (&text, &config));
     if !forbidden_paths.is_empty() {
         return Err(Checked::Bad(
             forbidden_paths.into_iter().map(|forbidden| format!("{}: {forbidden}", file.display())).collect(),
@@ -51,12 +57,8 @@ fn check(running: &Config, text: &[u8], base: Option<[u64; 3]>) -> Result<(Confi
     Ok((text, config))
 }
 
-/// The text in this node's file. `None` if there is no usable one.
-fn own_text(running: &Config) -> Option<ConfigText> {
-    ConfigText::new(&config::text_of(&running.file).ok()?, &running.file).ok()
-}
-
 /// Checks that a configuration was derived from this node's current one. Otherwise it would revert a concurrent change.
+/// `base` is the digest of the settings that it was derived from.
 ///
 /// # Errors
 ///
@@ -65,7 +67,7 @@ fn check_version(
     running: &Config,
     own: Option<&ConfigText>,
     text: &ConfigText,
-    base: Option<[u64; 3]>,
+    base: [u64; 3],
 ) -> Result<(), String> {
     let (next, present) = (text.version(), running.version());
     if next <= present {
@@ -85,7 +87,7 @@ fn check_version(
         ));
     }
     // Each change raises the version by one, so this one was derived from the version that is active here.
-    if next == present + 1 && base.is_some_and(|base| base != running.executive.common_digest()) {
+    if next == present + 1 && base != running.executive.common_digest() {
         return Err(format!(
             "this node's settings differ from those of the node that made the change, but both have config_version \
              {present}: files were edited without raising the version, and the change would undo that. On a node with \
@@ -129,10 +131,12 @@ fn forbidden_paths(
 /// active one.
 pub(crate) fn check_and_store(
     running: &Config,
-    proposal: &FileProposal,
+    (proposal, agreement): (&FileProposal, Agreement),
     validate: impl FnOnce(Config) -> Found,
 ) -> Found {
-    let (text, config) = check(running, &proposal.text, Some(proposal.base))?;
+    let own = config::text_of(&running.file).ok().and_then(|own| ConfigText::new(&own, &running.file).ok());
+    let is_next = |text: &ConfigText| check_version(running, own.as_ref(), text, proposal.base);
+    let (text, config) = check(running, (own.as_ref(), &proposal.text), is_next)?;
     let mut candidate = validate(config)?;
     replace::store(&running.file, text.as_str()).map_err(|error| {
         Checked::Bad(vec![format!(
@@ -140,36 +144,56 @@ pub(crate) fn check_and_store(
             running.file.display()
         )])
     })?;
-    candidate.has_new_file = true;
+    (candidate.has_new_file, candidate.file.agreement) = (true, Some(agreement));
     Ok(candidate)
 }
 
-/// Writes a newer configuration from another node to this node's file. Returns whether a reload can apply it.
-pub(crate) fn take(running: &Config, text: &[u8]) -> bool {
-    let file = running.file.display();
-    let found = check(running, text, None).and_then(|(text, config)| validate(running, config).map(|_| text));
+/// Writes an agreed configuration from another node to this node's file. Returns whether a reload can apply it.
+pub(crate) fn take(running: &Config, text: &[u8], agreement: Agreement) -> bool {
+    let (path, file) = (&running.file, running.file.display());
+    let before = config::text_of(path).ok();
+    let own = before.as_ref().and_then(|own| ConfigText::new(own, path).ok());
+    // The file may have been edited, or replaced by a better one, since the node has read it.
+    let is_next = |text: &ConfigText| match own.clone().filter(|own| own != text) {
+        Some(own)
+            if !agreement::describe(path, own.clone(), Vec::new()).yields_to(text.version(), agreement) =>
+        {
+            Err(format!(
+                "it has config_version {}, and this node's file has version {} with another text: if that is an edit by hand, \
+             put it on all nodes and run `corosyncctl reload`",
+                text.version(),
+                own.version()
+            ))
+        }
+        _ => Ok(()),
+    };
+    let found = check(running, (own.as_ref(), text), is_next)
+        .and_then(|(text, config)| validate(running, config).map(|candidate| (text, candidate.file)));
     match found {
-        // The last reload has not applied it.
-        Ok(text) if own_text(running).as_ref() == Some(&text) => true,
-        Ok(text) => match replace::replace(&running.file, text.as_str()) {
-            Ok(()) => {
-                let (version, old) = (text.version(), replace::old(&running.file));
+        Ok((text, taken)) => {
+            let agreement = taken.agreement.max(Some(agreement));
+            let written = agreement::record(path, &InstalledFile { agreement, ..taken }).and_then(|()| {
+                // The last reload has not applied it.
+                if own.as_ref() == Some(&text) {
+                    return Ok(());
+                }
+                replace::exchange(path, before.as_deref(), text.as_str())?;
+                let (version, old) = (text.version(), replace::old(path));
                 info!(%file, version, old = %old.display(), "wrote a newer configuration from another node");
-                true
-            }
-            Err(error) => {
-                error!(%file, %error, "cannot write a newer configuration from another node: copy the file to this node");
-                false
-            }
-        },
+                Ok(())
+            });
+            written
+                .inspect_err(|error| {
+                    error!(%file, %error, "cannot write a newer configuration from another node: copy the file to this node");
+                })
+                .is_ok()
+        }
         Err(Checked::Bad(lines)) => {
             lines.iter().for_each(|line| warn!("cannot use a newer configuration from another node: {line}"));
             false
         }
         Err(Checked::Unlisted | Checked::Good(_)) => {
-            warn!(
-                "a newer configuration from another node no longer lists this node: it was removed from the cluster"
-            );
+            warn!("a newer configuration from another node no longer lists this node");
             false
         }
     }
@@ -179,9 +203,10 @@ pub(crate) fn take(running: &Config, text: &[u8]) -> bool {
 ///
 /// # Errors
 /// If the file cannot be replaced. That is logged.
-pub(crate) fn install(path: &Path) -> io::Result<()> {
+pub(crate) fn install(path: &Path, stored: &InstalledFile) -> io::Result<()> {
     let file = path.display();
-    replace::install(path)
+    agreement::record(path, stored)
+        .and_then(|()| replace::install(path))
         .inspect(|_| info!(%file, "wrote the new configuration file, and kept the previous one as a backup"))
         .inspect_err(|error| {
             error!(
@@ -222,10 +247,15 @@ ring0_addr = \"127.0.0.1\"
         config::load(&file).expect("a good file")
     }
 
+    /// A command of the ring with this sequence.
+    fn ring(seq: u64) -> Agreement {
+        Agreement { seq, rep: 1, round: 1 }
+    }
+
     /// Checks and stores a text that was made on a node with these settings.
     fn store_from(running: &Config, text: &str, base: [u64; 3]) -> Found {
-        let proposal = FileProposal { text: Bytes::copy_from_slice(text.as_bytes()), base };
-        check_and_store(running, &proposal, |config| validate(running, config))
+        let proposal = FileProposal { text: Bytes::copy_from_slice(text.as_bytes()), base, force: false };
+        check_and_store(running, (&proposal, ring(4)), |config| validate(running, config))
     }
 
     /// The same, from a node with the same settings.
@@ -254,7 +284,7 @@ ring0_addr = \"127.0.0.1\"
         let candidate = store(&running, &text).expect("a good text");
         assert!(candidate.has_new_file && candidate.config.version() == 3);
         assert_eq!(fs::read_to_string(&running.file).expect("there"), TEXT);
-        install(&running.file).expect("it is stored");
+        install(&running.file, &candidate.file).expect("it is stored");
         assert_eq!(fs::read_to_string(&running.file).expect("there"), next(3, "token = 2000"));
         assert_eq!(fs::read_to_string(replace::old(&running.file)).expect("kept"), TEXT);
     }
@@ -313,14 +343,14 @@ ring0_addr = \"127.0.0.1\"
         let directory = tempfile::tempdir().expect("a temporary directory");
         let running = running(&directory);
         // After the removal of a node, the new list waits until that node has left.
-        store(&running, &next(1, "token = 2000")).expect("a good text");
-        install(&running.file).expect("it is stored");
+        let candidate = store(&running, &next(1, "token = 2000")).expect("a good text");
+        install(&running.file, &candidate.file).expect("it is stored");
         let refused = lines(store(&running, &next(1, "join = 60")));
         assert!(refused.contains("this node's file already has version 1"), "{refused}");
         assert!(store(&running, &next(1, "token = 2000")).is_ok(), "the same again");
         assert!(store(&running, &next(2, "token = 2000\njoin = 60")).is_ok(), "from the new text");
 
-        assert!(take(&running, next(1, "token = 2000").as_bytes()), "a reload can still apply it");
+        assert!(take(&running, next(1, "token = 2000").as_bytes(), ring(4)), "a reload can still apply it");
         assert_eq!(fs::read_to_string(replace::old(&running.file)).expect("kept"), TEXT);
     }
 
@@ -349,7 +379,7 @@ ring0_addr = \"127.0.0.1\"
         let running = config::load(&file).expect("a good file");
         assert!(store(&running, &text(2)).is_ok());
         fs::write(directory.path().join("corosync.toml"), TEXT).expect("the directory is ours");
-        assert!(!take(&running, text(2).as_bytes()));
+        assert!(!take(&running, text(2).as_bytes(), ring(4)));
         let refused = lines(store(&running, &text(2)));
         assert!(refused.contains("corosync.toml:1:1: the daemon still uses corosync.conf"), "{refused}");
         let mut named = running;
@@ -358,12 +388,42 @@ ring0_addr = \"127.0.0.1\"
     }
 
     #[test]
+    fn the_agreement_outlives_a_restart_but_not_an_edit() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let running = running(&directory);
+        let at_start = || agreement::file_of(&config::load(&running.file).expect("a good file")).agreement;
+        let first = store(&running, &next(1, "token = 2000")).expect("a good text");
+        assert_eq!(at_start(), None);
+        install(&running.file, &first.file).expect("it is stored");
+        assert_eq!(at_start(), Some(ring(4)));
+        // The machine crashes after the record of the next text.
+        let second = store(&running, &next(2, "token = 3000")).expect("a good text");
+        agreement::record(&running.file, &second.file).expect("the directory is ours");
+        assert_eq!(at_start(), Some(ring(4)));
+        fs::write(&running.file, next(1, "token = 2001")).expect("the directory is ours");
+        assert_eq!(at_start(), None);
+    }
+
+    #[test]
+    fn a_file_of_the_same_version_is_replaced_from_a_later_ring_unless_it_was_edited() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let running = running(&directory);
+        let takes = |line: &str, seq| take(&running, next(1, line).as_bytes(), ring(seq));
+        assert!(takes("token = 2000", 8));
+        assert!(!takes("token = 3000", 4), "an earlier ring");
+        assert!(takes("token = 3000", 12));
+        fs::write(&running.file, next(1, "token = 3001")).expect("the directory is ours");
+        assert!(!takes("token = 4000", 16));
+        assert_eq!(fs::read_to_string(&running.file).expect("there"), next(1, "token = 3001"));
+    }
+
+    #[test]
     fn a_newer_text_replaces_the_file_at_once() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let running = running(&directory);
-        assert!(!take(&running, next(1, "tokn = 1").as_bytes()));
+        assert!(!take(&running, next(1, "tokn = 1").as_bytes(), ring(4)));
         assert_eq!(fs::read_to_string(&running.file).expect("there"), TEXT);
-        assert!(take(&running, next(9, "token = 2000").as_bytes()));
+        assert!(take(&running, next(9, "token = 2000").as_bytes(), ring(4)));
         assert_eq!(fs::read_to_string(&running.file).expect("there"), next(9, "token = 2000"));
     }
 }

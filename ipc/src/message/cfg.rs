@@ -82,14 +82,16 @@ pub enum Request {
     /// Id 100, which corosync does not have: all nodes switch to a new cluster key. The reply is sent once all have
     /// switched.
     RotateKey {
-        /// Whether configured nodes may be absent. They keep the old key.
-        allows_absent: bool,
+        /// The absent nodes are off, so quorum is not needed. They keep the old key.
+        force: bool,
     },
     /// Id 101, which corosync does not have: all nodes replace their configuration files with this text, and apply it.
-    /// The reply is sent once all have applied it.
+    /// The reply is sent once all have installed it.
     ReplaceConfig {
         /// The new text, in the syntax of the current files.
         text: Bytes,
+        /// The absent nodes are off, so quorum is not needed.
+        force: bool,
     },
     /// Id 102, which corosync does not have: creates or revokes an invitation for a new machine to join through this
     /// node.

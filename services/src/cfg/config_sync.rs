@@ -14,20 +14,22 @@
 //!     | <------------------ have 9      |    the answer to the next announcement
 //! ```
 //!
-//! Versions are those of `totem.config_version`, which each distributed file raises. A file without a version is
-//! version 0 and is not announced.
+//! Only a file with an [`Agreement`] is announced, so one node's edit never reaches the others. The receiver decides by
+//! [`InstalledFile::yields_to`]. A file without `totem.config_version` is not announced.
 //!
 //! A frame, with big-endian integers:
 //!
-//! | bytes  | field   | note                                                    |
-//! |--------|---------|---------------------------------------------------------|
-//! | 0      | kind    | [`KIND`]; the kinds of the ring's frames are below 0x80 |
-//! | 1      | format  | 1                                                       |
-//! | 2      | what    | 1 news, 2 have, 3 ask, 4 piece                          |
-//! | 3..11  | version | of the file                                             |
-//! | 11..15 | offset  | in *ask* and *piece*: of the bytes in the text          |
-//! | 15..19 | total   | in *piece*: bytes of the whole text                     |
-//! | 19..   | bytes   | in *piece*                                              |
+//! | bytes  | field     | note                                                                      |
+//! |--------|-----------|---------------------------------------------------------------------------|
+//! | 0      | kind      | [`KIND`]; the kinds of the ring's frames are below 0x80                   |
+//! | 1      | format    | 2                                                                         |
+//! | 2      | what      | 1 news, 2 have, 3 ask, 4 piece                                            |
+//! | 3..11  | digest    | of the announced file                                                     |
+//! | 11..19 | version   | in *news*: of that file; in *have*: of the sender's, if that is not agreed |
+//! | 19..35 | agreement | in *news*: sequence, representative, round                                |
+//! | 11..15 | offset    | in *ask* and *piece*: of the bytes in the text                            |
+//! | 15..19 | total     | in *piece*: bytes of the whole text                                       |
+//! | 19..   | bytes     | in *piece*                                                                |
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -36,11 +38,13 @@ use std::{
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use protocol::{Instant, NodeId};
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
+
+use crate::node::installed_file::{Agreement, InstalledFile};
 
 /// The first byte of each frame.
 pub(crate) const KIND: u8 = 0x80;
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 /// Bytes before those of the text.
 const HEAD_BYTES: usize = 19;
@@ -70,15 +74,14 @@ const AGAIN: Duration = Duration::from_secs(50);
 /// What this node serves to others, and what it fetches.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigSync {
-    version: u64,
-    text: Bytes,
+    file: InstalledFile,
     /// Nodes with a session.
     peers: BTreeMap<NodeId, SyncPeer>,
     /// The earliest announcement of all peers.
     due: Option<Instant>,
-    /// The newer file that this node is fetching.
-    coming: Option<(u64, BytesMut)>,
-    /// The last file that was complete, and when.
+    /// The newer file that this node is fetching: digest, agreement, and the text so far.
+    coming: Option<(u64, Agreement, BytesMut)>,
+    /// The digest of the last file that was complete, and when.
     taken: Option<(u64, Instant)>,
     outputs: VecDeque<Output>,
 }
@@ -99,21 +102,21 @@ pub(crate) enum Output {
     /// Send this frame to a node.
     Send(NodeId, Bytes),
     /// A newer file is complete.
-    Take(Bytes),
+    Take(Bytes, Agreement),
 }
 
-/// The content of a frame.
+/// The content of a frame. Each names a file by its digest.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) enum Note {
-    /// The sender has this version.
-    News(u64),
-    /// The sender has this version, and needs no newer one from the recipient.
-    Have(u64),
-    /// The sender wants the text of this version from this offset on.
+    /// The sender has this file.
+    News { digest: u64, version: u64, agreement: Agreement },
+    /// The sender does not need this file. `edited`: the version of its own one if that is not agreed, else 0.
+    Have { digest: u64, edited: u64 },
+    /// The sender wants the text of this file from this offset on.
     Ask(u64, u32),
     /// A part of a text.
     Piece {
-        version: u64,
+        digest: u64,
         offset: u32,
         /// Bytes of the whole text.
         total: u32,
@@ -137,17 +140,19 @@ impl From<TryGetError> for NoteError {
 }
 
 impl ConfigSync {
-    /// Records that this node now uses a file of this version.
-    pub(crate) fn keep(&mut self, now: Instant, version: u64, text: Bytes) {
-        let is_newer = version > self.version;
-        (self.version, self.text) = (version, text);
-        if self.coming.as_ref().is_some_and(|(coming, _)| *coming <= version) {
-            self.coming = None;
-        }
-        if is_newer {
+    /// Records that this node now has this file.
+    pub(crate) fn keep(&mut self, now: Instant, file: InstalledFile) {
+        if self.file != file {
+            (self.file, self.coming) = (file, None);
             self.peers.values_mut().for_each(|peer| peer.announce(now + SETTLE));
             self.schedule();
         }
+    }
+
+    /// The announcement of this node's file. `None`: other nodes must not get it.
+    fn news(&self) -> Option<Note> {
+        let InstalledFile { digest, version, agreement, .. } = self.file;
+        agreement.filter(|_| version > 0).map(|agreement| Note::News { digest, version, agreement })
     }
 
     /// The largest frame that reaches a node has changed. This comes before [`handle_up`](Self::handle_up), too.
@@ -159,8 +164,7 @@ impl ConfigSync {
 
     /// A session with a node has started.
     pub(crate) fn handle_up(&mut self, now: Instant, node: NodeId) {
-        let is_versioned = self.version > 0;
-        if let Some(peer) = self.peers.get_mut(&node).filter(|_| is_versioned) {
+        if let Some(peer) = self.peers.get_mut(&node) {
             peer.announce(now);
         }
         self.schedule();
@@ -174,10 +178,8 @@ impl ConfigSync {
 
     /// Sends the announcements that are due.
     pub(crate) fn handle_timeout(&mut self, now: Instant) {
-        if self.due.is_none_or(|at| at > now) {
-            return;
-        }
-        let news = Note::News(self.version).encode();
+        let Some(news) = self.due.filter(|at| *at <= now).and_then(|_| self.news()) else { return };
+        let news = news.encode();
         for (&node, peer) in &mut self.peers {
             if peer.news_at.is_none_or(|at| at > now) {
                 continue;
@@ -196,7 +198,7 @@ impl ConfigSync {
     }
 
     fn schedule(&mut self) {
-        self.due = self.peers.values().filter_map(|peer| peer.news_at).min();
+        self.due = self.news().and_then(|_| self.peers.values().filter_map(|peer| peer.news_at).min());
     }
 
     /// Returns the next effect to carry out.
@@ -210,51 +212,57 @@ impl ConfigSync {
     /// The frame was dropped.
     pub(crate) fn handle_frame(&mut self, now: Instant, from: NodeId, frame: &[u8]) -> Result<(), NoteError> {
         match Note::decode(frame)? {
-            Note::News(version) => {
-                let is_taken = |(taken, at): (u64, Instant)| taken >= version && now.since(at) < AGAIN;
-                if version <= self.version {
-                    self.send(from, &Note::Have(self.version));
+            Note::News { digest, version, agreement } => {
+                let is_taken = |(taken, at): (u64, Instant)| taken == digest && now.since(at) < AGAIN;
+                if digest == self.file.digest || !self.file.yields_to(version, agreement) {
+                    let edited = if self.file.agreement.is_none() { self.file.version } else { 0 };
+                    self.send(from, &Note::Have { digest, edited });
                 } else if !self.taken.is_some_and(is_taken) {
-                    self.fetch(from, version);
+                    if self.coming.as_ref().is_none_or(|(coming, ..)| *coming != digest) {
+                        info!(node = %from, version, "node has a newer configuration file: fetching it");
+                        self.coming = Some((digest, agreement, BytesMut::new()));
+                    }
+                    self.fetch(from);
                 }
             }
-            Note::Have(version) => {
-                if let Some(peer) = self.peers.get_mut(&from).filter(|_| version >= self.version) {
-                    peer.news_at = None;
-                    self.schedule();
+            // It is about a file that this node no longer has, or must not hand on.
+            Note::Have { digest, .. } | Note::Ask(digest, _)
+                if digest != self.file.digest || self.news().is_none() => {}
+            Note::Have { edited, .. } => {
+                let was_due = self.peers.get_mut(&from).and_then(|peer| peer.news_at.take()).is_some();
+                if was_due && edited > self.file.version {
+                    warn!(
+                        node = %from, version = edited, own = self.file.version,
+                        "node has a higher config_version, but no quorate ring has agreed on its file, so this node does \
+                         not take it: put the same file on all nodes, and run `corosyncctl reload`"
+                    );
                 }
+                self.schedule();
             }
-            Note::Ask(version, _) if version != self.version => {
-                self.send(from, &Note::News(self.version));
-            }
-            Note::Ask(version, offset) => self.answer(from, version, offset),
-            Note::Piece { version, offset, total, bytes } => {
-                self.on_piece(now, from, version, (offset, total, &bytes));
+            Note::Ask(digest, offset) => self.answer(from, digest, offset),
+            Note::Piece { digest, offset, total, bytes } => {
+                self.on_piece(now, from, digest, (offset, total, &bytes));
             }
         }
         Ok(())
     }
 
-    /// Asks for the next part of a newer text.
-    fn fetch(&mut self, from: NodeId, version: u64) {
-        if self.coming.as_ref().is_none_or(|(coming, _)| *coming < version) {
-            info!(node = %from, version, "node has a newer configuration file: fetching it");
-            self.coming = Some((version, BytesMut::new()));
-        }
-        if let Some((coming, text)) = &self.coming {
-            let note = Note::Ask(*coming, bytes_u32(text.len()));
+    /// Asks for the next part of the newer text.
+    fn fetch(&mut self, from: NodeId) {
+        if let Some((digest, _, text)) = &self.coming {
+            let note = Note::Ask(*digest, bytes_u32(text.len()));
             self.send(from, &note);
         }
     }
 
     /// Sends a part of this node's text.
-    fn answer(&mut self, to: NodeId, version: u64, offset: u32) {
+    fn answer(&mut self, to: NodeId, digest: u64, offset: u32) {
         let Some(peer) = self.peers.get(&to) else { return };
         let room = peer.frame_bytes - HEAD_BYTES;
-        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(self.text.len());
-        let end = self.text.len().min(start.saturating_add(room));
-        let bytes = self.text.slice(start..end);
-        let note = Note::Piece { version, offset, total: bytes_u32(self.text.len()), bytes };
+        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(self.file.text.len());
+        let end = self.file.text.len().min(start.saturating_add(room));
+        let bytes = self.file.text.slice(start..end);
+        let note = Note::Piece { digest, offset, total: bytes_u32(self.file.text.len()), bytes };
         self.send(to, &note);
     }
 
@@ -262,25 +270,26 @@ impl ConfigSync {
         &mut self,
         now: Instant,
         from: NodeId,
-        version: u64,
+        digest: u64,
         (offset, total, bytes): (u32, u32, &[u8]),
     ) {
         let total = usize::try_from(total).unwrap_or(usize::MAX);
-        let Some((_, text)) = self.coming.as_mut().filter(|(coming, _)| *coming == version) else { return };
+        let Some((_, agreement, text)) = self.coming.as_mut().filter(|(coming, ..)| *coming == digest) else {
+            return;
+        };
         let is_next = bytes_u32(text.len()) == offset && !bytes.is_empty();
         if !is_next || total > TEXT_BYTES_MAX || text.len() + bytes.len() > total {
             // A late duplicate, or a fault of the sender. The next announcement starts again here.
-            debug!(node = %from, version, offset, "part of a configuration file dropped");
+            debug!(node = %from, digest, offset, "part of a configuration file dropped");
             return;
         }
         text.extend_from_slice(bytes);
         if text.len() < total {
-            return self.fetch(from, version);
+            return self.fetch(from);
         }
-        let text = std::mem::take(text).freeze();
+        self.outputs.push_back(Output::Take(std::mem::take(text).freeze(), *agreement));
         self.coming = None;
-        self.taken = Some((version, now));
-        self.outputs.push_back(Output::Take(text));
+        self.taken = Some((digest, now));
     }
 
     fn send(&mut self, to: NodeId, note: &Note) {
@@ -299,22 +308,25 @@ impl Note {
         let mut out = BytesMut::with_capacity(HEAD_BYTES);
         out.put_slice(&[KIND, FORMAT]);
         match self {
-            Self::News(version) => {
+            Self::News { digest, version, agreement } => {
                 out.put_u8(1);
+                out.put_u64(*digest);
                 out.put_u64(*version);
+                agreement.encode(&mut out);
             }
-            Self::Have(version) => {
+            Self::Have { digest, edited } => {
                 out.put_u8(2);
-                out.put_u64(*version);
+                out.put_u64(*digest);
+                out.put_u64(*edited);
             }
-            Self::Ask(version, offset) => {
+            Self::Ask(digest, offset) => {
                 out.put_u8(3);
-                out.put_u64(*version);
+                out.put_u64(*digest);
                 out.put_u32(*offset);
             }
-            Self::Piece { version, offset, total, bytes } => {
+            Self::Piece { digest, offset, total, bytes } => {
                 out.put_u8(4);
-                out.put_u64(*version);
+                out.put_u64(*digest);
                 out.put_u32(*offset);
                 out.put_u32(*total);
                 out.put_slice(bytes);
@@ -331,13 +343,15 @@ impl Note {
         if format != FORMAT {
             return Err(NoteError::Unknown(format, what));
         }
-        let version = rest.try_get_u64()?;
+        let digest = rest.try_get_u64()?;
         Ok(match what {
-            1 => Self::News(version),
-            2 => Self::Have(version),
-            3 => Self::Ask(version, rest.try_get_u32()?),
+            1 => {
+                Self::News { digest, version: rest.try_get_u64()?, agreement: Agreement::decode(&mut rest)? }
+            }
+            2 => Self::Have { digest, edited: rest.try_get_u64()? },
+            3 => Self::Ask(digest, rest.try_get_u32()?),
             4 => Self::Piece {
-                version,
+                digest,
                 offset: rest.try_get_u32()?,
                 total: rest.try_get_u32()?,
                 bytes: Bytes::copy_from_slice(rest),
@@ -366,11 +380,22 @@ mod tests {
         Instant::ZERO + Duration::from_secs(seconds)
     }
 
-    /// Nodes 1 and 2 with a session. Node 1 has a text of version 9, and node 2 one of version 7.
+    /// A file. `agreed`: the sequence of the ring that has agreed on it, and the round.
+    fn file(text: &[u8], version: u64, agreed: Option<(u64, u32)>) -> InstalledFile {
+        let agreement = agreed.map(|(seq, round)| Agreement { seq, rep: 1, round });
+        InstalledFile { agreement, ..InstalledFile::new(Bytes::copy_from_slice(text), version, Vec::new()) }
+    }
+
+    /// Node 1 has a text of version 9, and node 2 one of version 7.
     fn pair(text: &Bytes) -> [ConfigSync; 2] {
+        pair_with(file(text, 9, Some((4, 1))), file(b"old", 7, None))
+    }
+
+    /// Nodes 1 and 2 with a session.
+    fn pair_with(first: InstalledFile, second: InstalledFile) -> [ConfigSync; 2] {
         let mut pair = [ConfigSync::default(), ConfigSync::default()];
-        pair[0].keep(at(0), 9, text.clone());
-        pair[1].keep(at(0), 7, Bytes::from_static(b"old"));
+        pair[0].keep(at(0), first);
+        pair[1].keep(at(0), second);
         for (config_sync, peer) in pair.iter_mut().zip([2, 1]) {
             config_sync.handle_path(node(peer), 1_000);
             config_sync.handle_up(at(0), node(peer));
@@ -387,7 +412,7 @@ mod tests {
             (0..2).find_map(|from| pair[from].poll_output().map(|output| (from, output)))
         {
             match output {
-                Output::Take(text) => {
+                Output::Take(text, _) => {
                     assert_eq!(from, 1, "node 1 has the newer file");
                     taken.push(text);
                 }
@@ -412,7 +437,7 @@ mod tests {
         assert_eq!(talk(&mut pair, at(0), &[]), slice::from_ref(&text));
         // The daemon of node 2 has not applied it yet, and gets it only once.
         assert!(talk(&mut pair, at(1), &[]).is_empty());
-        pair[1].keep(at(1), 9, text);
+        pair[1].keep(at(1), file(&text, 9, Some((4, 1))));
         assert!(talk(&mut pair, at(5), &[]).is_empty());
         assert_eq!([pair[0].poll_timeout(), pair[1].poll_timeout()], [None, None]);
     }
@@ -436,8 +461,35 @@ mod tests {
             config_sync.handle_up(at(0), node(peer));
             assert_eq!(config_sync.poll_timeout(), None);
         }
-        pair[0].keep(at(0), 1, Bytes::from_static(b"first"));
+        pair[0].keep(at(0), file(b"first", 1, Some((4, 1))));
         assert_eq!(talk(&mut pair, at(2), &[]), [Bytes::from_static(b"first")]);
+    }
+
+    #[test]
+    fn only_an_agreed_file_of_a_higher_rank_is_taken() {
+        for (why, first, second, is_taken) in [
+            ("one node's edit", file(b"a", 9, None), file(b"b", 7, None), false),
+            ("a higher version", file(b"a", 9, Some((4, 0))), file(b"b", 7, Some((8, 1))), true),
+            ("a later command", file(b"a", 9, Some((8, 1))), file(b"b", 9, Some((4, 2))), true),
+            ("a later majority", file(b"a", 9, Some((8, 0))), file(b"b", 9, Some((4, 1))), true),
+            ("the same text", file(b"a", 9, Some((8, 1))), file(b"a", 9, Some((4, 1))), false),
+            ("an edit is kept", file(b"a", 9, Some((8, 1))), file(b"b", 9, None), false),
+            ("a higher edit is kept", file(b"a", 9, Some((8, 1))), file(b"b", 10, None), false),
+            ("an agreed edit is kept", file(b"a", 9, Some((8, 1))), file(b"b", 9, Some((4, 0))), false),
+        ] {
+            let mut pair = pair_with(first, second);
+            assert_eq!(talk(&mut pair, at(0), &[]).len(), usize::from(is_taken), "{why}");
+            assert_eq!(pair[0].poll_timeout().is_some(), is_taken, "{why}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_is_not_agreed_is_not_served_on_request() {
+        let edited = file(b"a", 9, None);
+        let ask = Note::Ask(edited.digest, 0).encode();
+        let [mut first, _] = pair_with(edited, file(b"b", 7, None));
+        first.handle_frame(at(0), node(2), &ask).expect("a frame");
+        assert_eq!(first.poll_output(), None);
     }
 
     #[test]
@@ -445,27 +497,31 @@ mod tests {
         let mut config_sync = ConfigSync::default();
         config_sync.handle_path(node(1), 1_000);
         let piece =
-            |offset, total| Note::Piece { version: 3, offset, total, bytes: Bytes::from_static(b"four") };
-        for note in [piece(0, 4), Note::News(3), piece(4, 8), piece(0, 3), piece(0, u32::MAX)] {
+            |offset, total| Note::Piece { digest: 3, offset, total, bytes: Bytes::from_static(b"four") };
+        let news = Note::News { digest: 3, version: 1, agreement: Agreement::default() };
+        for note in [piece(0, 4), news, piece(4, 8), piece(0, 3), piece(0, u32::MAX)] {
             config_sync.handle_frame(at(0), node(1), &note.encode()).expect("a frame");
         }
         let outputs: Vec<Output> = std::iter::from_fn(|| config_sync.poll_output()).collect();
         assert_eq!(outputs, [Output::Send(node(1), Note::Ask(3, 0).encode())]);
-        assert_eq!(config_sync.coming.map(|(_, text)| text.len()), Some(0));
+        assert_eq!(config_sync.coming.map(|(.., text)| text.len()), Some(0));
     }
 
     #[test]
     fn bytes_are_where_the_table_says() {
-        let piece = Note::Piece { version: 9, offset: 2, total: 5, bytes: Bytes::from_static(b"cde") };
-        let bytes = b"\x80\x01\x04\0\0\0\0\0\0\0\x09\0\0\0\x02\0\0\0\x05cde";
+        let piece = Note::Piece { digest: 9, offset: 2, total: 5, bytes: Bytes::from_static(b"cde") };
+        let bytes = b"\x80\x02\x04\0\0\0\0\0\0\0\x09\0\0\0\x02\0\0\0\x05cde";
         assert_eq!(piece.encode()[..], bytes[..]);
-        for note in [Note::News(1), Note::Have(2), Note::Ask(3, 4), piece] {
+        let news = Note::News { digest: 1, version: 2, agreement: Agreement { seq: 3, rep: 4, round: 5 } };
+        let numbers: Vec<u8> = (1..=3).flat_map(u64::to_be_bytes).collect();
+        assert_eq!(news.encode()[..], [&b"\x80\x02\x01"[..], &numbers, b"\0\0\0\x04\0\0\0\x05"].concat());
+        for note in [news, Note::Have { digest: 2, edited: 3 }, Note::Ask(3, 4), piece] {
             assert_eq!(Note::decode(&note.encode()), Ok(note));
         }
         for length in 0..HEAD_BYTES {
             assert_eq!(Note::decode(&bytes[..length]), Err(NoteError::Truncated), "{length}");
         }
-        assert_eq!(Note::decode(b"\x80\x02\x01"), Err(NoteError::Unknown(2, 1)));
-        assert_eq!(Note::decode(b"\x80\x01\x05\0\0\0\0\0\0\0\0"), Err(NoteError::Unknown(1, 5)));
+        assert_eq!(Note::decode(b"\x80\x03\x01"), Err(NoteError::Unknown(3, 1)));
+        assert_eq!(Note::decode(b"\x80\x02\x05\0\0\0\0\0\0\0\0"), Err(NoteError::Unknown(2, 5)));
     }
 }

@@ -5,7 +5,8 @@
 //! | bytes  | field    | note                                                       |
 //! |--------|----------|------------------------------------------------------------|
 //! | 0      | topic    | [`Topic::Cfg`]                                             |
-//! | 1      | kind     | 1 kill, 2 reload, 3 good, 4 bad, 8 inspect, 9 facts,       |
+//! | 1      | kind     | 1 kill, 2 reload, 3 good, 4 bad, 5 no quorum, 6 absent,    |
+//! |        |          | 7 state, 8 inspect, 9 facts,                               |
 //! |        |          | 10 expected pause, 12 restart, 13 answer to a restart      |
 //! |        |          | *kill*                                                     |
 //! | 2..6   | node     | the node whose daemon must exit                            |
@@ -25,32 +26,45 @@
 //! | 2..    | lines    | a text of at most [`FACTS_BYTES_MAX`]                      |
 //! |        |          | *reload*                                                   |
 //! | 2..10  | number   | the sender's counter of reload requests                    |
-//! | 10     | proposal | only with a proposal: 0 a new cluster key, 1 the same, and |
-//! |        |          | nodes may be absent, 2 a new configuration file            |
+//! | 10     | proposal | only with a proposal: 0 a new cluster key, 2 a new         |
+//! |        |          | configuration file; 1 and 3: the same with force           |
 //! | 11..35 | base     | only with a file: [`FileProposal::base`], 8 bytes each     |
 //! | ..     | content  | [`KeyProposal::wrapped`], or the text of the file          |
-//! |        |          | *good* and *bad*: a verdict                                |
+//! |        |          | *good*, *bad*, *no quorum* and *absent*: a verdict         |
 //! | 2..10  | seq      | ring id: sequence of the ring that delivered the request   |
 //! | 10..14 | rep      | ring id: representative                                    |
 //! | 14..18 | nonce    | ring id: nonce                                             |
 //! | 18..22 | by       | the node that sent the request                             |
 //! | 22..30 | number   | the number of the request                                  |
-//! | 30..32 | count    | in *good*: number of nodes in the node list                |
+//! | 30..32 | count    | in *good*: number of listed nodes; in *absent*: of those   |
 //! | 32..   | nodes    | 4 bytes each                                               |
 //! | ..     | values   | the common settings, one line `name = value` for each      |
 //! | 30..   | lines    | in *bad*: a text of at most [`LINES_BYTES_MAX`]            |
+//! | 30..   | reason   | in *no quorum*: a text                                     |
+//! |        |          | *state*; cfg's part of the sync has the same fields        |
+//! | 2..26  | settings | the digest of the settings in use, 8 bytes each            |
+//! | 26..34 | key      | the fingerprint of the key in use                          |
+//! | 34..42 | stored   | the fingerprint of the key in the key file                 |
+//! | 42..50 | version  | of the configuration file                                  |
+//! | 50..58 | digest   | of its text                                                |
+//! | 58     | agreed   | 1 if the next field is valid, else 0                       |
+//! | 59..75 | ring     | the [`Agreement`]: sequence, representative, round         |
+//! | 75..77 | count    | number of nodes in its node list                           |
+//! | 77..   | nodes    | 4 bytes each                                               |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::{CsError, cfg::REASON_BYTES_MAX};
 use protocol::{
     BootId, Member, NodeId, RingId, RingSeq,
+    crypto::Fingerprint,
     ring::{Class, Guarantee},
 };
 
 use crate::node::{
     effect::{FileProposal, KeyProposal, Proposal},
+    installed_file::{Agreement, InstalledFile},
     outbox::{OrderedMessage, Topic},
-    settings::{CommonSettings, SEPARATOR},
+    settings::{CommonSettings, Digest, SEPARATOR},
 };
 
 /// Maximum size in bytes of the lines in one verdict. The last line then gives the number of lines that were left out.
@@ -98,6 +112,19 @@ pub(super) enum CfgMessage {
         /// Whether the sender can apply its configuration.
         verdict: CheckVerdict,
     },
+    /// The sender's state has changed.
+    State(MemberState),
+}
+
+/// What a member uses, and what it has on its disk.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) struct MemberState {
+    pub(super) settings: Digest,
+    /// The cluster key in use; 0 without one.
+    pub(super) key: Fingerprint,
+    /// The last key that was written to the key file.
+    pub(super) stored_key: Fingerprint,
+    pub(super) file: InstalledFile,
 }
 
 /// Identifies a reload. It is unique: ring ids never repeat, and within a ring each incarnation counts its requests.
@@ -118,6 +145,10 @@ pub(super) enum CheckVerdict {
     Good(CommonSettings),
     /// The configuration cannot be applied. The lines give the reasons.
     Bad(Vec<String>),
+    /// The ring has no quorum, or cannot change its votes as proposed. The text gives the reason and the way out.
+    NoQuorum(String),
+    /// These listed nodes would miss a new cluster key.
+    Absent(Vec<NodeId>),
 }
 
 /// Why a message was dropped.
@@ -146,10 +177,14 @@ const KIND_RESTART_ANSWER: u8 = 13;
 const KIND_RELOAD: u8 = 2;
 const KIND_GOOD: u8 = 3;
 const KIND_BAD: u8 = 4;
+const KIND_NO_QUORUM: u8 = 5;
+const KIND_ABSENT: u8 = 6;
+const KIND_STATE: u8 = 7;
 
 const PROPOSAL_KEY: u8 = 0;
-const PROPOSAL_KEY_ABSENT: u8 = 1;
+const PROPOSAL_KEY_FORCED: u8 = 1;
 const PROPOSAL_FILE: u8 = 2;
+const PROPOSAL_FILE_FORCED: u8 = 3;
 
 impl CfgMessage {
     /// Wraps the message for the ring. A verdict is sent as a safe message: a node that acts on the last verdict then
@@ -205,12 +240,10 @@ impl CfgMessage {
                 let (kind, content) = match proposal {
                     None => return bytes.freeze(),
                     Some(Proposal::Unknown(kind)) => (*kind, &Bytes::new()),
-                    Some(Proposal::Key(KeyProposal { wrapped, allows_absent: false })) => {
-                        (PROPOSAL_KEY, wrapped)
-                    }
-                    Some(Proposal::Key(KeyProposal { wrapped, .. })) => (PROPOSAL_KEY_ABSENT, wrapped),
-                    Some(Proposal::File(FileProposal { text, base })) => {
-                        bytes.put_u8(PROPOSAL_FILE);
+                    Some(Proposal::Key(KeyProposal { wrapped, force: false })) => (PROPOSAL_KEY, wrapped),
+                    Some(Proposal::Key(KeyProposal { wrapped, .. })) => (PROPOSAL_KEY_FORCED, wrapped),
+                    Some(Proposal::File(FileProposal { text, base, force })) => {
+                        bytes.put_u8(if *force { PROPOSAL_FILE_FORCED } else { PROPOSAL_FILE });
                         base.iter().for_each(|hash| bytes.put_u64(*hash));
                         bytes.put_slice(text);
                         return bytes.freeze();
@@ -219,8 +252,17 @@ impl CfgMessage {
                 bytes.put_u8(kind);
                 bytes.put_slice(content);
             }
+            Self::State(state) => {
+                bytes.put_u8(KIND_STATE);
+                bytes.put_slice(&state.encode());
+            }
             Self::CheckVerdict { round, verdict } => {
-                bytes.put_u8(if matches!(verdict, CheckVerdict::Good(_)) { KIND_GOOD } else { KIND_BAD });
+                bytes.put_u8(match verdict {
+                    CheckVerdict::Good(_) => KIND_GOOD,
+                    CheckVerdict::Bad(_) => KIND_BAD,
+                    CheckVerdict::NoQuorum(_) => KIND_NO_QUORUM,
+                    CheckVerdict::Absent(_) => KIND_ABSENT,
+                });
                 bytes.put_u64(round.ring.seq.0);
                 bytes.put_u32(round.ring.rep.get());
                 bytes.put_u32(round.ring.nonce);
@@ -228,13 +270,15 @@ impl CfgMessage {
                 bytes.put_u64(round.number);
                 match verdict {
                     CheckVerdict::Good(common) => {
-                        let count = u16::try_from(common.nodes.len()).unwrap_or(u16::MAX);
-                        bytes.put_u16(count);
-                        common.nodes.iter().take(count.into()).for_each(|node| bytes.put_u32(node.get()));
+                        put_nodes(&common.nodes, &mut bytes);
                         let line = |(name, value)| format!("{name}{SEPARATOR}{value}");
                         bytes.put_slice(text(&common.values.iter().map(line).collect::<Vec<_>>()).as_bytes());
                     }
                     CheckVerdict::Bad(lines) => bytes.put_slice(text(lines).as_bytes()),
+                    CheckVerdict::NoQuorum(reason) => {
+                        bytes.put_slice(cut(reason, LINES_BYTES_MAX).as_bytes())
+                    }
+                    CheckVerdict::Absent(nodes) => put_nodes(nodes, &mut bytes),
                 }
             }
         }
@@ -246,7 +290,6 @@ impl CfgMessage {
         let mut rest: &[u8] = message;
         rest.try_get_u8()?; // The topic: the caller has dispatched on it.
         let kind = rest.try_get_u8()?;
-        let node = |number| NodeId::new(number).ok_or(CfgMessageError::NoNode);
         Ok(match kind {
             KIND_KILL => {
                 let target = Member { node: node(rest.try_get_u32()?)?, boot: BootId(rest.try_get_u64()?) };
@@ -270,48 +313,88 @@ impl CfgMessage {
                 let number = rest.try_get_u64()?;
                 let proposal = match rest.split_first() {
                     None => None,
-                    Some((&PROPOSAL_FILE, mut text)) => {
+                    Some((&kind @ (PROPOSAL_FILE | PROPOSAL_FILE_FORCED), mut text)) => {
                         let base = [text.try_get_u64()?, text.try_get_u64()?, text.try_get_u64()?];
-                        Some(Proposal::File(FileProposal { text: message.slice_ref(text), base }))
+                        let force = kind == PROPOSAL_FILE_FORCED;
+                        Some(Proposal::File(FileProposal { text: message.slice_ref(text), base, force }))
                     }
-                    Some((&kind @ (PROPOSAL_KEY | PROPOSAL_KEY_ABSENT), wrapped)) => {
+                    Some((&kind @ (PROPOSAL_KEY | PROPOSAL_KEY_FORCED), wrapped)) => {
                         Some(Proposal::Key(KeyProposal {
                             wrapped: message.slice_ref(wrapped),
-                            allows_absent: kind == PROPOSAL_KEY_ABSENT,
+                            force: kind == PROPOSAL_KEY_FORCED,
                         }))
                     }
                     Some((&kind, _)) => Some(Proposal::Unknown(kind)),
                 };
                 Self::Reload { number, proposal }
             }
-            KIND_GOOD | KIND_BAD => {
+            KIND_STATE => Self::State(MemberState::decode(rest)?),
+            KIND_GOOD | KIND_BAD | KIND_NO_QUORUM | KIND_ABSENT => {
                 let seq = RingSeq(rest.try_get_u64()?);
                 let rep = node(rest.try_get_u32()?)?;
                 let ring = RingId { seq, rep, nonce: rest.try_get_u32()? };
                 let by = node(rest.try_get_u32()?)?;
                 let round = RoundId { ring, by, number: rest.try_get_u64()? };
-                let nodes = if kind == KIND_GOOD {
-                    let count = rest.try_get_u16()?;
-                    (0..count).map(|_| node(rest.try_get_u32()?)).collect::<Result<Vec<_>, _>>()?
-                } else {
-                    Vec::new()
+                let has_nodes = matches!(kind, KIND_GOOD | KIND_ABSENT);
+                let nodes = if has_nodes { take_nodes(&mut rest)? } else { Vec::new() };
+                let text = String::from_utf8_lossy(rest);
+                let text = cut(&text, LINES_BYTES_MAX);
+                let lines = text.split_terminator('\n');
+                let pair = |line: &str| {
+                    let (name, value) = line.split_once(SEPARATOR).unwrap_or((line, ""));
+                    (name.to_owned(), value.to_owned())
                 };
-                let lines = String::from_utf8_lossy(rest);
-                let lines = cut(&lines, LINES_BYTES_MAX).split_terminator('\n');
-                let verdict = if kind == KIND_GOOD {
-                    let pair = |line: &str| {
-                        let (name, value) = line.split_once(SEPARATOR).unwrap_or((line, ""));
-                        (name.to_owned(), value.to_owned())
-                    };
-                    CheckVerdict::Good(CommonSettings { nodes, values: lines.map(pair).collect() })
-                } else {
-                    CheckVerdict::Bad(lines.map(str::to_owned).collect())
+                let verdict = match kind {
+                    KIND_GOOD => {
+                        CheckVerdict::Good(CommonSettings { nodes, values: lines.map(pair).collect() })
+                    }
+                    KIND_NO_QUORUM => CheckVerdict::NoQuorum(text.to_owned()),
+                    KIND_ABSENT => CheckVerdict::Absent(nodes),
+                    _ => CheckVerdict::Bad(lines.map(str::to_owned).collect()),
                 };
                 Self::CheckVerdict { round, verdict }
             }
             kind => return Err(CfgMessageError::UnknownKind(kind)),
         })
     }
+}
+
+impl MemberState {
+    pub(super) fn encode(&self) -> Bytes {
+        let (mut bytes, file) = (BytesMut::new(), &self.file);
+        let others = [self.key.0, self.stored_key.0, file.version, file.digest];
+        self.settings.parts().into_iter().chain(others).for_each(|number| bytes.put_u64(number));
+        bytes.put_u8(file.agreement.is_some().into());
+        file.agreement.unwrap_or_default().encode(&mut bytes);
+        put_nodes(&file.nodes, &mut bytes);
+        bytes.freeze()
+    }
+
+    /// Ignores what a later version has appended.
+    pub(super) fn decode(mut rest: &[u8]) -> Result<Self, CfgMessageError> {
+        let mut number = || rest.try_get_u64();
+        let settings = Digest::from_parts([number()?, number()?, number()?]);
+        let (key, stored_key) = (Fingerprint(number()?), Fingerprint(number()?));
+        let (version, digest) = (number()?, number()?);
+        let agreement = (rest.try_get_u8()? == 1).then_some(Agreement::decode(&mut rest)?);
+        let file =
+            InstalledFile { text: Bytes::new(), digest, version, nodes: take_nodes(&mut rest)?, agreement };
+        Ok(Self { settings, key, stored_key, file })
+    }
+}
+
+fn node(number: u32) -> Result<NodeId, CfgMessageError> {
+    NodeId::new(number).ok_or(CfgMessageError::NoNode)
+}
+
+fn put_nodes(nodes: &[NodeId], bytes: &mut BytesMut) {
+    let count = u16::try_from(nodes.len()).unwrap_or(u16::MAX);
+    bytes.put_u16(count);
+    nodes.iter().take(count.into()).for_each(|node| bytes.put_u32(node.get()));
+}
+
+fn take_nodes(rest: &mut &[u8]) -> Result<Vec<NodeId>, CfgMessageError> {
+    (0..rest.try_get_u16()?).map(|_| node(rest.try_get_u32()?)).collect()
 }
 
 /// Truncates a text to at most `bytes_max` bytes, at a character boundary.
@@ -368,13 +451,17 @@ mod tests {
         assert_eq!(facts.encode()[..], *b"\x04\x09version 1\n");
         let reload = CfgMessage::Reload { number: 9, proposal: None };
         assert_eq!(reload.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09");
-        let key = KeyProposal { wrapped: Bytes::from_static(b"secret"), allows_absent: true };
+        let key = KeyProposal { wrapped: Bytes::from_static(b"secret"), force: true };
         let rotation = CfgMessage::Reload { number: 9, proposal: Some(Proposal::Key(key)) };
         assert_eq!(rotation.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09\x01secret");
-        let file = Proposal::File(FileProposal { text: Bytes::from_static(b"[totem]"), base: [1, 2, 3] });
+        let file = Proposal::File(FileProposal {
+            text: Bytes::from_static(b"[totem]"),
+            base: [1, 2, 3],
+            force: true,
+        });
         let distribution = CfgMessage::Reload { number: 9, proposal: Some(file) };
         let base = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03";
-        let head = b"\x04\x02\0\0\0\0\0\0\0\x09\x02";
+        let head = b"\x04\x02\0\0\0\0\0\0\0\x09\x03";
         assert_eq!(distribution.encode()[..], [&head[..], base, b"[totem]"].concat());
 
         let head = b"\0\0\0\0\0\0\x01\x02\0\0\0\x03\0\0\0\x04\0\0\0\x05\0\0\0\0\0\0\0\x06";
@@ -387,7 +474,42 @@ mod tests {
         let lines = ["f:1:2: a".to_owned(), "f:3:4: b".to_owned()];
         assert_eq!(bad(&lines).encode()[..], [&b"\x04\x04"[..], head, b"f:1:2: a\nf:3:4: b\n"].concat());
 
-        let others = [pause, restart, answer, inspect, facts, reload, rotation, distribution];
+        let verdict = |verdict| CfgMessage::CheckVerdict { round: round(), verdict };
+        let no_quorum = verdict(CheckVerdict::NoQuorum("why".to_owned()));
+        assert_eq!(no_quorum.encode()[..], [&b"\x04\x05"[..], head, b"why"].concat());
+        let absent = verdict(CheckVerdict::Absent(vec![node(3)]));
+        assert_eq!(absent.encode()[..], [&b"\x04\x06"[..], head, b"\0\x01\0\0\0\x03"].concat());
+
+        let agreement = Some(Agreement { seq: 8, rep: 9, round: 10 });
+        let state = CfgMessage::State(MemberState {
+            settings: Digest::from_parts([1, 2, 3]),
+            key: Fingerprint(4),
+            stored_key: Fingerprint(5),
+            file: InstalledFile {
+                text: Bytes::new(),
+                version: 6,
+                digest: 7,
+                nodes: vec![node(11)],
+                agreement,
+            },
+        });
+        let numbers: Vec<u8> = (1..=7).flat_map(u64::to_be_bytes).collect();
+        let rest = b"\x01\0\0\0\0\0\0\0\x08\0\0\0\x09\0\0\0\x0a\0\x01\0\0\0\x0b";
+        assert_eq!(state.encode()[..], [&b"\x04\x07"[..], &numbers, rest].concat());
+
+        let others = [
+            pause,
+            restart,
+            answer,
+            inspect,
+            facts,
+            reload,
+            rotation,
+            distribution,
+            no_quorum,
+            absent,
+            state,
+        ];
         for message in others.into_iter().chain([kill, good, bad(&lines), bad(&[])]) {
             assert_eq!(CfgMessage::decode(&message.encode()), Ok(message));
         }
@@ -402,8 +524,8 @@ mod tests {
         }
         let decode = |bytes: &'static [u8]| CfgMessage::decode(&Bytes::from_static(bytes));
         assert_eq!(decode(b"\x04\x0f"), Err(CfgMessageError::UnknownKind(15)));
-        let later = b"\x04\x02\0\0\0\0\0\0\0\x09\x03what";
-        assert_eq!(decode(later), Ok(CfgMessage::Reload { number: 9, proposal: Some(Proposal::Unknown(3)) }));
+        let later = b"\x04\x02\0\0\0\0\0\0\0\x09\x04what";
+        assert_eq!(decode(later), Ok(CfgMessage::Reload { number: 9, proposal: Some(Proposal::Unknown(4)) }));
         assert_eq!(decode(&[4, 1, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1]), Err(CfgMessageError::NoNode));
     }
 

@@ -53,6 +53,11 @@ impl NodeTable {
         self.node
     }
 
+    /// The other nodes of the node list.
+    pub(super) fn peers(&self) -> Vec<NodeId> {
+        self.peers.keys().copied().collect()
+    }
+
     /// Replaces the list of nodes. A link keeps its state, even if it gets another address: it stays connected.
     pub(super) fn reconfigure(&mut self, addresses: &Addresses, links: &LinkSettings) {
         let before = std::mem::replace(self, Self::new(addresses, links));

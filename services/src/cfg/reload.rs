@@ -14,23 +14,23 @@
 //! during a round starts another round after it. That round serves all requests that were delivered until then, because
 //! it reads the files later than they were made. Clients of one node share a request in the same way.
 //!
-//! A round belongs to the ring that delivered the request, and ends with that ring. Each node then repeats its own
-//! request in the next ring. Verdicts are safe messages: a node that applies its file knows that all members hold all
-//! verdicts. If a node loses the others at exactly that moment, it may apply its file while they refuse, or the
-//! reverse. No number of rounds can exclude this. So the nodes compare their settings each time they form a ring (see
-//! [`Digest`](crate::node::settings::Digest)).
+//! A round belongs to the ring that delivered the request, and ends with that ring. Verdicts are safe messages: if one
+//! node applies its file, every member gets all verdicts, at the latest in the transitional configuration. So a node that
+//! lacks a verdict when the next ring begins knows that no node has applied anything, and repeats its request. A node
+//! that got the last one in the transitional configuration does not apply, and does not know whether others have. No
+//! number of rounds can exclude this; [`super::settlement`] deals with it.
 //!
 //! No node waits without limit. A node that cannot finish its check in time sends a negative verdict. A node that is
 //! lost ends the configuration, and with it the round.
 //!
 //! A request can carry a [`Proposal`]: a new cluster key (`corosyncctl key rotate`) or a new configuration file
-//! (`corosyncctl config`). Then each node stores that before its verdict, and uses it instead of its own file. Such a
-//! request has a round of its own, because it can be refused although all current files are valid. For example, a node that
-//! is absent would keep the old key, and could not rejoin.
+//! (`corosyncctl config`). It has a round of its own. Each node judges it when that round begins, before it stores
+//! anything: it needs quorum, and a key needs all listed nodes, unless it is forced. Then the node stores the proposal,
+//! and checks it instead of its own file.
 //!
 //! If a new configuration file lacks a member, that member is removed (`corosyncctl node remove`). It agrees, unless
-//! its clients want to be asked before it stops. At the last verdict it leaves, and the others install the new
-//! file. They apply it by a plain reload when it has left.
+//! its clients want to be asked before it stops. The others install the new file, and apply it by a plain reload when
+//! that member has lost its vote and left.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,9 +40,13 @@ use std::{
 use ipc::message::{ClientId, cfg::Command};
 use protocol::{Instant, NodeId, RingId};
 
-use super::message::{CfgMessage, CheckVerdict, RoundId};
+use super::{
+    message::{CfgMessage, CheckVerdict, RoundId},
+    settlement::{Goal, Unconfirmed},
+};
 use crate::node::{
     effect::{CheckId, Checked, Effect, Proposal},
+    installed_file::Agreement,
     outbox::Outbox,
     settings::{CommonSettings, ExecutiveSettings},
 };
@@ -61,9 +65,9 @@ const ABSENT: &str = "it is not in the ring, and could not rejoin with the old k
 const TOO_MANY: &str =
     "the new list lacks this node and at least half of the members: remove nodes one at a time";
 
-/// Why a request with a proposal is refused after a partition. Otherwise this node would change its configuration alone, and
-/// report success.
-const LOST_QUORUM: &str = "quorum was lost after the request: retry when the cluster has quorum";
+/// Why a proposal is refused without quorum.
+const NO_QUORUM: &str = "this partition has no quorum, and the absent nodes could make a conflicting change: start them, or \
+                         if they are certainly powered off, retry with --force, which gives quorum to the present nodes";
 
 /// A request is abandoned after membership changes have interrupted it this many times.
 const ATTEMPTS_MAX: u8 = 5;
@@ -75,25 +79,23 @@ pub(super) struct Reload {
     requests: u64,
     /// Number of checks started, for [`CheckId`].
     checks: u64,
+    /// Number of rounds in this ring. It is the same on all members.
+    rounds: u32,
     /// This node's request, until it is answered.
     asked: Option<PendingReload>,
     /// The clients of this node's next request. They arrived after the round for the current one began, or the current one
     /// has a proposal.
     next: Option<Vec<ClientId>>,
     round: Option<ReloadRound>,
-    /// Requests that were delivered during the round, by node.
+    /// Requests that were delivered and wait for a round, by node.
     queued: BTreeMap<NodeId, Delivered>,
     /// Members that the new node list lacks. The new configuration waits until one of them has left.
     leaving: BTreeSet<NodeId>,
-    /// They have agreed to leave, so they have no quorum afterwards.
-    leaving_agreed: bool,
     /// The members that have recorded that and have been in the ring since, ascending. The lowest one requests the reload
     /// that is due then.
     staying: Vec<NodeId>,
-    /// Whether the members have quorum.
-    quorate: bool,
-    /// Nodes outside of the ring may have quorum.
-    others_may_have_quorum: bool,
+    /// This node has requested that reload in this ring.
+    is_resumed: bool,
 }
 
 /// A request that was delivered.
@@ -115,15 +117,15 @@ struct PendingReload {
     progress: RequestProgress,
     /// How often it was sent.
     attempts: u8,
-    /// Whether quorum was lost since the request.
-    lost_quorum: bool,
+    /// Other nodes may have applied an earlier attempt.
+    is_in_doubt: bool,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum RequestProgress {
     /// Sent, or waiting for the next ring. It times out at `until`.
     Sent { until: Instant },
-    /// Delivered during the round of another request.
+    /// Delivered, and waiting for its round.
     Queued,
     /// The nodes check their files for it.
     Checking,
@@ -139,6 +141,10 @@ struct ReloadRound {
     served: BTreeMap<NodeId, u64>,
     proposal: Option<Proposal>,
     check: CheckId,
+    /// The agreement of the file that it proposes.
+    agreement: Agreement,
+    /// Its configuration is ending. Verdicts are still recorded, but decide nothing.
+    is_interrupted: bool,
     /// Verdict of each member, `None` until it is delivered.
     verdicts: BTreeMap<NodeId, Option<CheckVerdict>>,
     /// At this time the node sends a negative verdict, if its check is not finished. `None` after it has sent its
@@ -158,6 +164,8 @@ pub(super) struct Finished {
     /// The node that sent the request.
     pub(super) by: NodeId,
     pub(super) outcome: ReloadOutcome,
+    /// This node's command, if the members' reports must show its outcome. It has the clients then.
+    pub(super) unconfirmed: Option<Unconfirmed>,
 }
 
 /// Result of a reload.
@@ -167,10 +175,12 @@ pub(super) enum ReloadOutcome {
     Applied(Box<ExecutiveSettings>),
     /// All files are valid and agree, but their node list lacks these members. It applies when they have left.
     Postponed(BTreeSet<NodeId>),
-    /// All nodes agree to a new configuration file that lacks these members. They leave now, and then it applies.
-    Removed(BTreeSet<NodeId>),
     /// At least one file is not valid, or the files differ. Reasons by node.
     Refused(BTreeMap<NodeId, Vec<String>>),
+    /// The proposal needs more votes than the members have. The first node that says so, and its reason.
+    NoQuorum(NodeId, String),
+    /// The ring ended when all verdicts were good. This node has applied nothing, but others may have.
+    InDoubt,
     /// The membership changed repeatedly before all verdicts were delivered.
     Interrupted,
     /// The request was not delivered in time.
@@ -193,7 +203,7 @@ impl Reload {
             return false;
         }
         match &mut self.asked {
-            None => self.send(now, (client.into_iter().collect(), proposal), 1, out),
+            None => self.send(now, (client.into_iter().collect(), proposal), out),
             Some(_) if proposal.is_some() => return false,
             // The files are read later, so they already have what this client wants to apply.
             Some(asked) if asked.proposal.is_none() && asked.progress != RequestProgress::Checking => {
@@ -208,27 +218,27 @@ impl Reload {
         &mut self,
         now: Instant,
         (clients, proposal): (Vec<ClientId>, Option<Proposal>),
-        attempts: u8,
         out: &mut Outbox,
     ) {
-        self.requests += 1;
-        let (number, progress) = (self.requests, RequestProgress::Sent { until: now + ORDER_MAX });
-        self.asked = Some(PendingReload {
-            number,
-            proposal: proposal.clone(),
-            clients,
-            progress,
-            attempts,
-            lost_quorum: false,
-        });
-        out.messages.push_back(CfgMessage::Reload { number, proposal }.send());
+        let progress = RequestProgress::Interrupted;
+        let asked = PendingReload { number: 0, proposal, clients, progress, attempts: 0, is_in_doubt: false };
+        self.attempt(now, asked, out);
     }
 
-    /// Sends the request that has waited for the end of the last one.
-    fn send_next(&mut self, now: Instant, out: &mut Outbox) {
+    fn attempt(&mut self, now: Instant, asked: PendingReload, out: &mut Outbox) {
+        self.requests += 1;
+        let (number, progress) = (self.requests, RequestProgress::Sent { until: now + ORDER_MAX });
+        out.messages.push_back(CfgMessage::Reload { number, proposal: asked.proposal.clone() }.send());
+        self.asked = Some(PendingReload { number, progress, attempts: asked.attempts + 1, ..asked });
+    }
+
+    /// Ends this node's request, and sends the one that has waited for that.
+    fn finish(&mut self, now: Instant, out: &mut Outbox) -> Option<PendingReload> {
+        let asked = self.asked.take();
         if let Some(clients) = self.next.take() {
-            self.send(now, (clients, None), 1, out);
+            self.send(now, (clients, None), out);
         }
+        asked
     }
 
     /// Removes a client that has disconnected. Its reload continues.
@@ -237,28 +247,12 @@ impl Reload {
         lists.into_iter().flatten().for_each(|clients| clients.retain(|other| *other != client));
     }
 
-    /// Handles a delivered request: starts a round, or queues the request during one. `ring` is the current ring with
-    /// its members; `None` if its configuration is ending.
-    pub(super) fn on_request(
-        &mut self,
-        now: Instant,
-        (by, request): (NodeId, Delivered),
-        ring: Option<(RingId, &[NodeId])>,
-        me: NodeId,
-        out: &mut Outbox,
-    ) {
-        let (progress, starts) = match (&ring, &self.round) {
-            (None, _) => (RequestProgress::Interrupted, false),
-            (Some(_), Some(_)) => (RequestProgress::Queued, false),
-            (Some(_), None) => (RequestProgress::Checking, true),
-        };
+    /// Queues a delivered request for [`Self::begin`]. `is_current`: the ring is synchronised, and not ending.
+    pub(super) fn on_request(&mut self, (by, request): (NodeId, Delivered), is_current: bool, me: NodeId) {
         if let Some(asked) = self.asked.as_mut().filter(|asked| by == me && asked.number == request.number) {
-            asked.progress = progress;
+            asked.progress = if is_current { RequestProgress::Queued } else { RequestProgress::Interrupted };
         }
-        if let (Some((ring, members)), true) = (ring, starts) {
-            let served = (BTreeMap::from([(by, request.number)]), request.proposal);
-            self.begin(now, ring, members, served, (me, out));
-        } else if progress == RequestProgress::Queued {
+        if is_current {
             self.queued.insert(by, request);
         }
     }
@@ -276,61 +270,84 @@ impl Reload {
         }
     }
 
-    /// Starts a round that serves these requests, at least one.
-    fn begin(
+    /// Starts a round if there is none and requests wait. `listed`: the nodes of the active configuration. `objection`
+    /// gives further reasons to refuse a node's proposal.
+    pub(super) fn begin(
         &mut self,
         now: Instant,
-        ring: RingId,
-        members: &[NodeId],
-        (served, proposal): (BTreeMap<NodeId, u64>, Option<Proposal>),
+        (ring, members): (RingId, &[NodeId]),
+        (quorate, listed): (bool, &[NodeId]),
+        objection: impl Fn(NodeId, &Proposal) -> Option<CheckVerdict>,
         (me, out): (NodeId, &mut Outbox),
     ) {
+        if self.round.is_some() {
+            return;
+        }
+        let (served, proposal) = self.take_queued();
         let Some((&by, &number)) = served.first_key_value() else { return };
-        // This node's clients were told that their request has failed, so it must not be applied for them alone.
         let own = served.get(&me).copied();
-        let is_given_up =
-            served.len() == 1 && own.is_some() && self.asked.as_ref().map(|asked| asked.number) != own;
+        let asked = self.asked.as_mut().filter(|asked| Some(asked.number) == own);
+        // This node's clients were told that their request has failed, so it must not be applied for them alone.
+        let is_given_up = served.len() == 1 && own.is_some() && asked.is_none();
+        asked.into_iter().for_each(|asked| asked.progress = RequestProgress::Checking);
         self.checks += 1;
-        let check = CheckId(self.checks);
-        self.round = Some(ReloadRound {
+        self.rounds = self.rounds.saturating_add(1);
+        let (check, agreement) = (CheckId(self.checks), Agreement::new(ring, self.rounds));
+        let round = self.round.insert(ReloadRound {
             id: RoundId { ring, by, number },
             served,
             proposal: proposal.clone(),
             check,
+            agreement,
+            is_interrupted: false,
             verdicts: members.iter().map(|&member| (member, None)).collect(),
             until: Some(now + CHECK_MAX),
             settings: None,
         });
-        let asked = self.asked.as_ref().filter(|asked| own == Some(asked.number));
+        let bad = |line: &str| Some(CheckVerdict::Bad(vec![line.to_owned()]));
         let refusal = match &proposal {
-            Some(_) if asked.is_some_and(|asked| asked.lost_quorum) => LOST_QUORUM,
-            _ if is_given_up => "the request was delivered after its timeout",
+            _ if is_given_up => bad("the request was delivered after its timeout"),
+            None => None,
             Some(Proposal::Unknown(_)) => {
-                "this node's version does not support the proposed change: upgrade it first"
+                bad("this node's version does not support the proposed change: upgrade it first")
             }
-            _ => "",
+            Some(proposal) if !quorate && !proposal.is_forced() => {
+                Some(CheckVerdict::NoQuorum(NO_QUORUM.to_owned()))
+            }
+            Some(proposal) => round.absent(listed).or_else(|| objection(by, proposal)),
         };
-        if !refusal.is_empty() {
-            return self.speak(CheckVerdict::Bad(vec![refusal.to_owned()]), out);
+        if let Some(verdict) = refusal {
+            return self.speak(verdict, out);
         }
         out.effects.push_back(match proposal {
             Some(Proposal::Key(key)) => Effect::CheckKey(check, key),
-            Some(Proposal::File(file)) => Effect::CheckFile(check, file),
+            Some(Proposal::File(file)) => Effect::CheckFile(check, file, agreement),
             Some(Proposal::Unknown(_)) | None => Effect::Check(check),
         });
     }
 
-    /// Sends this node's verdict after the check. A result that comes after [`CHECK_MAX`] is ignored.
-    pub(super) fn on_checked(&mut self, check: CheckId, checked: Checked, out: &mut Outbox) {
+    /// Sends this node's verdict after the check. A result that comes after [`CHECK_MAX`] is ignored. `obstacle`: why the
+    /// votes of the checked file cannot take effect in this ring.
+    pub(super) fn on_checked(
+        &mut self,
+        check: CheckId,
+        checked: Checked,
+        obstacle: Option<String>,
+        out: &mut Outbox,
+    ) {
         let Some(round) = self.round.as_mut().filter(|round| round.check == check && round.until.is_some())
         else {
             return;
         };
+        // The votes of a file that is already on the disks wait instead.
+        let obstacle =
+            obstacle.filter(|_| matches!(&round.proposal, Some(Proposal::File(file)) if !file.force));
         let verdict = match checked {
             Checked::Good(settings) => {
                 let common = CommonSettings::of(&settings);
                 round.settings = Some(settings);
-                CheckVerdict::Good(common)
+                let refusal = obstacle.map(CheckVerdict::NoQuorum).or_else(|| round.absent(&common.nodes));
+                refusal.unwrap_or(CheckVerdict::Good(common))
             }
             Checked::Bad(lines) => CheckVerdict::Bad(lines),
             // This node agrees to be removed.
@@ -339,7 +356,7 @@ impl Reload {
         self.speak(verdict, out);
     }
 
-    /// Records a delivered verdict. The last one ends the round, and starts one for the requests that came during it.
+    /// Records a delivered verdict. The last one ends the round, unless its configuration is ending.
     pub(super) fn on_verdict(
         &mut self,
         now: Instant,
@@ -349,69 +366,44 @@ impl Reload {
         out: &mut Outbox,
     ) -> Option<Finished> {
         let round = self.round.as_mut().filter(|round| round.id == id)?;
-        let index = round.verdicts.get_mut(&sender).filter(|index| index.is_none())?;
-        *index = Some(verdict);
-        if round.verdicts.values().any(Option::is_none) {
-            return None;
-        }
+        *round.verdicts.get_mut(&sender).filter(|index| index.is_none())? = Some(verdict);
+        let outcome = round.outcome().filter(|_| !round.is_interrupted)?;
         let round = self.round.take()?;
-        let (check, served, has_proposal) = (round.check, round.served.clone(), round.proposal.is_some());
-        let quorum = round.settings.as_ref().and_then(|settings| settings.quorum.as_ref());
-        let listed = quorum.cloned();
-        let members: Vec<NodeId> = round.verdicts.keys().copied().collect();
-        let outcome = round.outcome();
         out.effects.push_back(match &outcome {
-            ReloadOutcome::Applied(_) => Effect::Apply(check),
-            ReloadOutcome::Removed(leaving) if leaving.contains(&me) => Effect::Retire { by: id.by },
-            ReloadOutcome::Removed(_) => Effect::KeepFile(check),
-            _ => Effect::DropCheck(check),
+            ReloadOutcome::Applied(_) => Effect::Apply(round.check),
+            ReloadOutcome::Postponed(leaving) if !leaving.contains(&me) => Effect::KeepFile(round.check),
+            _ => Effect::DropCheck(round.check),
         });
         match &outcome {
-            ReloadOutcome::Postponed(leaving) | ReloadOutcome::Removed(leaving) => {
+            ReloadOutcome::Postponed(leaving) => {
                 self.leaving.clone_from(leaving);
-                self.leaving_agreed = matches!(outcome, ReloadOutcome::Removed(_));
-                out.postponed = listed.filter(|_| !leaving.contains(&me));
-                self.staying = members.iter().copied().filter(|node| !leaving.contains(node)).collect();
+                let quorum = round.settings.as_ref().and_then(|settings| settings.quorum.as_ref());
+                out.postponed = quorum.filter(|_| !leaving.contains(&me)).cloned();
+                self.staying =
+                    round.verdicts.keys().copied().filter(|node| !leaving.contains(node)).collect();
             }
             ReloadOutcome::Applied(_) => self.leaving.clear(),
             // A node list that waits for a member is in the files. A refused one is not.
-            _ if has_proposal => {}
-            _ => self.leaving.retain(|node| members.contains(node)),
+            _ if round.proposal.is_some() => {}
+            _ => self.leaving.retain(|node| round.verdicts.contains_key(node)),
         }
-        let own = served.get(&me).copied();
-        let asked = self.asked.take_if(|asked| Some(asked.number) == own);
-        if asked.is_some() {
-            self.send_next(now, out);
-        }
-        let queued = self.take_queued();
-        let own = queued.0.get(&me).copied();
-        if let Some(asked) = self.asked.as_mut().filter(|asked| Some(asked.number) == own) {
-            asked.progress = RequestProgress::Checking;
-        }
-        self.begin(now, id.ring, &members, queued, (me, out));
-        Some(Finished::new(asked, id.by, outcome))
+        let asked = if self.is_served(&round, me) { self.finish(now, out) } else { None };
+        Some(Finished::new(asked, id.by, outcome, Some(&round)))
     }
 
-    /// Whether the current members have quorum, and whether others may have it.
-    pub(super) fn set_quorum(&mut self, quorate: bool, others: bool) {
-        self.others_may_have_quorum = others;
-        if std::mem::replace(&mut self.quorate, quorate) && !quorate {
-            self.asked.iter_mut().for_each(|asked| asked.lost_quorum = true);
-        }
+    fn is_served(&self, round: &ReloadRound, me: NodeId) -> bool {
+        self.asked.as_ref().is_some_and(|asked| round.served.get(&me) == Some(&asked.number))
     }
 
-    /// Ends the round, because the configuration of the ring ends. This node repeats its own request in the next ring.
+    /// The configuration of the ring ends, so the round decides nothing any more.
     pub(super) fn interrupt(&mut self, out: &mut Outbox) {
-        if let Some(round) = self.round.take() {
+        if let Some(round) = self.round.as_mut().filter(|round| !round.is_interrupted) {
+            (round.is_interrupted, round.until) = (true, None);
             out.effects.push_back(Effect::DropCheck(round.check));
         }
         self.queued.clear();
         // A request that was not delivered yet is still in transit.
-        if let Some(asked) = self
-            .asked
-            .as_mut()
-            .filter(|asked| [RequestProgress::Queued, RequestProgress::Checking].contains(&asked.progress))
-        {
+        if let Some(asked) = self.asked.as_mut().filter(|asked| asked.until().is_none()) {
             asked.progress = RequestProgress::Interrupted;
             if asked.proposal.is_none() {
                 asked.clients.extend(self.next.take().into_iter().flatten());
@@ -419,38 +411,48 @@ impl Reload {
         }
     }
 
-    /// A ring with these members is complete: repeats an interrupted request. If a member has left that the postponed
-    /// node list lacks, another reload is due, unless that member may have quorum elsewhere. `survivors`: the members
-    /// that have been in the ring since the last call.
+    /// A ring is complete: repeats an interrupted request. `survivors`: the members that have been in the ring since the last
+    /// call.
     pub(super) fn resume(
         &mut self,
         now: Instant,
-        (members, survivors): (&[NodeId], &[NodeId]),
+        survivors: &[NodeId],
         me: NodeId,
         out: &mut Outbox,
     ) -> Option<Finished> {
-        // Both stay until a round has ended: the member that requests the reload may be lost before that.
-        let has_left = self.leaving.iter().any(|node| !members.contains(node));
         self.staying.retain(|node| survivors.contains(node));
-        let mut finished = None;
-        if let Some(asked) = self.asked.take_if(|asked| asked.progress == RequestProgress::Interrupted) {
-            if asked.proposal.is_some() && asked.lost_quorum {
-                self.send_next(now, out);
-                let reasons = BTreeMap::from([(me, vec![LOST_QUORUM.to_owned()])]);
-                finished = Some(Finished::new(Some(asked), me, ReloadOutcome::Refused(reasons)));
-            } else if asked.attempts == ATTEMPTS_MAX {
-                self.send_next(now, out);
-                finished = Some(Finished::new(Some(asked), me, ReloadOutcome::Interrupted));
-            } else {
-                self.send(now, (asked.clients, asked.proposal), asked.attempts + 1, out);
-            }
-        }
-        // Also after a repeated request, because that can be refused.
-        let may_apply = self.leaving_agreed || !self.others_may_have_quorum;
-        if has_left && may_apply && self.staying.first() == Some(&me) {
+        (self.rounds, self.is_resumed) = (0, false);
+        let round = self.round.take().filter(|round| self.is_served(round, me));
+        let asked = self.asked.as_mut().filter(|asked| asked.progress == RequestProgress::Interrupted)?;
+        asked.is_in_doubt |=
+            round.as_ref().and_then(ReloadRound::outcome).is_some_and(|outcome| outcome.is_good());
+        // Nodes that have applied a proposal would refuse it the second time.
+        let outcome = if asked.is_in_doubt && asked.proposal.is_some() {
+            ReloadOutcome::InDoubt
+        } else if asked.attempts == ATTEMPTS_MAX {
+            ReloadOutcome::Interrupted
+        } else {
+            let asked = self.asked.take()?;
+            self.attempt(now, asked, out);
+            return None;
+        };
+        Some(Finished::new(self.finish(now, out), me, outcome, round.as_ref()))
+    }
+
+    /// Requests the reload that applies a postponed node list, if a member that it lacks has left. A node that is still a
+    /// voter must be able to return, so it stays in the list.
+    pub(super) fn apply_postponed(
+        &mut self,
+        now: Instant,
+        members: &[NodeId],
+        is_voter: impl Fn(NodeId) -> bool,
+        (me, out): (NodeId, &mut Outbox),
+    ) {
+        // `leaving` stays until a round has ended: the member that requests the reload may be lost before that.
+        let has_left = self.leaving.iter().any(|&node| !members.contains(&node) && !is_voter(node));
+        if has_left && self.staying.first() == Some(&me) && !std::mem::replace(&mut self.is_resumed, true) {
             self.ask(now, None, None, out);
         }
-        finished
     }
 
     /// Handles an expired check or request.
@@ -460,10 +462,8 @@ impl Reload {
                 format!("this node could not check its configuration within {} s", CHECK_MAX.as_secs());
             self.speak(CheckVerdict::Bad(vec![line]), out);
         }
-        let is_late = |asked: &mut PendingReload| asked.until().is_some_and(|until| until <= now);
-        let asked = self.asked.take_if(is_late)?;
-        self.send_next(now, out);
-        Some(Finished::new(Some(asked), me, ReloadOutcome::GivenUp))
+        self.asked.as_ref()?.until().filter(|until| *until <= now)?;
+        Some(Finished::new(self.finish(now, out), me, ReloadOutcome::GivenUp, None))
     }
 
     /// When to call [`Self::handle_timeout`] next.
@@ -483,13 +483,42 @@ impl Reload {
 
 impl Finished {
     /// `asked`: this node's request that has this outcome, if it is one of its own.
-    fn new(asked: Option<PendingReload>, by: NodeId, outcome: ReloadOutcome) -> Self {
+    fn new(
+        mut asked: Option<PendingReload>,
+        by: NodeId,
+        outcome: ReloadOutcome,
+        round: Option<&ReloadRound>,
+    ) -> Self {
+        let may_be_applied = outcome.is_good() || matches!(outcome, ReloadOutcome::InDoubt);
+        let unconfirmed = asked.as_mut().zip(round).filter(|_| may_be_applied).and_then(|(asked, round)| {
+            let proposal = asked.proposal.as_ref()?;
+            let goal = match proposal {
+                Proposal::Key(_) => Goal::Key(round.settings.as_ref()?.links.cluster_key()),
+                _ => Goal::File(round.agreement),
+            };
+            let (clients, force) = (std::mem::take(&mut asked.clients), proposal.is_forced());
+            Some(Unconfirmed { clients, goal, ring: round.id.ring, force, has_forced: false })
+        });
+        let is_in_doubt = !outcome.is_good() && asked.as_ref().is_some_and(|asked| asked.is_in_doubt);
+        let outcome = if is_in_doubt { ReloadOutcome::InDoubt } else { outcome };
         let command = match asked.as_ref().and_then(|asked| asked.proposal.as_ref()) {
             Some(Proposal::Key(_)) => Command::RotateKey,
             Some(Proposal::File(_)) => Command::ReplaceConfig,
             Some(Proposal::Unknown(_)) | None => Command::ReloadConfig,
         };
-        Self { clients: asked.map(|asked| asked.clients).unwrap_or_default(), command, by, outcome }
+        Self {
+            clients: asked.map(|asked| asked.clients).unwrap_or_default(),
+            command,
+            by,
+            outcome,
+            unconfirmed,
+        }
+    }
+}
+
+impl ReloadOutcome {
+    fn is_good(&self) -> bool {
+        matches!(self, Self::Applied(_) | Self::Postponed(_))
     }
 }
 
@@ -503,28 +532,37 @@ impl PendingReload {
 }
 
 impl ReloadRound {
-    /// Evaluates the verdicts. All members reach the same result, because they have the same verdicts. Each then applies its
-    /// own settings.
-    fn outcome(self) -> ReloadOutcome {
+    /// Evaluates the verdicts; `None` while one is missing. All members reach the same result, because they have the same
+    /// verdicts. Each then applies its own settings.
+    fn outcome(&self) -> Option<ReloadOutcome> {
+        if self.verdicts.values().any(Option::is_none) {
+            return None;
+        }
         let leaving = self.leaving();
-        let objects = |node: &NodeId| matches!(self.verdicts.get(node), Some(Some(CheckVerdict::Bad(_))));
-        match &self.proposal {
-            _ if leaving.is_empty() => {}
-            None => return ReloadOutcome::Postponed(leaving),
+        let agrees = |node: &NodeId| matches!(self.verdicts.get(node), Some(Some(CheckVerdict::Good(_))));
+        let is_postponed = match &self.proposal {
+            None => true,
             // All nodes have the same file, so the verdicts of those that leave count, too.
-            Some(Proposal::File(_)) if !leaving.iter().any(objects) => {
-                return ReloadOutcome::Removed(leaving);
-            }
-            Some(_) => {}
+            Some(Proposal::File(_)) => leaving.iter().all(agrees),
+            Some(_) => false,
+        };
+        if is_postponed && !leaving.is_empty() {
+            return Some(ReloadOutcome::Postponed(leaving));
         }
         let is_unlisted = |verdict: &&Option<CheckVerdict>| matches!(verdict, Some(CheckVerdict::Good(common)) if common.nodes.is_empty());
         let are_too_many = 2 * self.verdicts.values().filter(is_unlisted).count() > self.verdicts.len();
-        let mut reasons = self.absent();
-        let mut first: Option<(NodeId, CommonSettings)> = None;
-        for (node, verdict) in self.verdicts {
-            match (verdict, &first) {
+        let mut reasons = BTreeMap::new();
+        let mut first: Option<(NodeId, &CommonSettings)> = None;
+        for (&node, verdict) in &self.verdicts {
+            match (verdict, first) {
+                (Some(CheckVerdict::NoQuorum(reason)), _) => {
+                    return Some(ReloadOutcome::NoQuorum(node, reason.clone()));
+                }
+                (Some(CheckVerdict::Absent(nodes)), _) => {
+                    reasons.extend(nodes.iter().map(|&node| (node, vec![ABSENT.to_owned()])));
+                }
                 (Some(CheckVerdict::Bad(lines)), _) => {
-                    reasons.insert(node, lines);
+                    reasons.insert(node, lines.clone());
                 }
                 (Some(CheckVerdict::Good(common)), _) if common.nodes.is_empty() => {
                     // Otherwise another node has refused the file, and has its reasons.
@@ -533,29 +571,24 @@ impl ReloadRound {
                     }
                 }
                 (Some(CheckVerdict::Good(common)), None) => first = Some((node, common)),
-                (Some(CheckVerdict::Good(common)), Some((other, expected))) if common != *expected => {
-                    reasons.insert(node, common.differences(*other, expected));
+                (Some(CheckVerdict::Good(common)), Some((other, expected))) if common != expected => {
+                    reasons.insert(node, common.differences(other, expected));
                 }
                 (Some(CheckVerdict::Good(_)) | None, _) => {}
             }
         }
-        match self.settings {
-            Some(settings) if reasons.is_empty() => ReloadOutcome::Applied(settings),
+        Some(match &self.settings {
+            Some(settings) if reasons.is_empty() => ReloadOutcome::Applied(settings.clone()),
             _ => ReloadOutcome::Refused(reasons),
-        }
+        })
     }
 
-    /// The nodes that would miss a new cluster key, each with the reason why they must not.
-    fn absent(&self) -> BTreeMap<NodeId, Vec<String>> {
-        if !matches!(&self.proposal, Some(Proposal::Key(key)) if !key.allows_absent) {
-            return BTreeMap::new();
-        }
-        let listed = self.verdicts.values().filter_map(|verdict| match verdict {
-            Some(CheckVerdict::Good(common)) => Some(&common.nodes),
-            _ => None,
-        });
-        let absent = listed.flatten().filter(|node| !self.verdicts.contains_key(node));
-        absent.map(|&node| (node, vec![ABSENT.to_owned()])).collect()
+    /// The refusal of a new cluster key that some of these nodes would miss.
+    fn absent(&self, listed: &[NodeId]) -> Option<CheckVerdict> {
+        let absent: Vec<NodeId> =
+            listed.iter().filter(|node| !self.verdicts.contains_key(node)).copied().collect();
+        let needs_all = matches!(&self.proposal, Some(Proposal::Key(key)) if !key.force);
+        (needs_all && !absent.is_empty()).then_some(CheckVerdict::Absent(absent))
     }
 
     /// The members that the new node list lacks. Tools often change the files of the other nodes only, so the verdicts

@@ -7,7 +7,10 @@ use protocol::{NodeId, RingSeq, links::LinkAddress};
 pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
 use crate::{
     event::{EventPosition, NodeEvent},
-    node::settings::ExecutiveSettings,
+    node::{
+        installed_file::{Agreement, InstalledFile},
+        settings::ExecutiveSettings,
+    },
 };
 
 /// A datagram from the network. It is decrypted in place.
@@ -50,8 +53,8 @@ pub enum Done {
 pub struct KeyProposal {
     /// The key, encrypted with the current one: see [`ClusterSecret::wrap_key`](protocol::crypto::ClusterSecret::wrap_key).
     pub wrapped: Bytes,
-    /// Whether nodes of the node list may be absent. They keep the old key.
-    pub allows_absent: bool,
+    /// The administrator has declared that the absent nodes are off. They keep the old key.
+    pub force: bool,
 }
 
 /// A new configuration file that is proposed to all nodes.
@@ -62,6 +65,8 @@ pub struct FileProposal {
     /// The [`common_digest`](crate::executive::ExecutiveSettings::common_digest) of the proposing node. The text was made
     /// from that node's file.
     pub base: [u64; 3],
+    /// The administrator has declared that the absent nodes are off.
+    pub force: bool,
 }
 
 /// A change that a reload distributes, so that all nodes have it before any of them uses it.
@@ -73,6 +78,16 @@ pub enum Proposal {
     File(FileProposal),
     /// A kind of proposal from a later version. This node refuses the reload.
     Unknown(u8),
+}
+
+impl Proposal {
+    /// Whether the administrator has declared that the absent nodes are off.
+    pub(crate) fn is_forced(&self) -> bool {
+        matches!(
+            self,
+            Self::Key(KeyProposal { force: true, .. }) | Self::File(FileProposal { force: true, .. })
+        )
+    }
 }
 
 /// Identifies a check of the configuration. Numbers are unique within one incarnation.
@@ -252,20 +267,20 @@ pub enum Effect {
     /// [`Executive::propose_key`](crate::Executive::propose_key) before the result.
     CheckKey(CheckId, KeyProposal),
     /// Check the text of a proposed configuration file, as [`Check`](Self::Check) does with the current
-    /// file, and store it beside that file before the result is submitted.
-    CheckFile(CheckId, FileProposal),
-    /// Put the text of this check into the configuration file, but do not apply it yet. A reload follows, and must find
-    /// it.
+    /// file, and store it beside that file before the result is submitted. If it is installed, it has this agreement.
+    CheckFile(CheckId, FileProposal, Agreement),
+    /// Put the text of this check into the configuration file, unless it is from there, but do not apply it yet. Then call
+    /// [`Executive::keep_file`](crate::Executive::keep_file). A reload follows, and must find it.
     KeepFile(CheckId),
     /// This node was removed from the cluster by a new configuration file, and is leaving. Before the daemon exits, move
     /// its own file away, so that the node does not start again with it.
-    Retire {
-        /// The node on which that was requested.
-        by: NodeId,
-    },
-    /// Another node has a newer configuration file: check its text, put it into this node's file, and then call
-    /// [`Executive::reload`](crate::Executive::reload). If it is invalid, log why.
-    TakeFile(Bytes),
+    Retire,
+    /// Another node has an agreed file of a higher rank. Check its text. If the file on the disk
+    /// [yields to](InstalledFile::yields_to) it, write text and agreement, and then call
+    /// [`Executive::reload`](crate::Executive::reload). If not, log why.
+    TakeFile(Bytes, Agreement),
+    /// A quorate ring has agreed on this node's file: store the agreement with the digest.
+    RecordAgreement(InstalledFile),
     /// Let a new machine join, or revoke that, and answer the client with
     /// [`Command::Invite`](ipc::message::cfg::Command).
     Invite(ClientId, Invitation),
@@ -274,13 +289,15 @@ pub enum Effect {
         /// The client.
         client: ClientId,
         /// To be copied into the [`KeyProposal`].
-        allows_absent: bool,
+        force: bool,
     },
     /// The key of the last [`Effect::CheckKey`], or the one that was found stored at the start, is in use: replace the key
-    /// file. Then pass the settings to [`Executive::adopt_key`](crate::Executive::adopt_key).
+    /// file, and then call [`Executive::keep_file`](crate::Executive::keep_file). Pass the settings to
+    /// [`Executive::adopt_key`](crate::Executive::adopt_key) at once.
     KeyAdopted,
     /// Apply the daemon's part of a configuration that was checked. The executive's own part has changed already. If the
-    /// check was for a new cluster key or a new configuration file, replace that file.
+    /// check was for a new cluster key or a new configuration file, replace that file. In any case, then call
+    /// [`Executive::keep_file`](crate::Executive::keep_file).
     Apply(CheckId),
     /// The result of this check is not needed any more.
     DropCheck(CheckId),

@@ -13,6 +13,7 @@ use crate::{
     event::NodeEvent,
     node::{
         effect::{DisconnectCause, Effect},
+        installed_file::InstalledFile,
         settings::ExecutiveSettings,
     },
 };
@@ -126,6 +127,8 @@ pub(crate) struct Outbox {
     pub(crate) reconfigure: Option<Box<ExecutiveSettings>>,
     /// The voter set of a configuration file that is applied when some nodes have stopped.
     pub(crate) postponed: Option<votes::Settings>,
+    /// This node's file, which a quorate ring has agreed on just now.
+    pub(crate) agreed: Option<InstalledFile>,
     /// The wait for a paused member starts or ends.
     pub(crate) pause: Option<ExpectedPause>,
     /// Clients that were disconnected. The server reports nothing more of them, so the node must forget them itself.

@@ -200,11 +200,11 @@ fn cfg_requests() -> [cfg::Request; 18] {
         cfg::Request::NodeStatusGet { nodeid: 1, version: 1 },
         cfg::Request::TrackStart { flags: 0 },
         cfg::Request::TrackStop,
-        cfg::Request::RotateKey { allows_absent: true },
+        cfg::Request::RotateKey { force: true },
         cfg::Request::Inspect,
         cfg::Request::ExpectPause { nodeid: 1, seconds: 30 },
         cfg::Request::RestartNode { nodeid: 1 },
-        cfg::Request::ReplaceConfig { text: Bytes::from_static(b"[totem]") },
+        cfg::Request::ReplaceConfig { text: Bytes::from_static(b"[totem]"), force: false },
         cfg::Request::Invite(cfg::Invitation {
             seconds: 9,
             secret: cfg::InvitationSecret::default(),

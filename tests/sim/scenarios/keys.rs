@@ -42,8 +42,8 @@ fn reload(world: &mut World, name: &str) {
 }
 
 /// Starts a change to a key that this node draws.
-fn rotate(world: &mut World, name: &str, allows_absent: bool) {
-    let refused = world.ask(name, Request::Cfg(cfg::Request::RotateKey { allows_absent }));
+fn rotate(world: &mut World, name: &str, force: bool) {
+    let refused = world.ask(name, Request::Cfg(cfg::Request::RotateKey { force }));
     assert!(refused.is_none(), "{refused:?}");
 }
 

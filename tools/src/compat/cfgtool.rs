@@ -200,6 +200,10 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
     writeln!(io::stdout(), "Reloading corosync.conf...")?;
     cfg.reload().map_err(|error| {
         let refused = failure(daemon, "Could not reload configuration", &error);
+        if matches!(error, Error::Service(CsError::Interrupt)) {
+            let message = format!("{}\nOther nodes may have applied it: reload again.", refused.message);
+            return Failure { message, ..refused };
+        }
         if !matches!(error, Error::Service(CsError::InvalidParam)) {
             return refused;
         }
@@ -208,6 +212,10 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
         let message = format!("{}\n{}", refused.message, last_reload::listed(&refusals));
         Failure { message: message.trim_end().to_owned(), ..refused }
     })?;
+    // The reload has succeeded, whatever this finds.
+    if let Ok(Some(waiting)) = daemon.cmap().and_then(|map| last_reload::votes_wait_for(&map)) {
+        crate::say(&format!("The new votes are not in effect yet: {waiting}"));
+    }
     writeln!(io::stdout(), "Done")?;
     Ok(0)
 }

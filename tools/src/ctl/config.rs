@@ -18,7 +18,7 @@ use config::edit::{ConfigText, EditError, ListedNode};
 use corosync_client::{CsError, Error, cmap};
 use serde_json::json;
 
-use super::{Exit, print, snapshot, snapshot::Snapshot, tell_refusals};
+use super::{Exit, await_quorum, print, snapshot::Snapshot, tell_applied, tell_failure};
 use crate::{
     Failure,
     local_daemon::Daemon,
@@ -54,27 +54,11 @@ pub(crate) enum Config {
 /// The `--force` option of commands that need quorum.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct Force {
-    /// Apply the change without quorum. Only safe if the missing nodes are known to be powered off.
+    /// Declare that the absent nodes are powered off. The change then needs no quorum, and the present nodes get it. If an
+    /// absent node still runs, this can cause split brain.
     #[arg(id = "force", long = "force")]
     pub(crate) is_set: bool,
 }
-
-impl Force {
-    /// Checks that this partition may change the configuration.
-    fn check(self, daemon: &Daemon) -> Result<(), Failure> {
-        if self.is_set || daemon.quorum()?.quorate()? {
-            return Ok(());
-        }
-        Err(Failure::with_code(
-            "this partition has no quorum, and the missing nodes could make a conflicting change: nothing has changed. If \
-             they are known to be powered off, retry with --force",
-            Exit::NotQuorate as u8,
-        ))
-    }
-}
-
-/// How long the daemon may take to install a new file.
-const INSTALL_MAX: Duration = Duration::from_secs(3);
 
 /// How long a removed node may take to leave.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
@@ -114,6 +98,8 @@ pub(super) struct File {
     node: u32,
     /// The daemon's active node list.
     running: Nodes,
+    /// The node that the change removes.
+    pub(super) removed: Option<u32>,
 }
 
 impl File {
@@ -128,32 +114,24 @@ impl File {
             Ok(_) | Err(Error::Service(CsError::NotExist)) => 0,
             Err(error) => return Err(error.into()),
         };
-        // After a change, the daemon uses the new text a moment before it is in the file.
-        let (node, until) = (daemon.cfg()?.local_get()?, Instant::now() + INSTALL_MAX);
-        let running = nodes(&map)?;
-        loop {
-            let text = config::text_of(&path)
-                .map_err(|error| Failure::new(format_args!("cannot read {}: {error}", path.display())))?;
-            let text = ConfigText::new(&text, &path).map_err(refused)?;
-            if text.version() >= version {
-                return Ok(Self { path, before: text.clone(), text, version, node, running });
-            }
-            if Instant::now() >= until {
-                // Editing this text would revert later changes on all nodes, and remove the nodes that it lacks.
-                return Err(Failure::with_code(
-                    format_args!(
-                        "{} has config_version {}, but the cluster uses version {version}: the file is outdated, and \
-                         nothing has changed. Copy the file from another node. To revert to the older file, put it on all \
-                         nodes and \
-                         run `corosyncctl reload`",
-                        path.display(),
-                        text.version()
-                    ),
-                    Exit::Config as u8,
-                ));
-            }
-            thread::sleep(Duration::from_millis(10));
+        let text = config::text_of(&path)
+            .map_err(|error| Failure::new(format_args!("cannot read {}: {error}", path.display())))?;
+        let text = ConfigText::new(&text, &path).map_err(refused)?;
+        if text.version() < version {
+            // Editing this text would revert later changes on all nodes, and remove the nodes that it lacks.
+            return Err(Failure::with_code(
+                format_args!(
+                    "{} has config_version {}, but the cluster uses version {version}: the file is outdated, and nothing \
+                     has changed. Retry if another change is in progress, or copy the file from another node. To revert \
+                     to the older file, put it on all nodes and run `corosyncctl reload`",
+                    path.display(),
+                    text.version()
+                ),
+                Exit::Config as u8,
+            ));
         }
+        let (node, running) = (daemon.cfg()?.local_get()?, nodes(&map)?);
+        Ok(Self { path, before: text.clone(), text, version, node, running, removed: None })
     }
 
     /// The index and id of a node in the list, looked up by name or id.
@@ -190,56 +168,31 @@ impl File {
         listed.nodeid.or_else(computed)
     }
 
-    /// Checks that the file lists all members, at least with this change. Otherwise the change would also remove those that it
-    /// lacks. A node that was removed just now may still be leaving.
-    fn check_members(&self, daemon: &Daemon) -> Result<(), Failure> {
-        let both = [self.before.nodes(), self.text.nodes()].concat();
-        let listed: Vec<Option<u32>> = both.iter().map(|node| self.number(node)).collect();
-        let lacking: Vec<u32> =
-            self.running.keys().copied().filter(|nodeid| !listed.contains(&Some(*nodeid))).collect();
+    /// Why the text would remove a member that the administrator has not named. A node that was removed just now may still be
+    /// leaving.
+    fn lacking_member(&self, daemon: &Daemon) -> Result<Option<String>, Failure> {
+        let listed: Vec<Option<u32>> =
+            self.text.nodes().iter().map(|node| self.number(node)).chain([self.removed]).collect();
+        let lacking = || self.running.keys().copied().filter(|nodeid| !listed.contains(&Some(*nodeid)));
         let until = Instant::now() + LEAVE_MAX;
-        while !lacking.is_empty() {
+        while lacking().next().is_some() {
             let snapshot = Snapshot::take(daemon)?;
-            let Some(nodeid) = lacking.iter().find(|nodeid| snapshot.is_here(**nodeid)) else { break };
+            let Some(nodeid) = lacking().find(|nodeid| snapshot.is_here(*nodeid)) else { break };
             if Instant::now() >= until {
-                return Err(Failure::with_code(
-                    format_args!(
-                        "{} does not list {}, which is still running, so this change would also remove it: nothing has \
-                         changed. Stop corosync \
-                         there first, or put the node back into the file",
-                        self.path.display(),
-                        snapshot.label(*nodeid)
-                    ),
-                    Exit::Config as u8,
-                ));
+                return Ok(Some(format!(
+                    "the new file does not list {}, which is running: nothing has changed. Put it back into the file, or \
+                     stop corosync there first. `corosyncctl node remove {nodeid}` removes a listed node from the \
+                     cluster; a nodeid cannot change while the node runs",
+                    snapshot.label(nodeid)
+                )));
             }
             thread::sleep(Duration::from_millis(50));
         }
-        Ok(())
+        Ok(None)
     }
 
-    /// Checks that an edited text still lists all running nodes. Removing a node is a separate command with more checks.
-    fn check_kept(&self, daemon: &Daemon) -> Result<(), Failure> {
-        let numbers =
-            |text: &ConfigText| text.nodes().iter().map(|node| self.number(node)).collect::<Vec<_>>();
-        let (before, after) = (numbers(&self.before), numbers(&self.text));
-        let snapshot = Snapshot::take(daemon)?;
-        let is_removed = |nodeid: &u32| {
-            before.contains(&Some(*nodeid)) && !after.contains(&Some(*nodeid)) && snapshot.is_here(*nodeid)
-        };
-        let Some(nodeid) = self.running.keys().copied().find(is_removed) else { return Ok(()) };
-        Err(Failure::with_code(
-            format_args!(
-                "the edited file does not list {}, which is running: nothing has changed. `corosyncctl node remove \
-                 {nodeid}` removes it from the cluster; a nodeid cannot change while the node runs",
-                snapshot.label(nodeid)
-            ),
-            Exit::Config as u8,
-        ))
-    }
-
-    /// Checks the changed text here and distributes it to all nodes. `None`: all nodes have applied it. Otherwise nothing
-    /// has changed, and the reasons are printed.
+    /// Checks the changed text here and distributes it to all nodes. `None`: all members have installed it. Otherwise
+    /// the outcome is printed.
     pub(super) fn distribute(
         &mut self,
         daemon: &Daemon,
@@ -252,25 +205,30 @@ impl File {
             print(as_json, &json!({ "applied": false, "message": text }), &format!("{text}\n"))?;
             return Ok(Some(Exit::Done));
         }
-        force.check(daemon)?;
-        self.check_members(daemon)?;
+        if let Some(reason) = self.lacking_member(daemon)? {
+            super::complain(as_json, &reason);
+            return Ok(Some(Exit::Config));
+        }
         self.text.raise_version(self.version).map_err(refused)?;
         if let Some(exit) = self.check(&self.text, as_json)? {
             return Ok(Some(exit));
         }
-        match daemon.cfg()?.replace_config(self.text.as_str()) {
+        match daemon.cfg()?.replace_config(self.text.as_str(), force.is_set) {
+            // The daemon of a removed node is stopping.
+            Ok(()) if force.is_set && self.removed != Some(self.node) => await_quorum(daemon).map(|()| None),
             Ok(()) => Ok(None),
-            Err(Error::Service(CsError::InvalidParam)) => {
-                let text = "the new configuration was rejected: nothing has changed on any node";
-                tell_refusals(daemon, as_json, "applied", text).map(Some)
-            }
-            Err(Error::Service(CsError::Busy)) => {
-                Err(Failure::new("another change is in progress: try again"))
-            }
             Err(Error::Service(CsError::Access)) => {
                 Err(Failure::new("only root may change the configuration"))
             }
-            Err(error) => Err(daemon.failure(&error, &error)),
+            Err(error) => {
+                let refused = "the new configuration was rejected: nothing has changed on any node";
+                let unknown = format!(
+                    "when the nodes are connected again, they settle on one file by themselves: then see whether {} has \
+                     the change, and repeat the command if not",
+                    self.path.display()
+                );
+                tell_failure(daemon, &error, as_json, "applied", (refused, &unknown)).map(Some)
+            }
         }
     }
 
@@ -310,24 +268,20 @@ impl File {
     }
 }
 
-/// Prints that a change was made, and which keys wait for a restart.
+/// Prints that a change was made, and what of it is not in effect yet.
 pub(super) fn report(daemon: &Daemon, as_json: bool, text: &str) -> Result<Exit, Failure> {
-    let keys = snapshot::restart_needed(&daemon.cmap()?)?;
-    let mut text = text.to_owned();
-    if !keys.is_empty() {
-        text = format!("{text}; each node needs a restart for {}", keys.join(", "));
-    }
-    let json = json!({ "applied": true, "message": text, "restart_needed": keys });
-    print(as_json, &json, &format!("{text}\n"))?;
-    Ok(Exit::Done)
+    tell_applied(daemon, as_json, json!({ "applied": true }), (text.to_owned(), "each node"))
 }
 
 /// Lets the administrator edit a copy of the file, and distributes it to all nodes. The copy is kept if the nodes reject
 /// it.
 fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
-    // Otherwise the administrator's edits would be wasted.
-    force.check(daemon)?;
+    // The daemon would refuse only after the administrator has made the edits.
+    if !force.is_set && !daemon.quorum()?.quorate()? {
+        let text = "this partition has no quorum: start the absent nodes, or if they are certainly powered off, retry with --force";
+        return Err(Failure::with_code(text, Exit::NotQuorate as u8));
+    }
     let name = file.path.file_name().and_then(OsStr::to_str).unwrap_or("corosync.toml");
     let draft = file.path.with_file_name(format!("edit.{name}"));
     let shown = draft.display();
@@ -350,13 +304,7 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
             Ok(text) => {
                 file.text = text;
                 let kept = |_: &Failure| say(&format!("your changes are saved in {shown}"));
-                match file.check_kept(daemon) {
-                    Ok(()) => file.distribute(daemon, force, as_json).inspect_err(kept)?,
-                    Err(failure) => {
-                        failure.tell();
-                        Some(Exit::Config)
-                    }
-                }
+                file.distribute(daemon, force, as_json).inspect_err(kept)?
             }
             Err(error) => {
                 say(&error.to_string());

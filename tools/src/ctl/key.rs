@@ -12,7 +12,7 @@ use config::keyfile;
 use corosync_client::{CsError, Error, cmap};
 use serde_json::{Value, json};
 
-use super::{Exit, print, snapshot::Snapshot, tell_refusals};
+use super::{Exit, await_quorum, print, snapshot::Snapshot, tell_failure};
 use crate::{Failure, local_daemon::Daemon, node_list::text};
 
 #[derive(Debug, Subcommand)]
@@ -25,7 +25,8 @@ pub(crate) enum Key {
     /// An attacker who has the current key and can capture cluster traffic also learns the new key. If the key may be
     /// compromised, copy a new key file to all nodes over ssh instead, and run `corosyncctl reload`.
     Rotate {
-        /// Rotate even if some nodes are down. They cannot rejoin until you copy the key file to them.
+        /// Rotate even if some nodes are down. They cannot rejoin until you copy the key file to them. Without quorum, this
+        /// also declares them powered off, and gives quorum to the present nodes.
         #[arg(long)]
         force: bool,
     },
@@ -49,23 +50,25 @@ pub(super) fn run(key: &Key, daemon: &Daemon, as_json: bool) -> Result<Exit, Fai
 }
 
 fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> {
-    let why = match daemon.cfg()?.rotate_key(force) {
+    match daemon.cfg()?.rotate_key(force) {
         Ok(()) => {
+            if force {
+                await_quorum(daemon)?;
+            }
             let text = "all nodes of the ring use the new cluster key";
             print(as_json, &json!({ "rotated": true, "message": text }), &format!("{text}\n"))?;
-            return Ok(Exit::Done);
+            Ok(Exit::Done)
         }
-        Err(Error::Service(CsError::InvalidParam)) => {
-            let text = "the cluster key was not rotated: all nodes keep the current key";
-            return tell_refusals(daemon, as_json, "rotated", text);
+        Err(Error::Service(CsError::NotSupported)) => Err(Failure::new(
+            "the cluster has no key: create one with corosync-keygen, and copy it to all nodes",
+        )),
+        Err(error) => {
+            let refused = "the cluster key was not rotated: nothing has changed on any node";
+            let unknown = "when the nodes are connected again, they settle on one key by themselves, so do not copy key \
+                           files: `corosyncctl key status` shows the keys";
+            tell_failure(daemon, &error, as_json, "rotated", (refused, unknown))
         }
-        Err(Error::Service(CsError::NotSupported)) => {
-            "the cluster has no key: create one with corosync-keygen, and copy it to all nodes"
-        }
-        Err(Error::Service(CsError::Busy)) => "a reload is in progress: try again",
-        Err(error) => return Err(daemon.failure(&error, &error)),
-    };
-    Err(Failure::new(why))
+    }
 }
 
 /// The keys of the nodes, as this node knows them.
@@ -114,7 +117,8 @@ impl Status {
         let mut problems = Vec::new();
         if self.keys.values().any(|key| key != own) {
             problems.push(
-                "The nodes use different keys, and cannot reconnect after a restart: run `corosyncctl key rotate`."
+                "The nodes use different keys, and cannot reconnect after a restart: if that lasts, copy one key file to all \
+                 nodes and run `corosyncctl reload`."
                     .to_owned(),
             );
         }

@@ -20,7 +20,6 @@ use super::{
     config::{File, Force, refused, report},
     print,
     snapshot::Snapshot,
-    what_if::{self, Change},
 };
 use crate::{Failure, local_daemon::Daemon, node_list, say};
 
@@ -221,26 +220,12 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     let (index, nodeid) = file.find(name)?;
     let snapshot = Snapshot::take(daemon)?;
     let member = nodeid.filter(|nodeid| snapshot.is_here(*nodeid));
-    if let Some(nodeid) = member {
-        if snapshot.members.len() == 1 {
-            return Err(Failure::new(format_args!(
-                "{name} is the only member here: stop its daemon instead, with `systemctl disable --now corosync`"
-            )));
-        }
-        let change = Change { lost: BTreeSet::from([nodeid]), ..Change::default() };
-        let keeps_quorum = snapshot.votes.is_none()
-            || !snapshot.quorate
-            || what_if::what_if(&snapshot, &change)?.rest.verdict.is_quorate();
-        if !keeps_quorum && !force.is_set {
-            return Err(Failure::with_code(
-                format_args!(
-                    "without {name}, the other nodes have no quorum: nothing has changed. Start the missing nodes first, or with two \
-                     nodes run `corosyncctl config set quorum.two_node true`"
-                ),
-                Exit::NotQuorate as u8,
-            ));
-        }
+    if member.is_some() && snapshot.members.len() == 1 {
+        return Err(Failure::new(format_args!(
+            "{name} is the only member here: stop its daemon instead, with `systemctl disable --now corosync`"
+        )));
     }
+    file.removed = nodeid;
     file.text.remove_node(index).map_err(refused)?;
     if let Some(exit) = file.distribute(daemon, force, as_json)? {
         return Ok(exit);

@@ -207,7 +207,7 @@ fn a_reload_ends_as_the_cluster_says() {
     daemon.answer = CsError::TryAgain;
     let (code, _, said) = outcome(&run(&mut daemon, &["reload", "--timeout", "0"]));
     assert!(code == 6 && said.contains("still busy after 0 s: "), "{code}: {said}");
-    daemon.answer = CsError::FailedOperation;
+    daemon.answer = CsError::NoResources;
     let (code, _, said) = outcome(&run(&mut daemon, &["reload"]));
     assert_eq!(code, 1);
     assert!(said.starts_with("corosyncctl: the service answered"), "{said}");
@@ -311,7 +311,7 @@ fn with_file(name: &str) -> (Daemon, tempfile::TempDir, std::path::PathBuf) {
 /// The texts that the tool has sent to all nodes.
 fn sent(daemon: &Daemon) -> Vec<String> {
     let text = |request: &Request| match request {
-        Request::Cfg(cfg::Request::ReplaceConfig { text }) => {
+        Request::Cfg(cfg::Request::ReplaceConfig { text, .. }) => {
             Some(String::from_utf8_lossy(text).into_owned())
         }
         _ => None,
@@ -339,12 +339,32 @@ fn a_key_is_set_with_a_new_version_and_the_rest_stays() {
         let (code, _, said) = outcome(&run(&mut daemon, &[&["config"], arguments].concat()));
         assert!(code == status && said.contains(wanted), "{arguments:?}: {code} {said}");
     }
-    daemon.quorate = false;
-    let (code, _, said) = outcome(&run(&mut daemon, &["config", "unset", "totem.token"]));
-    assert!(code == 3 && said.contains("--force"), "{code} {said}");
     assert_eq!(sent(&daemon).len(), 1);
     assert_eq!(outcome(&run(&mut daemon, &["config", "unset", "totem.token", "--force"])).0, 0);
     assert!(!sent(&daemon)[1].contains("token = "), "{:?}", sent(&daemon));
+    let last = daemon.commands.last();
+    assert!(matches!(last, Some(Request::Cfg(cfg::Request::ReplaceConfig { force: true, .. }))), "{last:?}");
+}
+
+#[test]
+fn a_change_says_whether_it_was_refused_or_waits_or_its_outcome_is_unknown() {
+    let (mut daemon, _directory, _file) = with_file("ctl_outcome");
+    let set = ["config", "set", "totem.token", "2000"].as_slice();
+    daemon.map.insert("runtime.quorum.waiting".to_owned(), "node 3 must return".into());
+    for arguments in [set, &["reload"]] {
+        let (code, value) = json(&mut daemon, arguments);
+        assert_eq!((code, &value["votes_wait_for"]), (0, &json!("node 3 must return")), "{value}");
+    }
+    daemon.map.insert("config.reload_error.1".to_owned(), "no quorum: retry with --force".into());
+    for (arguments, done) in [(set, "applied"), (&["key", "rotate"], "rotated")] {
+        daemon.answer = CsError::FailedOperation;
+        let (code, _, said) = outcome(&run(&mut daemon, arguments));
+        assert!(code == 3 && said.contains("retry with --force"), "{code} {said}");
+        daemon.answer = CsError::Interrupt;
+        let (code, value) = json(&mut daemon, arguments);
+        assert_eq!((code, value.get(done), &value["outcome"]), (5, Some(&json!(null)), &json!("unknown")));
+        assert!(!value.to_string().contains("nothing has changed"), "{value}");
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::{
     ADDRESS_BYTES, Event, INTERFACES_MAX, Interface, Invitation, InvitationSecret, LinkStatus, NodeStatus,
     REASON_BYTES_MAX, Reply, Request, beginning, family, id, invite, kill_node, ring_status,
 };
-use crate::message::{CsError, Incoming, MessageError, REQUEST_HEADER_BYTES, fields::Fields};
+use crate::message::{CsError, Incoming, MessageError, fields::Fields};
 
 /// Decodes a request. The caller has checked the header and the size.
 pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageError> {
@@ -39,8 +39,10 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
             Request::ExpectPause { nodeid: fields.u32(16), seconds: fields.u32(24) }
         }
         id::RESTART_NODE => Request::RestartNode { nodeid: fields.need(24)?.u32(16) },
-        id::ROTATE_KEY => Request::RotateKey { allows_absent: fields.need(24)?.u32(16) == 1 },
-        id::REPLACE_CONFIG => Request::ReplaceConfig { text: message.slice(REQUEST_HEADER_BYTES..) },
+        id::ROTATE_KEY => Request::RotateKey { force: fields.need(24)?.u32(16) == 1 },
+        id::REPLACE_CONFIG => {
+            Request::ReplaceConfig { force: fields.need(24)?.u32(16) == 1, text: message.slice(24..) }
+        }
         id::INVITE => Request::Invite(invitation_in(fields.need(invite::TEXT)?, message.len())),
         _ => return Ok(Incoming::Request(crate::message::Request::Unknown)),
     };

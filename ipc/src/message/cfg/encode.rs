@@ -7,7 +7,7 @@ use super::{
     beginning, family, id, invite, kill_node, ring_status,
 };
 use crate::message::{
-    CsError, Encode, REQUEST_HEADER_BYTES, RESPONSE_HEADER_BYTES, Sink, bare,
+    CsError, Encode, RESPONSE_HEADER_BYTES, Sink, bare,
     layout::{Fixed, length},
 };
 
@@ -29,7 +29,7 @@ impl Encode for Request {
             | Self::RotateKey { .. } => 24,
             Self::NodeStatusGet { .. } | Self::ExpectPause { .. } => 32,
             Self::KillNode { .. } => kill_node::BYTES,
-            Self::ReplaceConfig { text } => REQUEST_HEADER_BYTES + text.len(),
+            Self::ReplaceConfig { text, .. } => 24 + text.len(),
             Self::Invite(Invitation { name, addresses, .. }) => {
                 invite::TEXT + name.len() + 1 + addresses.len()
             }
@@ -59,10 +59,10 @@ impl Encode for Request {
                 Fixed::<32>::request(id::EXPECT_PAUSE, 32).u32(16, *nodeid).u32(24, *seconds).put(sink);
             }
             Self::RestartNode { nodeid } => put_number(id::RESTART_NODE, *nodeid, sink),
-            Self::RotateKey { allows_absent } => put_number(id::ROTATE_KEY, u32::from(*allows_absent), sink),
-            Self::ReplaceConfig { text } => {
+            Self::RotateKey { force } => put_number(id::ROTATE_KEY, u32::from(*force), sink),
+            Self::ReplaceConfig { text, force } => {
                 let bytes = self.encoded_bytes();
-                Fixed::<REQUEST_HEADER_BYTES>::request(id::REPLACE_CONFIG, bytes).put(sink);
+                Fixed::<24>::request(id::REPLACE_CONFIG, bytes).u32(16, u32::from(*force)).put(sink);
                 sink.put(text);
             }
             Self::Invite(Invitation { seconds, secret, name, addresses }) => {

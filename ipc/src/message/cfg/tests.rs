@@ -33,10 +33,10 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
         (Fixture::request(9, 32).u32(16, 3).u32(24, 1), Request::NodeStatusGet { nodeid: 3, version: 1 }),
         (Fixture::request(10, 24).bytes(16, &[9]), Request::TrackStart { flags: 9 }),
         (Fixture::request(11, 16), Request::TrackStop),
-        (Fixture::request(100, 24).u32(16, 1), Request::RotateKey { allows_absent: true }),
+        (Fixture::request(100, 24).u32(16, 1), Request::RotateKey { force: true }),
         (
-            Fixture::request(101, 24).bytes(16, b"[totem]\n"),
-            Request::ReplaceConfig { text: Bytes::from_static(b"[totem]\n") },
+            Fixture::request(101, 32).u32(16, 1).bytes(24, b"[totem]\n"),
+            Request::ReplaceConfig { text: Bytes::from_static(b"[totem]\n"), force: true },
         ),
         (
             Fixture::request(102, 58).u32(16, 60).bytes(24, &[7; 16]).bytes(40, b"delta\n10.0.0.4 ::4"),

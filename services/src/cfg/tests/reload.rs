@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use protocol::ring::RingSettings;
 
 use super::*;
-use crate::node::{effect::Accounts, outbox::OrderedMessage};
+use crate::node::{effect::Accounts, installed_file::Agreement, outbox::OrderedMessage};
+
+mod settlement;
 
 const ASKER: ClientId = ClientId(7);
 const OTHER: ClientId = ClientId(8);
@@ -14,6 +16,12 @@ const OTHER: ClientId = ClientId(8);
 struct Cluster {
     nodes: BTreeMap<u32, (Cfg, Outbox)>,
     now: Instant,
+    /// The votes, as all nodes see them.
+    quorate: bool,
+    needs_force: bool,
+    voters: Vec<u32>,
+    /// The nodes that have forced quorum.
+    forced: Vec<u32>,
 }
 
 fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
@@ -72,7 +80,14 @@ impl Cluster {
             cfg.connect(OTHER);
             nodes.insert(number, (cfg, Outbox::default()));
         }
-        let mut this = Self { nodes, now: Instant::ZERO };
+        let mut this = Self {
+            nodes,
+            now: Instant::ZERO,
+            quorate: true,
+            needs_force: false,
+            voters: Vec::new(),
+            forced: Vec::new(),
+        };
         this.form(&[1, 2, 3], 1);
         this
     }
@@ -86,19 +101,39 @@ impl Cluster {
     fn form_with(&mut self, members: &[u32], nonce: u32, survivors: &[u32]) {
         let mut completion = completion(members);
         completion.ring.nonce = nonce;
+        completion.ring.seq = RingSeq(4 * u64::from(nonce));
         completion.survivors.retain(|member| survivors.contains(&member.node.get()));
+        let mut parts = Vec::new();
         for &number in members {
             self.with(number, |cfg, out| {
                 cfg.interrupt(out);
+                parts.push((node(number), cfg.begin_sync()));
+            });
+        }
+        for &number in members {
+            self.with(number, |cfg, out| {
+                parts.iter().for_each(|(sender, part)| cfg.stage(*sender, part));
                 cfg.activate(at(0), &completion, &mut Map::default(), out);
             });
+            self.advance(number);
+        }
+    }
+
+    /// A node takes the steps that are due.
+    fn advance(&mut self, number: u32) {
+        let is_voter = |node: NodeId| self.voters.contains(&node.get());
+        let votes =
+            VoteFacts { quorate: Some(self.quorate), needs_force: self.needs_force, is_voter: &is_voter };
+        let (cfg, out) = self.nodes.get_mut(&number).expect("it is there");
+        if cfg.advance(self.now, &votes, out) {
+            self.forced.push(number);
         }
     }
 
     /// The checks of all nodes find good files.
     fn find_good(&mut self, check: u64) {
         for number in 1..=3 {
-            self.with(number, |cfg, out| cfg.handle_checked(CheckId(check), good(number), out));
+            self.with(number, |cfg, out| cfg.handle_checked(CheckId(check), good(number), None, out));
         }
     }
 
@@ -108,7 +143,7 @@ impl Cluster {
         self.form(&[1, 2], 2);
         self.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
-            self.with(number, |cfg, out| cfg.handle_checked(CheckId(2), short(number), out));
+            self.with(number, |cfg, out| cfg.handle_checked(CheckId(2), short(number), None, out));
         }
         self.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
@@ -126,16 +161,20 @@ impl Cluster {
     }
 
     /// The daemon of a node has generated a new cluster key for the client.
-    fn rotate(&mut self, number: u32, allows_absent: bool) {
-        let (now, key) = (self.now, KeyProposal { wrapped: Bytes::from_static(b"a key"), allows_absent });
+    fn rotate(&mut self, number: u32, force: bool) {
+        let (now, key) = (self.now, KeyProposal { wrapped: Bytes::from_static(b"a key"), force });
         self.with(number, |cfg, out| cfg.handle_key(now, ASKER, Some(key), out));
     }
 
     /// A client of the node replaces the configuration files of all nodes.
     fn replace(&mut self, number: u32) {
+        self.replace_with(number, false);
+    }
+
+    fn replace_with(&mut self, number: u32, force: bool) {
         let (now, text) = (self.now, Bytes::from_static(b"a file"));
         self.with(number, |cfg, out| {
-            cfg.handle_request(now, ASKER, Request::ReplaceConfig { text }, out);
+            cfg.handle_request(now, ASKER, Request::ReplaceConfig { text, force }, out);
         });
     }
 
@@ -161,6 +200,9 @@ impl Cluster {
                     effectiveness,
                     (&mut Map::default(), out)
                 ));
+                if effectiveness == Effectiveness::Certain {
+                    self.advance(*number);
+                }
             }
         }
     }
@@ -181,12 +223,12 @@ impl Cluster {
                     assert_eq!(key.wrapped, b"a key"[..]);
                     format!("check {id} with a key")
                 }
-                Effect::CheckFile(CheckId(id), file) => {
+                Effect::CheckFile(CheckId(id), file, _) => {
                     assert_eq!(file.text, b"a file"[..]);
                     format!("check {id} with a file")
                 }
                 Effect::KeepFile(CheckId(id)) => format!("keep {id}"),
-                Effect::Retire { by } => format!("retire by {by}"),
+                Effect::Retire => "retire".to_owned(),
                 Effect::Apply(CheckId(id)) => format!("apply {id}"),
                 Effect::DropCheck(CheckId(id)) => format!("forget {id}"),
                 Effect::Reply { reply: AnyReply::Cfg(Reply::Command(_, error)), .. } => error.to_string(),
@@ -208,7 +250,7 @@ impl Cluster {
         self.order();
         for (number, checked) in (1..).zip(found) {
             assert_eq!(self.take(number).last().map(String::as_str), Some("check 1"));
-            self.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, out));
+            self.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
         }
     }
 }
@@ -261,8 +303,8 @@ fn a_request_that_a_change_of_the_membership_interrupts_is_repeated() {
     // The verdicts of the earlier round are delivered, too, and do not count.
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     for number in [1, 2] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), bad("of the old check"), out));
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(2), good(number), out));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), bad("of the old check"), None, out));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(2), good(number), None, out));
     }
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     assert_eq!(cluster.take(1), ["check 2", "apply 2", "CS_OK", "token 2000"]);
@@ -311,7 +353,7 @@ fn requests_that_come_during_a_round_share_the_next_one() {
     cluster.order();
     cluster.find_good(1);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1", "apply 1", "check 2", "CS_OK", "CS_OK", "token 2000"]);
+    assert_eq!(cluster.take(1), ["check 1", "apply 1", "CS_OK", "CS_OK", "check 2", "token 2000"]);
     assert_eq!(cluster.take(2), ["check 1", "apply 1", "check 2", "token 2000"]);
     cluster.find_good(2);
     cluster.order();
@@ -343,8 +385,8 @@ fn a_node_that_is_taken_from_the_list_while_it_runs_goes_when_it_stops() {
         let mut cluster = Cluster::new();
         cluster.round([short(1), short(2), third]);
         cluster.order();
-        assert_eq!(cluster.take(1), ["forget 1", "CS_OK"], "it waits");
-        assert_eq!(cluster.take(2), ["forget 1"]);
+        assert_eq!(cluster.take(1), ["keep 1", "CS_OK"], "it waits");
+        assert_eq!(cluster.take(2), ["keep 1"]);
 
         cluster.apply_without_node_3();
     }
@@ -355,7 +397,7 @@ fn a_list_that_waits_applies_although_the_lowest_node_has_restarted_meanwhile() 
     let mut cluster = Cluster::new();
     cluster.round([short(1), short(2), good(3)]);
     cluster.order();
-    assert_eq!(cluster.take(2), ["forget 1"]);
+    assert_eq!(cluster.take(2), ["keep 1"]);
     // The new incarnation of node 1 does not know that a list waits.
     let own = settings(1, 2, 1_000);
     let cfg = Cfg::new(&own.addresses, &own.links, Digest::of(&own));
@@ -376,7 +418,7 @@ fn a_list_that_waits_applies_although_the_node_that_requests_it_is_lost() {
     cluster.nodes.remove(&1);
     cluster.form(&[2], 3);
     cluster.order_at(&[2], Effectiveness::Certain);
-    assert_eq!(cluster.take(2), ["forget 1", "check 2"]);
+    assert_eq!(cluster.take(2), ["keep 1", "check 2"]);
 }
 
 #[test]
@@ -394,12 +436,12 @@ fn a_node_that_cannot_check_in_time_says_so() {
     cluster.ask(1);
     cluster.order();
     for number in [1, 3] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), out));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), None, out));
     }
     assert_eq!(cluster.nodes[&2].0.poll_timeout(), Some(at(10_000)));
     cluster.with(2, |cfg, out| cfg.handle_timeout(at(10_000), &mut Map::default(), out));
     // The result of the late check is ignored.
-    cluster.with(2, |cfg, out| cfg.handle_checked(CheckId(1), good(2), out));
+    cluster.with(2, |cfg, out| cfg.handle_checked(CheckId(1), good(2), None, out));
     assert_eq!(cluster.nodes[&2].1.messages.len(), 1);
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1", "forget 1", "CS_ERR_INVALID_PARAM"]);
@@ -413,7 +455,7 @@ fn a_request_that_is_not_ordered_in_time_is_given_up_and_never_applied() {
     assert_eq!(cluster.take(1), ["CS_ERR_TIMEOUT"]);
     cluster.order();
     for number in [2, 3] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), out));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), None, out));
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["forget 1"]);
@@ -452,7 +494,7 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
     cluster.order();
     cluster.find_good(1);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a key", "apply 1", "check 2", "CS_OK", "token 2000"]);
+    assert_eq!(cluster.take(1), ["check 1 with a key", "apply 1", "CS_OK", "check 2", "token 2000"]);
     // The request of the other client was sent when the first one of its node was answered.
     cluster.order();
     cluster.find_good(2);
@@ -460,7 +502,7 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
     assert_eq!(cluster.take(1), ["apply 2", "check 3", "token 2000"]);
     cluster.find_good(3);
     cluster.order();
-    assert_eq!(cluster.take(1), ["apply 3", "check 4 with a key", "CS_OK", "token 2000"]);
+    assert_eq!(cluster.take(1), ["apply 3", "CS_OK", "check 4 with a key", "token 2000"]);
     cluster.take(3);
     cluster.find_good(4);
     cluster.order();
@@ -470,16 +512,16 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
 
 #[test]
 fn a_key_is_not_replaced_while_a_listed_node_is_absent_unless_that_is_allowed() {
-    for (allows_absent, expected) in [
-        (false, ["check 1 with a key", "forget 1", "CS_ERR_INVALID_PARAM"].as_slice()),
+    for (force, expected) in [
+        (false, ["forget 1", "CS_ERR_INVALID_PARAM"].as_slice()),
         (true, &["check 1 with a key", "apply 1", "CS_OK", "token 2000"]),
     ] {
         let mut cluster = Cluster::new();
         cluster.form(&[1, 2], 2);
-        cluster.rotate(1, allows_absent);
+        cluster.rotate(1, force);
         cluster.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
-            cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), out));
+            cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), None, out));
         }
         cluster.order_at(&[1, 2], Effectiveness::Certain);
         assert_eq!(cluster.take(1), expected);
@@ -495,10 +537,10 @@ fn a_key_that_a_loss_interrupts_is_not_replaced_without_the_lost_node() {
     cluster.form(&[1, 2], 2);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     for number in [1, 2] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(2), good(number), out));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(2), good(number), None, out));
     }
     cluster.order_at(&[1, 2], Effectiveness::Certain);
-    let told = ["check 1 with a key", "forget 1", "check 2 with a key", "forget 2", "CS_ERR_INVALID_PARAM"];
+    let told = ["check 1 with a key", "forget 1", "forget 2", "CS_ERR_INVALID_PARAM"];
     assert_eq!(cluster.take(1), told);
 }
 
@@ -520,7 +562,7 @@ fn a_new_file_reaches_all_nodes_in_a_round_of_its_own() {
     cluster.order();
     cluster.find_good(1);
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a file", "apply 1", "check 2", "CS_OK", "token 2000"]);
+    assert_eq!(cluster.take(1), ["check 1 with a file", "apply 1", "check 2", "token 2000"]);
     cluster.find_good(2);
     cluster.order();
     for number in [1, 3] {
@@ -536,7 +578,7 @@ fn a_new_file_comes_with_the_settings_that_it_is_to_change() {
     let base = settings(1, 3, 1_000).common_digest();
     for (_, out) in cluster.nodes.values() {
         let effect = out.effects.back();
-        assert!(matches!(effect, Some(Effect::CheckFile(_, file)) if file.base == base), "{effect:?}");
+        assert!(matches!(effect, Some(Effect::CheckFile(_, file, _)) if file.base == base), "{effect:?}");
     }
 }
 
@@ -546,12 +588,12 @@ fn removing_node_3() -> Cluster {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, short(1)), (2, short(2)), (3, Checked::Unlisted)] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, out));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
     }
     cluster.order();
-    assert_eq!(cluster.take(1), ["check 1 with a file", "keep 1", "CS_OK"]);
+    assert_eq!(cluster.take(1), ["check 1 with a file", "keep 1"]);
     assert_eq!(cluster.take(2), ["check 1 with a file", "keep 1"]);
-    assert_eq!(cluster.take(3), ["check 1 with a file", "retire by 1", "leave"]);
+    assert_eq!(cluster.take(3), ["check 1 with a file", "forget 1"]);
     cluster
 }
 
@@ -564,14 +606,15 @@ fn a_member_that_a_new_file_lacks_leaves_and_then_the_file_applies() {
 fn a_change_that_is_refused_while_a_member_leaves_does_not_keep_that_member_in_the_list() {
     let refuse = |cluster: &mut Cluster, check| {
         for number in [1, 2] {
-            cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(check), bad("an older text"), out));
+            cluster
+                .with(number, |cfg, out| cfg.handle_checked(CheckId(check), bad("an older text"), None, out));
         }
     };
     let mut cluster = removing_node_3();
     cluster.replace(1);
     cluster.order();
     refuse(&mut cluster, 2);
-    cluster.with(3, |cfg, out| cfg.handle_checked(CheckId(2), good(3), out));
+    cluster.with(3, |cfg, out| cfg.handle_checked(CheckId(2), good(3), None, out));
     cluster.order();
     assert_eq!(cluster.take(1), ["check 2 with a file", "forget 2", "CS_ERR_INVALID_PARAM"]);
     cluster.form(&[1, 2], 2);
@@ -608,7 +651,7 @@ fn a_node_whose_clients_want_to_be_asked_is_not_removed() {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, short(1)), (2, short(2)), (3, Checked::Unlisted)] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, out));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]);
@@ -622,7 +665,7 @@ fn a_new_file_does_not_remove_most_of_the_members() {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, alone), (2, Checked::Unlisted), (3, Checked::Unlisted)] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, out));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]);

@@ -350,7 +350,7 @@ impl Node {
 /// What the daemon hands in after an effect that takes time. Every third file is bad, so that reloads fail, too.
 fn result_of(effect: Effect, index: usize) -> Option<Done> {
     Some(match effect {
-        Effect::Check(check) | Effect::CheckKey(check, _) | Effect::CheckFile(check, _) => {
+        Effect::Check(check) | Effect::CheckKey(check, _) | Effect::CheckFile(check, ..) => {
             let checked = match check.0 % 3 {
                 0 => Checked::Bad(vec!["a fault".to_owned()]),
                 _ => Checked::Good(Box::new(settings(index as u32 + 1, 3))),

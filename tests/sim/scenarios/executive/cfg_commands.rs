@@ -3,6 +3,8 @@
 use bytes::Bytes;
 use services::event::WaitEnd;
 
+use services::executive::{Agreement, InstalledFile};
+
 use super::*;
 
 const ADMIN: ClientId = ClientId(50);
@@ -128,6 +130,14 @@ fn a_node_alone_becomes_a_ring_of_two_by_a_reload() {
     assert_eq!([net.members(1), net.members(2)], [2, 2]);
 }
 
+/// A file that a quorate ring has agreed on.
+fn agreed(version: u64, text: &Bytes) -> InstalledFile {
+    InstalledFile {
+        agreement: Some(Agreement::default()),
+        ..InstalledFile::new(text.clone(), version, Vec::new())
+    }
+}
+
 #[test]
 fn a_node_that_was_away_gets_the_newer_file_although_it_does_not_know_all_nodes() {
     let text = Bytes::from("# version 9\n".repeat(500));
@@ -135,15 +145,15 @@ fn a_node_that_was_away_gets_the_newer_file_although_it_does_not_know_all_nodes(
     let mut net = Net::administered_as(1, |node, _| settings(node, 3));
     net.start(3, settings(3, 3));
     for node in [1, 3] {
-        net.with(node, |executive, now| executive.keep_file(now, 9, text.clone()));
+        net.with(node, |executive, now| executive.keep_file(now, agreed(9, &text)));
     }
     net.run_for(Duration::from_secs(3));
     net.start(2, settings(2, 2));
-    net.with(2, |executive, now| executive.keep_file(now, 8, Bytes::new()));
+    net.with(2, |executive, now| executive.keep_file(now, agreed(8, &Bytes::new())));
     net.run_for(Duration::from_secs(5));
     let files = |effects: Vec<Effect>| {
         let file = |effect| match effect {
-            Effect::TakeFile(text) => Some(text),
+            Effect::TakeFile(text, _) => Some(text),
             _ => None,
         };
         effects.into_iter().filter_map(file).collect::<Vec<Bytes>>()
@@ -159,7 +169,7 @@ fn a_node_with_an_outdated_configuration_joins_and_gets_the_newer_file() {
         net.with(node, |executive, now| {
             let key = Key::new("totem.config_version").unwrap();
             executive.configure(now, ConfigureReason::Start, vec![(key, version.into())]);
-            executive.keep_file(now, version, text.clone());
+            executive.keep_file(now, agreed(version, text));
         });
     };
     let mut net = Net::of(2, |node, _| settings(node, 3));
@@ -176,7 +186,7 @@ fn a_node_with_an_outdated_configuration_joins_and_gets_the_newer_file() {
     assert_eq!(rings.count(), 1, "it costs the others one change, like any node that starts");
     for node in 1..=3 {
         let taken = net.take(node).into_iter().find_map(|effect| match effect {
-            Effect::TakeFile(text) => Some(text),
+            Effect::TakeFile(text, _) => Some(text),
             _ => None,
         });
         assert_eq!(taken, (node == 3).then(|| text.clone()), "node {node}");

@@ -86,17 +86,18 @@ fn a_node_that_was_cut_off_does_not_change_the_configuration_alone() {
     let text = "a new file".into();
     net.with(1, |executive, now| {
         executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
-        executive.handle_request(now, ADMIN, Request::Cfg(cfg::Request::ReplaceConfig { text }));
+        executive.handle_request(
+            now,
+            ADMIN,
+            Request::Cfg(cfg::Request::ReplaceConfig { text, force: false }),
+        );
     });
     let mut answer = None;
     for _ in 0..100 {
         net.run_for(Duration::from_millis(100));
         for effect in net.take(1) {
             match effect {
-                Effect::CheckFile(check, _) => net.with(1, |executive, now| {
-                    executive.handle_done(now, Done::Checked(check, Checked::Good(Box::new(voting(1, 1)))));
-                }),
-                Effect::Apply(_) | Effect::KeepFile(_) => panic!("the file was changed here alone"),
+                Effect::CheckFile(..) => panic!("the file was stored without quorum"),
                 Effect::Reply { reply: Reply::Cfg(cfg::Reply::Command(_, error)), .. } => {
                     answer = Some(error);
                 }
@@ -104,5 +105,5 @@ fn a_node_that_was_cut_off_does_not_change_the_configuration_alone() {
             }
         }
     }
-    assert_eq!(answer, Some(CsError::InvalidParam), "{} is told", ADMIN.0);
+    assert_eq!(answer, Some(CsError::FailedOperation), "{} is told", ADMIN.0);
 }

@@ -10,7 +10,7 @@ use ipc::message::{
 use protocol::{Instant, crypto::Salt, links::LinkAddress};
 use services::executive::{
     Checked, ClientChange, ClientProcess, Done, Effect, Executive, ExecutiveSettings, FlowControl,
-    KeyProposal, Received,
+    InstalledFile, KeyProposal, Received,
 };
 
 use super::{Event, World, settings};
@@ -300,9 +300,9 @@ impl World {
                 }
                 Effect::Inspect => self.nodes[index].done.push_back(Done::Inspected(String::new())),
                 // A simulated key is a single number, see `Identity::key`.
-                Effect::DrawKey { client, allows_absent } => {
+                Effect::DrawKey { client, force } => {
                     let next = self.nodes[index].identity.key.wrapping_add(1);
-                    let offer = KeyProposal { wrapped: vec![next].into(), allows_absent };
+                    let offer = KeyProposal { wrapped: vec![next].into(), force };
                     self.nodes[index].done.push_back(Done::KeyDrawn(client, Some(offer)));
                 }
                 Effect::CheckKey(check, offer) => {
@@ -317,6 +317,7 @@ impl World {
                     self.install_key(index);
                     let key = self.nodes[index].identity.key;
                     executive.adopt_key(&self.settings_with(index, key));
+                    executive.keep_file(self.nodes[index].latest, InstalledFile::default());
                 }
                 Effect::Apply(_) => {
                     self.nodes[index].reloads += 1;
@@ -324,13 +325,18 @@ impl World {
                     if std::mem::take(&mut self.nodes[index].changes_key) {
                         self.install_key(index);
                     }
+                    executive.keep_file(self.nodes[index].latest, InstalledFile::default());
                 }
                 // Simulated nodes have no configuration files.
-                Effect::CheckFile(check, _) => {
+                Effect::CheckFile(check, ..) => {
                     let checked = Checked::Bad(vec!["there are no files".to_owned()]);
                     self.nodes[index].done.push_back(Done::Checked(check, checked));
                 }
-                Effect::KeepFile(_) | Effect::Retire { .. } | Effect::TakeFile(_) | Effect::Invite(..) => {}
+                Effect::KeepFile(_)
+                | Effect::Retire
+                | Effect::TakeFile(..)
+                | Effect::RecordAgreement(_)
+                | Effect::Invite(..) => {}
                 // No simulated test stops a node through the cfg service.
                 Effect::DropCheck(_) | Effect::ReopenLogs | Effect::Restart => {}
                 // No simulated client collects histories, and events were handled above.

@@ -1,0 +1,34 @@
+//! Remembers which ring has agreed on the configuration file. The record is bound to the text, so an edit voids it.
+
+use std::{io, path::Path};
+
+use bytes::Bytes;
+use config::{Config, edit::ConfigText, replace};
+use protocol::NodeId;
+use services::executive::{Agreement, InstalledFile};
+
+/// The file that this configuration was read from. Blocks on the disk.
+pub(super) fn file_of(config: &Config) -> InstalledFile {
+    let nodes = config.cluster.nodes.iter().map(|listed| listed.node).collect();
+    let text = ConfigText::new(&config.text, &config.file);
+    text.map(|text| describe(&config.file, text, nodes)).unwrap_or_default()
+}
+
+/// A text of the file at `path`, with its recorded agreement. Blocks on the disk.
+pub(super) fn describe(path: &Path, mut text: ConfigText, nodes: Vec<NodeId>) -> InstalledFile {
+    // If that fails, the text only differs from those of the other nodes.
+    let _ = text.set_local_nodeid(None);
+    let file = InstalledFile::new(Bytes::copy_from_slice(text.as_str().as_bytes()), text.version(), nodes);
+    let agreement = replace::recorded(path, file.digest).and_then(|line| {
+        let mut words = line.split(' ');
+        let (seq, rep, round) = (words.next()?, words.next()?, words.next()?);
+        Some(Agreement { seq: seq.parse().ok()?, rep: rep.parse().ok()?, round: round.parse().ok()? })
+    });
+    InstalledFile { agreement, ..file }
+}
+
+/// Stores the agreement of a text of the file at `path`. Blocks on the disk.
+pub(super) fn record(path: &Path, file: &InstalledFile) -> io::Result<()> {
+    let Some(Agreement { seq, rep, round }) = file.agreement else { return Ok(()) };
+    replace::record(path, file.digest, &format!("{seq} {rep} {round}"))
+}

@@ -1,0 +1,73 @@
+//! A node's configuration file, and its rank among the files of other nodes.
+
+use std::hash::Hasher as _;
+
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use fnv::FnvHasher;
+use protocol::{NodeId, RingId};
+
+/// The configuration file on a node's disk.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct InstalledFile {
+    /// Its text, without `system.local_nodeid`. Empty for the file of another node.
+    pub text: Bytes,
+    /// A hash of the text.
+    pub digest: u64,
+    /// `totem.config_version`; 0 without one.
+    pub version: u64,
+    /// The nodes that it lists.
+    pub nodes: Vec<NodeId>,
+    /// `None`: no quorate ring has agreed on this text, as far as the node knows. No other node gets it then.
+    pub agreement: Option<Agreement>,
+}
+
+/// The quorate ring that has agreed on a file. Two quorate rings share a node, so the later one has the higher sequence.
+///
+/// The default is below all others: the members have agreed on the version and the settings, but not on the text.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Agreement {
+    /// The ring's sequence.
+    pub seq: u64,
+    /// Its representative. It breaks the tie if two sides have quorum, as with `two_node`.
+    pub rep: u32,
+    /// The reload of that ring that has distributed the file, counted from 1. 0: the members had the file already.
+    pub round: u32,
+}
+
+impl InstalledFile {
+    /// A file without an agreement.
+    pub fn new(text: Bytes, version: u64, nodes: Vec<NodeId>) -> Self {
+        let mut hasher = FnvHasher::default();
+        hasher.write(&text);
+        Self { text, digest: hasher.finish(), version, nodes, agreement: None }
+    }
+
+    /// Whether an agreed file of this rank replaces this one. With equal versions, only a file that a command has
+    /// distributed is replaced: any other may be an administrator's edit that has not reached all nodes yet.
+    pub fn yields_to(&self, version: u64, agreement: Agreement) -> bool {
+        let is_superseded = self.distribution().is_some_and(|own| own < agreement);
+        version > self.version || version == self.version && is_superseded
+    }
+
+    /// The agreement, if a command has distributed the file.
+    pub(crate) fn distribution(&self) -> Option<Agreement> {
+        self.agreement.filter(|agreement| agreement.round > 0)
+    }
+}
+
+impl Agreement {
+    pub(crate) fn new(ring: RingId, round: u32) -> Self {
+        Self { seq: ring.seq.0, rep: ring.rep.get(), round }
+    }
+
+    /// Writes 16 bytes: the fields in their order, big-endian.
+    pub(crate) fn encode(self, out: &mut impl BufMut) {
+        out.put_u64(self.seq);
+        out.put_u32(self.rep);
+        out.put_u32(self.round);
+    }
+
+    pub(crate) fn decode(rest: &mut &[u8]) -> Result<Self, TryGetError> {
+        Ok(Self { seq: rest.try_get_u64()?, rep: rest.try_get_u32()?, round: rest.try_get_u32()? })
+    }
+}
