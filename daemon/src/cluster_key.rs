@@ -99,8 +99,8 @@ pub(crate) fn install(running: &Config) -> io::Result<()> {
         .inspect_err(|error| {
             error!(
                 %file, %error,
-                "cannot write the key file: free disk space and run `corosyncctl reload`, or this node cannot rejoin \
-                 after a restart"
+                "cannot write the key file: free disk space; the daemon keeps trying, and a restart before that may keep \
+                 this node from rejoining"
             );
         })
 }

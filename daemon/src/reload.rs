@@ -7,9 +7,10 @@ mod installation;
 
 use std::{
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Weak},
     task::{Context, Poll, ready},
     thread,
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -49,8 +50,8 @@ pub(crate) struct Reload {
     is_retired: bool,
     /// The configuration file, once the installations are finished.
     file: InstalledFile,
-    /// Counts the changes to the files.
-    changes: u64,
+    /// Stands for the last change to the files. The thread that writes it holds a weak reference.
+    change: Arc<()>,
     writes: mpsc::Sender<Write>,
     written: mpsc::Receiver<Write>,
 }
@@ -63,8 +64,8 @@ pub(crate) enum Source {
 
 /// What a thread has written.
 enum Write {
-    /// All changes up to this number.
-    Changes(u64),
+    /// This change, and all before it.
+    Change(Weak<()>),
     Newer,
 }
 
@@ -129,7 +130,7 @@ impl Reload {
         Self {
             read,
             file: agreement::file_of(&running),
-            changes: 0,
+            change: Arc::new(()),
             running: Arc::new(running),
             done,
             outcomes,
@@ -247,12 +248,20 @@ impl Reload {
         self.install();
     }
 
-    /// Finishes the installations in a separate thread. Failures are logged there.
+    /// Finishes the installations in a separate thread. It logs failures, and retries until a later change takes over.
     fn install(&mut self) {
-        self.changes += 1;
-        let changes = self.changes;
+        self.change = Arc::new(());
+        let change = Arc::downgrade(&self.change);
         self.write(move |installations, running| {
-            matches!(installations.finish(running), Ok(None)).then_some(Write::Changes(changes))
+            let mut pause = RETRY_MIN;
+            while change.strong_count() > 0 {
+                if matches!(installations.finish(running), Ok(None)) {
+                    return Some(Write::Change(change));
+                }
+                thread::sleep(pause);
+                pause = RETRY_MAX.min(2 * pause);
+            }
+            None
         });
     }
 
@@ -297,11 +306,11 @@ impl Reload {
         loop {
             match ready!(self.written.poll_recv(cx)) {
                 Some(Write::Newer) => return Poll::Ready(Written::Newer),
-                Some(Write::Changes(changes)) if changes == self.changes => {
+                Some(Write::Change(change)) if change.strong_count() > 0 => {
                     return Poll::Ready(Written::Installed(self.file.clone()));
                 }
                 // A later change is not written yet.
-                Some(Write::Changes(_)) => {}
+                Some(Write::Change(_)) => {}
                 None => return Poll::Pending,
             }
         }
@@ -395,6 +404,10 @@ impl Reload {
 
 /// The maximum number of concurrent checks. All but the last one are hung.
 const CHECKS_MAX: usize = 4;
+
+/// The first and the longest pause before a failed installation is retried. Each attempt logs an error.
+const RETRY_MIN: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(30);
 
 fn read(file: &Path, choice: FileChoice) -> Result<Config, Checked> {
     config::load_for_reload(file, choice).map_err(|found| Checked::Bad(problems(&found)))
@@ -578,13 +591,32 @@ mod tests {
         reload.check(CheckId(1), Some(Source::File(proposal, agreement)));
         assert_eq!(checked(&mut reload).await, (1, Ok(2_000)));
         // The report of an earlier change arrives late.
-        reload.writes.try_send(Write::Changes(reload.changes)).expect("there is room");
+        reload.writes.try_send(Write::Change(Arc::downgrade(&reload.change))).expect("there is room");
         reload.apply(CheckId(1)).expect("it was found");
         let Written::Installed(installed) = poll_fn(|cx| reload.poll_written(cx)).await else {
             panic!("nothing was taken")
         };
         assert_eq!(fs::read_to_string(file.path()).expect("it is there"), text);
         assert_eq!((installed.version, installed.agreement), (1, Some(agreement)));
+    }
+
+    #[tokio::test]
+    async fn a_failed_installation_is_retried_without_a_reload() {
+        let file = File::new();
+        let mut reload = file.reload_with_key();
+        let key = reload.draw_key(false).expect("the cluster has a key");
+        reload.check(CheckId(1), Some(Source::Key(key)));
+        checked(&mut reload).await.1.expect("a good key");
+        let obstacle = file.0.path().join("authkey.tmp");
+        fs::create_dir(&obstacle).expect("the directory is ours");
+        let (config, _) = reload.apply(CheckId(1)).expect("it was found");
+        while !reload.installations.key.as_ref().expect("it is due").has_failed() {
+            thread::yield_now();
+        }
+        fs::remove_dir(&obstacle).expect("it is empty");
+        assert!(matches!(poll_fn(|cx| reload.poll_written(cx)).await, Written::Installed(_)));
+        let written = keyfile::read(&config.key_file).expect("a key").key;
+        assert_eq!(config.executive.links.protection.key().map(|key| &key.0), Some(&written.0));
     }
 
     #[tokio::test]

@@ -211,8 +211,8 @@ pub(crate) fn install(path: &Path, stored: &InstalledFile) -> io::Result<()> {
         .inspect_err(|error| {
             error!(
                 %file, %error,
-                "cannot write the new configuration file: free disk space, or copy the file from another node; reloads \
-                 are refused until then"
+                "cannot write the new configuration file: free disk space, or copy the file from another node; the daemon \
+                 keeps trying, and refuses reloads until then"
             );
         })
 }

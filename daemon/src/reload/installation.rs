@@ -51,6 +51,11 @@ impl Installation {
         *step = if outcome.is_ok() { Step::Done } else { Step::Failed(Mark::of(file)) };
         outcome
     }
+
+    #[cfg(test)]
+    pub(crate) fn has_failed(&self) -> bool {
+        matches!(*self.0.lock().unwrap_or_else(PoisonError::into_inner), Step::Failed(_))
+    }
 }
 
 impl Mark {
