@@ -557,7 +557,7 @@ impl NodeEvent {
                 EventFacts { clock_moved_ms: Some(*by_ms), ..facts }
             }
             Self::ReloadApplied { by } => {
-                EventFacts::new(Kind::RELOADED, format!("configuration reloaded on all nodes, requested by node {by}"))
+                EventFacts::new(Kind::RELOADED, format!("configuration reloaded, requested by node {by}"))
             }
             Self::ReloadRefused { by, nodes, reason } => {
                 let text = format!("a reload was refused because of {}: {reason}", list(nodes));
