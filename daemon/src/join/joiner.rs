@@ -278,7 +278,9 @@ ring0_addr = \"127.0.0.4\"
         for (name, text) in [("corosync.conf", "totem {\n}\n"), ("authkey", "of another cluster")] {
             fs::write(directory.path().join(name), text).expect("the directory is ours");
         }
-        let written = write(directory.path(), "corosync.toml", (4, TEXT), (Some(key), &[])).expect("written");
+        let written =
+            write(directory.path(), "corosync.toml", (4, TEXT), (Some(key), b"pending")).expect("written");
+        assert_eq!(keyfile::stored(&directory.path().join("authkey")), Some(b"pending".to_vec()));
         // Both addresses are on this machine, so the node id must select one.
         let config = written.1.expect("a good configuration");
         assert_eq!((config.cluster.local.node.get(), config.version()), (4, 0));

@@ -89,6 +89,8 @@ pub struct SentPackets {
 
 #[derive(Debug, Default)]
 struct Faults {
+    /// The node whose frames reach the bridge of link 0 through the relay.
+    delayed: Option<NodeNumber>,
     /// Frames from the first node to the second are dropped.
     cuts: Vec<(NodeNumber, NodeNumber)>,
     /// Links, and the percentage of their frames that are dropped.
@@ -227,6 +229,7 @@ impl Network {
     pub fn delay(&self, number: NodeNumber, delay: Duration) {
         let mut slow = self.slow.lock().expect("no thread panics with this lock");
         slow.get_or_insert_with(|| {
+            self.change(|faults| faults.delayed = Some(number));
             self.switch.enter(|| {
                 ip(&format!(
                     "link add slow0 type veth peer name slow1\nlink set slow0 up\nlink set slow1 up\n\
@@ -296,7 +299,9 @@ impl Faults {
         );
         for &(from, to) in &self.cuts {
             for link in 0..links {
-                let (from, to) = (port(link, from), port(link, to));
+                let is_delayed = |number| link == 0 && self.delayed == Some(number);
+                let port = |number| if is_delayed(number) { "slow1".to_owned() } else { port(link, number) };
+                let (from, to) = (port(from), port(to));
                 rules.push_str(&format!("  iifname \"{from}\" oifname \"{to}\" drop\n"));
             }
         }

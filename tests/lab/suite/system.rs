@@ -14,6 +14,7 @@ mod failover;
 mod faults;
 pub(crate) mod history;
 mod hostile;
+mod interrupted;
 mod links;
 mod mtu;
 mod nodes;
@@ -38,6 +39,7 @@ pub(crate) fn tests() -> Vec<Test> {
         faults::tests(),
         history::tests(),
         hostile::tests(),
+        interrupted::tests(),
         links::tests(),
         mtu::tests(),
         nodes::tests(),

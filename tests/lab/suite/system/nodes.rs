@@ -251,7 +251,7 @@ fn a_change_does_not_undo_what_was_edited_while_its_node_was_away() {
 }
 
 /// A cluster whose files are the same on all nodes, as after an installation by this guide.
-fn prepare(spec: &Spec) -> Cluster {
+pub(super) fn prepare(spec: &Spec) -> Cluster {
     let cluster = Cluster::new(spec.clone());
     for number in 1..=spec.nodes {
         let node = cluster.node(number);
@@ -292,7 +292,7 @@ fn without_node4(text: &str) -> String {
     }
 }
 
-fn start_nodes(cluster: &mut Cluster, numbers: &[NodeNumber]) {
+pub(super) fn start_nodes(cluster: &mut Cluster, numbers: &[NodeNumber]) {
     for &number in numbers {
         cluster.start_node(number);
     }
@@ -321,20 +321,20 @@ fn join(cluster: &Cluster, invitation: &str) -> Result<String, String> {
 }
 
 /// Runs corosyncctl. Returns its exit status and all that it prints.
-fn ctl(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) -> (Option<i32>, String) {
+pub(super) fn ctl(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) -> (Option<i32>, String) {
     let mut command = cluster.command(number, sandbox::program("corosyncctl"));
     let output = command.args(arguments).stdout(Stdio::piped()).output().expect("run a tool");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (output.status.code(), text(&output.stdout) + &text(&output.stderr))
 }
 
-fn succeed(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) {
+pub(super) fn succeed(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) {
     let (code, said) = ctl(cluster, number, arguments);
     assert_eq!(code, Some(0), "{arguments:?}: {said}\n{}", cluster.node(number).log());
 }
 
 /// Waits until all these nodes are in one ring, without others.
-fn wait_members(cluster: &Cluster, numbers: &[NodeNumber]) {
+pub(super) fn wait_members(cluster: &Cluster, numbers: &[NodeNumber]) {
     let members = |number: NodeNumber| {
         let output = cluster.run_on(number, sandbox::program("corosyncctl"), ["status", "--json"]);
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
@@ -358,7 +358,7 @@ fn ring(cluster: &Cluster) -> serde_json::Value {
 }
 
 /// Waits until the configuration file of a node is as it should be. A daemon applies a change before it has written it.
-fn wait_config(cluster: &Cluster, number: NodeNumber, is_right: impl Fn(&str) -> bool) {
+pub(super) fn wait_config(cluster: &Cluster, number: NodeNumber, is_right: impl Fn(&str) -> bool) {
     let read = || fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
     let found = eventually(HANG, || is_right(&read()).then_some(()));
     assert!(found.is_some(), "node {number}: {}", read());
