@@ -299,6 +299,11 @@ impl Node {
         self.daemon.as_mut().expect("the daemon runs")
     }
 
+    /// Whether the node's daemon was started and has not exited.
+    pub fn runs(&mut self) -> bool {
+        self.daemon.as_mut().is_some_and(Process::is_running)
+    }
+
     /// The log of all incarnations of the node's daemon.
     #[must_use]
     pub fn log(&self) -> String {

@@ -135,7 +135,14 @@ impl Qdevice {
         // Without `-d`: with it, the handler of SIGTERM writes a debug message. If the signal arrives during another
         // log call, the handler waits for its own lock forever.
         command.arg("-f");
-        Self(Process::start(&mut command, &cluster.node(number).directory().join("qdevice.log")))
+        let directory = cluster.node(number).directory();
+        if !cluster.spec().has_own_files() {
+            let directory = directory.display();
+            command.arg(format!(
+                "-Slock_file={directory}/qdevice.pid,local_socket_file={directory}/qdevice.sock"
+            ));
+        }
+        Self(Process::start(&mut command, &directory.join("qdevice.log")))
     }
 
     /// Whether the qdevice is running.

@@ -3,6 +3,7 @@
 use lab::sandbox::Test;
 
 mod cfg;
+mod changes;
 mod clients;
 mod cluster;
 mod cmap;
@@ -29,6 +30,7 @@ mod upgrade;
 pub(crate) fn tests() -> Vec<Test> {
     [
         cfg::tests(),
+        changes::tests(),
         clients::tests(),
         cluster::tests(),
         cmap::tests(),
