@@ -1,6 +1,7 @@
 //! `corosync join`: the new machine's side. It fetches its files from a node, checks them, and starts the daemon.
 
 use std::{
+    collections::BTreeSet,
     fs, io,
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -14,6 +15,10 @@ use config::{
     edit::ConfigText,
     invitation::{InvitationError, InvitationLine},
     keyfile, replace,
+};
+use corosync_client::{
+    cmap,
+    quorum::{self, TrackFlags},
 };
 use protocol::crypto::ClusterKey;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
@@ -30,8 +35,14 @@ use crate::{
 /// The connect timeout for each address of the cluster.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
 
-/// How long to wait for the daemon. It is ready when its node is in a ring.
+/// How long the daemon may take to start, join the ring and get its vote.
 const START_MAX: Duration = Duration::from_secs(30);
+
+/// How long to wait for one answer of the daemon.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// How often to ask the daemon.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The key file, unless the configuration names another.
 const KEY_FILE: &str = "/etc/corosync/authkey";
@@ -105,7 +116,7 @@ pub(crate) fn run(line: &str, directory: &Path, force: bool) -> Exit {
         config.cluster.name,
         file.display()
     ));
-    start(directory, &file)
+    start(directory, &file, &config)
 }
 
 /// Fetches and writes the files. The configuration is `None` if it has errors on this machine.
@@ -121,8 +132,8 @@ fn join(line: &str, directory: &Path, force: bool) -> Result<(PathBuf, Option<Co
     write(directory, file_name, (nodeid, &text), (key, &pending_key))
 }
 
-/// Writes and removes a small file. The invitation is single-use, and from then on the cluster counts this machine's
-/// votes. If the files could not be written afterwards, the cluster might lose quorum.
+/// Writes and removes a small file. The invitation is single-use, so it must not be spent on files that cannot be
+/// written.
 fn try_to_write(directory: &Path) -> io::Result<()> {
     const PROBE_BYTES: usize = 4096;
     fs::create_dir_all(directory)?;
@@ -213,15 +224,17 @@ fn write(
     Ok((file, config))
 }
 
-/// Starts the daemon through the service manager, and waits until its node is in a ring.
-fn start(directory: &Path, file: &Path) -> Exit {
+/// Starts the daemon through the service manager, and waits until its node is a member of the cluster with its vote.
+fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
     if directory != Path::new(CONFIG_DIR) {
         // The service's daemon would read a different configuration.
-        tell(format_args!("Start the daemon with `corosync -c {}`.", file.display()));
+        tell(format_args!("To make it a member, start the daemon with `corosync -c {}`.", file.display()));
         return Exit::Done;
     }
     if !Path::new("/run/systemd/system").exists() {
-        tell("Start the daemon, for example with `service corosync start` or `corosync`.");
+        tell(
+            "To make it a member, start the daemon, for example with `service corosync start` or `corosync`.",
+        );
         return Exit::Done;
     }
     let failed = |why: &dyn std::fmt::Display| {
@@ -234,23 +247,89 @@ fn start(directory: &Path, file: &Path) -> Exit {
         Ok(starting) => starting,
         Err(error) => return failed(&error),
     };
-    let until = Instant::now() + START_MAX;
+    let (until, mut lack) = (Instant::now() + START_MAX, Lack::Ring);
     while Instant::now() < until {
         match starting.try_wait() {
-            Ok(Some(status)) if status.success() => {
-                tell("The daemon is running. `corosyncctl status` shows the cluster members.");
-                return Exit::Done;
-            }
+            // Until then, the daemon of another cluster may answer.
+            Ok(Some(status)) if status.success() => match Lack::ask(config) {
+                Ok(None) => {
+                    tell("It is a member now. `corosyncctl status` shows the cluster.");
+                    return Exit::Done;
+                }
+                Ok(Some(found)) => lack = found,
+                // The daemon is busy while its ring changes.
+                Err(_) => {}
+            },
             Ok(Some(status)) => return failed(&status),
-            Ok(None) => thread::sleep(Duration::from_millis(20)),
+            Ok(None) => {}
             Err(error) => return failed(&error),
         }
+        thread::sleep(POLL_INTERVAL);
     }
-    tell(
-        "The daemon is running, but has not joined a ring yet. `systemctl status corosync` shows what it is waiting \
-         for; often a firewall blocks the UDP port of the cluster.",
-    );
+    tell(format_args!(
+        "corosync: after {} s, this machine {}.\nThe daemon keeps trying; see `corosyncctl status`. To undo the join, run \
+         `systemctl stop corosync` here, and `corosyncctl node remove {}` on a member.",
+        START_MAX.as_secs(),
+        lack.explain(config),
+        config.cluster.local.name
+    ));
     Exit::Failed
+}
+
+/// What a machine whose daemon was started still lacks.
+enum Lack {
+    /// It is in no ring with another node.
+    Ring,
+    /// Its ring has not given it a vote, for this reason.
+    Vote(String),
+}
+
+impl Lack {
+    /// Asks the local daemon. `None`: the machine has joined.
+    fn ask(config: &Config) -> Result<Option<Self>, corosync_client::Error> {
+        let quorum = quorum::Client::connect_within(None, ANSWER_MAX)?;
+        quorum.track_start(TrackFlags::CURRENT)?;
+        let Some(quorum::Event::NodeList { members, .. }) = quorum.dispatch(Some(ANSWER_MAX))? else {
+            return Ok(Some(Self::Ring));
+        };
+        if members.len() < 2 {
+            return Ok(Some(Self::Ring));
+        }
+        if config.quorum.is_none() {
+            return Ok(None);
+        }
+        let map = cmap::Client::connect_within(None, ANSWER_MAX)?;
+        let text = |key: &str| Some(map.get(key).ok()?.as_str()?.to_owned()).filter(|text| !text.is_empty());
+        let own = config.cluster.local.node.to_string();
+        if quorum.quorate()?
+            && map.get("runtime.quorum.changing")? == cmap::Value::U8(0)
+            && !text("runtime.quorum.without_vote")
+                .is_some_and(|nodes| nodes.split(' ').any(|node| node == own))
+        {
+            return Ok(None);
+        }
+        let why =
+            ["waiting", "pending", "reason"].iter().find_map(|key| text(&format!("runtime.quorum.{key}")));
+        Ok(Some(Self::Vote(why.unwrap_or_default())))
+    }
+
+    fn explain(&self, config: &Config) -> String {
+        match self {
+            Self::Ring => {
+                let ports = config.cluster.local.addresses.iter().map(|(_, address)| address.port());
+                let ports: Vec<String> =
+                    ports.collect::<BTreeSet<u16>>().iter().map(u16::to_string).collect();
+                format!(
+                    "is not in a ring with the other nodes. Check that no firewall blocks UDP port {} between them, in \
+                     either direction",
+                    ports.join(" and ")
+                )
+            }
+            Self::Vote(why) => {
+                format!("is in a ring with other nodes, but its vote does not count yet: {why}")
+            }
+        }
+    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] a_new_machine_is_a_member_after_two_commands,
         [] a_corosync_conf_is_changed_in_the_same_way,
-        [] machines_that_join_at_the_same_time_wait_for_each_other,
+        [] a_machine_joins_before_the_previous_one_has_started,
         [] an_invitation_works_once_and_not_for_ever,
         [] a_node_moves_and_is_renamed_and_removed_while_the_others_go_on,
         [] a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes,
@@ -50,7 +50,7 @@ fn a_corosync_conf_is_changed_in_the_same_way() {
     wait_config(&cluster, 2, |text| text.contains("  token: 1500\n") && !text.contains("node4"));
 }
 
-fn machines_that_join_at_the_same_time_wait_for_each_other() {
+fn a_machine_joins_before_the_previous_one_has_started() {
     let mut cluster = prepare(&Spec { flavour: Flavour::Ours, hosts: true, ..Spec::default() });
     cluster.node(1).edit_config(|text| {
         let start = text.find("  node {\n    nodeid: 2").expect("there are three nodes");
@@ -69,11 +69,10 @@ fn machines_that_join_at_the_same_time_wait_for_each_other() {
         command
     });
     assert!(second.status().expect("run the daemon's program").success());
-    // Until the second node runs, the first one has one of two votes.
-    let third = third.stderr(Stdio::piped()).spawn().expect("run the daemon's program");
-    cluster.start_node(2);
-    let third = third.wait_with_output().expect("it ends");
+    // The second node does not run yet, which costs the first one no quorum.
+    let third = third.output().expect("run the daemon's program");
     assert!(third.status.success(), "{}", String::from_utf8_lossy(&third.stderr));
+    cluster.start_node(2);
     cluster.start_node(3);
     wait_members(&cluster, &[1, 2, 3]);
 }
