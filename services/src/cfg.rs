@@ -126,6 +126,11 @@ impl Cfg {
         self.restarts.allow();
     }
 
+    /// Asks whether the other members would lose quorum without this node. Call it before each delivered message.
+    pub(crate) fn set_needed_for_quorum(&mut self, is_needed: impl FnOnce(NodeId) -> bool) {
+        self.restarts.is_needed = is_needed(self.nodes.node());
+    }
+
     /// Sets how long tracking clients may take to object to a shutdown. `None`: the default. A shutdown that is already
     /// pending keeps its deadline.
     pub(crate) fn set_shutdown_timeout(&mut self, timeout: Option<Duration>) {

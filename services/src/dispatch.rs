@@ -188,6 +188,9 @@ impl Services {
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Cfg) if self.barrier.admits_clients() => {
+                let votes = self.votequorum.as_ref();
+                self.cfg
+                    .set_needed_for_quorum(|me| votes.is_some_and(|votes| !votes.keeps_quorum_without(me)));
                 let effectiveness = self.effectiveness();
                 let to = (self.cmap.map(), &mut *out);
                 let fits =

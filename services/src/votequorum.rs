@@ -437,7 +437,6 @@ impl Votequorum {
     }
 
     /// Whether the other members have quorum without this one, by their own vote reports.
-    #[allow(dead_code, reason = "for commands")]
     pub(crate) fn keeps_quorum_without(&self, node: NodeId) -> bool {
         let others = |state: &VoteState| state.tally().only(|member| member.node != node.get()).verdict();
         self.node.vote_state().is_some_and(|state| others(state).is_quorate())

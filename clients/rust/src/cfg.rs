@@ -109,6 +109,7 @@ calls! {
     /// [`CsError::Busy`]: a client on that node, such as pacemaker, must approve its shutdown.
     /// [`CsError::NotSupported`]: no service manager would start it again. [`CsError::Exist`]: another restart is under way.
     /// [`CsError::NotExist`]: the node is not a member. [`CsError::Timeout`]: it has not answered.
+    /// [`CsError::FailedOperation`]: the other members would have no quorum without it.
     fn restart_node(nodeid: u32) -> () = Ask::new(Request::RestartNode { nodeid }, |reply| command(reply, Command::RestartNode));
 
     /// Announces that a member will be paused, for example for a live migration. The other members wait up to `seconds` for

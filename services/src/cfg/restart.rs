@@ -8,7 +8,8 @@
 //! ```
 //!
 //! All members receive the requests in the same order. From the first one until that member is back, or a minute later, no
-//! other member agrees. So two members never restart at the same time, however many clients request it.
+//! other member agrees. So two members never restart at the same time, however many clients request it. Nor does a member
+//! agree if the others would have no quorum without it, counting the quorum device only if it votes for one of them.
 
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ use crate::node::outbox::Outbox;
 pub(super) struct Restarts {
     /// Whether a service manager restarts this daemon.
     is_possible: bool,
+    /// Whether the other members would have no quorum without this one, at this position in the total order.
+    pub(super) is_needed: bool,
     pending: Option<PendingRestart>,
     /// The member that restarts, and how long the others wait for it.
     away: Option<(Member, Instant)>,
@@ -93,6 +96,8 @@ impl Restarts {
         }
         let answer = if !is_first {
             CsError::Exist
+        } else if self.is_needed {
+            CsError::FailedOperation
         } else if objects {
             CsError::Busy
         } else if !self.is_possible {

@@ -1,24 +1,23 @@
 //! `corosyncctl restart`: a rolling restart, one node at a time, so that the cluster keeps running.
 //!
-//! Before each step, all nodes must be in one ring, and the others must have quorum without the next one. After it, all must be
-//! in one ring again, with quorum and synchronised. Otherwise the command stops and says what to do. The nodes themselves
-//! make sure that no two of them restart at once.
+//! Before each step, all nodes must be in one ring. After it, they must be in one ring again, synchronised, with quorum and
+//! with the votes that they had. Otherwise the command stops and says what to do. The nodes themselves make sure that no two of
+//! them restart at once, and that the others keep quorum.
 
 use std::{
-    collections::BTreeSet,
     io::{self, Write as _},
     thread,
     time::{Duration, Instant},
 };
 
 use clap::Args;
-use corosync_client::{CsError, Error, cfg, cmap};
+use corosync_client::{CsError, Error, cfg, cmap, votequorum::InfoFlags};
 use serde_json::{Value, json};
 
 use super::{
     Exit, doctor, print,
     snapshot::{self, Snapshot},
-    what_if::{self, Change},
+    what_if,
 };
 use crate::{Failure, local_daemon::Daemon};
 
@@ -51,6 +50,31 @@ struct Target {
     label: String,
     /// How often it has joined a ring, as this node has counted. `None` for this node itself.
     joins: Option<u32>,
+    /// The votes before the restart.
+    voting: Voting,
+}
+
+/// The members whose votes count. This node knows what each of them has reported about its own quorum device.
+#[derive(Default)]
+struct Voting {
+    voters: Vec<u32>,
+    /// The members for which the quorum device votes.
+    with_device: Vec<u32>,
+}
+
+impl Voting {
+    fn ask(daemon: &Daemon, snapshot: &Snapshot) -> Result<Self, Failure> {
+        let mut voting = Self::default();
+        if let Some(votes) = &snapshot.votes {
+            let votequorum = daemon.votequorum()?;
+            for &member in &snapshot.members {
+                let casts = votequorum.info(member)?.flags.contains(InfoFlags::QDEVICE_CAST_VOTE);
+                voting.voters.extend((!votes.without_vote.contains(&member)).then_some(member));
+                voting.with_device.extend(casts.then_some(member));
+            }
+        }
+        Ok(voting)
+    }
 }
 
 pub(super) fn run(restart: &Restart, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
@@ -88,9 +112,9 @@ fn order(snapshot: &Snapshot, names: &[String]) -> Result<Vec<u32>, Failure> {
     Ok(order)
 }
 
-/// Checks that the cluster can tolerate losing the node for a few seconds, and tells it to restart.
+/// Checks that the node would come back, and tells it to restart.
 fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure> {
-    let snapshot = check(daemon, members, node)?;
+    let snapshot = check(daemon, members)?;
     let label = snapshot.label(node);
     let (cfg, map) = (daemon.cfg()?, daemon.cmap()?);
     if let Some(awaited) = snapshot::awaited(&map)? {
@@ -107,37 +131,55 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
         )));
     }
     // The node's report can take seconds, during which another member may be lost.
-    check(daemon, members, node)?;
+    let voting = Voting::ask(daemon, &check(daemon, members)?)?;
     let is_own = node == snapshot.node;
     let joins = if is_own { None } else { joins(&map, node)? };
-    cfg.restart_node(node).map_err(|error| refusal(daemon, &label, &error))?;
+    cfg.restart_node(node).map_err(|error| match error {
+        Error::Service(CsError::FailedOperation) => would_end_quorum(&snapshot, &voting, node),
+        error => refusal(daemon, &label, &error),
+    })?;
     // This node's daemon answers until it leaves.
     while is_own && cfg.local_get().is_ok() {
         thread::sleep(POLL_INTERVAL);
     }
-    Ok(Target { node, label, joins })
+    Ok(Target { node, label, joins, voting })
 }
 
-/// Checks that all members are present, and that the others have quorum without this one.
-fn check(daemon: &Daemon, members: &[u32], node: u32) -> Result<Snapshot, Failure> {
+/// Checks that all members are present, with quorum.
+fn check(daemon: &Daemon, members: &[u32]) -> Result<Snapshot, Failure> {
     let snapshot = Snapshot::take(daemon)?;
-    let label = snapshot.label(node);
-    let no_quorum = |text: String| Failure::with_code(text, Exit::NotQuorate as u8);
     if let Some(missing) = members.iter().find(|member| !snapshot.is_here(**member)) {
         let missing = snapshot.label(*missing);
         return Err(Failure::new(format_args!("{missing} is no longer in the ring: bring it back first")));
     }
     if !snapshot.quorate {
-        return Err(no_quorum("there is no quorum: `corosyncctl quorum explain` shows why".to_owned()));
-    }
-    let change = Change { lost: BTreeSet::from([node]), ..Change::default() };
-    if snapshot.votes.is_some() && !what_if::what_if(&snapshot, &change)?.rest.verdict.is_quorate() {
-        return Err(no_quorum(format!(
-            "without {label}, the other nodes have no quorum: start the missing nodes first. If downtime is acceptable, run \
-             `systemctl restart corosync` there instead"
-        )));
+        let text = "there is no quorum: `corosyncctl quorum explain` shows why";
+        return Err(Failure::with_code(text, Exit::NotQuorate as u8));
     }
     Ok(snapshot)
+}
+
+/// Explains why the daemons have refused to do without `node`.
+fn would_end_quorum(snapshot: &Snapshot, voting: &Voting, node: u32) -> Failure {
+    let has_device = snapshot.votes.as_ref().is_some_and(|votes| votes.device_model.is_some());
+    let lacks_device = |other: &&u32| has_device && **other != node && !voting.with_device.contains(other);
+    let remedy = if let Some(other) = snapshot.members.iter().find(lacks_device) {
+        format!(": {}", without_device(&snapshot.label(*other)))
+    } else if snapshot.nodes.keys().any(|listed| !snapshot.is_here(*listed)) {
+        ": start the missing nodes first".to_owned()
+    } else {
+        String::new()
+    };
+    let text = format!(
+        "the cluster would have no quorum without {}{remedy}. If downtime is acceptable, run `systemctl restart corosync` \
+         on node {node} instead",
+        snapshot.label(node)
+    );
+    Failure::with_code(text, Exit::NotQuorate as u8)
+}
+
+fn without_device(label: &str) -> String {
+    format!("the quorum device does not vote for {label}; check `systemctl status corosync-qdevice` there")
 }
 
 /// Why the node would not rejoin, according to its own daemon. The query is retried for a while, because a busy daemon may
@@ -176,39 +218,52 @@ fn refusal(daemon: &Daemon, label: &str, error: &Error) -> Failure {
 /// Waits until the node has rejoined. Returns its version.
 fn wait(daemon: &Daemon, members: &[u32], target: &Target) -> Result<String, Failure> {
     let (daemon, until) = (daemon.within(ANSWER_SECONDS), Instant::now() + BACK_MAX);
-    loop {
-        // The local daemon may be busy or down in the meantime.
-        if let Ok(Some(version)) = returned(&daemon, members, target) {
-            return Ok(version);
-        }
-        if Instant::now() >= until {
-            return Err(Failure::new(format_args!(
-                "after {} s, {} has not rejoined a quorate ring with all other nodes: run `systemctl start corosync` \
-                 there, and see \
-                 `corosyncctl doctor`",
-                BACK_MAX.as_secs(),
-                target.label
-            )));
+    let mut lack = not_rejoined(target);
+    while Instant::now() < until {
+        match returned(&daemon, members, target) {
+            Ok(Ok(version)) => return Ok(version),
+            Ok(Err(found)) => lack = found,
+            // The local daemon may be busy or down in the meantime.
+            Err(_) => {}
         }
         thread::sleep(POLL_INTERVAL);
     }
+    Err(Failure::new(format_args!("after {} s, {lack}", BACK_MAX.as_secs())))
 }
 
-/// The version of a node that is in one ring with all members again, with quorum and synchronised. `None`: not yet.
-fn returned(daemon: &Daemon, members: &[u32], target: &Target) -> Result<Option<String>, Failure> {
+/// The version of a node that is back, or what is still missing.
+fn returned(daemon: &Daemon, members: &[u32], target: &Target) -> Result<Result<String, String>, Failure> {
     let map = daemon.cmap()?;
     if target.joins.is_some() && joins(&map, target.node)? == target.joins {
-        return Ok(None);
+        return Ok(Err(not_rejoined(target)));
     }
     let snapshot = Snapshot::take(daemon)?;
     if !snapshot.quorate || !members.iter().all(|member| snapshot.is_here(*member)) {
-        return Ok(None);
+        return Ok(Err(not_rejoined(target)));
+    }
+    let (before, now) = (&target.voting, Voting::ask(daemon, &snapshot)?);
+    let lost =
+        |before: &[u32], now: &[u32]| Some(snapshot.label(*before.iter().find(|node| !now.contains(node))?));
+    if let Some(label) = lost(&before.voters, &now.voters) {
+        return Ok(Err(format!("{label} has no vote: `corosyncctl quorum explain` there shows why")));
+    }
+    // corosync-qdevice restarts with the daemon, and has to connect to its server again.
+    if let Some(label) = lost(&before.with_device, &now.with_device) {
+        return Ok(Err(without_device(&label)));
     }
     // Reports go through the ring, and only when it is synchronised.
     let reports = doctor::reports(&daemon.cfg()?, &map)?;
     let report =
         reports.get(&target.node).filter(|_| members.iter().all(|member| reports.contains_key(member)));
-    Ok(report.map(|facts| facts.version.clone().unwrap_or_default()))
+    Ok(report.map(|facts| facts.version.clone().unwrap_or_default()).ok_or_else(|| not_rejoined(target)))
+}
+
+fn not_rejoined(target: &Target) -> String {
+    format!(
+        "{} has not rejoined a quorate ring with all other nodes: run `systemctl start corosync` there, and see \
+         `corosyncctl doctor`",
+        target.label
+    )
 }
 
 fn joins(map: &cmap::Client, node: u32) -> Result<Option<u32>, Error> {

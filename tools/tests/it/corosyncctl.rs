@@ -392,13 +392,13 @@ fn a_new_machine_gets_one_line_and_scripts_get_nothing_else() {
 #[test]
 fn a_node_that_the_others_need_for_quorum_is_not_restarted() {
     let mut daemon = Daemon::new("ctl_restart");
+    daemon.map.insert("runtime.facts.2".to_owned(), "version 1.0.0".into());
+    daemon.answer = CsError::FailedOperation;
     for arguments in [["restart", "beta"], ["restart", "--rolling"]] {
         let (code, _, said) = outcome(&run(&mut daemon, &arguments));
-        assert!(
-            code == 3 && said.contains("without node 2 \"beta\", the other nodes have no quorum"),
-            "{code} {said}"
-        );
+        assert!(code == 3 && said.contains("would have no quorum without node 2 \"beta\""), "{code} {said}");
     }
+    daemon.commands.clear();
     let (code, _, said) = outcome(&run(&mut daemon, &["restart", "gamma"]));
     assert!(code == 1 && said.contains("node 3 \"gamma\" is not in the ring"), "{code} {said}");
     assert!(daemon.commands.is_empty());

@@ -88,7 +88,8 @@ impl Daemon {
             && let Some(command) = request.command()
         {
             self.commands.push(Request::Cfg(request.clone()));
-            return Reply::Cfg(cfg::Reply::Command(command, self.answer));
+            let answer = if command == cfg::Command::Inspect { CsError::Ok } else { self.answer };
+            return Reply::Cfg(cfg::Reply::Command(command, answer));
         }
         match request {
             Request::Cfg(request) => Reply::Cfg(cfg_reply(&request)),

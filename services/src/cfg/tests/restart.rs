@@ -105,6 +105,15 @@ fn a_member_that_must_not_stop_or_would_not_come_back_stays() {
 }
 
 #[test]
+fn a_member_that_the_others_need_for_quorum_stays() {
+    let mut ring = Ring::new();
+    ring.member(2).set_needed_for_quorum(|_| true);
+    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, CsError::FailedOperation)], vec![]));
+    ring.member(2).set_needed_for_quorum(|_| false);
+    assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
+}
+
+#[test]
 fn a_client_is_answered_although_the_member_does_not_answer() {
     for leaves in [false, true] {
         let mut cfg = service();
