@@ -101,8 +101,11 @@ impl Roster {
             .with(InfoFlags::QDEVICE_ALIVE, device.alive)
             .with(InfoFlags::QDEVICE_CAST_VOTE, device.casts)
             .with(InfoFlags::QDEVICE_MASTER_WINS, device.master_wins);
-        let has_vote = node.vote_state().is_none_or(|state| !state.tally().without_vote().contains(&nodeid));
-        let votes = voter_set.seat(nodeid).filter(|_| has_vote).map_or(0, |seat| seat.votes);
+        // With ffsplit, corosync-qdevice exits unless each listed node and the device have one vote. So a node or device whose
+        // votes do not count at the moment is reported with those of the file.
+        let seat = voter_set.seat(nodeid).or(settings.voter_set.seat(nodeid));
+        let votes = seat.or(vote_report.wish.file.seat(nodeid)).map_or(0, |seat| seat.votes);
+        let listed_device_votes = settings.device.map(|device| device.votes).filter(|votes| *votes > 0);
         let name = if nodeid == self.this.get() {
             local_device.name()
         } else {
@@ -117,7 +120,7 @@ impl Roster {
             total_votes: verdict.total,
             quorum: verdict.quorum,
             flags,
-            qdevice_votes: if state == NodeState::Dead { 0 } else { voter_set.rules().device_votes },
+            qdevice_votes: listed_device_votes.unwrap_or(voter_set.rules().device_votes),
             qdevice_name: name.cloned(),
         })
     }

@@ -26,6 +26,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Need::DebianCorosync] a_join_ends_when_the_machine_has_its_vote,
         [Need::Qdevice, Need::Libquorum] a_rolling_restart_waits_for_the_vote_of_the_device,
         [Need::Qdevice] the_dead_one_of_two_nodes_with_a_device_is_removed_only_by_force,
+        [Need::Qdevice] corosync_qdevice_keeps_voting_through_changes,
         [] nodes_that_are_listed_too_early_cost_no_quorum,
         [] a_machine_that_joins_and_never_starts_costs_no_quorum,
         [] a_wrong_file_that_a_minority_has_reloaded_leaves_no_trace,
@@ -269,6 +270,36 @@ fn a_node_that_could_win_with_the_device_is_not_replaced_behind_its_back() {
     story.heal();
     story.start_device(&[1, 3]);
     story.expect_whole(THREE);
+}
+
+fn corosync_qdevice_keeps_voting_through_changes() {
+    // It checks the votes of all listed nodes at its start, at a reload, and when the expected votes change.
+    let pair = listing(&[1, 2]).device(1);
+    let mut story = Story::begin(2, &pair);
+    let _qnetd = Qnetd::start(&story.cluster);
+    let [first, second] = [1, 2].map(|node| Qdevice::start(&story.cluster, node));
+    story.expect([Ring::quorate(&[1, 2]).votes(3, 3)]);
+    second.stop();
+    story.stop(&[2]);
+    first.stop();
+    story.expect([Ring::inquorate(&[1])]);
+    let mut first = Qdevice::start(&story.cluster, 1);
+    story.expect([Ring::quorate(&[1]).votes(2, 3)]);
+
+    // As pcs removes a node.
+    let _ = story.reload(&[1], &listing(&[1]).device(1));
+    story.expect([Ring::quorate(&[1]).votes(2, 3).waits(true)]);
+    story.reload(&[1], &pair).succeeded();
+    story.expect([Ring::quorate(&[1]).votes(2, 3).waits(false)]);
+
+    // The lost state directory could still win with the device, so a new one gets its vote only by force.
+    story.wipe(&[2]);
+    story.start(&[2]);
+    story.expect([Ring::quorate(&[1, 2]).votes(2, 3).waits(true)]);
+    let mut second = Qdevice::start(&story.cluster, 2);
+    story.force_as_advised(1);
+    story.expect([Ring::quorate(&[1, 2]).votes(3, 3).waits(false)]);
+    assert!(first.is_running() && second.is_running());
 }
 
 fn a_device_that_a_minority_adds_gives_it_no_quorum() {
