@@ -311,3 +311,68 @@ fn a_text_that_differs_only_in_local_details_outranks_no_file_of_its_version() {
     cluster.install(&[3], &file("with a comment", 9, 3, None), &[1, 2, 3]);
     assert_eq!(cluster.agreed(), [None, None, Some(Agreement::default())]);
 }
+
+#[test]
+fn a_minority_of_the_listed_nodes_agrees_on_no_file() {
+    let mut cluster = Cluster::new();
+    cluster.install(&[1, 2], &file("edited", 9, 5, None), &[1, 2, 3]);
+    assert_eq!(cluster.agreed(), [None; 3], "two of three members, but of five nodes");
+
+    // Without a quorum provider, a node that is alone counts as quorate.
+    cluster.quorate = false;
+    cluster.form(&[1], 2);
+    let votes = VoteFacts { quorate: None, needs_force: false, is_voter: &|_| false };
+    cluster.with(1, |cfg, out| assert!(!cfg.advance(at(0), &votes, out)));
+    assert_eq!(cluster.agreed(), [None; 3]);
+}
+
+#[test]
+fn an_edit_of_the_settings_is_not_agreed_because_its_version_is() {
+    let mut cluster = Cluster::new();
+    cluster.install(&[1, 2, 3], &file("distributed", 9, 3, Some(FIRST)), &[1, 2, 3]);
+    cluster.with(3, |cfg, _| cfg.adopt(&settings(3, 3, 200), &mut Map::default()));
+    cluster.install(&[3], &file("edited", 9, 3, None), &[1, 2, 3]);
+    assert_eq!(cluster.agreed(), [None; 3]);
+}
+
+#[test]
+fn a_former_file_does_not_count_for_the_present_one() {
+    let mut cluster = Cluster::new();
+    cluster.install(&[1, 3], &file("distributed", 9, 3, Some(FIRST)), &[1, 2, 3]);
+    cluster.with(3, |cfg, _| cfg.keep_file(file("edited", 9, 3, None)));
+    cluster.advance(3);
+    assert_eq!(cluster.agreed(), [None; 3]);
+}
+
+#[test]
+fn an_earlier_command_of_the_same_ring_confirms_no_later_one() {
+    let mut cluster = Cluster::new();
+    cluster.apply(&[1, 2, 3], false);
+    cluster.install(&[1, 2, 3], &file("first", 1, 3, Some(FIRST)), &[1, 2, 3]);
+    cluster.replace(1);
+    cluster.order();
+    cluster.find_good(2);
+    cluster.order();
+    assert_eq!(cluster.take(1), ["CS_OK", "check 2 with a file", "apply 2", "token 2000"]);
+}
+
+#[test]
+fn a_key_needs_the_nodes_that_only_the_files_list() {
+    let mut cluster = Cluster::new();
+    cluster.rotate(1, false);
+    cluster.order();
+    for number in 1..=3 {
+        let checked = Checked::Good(Box::new(settings(number, 4, 1_000)));
+        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
+    }
+    cluster.order();
+    assert_eq!(cluster.take(1), ["check 1 with a key", "forget 1", "CS_ERR_INVALID_PARAM"]);
+}
+
+#[test]
+fn a_removed_node_stays_while_its_clients_want_to_be_asked() {
+    let mut cluster = removing_node_3();
+    cluster.with(3, |cfg, out| cfg.handle_request(at(0), OTHER, Request::TrackStart { flags: 0 }, out));
+    cluster.install(&[1, 2], &file("new", 1, 2, Some(FIRST)), &[1, 2, 3]);
+    assert_eq!(cluster.take(3), ["CS_OK"], "only the answer to the client");
+}
