@@ -13,6 +13,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] an_invitation_works_once_and_not_for_ever,
         [] a_node_moves_and_is_renamed_and_removed_while_the_others_go_on,
         [] a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes,
+        [] running_nodes_are_removed_down_to_one_that_has_quorum,
         [] a_change_is_applied_everywhere_or_nowhere,
         [] a_change_is_made_neither_from_an_older_file_nor_without_quorum,
         [] a_change_does_not_undo_what_was_edited_while_its_node_was_away,
@@ -137,6 +138,17 @@ fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
     assert!(left.starts_with("# This node was removed from the cluster \"test\"."), "{left}");
     let (code, said) = ctl(&cluster, 1, &["node", "remove", "gamma"]);
     assert_eq!(code, Some(1), "{said}");
+}
+
+fn running_nodes_are_removed_down_to_one_that_has_quorum() {
+    let mut cluster = start(&Spec { flavour: Flavour::Ours, hosts: true, ..Spec::default() });
+    // Node 3 removes itself.
+    for (asker, removed) in [(3, 3), (1, 2)] {
+        succeed(&cluster, asker, &["node", "remove", &format!("node{removed}")]);
+        assert_eq!(cluster.node_mut(removed).wait_end(), Ended::Exit(0));
+    }
+    wait_members(&cluster, &[1]);
+    succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
 }
 
 fn a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes() {
