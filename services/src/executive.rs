@@ -744,7 +744,7 @@ impl Executive {
                 self.announce_transmits();
             }
             config_sync::Output::Take(text, agreement) => {
-                self.out.effects.push_back(Effect::TakeFile(text, agreement))
+                self.out.effects.push_back(Effect::TakeFile(text, agreement));
             }
         }
     }

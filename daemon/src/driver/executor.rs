@@ -131,7 +131,7 @@ impl<'a> Executor<'a> {
             Effect::Check(check) => self.io.reload.check(check, None),
             Effect::CheckKey(check, key) => self.io.reload.check(check, Some(Source::Key(key))),
             Effect::CheckFile(check, file, agreement) => {
-                self.io.reload.check(check, Some(Source::File(file, agreement)))
+                self.io.reload.check(check, Some(Source::File(file, agreement)));
             }
             Effect::KeepFile(check) => self.io.reload.keep(check),
             Effect::TakeFile(text, agreement) => self.io.reload.take_newer(text, agreement),

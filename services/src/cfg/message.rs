@@ -276,7 +276,7 @@ impl CfgMessage {
                     }
                     CheckVerdict::Bad(lines) => bytes.put_slice(text(lines).as_bytes()),
                     CheckVerdict::NoQuorum(reason) => {
-                        bytes.put_slice(cut(reason, LINES_BYTES_MAX).as_bytes())
+                        bytes.put_slice(cut(reason, LINES_BYTES_MAX).as_bytes());
                     }
                     CheckVerdict::Absent(nodes) => put_nodes(nodes, &mut bytes),
                 }

@@ -59,9 +59,9 @@ fn without_quorum_a_proposal_is_refused_before_it_is_stored_and_a_reload_is_not(
     for is_key in [false, true] {
         let mut cluster = Cluster::new();
         if is_key {
-            cluster.rotate(1, false)
+            cluster.rotate(1, false);
         } else {
-            cluster.replace(1)
+            cluster.replace(1);
         }
         cluster.quorate = false;
         cluster.order();
@@ -112,7 +112,7 @@ fn a_rotation_succeeds_when_the_last_member_has_written_the_key() {
     cluster.order();
     for number in 1..=3 {
         cluster.with(number, |cfg, out| {
-            cfg.handle_checked(CheckId(1), Checked::Good(with_key(number)), None, out)
+            cfg.handle_checked(CheckId(1), Checked::Good(with_key(number)), None, out);
         });
     }
     cluster.order();
