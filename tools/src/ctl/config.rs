@@ -210,12 +210,14 @@ impl File {
             return Ok(Some(Exit::Config));
         }
         self.text.raise_version(self.version).map_err(refused)?;
-        if let Some(exit) = self.check(&self.text, as_json)? {
+        // A text without this node is not valid here. The other nodes check it.
+        let stays = self.removed != Some(self.node);
+        if stays && let Some(exit) = self.check(&self.text, as_json)? {
             return Ok(Some(exit));
         }
         match daemon.cfg()?.replace_config(self.text.as_str(), force.is_set) {
             // The daemon of a removed node is stopping.
-            Ok(()) if force.is_set && self.removed != Some(self.node) => await_quorum(daemon).map(|()| None),
+            Ok(()) if force.is_set && stays => await_quorum(daemon).map(|()| None),
             Ok(()) => Ok(None),
             Err(Error::Service(CsError::Access)) => {
                 Err(Failure::new("only root may change the configuration"))
