@@ -173,6 +173,22 @@ mutants! {
     /// Links that lose most datagrams, or answer late, count as good.
     PoorLinksIgnored,
 
+    // Voter sets.
+    /// A ring proposes a voter set that it does not win.
+    UnwinnableProposal,
+    /// A node that starts takes its edited file for the voter set in force.
+    FileWinsAtStart,
+    /// A voter set is replaced although the other voters could still win it with the quorum device.
+    DeviceIsWitness,
+    /// A node that has lost its state directory keeps its vote.
+    BlankDiskVotes,
+    /// A partition without quorum follows its files (corosync to this day).
+    ChangeWithoutQuorum,
+    /// A proposal is decided as soon as one member has stored it.
+    OneWitnessDecides,
+    /// A proposal does not count before it is known to be decided.
+    ProposalIgnored,
+
     // Quorum and clients.
     /// Quorum is announced for a new view while lost nodes may still hold their quorum leases.
     AnnouncedAtOnce,
@@ -188,6 +204,12 @@ mutants! {
 #[doc(hidden)]
 pub const fn is_on(_: Mutant) -> bool {
     false
+}
+
+/// Runs `run`. Without the feature, no rule can be broken.
+#[cfg(not(feature = "mutants"))]
+pub fn with<T>(_: Option<Mutant>, run: impl FnOnce() -> T) -> T {
+    run()
 }
 
 #[cfg(feature = "mutants")]

@@ -2,6 +2,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use protocol::mutant;
+
 use crate::{
     Change, Device, DiskId, KnownSets, Obstacle, Refusal, Settings, Verdict, VoteReport, VoteState, VoterSet,
     Wish,
@@ -104,6 +106,7 @@ impl NodeVotes {
         // A file without `two_node` does not wait by default, but the other node of the pair may have quorum alone.
         let was_pair =
             known.decided.as_ref().is_some_and(|set| set.rules().two_node) && !wish.file.rules().two_node;
+        let known = if mutant!(FileWinsAtStart) { KnownSets::default() } else { known };
         let own = VoteReport {
             node: settings.node,
             disk,

@@ -413,6 +413,7 @@ fn a_master_needs_no_majority_once_a_ring_with_quorum_has_allowed_it() {
         assemble(&mut [&mut *node]);
         apply(&mut [node], 1, &Change::Device(device)).expect("it is taken").reason
     };
+    assemble(&mut [&mut a, &mut b, &mut c]);
     assert_eq!(reason(&mut a, master), Reason::TooFew { missing: 1 });
     assemble(&mut [&mut a, &mut b, &mut c]);
     assert_eq!(reason(&mut a, master), Reason::Master);
@@ -436,6 +437,7 @@ fn a_master_beside_which_the_others_have_a_majority_is_warned_of() {
 
         // One node has the device's vote, and all others are together.
         let mut nodes: Vec<NodeVotes> = (1..=count).map(|number| node(&options, number)).collect();
+        assemble(&mut nodes.iter_mut().collect::<Vec<_>>());
         let (one, others) = nodes.split_at_mut(1);
         assemble(&mut [&mut one[0]]);
         let master = Change::Device(Device { master_wins: true, ..self::device(true) });

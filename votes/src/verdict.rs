@@ -2,6 +2,8 @@
 
 use std::{fmt, sync::Arc};
 
+use protocol::mutant;
+
 use crate::{Device, KnownSets, Seat, Version, VoteReport, VoterSet};
 
 /// Whether the members that are present have quorum, and why.
@@ -126,7 +128,8 @@ impl<'a> Tally<'a> {
     /// Until the cluster is founded, the members' files are in force.
     pub(crate) fn new(members: &'a [VoteReport], known: &KnownSets) -> Self {
         let files = members.iter().map(|member| &member.wish.file).filter(|_| known.decided.is_none());
-        let mut sets: Vec<_> = files.chain(&known.decided).chain(&known.pending).cloned().collect();
+        let pending = known.pending.iter().filter(|_| !mutant!(ProposalIgnored));
+        let mut sets: Vec<_> = files.chain(&known.decided).chain(pending).cloned().collect();
         sets.sort_unstable();
         sets.dedup();
         let mut members: Vec<_> = members.iter().collect();
@@ -203,13 +206,21 @@ impl<'a> Tally<'a> {
 
     fn count(&self, set: &VoterSet, cast: Cast) -> Verdict {
         let is_whole = self.is_whole(set);
-        count(set, |seat| is_whole || self.holds(set, seat), cast)
+        // A node that has lost its state directory has only its file, which may be old. The device would not notice that.
+        let is_unproven = set.version == Version::default() && !is_whole && self.others_win(set);
+        count(set, |seat| is_whole || self.holds(set, seat), if is_unproven { Cast::Nothing } else { cast })
+    }
+
+    /// Whether the seats that the members do not hold could win `set`, with the quorum device.
+    fn others_win(&self, set: &VoterSet) -> bool {
+        let cast = if mutant!(DeviceIsWitness) { Cast::Nothing } else { Cast::Master };
+        count(set, |seat| !self.holds(set, seat), cast).is_quorate()
     }
 
     /// Whether a member has this seat of `set`: it is the node, with the state directory that the seat was given to.
     pub(crate) fn holds(&self, set: &VoterSet, seat: &Seat) -> bool {
         let Some(member) = self.member(seat.node) else { return false };
-        let is_own = |seat: &Seat| seat.disk == Some(member.disk);
+        let is_own = |seat: &Seat| seat.disk == Some(member.disk) || mutant!(BlankDiskVotes);
         // A seat without a state directory belongs to the one that a ring with quorum has proposed for it.
         let is_proposed = || self.sets.iter().filter_map(|set| set.seat(seat.node)).any(is_own);
         let is_founder = member.may_found && set.version == Version::default();
@@ -227,24 +238,26 @@ impl<'a> Tally<'a> {
         listed.filter(|seat| seat.votes > 0 && !has_vote(seat.node)).map(|seat| seat.node).collect()
     }
 
-    /// Whether all nodes of `set` and of the members' files are present, so that those with a new state directory count, too.
-    /// Nobody else can have quorum then, unless their former selves still run and had quorum together. That is excluded for
-    /// those that would need only the quorum device for it. The others could found a second cluster anyway.
+    /// Whether those members count, too, that have a new state directory. All nodes of `set` must be present.
+    /// The old state directories may still be in use elsewhere, so they must be unable to win. That is not required
+    /// where it would protect nothing, because the new ones could found a second cluster.
     fn is_whole(&self, set: &VoterSet) -> bool {
-        let is_present = |set: &VoterSet| set.seats().iter().all(|seat| self.member(seat.node).is_some());
-        let lost_win = |cast| count(set, |seat| !self.holds(set, seat), cast).is_quorate();
-        is_present(set)
-            && set.seats().iter().any(|seat| !self.holds(set, seat))
-            && self.members.iter().all(|member| is_present(&member.wish.file))
-            && lost_win(Cast::Master) == lost_win(Cast::Nothing)
+        let is_new = |node| set.seat(node).is_some_and(|seat| !self.holds(set, seat));
+        let is_founder =
+            |seat: &Seat| is_new(seat.node) && self.member(seat.node).is_some_and(|member| member.may_found);
+        let could_found = || {
+            self.members.iter().all(|member| count(&member.wish.file, is_founder, Cast::Nothing).is_quorate())
+        };
+        set.seats().iter().all(|seat| self.member(seat.node).is_some())
+            && set.seats().iter().any(|seat| is_new(seat.node))
+            && (set.version == Version::default() || !self.others_win(set) || could_found())
     }
 
     /// Whether the members win `set` if the quorum device votes for them, and the other voters cannot win it, even with the
     /// device. With `two_node` the other node always can, so only the first part is required.
     pub(crate) fn dominates(&self, set: &VoterSet) -> bool {
-        let others = count(set, |seat| !self.holds(set, seat), Cast::Master);
         self.count(set, Cast::Master).is_quorate()
-            && (!others.is_quorate() || set.rules().two_node || self.is_whole(set))
+            && (!self.others_win(set) || set.rules().two_node || self.is_whole(set))
     }
 
     /// Whether the members have more than half of the expected votes in each voter set, and no device decides alone. Then

@@ -55,7 +55,7 @@ impl KnownSets {
     pub const PENDING_MAX: usize = 16;
 
     /// What all of `parts` know together.
-    pub(crate) fn union<'a>(parts: impl Iterator<Item = &'a Self> + Clone) -> Self {
+    pub fn union<'a>(parts: impl Iterator<Item = &'a Self> + Clone) -> Self {
         // Two decided sets with one version come from force or `two_node` on both sides. Either of them will do.
         let decided = parts.clone().filter_map(|part| part.decided.as_ref()).max().cloned();
         let is_later =

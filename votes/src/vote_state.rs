@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use protocol::mutant;
+
 use crate::{
     Device, KnownSets, Rules, Tally, Verdict, Version, VoteReport, VoterSet, VotesError, Wish, wish,
 };
@@ -41,6 +43,11 @@ pub enum Obstacle {
     /// Only a ring with quorum changes the voter set.
     #[error("this partition has no quorum; start the missing nodes, or {FORCE}")]
     NoQuorum,
+    /// No member has stored a voter set, so the quorum device counts only if the absent nodes could not win with it.
+    #[error(
+        "these nodes have no stored votes, so the quorum device does not count yet; start the missing nodes, or {FORCE}"
+    )]
+    NotFounded,
     /// The members would lose quorum.
     #[error(
         "it would end quorum: {total} votes are present, and {quorum} would be needed; start the missing nodes or the quorum \
@@ -191,7 +198,8 @@ impl VoteState {
             tally.only(is_so).members().iter().map(|it| it.node).collect()
         };
         if matches!(tally.sets(), [only] if **only == *file) {
-            return None;
+            return (!self.verdict.is_quorate() && file.rules().device_votes > 0)
+                .then_some(Obstacle::NotFounded);
         }
         let wanted = wish::of_file(&tally, &latest, file).map_err(Obstacle::Votes);
         let is_latest = wanted.as_ref().is_ok_and(|wanted| wanted.is_like(&latest));
@@ -255,7 +263,7 @@ impl VoteState {
         known.add(Arc::new(next));
         let tally = Tally::new(&self.members, &known);
         let Verdict { reason, total, quorum, .. } = tally.verdict();
-        if !reason.is_quorate() {
+        if !reason.is_quorate() && !mutant!(UnwinnableProposal) {
             return Err(Obstacle::LosesQuorum { total, quorum });
         }
         if let Some(old) = undominated(&tally) {
@@ -282,7 +290,7 @@ impl VoteState {
         let Some(witnesses) = self.witnesses.as_mut().filter(|_| is_current) else { return };
         witnesses.insert(sender);
         let stored = Tally::new(&self.members, &self.known).only(|member| witnesses.contains(&member.node));
-        if undominated(&stored).is_none() {
+        if undominated(&stored).is_none() || mutant!(OneWitnessDecides) {
             self.decide(Arc::clone(proposal));
         }
     }
@@ -361,10 +369,17 @@ impl VoteState {
             member.quorate = quorate;
             member.is_waiting = !quorate && (member.wish.wait_for_all || member.is_waiting);
         }
-        let Some(latest) = self.latest().ok().filter(|_| quorate) else { return };
+        let Some(latest) = self.latest().ok().filter(|_| quorate || mutant!(ChangeWithoutQuorum)) else {
+            return;
+        };
         let tally = self.tally();
         let of_file =
             wish::agreed_file(&tally, &latest).and_then(|file| wish::of_file(&tally, &latest, file).ok());
+        if mutant!(ChangeWithoutQuorum)
+            && let Some(next) = of_file.clone().filter(|next| !next.is_like(&latest))
+        {
+            return self.force(next);
+        }
         // A cluster is founded only on a file that its members agree on.
         let unchanged =
             wish::unchanged(&tally, &latest).ok().filter(|_| latest.version != Version::default());

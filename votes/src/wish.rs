@@ -51,12 +51,13 @@ pub(crate) fn of_file(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> 
         return unchanged(tally, latest);
     }
     let mut rules = file.rules().clone();
-    rules.master_wins |= tally.members().iter().any(|member| member.device.master_wins);
     if seats.len() < file.seats().len() {
         // A pair stays a pair until its third node arrives, and a single node does not depend on a device.
         rules.two_node = latest.rules().two_node && rules.device_votes == 0;
         rules.device_votes *= u32::from(seats.len() > 1);
     }
+    let is_asked_for = rules.master_wins || tally.members().iter().any(|member| member.device.master_wins);
+    rules.master_wins = is_asked_for && rules.device_votes > 0;
     seated(tally, seats, rules)
 }
 

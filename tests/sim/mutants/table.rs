@@ -1,5 +1,6 @@
 //! For each rule, the run that is known to detect its breach.
 
+use model::Cluster;
 use protocol::mutant::Mutant;
 
 use crate::{probe::Probe, scenarios};
@@ -58,6 +59,15 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::WindowBackwards => scenario!(a_late_datagram_is_not_an_old_one),
         M::WindowNotCleared => random(&[2]),
         M::PoorLinksIgnored => random(&[13]),
+        M::UnwinnableProposal
+        | M::FileWinsAtStart
+        | M::DeviceIsWitness
+        | M::BlankDiskVotes
+        | M::ChangeWithoutQuorum
+        | M::OneWitnessDecides
+        | M::ProposalIgnored => {
+            vec![Probe::Scenario { name: "the model", run: small_clusters_keep_one_quorate_side }]
+        }
         M::AnnouncedAtOnce => random(&[5]),
         M::NeededMemberAwaited => scenario!(nobody_waits_for_a_node_that_may_have_quorum_alone),
         M::RestartForgetsToWait => random(&[21]),
@@ -85,6 +95,14 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::MergeAtOnce => scenario!(many_that_meet_at_once_become_one_ring_by_one_change),
         M::FlappingNotDamped => scenario!(halves_that_come_and_go_are_kept_apart),
+    }
+}
+
+fn small_clusters_keep_one_quorate_side() {
+    for cluster in [Cluster::of_three(1), Cluster::of_pair_with_device(2)] {
+        if let Some(violation) = model::check(cluster.with_twin()).violation {
+            panic!("{violation}");
+        }
     }
 }
 

@@ -343,6 +343,18 @@ fn the_replaced_one_of_a_pair_with_a_device_may_still_run() {
 }
 
 #[test]
+fn the_device_does_not_help_a_blank_node_to_found_a_second_cluster() {
+    let mut cluster = Cluster::of(&with_device());
+    cluster.start(&[3], &options(3));
+    cluster.reload(&options(3));
+    cluster.ring(&[1, 2, 3]);
+    cluster.replace(2, &with_device());
+    assert!(cluster.ring(&[1, 3]) && !cluster.ring_with_device(&[2]));
+    assert_eq!(cluster.waiting(), Some(Obstacle::NotFounded));
+    assert_eq!(cluster.send(&Change::Force), Ok(true));
+}
+
+#[test]
 fn an_absent_founder_is_expected_and_votes_once_a_ring_with_quorum_has_seen_it() {
     let mut cluster = Cluster::blank(&options(3));
     assert!(cluster.ring(&[1, 2]));

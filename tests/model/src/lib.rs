@@ -1,0 +1,49 @@
+//! A model of a cluster whose voter set changes, checked exhaustively with stateright. It runs the real [`votes`] code.
+//!
+//! A state is what the nodes remember. In a step, any nodes form a ring, with or without the quorum device, and with any
+//! files: that covers edits, restarts and partitions. The ring may then reload another file, or shrink as with last man
+//! standing. It is cut at any moment, when any of its members have stored a proposal, and any know the decision. Once in a
+//! run, a disk is lost or fills up.
+//!
+//! Rings and files are not part of the state. Instead, each state is checked for all pairs of disjoint rings.
+//!
+//! Not covered: leases (see the simulator), and what is outside the promise (`docs/reference/guarantees.md`).
+
+mod cluster;
+mod menus;
+#[cfg(test)]
+mod searches;
+
+use protocol::mutant::{self, Mutant};
+use stateright::{Checker, HasDiscoveries, Model};
+
+pub use self::cluster::Cluster;
+
+/// The result of a search.
+#[derive(Debug)]
+pub struct Outcome {
+    /// The number of distinct states that were checked.
+    pub states: usize,
+    /// A property that does not hold, and the steps that break it. With `SHORTEST=1` they are as few as possible.
+    pub violation: Option<String>,
+}
+
+/// Explores all states, or stops at the first violation. A rule that is broken in this thread is broken in the search, too.
+pub fn check(mut cluster: Cluster) -> Outcome {
+    let mutant = Mutant::ALL.iter().copied().find(|mutant| mutant::is_on(*mutant));
+    cluster.mutant = mutant;
+    let checker = cluster.checker().threads(2).finish_when(HasDiscoveries::Any);
+    // Depth first needs much less memory, breadth first finds the shortest path.
+    let (states, discoveries) = if mutant.is_some() || std::env::var_os("SHORTEST").is_some() {
+        let done = checker.spawn_bfs().join();
+        (done.unique_state_count(), done.discoveries())
+    } else {
+        let done = checker.spawn_dfs().join();
+        (done.unique_state_count(), done.discoveries())
+    };
+    let violation = discoveries.into_iter().min_by_key(|(property, _)| *property).map(|(property, path)| {
+        let steps: Vec<String> = path.into_actions().iter().map(ToString::to_string).collect();
+        format!("{property}: broken after {}", steps.join("; "))
+    });
+    Outcome { states, violation }
+}

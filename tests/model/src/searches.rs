@@ -1,0 +1,41 @@
+//! The searches. With `FULL=1` they are larger, and with `DEEP=1` they take very long.
+
+use super::*;
+
+/// Checks the cluster with as many changes as the run allows: in the short run, the full one and the deep one.
+fn holds(cluster: impl Fn(u8) -> Cluster, changes: [u8; 3]) {
+    let size = ["FULL", "DEEP"]
+        .iter()
+        .rposition(|name| std::env::var_os(name).is_some())
+        .map_or(0, |index| index + 1);
+    let Outcome { states, violation } = check(cluster(changes[size]));
+    println!("{states} states");
+    assert_eq!(violation, None);
+}
+
+#[test]
+fn three_nodes() {
+    holds(|changes| Cluster::of_three(changes).with_twin(), [1, 2, 2]);
+    holds(|changes| Cluster::of_three(changes).with_fault(), [1, 2, 3]);
+}
+
+#[test]
+fn two_nodes_and_a_device() {
+    holds(|changes| Cluster::of_pair_with_device(changes).with_twin(), [1, 2, 3]);
+}
+
+#[test]
+fn four_nodes() {
+    holds(|changes| Cluster::of_four(changes).with_fault(), [1, 2, 3]);
+}
+
+#[test]
+fn five_nodes() {
+    holds(|changes| Cluster::of_five(changes).with_fault(), [1, 1, 2]);
+}
+
+#[test]
+fn founding() {
+    holds(|changes| Cluster::of_three(changes).unfounded(), [2, 2, 3]);
+    holds(|changes| Cluster::of_four(changes).unfounded(), [1, 2, 3]);
+}
