@@ -592,6 +592,7 @@ impl Services {
         self.cmap.reconfigure(settings.addresses_by_node());
         // The quorum provider cannot be added or removed while the node runs.
         if let (Some(votequorum), Some(quorum)) = (&mut self.votequorum, &settings.quorum) {
+            votequorum.set_addresses(&settings.addresses_by_node());
             votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), token_timeout, out);
             votequorum.write_keys(self.cmap.map());
         }

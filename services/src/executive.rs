@@ -133,7 +133,9 @@ impl Executive {
         let cfg = Cfg::new(&settings.addresses, &settings.links, Digest::of(&settings));
         let token_timeout = settings.ring.token_timeout;
         let (this, cluster) = (Member { node, boot: boot.id }, settings.cluster_id());
-        let votequorum = settings.quorum.map(|quorum| Votequorum::new(quorum, this, cluster, token_timeout));
+        let mut votequorum =
+            settings.quorum.map(|quorum| Votequorum::new(quorum, this, cluster, token_timeout));
+        votequorum.iter_mut().for_each(|votequorum| votequorum.set_addresses(&addresses));
         let mut executive = Self {
             node,
             nodes_configured: settings.links.peers.len() + 1,
@@ -536,6 +538,10 @@ impl Executive {
         }
         loop {
             self.carry_out(now);
+            if let Some(needed) = self.out.needed_peers.take() {
+                self.addresses.set_needed(now, needed, &mut self.links);
+                continue;
+            }
             if !self.send_queue.submit(now, &mut self.ring, &mut self.services, &mut self.out) {
                 break;
             }

@@ -32,7 +32,9 @@ use ipc::message::{
     votequorum::{DeviceName, Event, Reply, Request},
 };
 use protocol::{
-    Instant, Member, NodeId, RingId, mutant,
+    Instant, Member, NodeId, RingId,
+    links::Addresses,
+    mutant,
     ring::{Class, Guarantee},
     wire::Stake,
 };
@@ -175,6 +177,11 @@ impl Votequorum {
         self.node = NodeVotes::new(settings, self.store.restore(history), self.node.own().disk);
         // A new id should be on disk before a ring gives it a seat.
         self.store_votes(out);
+    }
+
+    /// The configuration has these addresses. Call this at the start, and before [`Self::reconfigure`].
+    pub(crate) fn set_addresses(&mut self, nodes: &BTreeMap<NodeId, Addresses>) {
+        self.store.set_addresses(nodes);
     }
 
     /// A record of votes is on stable storage.

@@ -1,6 +1,6 @@
 //! The state of votes that one node keeps from one configuration to the next, and across restarts.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use protocol::mutant;
 
@@ -60,6 +60,8 @@ pub struct StoredVotes {
     /// For how long other nodes may still rely on quorum in a configuration that ended with this node. Zero if that is not
     /// known.
     pub lease: Duration,
+    /// The addresses of the voters, by node and link. The node needs them if its file lacks a voter.
+    pub addresses: BTreeMap<(u32, u8), SocketAddr>,
 }
 
 impl StoredVotes {
@@ -72,6 +74,7 @@ impl StoredVotes {
             known: KnownSets::default(),
             expected_max: 0,
             lease: Duration::ZERO,
+            addresses: BTreeMap::new(),
         }
     }
 }
@@ -157,6 +160,7 @@ impl NodeVotes {
             known: self.own.known.clone(),
             expected_max: self.expected_max,
             lease,
+            addresses: BTreeMap::new(),
         }
     }
 

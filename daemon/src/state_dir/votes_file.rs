@@ -4,16 +4,18 @@
 //! corosync-votes 2 node=00000002 disk=0c11aa904be27d35 may_found=1 name=… key=… nodes=… highest=5 lease=2000
 //! decided version=0.1 expected=2 1:1:5f3a09c1d2e4b677 2:1:0c11aa904be27d35
 //! pending version=0.2 expected=3 1:2:5f3a09c1d2e4b677 2:1:0c11aa904be27d35
+//! address 1 0 192.0.2.1:5405
 //! crc=5a0c9e3b
 //! ```
 //!
 //! The first line has the fields of [`StoredVotes`]: `name`, `key` and `nodes` are the hashes that identify the cluster, and
-//! `lease` is in milliseconds. The other lines are the voter sets in force; a node has none before it has been in a ring with
-//! quorum. As in the ring sequence file, a later release may add lines, and words like `name=value`.
+//! `lease` is in milliseconds. The next lines are the voter sets in force; a node has none before it has been in a ring with
+//! quorum. An `address` line has a voter, a link, and the address there. As in the ring sequence file, a later release may add
+//! lines, and words like `name=value`.
 
 use std::{fmt::Write, sync::Arc, time::Duration};
 
-use protocol::NodeId;
+use protocol::{NodeId, links::LinkId};
 use votes::{ClusterId, DiskId, KnownSets, StoredVotes, VoterSet};
 
 use super::ring_seq_file::{RecordError, checked, crc32};
@@ -26,7 +28,10 @@ pub(super) struct VotesRecord {
 }
 
 /// Maximum length of the file.
-pub(super) const BYTES_MAX: usize = 256 + (1 + KnownSets::PENDING_MAX) * (9 + VoterSet::TEXT_BYTES_MAX);
+pub(super) const BYTES_MAX: usize =
+    256 + (1 + KnownSets::PENDING_MAX) * (9 + VoterSet::TEXT_BYTES_MAX + ADDRESS_BYTES_MAX);
+/// Maximum length of the addresses of one voter set.
+const ADDRESS_BYTES_MAX: usize = VoterSet::VOTERS_MAX * LinkId::COUNT * 80;
 
 const MAGIC: &str = "corosync-votes ";
 const VERSION: u32 = 2;
@@ -40,6 +45,7 @@ impl VotesRecord {
             known,
             expected_max,
             lease,
+            addresses,
         } = &self.votes;
         let mut text = format!(
             "{MAGIC}{VERSION} node={:08x} disk={:016x} may_found={} name={name:016x} key={key:016x} nodes={nodes:016x} \
@@ -51,6 +57,9 @@ impl VotesRecord {
         );
         text.extend(known.decided.iter().map(|set| format!("decided {set}\n")));
         text.extend(known.pending.iter().map(|set| format!("pending {set}\n")));
+        text.extend(
+            addresses.iter().map(|((node, link), address)| format!("address {node} {link} {address}\n")),
+        );
         let crc = crc32(text.as_bytes());
         let _ = writeln!(text, "crc={crc:08x}");
         text
@@ -73,6 +82,10 @@ fn parse(text: &str) -> Option<VotesRecord> {
             .collect()
     };
     let pending = sets("pending ").filter(|pending| pending.len() <= KnownSets::PENDING_MAX)?;
+    let address = |line: &str| {
+        let mut words = line.split(' ');
+        Some(((words.next()?.parse().ok()?, words.next()?.parse().ok()?), words.next()?.parse().ok()?))
+    };
     let votes = StoredVotes {
         cluster: ClusterId { name: hex("name")?, key: hex("key")?, nodes: hex("nodes")? },
         disk: DiskId(hex("disk")?),
@@ -80,6 +93,11 @@ fn parse(text: &str) -> Option<VotesRecord> {
         known: KnownSets { decided: sets("decided ")?.pop(), pending },
         expected_max: field("highest")?.parse().ok()?,
         lease: Duration::from_millis(field("lease")?.parse().ok()?),
+        addresses: text
+            .lines()
+            .filter_map(|line| line.strip_prefix("address "))
+            .map(address)
+            .collect::<Option<_>>()?,
     };
     Some(VotesRecord { node: NodeId::new(hex("node")?.try_into().ok()?)?, votes })
 }
@@ -123,6 +141,17 @@ mod tests {
         );
         assert!(lines[3].starts_with("crc=") && lines.len() == 4);
         assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record()));
+    }
+
+    #[test]
+    fn the_addresses_of_the_voters_come_back() {
+        let mut record = record();
+        let addresses = [((1, 0), "192.0.2.1:5405"), ((1, 1), "[fe80::1%2]:5406")];
+        record.votes.addresses =
+            addresses.map(|(link, text)| (link, text.parse().expect("an address"))).into();
+        let text = record.encode();
+        assert!(text.contains("\naddress 1 0 192.0.2.1:5405\n"), "{text}");
+        assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::{
     path::Path,
     peer::Peer,
 };
-use crate::time::Instant;
+use crate::{identity::NodeId, time::Instant};
 
 impl Links {
     /// Applies the peers with their links, the mode, the priorities, the heartbeat interval, the peer timeout and the
@@ -26,30 +26,42 @@ impl Links {
         );
         self.change_key(now, settings);
         (self.mode, self.priorities) = (settings.mode, settings.priorities);
-        for index in 0..self.peers.len() {
-            let node = self.peers[index].node;
+        for node in self.peers.iter().map(|peer| peer.node).collect::<Vec<_>>() {
             let listed = settings.peers.iter().find(|peer| peer.node == node);
-            match listed {
-                Some(peer) => self.change_links(now, index, &peer.addresses),
-                None => {
-                    self.end_session(now, index, DownCause::Reconfigured);
-                    // If the node is added again, its links begin as good ones.
-                    if std::mem::take(&mut self.peers[index].quality) != Quality::Good {
-                        self.events.push_back(LinkEvent::QualityChanged { node, quality: Quality::Good });
-                    }
-                }
+            match listed.zip(self.peer_index(node)) {
+                Some((peer, index)) => self.change_links(now, index, &peer.addresses),
+                None => self.remove_peer(now, node),
             }
         }
-        self.peers.retain(|peer| settings.peers.iter().any(|listed| listed.node == peer.node));
-        for peer in settings.peers.iter().filter(|peer| peer.node != self.me.node) {
-            if let Err(position) = self.peers.binary_search_by_key(&peer.node, |known| known.node) {
-                self.peers.insert(position, Peer::new(peer, self.challenges.next, now));
-            }
-        }
+        settings.peers.iter().for_each(|peer| self.add_peer(now, peer));
         self.heartbeat = settings.heartbeat;
         let resumed = self.limits.resumed;
         self.limits = PeerTimeouts::new(settings);
         self.limits.resumed = resumed;
+        self.on_peers_changed();
+    }
+
+    /// Adds a peer, as [`reconfigure`](Self::reconfigure) does. A known one stays as it is.
+    pub fn add_peer(&mut self, now: Instant, peer: &PeerSettings) {
+        let position = self.peers.binary_search_by_key(&peer.node, |known| known.node).err();
+        if let Some(position) = position.filter(|_| peer.node != self.me.node) {
+            self.peers.insert(position, Peer::new(peer, self.challenges.next, now));
+            self.on_peers_changed();
+        }
+    }
+
+    /// Removes a peer, as [`reconfigure`](Self::reconfigure) does.
+    pub fn remove_peer(&mut self, now: Instant, node: NodeId) {
+        let Some(index) = self.peer_index(node) else { return };
+        self.end_session(now, index, DownCause::Reconfigured);
+        // If the node is added again, its links begin as good ones.
+        if self.peers.remove(index).quality != Quality::Good {
+            self.events.push_back(LinkEvent::QualityChanged { node, quality: Quality::Good });
+        }
+        self.on_peers_changed();
+    }
+
+    fn on_peers_changed(&mut self) {
         self.notice_due = true;
         self.refresh_batch();
         self.schedule();
@@ -63,9 +75,7 @@ impl Links {
                 self.change_links(now, index, &peer.addresses);
             }
         }
-        self.notice_due = true;
-        self.refresh_batch();
-        self.schedule();
+        self.on_peers_changed();
     }
 
     /// Gives a peer these links. Those with the same number and address stay as they are.

@@ -26,6 +26,8 @@ pub(super) struct AddressBook {
     node: NodeId,
     /// As of the last reload.
     addresses: BTreeMap<NodeId, Addresses>,
+    /// The voters and members. They stay peers even if the configuration lacks them.
+    needed: BTreeMap<NodeId, Addresses>,
     next_move: Option<Move>,
 }
 
@@ -38,7 +40,7 @@ struct Move {
 
 impl AddressBook {
     pub(super) fn new(node: NodeId, addresses: BTreeMap<NodeId, Addresses>) -> Self {
-        Self { node, addresses, next_move: None }
+        Self { node, addresses, needed: BTreeMap::new(), next_move: None }
     }
 
     /// The node that is configured with this address.
@@ -52,9 +54,39 @@ impl AddressBook {
         self.next_move.as_ref().map(|next| next.at)
     }
 
+    /// These nodes are voters or members from now on.
+    pub(super) fn set_needed(
+        &mut self,
+        now: Instant,
+        needed: BTreeMap<NodeId, Addresses>,
+        links: &mut Links,
+    ) {
+        let before = self.unlisted();
+        self.needed = needed;
+        let after = self.unlisted();
+        for peer in before.iter().filter(|peer| !self.needed.contains_key(&peer.node)) {
+            links.remove_peer(now, peer.node);
+        }
+        after.iter().for_each(|peer| links.add_peer(now, peer));
+    }
+
+    /// The peers that the configuration lacks, with their addresses on this node's links.
+    fn unlisted(&self) -> Vec<PeerSettings> {
+        let is_shared =
+            |link: LinkId| self.addresses.get(&self.node).is_some_and(|own| own.on(link).is_some());
+        let is_taken = |link, address| self.node_at(LinkAddress { link, address }).is_some();
+        let unlisted = self.needed.iter().filter(|(node, _)| !self.addresses.contains_key(node));
+        let peers = unlisted.map(|(&node, addresses)| {
+            let usable =
+                addresses.iter().filter(|&(link, address)| is_shared(link) && !is_taken(link, address));
+            PeerSettings { node, addresses: usable.collect() }
+        });
+        peers.filter(|peer| peer.addresses.first().is_some()).collect()
+    }
+
     /// Applies new settings to the links. New addresses are applied later if they would disconnect a peer.
     pub(super) fn reconfigure(&mut self, now: Instant, settings: &ExecutiveSettings, links: &mut Links) {
-        let (usable, addresses) = (settings.usable_links(), settings.addresses_by_node());
+        let (mut usable, addresses) = (settings.usable_links(), settings.addresses_by_node());
         let later = now + settings.ring.token_timeout;
         let at = match &self.next_move {
             // Often each node requests a reload.
@@ -64,6 +96,7 @@ impl AddressBook {
             None => Some(later),
         };
         self.addresses = addresses;
+        usable.peers.extend(self.unlisted());
         let Some(at) = at else {
             links.reconfigure(now, &usable);
             return;

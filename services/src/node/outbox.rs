@@ -1,11 +1,15 @@
 //! The output of the services: ordered messages for the ring, and effects for the daemon.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use ipc::message::{ClientId, Reply};
 use protocol::{
     Member, NodeId, RingId,
+    links::Addresses,
     ring::{Class, Guarantee},
 };
 
@@ -129,6 +133,8 @@ pub(crate) struct Outbox {
     pub(crate) postponed: Option<votes::Settings>,
     /// This node's file, which a quorate ring has agreed on just now.
     pub(crate) agreed: Option<InstalledFile>,
+    /// The voters and members, after a change. They stay peers even if the configuration lacks them.
+    pub(crate) needed_peers: Option<BTreeMap<NodeId, Addresses>>,
     /// The wait for a paused member starts or ends.
     pub(crate) pause: Option<ExpectedPause>,
     /// Clients that were disconnected. The server reports nothing more of them, so the node must forget them itself.

@@ -6,7 +6,9 @@ use votes::NodeVotes;
 /// The votes that this node contributes to a ring, in halves of a vote: the tie-breaker has one half more. While the node
 /// waits for all, only a ring of all nodes has quorum. With `two_node` a ring still prefers both nodes.
 pub(super) fn of(node: &NodeVotes) -> Stake {
-    let (own, voter_set) = (node.own(), node.voter_set());
+    // Nodes that know a proposal to be decided no longer reach the voters that it removes. The others must follow them.
+    let own = node.own();
+    let voter_set = own.known.pending.last().map_or(node.voter_set(), |latest| latest);
     let expected = u64::from(voter_set.expected());
     // A stake has room for 32,767 votes. More of them are scaled down, and rounded so that no ring seems to have quorum
     // that has none.

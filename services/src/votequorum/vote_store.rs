@@ -6,9 +6,20 @@
 //!
 //! The record also holds how long other nodes may rely on quorum after this one has stopped. Its next incarnation waits for
 //! that time. Leases are longer than usual in a ring that needs a poor link.
+//!
+//! It has the addresses of the voters, too. A node whose file lacks a voter must still reach it: otherwise the two could never
+//! form the ring that takes its vote away.
 
-use std::time::Duration;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    time::Duration,
+};
 
+use protocol::{
+    NodeId,
+    links::{Addresses, LinkId},
+};
 use tracing::warn;
 use votes::{ClusterId, KnownSets, NodeVotes, StoredVotes, Version, VoteHistory};
 
@@ -33,6 +44,8 @@ pub(super) struct VoteStore {
     /// The longest lease that other nodes may hold if this node stops. An incarnation that finds no record expects the
     /// length that follows from the configuration file.
     lease: Duration,
+    /// The last address of each node that was listed, by node and link.
+    addresses: BTreeMap<(u32, u8), SocketAddr>,
 }
 
 impl VoteStore {
@@ -48,6 +61,8 @@ impl VoteStore {
             VoteHistory::Stored(votes) if votes.cluster.is_same(self.cluster) => {
                 (self.latest, self.spares_record) = (Some(votes.clone()), false);
                 self.lease = self.lease.max(votes.lease);
+                let listed = std::mem::replace(&mut self.addresses, votes.addresses.clone());
+                self.list(listed);
             }
             VoteHistory::Stored(_) => {
                 warn!(
@@ -66,6 +81,22 @@ impl VoteStore {
         self.cluster = cluster;
     }
 
+    /// The configuration has these addresses.
+    pub(super) fn set_addresses(&mut self, nodes: &BTreeMap<NodeId, Addresses>) {
+        let links = |(node, addresses): (&NodeId, &Addresses)| {
+            addresses.iter().map(|(link, address)| ((node.get(), link.get()), address)).collect::<Vec<_>>()
+        };
+        self.list(nodes.iter().flat_map(links).collect());
+    }
+
+    /// An address that is listed no longer belongs to the node that had it.
+    fn list(&mut self, listed: BTreeMap<(u32, u8), SocketAddr>) {
+        let (nodes, taken): (BTreeSet<u32>, BTreeSet<SocketAddr>) =
+            listed.iter().map(|((node, _), address)| (*node, *address)).unzip();
+        self.addresses.retain(|(node, _), address| !nodes.contains(node) && !taken.contains(address));
+        self.addresses.extend(listed);
+    }
+
     /// A configuration starts, so this node must announce again what it has stored. `lease`: the longest lease of the
     /// members and of lost nodes.
     pub(super) fn begin(&mut self, lease: Duration) {
@@ -82,7 +113,21 @@ impl VoteStore {
     pub(super) fn write(&mut self, node: &NodeVotes, lease: Duration, out: &mut Outbox) {
         self.spares_record &= node.own().known == KnownSets::default();
         self.lease = self.lease.max(lease);
-        let votes = node.stored_votes(self.cluster, self.lease);
+        let mut votes = node.stored_votes(self.cluster, self.lease);
+        let mut needed = BTreeMap::<NodeId, Addresses>::new();
+        for (&(other, link), &address) in &self.addresses {
+            let is_voter =
+                votes.known.decided.iter().chain(&votes.known.pending).any(|set| set.seat(other).is_some());
+            let is_member = node.vote_state().is_some_and(|state| state.member(other).is_some());
+            votes.addresses.extend(is_voter.then_some(((other, link), address)));
+            if let (Some(other), Some(link), true) =
+                (NodeId::new(other), LinkId::new(link), is_voter || is_member)
+            {
+                let known = needed.entry(other).or_default();
+                *known = known.iter().chain([(link, address)]).collect();
+            }
+        }
+        out.needed_peers = Some(needed);
         if !self.spares_record && self.latest.as_ref() != Some(&votes) {
             self.latest = Some(votes.clone());
             self.number += 1;
