@@ -232,9 +232,10 @@ impl Cfg {
             out.effects.push_back(Effect::Retire);
             (self.is_retired, out.leave) = (true, true);
         }
-        self.reload.apply_postponed(now, &members, votes.is_voter, (me, out));
+        self.reload.apply_postponed(now, &members, votes, (me, out));
         let objection = |by, proposal: &Proposal| self.settlement.objection(by, proposal);
-        self.reload.begin(now, ring, (votes.is_quorate(), &self.nodes.peers()), objection, (me, out));
+        let listed = self.nodes.peers_and(votes.voters);
+        self.reload.begin(now, ring, (votes.is_quorate(), &listed), objection, (me, out));
         forces
     }
 
@@ -521,6 +522,7 @@ impl Cfg {
             CfgMessage::State(state) => {
                 published::key(map, sender, state.key);
                 self.settlement.members.insert(sender, state);
+                self.reload.on_state();
                 None
             }
             CfgMessage::CheckVerdict { round, verdict } => {

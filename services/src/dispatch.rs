@@ -523,7 +523,7 @@ impl Services {
         let facts = VoteFacts {
             quorate: votes.map(Votequorum::is_quorate),
             needs_force: votes.is_some_and(Votequorum::needs_force),
-            is_voter: &|node| votes.is_some_and(|votes| votes.is_voter(node)),
+            voters: &votes.map(Votequorum::voters).unwrap_or_default(),
         };
         if self.cfg.advance(now, &facts, out)
             && let Some(votequorum) = &mut self.votequorum

@@ -21,7 +21,7 @@ mod vote_store;
 mod wait_report;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
@@ -436,11 +436,10 @@ impl Votequorum {
             || matches!(self.node.waiting(), Some(Obstacle::OthersCouldWin(_) | Obstacle::LosesQuorum { .. }))
     }
 
-    /// Whether a voter set in force has a seat for this node.
-    pub(crate) fn is_voter(&self, node: NodeId) -> bool {
-        self.node
-            .vote_state()
-            .is_none_or(|state| state.tally().sets().iter().any(|set| set.seat(node.get()).is_some()))
+    /// The nodes that have a seat in a voter set in force.
+    pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
+        let Some(tally) = self.node.vote_state().map(VoteState::tally) else { return BTreeSet::new() };
+        tally.sets().iter().flat_map(|set| set.seats()).filter_map(|seat| NodeId::new(seat.node)).collect()
     }
 
     /// Whether the other members have quorum without this one, by their own vote reports.

@@ -1,6 +1,9 @@
 //! Addresses of the nodes and state of the links to them, for requests that are answered from local data.
 
-use std::{collections::BTreeMap, net::IpAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use ipc::message::{
     CsError,
@@ -53,9 +56,9 @@ impl NodeTable {
         self.node
     }
 
-    /// The other nodes of the node list.
-    pub(super) fn peers(&self) -> Vec<NodeId> {
-        self.peers.keys().copied().collect()
+    /// The other nodes of the node list, and these.
+    pub(super) fn peers_and(&self, more: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        self.peers.keys().filter(|node| !more.contains(node)).chain(more).copied().collect()
     }
 
     /// Replaces the list of nodes. A link keeps its state, even if it gets another address: it stays connected.

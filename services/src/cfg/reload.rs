@@ -42,7 +42,7 @@ use protocol::{Instant, NodeId, RingId};
 
 use super::{
     message::{CfgMessage, CheckVerdict, RoundId},
-    settlement::{Goal, Unconfirmed},
+    settlement::{Goal, Unconfirmed, VoteFacts},
 };
 use crate::node::{
     effect::{CheckId, Checked, Effect, Proposal},
@@ -94,7 +94,7 @@ pub(super) struct Reload {
     /// The members that have recorded that and have been in the ring since, ascending. The lowest one requests the reload
     /// that is due then.
     staying: Vec<NodeId>,
-    /// This node has requested that reload in this ring.
+    /// This node has requested that reload since the ring or a member's file last changed.
     is_resumed: bool,
 }
 
@@ -143,6 +143,8 @@ struct ReloadRound {
     check: CheckId,
     /// The agreement of the file that it proposes.
     agreement: Agreement,
+    /// Whether the members had quorum when it began.
+    quorate: bool,
     /// Its configuration is ending. Verdicts are still recorded, but decide nothing.
     is_interrupted: bool,
     /// Verdict of each member, `None` until it is delivered.
@@ -270,7 +272,7 @@ impl Reload {
         }
     }
 
-    /// Starts a round if there is none and requests wait. `listed`: the nodes of the active configuration. `objection`
+    /// Starts a round if there is none and requests wait. `listed`: the voters, and the nodes of the active configuration. `objection`
     /// gives further reasons to refuse a node's proposal.
     pub(super) fn begin(
         &mut self,
@@ -299,6 +301,7 @@ impl Reload {
             proposal: proposal.clone(),
             check,
             agreement,
+            quorate,
             is_interrupted: false,
             verdicts: members.iter().map(|&member| (member, None)).collect(),
             until: Some(now + CHECK_MAX),
@@ -383,9 +386,7 @@ impl Reload {
                     round.verdicts.keys().copied().filter(|node| !leaving.contains(node)).collect();
             }
             ReloadOutcome::Applied(_) => self.leaving.clear(),
-            // A node list that waits for a member is in the files. A refused one is not.
-            _ if round.proposal.is_some() => {}
-            _ => self.leaving.retain(|node| round.verdicts.contains_key(node)),
+            _ => {}
         }
         let asked = if self.is_served(&round, me) { self.finish(now, out) } else { None };
         Some(Finished::new(asked, id.by, outcome, Some(&round)))
@@ -439,20 +440,25 @@ impl Reload {
         Some(Finished::new(self.finish(now, out), me, outcome, round.as_ref()))
     }
 
-    /// Requests the reload that applies a postponed node list, if a member that it lacks has left. A node that is still a
-    /// voter must be able to return, so it stays in the list.
+    /// Requests the reload that applies a postponed node list, if a member that it lacks has left and is no voter any more.
     pub(super) fn apply_postponed(
         &mut self,
         now: Instant,
         members: &[NodeId],
-        is_voter: impl Fn(NodeId) -> bool,
+        votes: &VoteFacts<'_>,
         (me, out): (NodeId, &mut Outbox),
     ) {
-        // `leaving` stays until a round has ended: the member that requests the reload may be lost before that.
-        let has_left = self.leaving.iter().any(|&node| !members.contains(&node) && !is_voter(node));
+        // `leaving` stays until a list is applied: that reload may be refused, or the member that requests it may be lost.
+        let has_left =
+            self.leaving.iter().any(|node| !members.contains(node) && !votes.voters.contains(node));
         if has_left && self.staying.first() == Some(&me) && !std::mem::replace(&mut self.is_resumed, true) {
             self.ask(now, None, None, out);
         }
+    }
+
+    /// A member has written another file, so a postponed node list that was refused may apply now.
+    pub(super) fn on_state(&mut self) {
+        self.is_resumed = false;
     }
 
     /// Handles an expired check or request.
@@ -547,7 +553,12 @@ impl ReloadRound {
             Some(_) => false,
         };
         if is_postponed && !leaving.is_empty() {
-            return Some(ReloadOutcome::Postponed(leaving));
+            // Without quorum there is nothing to wait for, and the new list may name the nodes that have it.
+            let is_listed = |own: &&ExecutiveSettings| !self.quorate && !leaving.contains(&own.links.node);
+            return Some(match self.settings.as_deref().filter(is_listed) {
+                Some(settings) => ReloadOutcome::Applied(Box::new(settings.clone())),
+                None => ReloadOutcome::Postponed(leaving),
+            });
         }
         let is_unlisted = |verdict: &&Option<CheckVerdict>| matches!(verdict, Some(CheckVerdict::Good(common)) if common.nodes.is_empty());
         let are_too_many = 2 * self.verdicts.values().filter(is_unlisted).count() > self.verdicts.len();

@@ -10,7 +10,10 @@
 //! - A file that an administrator has edited is agreed when a majority uses it. Only agreed files are handed to other
 //!   nodes ([`super::config_sync`]).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
@@ -68,8 +71,8 @@ pub(crate) struct VoteFacts<'a> {
     pub(crate) quorate: Option<bool>,
     /// There is no quorum, or absent nodes hold up the votes of the file.
     pub(crate) needs_force: bool,
-    /// Whether a voter set in force gives a node a seat.
-    pub(crate) is_voter: &'a dyn Fn(NodeId) -> bool,
+    /// The nodes to which a voter set in force gives a seat.
+    pub(crate) voters: &'a BTreeSet<NodeId>,
 }
 
 impl VoteFacts<'_> {
@@ -151,7 +154,7 @@ impl Settlement {
             } else if !may_force && !votes.is_quorate() {
                 command.answer(CsError::Interrupt, out);
                 continue;
-            } else if removed.is_some_and(|removed| !removed.into_iter().any(votes.is_voter)) {
+            } else if removed.is_some_and(|removed| !removed.iter().any(|node| votes.voters.contains(node))) {
                 command.answer(CsError::Ok, out);
                 continue;
             }
@@ -183,7 +186,7 @@ impl Settlement {
         let removes = |agreement| {
             self.installed(Goal::File(agreement), members).is_some_and(|removed| removed.contains(&self.me))
         };
-        votes.is_quorate() && !(votes.is_voter)(self.me) && files.any(removes)
+        votes.is_quorate() && !votes.voters.contains(&self.me) && files.any(removes)
     }
 
     /// The agreement that this node's file has gained, if it had none.

@@ -321,7 +321,7 @@ fn a_minority_of_the_listed_nodes_agrees_on_no_file() {
     // Without a quorum provider, a node that is alone counts as quorate.
     cluster.quorate = false;
     cluster.form(&[1], 2);
-    let votes = VoteFacts { quorate: None, needs_force: false, is_voter: &|_| false };
+    let votes = VoteFacts { quorate: None, needs_force: false, voters: &std::collections::BTreeSet::new() };
     cluster.with(1, |cfg, out| assert!(!cfg.advance(at(0), &votes, out)));
     assert_eq!(cluster.agreed(), [None; 3]);
 }
