@@ -24,14 +24,17 @@ impl Wish {
     }
 }
 
-/// The file that the members agree on: all members that it lists have it, and they have at least half of the members' votes.
-/// The others are being removed, and tools often leave their files as they are.
+/// The file that the members agree on: all members that it lists have it, and they are at least half of the voters that are
+/// present, by votes or, as in a reload, by number. The others are being removed, and tools often leave their files as they are.
 pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'a VoterSet> {
-    let votes = |member: &&VoteReport| latest.seat(member.node).map_or(0, |seat| seat.votes);
-    let present: u32 = tally.members().iter().map(votes).sum();
+    let present = || tally.members().iter().filter_map(|member| latest.seat(member.node));
     tally.members().iter().map(|member| &*member.wish.file).find(|file| {
-        let listed = || tally.members().iter().filter(|member| file.seat(member.node).is_some());
-        listed().all(|member| *member.wish.file == **file) && 2 * listed().map(votes).sum::<u32>() >= present
+        let has_half = |weight: fn(&Seat) -> u32| {
+            let staying = present().filter(|seat| file.seat(seat.node).is_some());
+            2 * staying.map(weight).sum::<u32>() >= present().map(weight).sum()
+        };
+        let mut listed = tally.members().iter().filter(|member| file.seat(member.node).is_some());
+        listed.all(|member| *member.wish.file == **file) && (has_half(|seat| seat.votes) || has_half(|_| 1))
     })
 }
 
