@@ -1,6 +1,7 @@
 //! Whole clusters in the simulator, in virtual time. All tests are in one target, because each target would compile the
 //! simulator again.
 
+mod administration;
 mod asymmetry;
 mod availability;
 mod barrier;

@@ -39,6 +39,9 @@ pub struct Case {
     /// Let a node or a link be faulty for minutes in some seeds, and check the availability of quorum in all.
     #[arg(long)]
     pub degraded: bool,
+    /// Let an administrator change nodes, settings and keys, with faults aimed at these changes.
+    #[arg(long)]
+    pub administration: bool,
 }
 
 /// A seed and its case, as one command line.
@@ -63,6 +66,7 @@ impl Default for Case {
             smooth: false,
             few_clients: false,
             degraded: false,
+            administration: false,
         }
     }
 }
@@ -111,6 +115,9 @@ impl fmt::Display for Case {
         }
         if self.degraded {
             write!(f, " --degraded")?;
+        }
+        if self.administration {
+            write!(f, " --administration")?;
         }
         if self.few_clients {
             write!(f, " --few-clients")?;
@@ -176,6 +183,7 @@ mod tests {
             smooth: true,
             few_clients: true,
             degraded: false,
+            administration: false,
         };
         let line = format!("--seed 12{case}");
         assert_eq!(

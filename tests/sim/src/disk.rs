@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use protocol::RingSeq;
 use services::executive::{Done, RecordId};
-use votes::{StoredVotes, VoteHistory};
+use votes::{DiskId, StoredVotes, VoteHistory, VoterSet};
 
 use crate::rng::Rng;
 
@@ -34,6 +34,24 @@ impl Disk {
     /// The votes that a starting node reads.
     pub fn votes(&self) -> VoteHistory {
         self.votes.clone().map_or(VoteHistory::FirstStart, VoteHistory::Stored)
+    }
+
+    /// The voter sets that may be in force, as far as this disk knows.
+    pub fn voter_sets(&self) -> impl Iterator<Item = &VoterSet> {
+        self.votes
+            .iter()
+            .flat_map(|votes| votes.known.decided.iter().chain(&votes.known.pending))
+            .map(|set| &**set)
+    }
+
+    /// The id of the stored votes.
+    pub fn id(&self) -> Option<DiskId> {
+        self.votes.as_ref().map(|votes| votes.disk)
+    }
+
+    /// Writes the file with the votes at once.
+    pub fn set_votes(&mut self, votes: StoredVotes) {
+        self.votes = Some(votes);
     }
 
     /// Begins a write.

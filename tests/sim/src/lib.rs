@@ -3,12 +3,14 @@
 //! [`world::World`] runs a whole cluster in one process: nodes as values, a network, disks, clients and virtual time,
 //! all from one seed. A [`history::History`] records what nodes and clients observe, and the [`invariants`] check it.
 
+pub mod administration;
 pub mod availability;
 pub mod case;
 pub mod client;
 pub mod digest;
 pub mod disk;
 pub mod effort;
+pub mod files;
 pub mod history;
 pub mod invariants;
 pub mod liveness;

@@ -10,6 +10,7 @@ use protocol::{
 };
 
 use crate::{
+    administration::{self, Tally},
     case::Case,
     history::What,
     invariants::{self, Violation},
@@ -35,6 +36,8 @@ pub struct Outcome {
     pub counts: Counts,
     /// The rare situations that the run has reached.
     pub points: Points,
+    /// What the administrator has done.
+    pub tally: Tally,
 }
 
 /// Totals of one or several runs.
@@ -183,6 +186,10 @@ impl Plan {
 
 /// Runs the plan of a seed.
 pub fn run(seed: Seed, case: &Case) -> Outcome {
+    if case.administration {
+        let plan = administration::Plan::draw(seed.value, case).reduced(case);
+        return administration::run(seed, &plan);
+    }
     let plan = Plan::new(seed.value, case).reduced(case);
     let names: Vec<String> = (1..=plan.nodes).map(name).collect();
     let workload = plan.options.workload.clone();
@@ -225,7 +232,7 @@ pub fn run(seed: Seed, case: &Case) -> Outcome {
         violations.push(Violation { property: "liveness", story });
     }
     let points = points(&world, plan.nodes, plan.ring_seq);
-    Outcome { violations, digest: world.history.digest(), counts, points }
+    Outcome { violations, digest: world.history.digest(), counts, points, tally: Tally::default() }
 }
 
 /// Draws the options of the cluster and its clients.
@@ -398,7 +405,7 @@ fn rings_told(world: &World) -> Vec<u64> {
     told
 }
 
-fn counts(world: &World) -> Counts {
+pub(crate) fn counts(world: &World) -> Counts {
     let seen = world.history.clients.values().flat_map(|client| &client.seen);
     Counts {
         time: world.now().since(Instant::ZERO),

@@ -169,6 +169,11 @@ impl RingHistory {
         self.lives.get(*self.current.get(&node)?).map(|life| life.phase)
     }
 
+    /// The last regular configuration that a running node has installed.
+    pub fn installed_last(&self, node: usize) -> Option<RingId> {
+        Some(self.rings[self.lives.get(*self.current.get(&node)?)?.regular?].id)
+    }
+
     /// Records that a node's clients were notified of a ring.
     pub fn told(&mut self, node: usize, seq: u64) {
         if let Some(&who) = self.current.get(&node) {

@@ -7,8 +7,14 @@ use crate::case::{Case, Kept};
 pub fn shrink(case: &Case, actions: usize, runs_max: usize, fails: impl FnMut(&Case) -> bool) -> Case {
     let mut search = Search { best: case.clone(), left: runs_max, fails };
     search.try_with(|case| case.smooth = true);
-    search.try_with(|case| case.few_clients = true);
     let all = case.keep.clone().unwrap_or_else(|| Kept((0..actions).collect()));
+    if case.administration {
+        // Its plans have no clients, and their own length.
+        search.drop_actions(&all);
+        search.drop_actions(&search.best.keep.clone().unwrap_or(all));
+        return search.best;
+    }
+    search.try_with(|case| case.few_clients = true);
     search.drop_actions(&all);
     for nodes in 2..8 {
         if search.try_with(|case| case.first_nodes = Some(nodes)) {

@@ -20,6 +20,7 @@ use services::executive::{Done, Executive};
 
 use crate::{
     client::Client,
+    files::Job,
     history::{End, Fate, History, NodeHistory},
     network::{Arrival, Network, Quality},
     node::{Clock, Identity, Node, Outgoing, Packet, address_on},
@@ -32,6 +33,7 @@ mod clients;
 mod health_checks;
 mod injection;
 mod links;
+mod machines;
 mod manual_mode;
 pub mod matrix;
 mod queries;
@@ -39,8 +41,9 @@ mod script;
 mod settings;
 mod turn;
 
+pub use machines::{Cut, Fault, Machine, Machines, Stage};
 pub use queries::{DeliveryGap, RingsTold};
-pub use settings::{Release, Timing, settings};
+pub use settings::{CLUSTER_NAME, Release, Timing, settings};
 
 /// The seed of a run's randomness, and how to repeat the run.
 #[derive(Clone, Debug)]
@@ -204,6 +207,14 @@ enum Event {
     Connect { node: usize, life: u64, group: Box<GroupName>, watcher: bool },
     /// A scheduled action, mostly a fault, is carried out.
     Apply { action: Box<Action> },
+    /// A daemon with files begins a job.
+    JobDue { node: usize, life: u64, job: Box<Job> },
+    /// A daemon with files completes its oldest job.
+    JobDone { node: usize, life: u64 },
+    /// A fault strikes a machine with files.
+    Fault { node: usize, fault: Fault, lasts: Duration },
+    /// That fault ends.
+    FaultEnds { node: usize, fault: Fault },
 }
 
 /// An event with its time. The heap returns the greatest, so the earliest is the greatest; events of the same time are
@@ -242,6 +253,8 @@ pub struct World {
     pub history: History,
     /// The configuration with which nodes start.
     pub options: Options,
+    /// The nodes' files, after [`World::set_files`].
+    pub machines: Machines,
     now: Instant,
     rng: Rng,
     seed: Seed,
@@ -269,6 +282,8 @@ pub struct World {
     /// The last reply to an operator's request.
     operators_answer: Option<Reply>,
     faults_over: bool,
+    /// See [`World::hold_faults`].
+    faults_held: Instant,
     /// The health of the nodes, if [`World::watch_health`] was called.
     health: Option<health_checks::Health>,
     /// See [`World::manual`].
@@ -292,6 +307,7 @@ impl World {
         let mut world = Self {
             history: History::default(),
             options,
+            machines: Machines::default(),
             now: Instant::ZERO,
             rng,
             seed,
@@ -315,6 +331,7 @@ impl World {
             traps: Vec::new(),
             operators_answer: None,
             faults_over: false,
+            faults_held: Instant::ZERO,
             health: None,
             is_manual: false,
             verbose,
@@ -459,6 +476,7 @@ impl World {
         self.log(index, || format!("ends: {end:?}"));
         self.nodes[index].disk.crash(&mut self.rng);
         self.nodes[index].stop();
+        self.end_daemon(index, end);
         self.nodes[index].stopped_at = Some(self.now);
         self.history.begin_step(self.now);
         self.history.node_ended(index, end);
@@ -575,7 +593,7 @@ impl World {
                 if self.nodes[to].executive.is_some() {
                     self.nodes[to].receive(packet);
                     self.wants_turn(to);
-                } else if self.options.closed_ports {
+                } else if self.options.closed_ports && self.machines.all.get(to).is_none_or(|to| !to.is_off) {
                     self.refuse(to, packet);
                 }
             }
@@ -590,7 +608,13 @@ impl World {
             Event::Connect { node, life, group, watcher } if alive(self, node, life) => {
                 self.connected(node, *group, watcher);
             }
+            Event::JobDue { node, life, job } if alive(self, node, life) => self.begin_job(node, *job),
+            Event::JobDone { node, life } if alive(self, node, life) => self.finish_job(node),
+            Event::Fault { node, fault, lasts } => self.begin_fault(node, fault, lasts),
+            Event::FaultEnds { node, fault } => self.end_fault(node, fault),
             Event::Unreachable { .. }
+            | Event::JobDue { .. }
+            | Event::JobDone { .. }
             | Event::Turn { .. }
             | Event::Wake { .. }
             | Event::Stored { .. }
@@ -663,6 +687,13 @@ impl World {
             node.turn_at = Some(at);
             let life = node.life;
             self.schedule(at, Event::Turn { node: index, life });
+        }
+    }
+
+    /// Prints what a test does, if the environment variable `TRACE` is set.
+    pub fn tell(&self, line: impl FnOnce() -> String) {
+        if self.verbose {
+            eprintln!("{} !!! {}", self.now, line());
         }
     }
 

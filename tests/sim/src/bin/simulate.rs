@@ -4,6 +4,7 @@
 //! cargo run --release -p sim --bin simulate -- --seeds 1000
 //! cargo run --release -p sim --bin simulate -- --seed 17
 //! cargo run --release -p sim --bin simulate -- --seed 17 --shrink
+//! cargo run --release -p sim --bin simulate -- --administration --seeds 10000
 //! ```
 
 use std::{
@@ -19,6 +20,7 @@ use std::{
 
 use clap::Parser;
 use sim::{
+    administration::{self, Tally},
     case::Case,
     invariants::Violation,
     points::{OF_DEGRADATION, POINTS, Points},
@@ -95,10 +97,10 @@ impl Arguments {
 /// Runs one seed twice.
 fn one(arguments: &Arguments, seed: u64) -> ExitCode {
     if arguments.list {
-        let plan = Plan::new(seed, &arguments.case);
-        println!("{} nodes, {:?}", plan.nodes, plan.options);
+        let (cluster, actions) = plan(seed, &arguments.case);
+        println!("{cluster}");
         let kept = |number| arguments.case.keep.as_ref().is_none_or(|kept| kept.0.contains(&number));
-        for (number, timed) in plan.schedule.iter().enumerate().filter(|(number, _)| kept(*number)) {
+        for (number, timed) in actions.iter().enumerate().filter(|(number, _)| kept(*number)) {
             println!("{number:4} {timed}");
         }
     }
@@ -116,6 +118,19 @@ fn one(arguments: &Arguments, seed: u64) -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// The cluster of a seed and all its actions, as text.
+fn plan(seed: u64, case: &Case) -> (String, Vec<String>) {
+    if case.administration {
+        let administration::Plan { file, steps, disk_max, loss, end } =
+            administration::Plan::draw(seed, case);
+        let steps = steps.iter().map(|(at, step)| format!("{at:?} {step:?}"));
+        return (format!("{file}, writes in {disk_max:?}, loss {loss}, until {end:?}"), steps.collect());
+    }
+    let plan = Plan::new(seed, case);
+    let cluster = format!("{} nodes, {:?}", plan.nodes, plan.options);
+    (cluster, plan.schedule.iter().map(ToString::to_string).collect())
+}
+
 /// The totals of all runs.
 #[derive(Default)]
 struct Total {
@@ -124,6 +139,7 @@ struct Total {
     properties: BTreeMap<&'static str, u64>,
     counts: Counts,
     points: Points,
+    tally: Tally,
     told: Option<Instant>,
 }
 
@@ -160,8 +176,14 @@ fn many(arguments: &Arguments) -> ExitCode {
     let missing: Vec<&str> = total.points.missing().filter(expected).collect();
     if arguments.json {
         println!("{}", total.json(start.elapsed()));
+    } else if arguments.case.administration {
+        total.print(start.elapsed());
+        print!("{}", total.tally);
     } else {
         total.print(start.elapsed());
+        for name in POINTS {
+            println!("{:>12} {name}", total.points.count(name));
+        }
         println!(
             "coverage points not reached: {}",
             if missing.is_empty() { "none".to_owned() } else { missing.join(", ") }
@@ -176,6 +198,7 @@ impl Total {
         self.seeds += 1;
         self.counts += outcome.counts;
         self.points += &outcome.points;
+        self.tally += &outcome.tally;
         for violation in &outcome.violations {
             *self.properties.entry(violation.property).or_default() += 1;
         }
@@ -220,9 +243,6 @@ impl Total {
             counts.actions,
             counts.network,
         );
-        for name in POINTS {
-            println!("{:>12} {name}", self.points.count(name));
-        }
     }
 
     fn json(&self, wall: Duration) -> serde_json::Value {
@@ -240,6 +260,7 @@ impl Total {
             "actions": self.counts.actions,
             "rings_to_rest_max": self.counts.rings_to_rest,
             "points": points,
+            "administration": self.tally.0,
         })
     }
 }
@@ -249,18 +270,14 @@ fn tell(arguments: &Arguments, seed: u64, violations: &[Violation]) {
     let mut text: String = violations.iter().map(|violation| format!("seed {seed}: {violation}\n")).collect();
     text += &format!("  repeat: {}\n", arguments.case.seed(seed).repeat);
     if let (Some(runs), Some(first)) = (arguments.shrink, violations.first()) {
-        let actions = Plan::new(seed, &arguments.case).schedule.len();
-        let small = shrink(&arguments.case, actions, runs, |case| {
+        let (_, actions) = plan(seed, &arguments.case);
+        let small = shrink(&arguments.case, actions.len(), runs, |case| {
             run(arguments, seed, case).violations.iter().any(|violation| violation.property == first.property)
         });
         text += &format!("  smaller: {}\n", small.seed(seed).repeat);
-        let plan = Plan::new(seed, &small);
+        let (_, actions) = plan(seed, &small);
         for number in small.keep.iter().flat_map(|kept| &kept.0) {
-            text += &plan
-                .schedule
-                .get(*number)
-                .map(|timed| format!("  {number:4} {timed}\n"))
-                .unwrap_or_default();
+            text += &actions.get(*number).map(|timed| format!("  {number:4} {timed}\n")).unwrap_or_default();
         }
     }
     print!("{text}");
@@ -278,6 +295,7 @@ fn run(arguments: &Arguments, seed: u64, case: &Case) -> Outcome {
             digest: 0,
             counts: Counts::default(),
             points: Points::default(),
+            tally: Tally::default(),
         }
     })
 }

@@ -14,6 +14,9 @@ use votes::Voter;
 use super::Options;
 use crate::node::Identity;
 
+/// The name of every simulated cluster.
+pub const CLUSTER_NAME: &str = "simulated";
+
 /// The timers; the names are those of `RingSettings` and `LinkSettings`.
 #[expect(missing_docs, reason = "documented where they are used")]
 #[derive(Clone, Copy, Debug)]
@@ -103,7 +106,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
     let links = LinkSettings {
         node: own.id,
         protection: protection(&options.protection, own.key),
-        cluster_name: "simulated".to_owned(),
+        cluster_name: CLUSTER_NAME.to_owned(),
         peers,
         netmtu: options.netmtu,
         heartbeat: timing.heartbeat,

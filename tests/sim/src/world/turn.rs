@@ -180,17 +180,18 @@ impl World {
                     executive.handle_client(now, client, ClientChange::Joined(cpg, ClientProcess::ROOT));
                 }
                 ClientInput::Operator(request) => {
-                    let service = match request {
-                        Request::Cfg(_) => Service::Cfg,
-                        _ => Service::Votequorum,
-                    };
                     executive.handle_client(
                         now,
                         OPERATOR,
-                        ClientChange::Joined(service, ClientProcess::ROOT),
+                        ClientChange::Joined(service_of(&request), ClientProcess::ROOT),
                     );
                     executive.handle_request(now, OPERATOR, request);
                     executive.handle_client(now, OPERATOR, ClientChange::Gone);
+                }
+                ClientInput::Command(client, request) => {
+                    let joined = ClientChange::Joined(service_of(&request), ClientProcess::ROOT);
+                    executive.handle_client(now, client, joined);
+                    executive.handle_request(now, client, request);
                 }
                 ClientInput::Listener => {
                     executive.handle_client(
@@ -244,6 +245,7 @@ impl World {
                 let Some(less) = left.checked_sub(1) else { return Running::No(End::Crashed) };
                 *left = less;
             }
+            let Some(effect) = self.on_files(index, executive, effect) else { continue };
             match effect {
                 Effect::Transmit => self.transmit(index, executive),
                 Effect::StoreRingSeq(_) if self.nodes[index].crash_at_store == Some(Moment::BeforeStore) => {
@@ -327,7 +329,7 @@ impl World {
                     }
                     executive.keep_file(self.nodes[index].latest, InstalledFile::default());
                 }
-                // Simulated nodes have no configuration files.
+                // These nodes have no configuration files.
                 Effect::CheckFile(check, ..) => {
                     let checked = Checked::Bad(vec!["there are no files".to_owned()]);
                     self.nodes[index].done.push_back(Done::Checked(check, checked));
@@ -505,6 +507,15 @@ impl World {
             }
             _ => node.spins = 0,
         }
+    }
+}
+
+/// The service that an operator's request is for.
+fn service_of(request: &Request) -> Service {
+    match request {
+        Request::Cfg(_) => Service::Cfg,
+        Request::Cmap(_) => Service::Cmap,
+        _ => Service::Votequorum,
     }
 }
 

@@ -1,0 +1,66 @@
+//! An administrator changes the cluster while faults strike: random plans, and plans that once failed.
+
+mod plans;
+
+use sim::{administration::Tally, case::Case, randomised};
+
+macro_rules! tests {
+    ($($name:ident,)+) => {$(
+        #[test]
+        fn $name() {
+            plans::$name();
+        }
+    )+};
+}
+
+tests! {
+    a_full_disk_refuses_a_change_for_all_nodes,
+    a_partition_without_quorum_changes_nothing,
+    votes_that_would_end_quorum_are_refused,
+    a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles,
+    a_rotation_that_is_cut_at_its_decision_is_reported_truly_and_settles,
+    a_node_that_loses_power_before_it_has_written_the_key_adopts_it,
+    a_key_that_a_full_disk_refuses_is_written_later,
+    no_key_is_rotated_while_a_node_is_off,
+    no_key_is_rotated_while_a_removed_node_is_still_a_voter,
+    a_removal_that_loses_power_before_its_votes_are_stored_settles,
+    a_removal_that_only_one_node_knows_to_be_decided_settles,
+    the_node_with_most_of_the_votes_can_be_removed,
+    a_list_that_waits_applies_although_a_disk_was_full,
+    an_outdated_node_that_meets_a_removed_one_finds_the_cluster,
+    an_edit_on_one_node_stays_there,
+}
+
+fn case() -> Case {
+    Case { administration: true, ..Case::default() }
+}
+
+#[test]
+fn random_administration_keeps_every_promise() {
+    let mut tally = Tally::default();
+    for seed in 0..150 {
+        let outcome = randomised::run(case().seed(seed), &case());
+        if let Some(violation) = outcome.violations.first() {
+            panic!("{violation}\nrepeat: {}", case().seed(seed).repeat);
+        }
+        tally += &outcome.tally;
+    }
+    for action in
+        ["node add", "node remove (running)", "node remove (absent)", "config set", "key rotate", "reload"]
+    {
+        for result in ["applied", "refused", "of these cut"] {
+            assert!(tally.of(action, result) > 0, "no {action} was {result}:\n{tally}");
+        }
+    }
+    for action in ["force", "replace a machine"] {
+        assert!(tally.of(action, "applied") > 0, "no {action}:\n{tally}");
+    }
+}
+
+#[test]
+fn a_seed_repeats_its_administration() {
+    for seed in 0..5 {
+        let digest = || randomised::run(case().seed(seed), &case()).digest;
+        assert_eq!(digest(), digest(), "seed {seed}");
+    }
+}

@@ -1,0 +1,203 @@
+//! The end of a run: all faults end, the administrator finishes what is unfinished, and the cluster must come to rest.
+//!
+//! The administrator repairs nothing. These things are unfinished work, and nothing else is done:
+//!
+//! - Machines that were switched off for force are switched on, one at a time. One that could have quorum alone is
+//!   replaced.
+//! - A listed machine without files joins. So does one whose file lists none of the members: it cannot reach them.
+//! - If a file that was written by hand is not on all nodes yet, one file is copied to all and reloaded.
+//! - If lost disks had half of the votes, quorum is forced.
+
+use std::time::Duration;
+
+use votes::Version;
+
+use super::{
+    Change, Command, ForceBy,
+    administrator::{Administrator, Report},
+};
+use crate::files::{ConfigFile, MACHINES};
+
+impl Administrator {
+    pub(super) fn recover(&mut self) {
+        self.world.tell(|| "all faults end".to_owned());
+        self.world.cancel_cuts();
+        self.world.heal();
+        self.world.fix_disks();
+        self.world.end_faults();
+        self.world.machines.last_fault = self.world.now();
+        self.world.machines.all.iter_mut().for_each(|machine| machine.files.is_full = false);
+        let end = self.world.now() + RECOVERY_MAX;
+        loop {
+            (0..MACHINES).for_each(|machine| self.world.boot(machine));
+            if self.rests_within(ROUND) {
+                break;
+            }
+            if self.world.now() >= end {
+                let (property, why) = self.unrest().unwrap_or(("one ring", "it does not stay".to_owned()));
+                return self.fail(property, format!("{why}{}", self.describe()));
+            }
+            self.finish_work();
+        }
+        self.check_reports();
+        self.check_next_change();
+    }
+
+    /// The cluster takes another change, and comes back from a power cut.
+    fn check_next_change(&mut self) {
+        let Some((on, file)) = self.leader() else { return };
+        self.run(on, Command::Change(Change::Token(file.token_tenths + 1)));
+        self.require_rest("after one more change");
+        if self.issued.last().is_none_or(|last| last.report != Some(Report::Applied)) {
+            return self.fail("the next change works", self.describe());
+        }
+        (0..MACHINES).for_each(|machine| self.world.power_off(machine));
+        (0..MACHINES).for_each(|machine| self.world.boot(machine));
+        self.require_rest("after a power cut");
+    }
+
+    pub(super) fn require_rest(&mut self, when: &str) {
+        if !self.rests_within(RECOVERY_MAX)
+            && let Some((property, why)) = self.unrest()
+        {
+            self.fail(property, format!("{when}: {why}{}", self.describe()));
+        }
+    }
+
+    fn rests_within(&mut self, bound: Duration) -> bool {
+        let end = self.world.now() + bound;
+        while self.wait_for(end.since(self.world.now()), |this| this.unrest().is_none()) {
+            if !self.wait_for(REST, |this| this.unrest().is_some()) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// A node with quorum, and the file that it uses.
+    pub(super) fn leader(&self) -> Option<(usize, ConfigFile)> {
+        let quorate = (0..MACHINES).filter(|machine| self.world.quorate_in(*machine).is_some());
+        quorate
+            .filter_map(|machine| Some((machine, self.running(machine)?)))
+            .max_by_key(|(_, file)| file.version)
+    }
+
+    fn finish_work(&mut self) {
+        let leader = self.leader();
+        let ready = (0..MACHINES).filter(|machine| self.is_ready(*machine));
+        let ready = ready.filter_map(|machine| Some((machine, self.running(machine)?)));
+        let newest = ready.max_by_key(|(machine, file)| (self.number(*machine), file.version));
+        let fenced = (0..MACHINES).filter(|machine| self.world.machines.all[*machine].is_fenced);
+        let Some((on, file)) = leader.or(newest) else {
+            // All nodes that were forced are lost, and so is what they have decided.
+            self.forces.push(self.issued.len());
+            return self.world.machines.all.iter_mut().for_each(|machine| machine.is_fenced = false);
+        };
+        let is_back = |machine: usize| self.running(machine).is_none() || self.members(on).contains(&machine);
+        let returning = fenced.clone().find(|machine| file.lists(*machine) && file.listed().all(is_back));
+        let is_stranger = |machine: &usize| {
+            let members = self.members(on);
+            let lacks_all = |own: ConfigFile| members.iter().all(|member| !own.lists(*member));
+            !members.contains(machine) && self.running(*machine).is_some_and(lacks_all)
+        };
+        let result = if self.has_unfinished_edit(on, file) && !(leader.is_none() && self.lacks_disks()) {
+            self.finish_edit(on, file);
+            "an edit"
+        } else if leader.is_none() && self.lacks_disks() {
+            self.force(on, ForceBy::Command);
+            "force, because disks were lost"
+        } else if let Some(machine) = returning.filter(|_| leader.is_some()) {
+            self.world.machines.all[machine].is_fenced = false;
+            if self.has_half(machine, &[machine]) {
+                self.wipe(machine);
+            }
+            "a machine switched on after force"
+        } else if let Some(machine) = file.listed().find(is_stranger).filter(|_| leader.is_some()) {
+            self.wipe(machine);
+            "a machine replaced that knew no member"
+        } else if leader.is_some() && self.run(on, Command::Replace).is_some() {
+            "a join"
+        } else {
+            return;
+        };
+        self.tally.count("finished at the end", result);
+    }
+
+    /// Whether a listed node has or uses a file that was written by hand, while not all have and use it.
+    fn has_unfinished_edit(&self, on: usize, file: ConfigFile) -> bool {
+        let mut concerned: Vec<usize> =
+            file.listed().chain(self.members(on)).chain(self.voters(on)).collect();
+        concerned.retain(|machine| !self.world.machines.all[*machine].is_fenced);
+        let files =
+            concerned.iter().flat_map(|machine| [self.file(*machine), self.running(*machine)]).flatten();
+        let is_by_hand = |file: ConfigFile| self.made[usize::from(file.serial)].is_by_hand;
+        files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
+    }
+
+    /// Copies one file to all nodes, reloads it, and stops the daemons that it lacks. If the edit lacks nodes that are still
+    /// voters, that part is taken back.
+    fn finish_edit(&mut self, on: usize, mut file: ConfigFile) {
+        for machine in self.voters(on) {
+            file.votes[machine].get_or_insert(1);
+        }
+        file.version = self.made.iter().map(|made| made.file.version).max().unwrap_or_default() + 1;
+        let file = self.make(file, true);
+        let key = self.world.machines.all[on].files.key.clone();
+        for machine in file.listed() {
+            // While it was not listed, the key may have changed without it.
+            let was_unlisted = self.made.iter().any(|made| made.is_by_hand && !made.file.lists(machine));
+            if self.file(machine).is_some() {
+                self.write(machine, file);
+                if was_unlisted {
+                    self.world.machines.all[machine].files.key = key.clone();
+                }
+            }
+        }
+        for machine in file.listed() {
+            if self.is_ready(machine) && self.running(machine) != Some(file) {
+                self.run(machine, Command::Reload);
+                self.wait(Duration::from_millis(500));
+            }
+        }
+        for machine in self.members(on).into_iter().filter(|machine| !file.lists(*machine)) {
+            self.world.machines.all[machine].is_fenced = true;
+            self.world.machines.last_fault = self.world.now();
+            self.world.leave_node(machine);
+        }
+    }
+
+    /// Whether a disk knows a voter set in which lost disks, and machines that are off for force, have half of the votes.
+    fn lacks_disks(&self) -> bool {
+        let is_fenced = |machine: &usize| self.world.machines.all[*machine].is_fenced;
+        let gone: Vec<usize> = (0..MACHINES).filter(is_fenced).chain(self.lost.iter().copied()).collect();
+        (!self.lost.is_empty() || self.is_force_unstored)
+            && (0..MACHINES).any(|disk| !is_fenced(&disk) && self.has_half(disk, &gone))
+            || (0..MACHINES).all(|disk| is_fenced(&disk) || self.number(disk).is_none())
+    }
+
+    /// Whether these machines have half of the votes of a voter set on a machine's disk.
+    fn has_half(&self, disk: usize, machines: &[usize]) -> bool {
+        self.world.nodes()[disk].disk.voter_sets().any(|set| {
+            let voters = set.seats().iter().filter(|voter| machines.contains(&(voter.node as usize - 1)));
+            2 * voters.map(|voter| voter.votes).sum::<u32>() >= set.expected()
+        })
+    }
+
+    /// The machines in the voter sets on a machine's disk.
+    fn voters(&self, machine: usize) -> Vec<usize> {
+        let sets = self.world.nodes()[machine].disk.voter_sets();
+        sets.flat_map(|set| set.seats()).map(|voter| voter.node as usize - 1).collect()
+    }
+
+    /// The number of the latest voter set on a machine's disk.
+    fn number(&self, machine: usize) -> Option<Version> {
+        self.world.nodes()[machine].disk.voter_sets().map(|set| set.version).max()
+    }
+}
+
+/// The time in which the cluster must come to rest. Config sync retries a file after a minute.
+const RECOVERY_MAX: Duration = Duration::from_secs(150);
+/// How long the administrator waits before the next piece of work.
+const ROUND: Duration = Duration::from_secs(5);
+/// How long the cluster must stay at rest.
+const REST: Duration = Duration::from_millis(200);
