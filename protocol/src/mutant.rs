@@ -198,6 +198,42 @@ mutants! {
     RestartForgetsToWait,
     /// A message that fits the queue overtakes messages that wait because the queue was full.
     FullQueueOvertaken,
+
+    // Reload.
+    /// A node applies its valid file although another node has refused the reload.
+    AppliedDespiteRefusal,
+    /// A partition without quorum accepts a new file or key.
+    ProposalWithoutQuorum,
+    /// A new file is accepted although its votes cannot take effect.
+    ObstacleIgnored,
+    /// A command whose last verdict came in the transitional configuration is repeated, and may then be refused.
+    DoubtForgotten,
+    /// A command succeeds before the members have installed its file or key.
+    SuccessUnconfirmed,
+    /// A removed node leaves for good before it has lost its vote.
+    RetiresWithVote,
+    /// The reload that applies a postponed node list is not repeated.
+    PostponedListGivenUp,
+    /// A ring without quorum postpones a node list, too.
+    PostponedWithoutQuorum,
+    /// A node does not reach the voters that its file lacks.
+    UnlistedVotersDropped,
+
+    // Config sync.
+    /// A file that no quorate ring has agreed on is handed to other nodes.
+    UnagreedFileSpreads,
+    /// Of two files with one version, neither replaces the other.
+    EqualVersionsStay,
+    /// Of two files with one version, that of the earlier ring wins.
+    EarlierRingWins,
+
+    // Key rotation.
+    /// A key is replaced while a listed node is absent.
+    KeyWithoutAll,
+    /// A key is replaced while a voter is absent that the file lacks.
+    KeyWithoutVoters,
+    /// A node that missed the decision does not change to the stored key when a peer uses it.
+    StoredKeyNotAdopted,
 }
 
 #[cfg(not(feature = "mutants"))]

@@ -30,6 +30,7 @@ use super::{DatagramError, LinkEvent, LinkSettings, Links, peer::Claim};
 use crate::{
     crypto::{Class, ClusterSecret, Fingerprint, Header, KeySign, OpenError, Opener, Salt, Sealed},
     identity::Member,
+    mutant,
     time::Instant,
 };
 
@@ -222,7 +223,11 @@ impl Links {
 
     /// Changes to a proposed key if a peer uses it.
     fn adopt_key(&mut self, now: Instant, used: Fingerprint) {
-        let proposed = self.keyring.second.as_ref().filter(|second| second.role == Role::Proposed);
+        let proposed = self
+            .keyring
+            .second
+            .as_ref()
+            .filter(|second| second.role == Role::Proposed && !mutant!(StoredKeyNotAdopted));
         if proposed.is_some_and(|second| second.secret.fingerprint() == used) && self.seal_with(now, used) {
             self.events.push_back(LinkEvent::KeyAdopted);
         }

@@ -37,7 +37,7 @@ use std::{
 };
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use protocol::{Instant, NodeId};
+use protocol::{Instant, NodeId, mutant};
 use tracing::{debug, info, warn};
 
 use crate::node::installed_file::{Agreement, InstalledFile};
@@ -152,6 +152,7 @@ impl ConfigSync {
     /// The announcement of this node's file. `None`: other nodes must not get it.
     fn news(&self) -> Option<Note> {
         let InstalledFile { digest, version, agreement, .. } = self.file;
+        let agreement = agreement.or(mutant!(UnagreedFileSpreads).then(Agreement::default));
         agreement.filter(|_| version > 0).map(|agreement| Note::News { digest, version, agreement })
     }
 

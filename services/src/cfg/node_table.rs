@@ -12,6 +12,7 @@ use ipc::message::{
 use protocol::{
     NodeId,
     links::{Addresses, LinkId, LinkSettings},
+    mutant,
 };
 
 /// All configured nodes, as this node sees them.
@@ -58,7 +59,13 @@ impl NodeTable {
 
     /// The other nodes of the node list, and these.
     pub(super) fn peers_and(&self, more: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        self.peers.keys().filter(|node| !more.contains(node)).chain(more).copied().collect()
+        self.peers
+            .keys()
+            .filter(|node| !more.contains(node))
+            .chain(more)
+            .filter(|node| !mutant!(KeyWithoutVoters) || self.peers.contains_key(node))
+            .copied()
+            .collect()
     }
 
     /// Replaces the list of nodes. A link keeps its state, even if it gets another address: it stays connected.

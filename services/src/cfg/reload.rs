@@ -38,7 +38,7 @@ use std::{
 };
 
 use ipc::message::{ClientId, cfg::Command};
-use protocol::{Instant, NodeId, RingId};
+use protocol::{Instant, NodeId, RingId, mutant};
 
 use super::{
     message::{CfgMessage, CheckVerdict, RoundId},
@@ -301,7 +301,7 @@ impl Reload {
             proposal: proposal.clone(),
             check,
             agreement,
-            quorate,
+            quorate: quorate || mutant!(PostponedWithoutQuorum),
             is_interrupted: false,
             verdicts: members.iter().map(|&member| (member, None)).collect(),
             until: Some(now + CHECK_MAX),
@@ -314,7 +314,7 @@ impl Reload {
             Some(Proposal::Unknown(_)) => {
                 bad("this node's version does not support the proposed change: upgrade it first")
             }
-            Some(proposal) if !quorate && !proposal.is_forced() => {
+            Some(proposal) if !quorate && !proposal.is_forced() && !mutant!(ProposalWithoutQuorum) => {
                 Some(CheckVerdict::NoQuorum(NO_QUORUM.to_owned()))
             }
             Some(proposal) => round.absent(listed).or_else(|| objection(by, proposal)),
@@ -344,7 +344,7 @@ impl Reload {
         };
         // The votes of a file that is already on the disks wait instead.
         let obstacle =
-            obstacle.filter(|_| matches!(&round.proposal, Some(Proposal::File(file)) if !file.force));
+            obstacle.filter(|_| matches!(&round.proposal, Some(Proposal::File(file)) if !file.force && !mutant!(ObstacleIgnored)));
         let verdict = match checked {
             Checked::Good(settings) => {
                 let common = CommonSettings::of(&settings);
@@ -425,8 +425,10 @@ impl Reload {
         (self.rounds, self.is_resumed) = (0, false);
         let round = self.round.take().filter(|round| self.is_served(round, me));
         let asked = self.asked.as_mut().filter(|asked| asked.progress == RequestProgress::Interrupted)?;
-        asked.is_in_doubt |=
-            round.as_ref().and_then(ReloadRound::outcome).is_some_and(|outcome| outcome.is_good());
+        asked.is_in_doubt |= round
+            .as_ref()
+            .and_then(ReloadRound::outcome)
+            .is_some_and(|outcome| outcome.is_good() && !mutant!(DoubtForgotten));
         // Nodes that have applied a proposal would refuse it the second time.
         let outcome = if asked.is_in_doubt && asked.proposal.is_some() {
             ReloadOutcome::InDoubt
@@ -458,7 +460,7 @@ impl Reload {
 
     /// A member has written another file, so a postponed node list that was refused may apply now.
     pub(super) fn on_state(&mut self) {
-        self.is_resumed = false;
+        self.is_resumed &= mutant!(PostponedListGivenUp);
     }
 
     /// Handles an expired check or request.
@@ -589,7 +591,9 @@ impl ReloadRound {
             }
         }
         Some(match &self.settings {
-            Some(settings) if reasons.is_empty() => ReloadOutcome::Applied(settings.clone()),
+            Some(settings) if reasons.is_empty() || mutant!(AppliedDespiteRefusal) => {
+                ReloadOutcome::Applied(settings.clone())
+            }
             _ => ReloadOutcome::Refused(reasons),
         })
     }
@@ -598,7 +602,8 @@ impl ReloadRound {
     fn absent(&self, listed: &[NodeId]) -> Option<CheckVerdict> {
         let absent: Vec<NodeId> =
             listed.iter().filter(|node| !self.verdicts.contains_key(node)).copied().collect();
-        let needs_all = matches!(&self.proposal, Some(Proposal::Key(key)) if !key.force);
+        let needs_all =
+            matches!(&self.proposal, Some(Proposal::Key(key)) if !key.force && !mutant!(KeyWithoutAll));
         (needs_all && !absent.is_empty()).then_some(CheckVerdict::Absent(absent))
     }
 

@@ -19,7 +19,7 @@ use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
     cfg::{Command, Reply},
 };
-use protocol::{Instant, NodeId, RingId, crypto::Fingerprint};
+use protocol::{Instant, NodeId, RingId, crypto::Fingerprint, mutant};
 use tracing::warn;
 
 use super::message::{CfgMessage, CheckVerdict, MemberState};
@@ -149,7 +149,10 @@ impl Settlement {
             };
             // Force is a statement about the nodes that were absent from that ring, not from a later one.
             let may_force = command.force && command.ring == ring;
-            if may_force && removed.is_some() && needs_force {
+            if mutant!(SuccessUnconfirmed) {
+                command.answer(CsError::Ok, out);
+                continue;
+            } else if may_force && removed.is_some() && needs_force {
                 forces |= !std::mem::replace(&mut command.has_forced, true);
             } else if !may_force && !votes.is_quorate() {
                 command.answer(CsError::Interrupt, out);
@@ -186,7 +189,8 @@ impl Settlement {
         let removes = |agreement| {
             self.installed(Goal::File(agreement), members).is_some_and(|removed| removed.contains(&self.me))
         };
-        votes.is_quorate() && !votes.voters.contains(&self.me) && files.any(removes)
+        let has_vote = votes.voters.contains(&self.me) && !mutant!(RetiresWithVote);
+        votes.is_quorate() && !has_vote && files.any(removes)
     }
 
     /// The agreement that this node's file has gained, if it had none.

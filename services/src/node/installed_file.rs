@@ -4,7 +4,7 @@ use std::hash::Hasher as _;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use fnv::FnvHasher;
-use protocol::{NodeId, RingId};
+use protocol::{NodeId, RingId, mutant};
 
 /// The configuration file on a node's disk.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -45,8 +45,10 @@ impl InstalledFile {
     /// Whether an agreed file of this rank replaces this one. With equal versions, only a file that a command has
     /// distributed is replaced: any other may be an administrator's edit that has not reached all nodes yet.
     pub fn yields_to(&self, version: u64, agreement: Agreement) -> bool {
-        let is_superseded = self.distribution().is_some_and(|own| own < agreement);
-        version > self.version || version == self.version && is_superseded
+        let is_superseded = self
+            .distribution()
+            .is_some_and(|own| if mutant!(EarlierRingWins) { own > agreement } else { own < agreement });
+        version > self.version || version == self.version && is_superseded && !mutant!(EqualVersionsStay)
     }
 
     /// The agreement, if a command has distributed the file.

@@ -19,6 +19,7 @@ use std::{
 use protocol::{
     NodeId,
     links::{Addresses, LinkId},
+    mutant,
 };
 use tracing::warn;
 use votes::{ClusterId, KnownSets, NodeVotes, StoredVotes, Version, VoteHistory};
@@ -127,7 +128,7 @@ impl VoteStore {
                 *known = known.iter().chain([(link, address)]).collect();
             }
         }
-        out.needed_peers = Some(needed);
+        out.needed_peers = Some(needed).filter(|_| !mutant!(UnlistedVotersDropped));
         if !self.spares_record && self.latest.as_ref() != Some(&votes) {
             self.latest = Some(votes.clone());
             self.number += 1;

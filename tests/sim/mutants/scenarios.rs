@@ -1,6 +1,9 @@
 //! Schedules made for one rule each, so that a breach of the rule is detected. Each of them is a normal test: it fails
 //! if it detects a violation.
 
+#[path = "../scenarios/administration/plans.rs"]
+#[expect(dead_code, reason = "some plans detect no mutation")]
+mod administration;
 mod links;
 mod membership;
 mod ordering;
@@ -10,7 +13,9 @@ mod services;
 
 use std::time::Duration;
 
-pub(crate) use self::{links::*, membership::*, ordering::*, reach::*, recovery::*, services::*};
+pub(crate) use self::{
+    administration::*, links::*, membership::*, ordering::*, reach::*, recovery::*, services::*,
+};
 
 fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)

@@ -95,6 +95,21 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         }
         M::MergeAtOnce => scenario!(many_that_meet_at_once_become_one_ring_by_one_change),
         M::FlappingNotDamped => scenario!(halves_that_come_and_go_are_kept_apart),
+        M::AppliedDespiteRefusal => scenario!(a_full_disk_refuses_a_change_for_all_nodes),
+        M::ProposalWithoutQuorum => scenario!(a_partition_without_quorum_changes_nothing),
+        M::ObstacleIgnored => scenario!(votes_that_would_end_quorum_are_refused),
+        M::DoubtForgotten | M::SuccessUnconfirmed | M::EqualVersionsStay | M::EarlierRingWins => {
+            scenario!(a_change_that_is_cut_at_its_decision_is_reported_truly_and_settles)
+        }
+        M::RetiresWithVote | M::UnlistedVotersDropped => {
+            scenario!(a_removal_that_loses_power_before_its_votes_are_stored_settles)
+        }
+        M::PostponedListGivenUp => scenario!(a_list_that_waits_applies_although_a_disk_was_full),
+        M::PostponedWithoutQuorum => scenario!(an_outdated_node_that_meets_a_removed_one_finds_the_cluster),
+        M::UnagreedFileSpreads => scenario!(an_edit_on_one_node_stays_there),
+        M::KeyWithoutAll => scenario!(no_key_is_rotated_while_a_node_is_off),
+        M::KeyWithoutVoters => scenario!(no_key_is_rotated_while_a_removed_node_is_still_a_voter),
+        M::StoredKeyNotAdopted => scenario!(a_node_that_loses_power_before_it_has_written_the_key_adopts_it),
     }
 }
 
@@ -154,6 +169,6 @@ pub(crate) const UNBROKEN: &[(&str, &str)] = &[
 
 /// Rules that the code implements, and whose mutations are not written yet.
 pub(crate) const NOT_WRITTEN: &[&str] = &[
+    "stake: a ring is chosen by the latest voter set, also if that is only proposed",
     "votes: one verdict for each configuration, the width of vote counts, tie-breakers, wait_for_all except after a restart",
-    "reload: it applies on all nodes or none, and a repeated one changes nothing",
 ];
