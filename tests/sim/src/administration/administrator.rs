@@ -401,6 +401,8 @@ impl Administrator {
         } else if self.is_quorate(on) {
             "not needed"
         } else {
+            let was_fenced: Vec<bool> =
+                self.world.machines.all.iter().map(|machine| machine.is_fenced).collect();
             for machine in (0..MACHINES).filter(|machine| !members.contains(machine)) {
                 self.world.power_off(machine);
                 self.world.machines.all[machine].is_fenced = self.file(machine).is_some();
@@ -428,7 +430,15 @@ impl Administrator {
             if self.wait_for(FORCE_MAX, |this| this.world.quorate_in(on).is_some()) {
                 self.wait(Duration::from_millis(200));
                 "applied"
-            } else if !has_votes || self.members(on) != members {
+            } else if !has_votes {
+                self.world
+                    .machines
+                    .all
+                    .iter_mut()
+                    .zip(was_fenced)
+                    .for_each(|(machine, was)| machine.is_fenced = was);
+                "refused"
+            } else if self.members(on) != members {
                 "refused"
             } else {
                 self.fail("force restores quorum", self.describe());

@@ -2,8 +2,8 @@
 //!
 //! The administrator repairs nothing. These things are unfinished work, and nothing else is done:
 //!
-//! - Machines that were switched off for force are switched on, one at a time. One that could have quorum alone is
-//!   replaced.
+//! - Machines that were switched off for force are switched on, one at a time. One that could have quorum alone, or has a
+//!   key that the forced nodes never got, is replaced.
 //! - A listed machine without files joins. So does one whose file lists none of the members: it cannot reach them.
 //! - If a file that was written by hand is not on all nodes yet, one file is copied to all and reloaded.
 //! - If lost disks had half of the votes, quorum is forced.
@@ -16,7 +16,7 @@ use super::{
     Change, Command, ForceBy,
     administrator::{Administrator, Report},
 };
-use crate::files::{ConfigFile, MACHINES};
+use crate::files::{ConfigFile, Files, MACHINES};
 
 impl Administrator {
     pub(super) fn recover(&mut self) {
@@ -108,7 +108,7 @@ impl Administrator {
             "force, because disks were lost"
         } else if let Some(machine) = returning.filter(|_| leader.is_some()) {
             self.world.machines.all[machine].is_fenced = false;
-            if self.has_half(machine, &[machine]) {
+            if self.has_half(machine, &[machine]) || self.has_unknown_key(machine, on) {
                 self.wipe(machine);
             }
             "a machine switched on after force"
@@ -173,6 +173,15 @@ impl Administrator {
         (!self.lost.is_empty() || self.is_force_unstored)
             && (0..MACHINES).any(|disk| !is_fenced(&disk) && self.has_half(disk, &gone))
             || (0..MACHINES).all(|disk| is_fenced(&disk) || self.number(disk).is_none())
+    }
+
+    /// Whether two machines cannot agree on a key, because force has revived a node that was removed before a rotation.
+    fn has_unknown_key(&self, machine: usize, on: usize) -> bool {
+        let [one, other] = [machine, on].map(|machine| &self.world.machines.all[machine].files);
+        let knows = |files: &Files, other: &Files| {
+            files.open_stored_key(&files.key).is_some_and(|key| key.0 == other.key.0)
+        };
+        one.key.0 != other.key.0 && !knows(one, other) && !knows(other, one)
     }
 
     /// Whether these machines have half of the votes of a voter set on a machine's disk.
