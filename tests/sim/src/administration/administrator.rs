@@ -189,7 +189,7 @@ impl Administrator {
         match command {
             Command::Reload => self.issue("reload", on, cfg::Request::ReloadConfig, None),
             Command::RotateKey => {
-                self.issue("key rotate", on, cfg::Request::RotateKey { force: false }, None)
+                self.issue("key rotate", on, cfg::Request::RotateKey { force: false }, None);
             }
             Command::Replace => {
                 let file = self.file(on)?;
@@ -537,7 +537,7 @@ fn changed(before: ConfigFile, change: Change) -> Option<ConfigFile> {
         Change::Remove(first) => file.votes[listed(first)?] = None,
         Change::Keep(bits) => {
             file.votes =
-                std::array::from_fn(|machine| before.votes[machine].filter(|_| bits >> machine & 1 == 1))
+                std::array::from_fn(|machine| before.votes[machine].filter(|_| bits >> machine & 1 == 1));
         }
         Change::Votes(first, votes) => file.votes[listed(first)?] = Some(votes),
         Change::Token(tenths) => file.token_tenths = tenths,

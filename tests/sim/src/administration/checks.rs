@@ -145,7 +145,7 @@ impl Administrator {
             let is_forced = self.forces.iter().any(|before| number < *before);
             match report {
                 Some(Report::Refused) if was_used => {
-                    wrong.push((REFUSAL, format!("{name}: {what} was used")))
+                    wrong.push((REFUSAL, format!("{name}: {what} was used")));
                 }
                 Some(Report::Refused)
                     if incomplete.is_some() && key.is_some_and(|key| machines.keys_stored.contains(key)) =>
