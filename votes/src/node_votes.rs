@@ -106,16 +106,13 @@ impl NodeVotes {
         if settings.expected_votes_tracking && !shrinks {
             wish.file = Arc::new(wish.file.expecting(wish.file.expected().max(expected_max)));
         }
-        // A file without `two_node` does not wait by default, but the other node of the pair may have quorum alone.
-        let was_pair =
-            known.decided.as_ref().is_some_and(|set| set.rules().two_node) && !wish.file.rules().two_node;
         let known = if mutant!(FileWinsAtStart) { KnownSets::default() } else { known };
         let own = VoteReport {
             node: settings.node,
             disk,
             may_found,
+            is_waiting: wish.waits_for_all(&known),
             known,
-            is_waiting: wish.wait_for_all || was_pair,
             wish,
             is_overridden: false,
             quorate: false,
@@ -198,7 +195,7 @@ impl NodeVotes {
     /// first, the next vote report has the wish.
     #[must_use]
     pub fn wish(&mut self, settings: &Settings) -> Change {
-        self.own.set_wish(Wish::of(settings));
+        self.own.set_wish(Wish::of(settings), &self.own.known.clone());
         Change::Wish(self.own.wish.clone())
     }
 

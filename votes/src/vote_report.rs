@@ -33,8 +33,8 @@ pub struct VoteReport {
 
 impl VoteReport {
     /// The node has read its configuration file again.
-    pub(crate) fn set_wish(&mut self, wish: Wish) {
-        self.is_waiting &= wish.wait_for_all;
+    pub(crate) fn set_wish(&mut self, wish: Wish, known: &KnownSets) {
+        self.is_waiting &= wish.waits_for_all(known);
         self.is_overridden = false;
         self.wish = wish;
     }

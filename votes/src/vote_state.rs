@@ -226,7 +226,7 @@ impl VoteState {
             self.members.iter_mut().find(|member| member.node == sender).ok_or(Refusal::NotMember(sender))?;
         match change {
             Change::Device(device) => member.device = *device,
-            Change::Wish(wish) => member.set_wish(wish.clone()),
+            Change::Wish(wish) => member.set_wish(wish.clone(), &self.known),
             Change::Leaving => member.leaving = true,
             Change::CancelWaitForAll => self.members.iter_mut().for_each(|member| member.is_waiting = false),
             Change::Stored(proposal) => self.on_stored(sender, proposal),

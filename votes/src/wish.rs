@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::{Rules, Seat, Settings, Tally, VoteReport, VoterSet, VotesError};
+use crate::{KnownSets, Rules, Seat, Settings, Tally, VoteReport, VoterSet, VotesError};
 
 /// What a node's configuration file asks for.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -21,6 +21,13 @@ impl Wish {
     pub fn of(settings: &Settings) -> Self {
         let Settings { wait_for_all, downscale_floor, .. } = *settings;
         Self { file: Arc::clone(&settings.voter_set), wait_for_all, downscale_floor }
+    }
+
+    /// Whether a node that starts waits for all. A file without `two_node` does not ask for that by default. But while
+    /// `two_node` is in force, nothing else keeps the node from having quorum beside the other one.
+    pub(crate) fn waits_for_all(&self, known: &KnownSets) -> bool {
+        let is_pair = known.decided.as_ref().is_some_and(|set| set.rules().two_node);
+        self.wait_for_all || is_pair && !self.file.rules().two_node
     }
 }
 

@@ -471,7 +471,7 @@ fn one_of_a_pair_goes_on_when_the_other_is_taken_from_the_list() {
     // After a start, the other node may have been running alone all the time.
     let mut cluster = Cluster::of(&pair());
     cluster.start(&[1], &options(1));
-    assert!(!cluster.ring(&[1]));
+    assert!(!cluster.ring(&[1]) && !cluster.reload(&options(1)) && !cluster.ring(&[1]));
     assert_eq!(cluster.send(&Change::CancelWaitForAll), Ok(true));
 }
 
