@@ -189,7 +189,7 @@ impl<'a> Tally<'a> {
             .map_or(verdict, |missing| Verdict { reason: Reason::WaitingForAll { missing }, ..verdict })
     }
 
-    /// The votes that `wait_for_all` still waits for. Nodes that were taken out of all files are not awaited, except with
+    /// The votes of nodes and of the device that `wait_for_all` still waits for. Nodes that were taken out of all files are not awaited, except with
     /// `two_node`, where nothing else keeps them from having quorum.
     fn awaited_votes(&self, cast: Cast) -> Option<u32> {
         let is_released = self.members.iter().any(|member| member.quorate && !member.is_waiting);
@@ -197,7 +197,9 @@ impl<'a> Tally<'a> {
             return None;
         }
         let missing = |set: &Arc<VoterSet>| {
-            set.expected() - count(set, |seat| self.member(seat.node).is_some(), cast).total
+            set.expected()
+                - set.rules().extra_votes
+                - count(set, |seat| self.member(seat.node).is_some(), cast).total
         };
         let is_pair = self.sets.iter().any(|set| set.rules().two_node);
         let is_all_listed = !is_pair && self.members.iter().all(|member| missing(&member.wish.file) == 0);

@@ -485,6 +485,14 @@ fn waiting_for_all_does_not_wait_for_nodes_that_no_file_lists() {
 }
 
 #[test]
+fn waiting_for_all_does_not_wait_for_votes_that_nobody_has() {
+    let mut cluster = Cluster::of(&pair());
+    assert_eq!(cluster.send(&Change::Expected(3)), Ok(true));
+    cluster.start(&[1, 2], &pair());
+    assert!(!cluster.ring(&[1]) && cluster.ring(&[1, 2]));
+}
+
+#[test]
 fn a_cluster_is_the_same_until_its_name_or_both_its_key_and_its_nodes_change() {
     let id = |name, key, nodes| ClusterId { name, key, nodes };
     let same = [id(1, 1, 1), id(1, 2, 1), id(1, 1, 2), id(1, 2, 2), id(2, 1, 1)]
