@@ -433,7 +433,10 @@ impl Votequorum {
     /// Whether only force gives the members quorum, or lets the votes of this node's file take effect.
     pub(crate) fn needs_force(&self) -> bool {
         !self.is_quorate()
-            || matches!(self.node.waiting(), Some(Obstacle::OthersCouldWin(_) | Obstacle::LosesQuorum { .. }))
+            || matches!(
+                self.node.waiting(),
+                Some(Obstacle::OthersCouldWin(_) | Obstacle::LosesQuorum { .. } | Obstacle::TooFewStay)
+            )
     }
 
     /// The nodes that have a seat in a voter set in force.

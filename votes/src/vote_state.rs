@@ -66,6 +66,11 @@ pub enum Obstacle {
         list(.0)
     )]
     OthersCouldWin(Vec<u32>),
+    /// The file removes members, and less than half of the voters are present and stay.
+    #[error(
+        "it removes running nodes, but fewer than half of the voters are present and stay; start the missing nodes, or take the change back"
+    )]
+    TooFewStay,
     /// Too few members have stored it.
     #[error("it is not stored yet on {}; check the disk of the state directory there", list(.0))]
     NotStored(Vec<u32>),
@@ -188,7 +193,7 @@ impl VoteState {
 
     /// Why the votes of `file` could not be proposed now, if all members had it.
     pub fn obstacle(&self, file: &VoterSet) -> Option<Obstacle> {
-        self.latest().and_then(|latest| self.check(wish::of_file(&self.tally(), &latest, file)?)).err()
+        self.wanted(file).and_then(|wanted| self.check(wanted)).err()
     }
 
     /// Why the votes of `file`, which is that of a member, are not in force. `None` if they are.
@@ -201,7 +206,7 @@ impl VoteState {
             return (!self.verdict.is_quorate() && file.rules().device_votes > 0)
                 .then_some(Obstacle::NotFounded);
         }
-        let wanted = wish::of_file(&tally, &latest, file).map_err(Obstacle::Votes);
+        let wanted = self.wanted(file);
         let is_latest = wanted.as_ref().is_ok_and(|wanted| wanted.is_like(&latest));
         match (wanted.and_then(|wanted| self.check(wanted)), &self.witnesses) {
             (_, Some(stored)) if is_latest => {
@@ -246,6 +251,15 @@ impl VoteState {
         }
         self.settle();
         Ok(self.verdict)
+    }
+
+    /// The voter set that the members would wish if all of them had `file`.
+    fn wanted(&self, file: &VoterSet) -> Result<VoterSet, Obstacle> {
+        let (tally, latest) = (self.tally(), self.latest()?);
+        if wish::overrules(&tally, &latest, file) {
+            return Err(Obstacle::TooFewStay);
+        }
+        Ok(wish::of_file(&tally, &latest, file)?)
     }
 
     /// The first half of the rule. Returns the voter sets that would be in force with `next` as a proposal, or `None` if nothing

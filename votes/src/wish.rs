@@ -31,18 +31,22 @@ impl Wish {
     }
 }
 
-/// The file that the members agree on: all members that it lists have it, and they are at least half of the voters that are
-/// present, by votes or, as in a reload, by number. The others are being removed, and tools often leave their files as they are.
+/// The file that the members agree on: all members that it lists have it. The others are being removed, and tools often leave
+/// their files as they are.
 pub(crate) fn agreed_file<'a>(tally: &Tally<'a>, latest: &VoterSet) -> Option<&'a VoterSet> {
-    let present = || tally.members().iter().filter_map(|member| latest.seat(member.node));
     tally.members().iter().map(|member| &*member.wish.file).find(|file| {
-        let has_half = |weight: fn(&Seat) -> u32| {
-            let staying = present().filter(|seat| file.seat(seat.node).is_some());
-            2 * staying.map(weight).sum::<u32>() >= present().map(weight).sum()
-        };
         let mut listed = tally.members().iter().filter(|member| file.seat(member.node).is_some());
-        listed.all(|member| *member.wish.file == **file) && (has_half(|seat| seat.votes) || has_half(|_| 1))
+        listed.all(|member| *member.wish.file == **file) && !overrules(tally, latest, file)
     })
+}
+
+/// Whether `file` takes seats from members, although those that stay are less than half of all voters, by votes and by number.
+/// One stray file must not do that.
+pub(crate) fn overrules(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> bool {
+    let present = latest.seats().iter().filter(|seat| tally.member(seat.node).is_some());
+    let (staying, removed): (Vec<&Seat>, Vec<_>) = present.partition(|seat| file.seat(seat.node).is_some());
+    let votes: u32 = staying.iter().map(|seat| seat.votes).sum();
+    !removed.is_empty() && 2 * votes < latest.total() && 2 * staying.len() < latest.seats().len()
 }
 
 /// The voter set that follows from `file`. A node gets a seat when it is a member, so that a node that never arrives costs

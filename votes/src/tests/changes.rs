@@ -493,6 +493,22 @@ fn waiting_for_all_does_not_wait_for_votes_that_nobody_has() {
 }
 
 #[test]
+fn one_of_three_nodes_does_not_remove_the_others() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[1, 2]);
+    assert!(cluster.reload(&options(1)));
+    assert_eq!(cluster.waiting(), Some(Obstacle::TooFewStay));
+    assert!(cluster.ring(&[2, 3]));
+
+    // Half of the nodes may, or half of the votes.
+    for (staying, others) in [(&[1][..], [2, 3]), (&[2, 3], [1, 1])] {
+        let mut cluster = Cluster::of(&heavy(1));
+        cluster.reload(&listing(staying, &options(3)));
+        assert!(cluster.ring(staying) && !cluster.ring(&others[..3 - staying.len()]));
+    }
+}
+
+#[test]
 fn a_cluster_is_the_same_until_its_name_or_both_its_key_and_its_nodes_change() {
     let id = |name, key, nodes| ClusterId { name, key, nodes };
     let same = [id(1, 1, 1), id(1, 2, 1), id(1, 1, 2), id(1, 2, 2), id(2, 1, 1)]
