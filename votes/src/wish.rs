@@ -66,9 +66,10 @@ pub(crate) fn of_file(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> 
     }
     let mut rules = file.rules().clone();
     if seats.len() < file.seats().len() {
-        // A pair stays a pair until its third node arrives, and a single node does not depend on a device.
+        // A pair stays a pair until its third node arrives, and the device's votes do not outweigh those that are there.
         rules.two_node = latest.rules().two_node && rules.device_votes == 0;
-        rules.device_votes *= u32::from(seats.len() > 1);
+        rules.device_votes =
+            rules.device_votes.min(seats.iter().map(|seat| seat.votes).sum::<u32>().saturating_sub(1));
     }
     let is_asked_for = rules.master_wins || tally.members().iter().any(|member| member.device.master_wins);
     rules.master_wins = is_asked_for && rules.device_votes > 0;

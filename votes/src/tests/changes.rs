@@ -509,6 +509,15 @@ fn one_of_three_nodes_does_not_remove_the_others() {
 }
 
 #[test]
+fn the_votes_of_the_device_grow_with_the_nodes_that_have_joined() {
+    let mut cluster = Cluster::of(&with_device());
+    cluster.ring_with_device(&[1, 2]);
+    cluster.reload(&Options { device: Some(DeviceOptions::default()), ..options(3) });
+    assert!(cluster.ring(&[1, 2]), "without the device");
+    assert_eq!(cluster.expected(), 3);
+}
+
+#[test]
 fn a_cluster_is_the_same_until_its_name_or_both_its_key_and_its_nodes_change() {
     let id = |name, key, nodes| ClusterId { name, key, nodes };
     let same = [id(1, 1, 1), id(1, 2, 1), id(1, 1, 2), id(1, 2, 2), id(2, 1, 1)]
