@@ -86,11 +86,16 @@ pub(crate) fn unchanged(tally: &Tally<'_>, latest: &VoterSet) -> Result<VoterSet
     seated(tally, latest.seats().iter().copied().chain(new).collect(), latest.rules().clone())
 }
 
-/// The voter set of the members alone: the wish of last man standing, and what an operator forces.
+/// The voter set of the members alone: the wish of last man standing, and what an operator forces. If none of them has a
+/// vote, each gets one.
 pub(crate) fn of_members(tally: &Tally<'_>, latest: &VoterSet, rules: Rules) -> Result<VoterSet, VotesError> {
     let seat =
         |member: &&VoteReport| latest.seat(member.node).or(member.wish.file.seat(member.node)).copied();
-    seated(tally, tally.members().iter().filter_map(seat).collect(), rules)
+    let mut seats: Vec<Seat> = tally.members().iter().filter_map(seat).collect();
+    if seats.iter().all(|seat| seat.votes == 0) {
+        seats.iter_mut().for_each(|seat| seat.votes = 1);
+    }
+    seated(tally, seats, rules)
 }
 
 /// Gives the seats to the state directories that the members have now, and takes them from those that leave with downscaling.

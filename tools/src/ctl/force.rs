@@ -26,7 +26,6 @@ pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     }
     daemon.cmap()?.set("quorum.force", cmap::Value::U8(1)).map_err(|error| match error {
         Error::Service(CsError::NotSupported) => Failure::new("no quorum provider is configured"),
-        Error::Service(CsError::InvalidParam) => Failure::new("no member has a vote: nothing has changed"),
         error => daemon.failure(&error, &error),
     })?;
     let until = Instant::now() + QUORUM_MAX;

@@ -518,6 +518,16 @@ fn the_votes_of_the_device_grow_with_the_nodes_that_have_joined() {
 }
 
 #[test]
+fn a_survivor_without_votes_can_be_forced() {
+    let mut options = options(3);
+    options.nodes[2].votes = 0;
+    let mut cluster = Cluster::of(&options);
+    cluster.ring(&[3]);
+    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert!(cluster.ring(&[1, 2, 3]) && !cluster.ring(&[3]), "until voters return");
+}
+
+#[test]
 fn a_cluster_is_the_same_until_its_name_or_both_its_key_and_its_nodes_change() {
     let id = |name, key, nodes| ClusterId { name, key, nodes };
     let same = [id(1, 1, 1), id(1, 2, 1), id(1, 1, 2), id(1, 2, 2), id(2, 1, 1)]
