@@ -134,6 +134,7 @@ impl VoteState {
     pub fn new(mut members: Vec<VoteReport>) -> Self {
         members.sort_by_key(|member| member.node);
         let known = KnownSets::union(members.iter().map(|member| &member.known));
+        let known = reaffirmed(&members, &known).unwrap_or(known);
         members.iter_mut().for_each(|member| member.known = KnownSets::default());
         let verdict = Tally::new(&members, &known).verdict();
         let mut state = Self { members, known, verdict, witnesses: None };
@@ -317,7 +318,7 @@ impl VoteState {
         self.decide(Arc::new(next));
     }
 
-    /// The only place where a voter set replaces others.
+    /// The only place where voters or rules are replaced.
     fn decide(&mut self, next: Arc<VoterSet>) {
         (self.known, self.witnesses) = (KnownSets { decided: Some(next), pending: Vec::new() }, None);
     }
@@ -401,6 +402,19 @@ impl VoteState {
             self.verdict = self.tally().verdict();
         }
     }
+}
+
+/// The voter set of the members that have had quorum until now, if others bring a decision that outranks it. By the rule, a
+/// majority knows every decision, so that one comes from force or from another cluster. The running side keeps its voters.
+fn reaffirmed(members: &[VoteReport], known: &KnownSets) -> Option<KnownSets> {
+    let running = || members.iter().filter(|member| member.quorate);
+    let (theirs, rival) = (KnownSets::union(running().map(|member| &member.known)), known.decided.as_ref()?);
+    let mut own =
+        VoterSet::clone(theirs.decided.as_ref().filter(|own| *own != rival && theirs.pending.is_empty())?);
+    own.version =
+        Version { number: rival.version.number.max(own.version.number).saturating_add(1), ..rival.version };
+    let is_majority = Tally::new(members, &theirs).only(|member| member.quorate).is_majority();
+    is_majority.then(|| KnownSets { decided: Some(Arc::new(own)), pending: Vec::new() })
 }
 
 /// A voter set before the proposal that these members cannot replace.

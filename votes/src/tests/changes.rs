@@ -528,6 +528,35 @@ fn a_survivor_without_votes_can_be_forced() {
 }
 
 #[test]
+fn a_partition_with_quorum_is_not_overruled_by_a_node_that_returns() {
+    // Node 3 has missed that quorum was forced before.
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[1]);
+    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    cluster.ring(&[1, 2]);
+    cluster.start(&[1, 2], &options(3));
+    cluster.ring(&[3]);
+    assert_eq!(cluster.send(&Change::Force), Ok(true));
+    assert!(cluster.ring(&[1, 3]));
+    cluster.start(&[1, 2, 3], &options(3));
+    assert!(!cluster.ring(&[1, 2]) && cluster.ring(&[1, 2, 3]));
+
+    // Node 1 has the record of a former cluster with the same name and key.
+    let new = listing(&[1, 4, 5], &options(3));
+    cluster.start(&[1, 4, 5], &new);
+    assert!(cluster.ring(&[4, 5]) && cluster.ring(&[1, 4, 5]) && cluster.ring(&[1, 4]));
+}
+
+#[test]
+fn a_node_that_has_missed_a_change_follows_it_although_it_had_quorum() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[2, 3]);
+    cluster.reload(&heavy(2));
+    cluster.start(&[3], &heavy(2));
+    assert!(!cluster.ring(&[1, 3]));
+}
+
+#[test]
 fn a_cluster_is_the_same_until_its_name_or_both_its_key_and_its_nodes_change() {
     let id = |name, key, nodes| ClusterId { name, key, nodes };
     let same = [id(1, 1, 1), id(1, 2, 1), id(1, 1, 2), id(1, 2, 2), id(2, 1, 1)]
