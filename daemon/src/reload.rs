@@ -587,7 +587,7 @@ mod tests {
             base: reload.running().executive.common_digest(),
             force: false,
         };
-        let agreement = Agreement { seq: 4, rep: 1, round: 1 };
+        let agreement = Agreement { forced: 0, seq: 4, rep: 1, round: 1 };
         reload.check(CheckId(1), Some(Source::File(proposal, agreement)));
         assert_eq!(checked(&mut reload).await, (1, Ok(2_000)));
         // The report of an earlier change arrives late.

@@ -235,7 +235,13 @@ impl Cfg {
         self.reload.apply_postponed(now, &members, votes, (me, out));
         let objection = |by, proposal: &Proposal| self.settlement.objection(by, proposal);
         let listed = self.nodes.peers_and(votes.voters);
-        self.reload.begin(now, ring, (votes.is_quorate(), &listed), objection, (me, out));
+        self.reload.begin(
+            now,
+            ring,
+            (votes.is_quorate(), self.settlement.forced(votes), &listed),
+            objection,
+            (me, out),
+        );
         forces
     }
 

@@ -522,6 +522,7 @@ impl Services {
         let votes = self.votequorum.as_ref();
         let facts = VoteFacts {
             quorate: votes.map(Votequorum::is_quorate),
+            forced: votes.map_or(0, Votequorum::forced),
             needs_force: votes.is_some_and(Votequorum::needs_force),
             voters: &votes.map(Votequorum::voters).unwrap_or_default(),
         };

@@ -439,6 +439,11 @@ impl Votequorum {
             )
     }
 
+    /// How often quorum has been forced.
+    pub(crate) fn forced(&self) -> u32 {
+        self.node.voter_set().version.forced
+    }
+
     /// The nodes that have a seat in a voter set in force.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         let Some(tally) = self.node.vote_state().map(VoteState::tally) else { return BTreeSet::new() };

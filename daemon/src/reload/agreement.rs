@@ -21,14 +21,19 @@ pub(super) fn describe(path: &Path, mut text: ConfigText, nodes: Vec<NodeId>) ->
     let file = InstalledFile::new(Bytes::copy_from_slice(text.as_str().as_bytes()), text.version(), nodes);
     let agreement = replace::recorded(path, file.digest).and_then(|line| {
         let mut words = line.split(' ');
-        let (seq, rep, round) = (words.next()?, words.next()?, words.next()?);
-        Some(Agreement { seq: seq.parse().ok()?, rep: rep.parse().ok()?, round: round.parse().ok()? })
+        let (forced, seq, rep, round) = (words.next()?, words.next()?, words.next()?, words.next()?);
+        Some(Agreement {
+            forced: forced.parse().ok()?,
+            seq: seq.parse().ok()?,
+            rep: rep.parse().ok()?,
+            round: round.parse().ok()?,
+        })
     });
     InstalledFile { agreement, ..file }
 }
 
 /// Stores the agreement of a text of the file at `path`. Blocks on the disk.
 pub(super) fn record(path: &Path, file: &InstalledFile) -> io::Result<()> {
-    let Some(Agreement { seq, rep, round }) = file.agreement else { return Ok(()) };
-    replace::record(path, file.digest, &format!("{seq} {rep} {round}"))
+    let Some(Agreement { forced, seq, rep, round }) = file.agreement else { return Ok(()) };
+    replace::record(path, file.digest, &format!("{forced} {seq} {rep} {round}"))
 }

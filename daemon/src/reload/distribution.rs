@@ -249,7 +249,7 @@ ring0_addr = \"127.0.0.1\"
 
     /// A command of the ring with this sequence.
     fn ring(seq: u64) -> Agreement {
-        Agreement { seq, rep: 1, round: 1 }
+        Agreement { forced: 0, seq, rep: 1, round: 1 }
     }
 
     /// Checks and stores a text that was made on a node with these settings.

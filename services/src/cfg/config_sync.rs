@@ -26,7 +26,7 @@
 //! | 2      | what      | 1 news, 2 have, 3 ask, 4 piece                                            |
 //! | 3..11  | digest    | of the announced file                                                     |
 //! | 11..19 | version   | in *news*: of that file; in *have*: of the sender's, if that is not agreed |
-//! | 19..35 | agreement | in *news*: sequence, representative, round                                |
+//! | 19..39 | agreement | in *news*: forced, sequence, representative, round                        |
 //! | 11..15 | offset    | in *ask* and *piece*: of the bytes in the text                            |
 //! | 15..19 | total     | in *piece*: bytes of the whole text                                       |
 //! | 19..   | bytes     | in *piece*                                                                |
@@ -383,7 +383,7 @@ mod tests {
 
     /// A file. `agreed`: the sequence of the ring that has agreed on it, and the round.
     fn file(text: &[u8], version: u64, agreed: Option<(u64, u32)>) -> InstalledFile {
-        let agreement = agreed.map(|(seq, round)| Agreement { seq, rep: 1, round });
+        let agreement = agreed.map(|(seq, round)| Agreement { forced: 0, seq, rep: 1, round });
         InstalledFile { agreement, ..InstalledFile::new(Bytes::copy_from_slice(text), version, Vec::new()) }
     }
 
@@ -513,8 +513,13 @@ mod tests {
         let piece = Note::Piece { digest: 9, offset: 2, total: 5, bytes: Bytes::from_static(b"cde") };
         let bytes = b"\x80\x02\x04\0\0\0\0\0\0\0\x09\0\0\0\x02\0\0\0\x05cde";
         assert_eq!(piece.encode()[..], bytes[..]);
-        let news = Note::News { digest: 1, version: 2, agreement: Agreement { seq: 3, rep: 4, round: 5 } };
-        let numbers: Vec<u8> = (1..=3).flat_map(u64::to_be_bytes).collect();
+        let news = Note::News {
+            digest: 1,
+            version: 2,
+            agreement: Agreement { forced: 0, seq: 3, rep: 4, round: 5 },
+        };
+        let numbers =
+            [&1_u64.to_be_bytes()[..], &2_u64.to_be_bytes(), &[0; 4], &3_u64.to_be_bytes()].concat();
         assert_eq!(news.encode()[..], [&b"\x80\x02\x01"[..], &numbers, b"\0\0\0\x04\0\0\0\x05"].concat());
         for note in [news, Note::Have { digest: 2, edited: 3 }, Note::Ask(3, 4), piece] {
             assert_eq!(Note::decode(&note.encode()), Ok(note));

@@ -48,9 +48,9 @@
 //! | 42..50 | version  | of the configuration file                                  |
 //! | 50..58 | digest   | of its text                                                |
 //! | 58     | agreed   | 1 if the next field is valid, else 0                       |
-//! | 59..75 | ring     | the [`Agreement`]: sequence, representative, round         |
-//! | 75..77 | count    | number of nodes in its node list                           |
-//! | 77..   | nodes    | 4 bytes each                                               |
+//! | 59..79 | ring     | the fields of the [`Agreement`]                            |
+//! | 79..81 | count    | number of nodes in its node list                           |
+//! | 81..   | nodes    | 4 bytes each                                               |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::{CsError, cfg::REASON_BYTES_MAX};
@@ -480,7 +480,7 @@ mod tests {
         let absent = verdict(CheckVerdict::Absent(vec![node(3)]));
         assert_eq!(absent.encode()[..], [&b"\x04\x06"[..], head, b"\0\x01\0\0\0\x03"].concat());
 
-        let agreement = Some(Agreement { seq: 8, rep: 9, round: 10 });
+        let agreement = Some(Agreement { forced: 0, seq: 8, rep: 9, round: 10 });
         let state = CfgMessage::State(MemberState {
             settings: Digest::from_parts([1, 2, 3]),
             key: Fingerprint(4),
@@ -494,7 +494,7 @@ mod tests {
             },
         });
         let numbers: Vec<u8> = (1..=7).flat_map(u64::to_be_bytes).collect();
-        let rest = b"\x01\0\0\0\0\0\0\0\x08\0\0\0\x09\0\0\0\x0a\0\x01\0\0\0\x0b";
+        let rest = b"\x01\0\0\0\0\0\0\0\0\0\0\0\x08\0\0\0\x09\0\0\0\x0a\0\x01\0\0\0\x0b";
         assert_eq!(state.encode()[..], [&b"\x04\x07"[..], &numbers, rest].concat());
 
         let others = [

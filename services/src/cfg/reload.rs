@@ -278,7 +278,7 @@ impl Reload {
         &mut self,
         now: Instant,
         (ring, members): (RingId, &[NodeId]),
-        (quorate, listed): (bool, &[NodeId]),
+        (quorate, forced, listed): (bool, u32, &[NodeId]),
         objection: impl Fn(NodeId, &Proposal) -> Option<CheckVerdict>,
         (me, out): (NodeId, &mut Outbox),
     ) {
@@ -294,7 +294,7 @@ impl Reload {
         asked.into_iter().for_each(|asked| asked.progress = RequestProgress::Checking);
         self.checks += 1;
         self.rounds = self.rounds.saturating_add(1);
-        let (check, agreement) = (CheckId(self.checks), Agreement::new(ring, self.rounds));
+        let (check, agreement) = (CheckId(self.checks), Agreement::new(forced, ring, self.rounds));
         let round = self.round.insert(ReloadRound {
             id: RoundId { ring, by, number },
             served,

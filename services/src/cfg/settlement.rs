@@ -69,6 +69,8 @@ pub(super) enum Goal {
 pub(crate) struct VoteFacts<'a> {
     /// Whether the members have quorum. `None`: there is no quorum provider.
     pub(crate) quorate: Option<bool>,
+    /// How often quorum has been forced.
+    pub(crate) forced: u32,
     /// There is no quorum, or absent nodes hold up the votes of the file.
     pub(crate) needs_force: bool,
     /// The nodes to which a voter set in force gives a seat.
@@ -217,8 +219,20 @@ impl Settlement {
         same_text()
             .filter_map(|member| member.file.agreement)
             .max()
-            .or_else(|| is_majority(same_text().count()).then(|| Agreement::new(ring, 0)))
-            .or_else(|| is_majority(same_settings.count()).then(Agreement::default))
+            .or_else(|| is_majority(same_text().count()).then(|| Agreement::new(self.forced(votes), ring, 0)))
+            .or_else(|| {
+                is_majority(same_settings.count())
+                    .then(|| Agreement { forced: self.forced(votes), ..Agreement::default() })
+            })
+    }
+
+    /// [`Agreement::forced`] for a file that is agreed now. Without quorum, that is only possible by force.
+    pub(super) fn forced(&self, votes: &VoteFacts<'_>) -> u32 {
+        let files = self.members.values().filter_map(|member| member.file.agreement);
+        files
+            .map(|agreement| agreement.forced)
+            .fold(votes.forced, u32::max)
+            .saturating_add((!votes.is_quorate()).into())
     }
 
     /// Answers the commands that have waited too long.

@@ -26,6 +26,8 @@ pub struct InstalledFile {
 /// The default is below all others: the members have agreed on the version and the settings, but not on the text.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub struct Agreement {
+    /// How often quorum had been forced. A forced ring shares no node with earlier ones, and may have missed their files.
+    pub forced: u32,
     /// The ring's sequence.
     pub seq: u64,
     /// Its representative. It breaks the tie if two sides have quorum, as with `two_node`.
@@ -45,6 +47,12 @@ impl InstalledFile {
     /// Whether an agreed file of this rank replaces this one. With equal versions, only a file that a command has
     /// distributed is replaced: any other may be an administrator's edit that has not reached all nodes yet.
     pub fn yields_to(&self, version: u64, agreement: Agreement) -> bool {
+        if let Some(own) =
+            self.agreement.filter(|own| own.forced != agreement.forced && agreement.max(*own).round > 0)
+        {
+            // A command after force counts, whatever the nodes that were off have.
+            return own < agreement;
+        }
         let is_superseded = self
             .distribution()
             .is_some_and(|own| if mutant!(EarlierRingWins) { own > agreement } else { own < agreement });
@@ -58,18 +66,48 @@ impl InstalledFile {
 }
 
 impl Agreement {
-    pub(crate) fn new(ring: RingId, round: u32) -> Self {
-        Self { seq: ring.seq.0, rep: ring.rep.get(), round }
+    pub(crate) fn new(forced: u32, ring: RingId, round: u32) -> Self {
+        Self { forced, seq: ring.seq.0, rep: ring.rep.get(), round }
     }
 
-    /// Writes 16 bytes: the fields in their order, big-endian.
+    /// Writes 20 bytes: the fields in their order, big-endian.
     pub(crate) fn encode(self, out: &mut impl BufMut) {
+        out.put_u32(self.forced);
         out.put_u64(self.seq);
         out.put_u32(self.rep);
         out.put_u32(self.round);
     }
 
     pub(crate) fn decode(rest: &mut &[u8]) -> Result<Self, TryGetError> {
-        Ok(Self { seq: rest.try_get_u64()?, rep: rest.try_get_u32()?, round: rest.try_get_u32()? })
+        Ok(Self {
+            forced: rest.try_get_u32()?,
+            seq: rest.try_get_u64()?,
+            rep: rest.try_get_u32()?,
+            round: rest.try_get_u32()?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_after_force_outranks_higher_versions_of_the_nodes_that_were_off() {
+        let file = |version, forced, round| InstalledFile {
+            version,
+            agreement: Some(Agreement { forced, seq: 4, rep: 1, round }),
+            ..InstalledFile::default()
+        };
+        let yields = |own: &InstalledFile, to: &InstalledFile| {
+            own.yields_to(to.version, to.agreement.expect("agreed"))
+        };
+        let (missed, forced) = (file(3, 0, 1), file(2, 1, 1));
+        assert!(yields(&missed, &forced) && !yields(&forced, &missed));
+        let unchanged = file(1, 1, 0);
+        assert!(
+            yields(&unchanged, &missed) && !yields(&missed, &unchanged),
+            "without a command, nothing is lost"
+        );
     }
 }

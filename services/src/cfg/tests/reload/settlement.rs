@@ -7,7 +7,7 @@ use super::*;
 const NOTHING: [&str; 0] = [];
 
 /// The first reload of the first ring.
-const FIRST: Agreement = Agreement { seq: 4, rep: 1, round: 1 };
+const FIRST: Agreement = Agreement { forced: 0, seq: 4, rep: 1, round: 1 };
 
 /// A file that lists nodes 1 to `nodes`.
 fn file(text: &'static str, version: u64, nodes: u32, agreement: Option<Agreement>) -> InstalledFile {
@@ -99,7 +99,7 @@ fn a_command_succeeds_when_the_last_member_has_installed_the_file() {
     cluster.install(&[1, 2], &new, &[1, 2, 3]);
     assert_eq!(cluster.take(1), NOTHING);
     // The file of another ring is no confirmation.
-    cluster.install(&[3], &file("other", 1, 3, Some(Agreement { seq: 8, ..FIRST })), &[1, 2, 3]);
+    cluster.install(&[3], &file("other", 1, 3, Some(Agreement { forced: 0, seq: 8, ..FIRST })), &[1, 2, 3]);
     assert_eq!(cluster.take(1), NOTHING);
     cluster.install(&[3], &new, &[1, 2, 3]);
     assert_eq!(cluster.take(1), ["CS_OK"]);
@@ -174,7 +174,7 @@ fn a_request_that_is_delivered_during_the_sync_is_repeated() {
 
 #[test]
 fn force_follows_the_installation_and_only_in_the_ring_of_the_command() {
-    let new = file("new", 1, 3, Some(Agreement { seq: 8, ..FIRST }));
+    let new = file("new", 1, 3, Some(Agreement { forced: 1, seq: 8, ..FIRST }));
     for stays in [true, false] {
         let mut cluster = Cluster::new();
         (cluster.quorate, cluster.needs_force) = (false, true);
@@ -226,7 +226,7 @@ fn no_key_is_stored_while_the_members_use_different_ones() {
 fn no_change_is_made_from_a_file_that_a_later_ring_has_superseded() {
     let mut cluster = Cluster::new();
     cluster.install(&[1], &file("lost", 1, 3, Some(FIRST)), &[1, 2, 3]);
-    cluster.install(&[2, 3], &file("won", 1, 3, Some(Agreement { seq: 8, ..FIRST })), &[1, 2, 3]);
+    cluster.install(&[2, 3], &file("won", 1, 3, Some(Agreement { forced: 0, seq: 8, ..FIRST })), &[1, 2, 3]);
     cluster.replace(1);
     cluster.order();
     assert_eq!(cluster.take(2), NOTHING);
@@ -287,7 +287,7 @@ fn an_edited_file_is_agreed_when_a_majority_with_quorum_uses_it() {
     assert_eq!(cluster.agreed(), [None; 3], "no quorum");
     cluster.quorate = true;
     cluster.form(&[1, 2, 3], 4);
-    let agreement = Some(Agreement { seq: 16, rep: 1, round: 0 });
+    let agreement = Some(Agreement { forced: 0, seq: 16, rep: 1, round: 0 });
     assert_eq!(cluster.agreed(), [None, agreement, agreement]);
 
     // A node that gets the same text later has the same agreement.
@@ -301,7 +301,7 @@ fn a_file_is_agreed_if_all_members_of_a_quorate_half_use_it() {
     let mut cluster = Cluster::new();
     cluster.form(&[1], 2);
     cluster.install(&[1], &file("edited", 9, 2, None), &[1]);
-    assert_eq!(cluster.agreed()[0], Some(Agreement { seq: 8, rep: 1, round: 0 }));
+    assert_eq!(cluster.agreed()[0], Some(Agreement { forced: 0, seq: 8, rep: 1, round: 0 }));
 }
 
 #[test]
@@ -321,7 +321,12 @@ fn a_minority_of_the_listed_nodes_agrees_on_no_file() {
     // Without a quorum provider, a node that is alone counts as quorate.
     cluster.quorate = false;
     cluster.form(&[1], 2);
-    let votes = VoteFacts { quorate: None, needs_force: false, voters: &std::collections::BTreeSet::new() };
+    let votes = VoteFacts {
+        forced: 0,
+        quorate: None,
+        needs_force: false,
+        voters: &std::collections::BTreeSet::new(),
+    };
     cluster.with(1, |cfg, out| assert!(!cfg.advance(at(0), &votes, out)));
     assert_eq!(cluster.agreed(), [None; 3]);
 }
