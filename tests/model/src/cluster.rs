@@ -321,21 +321,31 @@ impl Cluster {
         let all: Set = (1 << machines.len()) - 1;
         // Files count only for blank nodes, which have the first one. With a broken rule they may count for all.
         let files = if self.mutant.is_some() { self.files.len() } else { 1 };
-        let mut quorate = [[false; 2]; 64];
-        for (has_device, file, ()) in product([false, true], 0..files, [()]) {
-            let reports: Vec<_> = machines
-                .iter()
-                .map(|(machine, record)| self.report(*machine, record, file, has_device))
-                .collect();
-            for ring in subsets(all).filter(|ring| ring & twins != twins) {
-                let has_quorum = &mut quorate[usize::from(ring)][usize::from(has_device)];
-                *has_quorum = *has_quorum
-                    || evaluate(&members(ring).map(|index| reports[index].clone()).collect::<Vec<_>>())
-                        .is_quorate();
-            }
-        }
-        let is_alone = |ring: Set| subsets(all & !ring).all(|other| !quorate[usize::from(other)][0]);
-        subsets(all).all(|ring| !quorate[usize::from(ring)][1] || is_alone(ring))
+        let reports = |has_device| -> Vec<Vec<VoteReport>> {
+            let with = |file| {
+                machines.iter().map(move |(machine, record)| self.report(*machine, record, file, has_device))
+            };
+            (0..files).map(|file| with(file).collect()).collect()
+        };
+        let reports = [reports(false), reports(true)];
+        let mut verdicts = [[None; 2]; 64];
+        let mut is_quorate = |ring: Set, has_device: bool| {
+            *verdicts[usize::from(ring)][usize::from(has_device)].get_or_insert_with(|| {
+                let wins = |reports: &Vec<VoteReport>| {
+                    evaluate(&members(ring).map(|index| reports[index].clone()).collect::<Vec<_>>())
+                        .is_quorate()
+                };
+                ring != 0 && ring & twins != twins && reports[usize::from(has_device)].iter().any(wins)
+            })
+        };
+        // Of two disjoint rings, one has at most half of the machines, and at most one has the device.
+        let is_small = |ring: &Set| 2 * ring.count_ones() <= all.count_ones();
+        product(subsets(all).filter(is_small), [false, true], [()]).into_iter().all(
+            |(ring, has_device, ())| {
+                !is_quorate(ring, has_device)
+                    || subsets(all & !ring).all(|other| !is_quorate(other, !has_device))
+            },
+        )
     }
 
     /// Or else the lost disk has quorum by itself, if need be with the device. Only an administrator can know that it is gone.
