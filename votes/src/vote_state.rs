@@ -61,7 +61,7 @@ pub enum Obstacle {
     },
     /// Voters that are absent, or have lost their state directory, could still win a voter set in force.
     #[error(
-        "{} could still get quorum from the quorum device with the old votes; bring back the absent nodes with their state \
+        "{} could still get quorum from the quorum device with the old votes; start them with their former state \
          directories, or {FORCE}",
         list(.0)
     )]

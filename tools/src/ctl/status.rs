@@ -122,9 +122,7 @@ pub(crate) fn explain(snapshot: &Snapshot, explanation: &Explanation) -> String 
             snapshot.nodes.get(&number).filter(|_| votes.voter_sets.is_empty()).map(|node| node.votes);
         let count = seats().find(|seat| seat.node == number).map(|seat| seat.votes).or(listed);
         let presence = match (snapshot.is_here(number), snapshot.nodes.contains_key(&number)) {
-            _ if lacks_vote(snapshot, number) => {
-                "present, but new or with a new state directory: its vote does not count yet"
-            }
+            _ if lacks_vote(snapshot, number) => "present, but its vote does not count yet",
             (true, _) => "present",
             (false, false) => "missing; no longer listed, but still a voter",
             (false, true) if count.is_none() => "missing; becomes a voter when it joins",
@@ -137,7 +135,7 @@ pub(crate) fn explain(snapshot: &Snapshot, explanation: &Explanation) -> String 
         let _ =
             writeln!(out, "  {:<28} {:>4}  {}", "device", plural(votes.device_votes), device_state(votes));
     }
-    if !verdict.is_quorate() {
+    if !verdict.is_quorate() || !snapshot.quorate && votes.pending.is_none() {
         out.push('\n');
         let _ = writeln!(out, "{}", remedy(snapshot, explanation));
     }
