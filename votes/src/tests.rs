@@ -1,4 +1,4 @@
-//! Tests of each feature. The model in `tests/sim/model` shows that two partitions never both have quorum.
+//! Tests of each feature. The model in `tests/model` shows that two partitions never both have quorum.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
