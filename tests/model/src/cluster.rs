@@ -3,11 +3,12 @@
 use std::{
     collections::{HashMap, HashSet},
     fmt,
-    hash::{BuildHasherDefault, DefaultHasher},
+    hash::BuildHasherDefault,
     sync::Arc,
     time::Duration,
 };
 
+use ahash::AHasher;
 use protocol::mutant::{self, Mutant};
 use stateright::{Model, Property};
 use votes::{
@@ -39,7 +40,7 @@ const NEW_DISK: DiskId = DiskId(0xb1a);
 type Set = u8;
 
 /// The states that follow one, each once. stateright needs them in the same order each time.
-type Steps = HashMap<State, Cause, BuildHasherDefault<DefaultHasher>>;
+type Steps = HashMap<State, Cause, BuildHasherDefault<AHasher>>;
 
 /// What the nodes remember.
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
@@ -137,6 +138,12 @@ impl Cluster {
     #[must_use]
     pub fn with_twin(self) -> Self {
         Self { has_twin: true, ..self.with_fault() }
+    }
+
+    /// The administrator has only these files besides the first one. That leaves time for more changes.
+    #[must_use]
+    pub fn with_files(self, files: &[usize]) -> Self {
+        Self { files: [0].iter().chain(files).map(|file| self.files[*file].clone()).collect(), ..self }
     }
 
     /// The nodes have never run, and have the first file until they have founded the cluster.

@@ -26,7 +26,22 @@ fn two_nodes_and_a_device() {
 
 #[test]
 fn four_nodes() {
-    holds(|changes| Cluster::of_four(changes).with_fault(), [1, 2, 3]);
+    holds(|changes| Cluster::of_four(changes).with_fault(), [1, 2, 2]);
+}
+
+#[test]
+fn four_nodes_that_come_and_go() {
+    holds(|changes| Cluster::of_four(changes).with_files(&[1, 2]).with_fault(), [1, 1, 3]);
+}
+
+#[test]
+fn four_nodes_with_tie_breakers() {
+    holds(|changes| Cluster::of_four(changes).with_files(&[3, 4]).with_fault(), [1, 1, 3]);
+}
+
+#[test]
+fn four_nodes_with_a_device() {
+    holds(|changes| Cluster::of_four(changes).with_files(&[1, 5]).with_fault(), [1, 1, 3]);
 }
 
 #[test]
