@@ -95,6 +95,7 @@ impl NodeVotes {
     /// A node that starts. It has no quorum before it is assembled, not even in a cluster of one node. `new_disk` must be unique;
     /// it is used if there is no record.
     pub fn new(settings: Settings, history: VoteHistory, new_disk: DiskId) -> Self {
+        let is_joining = matches!(&history, VoteHistory::Stored(votes) if !votes.may_found && votes.known == KnownSets::default());
         let blank = StoredVotes::joining(ClusterId::default(), new_disk);
         let StoredVotes { disk, may_found, known, expected_max, .. } = match history {
             VoteHistory::Stored(votes) => votes,
@@ -111,6 +112,7 @@ impl NodeVotes {
             node: settings.node,
             disk,
             may_found,
+            is_joining,
             is_waiting: wish.waits_for_all(&known),
             known,
             wish,

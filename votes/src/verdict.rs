@@ -252,7 +252,11 @@ impl<'a> Tally<'a> {
         };
         set.seats().iter().all(|seat| self.member(seat.node).is_some())
             && set.seats().iter().any(|seat| is_new(seat.node))
-            && (set.version == Version::default() || !self.others_win(set) || could_found())
+            && if set.version == Version::default() {
+                self.members.iter().all(|member| !member.is_joining)
+            } else {
+                !self.others_win(set) || could_found()
+            }
     }
 
     /// Whether the members win `set` if the quorum device votes for them, and the other voters cannot win it, even with the

@@ -14,6 +14,8 @@ pub struct VoteReport {
     /// Whether it votes by its file while no member knows a voter set. A node does not if it was added to an existing cluster,
     /// or if its stored votes were damaged.
     pub may_found: bool,
+    /// It was added to an existing cluster, and had not met it when it started. So it is certain that the cluster is not new.
+    pub is_joining: bool,
     /// The voter sets that it knows.
     pub known: KnownSets,
     /// What its configuration file asks for.

@@ -94,6 +94,7 @@ mod bit {
     pub(super) const POLLED: u16 = 1 << 8;
     pub(super) const CASTS: u16 = 1 << 9;
     pub(super) const MASTER_WINS: u16 = 1 << 10;
+    pub(super) const JOINING: u16 = 1 << 11;
 }
 
 /// The kinds of changes.
@@ -231,6 +232,7 @@ fn put_vote_report(out: &mut BytesMut, vote_report: &VoteReport) {
         (vote_report.quorate, bit::QUORATE),
         (vote_report.is_waiting, bit::WAITING),
         (vote_report.may_found, bit::MAY_FOUND),
+        (vote_report.is_joining, bit::JOINING),
         (vote_report.leaving, bit::LEAVING),
         (vote_report.is_overridden, bit::OVERRIDDEN),
         (decided.is_some(), bit::DECIDED),
@@ -254,6 +256,7 @@ fn get_vote_report(rest: &mut &[u8]) -> Result<VoteReport, MessageError> {
         node,
         disk,
         may_found: is(bit::MAY_FOUND),
+        is_joining: is(bit::JOINING),
         known: KnownSets { decided, pending },
         wish,
         is_overridden: is(bit::OVERRIDDEN),
@@ -366,6 +369,7 @@ mod tests {
                 node: 2,
                 disk: DiskId(3),
                 may_found: true,
+                is_joining: false,
                 known: KnownSets { decided: Some(voter_set(5)), pending: vec![voter_set(6)] },
                 wish: wish(),
                 is_overridden: false,

@@ -266,6 +266,7 @@ impl<'a> Polling<'a> {
             node,
             disk: disk.unwrap_or(DiskId(0)),
             may_found: has_vote,
+            is_joining: false,
             known: self.known.clone(),
             wish: Wish { file: Arc::clone(&self.file), wait_for_all, downscale_floor: None },
             is_overridden: false,

@@ -377,6 +377,18 @@ fn only_nodes_that_agree_and_were_in_no_cluster_found_one() {
 }
 
 #[test]
+fn a_node_that_was_added_founds_no_cluster_by_listing_only_itself() {
+    let alone = listing(&[3], &options(3));
+    let joined = StoredVotes::joining(ClusterId::default(), DiskId(99));
+    for (history, is_quorate) in [(VoteHistory::Stored(joined), false), (VoteHistory::Unreadable, true)] {
+        let mut cluster = Cluster::blank(&options(3));
+        cluster.records.insert(3, history);
+        cluster.start(&[3], &alone);
+        assert_eq!(cluster.ring(&[3]), is_quorate);
+    }
+}
+
+#[test]
 fn force_restores_quorum_in_one_step_and_ends_when_the_nodes_return() {
     let waits = Options { wait_for_all: Some(true), ..options(5) };
     for change in
