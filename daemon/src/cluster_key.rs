@@ -8,6 +8,7 @@ use config::{
     keyfile::{self, KEY_BYTES_MAX, KEY_BYTES_MIN},
 };
 use protocol::crypto::{ClusterKey, ClusterSecret, Fingerprint, Protection, Salt};
+use services::executive::KEY_LASTING_BYTES;
 use tracing::{error, info};
 
 use crate::sys;
@@ -26,8 +27,9 @@ pub(crate) fn salt() -> Salt {
 
 /// Generates a new key and encrypts it with the current one. `None` if the cluster has no key.
 pub(crate) fn draw(running: &Config) -> Option<Bytes> {
-    running.executive.links.protection.key()?;
+    let present = running.executive.links.protection.key()?;
     let mut key = ClusterKey(vec![0; KEY_BYTES].into());
+    key.0.iter_mut().zip(present.0.iter()).take(KEY_LASTING_BYTES).for_each(|(new, old)| *new = *old);
     let wrapped = fill(running, &mut key).and_then(|()| wrap(running, &key));
     wrapped
         .inspect_err(|error| error!(%error, "cannot get random numbers for a new cluster key"))
@@ -39,7 +41,7 @@ pub(crate) fn draw(running: &Config) -> Option<Bytes> {
 fn fill(running: &Config, key: &mut ClusterKey) -> Result<(), getrandom::Error> {
     let epoch = present(running).epoch();
     loop {
-        getrandom::fill(key.0.as_mut_slice())?;
+        getrandom::fill(&mut key.0[KEY_LASTING_BYTES..])?;
         if secret(running, key.clone()).epoch() != epoch {
             return Ok(());
         }

@@ -62,7 +62,7 @@ pub use crate::{
             RecordId, Right, Verbosity,
         },
         installed_file::{Agreement, InstalledFile},
-        settings::ExecutiveSettings,
+        settings::{ExecutiveSettings, KEY_LASTING_BYTES},
     },
 };
 

@@ -30,14 +30,14 @@ pub struct NodeVotes {
 pub struct ClusterId {
     /// The cluster's name.
     pub name: u64,
-    /// The cluster key.
+    /// The part of the cluster key that a rotation keeps.
     pub key: u64,
     /// The node list.
     pub nodes: u64,
 }
 
 impl ClusterId {
-    /// Whether both are one cluster. A node may miss a change of the key or of the node list. If both differ, the cluster was
+    /// Whether both are one cluster. An administrator may replace the key or edit the node list. If both differ, the cluster was
     /// destroyed and set up again.
     pub fn is_same(self, other: Self) -> bool {
         self.name == other.name && (self.key == other.key || self.nodes == other.nodes)

@@ -6,12 +6,17 @@ use std::collections::BTreeMap;
 
 use protocol::{
     NodeId,
+    crypto::{ClusterKey, ClusterSecret, Protection},
     links::{Addresses, LinkSettings},
     ring::RingSettings,
 };
 
 pub(crate) use self::cluster_wide::{CommonSettings, Digest, SEPARATOR};
 use crate::node::rights::Accounts;
+
+/// A rotation keeps this many bytes at the start of the cluster key. They tell a new key from a new cluster, wherever the
+/// rotation was interrupted.
+pub const KEY_LASTING_BYTES: usize = 16;
 
 /// Settings of a whole node.
 #[derive(Clone, Debug)]
@@ -38,7 +43,15 @@ impl ExecutiveSettings {
     /// What tells this cluster from others that the machine has been in.
     pub fn cluster_id(&self) -> votes::ClusterId {
         let name = cluster_wide::hash(std::iter::once(self.links.cluster_name.as_bytes()));
-        votes::ClusterId { name, key: self.links.cluster_key().0, nodes: self.common_digest()[0] }
+        let lasting = |key: &ClusterKey| {
+            let part = ClusterKey(key.0.iter().copied().take(KEY_LASTING_BYTES).collect::<Vec<_>>().into());
+            ClusterSecret::new(&Protection::Aes256Gcm(part), &self.links.cluster_name).fingerprint().0
+        };
+        votes::ClusterId {
+            name,
+            key: self.links.protection.key().map_or(0, lasting),
+            nodes: self.common_digest()[0],
+        }
     }
 
     /// The addresses of each node, this one included.

@@ -31,6 +31,9 @@ tests! {
     an_edit_on_one_node_stays_there,
 }
 
+/// Seeds in which an added node founded a cluster, and in which an interrupted rotation made stored votes look foreign.
+const ONCE_FAILED: [u64; 3] = [100_587, 100_663, 202_271];
+
 fn case() -> Case {
     Case { administration: true, ..Case::default() }
 }
@@ -38,7 +41,7 @@ fn case() -> Case {
 #[test]
 fn random_administration_keeps_every_promise() {
     let mut tally = Tally::default();
-    for seed in 0..150 {
+    for seed in (0..150).chain(ONCE_FAILED) {
         let outcome = randomised::run(case().seed(seed), &case());
         if let Some(violation) = outcome.violations.first() {
             panic!("{violation}\nrepeat: {}", case().seed(seed).repeat);
