@@ -104,7 +104,13 @@ impl Cfg {
     /// A service without clients. Other nodes reach this node at `addresses`; all links count as disconnected.
     pub(crate) fn new(addresses: &Addresses, links: &LinkSettings, digest: Digest) -> Self {
         let key = links.cluster_key();
-        let own = MemberState { settings: digest, key, stored_key: key, file: InstalledFile::default() };
+        let own = MemberState {
+            settings: digest,
+            key,
+            stored_key: key,
+            file: InstalledFile::default(),
+            stored_votes: 0,
+        };
         Self {
             nodes: NodeTable::new(addresses, links),
             clients: BTreeMap::new(),
@@ -225,6 +231,7 @@ impl Cfg {
             self.settlement.own.file.agreement = Some(agreement);
             out.agreed = Some(InstalledFile { text: self.text.clone(), ..self.settlement.own.file.clone() });
         }
+        self.settlement.own.stored_votes = votes.stored;
         self.settlement.report(out);
         let forces = self.settlement.confirm(ring, votes, out);
         if !self.is_retired && !self.is_tracked() && self.settlement.is_removed(&members, votes) {

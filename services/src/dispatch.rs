@@ -102,10 +102,11 @@ impl Services {
     }
 
     /// A record of votes is on stable storage.
-    pub(crate) fn handle_votes_stored(&mut self, record: RecordId, out: &mut Outbox) {
+    pub(crate) fn handle_votes_stored(&mut self, now: Instant, record: RecordId, out: &mut Outbox) {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.handle_stored(record, out);
         }
+        self.advance_cfg(now, out);
     }
 
     /// Whether the sync of the current configuration is complete, and no other configuration is coming. Otherwise
@@ -520,7 +521,10 @@ impl Services {
             return;
         }
         let votes = self.votequorum.as_ref();
+        let (decided, stored) = votes.map_or((0, 0), Votequorum::decisions);
         let facts = VoteFacts {
+            decided,
+            stored,
             quorate: votes.map(Votequorum::is_quorate),
             forced: votes.map_or(0, Votequorum::forced),
             needs_force: votes.is_some_and(Votequorum::needs_force),

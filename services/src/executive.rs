@@ -324,7 +324,7 @@ impl Executive {
         self.notice_pause(now);
         match done {
             Done::RingSeqStored(seq) => self.ring.handle_stored(now, seq),
-            Done::VotesStored(record) => self.services.handle_votes_stored(record, &mut self.out),
+            Done::VotesStored(record) => self.services.handle_votes_stored(now, record, &mut self.out),
             Done::Checked(check, checked) => {
                 if let Checked::Good(settings) = &checked {
                     // Other nodes may apply the reload, and use its key, before this one does. They do so only after

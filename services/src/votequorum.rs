@@ -439,6 +439,11 @@ impl Votequorum {
             )
     }
 
+    /// The numbers of the decided voter set, and of the one on this node's disk. 0 if there is none.
+    pub(crate) fn decisions(&self) -> (u64, u64) {
+        (self.node.own().known.decided_number(), self.store.decided_number())
+    }
+
     /// How often quorum has been forced.
     pub(crate) fn forced(&self) -> u32 {
         self.node.voter_set().version.forced

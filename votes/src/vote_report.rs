@@ -56,6 +56,11 @@ impl KnownSets {
     /// Maximum number of pending voter sets. They only add up while disks do not store them.
     pub const PENDING_MAX: usize = 16;
 
+    /// The number of the decided voter set; 0 without one.
+    pub fn decided_number(&self) -> u64 {
+        self.decided.as_ref().map_or(0, |set| set.version.number)
+    }
+
     /// What all of `parts` know together.
     pub fn union<'a>(parts: impl Iterator<Item = &'a Self> + Clone) -> Self {
         // Two decided sets with one version come from force or `two_node` on both sides. Either of them will do.

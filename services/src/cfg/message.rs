@@ -47,10 +47,11 @@
 //! | 34..42 | stored   | the fingerprint of the key in the key file                 |
 //! | 42..50 | version  | of the configuration file                                  |
 //! | 50..58 | digest   | of its text                                                |
-//! | 58     | agreed   | 1 if the next field is valid, else 0                       |
-//! | 59..79 | ring     | the fields of the [`Agreement`]                            |
-//! | 79..81 | count    | number of nodes in its node list                           |
-//! | 81..   | nodes    | 4 bytes each                                               |
+//! | 58..66 | votes    | the number of the decided voter set on its disk            |
+//! | 66     | agreed   | 1 if the next field is valid, else 0                       |
+//! | 67..87 | ring     | the fields of the [`Agreement`]                            |
+//! | 87..89 | count    | number of nodes in its node list                           |
+//! | 89..   | nodes    | 4 bytes each                                               |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::{CsError, cfg::REASON_BYTES_MAX};
@@ -125,6 +126,8 @@ pub(super) struct MemberState {
     /// The last key that was written to the key file.
     pub(super) stored_key: Fingerprint,
     pub(super) file: InstalledFile,
+    /// The number of the decided voter set on its disk; 0 without one.
+    pub(super) stored_votes: u64,
 }
 
 /// Identifies a reload. It is unique: ring ids never repeat, and within a ring each incarnation counts its requests.
@@ -362,7 +365,7 @@ impl CfgMessage {
 impl MemberState {
     pub(super) fn encode(&self) -> Bytes {
         let (mut bytes, file) = (BytesMut::new(), &self.file);
-        let others = [self.key.0, self.stored_key.0, file.version, file.digest];
+        let others = [self.key.0, self.stored_key.0, file.version, file.digest, self.stored_votes];
         self.settings.parts().into_iter().chain(others).for_each(|number| bytes.put_u64(number));
         bytes.put_u8(file.agreement.is_some().into());
         file.agreement.unwrap_or_default().encode(&mut bytes);
@@ -375,11 +378,11 @@ impl MemberState {
         let mut number = || rest.try_get_u64();
         let settings = Digest::from_parts([number()?, number()?, number()?]);
         let (key, stored_key) = (Fingerprint(number()?), Fingerprint(number()?));
-        let (version, digest) = (number()?, number()?);
+        let (version, digest, stored_votes) = (number()?, number()?, number()?);
         let agreement = (rest.try_get_u8()? == 1).then_some(Agreement::decode(&mut rest)?);
         let file =
             InstalledFile { text: Bytes::new(), digest, version, nodes: take_nodes(&mut rest)?, agreement };
-        Ok(Self { settings, key, stored_key, file })
+        Ok(Self { settings, key, stored_key, file, stored_votes })
     }
 }
 
@@ -485,6 +488,7 @@ mod tests {
             settings: Digest::from_parts([1, 2, 3]),
             key: Fingerprint(4),
             stored_key: Fingerprint(5),
+            stored_votes: 8,
             file: InstalledFile {
                 text: Bytes::new(),
                 version: 6,
@@ -493,7 +497,7 @@ mod tests {
                 agreement,
             },
         });
-        let numbers: Vec<u8> = (1..=7).flat_map(u64::to_be_bytes).collect();
+        let numbers: Vec<u8> = (1..=8).flat_map(u64::to_be_bytes).collect();
         let rest = b"\x01\0\0\0\0\0\0\0\0\0\0\0\x08\0\0\0\x09\0\0\0\x0a\0\x01\0\0\0\x0b";
         assert_eq!(state.encode()[..], [&b"\x04\x07"[..], &numbers, rest].concat());
 

@@ -6,7 +6,8 @@
 //!
 //! - A command succeeds when all members of a quorate ring have installed its file or key. Every later quorate ring has one
 //!   of them, so the change stays. If that does not happen, the outcome is unknown.
-//! - A node leaves for good when all others have installed a distributed file that lacks it, and it has no vote any more.
+//! - A node leaves for good when all others have installed a distributed file that lacks it, and a remaining disk has
+//!   stored that it has no vote any more.
 //! - A file that an administrator has edited is agreed when a majority uses it. Only agreed files are handed to other
 //!   nodes ([`super::config_sync`]).
 
@@ -71,6 +72,10 @@ pub(crate) struct VoteFacts<'a> {
     pub(crate) quorate: Option<bool>,
     /// How often quorum has been forced.
     pub(crate) forced: u32,
+    /// The number of the decided voter set; 0 without one.
+    pub(crate) decided: u64,
+    /// The same on this node's disk.
+    pub(crate) stored: u64,
     /// There is no quorum, or absent nodes hold up the votes of the file.
     pub(crate) needs_force: bool,
     /// The nodes to which a voter set in force gives a seat.
@@ -159,7 +164,8 @@ impl Settlement {
             } else if !may_force && !votes.is_quorate() {
                 command.answer(CsError::Interrupt, out);
                 continue;
-            } else if removed.is_some_and(|removed| !removed.iter().any(|node| votes.voters.contains(node))) {
+            } else if removed.is_some_and(|removed| !removed.iter().any(|node| self.is_needed(*node, votes)))
+            {
                 command.answer(CsError::Ok, out);
                 continue;
             }
@@ -185,13 +191,19 @@ impl Settlement {
         lacking.iter().all(is_removed).then_some(lacking)
     }
 
+    /// Whether the others may still need this node for quorum. They do after a restart, unless one has stored the decision.
+    fn is_needed(&self, node: NodeId, votes: &VoteFacts<'_>) -> bool {
+        let has_stored = |voter| self.members.get(voter).is_some_and(|it| it.stored_votes == votes.decided);
+        votes.voters.contains(&node) || votes.decided > 0 && !votes.voters.iter().any(has_stored)
+    }
+
     /// Whether this node's removal can no longer be undone by a partition.
     pub(super) fn is_removed(&self, members: &[NodeId], votes: &VoteFacts<'_>) -> bool {
         let mut files = self.members.values().filter_map(|member| member.file.distribution());
         let removes = |agreement| {
             self.installed(Goal::File(agreement), members).is_some_and(|removed| removed.contains(&self.me))
         };
-        let has_vote = votes.voters.contains(&self.me) && !mutant!(RetiresWithVote);
+        let has_vote = self.is_needed(self.me, votes) && !mutant!(RetiresWithVote);
         votes.is_quorate() && !has_vote && files.any(removes)
     }
 

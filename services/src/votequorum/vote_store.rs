@@ -37,6 +37,8 @@ pub(super) struct VoteStore {
     latest: Option<StoredVotes>,
     number: u64,
     stored: u64,
+    /// The number of the decided voter set on stable storage.
+    decided_number: u64,
     /// The last proposal that this node has announced as stored in this configuration.
     announced: Option<Version>,
     /// The record on disk was unreadable, or of another cluster. The cause may be a slow disk or a typing mistake, so the record
@@ -61,6 +63,7 @@ impl VoteStore {
         match &history {
             VoteHistory::Stored(votes) if votes.cluster.is_same(self.cluster) => {
                 (self.latest, self.spares_record) = (Some(votes.clone()), false);
+                self.decided_number = votes.known.decided_number();
                 self.lease = self.lease.max(votes.lease);
                 let listed = std::mem::replace(&mut self.addresses, votes.addresses.clone());
                 self.list(listed);
@@ -140,6 +143,14 @@ impl VoteStore {
     /// This record is on stable storage, and replaces all earlier ones.
     pub(super) fn handle_stored(&mut self, record: RecordId) {
         self.stored = self.stored.max(record.0);
+        if let Some(latest) = self.latest.as_ref().filter(|_| self.stored == self.number) {
+            self.decided_number = latest.known.decided_number();
+        }
+    }
+
+    /// The number of the decided voter set on stable storage; 0 without one.
+    pub(super) fn decided_number(&self) -> u64 {
+        self.decided_number
     }
 
     /// Whether the proposal with this version must be announced as stored now. `true` once in each configuration.

@@ -122,8 +122,14 @@ impl Cluster {
     /// A node takes the steps that are due.
     fn advance(&mut self, number: u32) {
         let voters = &self.voters.iter().copied().map(node).collect();
-        let votes =
-            VoteFacts { forced: 0, quorate: Some(self.quorate), needs_force: self.needs_force, voters };
+        let votes = VoteFacts {
+            decided: 0,
+            stored: 0,
+            forced: 0,
+            quorate: Some(self.quorate),
+            needs_force: self.needs_force,
+            voters,
+        };
         let (cfg, out) = self.nodes.get_mut(&number).expect("it is there");
         if cfg.advance(self.now, &votes, out) {
             self.forced.push(number);

@@ -322,6 +322,8 @@ fn a_minority_of_the_listed_nodes_agrees_on_no_file() {
     cluster.quorate = false;
     cluster.form(&[1], 2);
     let votes = VoteFacts {
+        decided: 0,
+        stored: 0,
         forced: 0,
         quorate: None,
         needs_force: false,
