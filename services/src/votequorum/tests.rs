@@ -178,7 +178,7 @@ impl Cluster {
         let Some((record, votes)) = host.disk.writing.take() else { return false };
         host.disk.stored = Some(votes);
         host.disk.damaged = false;
-        host.services.handle_votes_stored(record, &mut host.out);
+        host.services.handle_votes_stored(self.now, record, &mut host.out);
         host.collect();
         true
     }

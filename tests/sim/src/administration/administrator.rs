@@ -30,6 +30,8 @@ pub(super) struct Administrator {
     may_join: [bool; MACHINES],
     /// Force was used while a disk was full, so a restart may undo it.
     pub(super) is_force_unstored: bool,
+    /// Files were written by hand, and no reload or restart may have followed.
+    pub(super) owes_reload: bool,
     pub(super) watch: QuorumWatch,
     /// The files that were written by hand on one machine only.
     pub(super) lone_edits: Vec<(usize, ConfigFile)>,
@@ -104,6 +106,7 @@ impl Administrator {
             lost: Vec::new(),
             may_join: std::array::from_fn(|machine| !plan.file.lists(machine)),
             is_force_unstored: false,
+            owes_reload: false,
             watch: QuorumWatch::default(),
             lone_edits: Vec::new(),
             replaced: Vec::new(),
@@ -157,6 +160,7 @@ impl Administrator {
                     self.made[usize::from(file.serial)].is_by_hand = true;
                     self.write(*machine, *file);
                 }
+                self.owes_reload |= !matches!(then, Then::Reload) && !replaced.is_empty();
                 self.follow(then, &replaced);
                 self.tally.count(
                     "take an edit back",
@@ -172,7 +176,10 @@ impl Administrator {
                 let has_files = |machine: usize| self.file(machine).is_some();
                 // Somebody must still have the files.
                 let may_lose = (0..MACHINES).filter(|machine| has_files(*machine)).count() > 1;
-                if let Some(machine) = next(machine, has_files).filter(|_| may_lose && self.lost.len() < 2) {
+                let is_last = |machine| self.made.iter().any(|made| made.file.listed().eq([machine]));
+                if let Some(machine) = next(machine, has_files)
+                    .filter(|machine| may_lose && !is_last(*machine) && self.lost.len() < 2)
+                {
                     self.wipe(machine);
                 }
             }
@@ -331,6 +338,15 @@ impl Administrator {
         let before = self.file(on)?;
         let mut file = changed(before, edit.change)?;
         file.version += u8::from(edit.raises_version);
+        // Machines without any record found a cluster of their own if they are a majority of their file.
+        let is_new = |machine: &usize| {
+            self.world.nodes()[*machine].disk.voter_sets().next().is_none() && self.may_join[*machine]
+        };
+        let new_votes: u32 =
+            file.listed().filter(is_new).filter_map(|machine| file.votes[machine]).map(u32::from).sum();
+        if 2 * new_votes >= file.total() {
+            return None;
+        }
         let file = self.make(file, true);
         let gets_it = |machine: &usize| *machine == on || edit.copies >> machine & 1 == 1;
         let replaced =
@@ -338,8 +354,9 @@ impl Administrator {
         let replaced: Vec<_> = replaced.collect();
         for (machine, _) in &replaced {
             self.write(*machine, file);
+            // A machine that is listed again needs the present key.
+            self.owes_reload |= self.made.iter().any(|made| !made.file.lists(*machine));
         }
-        // Machines without any record found a cluster of their own if they are a majority of their file.
         let is_first = !self.made.iter().any(|made| made.is_by_hand && made.file != file) && file.total() > 2;
         if let Some(new) =
             file.listed().find(|machine| !before.lists(*machine) && self.file(*machine).is_none())
@@ -348,6 +365,7 @@ impl Administrator {
             self.world.machines.all[new].files.key = self.world.machines.all[on].files.key.clone();
             self.write(new, file);
             self.world.boot(new);
+            self.owes_reload = true;
         }
         if let [(only, _)] = replaced[..]
             && file.listed().all(|machine| before.lists(machine))
@@ -398,7 +416,7 @@ impl Administrator {
         let members = self.members(on);
         let result = if !self.is_whole(on) {
             "not possible"
-        } else if self.is_quorate(on) {
+        } else if self.is_quorate(on) && !self.has_lost_half(on) {
             "not needed"
         } else {
             let was_fenced: Vec<bool> =
@@ -419,6 +437,11 @@ impl Administrator {
             let is_removal = file
                 .and_then(|file| self.distribute("node remove --force", on, file, (None, true)))
                 .is_some();
+            // The file of a join has no rank yet, so a forced change with the same version does not replace it.
+            let has_no_rank = |machine: usize| {
+                self.file(machine).is_some() && self.world.nodes()[machine].disk.voter_sets().next().is_none()
+            };
+            self.owes_reload |= is_removal && (0..MACHINES).any(has_no_rank);
             let report = |this: &Self| this.issued.last().and_then(|last| last.report);
             self.wait_for(FORCE_MAX * 2, |this| !is_removal || report(this).is_some());
             let has_votes = members.iter().all(|member| self.has_votes(*member));

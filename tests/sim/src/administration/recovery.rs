@@ -5,8 +5,9 @@
 //! - Machines that were switched off for force are switched on, one at a time. One that could have quorum alone, or has a
 //!   key that the forced nodes never got, is replaced.
 //! - A listed machine without files joins. So does one whose file lists none of the members: it cannot reach them.
-//! - If a file that was written by hand is not on all nodes yet, one file is copied to all and reloaded.
-//! - If lost disks had half of the votes, quorum is forced.
+//! - If a file that was written by hand is not on all nodes yet, or was not reloaded, one file is copied to all and reloaded.
+//! - A removed machine that has returned is stopped, if it keeps a node outside that no longer knows it.
+//! - If lost disks had half of the votes, quorum is forced. That includes the votes of a removal that was not complete.
 
 use std::time::Duration;
 
@@ -100,10 +101,11 @@ impl Administrator {
             let lacks_all = |own: ConfigFile| members.iter().all(|member| !own.lists(*member));
             !members.contains(machine) && self.running(*machine).is_some_and(lacks_all)
         };
-        let result = if self.has_unfinished_edit(on, file) && !(leader.is_none() && self.lacks_disks()) {
+        let needs_force = if leader.is_some() { self.has_lost_half(on) } else { self.lacks_disks(file) };
+        let result = if self.has_unfinished_edit(on, file) && (leader.is_some() || !needs_force) {
             self.finish_edit(on, file);
             "an edit"
-        } else if leader.is_none() && self.lacks_disks() {
+        } else if needs_force {
             self.force(on, ForceBy::Command);
             "force, because disks were lost"
         } else if let Some(machine) = returning.filter(|_| leader.is_some()) {
@@ -115,6 +117,9 @@ impl Administrator {
         } else if let Some(machine) = file.listed().find(is_stranger).filter(|_| leader.is_some()) {
             self.wipe(machine);
             "a machine replaced that knew no member"
+        } else if let Some(machine) = self.obstructing(on).filter(|_| leader.is_some()) {
+            self.stop_for_good(machine);
+            "a removed machine stopped"
         } else if leader.is_some() && self.run(on, Command::Replace).is_some() {
             "a join"
         } else {
@@ -131,12 +136,13 @@ impl Administrator {
         let files =
             concerned.iter().flat_map(|machine| [self.file(*machine), self.running(*machine)]).flatten();
         let is_by_hand = |file: ConfigFile| self.made[usize::from(file.serial)].is_by_hand;
-        files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
+        self.owes_reload || files.clone().any(is_by_hand) && files.clone().any(|other| other != file)
     }
 
     /// Copies one file to all nodes, reloads it, and stops the daemons that it lacks. If the edit lacks nodes that are still
     /// voters, that part is taken back.
     fn finish_edit(&mut self, on: usize, mut file: ConfigFile) {
+        self.owes_reload = false;
         for machine in self.voters(on) {
             file.votes[machine].get_or_insert(1);
         }
@@ -145,7 +151,7 @@ impl Administrator {
         let key = self.world.machines.all[on].files.key.clone();
         for machine in file.listed() {
             // While it was not listed, the key may have changed without it.
-            let was_unlisted = self.made.iter().any(|made| made.is_by_hand && !made.file.lists(machine));
+            let was_unlisted = self.made.iter().any(|made| !made.file.lists(machine));
             if self.file(machine).is_some() {
                 self.write(machine, file);
                 if was_unlisted {
@@ -160,19 +166,51 @@ impl Administrator {
             }
         }
         for machine in self.members(on).into_iter().filter(|machine| !file.lists(*machine)) {
-            self.world.machines.all[machine].is_fenced = true;
-            self.world.machines.last_fault = self.world.now();
-            self.world.leave_node(machine);
+            self.stop_for_good(machine);
         }
     }
 
-    /// Whether a disk knows a voter set in which lost disks, and machines that are off for force, have half of the votes.
-    fn lacks_disks(&self) -> bool {
+    fn stop_for_good(&mut self, machine: usize) {
+        self.world.machines.all[machine].is_fenced = true;
+        self.world.machines.last_fault = self.world.now();
+        self.world.leave_node(machine);
+    }
+
+    /// A member that a file removes, while a node that already uses this file is outside of the ring.
+    fn obstructing(&self, on: usize) -> Option<usize> {
+        let members = self.members(on);
+        let is_used_outside = |file: &ConfigFile| {
+            file.listed().any(|machine| !members.contains(&machine) && self.running(machine) == Some(*file))
+        };
+        let mut files = members.iter().filter_map(|member| self.file(*member)).filter(is_used_outside);
+        files.find_map(|file| members.iter().copied().find(|member| !file.lists(*member)))
+    }
+
+    /// Whether a disk knows a voter set in which lost disks, and machines that are off for force, have half of the votes. After
+    /// a loss, so do removed machines that are outside of the ring: they may not know the addresses of its members.
+    fn lacks_disks(&self, file: ConfigFile) -> bool {
         let is_fenced = |machine: &usize| self.world.machines.all[*machine].is_fenced;
-        let gone: Vec<usize> = (0..MACHINES).filter(is_fenced).chain(self.lost.iter().copied()).collect();
+        let is_removed = |machine: &usize| {
+            !file.lists(*machine) && self.members(*machine).iter().all(|member| !file.lists(*member))
+        };
+        let gone: Vec<usize> = (0..MACHINES)
+            .filter(|machine| is_fenced(machine) || is_removed(machine))
+            .chain(self.lost.iter().copied())
+            .collect();
         (!self.lost.is_empty() || self.is_force_unstored)
             && (0..MACHINES).any(|disk| !is_fenced(&disk) && self.has_half(disk, &gone))
             || (0..MACHINES).all(|disk| is_fenced(&disk) || self.number(disk).is_none())
+    }
+
+    /// Whether a member's file removes another member, and lost disks had half of the votes that would remain.
+    pub(super) fn has_lost_half(&self, on: usize) -> bool {
+        let members = self.members(on);
+        members.iter().filter_map(|member| self.file(*member)).any(|file| {
+            let lost =
+                file.listed().filter(|machine| self.lost.contains(machine) && !members.contains(machine));
+            let votes: u32 = lost.filter_map(|machine| file.votes[machine]).map(u32::from).sum();
+            2 * votes >= file.total() && members.iter().any(|member| !file.lists(*member))
+        })
     }
 
     /// Whether two machines cannot agree on a key, because force has revived a node that was removed before a rotation.
