@@ -122,7 +122,10 @@ impl VoteStore {
         for (&(other, link), &address) in &self.addresses {
             let is_voter =
                 votes.known.decided.iter().chain(&votes.known.pending).any(|set| set.seat(other).is_some());
-            let is_member = node.vote_state().is_some_and(|state| state.member(other).is_some());
+            // Without quorum, a removed member only keeps out the voters that no longer know it.
+            let is_member = node
+                .vote_state()
+                .is_some_and(|state| state.verdict().is_quorate() && state.member(other).is_some());
             votes.addresses.extend(is_voter.then_some(((other, link), address)));
             if let (Some(other), Some(link), true) =
                 (NodeId::new(other), LinkId::new(link), is_voter || is_member)

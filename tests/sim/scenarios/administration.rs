@@ -31,9 +31,9 @@ tests! {
     an_edit_on_one_node_stays_there,
 }
 
-/// Seeds in which an added node founded a cluster, an interrupted rotation made stored votes look foreign, and a removed
-/// node left before the other one had stored the decision.
-const ONCE_FAILED: [u64; 5] = [100_587, 100_663, 202_271, 203_739, 206_454];
+/// Seeds in which an added node founded a cluster, an interrupted rotation made stored votes look foreign, a removed node
+/// left before the other one had stored the decision, and another one kept a voter out of the ring.
+const ONCE_FAILED: [u64; 6] = [100_587, 100_663, 202_271, 203_739, 206_454, 303_633];
 
 fn case() -> Case {
     Case { administration: true, ..Case::default() }
