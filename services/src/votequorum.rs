@@ -227,10 +227,13 @@ impl Votequorum {
             let voters = [&self.node.settings().voter_set, self.node.voter_set()]
                 .into_iter()
                 .flat_map(VoterSet::seats);
-            let others = voters.filter(|voter| voter.node != self.this.get());
+            let others = voters
+                .map(|voter| voter.node)
+                .chain(self.store.nodes())
+                .filter(|node| *node != self.this.get());
             // Other nodes may hold leases as long as those of the last incarnation.
             let until = now + lease::with_margin(self.store.lease().max(self.lease.length()));
-            self.holders.assume(others.filter_map(|voter| NodeId::new(voter.node)), until);
+            self.holders.assume(others.filter_map(NodeId::new), until);
         }
         self.rings.push_back(*ring);
         self.rings.drain(..self.rings.len().saturating_sub(RINGS_MAX));
@@ -644,7 +647,11 @@ impl Votequorum {
 
     /// Stores the votes if they or the leases have changed.
     fn store_votes(&mut self, out: &mut Outbox) {
-        self.store.write(&self.node, self.lease.length(), out);
+        let holds = |node| {
+            self.configuration.members.contains(&node)
+                || self.holders.nodes().any(|holder| holder.get() == node)
+        };
+        self.store.write(&self.node, self.lease.length(), holds, out);
         self.announce_stored(out);
     }
 

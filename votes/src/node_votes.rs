@@ -60,7 +60,8 @@ pub struct StoredVotes {
     /// For how long other nodes may still rely on quorum in a configuration that ended with this node. Zero if that is not
     /// known.
     pub lease: Duration,
-    /// The addresses of the voters, by node and link. The node needs them if its file lacks a voter.
+    /// The addresses of the voters, and of former ones that may hold a lease, by node and link. The node needs them if its file
+    /// lacks a voter.
     pub addresses: BTreeMap<(u32, u8), SocketAddr>,
 }
 

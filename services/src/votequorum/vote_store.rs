@@ -8,7 +8,7 @@
 //! that time. Leases are longer than usual in a ring that needs a poor link.
 //!
 //! It has the addresses of the voters, too. A node whose file lacks a voter must still reach it: otherwise the two could never
-//! form the ring that takes its vote away.
+//! form the ring that takes its vote away. A removed node stays among them while it may hold a lease.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -108,13 +108,24 @@ impl VoteStore {
         self.lease = lease;
     }
 
+    /// The nodes in the last record.
+    pub(super) fn nodes(&self) -> impl Iterator<Item = u32> {
+        self.latest.iter().flat_map(|latest| latest.addresses.keys()).map(|(node, _)| *node)
+    }
+
     /// The lease length that the next incarnation of this node would expect.
     pub(super) fn lease(&self) -> Duration {
         self.lease
     }
 
-    /// Writes a new record if the votes have changed or `lease` is longer.
-    pub(super) fn write(&mut self, node: &NodeVotes, lease: Duration, out: &mut Outbox) {
+    /// Writes a new record if the votes have changed or `lease` is longer. `holds`: whether a node may hold a lease.
+    pub(super) fn write(
+        &mut self,
+        node: &NodeVotes,
+        lease: Duration,
+        holds: impl Fn(u32) -> bool,
+        out: &mut Outbox,
+    ) {
         self.spares_record &= node.own().known == KnownSets::default();
         self.lease = self.lease.max(lease);
         let mut votes = node.stored_votes(self.cluster, self.lease);
@@ -126,7 +137,10 @@ impl VoteStore {
             let is_member = node
                 .vote_state()
                 .is_some_and(|state| state.verdict().is_quorate() && state.member(other).is_some());
-            votes.addresses.extend(is_voter.then_some(((other, link), address)));
+            let was_recorded =
+                || self.latest.as_ref().is_some_and(|latest| latest.addresses.contains_key(&(other, link)));
+            let is_kept = is_voter || was_recorded() && (node.vote_state().is_none() || holds(other));
+            votes.addresses.extend(is_kept.then_some(((other, link), address)));
             if let (Some(other), Some(link), true) =
                 (NodeId::new(other), LinkId::new(link), is_voter || is_member)
             {

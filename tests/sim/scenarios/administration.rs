@@ -31,9 +31,15 @@ tests! {
     an_edit_on_one_node_stays_there,
 }
 
-/// Seeds in which an added node founded a cluster, an interrupted rotation made stored votes look foreign, a removed node
-/// left before the other one had stored the decision, and another one kept a voter out of the ring.
-const ONCE_FAILED: [u64; 6] = [100_587, 100_663, 202_271, 203_739, 206_454, 303_633];
+/// Seeds that once failed.
+const ONCE_FAILED: [u64; 8] = [
+    // An added node founded a cluster.
+    100_587, // An interrupted rotation made stored votes look foreign.
+    100_663, 202_271, // A removed node left before the other one had stored the decision.
+    203_739, 206_454, // A removed node kept a voter out of the ring.
+    303_633, // A node that restarted did not wait for the lease of a removed one.
+    400_878, 401_182,
+];
 
 fn case() -> Case {
     Case { administration: true, ..Case::default() }
