@@ -426,6 +426,14 @@ fn a_master_needs_no_majority_once_a_ring_with_quorum_has_allowed_it() {
 }
 
 #[test]
+fn the_votes_that_a_master_needs_follow_the_lightest_node() {
+    let device = Some(DeviceOptions { votes: Some(1), master_wins: true, ..DeviceOptions::default() });
+    let nodes = (1..=4).map(|node| Voter { node, votes: 3 }).collect();
+    let caution = Caution::MasterBesideMajority { votes: 1, least: 6 };
+    assert_eq!(cautions(&Options { nodes, device, ..options(4) }), [caution]);
+}
+
+#[test]
 fn a_master_beside_which_the_others_have_a_majority_is_warned_of() {
     for (count, votes, least) in
         [(2, None, None), (3, Some(1), None), (4, Some(1), Some(2)), (5, None, None), (5, Some(1), Some(3))]
@@ -524,6 +532,9 @@ fn contradictions_are_refused_each_with_its_reason() {
     }
     let one_node = settings(&Options { device: device_with(1), ..options(1) });
     assert_eq!(one_node.voter_set.expected(), 2, "the first node of a cluster may have a device");
+    for (votes, expected) in [(0, 1), (2, 4)] {
+        settings(&Options { expected_votes: Some(expected), device: device_with(votes), ..options(1) });
+    }
 }
 
 #[test]
@@ -538,6 +549,8 @@ fn what_is_allowed_but_dangerous_or_useless_is_said() {
     assert!(!settings(&three).voter_set.rules().two_node && !settings(&three).wait_for_all);
     let odd = Options { tie_breaker: Some(TieBreaker::Lowest), ..options(3) };
     assert_eq!(cautions(&odd), [Caution::TieBreakerOdd(3)]);
+    assert_eq!(cautions(&Options { nodes: options(2).nodes, ..odd }), []);
+    assert!(settings(&options(3)).lease);
     assert_eq!(cautions(&Options { allow_downscale: true, ..options(2) }), [Caution::DownscaleIgnored]);
     let all = Options { allow_downscale: true, expected_votes: Some(3), ..options(3) };
     assert_eq!(cautions(&all), [Caution::DownscaleIgnored]);

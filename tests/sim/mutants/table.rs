@@ -168,7 +168,5 @@ pub(crate) const UNBROKEN: &[(&str, &str)] = &[
 ];
 
 /// Rules that the code implements, and whose mutations are not written yet.
-pub(crate) const NOT_WRITTEN: &[&str] = &[
-    "stake: a ring is chosen by the latest voter set, also if that is only proposed",
-    "votes: one verdict for each configuration, the width of vote counts, tie-breakers, wait_for_all except after a restart",
-];
+pub(crate) const NOT_WRITTEN: &[&str] =
+    &["stake: a ring is chosen by the latest voter set, also if that is only proposed"];

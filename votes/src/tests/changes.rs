@@ -601,3 +601,120 @@ fn a_voter_set_is_read_as_it_is_written() {
     };
     assert_eq!([with_seats(1_024), with_seats(1_025)], [None, Some(VotesError::TooLarge)]);
 }
+
+#[test]
+fn a_forced_voter_set_depends_on_no_device_and_no_absent_votes() {
+    let device = Some(DeviceOptions { master_wins: true, ..DeviceOptions::default() });
+    for options in [Options { device, ..options(3) }, Options { expected_votes: Some(5), ..options(3) }] {
+        let mut cluster = Cluster::of(&options);
+        assert!(!cluster.ring(&[1]));
+        cluster.deliver(1, &Change::Force).expect("it is taken");
+        let forced = cluster.state().known().decided.as_ref().expect("it is decided");
+        assert_eq!(forced.rules(), &Rules::default());
+    }
+}
+
+#[test]
+fn a_new_ring_alone_changes_no_voter_set() {
+    let mut cluster = Cluster::of(&options(3));
+    let before = cluster.state().known().clone();
+    cluster.ring(&[1, 2]);
+    assert_eq!((cluster.state().known(), cluster.state().members().len()), (&before, 2));
+}
+
+#[test]
+fn a_running_majority_outranks_all_changes_of_a_forced_node() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[3]);
+    for change in [Change::Force, Change::Votes { node: 3, votes: 2 }] {
+        assert_eq!(cluster.send(&change), Ok(true));
+    }
+    cluster.start(&[3], &options(3));
+    cluster.ring(&[1, 2]);
+    cluster.full = vec![3];
+    cluster.ring(&[1, 2, 3]);
+    cluster.start(&[1, 2, 3], &options(3));
+    cluster.full = vec![1, 2, 3];
+    cluster.ring(&[1, 2, 3]);
+    assert_eq!(cluster.state().known().decided.as_ref().map(|set| set.seats().len()), Some(3));
+}
+
+#[test]
+fn a_decision_ends_the_proposals_of_its_version() {
+    let set = |text: &str| Arc::new(text.parse::<VoterSet>().expect("valid"));
+    let decided = KnownSets { decided: Some(set("version=0.2 1:1")), pending: Vec::new() };
+    let behind =
+        KnownSets { decided: Some(set("version=0.1 1:1 2:1")), pending: vec![set("version=0.2 2:1")] };
+    assert_eq!(KnownSets::union([&decided, &behind].into_iter()), decided);
+    assert_eq!((decided.decided_number(), KnownSets::default().decided_number()), (2, 0));
+}
+
+#[test]
+fn only_a_device_makes_founders_wait_for_more_than_quorum() {
+    for (options, obstacle) in [(with_device(), Some(Obstacle::NotFounded)), (options(2), None)] {
+        let mut cluster = Cluster::blank(&options);
+        assert!(!cluster.ring(&[1]));
+        assert_eq!(cluster.waiting(), obstacle);
+    }
+}
+
+#[test]
+fn a_file_waits_for_its_own_obstacle_while_another_one_is_not_stored() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.ring(&[1, 2]);
+    cluster.full = vec![2];
+    cluster.reload(&heavy(1));
+    assert_eq!(cluster.waiting(), Some(Obstacle::NotStored(vec![2])));
+    assert!(Obstacle::NotStored(vec![2, 3]).to_string().contains("on nodes 2, 3;"));
+    cluster.reload(&heavy(3));
+    assert!(matches!(cluster.waiting(), Some(Obstacle::LosesQuorum { .. })));
+}
+
+#[test]
+fn a_node_remembers_its_file_before_the_others_have_heard_of_it() {
+    let mut cluster = Cluster::of(&options(3));
+    let (votes, larger) = (cluster.nodes.get_mut(&1).expect("it runs"), file(&options(4), 1));
+    let _unsent = votes.wish(&larger);
+    votes.reconfigure(larger.clone());
+    cluster.send(&Change::CancelWaitForAll).expect("it is taken");
+    let votes = &cluster.nodes[&1];
+    assert_eq!((votes.vote_report().wish, votes.settings()), (Wish::of(&larger), &larger));
+    assert_eq!(votes.expected_max(), 3);
+}
+
+#[test]
+fn a_node_without_votes_does_not_lack_them() {
+    let mut options = options(3);
+    options.nodes[2].votes = 0;
+    let mut cluster = Cluster::of(&options);
+    [2, 3].into_iter().for_each(|node| cluster.replace(node, &options));
+    cluster.ring(&[2, 3]);
+    let reports = [1, 3].map(|node| cluster.nodes[&node].vote_report());
+    assert_eq!(Tally::of(&reports).without_vote(), [0; 0]);
+}
+
+#[test]
+fn a_member_that_had_no_quorum_ends_no_wait_for_all() {
+    let mut cluster = Cluster::of(&options(3));
+    assert!(!cluster.ring(&[1]));
+    cluster.start(&[2], &Options { wait_for_all: Some(true), ..options(3) });
+    assert!(!cluster.ring(&[1, 2]));
+}
+
+#[test]
+fn a_special_reason_is_given_before_a_plain_majority() {
+    let mut cluster = Cluster::of(&Options { tie_breaker: Some(TieBreaker::Lowest), ..options(4) });
+    cluster.ring(&[1, 2]);
+    cluster.full = vec![1, 2];
+    cluster.reload(&options(3));
+    assert_eq!(cluster.state().verdict().reason, Reason::TieWon { holder: 1 });
+}
+
+#[test]
+fn the_longest_voter_set_fits_its_limit() {
+    let nodes = || (0..).map(|index| u32::MAX - index).take(VoterSet::VOTERS_MAX);
+    let seats = nodes().map(|node| Seat { node, votes: 2_000_000, disk: Some(DiskId(u64::MAX)) }).collect();
+    let rules = Rules { tie_breaker: Some(TieBreaker::List(nodes().collect())), ..Rules::default() };
+    let bytes = VoterSet::new(seats, rules).expect("valid").to_string().len();
+    assert!((bytes..bytes * 11 / 10).contains(&VoterSet::TEXT_BYTES_MAX), "{bytes}");
+}
