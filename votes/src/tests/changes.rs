@@ -718,3 +718,44 @@ fn the_longest_voter_set_fits_its_limit() {
     let bytes = VoterSet::new(seats, rules).expect("valid").to_string().len();
     assert!((bytes..bytes * 11 / 10).contains(&VoterSet::TEXT_BYTES_MAX), "{bytes}");
 }
+
+#[test]
+fn exactly_half_of_the_votes_or_of_the_nodes_may_remove_the_others() {
+    for (votes, staying) in [(&[3, 1, 1, 1][..], &[1][..]), (&[1, 1, 3, 3], &[1, 2])] {
+        let nodes = (1..).zip(votes).map(|(node, &votes)| Voter { node, votes }).collect();
+        let mut cluster = Cluster::of(&Options { nodes, ..options(4) });
+        cluster.reload(&listing(staying, &options(4)));
+        assert!(cluster.ring(staying), "{votes:?}");
+    }
+}
+
+#[test]
+fn a_file_whose_nodes_are_all_there_has_its_own_rules() {
+    let mut cluster = Cluster::of(&options(2));
+    cluster.reload(&Options { two_node: true, ..options(2) });
+    assert!(cluster.ring(&[1]));
+}
+
+#[test]
+fn a_device_without_votes_is_no_master() {
+    let mut cluster = Cluster::of(&options(3));
+    cluster.send(&Change::Device(Device { master_wins: true, ..device(true) })).expect("it is taken");
+    assert!(!cluster.state().tally().sets()[0].rules().master_wins);
+}
+
+#[test]
+fn a_node_without_votes_breaks_no_tie() {
+    let set: VoterSet = "version=0.1 tie_breaker=lowest 1:0 2:1 3:1".parse().expect("valid");
+    assert_eq!(set.tie_breaker_node(), Some(2));
+}
+
+#[test]
+fn nodes_that_leave_together_stop_at_the_floor() {
+    let options = Options { allow_downscale: true, expected_votes: Some(4), ..options(5) };
+    let mut cluster = Cluster::of(&options);
+    for node in [4, 5] {
+        cluster.deliver(node, &Change::Leaving).expect("it is taken");
+    }
+    cluster.store();
+    assert_eq!(cluster.expected(), 4);
+}
