@@ -226,7 +226,11 @@ fn a_shorter_list_does_not_count_just_because_nodes_restart_with_it() {
     let mut story = Story::begin(5, &listing(FIVE));
     story.write(&[3, 4, 5], &listing(&[3, 4, 5]));
     story.restart(&[4, 5]);
+    story.expect([Ring::quorate(FIVE).votes(5, 5)]);
+    story.cut(THREE, &[4, 5]);
     story.expect([Ring::quorate(THREE), Ring::inquorate(&[4, 5])]);
+    story.heal();
+    story.expect([Ring::quorate(FIVE)]);
     story.stop(&[1, 2]);
     story.restart(&[3]);
     story.expect_whole(&[3, 4, 5]);
