@@ -272,6 +272,8 @@ fn a_node_that_could_win_with_the_device_is_not_replaced_behind_its_back() {
         answer.refused("force");
     }
     story.heal();
+    // The stand-in votes for any ring, so it must not run on both sides before they have merged.
+    story.expect([Ring::of(THREE)]);
     story.start_device(&[1, 3]);
     story.expect_whole(THREE);
 }
