@@ -9,6 +9,7 @@
 //! | module | content |
 //! |---|---|
 //! | `state` | Gather, Commit, Recovery and Operational |
+//! | `roll_call` | proofs of presence while the token is overdue |
 //! | `retransmit` | retransmission of the token and of requested frames |
 //! | `common` | the data that outlives a state |
 //! | `flow` | flow control and token hold |
@@ -25,6 +26,7 @@ mod membership;
 mod order;
 mod output;
 mod retransmit;
+mod roll_call;
 mod rules;
 mod settings;
 mod state;
@@ -32,7 +34,7 @@ mod stats;
 mod timers;
 mod trace;
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use tracing::{debug, info};
@@ -41,7 +43,9 @@ use self::{
     cause::Step,
     common::Common,
     order::parts::Parts,
+    roll_call::RollCall,
     state::{Commit, Gather, Operational, Recovery, State},
+    timers::Timers,
 };
 pub use self::{
     cause::{GatherCause, PeerChange},
@@ -78,6 +82,7 @@ pub struct Ring {
     /// request frames that have just arrived.
     pending: Option<Token>,
     parts: Parts,
+    roll_call: RollCall,
 }
 
 impl Ring {
@@ -92,7 +97,13 @@ impl Ring {
     /// outside until [`start`](Self::start). Submit no frames and no peers before that.
     pub fn outside(settings: RingSettings, boot: Boot, now: Instant) -> Self {
         let common = Common::new(settings.paced(), boot, now);
-        Self { common, state: State::Listen, pending: None, parts: Parts::default() }
+        Self {
+            common,
+            state: State::Listen,
+            pending: None,
+            parts: Parts::default(),
+            roll_call: RollCall::default(),
+        }
     }
 
     /// Starts a node that was [`outside`](Self::outside). `stored`: the highest ring sequence number on stable storage.
@@ -137,7 +148,10 @@ impl Ring {
     pub fn handle_timeout(&mut self, now: Instant) {
         self.common.now = now;
         while let Some(timer) = self.common.timers.expire(now) {
-            self.handle(|state, common| state.on_timeout(common, timer));
+            match timer {
+                Timer::RollCall => self.roll_call.call(&mut self.common),
+                timer => self.handle(|state, common| state.on_timeout(common, timer)),
+            }
             self.pump();
         }
     }
@@ -279,17 +293,14 @@ impl Ring {
         let installed = &self.common.installed;
         let concerns_it =
             installed.ring == ring && installed.members.len() > 1 && installed.has_member(member);
-        if concerns_it && let State::Operational(operational) = &mut self.state {
-            operational.expect_pause(&mut self.common, member.node, now + lasts);
+        if concerns_it && self.is_operational() {
+            self.roll_call.expect_pause(&mut self.common, member.node, now + lasts);
         }
     }
 
     /// The member whose pause was announced, and until when the others wait for it at most. It may be this node.
     pub fn awaited(&self) -> Option<(NodeId, Instant)> {
-        match &self.state {
-            State::Operational(operational) => operational.awaited(),
-            _ => None,
-        }
+        self.roll_call.awaited()
     }
 
     /// Forms the ring again, because an administrator or a client has requested it.
@@ -353,7 +364,7 @@ impl Ring {
             let frame = self.common.build(|out| notice.encode(out));
             self.common.send_over(Routing::Redundant, Destination::All, frame);
         }
-        self.common.timers.clear();
+        self.common.timers = Timers::default();
         self.common.trace.note(|| TraceEvent::Entered(Phase::Left));
         self.state = State::Left;
         self.common.outputs.push_back(Output::Left);
@@ -410,9 +421,12 @@ impl Ring {
         self.common.token_timeout()
     }
 
-    /// The same after a [`reconfigure`](Self::reconfigure) with these settings.
-    pub fn token_timeout_with(&self, settings: &RingSettings) -> Duration {
-        settings.token_timeout * self.common.patience
+    /// How long the ring waits after a visit of the token, which may be held first. With `settings`: after a
+    /// [`reconfigure`](Self::reconfigure) with them.
+    pub fn absence_max(&self, settings: Option<&RingSettings>) -> Duration {
+        let with =
+            |settings: RingSettings| settings.token_timeout * self.common.patience + settings.token_hold;
+        settings.map_or_else(|| self.common.absence_max(), |settings| with(settings.clone().paced()))
     }
 
     /// The last visits of the token in the installed ring, even if that ring has ended. `None` in a ring of one, where
@@ -421,10 +435,21 @@ impl Ring {
         (self.common.installed.members.len() > 1).then_some(self.common.visits)
     }
 
-    /// The same for the quorum lease. While the token is at a member whose pause was announced, the others hold a roll call,
-    /// and that counts like visits: the bound of [`Visits`] holds for all members but that one.
-    pub fn presence(&self) -> Option<Visits> {
-        (self.common.installed.members.len() > 1).then_some(self.common.presence)
+    /// The other members of the installed ring, even if it has ended, each with the time of the last roll call that it has
+    /// answered. It was in that ring then.
+    pub fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
+        self.roll_call.answers()
+    }
+
+    /// When this node last answered the roll call of each node, in any ring. That node may count a quorum lease from then.
+    pub fn promised(&self) -> &BTreeMap<NodeId, Instant> {
+        self.roll_call.promised()
+    }
+
+    /// Sets how recent this node's knowledge of the voters is. A caller with a lower generation would count the answers by
+    /// outdated votes, so it gets none.
+    pub fn set_generation(&mut self, generation: u64) {
+        self.roll_call.generation = generation;
     }
 
     /// The last visit of the token, if a ring of several members is installed and no other one is being formed.
@@ -436,7 +461,7 @@ impl Ring {
             members: &installed.members,
             at: self.common.visits.last,
             hold: operational.hold(&self.common),
-            awaited: operational.awaited().map(|(node, _)| node),
+            awaited: self.awaited().map(|(node, _)| node),
             repeated_at: self.common.repeated_at,
         })
     }
@@ -472,11 +497,8 @@ impl Ring {
                 }
             }
             Frame::TokenAck(ack) => self.state.on_token_ack(&mut self.common, from, ack),
-            Frame::RollCall(call) => {
-                if let State::Operational(operational) = &mut self.state {
-                    operational.on_roll_call(&mut self.common, from, call);
-                }
-            }
+            Frame::RollCall(_) if matches!(self.state, State::Left) => {}
+            Frame::RollCall(call) => self.roll_call.on_frame(&mut self.common, from, call),
             Frame::Part(part) => {
                 if let Some(whole) = self.parts.take(from, &part) {
                     match Frame::decode(&whole)? {
@@ -531,6 +553,7 @@ impl Ring {
         });
         let step = match &mut self.state {
             State::Operational(operational) if is_new => {
+                self.roll_call.on_visit(common);
                 operational.visit(common, token);
                 Step::Stay
             }
@@ -618,6 +641,7 @@ impl Ring {
                 info!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), ?cause, "entering GATHER");
                 self.pending = None;
+                self.roll_call.end_wait(common);
                 if !rules::completes_visit() {
                     common.outputs.retain(|output| !matches!(output, Output::Send { .. }));
                 }
@@ -654,6 +678,7 @@ impl Ring {
                 info!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), "entering OPERATIONAL");
                 let mut operational = Operational::new(common, retransmitter);
+                self.roll_call.begin(common);
                 operational.visit(common, token);
                 self.state = State::Operational(Box::new(operational));
                 Step::Stay

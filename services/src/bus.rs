@@ -132,10 +132,15 @@ impl Bus {
             if let Some(old_ring) = from {
                 let along = members.iter().filter(|m| old[&m.node.get()] == from).copied().collect();
                 let transitional = Configuration::Transitional { old: old_ring, new: ring, members: along };
-                node.services.handle_configuration(Instant::ZERO, transitional, &mut node.out);
+                node.services.handle_configuration(
+                    Instant::ZERO,
+                    transitional,
+                    &Default::default(),
+                    &mut node.out,
+                );
             }
             let regular = Configuration::Regular { ring, members: members.clone() };
-            node.services.handle_configuration(Instant::ZERO, regular, &mut node.out);
+            node.services.handle_configuration(Instant::ZERO, regular, &Default::default(), &mut node.out);
             node.ring = Some(ring);
             node.members.clone_from(&nodes);
             node.collect();

@@ -3,7 +3,7 @@
 //!
 //! The ring and its queue belong to [`crate::executive`], so the services can be tested with any source of a total order.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use ipc::message::{
@@ -11,7 +11,7 @@ use ipc::message::{
     cmap::{Key, Value},
 };
 use protocol::{
-    Instant, NodeId, RingId,
+    Instant, Member, NodeId, RingId,
     links::LinkId,
     ring::{Configuration, Delivery},
     wire::Stake,
@@ -130,11 +130,13 @@ impl Services {
         self.dropped
     }
 
-    /// Handles a configuration at its position among the deliveries.
+    /// Handles a configuration at its position among the deliveries. `promised`: see
+    /// [`Ring::promised`](protocol::ring::Ring::promised).
     pub(crate) fn handle_configuration(
         &mut self,
         now: Instant,
         configuration: Configuration,
+        promised: &BTreeMap<NodeId, Instant>,
         out: &mut Outbox,
     ) {
         match configuration {
@@ -156,7 +158,7 @@ impl Services {
                 self.history.enter(&members, out);
                 let votes = self.votequorum.as_mut().map(|votequorum| {
                     votequorum.abort_sync(now);
-                    (Service::Votequorum, votequorum.begin_sync(now, &ring, &members, out))
+                    (Service::Votequorum, votequorum.begin_sync(now, &ring, (&members, promised), out))
                 });
                 let cmap = self.cmap.begin_sync().map(|part| (Service::Cmap, part));
                 let cpg = self.cpg.begin_sync().into_iter().map(|part| (Service::Cpg, part));
@@ -489,10 +491,11 @@ impl Services {
         self.authorise(out);
     }
 
-    /// The ring may soon wait this long for its token. Call this before [`Self::handle_checked`].
-    pub(crate) fn expect_token_timeout(&mut self, token_timeout: Duration) {
-        if let Some(votequorum) = &mut self.votequorum {
-            votequorum.expect(token_timeout);
+    /// These settings may soon apply, and the ring would wait this long after a visit of its token. Call this before
+    /// [`Self::handle_checked`].
+    pub(crate) fn expect_settings(&mut self, settings: &ExecutiveSettings, absence_max: Duration) {
+        if let (Some(votequorum), Some(quorum)) = (&mut self.votequorum, &settings.quorum) {
+            votequorum.expect(absence_max, quorum);
         }
     }
 
@@ -583,13 +586,13 @@ impl Services {
         self.cfg.reload(now, out);
     }
 
-    /// Applies new settings, at the position of the reload in the total order. `token_timeout`: how long the ring waits
-    /// for its token with them.
+    /// Applies new settings, at the position of the reload in the total order. `patience`: see
+    /// [`Self::set_patience`].
     pub(crate) fn reconfigure(
         &mut self,
         now: Instant,
         settings: &ExecutiveSettings,
-        token_timeout: Duration,
+        patience: (Duration, Duration),
         out: &mut Outbox,
     ) {
         self.admission.reconfigure(settings.accounts);
@@ -598,7 +601,7 @@ impl Services {
         // The quorum provider cannot be added or removed while the node runs.
         if let (Some(votequorum), Some(quorum)) = (&mut self.votequorum, &settings.quorum) {
             votequorum.set_addresses(&settings.addresses_by_node());
-            votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), token_timeout, out);
+            votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), patience, out);
             votequorum.write_keys(self.cmap.map());
         }
         self.advance_cfg(now, out);
@@ -622,9 +625,15 @@ impl Services {
 
     /// Renews the quorum lease from the token's visits. Call this in every loop iteration, and before a client is answered:
     /// the answer is only as recent as the last check of the ring.
-    pub(crate) fn watch(&mut self, now: Instant, ring: RingWatch, out: &mut Outbox) {
+    pub(crate) fn watch(
+        &mut self,
+        now: Instant,
+        ring: RingWatch,
+        answers: impl Iterator<Item = (NodeId, Instant)>,
+        out: &mut Outbox,
+    ) {
         if let Some(votequorum) = &mut self.votequorum {
-            votequorum.watch(now, ring, out);
+            votequorum.watch(now, ring, answers, out);
         }
         self.announce_quorum(out);
     }
@@ -634,10 +643,29 @@ impl Services {
         self.votequorum.as_ref().and_then(|votequorum| votequorum.quorate_in(now))
     }
 
-    /// Sets the time that the ring waits for its token.
-    pub(crate) fn set_token_timeout(&mut self, token_timeout: Duration) {
+    /// Sets how long the ring waits for its token: the token timeout, and the time after a visit.
+    pub(crate) fn set_patience(&mut self, patience: (Duration, Duration)) {
         if let Some(votequorum) = &mut self.votequorum {
-            votequorum.set_token_timeout(token_timeout);
+            votequorum.set_patience(patience);
+        }
+    }
+
+    /// The number of the latest voter set that this node knows.
+    pub(crate) fn generation(&self) -> u64 {
+        self.votequorum.as_ref().map_or(0, Votequorum::generation)
+    }
+
+    /// The daemon of this incarnation has ended.
+    pub(crate) fn handle_ended(&mut self, now: Instant, member: Member, out: &mut Outbox) {
+        if let Some(votequorum) = &mut self.votequorum {
+            votequorum.handle_ended(now, member, out);
+        }
+    }
+
+    /// Handles a frame of the lease inquiry.
+    pub(crate) fn handle_inquiry(&mut self, now: Instant, from: NodeId, frame: &[u8], out: &mut Outbox) {
+        if let Some(votequorum) = &mut self.votequorum {
+            votequorum.handle_inquiry(now, from, frame, out);
         }
     }
 
@@ -671,11 +699,11 @@ impl Services {
         self.follow_votes(now, out);
     }
 
-    /// The votes may have changed. Ends the sync, unless a quorum device has to vote first. Meanwhile clients have the old
+    /// The votes may have changed. Ends the sync, unless a device has to vote or leases have to expire. Meanwhile clients have the old
     /// configuration: otherwise pacemaker would fence the nodes of the other half, on either side. All members reach this
     /// point at the same position in the total order.
     fn follow_votes(&mut self, now: Instant, out: &mut Outbox) {
-        let is_open = self.votequorum.as_ref().is_some_and(Votequorum::awaits_device);
+        let is_open = self.votequorum.as_ref().is_some_and(Votequorum::holds_view);
         let completion = if is_open { None } else { self.barrier.finish() };
         // Clients learn the members first, and then whether they have quorum.
         if let Some(completion) = &completion {
@@ -720,6 +748,11 @@ impl Services {
                 );
                 if let Some(votequorum) = &mut self.votequorum {
                     votequorum.activate(now, &completion, out);
+                }
+                // A node that was cut off says so before it names the new members.
+                self.announce_quorum(out);
+                if let Some(votequorum) = &mut self.votequorum {
+                    votequorum.settle(now, out);
                     votequorum.write_keys(self.cmap.map());
                 }
                 self.follow_votes(now, out);

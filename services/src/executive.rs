@@ -50,7 +50,7 @@ use crate::{
     dispatch::{Services, has_reply},
     event::{NodeEvent, Reporter},
     node::{outbox::Outbox, settings::Digest},
-    votequorum::{RingWatch, Votequorum},
+    votequorum::{RingWatch, Votequorum, inquiry},
 };
 pub use crate::{
     cmap::{ConfigureReason, SocketStats},
@@ -134,7 +134,7 @@ impl Executive {
         let token_timeout = settings.ring.token_timeout;
         let (this, cluster) = (Member { node, boot: boot.id }, settings.cluster_id());
         let mut votequorum =
-            settings.quorum.map(|quorum| Votequorum::new(quorum, this, cluster, token_timeout));
+            settings.quorum.map(|quorum| Votequorum::new(quorum, this, cluster, patience(&ring)));
         votequorum.iter_mut().for_each(|votequorum| votequorum.set_addresses(&addresses));
         let mut executive = Self {
             node,
@@ -234,6 +234,9 @@ impl Executive {
                         self.drops.on_config_sync_error(opened.from.node, error);
                     }
                 }
+                Ok(Some(opened)) if opened.frame.first() == Some(&inquiry::KIND) => {
+                    self.services.handle_inquiry(now, opened.from.node, opened.frame, &mut self.out);
+                }
                 Ok(Some(opened)) => {
                     if let Err(error) = self.ring.handle_frame(now, opened.from, opened.frame) {
                         self.drops.on_frame_error(now, opened.from.node, error);
@@ -330,7 +333,7 @@ impl Executive {
                     // Other nodes may apply the reload, and use its key, before this one does. They do so only after
                     // this node's verdict, which follows now.
                     self.links.accept_key(now, &settings.links);
-                    self.services.expect_token_timeout(self.ring.token_timeout_with(&settings.ring));
+                    self.services.expect_settings(settings, self.ring.absence_max(Some(&settings.ring)));
                 }
                 self.services.handle_checked(check, checked, &mut self.out);
             }
@@ -631,8 +634,9 @@ impl Executive {
         self.pause_wait.watch(now, &self.ring, &mut self.services, &mut self.out);
         self.links.handle_rotation(now, self.ring.rotation());
         self.ring.handle_spare_links(self.links.has_spares());
-        let ring = RingWatch { operational: self.ring.is_operational(), visits: self.ring.presence() };
-        self.services.watch(now, ring, &mut self.out);
+        let ring = RingWatch { operational: self.ring.is_operational(), visits: self.ring.visits() };
+        self.services.watch(now, ring, self.ring.answers(), &mut self.out);
+        self.ring.set_generation(self.services.generation());
     }
 
     /// Handles the ring's outputs and the links' events, each one before the next one is polled.
@@ -644,6 +648,9 @@ impl Executive {
                 self.on_link_event(now, event);
             } else if let Some(output) = self.config_sync.poll_output() {
                 self.on_config_sync(now, output);
+            } else if let Some((node, frame)) = self.out.frames.pop() {
+                self.links.send(now, Destination::Node(node), Routing::Redundant, &frame);
+                self.announce_transmits();
             } else {
                 return;
             }
@@ -694,7 +701,7 @@ impl Executive {
         self.pause_detector.set_token_timeout(settings.ring.token_timeout);
         self.addresses.reconfigure(now, settings, &mut self.links);
         self.ring.reconfigure(&settings.ring);
-        self.services.reconfigure(now, settings, self.ring.token_timeout(), &mut self.out);
+        self.services.reconfigure(now, settings, patience(&self.ring), &mut self.out);
         self.update_status();
     }
 
@@ -703,7 +710,7 @@ impl Executive {
         let regular = matches!(configuration, Configuration::Regular { .. });
         if regular {
             // The length of this node's quorum lease follows from it, and the sync sends that length to the others.
-            self.services.set_token_timeout(self.ring.token_timeout());
+            self.services.set_patience(patience(&self.ring));
         }
         if let Configuration::Regular { ring, members } = &configuration {
             self.report_services();
@@ -711,7 +718,7 @@ impl Executive {
             self.report(event);
         }
         self.away &= !regular;
-        self.services.handle_configuration(now, configuration, &mut self.out);
+        self.services.handle_configuration(now, configuration, self.ring.promised(), &mut self.out);
         if regular {
             self.update_status();
         }
@@ -720,6 +727,9 @@ impl Executive {
     fn on_link_event(&mut self, now: Instant, event: LinkEvent) {
         if let Some(event) = self.reporter.on_link(&event, &self.links) {
             self.report(event);
+        }
+        if let LinkEvent::PeerDown { member, cause: DownCause::Crashed | DownCause::Replaced } = event {
+            self.services.handle_ended(now, member, &mut self.out);
         }
         match event {
             LinkEvent::Path { member, frame_bytes } => {
@@ -787,6 +797,11 @@ impl Executive {
     fn update_status(&mut self) {
         self.status.update(self.nodes_configured, &self.services, &mut self.out);
     }
+}
+
+/// How long a ring waits for its token: the token timeout, and the time after a visit.
+fn patience(ring: &Ring) -> (Duration, Duration) {
+    (ring.token_timeout(), ring.absence_max(None))
 }
 
 #[cfg(test)]

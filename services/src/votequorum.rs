@@ -8,6 +8,7 @@ mod device;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod holders;
+pub(crate) mod inquiry;
 mod lease;
 mod message;
 mod published;
@@ -21,7 +22,7 @@ mod vote_store;
 mod wait_report;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     sync::Arc,
     time::Duration,
 };
@@ -89,8 +90,10 @@ pub(crate) struct Votequorum {
     quorate: Option<bool>,
     /// The last configuration that was announced as quorate.
     view: Option<View>,
-    /// The last rings that this node was in.
-    rings: VecDeque<RingId>,
+    /// Whether the members wait for the leases of lost nodes before they announce quorum. All members agree on this.
+    leases: LeaseWait,
+    /// How long the ring waits for its token: in all, and after a visit.
+    patience: (Duration, Duration),
     /// The expected votes that were announced last.
     expected: u32,
     /// For the quorum service.
@@ -104,9 +107,13 @@ pub(crate) struct Votequorum {
 struct Configuration {
     /// The last ring that was installed.
     installed: Option<RingId>,
-    /// The last ring whose sync was completed.
+    /// The last ring that clients were told of, in all services.
     ring: Option<RingId>,
     members: Arc<[u32]>,
+    /// The members of the installed ring, from the end of its sync until clients may be told of it.
+    next: Option<Arc<[u32]>>,
+    /// Clients of some member have quorum in an earlier view.
+    has_view: bool,
     /// The last sync was that of the installed ring, and no ring is being formed.
     current: bool,
 }
@@ -126,8 +133,19 @@ pub(crate) struct Announcement {
     pub(crate) members: Arc<[u32]>,
 }
 
-/// This many rings are remembered. Views are announced long before that many rings have formed.
-const RINGS_MAX: usize = 32;
+/// The wait for the leases of lost nodes.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum LeaseWait {
+    /// No node outside the configuration holds a lease.
+    Over,
+    /// Some may. While the members have quorum, this node checks and asks again at that time.
+    Open(Option<Instant>),
+    /// This node has told the members that the leases are over.
+    Told,
+}
+
+/// How often lost nodes are asked whether they still hold a lease.
+const INQUIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A ring id as clients see it.
 pub(crate) fn client_ring(ring: &RingId) -> ClientRingId {
@@ -141,11 +159,11 @@ impl Votequorum {
         settings: Settings,
         member: Member,
         cluster: ClusterId,
-        token_timeout: Duration,
+        patience: (Duration, Duration),
     ) -> Self {
         let this = member.node;
         let device = LocalDevice::new(settings.device.as_ref());
-        let lease = QuorumLease::new(token_timeout, lease::device_wait(&settings));
+        let lease = QuorumLease::new(lease::length_for(patience.1, &settings));
         Self {
             this,
             // The incarnation is random, so it can identify the record that it may have to begin.
@@ -154,7 +172,14 @@ impl Votequorum {
             lease,
             rotations: RotationMonitor::default(),
             device,
-            configuration: Configuration { installed: None, ring: None, members: [].into(), current: false },
+            configuration: Configuration {
+                installed: None,
+                ring: None,
+                members: [].into(),
+                next: None,
+                has_view: false,
+                current: false,
+            },
             staged: BTreeMap::new(),
             holders: LeaseHolders::default(),
             roster: Roster::new(this),
@@ -163,7 +188,8 @@ impl Votequorum {
             wait: WaitReport::default(),
             quorate: None,
             view: None,
-            rings: VecDeque::new(),
+            leases: LeaseWait::Over,
+            patience,
             expected: 0,
             announcement: None,
             reported: None,
@@ -190,28 +216,81 @@ impl Votequorum {
         self.announce_stored(out);
     }
 
-    /// Renews the lease from the token's visits. Called in every loop iteration, and before a client is answered.
-    pub(crate) fn watch(&mut self, now: Instant, ring: RingWatch, out: &mut Outbox) {
-        let notification = self.lease.watch(now, ring);
+    /// Renews the lease from the token's visits and the `answers` to the roll call. Called in every loop iteration, and before a
+    /// client is answered.
+    pub(crate) fn watch(
+        &mut self,
+        now: Instant,
+        ring: RingWatch,
+        answers: impl Iterator<Item = (NodeId, Instant)>,
+        out: &mut Outbox,
+    ) {
+        // Counting answers is too slow for every turn of a busy ring.
+        let is_overdue = ring.visits.is_some_and(|visits| now.since(visits.previous) > self.patience.1 / 3);
+        let confirmed = is_overdue.then(|| self.confirmed(now, answers)).flatten();
+        let notification = self.lease.watch(now, ring, confirmed);
         self.notify(notification, out);
         out.events.extend(self.device.news());
-        let visits = ring.visits.filter(|_| ring.operational);
-        let token_timeout = self.lease.token_timeout();
-        if let Some(rotation) = self.rotations.watch(visits, token_timeout) {
-            out.events.push(NodeEvent::SlowToken { rotation, limit: token_timeout, slowest: None });
+        let (visits, (limit, _)) = (ring.visits.filter(|_| ring.operational), self.patience);
+        if let Some(rotation) = self.rotations.watch(visits, limit) {
+            out.events.push(NodeEvent::SlowToken { rotation, limit, slowest: None });
         }
     }
 
-    /// The token timeout of the ring that starts.
-    pub(crate) fn set_token_timeout(&mut self, token_timeout: Duration) {
-        self.lease.set_token_timeout(token_timeout);
+    /// The time of the last roll call that so many members have answered that no other partition can have quorum.
+    fn confirmed(&self, now: Instant, answers: impl Iterator<Item = (NodeId, Instant)>) -> Option<Instant> {
+        let tally = self.node.vote_state()?.tally();
+        let answers: BTreeMap<u32, Instant> =
+            answers.map(|(node, at)| (node.get(), at)).chain([(self.this.get(), now)]).collect();
+        let mut times: Vec<Instant> = answers.values().copied().collect();
+        times.sort_unstable();
+        let suffices = |since: &Instant| {
+            tally.only(|member| answers.get(&member.node).is_some_and(|at| at >= since)).is_decisive()
+        };
+        times[..times.partition_point(suffices)].last().copied()
+    }
+
+    /// How long the ring that starts waits for its token: in all, and after a visit.
+    pub(crate) fn set_patience(&mut self, patience: (Duration, Duration)) {
+        self.patience = patience;
+        self.lease.set_length(lease::length_for(patience.1, self.node.settings()));
+    }
+
+    /// The number of the latest voter set that this node knows.
+    pub(crate) fn generation(&self) -> u64 {
+        let known = &self.node.own().known;
+        known.pending.last().or(known.decided.as_ref()).map_or(0, |set| set.version.number)
+    }
+
+    /// The daemon of this incarnation has ended, and its lease with it.
+    pub(crate) fn handle_ended(&mut self, now: Instant, member: Member, out: &mut Outbox) {
+        self.holders.end(member);
+        self.check_leases(now, out);
+    }
+
+    /// Handles a frame of the lease inquiry.
+    pub(crate) fn handle_inquiry(&mut self, now: Instant, from: NodeId, frame: &[u8], out: &mut Outbox) {
+        let Some((question, members)) = inquiry::decode(frame).filter(|_| self.configuration.current) else {
+            return;
+        };
+        let is_own = self.configuration.installed.is_some_and(|ring| inquiry::question(&ring) == question);
+        // A node that is in both rings may have renewed the lease since the answer.
+        let is_apart = |state: &VoteState| members.iter().all(|node| state.member(*node).is_none());
+        if members.is_empty() && self.quorate == Some(false) {
+            out.frames.push((from, inquiry::answer(question, &self.configuration.members)));
+        } else if !members.is_empty() && is_own && self.node.vote_state().is_some_and(is_apart) {
+            self.holders.release(|node| node == from);
+            if self.holders.expire_at(now).is_none() {
+                self.check_leases(now, out);
+            }
+        }
     }
 
     /// The configuration is ending.
     pub(crate) fn abort_sync(&mut self, now: Instant) {
         self.lease.interrupt(now);
         self.staged.clear();
-        self.configuration.current = false;
+        (self.configuration.current, self.configuration.next, self.leases) = (false, None, LeaseWait::Over);
         self.window = None;
     }
 
@@ -220,7 +299,7 @@ impl Votequorum {
         &mut self,
         now: Instant,
         ring: &RingId,
-        members: &[Member],
+        (members, promised): (&[Member], &BTreeMap<NodeId, Instant>),
         out: &mut Outbox,
     ) -> Bytes {
         if self.configuration.installed.replace(*ring).is_none() {
@@ -235,11 +314,8 @@ impl Votequorum {
             let until = now + lease::with_margin(self.store.lease().max(self.lease.length()));
             self.holders.assume(others.filter_map(NodeId::new), until);
         }
-        self.rings.push_back(*ring);
-        self.rings.drain(..self.rings.len().saturating_sub(RINGS_MAX));
-        let lease_holders = self.holders.retire(now, self.this, &self.lease, members);
+        let lease_holders = self.holders.retire(now, self.this, (&self.lease, promised), members);
         self.lease.begin();
-        self.lease.set_device_wait(lease::device_wait(self.node.settings()));
         // Store a longer lease now: no member has quorum before the end of the sync.
         if self.lease.length() > self.store.lease() {
             self.store_votes(out);
@@ -247,8 +323,7 @@ impl Votequorum {
         self.device.ask_again();
         let vote_report = VoteReport { device: self.device.state(), ..self.node.vote_report() };
         let device = self.device.name().cloned();
-        let view = self.quorate_in(now);
-        SyncPart { vote_report, lease: self.lease.length(), lease_holders, view, device }.encode()
+        SyncPart { vote_report, lease: self.lease.length(), lease_holders, device }.encode()
     }
 
     /// A member's part of the sync has arrived.
@@ -265,15 +340,19 @@ impl Votequorum {
         }
     }
 
-    /// The sync is complete.
+    /// The sync is complete. [`Self::settle`] follows.
     pub(crate) fn activate(&mut self, now: Instant, completion: &Completion, out: &mut Outbox) {
         let mut staged = std::mem::take(&mut self.staged);
         staged.retain(|node, _| !completion.void.contains(node));
-        self.configuration.ring = Some(completion.ring);
-        self.configuration.members = completion.members.iter().map(|member| member.node.get()).collect();
+        let members: Arc<[u32]> = completion.members.iter().map(|member| member.node.get()).collect();
+        let mut holders = staged.values().flat_map(|(part, _)| &part.lease_holders);
+        let is_open = holders.any(|(holder, _)| !members.contains(&holder.node.get()));
+        self.leases = if is_open { LeaseWait::Open(None) } else { LeaseWait::Over };
+        self.configuration.has_view = staged.values().any(|(part, _)| part.is_informed());
+        self.configuration.next = Some(Arc::clone(&members));
         self.configuration.current = true;
         self.holders.unite(now, &completion.members, &staged);
-        self.revoke_stale_lease(&staged, out);
+        let was_cut_off = self.was_cut_off(&completion.survivors);
         self.roster
             .set_devices(staged.iter().filter_map(|(node, (part, _))| Some((*node, part.device.clone()?))));
         let before = self.node.own().known.decided.clone();
@@ -284,7 +363,15 @@ impl Votequorum {
         self.store_votes(out);
         self.roster.record_members(&self.node);
 
-        self.announce_members(out);
+        if was_cut_off && self.verdict().is_some_and(|verdict| verdict.is_quorate() || verdict.device_decides)
+        {
+            let notification = self.lease.revoke();
+            self.notify(notification, out);
+        }
+        // A quorum device needs the members before it votes.
+        if self.node.settings().device.is_some() {
+            self.announce_members(&completion.ring, &members, out);
+        }
         let settings = self.node.settings().device;
         let sync_timeout = settings.map_or(DeviceSettings::SYNC_TIMEOUT, |settings| settings.sync_timeout);
         self.device.await_poll(now + sync_timeout);
@@ -295,18 +382,16 @@ impl Votequorum {
             self.announce_device(out);
         }
         self.window = None;
-        self.settle(now, out);
     }
 
-    /// Other members had quorum in a later view, from a ring without this node. They have waited until this node's
-    /// lease had expired. So if it still seems valid, this machine was paused and its clock did not count that.
-    fn revoke_stale_lease(&mut self, staged: &BTreeMap<NodeId, (SyncPart, Instant)>, out: &mut Outbox) {
-        let Some(own) = self.view.as_ref().map(|view| view.ring.seq) else { return };
-        let later = |view: &RingId| view.seq > own && !self.rings.contains(view);
-        if staged.values().filter_map(|(part, _)| part.view).any(|view| later(&view)) {
-            let notification = self.lease.revoke();
-            self.notify(notification, out);
-        }
+    /// Whether the members that have stayed together had no quorum by themselves. Then others may have continued without them,
+    /// even if the lease seems valid: a machine's clock may not count a pause. dlm_controld kills the other side of a merge
+    /// unless it hears of that.
+    fn was_cut_off(&self, survivors: &[Member]) -> bool {
+        let has_stayed =
+            |member: &VoteReport| survivors.iter().any(|survivor| survivor.node.get() == member.node);
+        let verdict = self.node.vote_state().map(|state| state.tally().only(has_stayed).verdict());
+        verdict.is_some_and(|verdict| !verdict.is_quorate() && !verdict.device_decides)
     }
 
     /// Handles a message at its position in the total order. `false`: it is malformed.
@@ -331,6 +416,14 @@ impl Votequorum {
         }
         match ordered {
             VoteMessage::Register(name) => self.on_register(sender, &name, out),
+            VoteMessage::LeasesOver
+                if self.leases != LeaseWait::Over && effectiveness == Effectiveness::Certain =>
+            {
+                self.holders.release(|_| true);
+                (self.leases, self.quorate) = (LeaseWait::Over, None);
+                self.settle(now, out);
+            }
+            VoteMessage::LeasesOver => {}
             VoteMessage::Change(change) => {
                 let own = sender == self.this && matches!(change, Change::Device(_));
                 if own && self.device.announced() {
@@ -372,8 +465,10 @@ impl Votequorum {
         if self.node.voter_set().version.forced > before.version.forced
             || was_waiting && *change == Change::CancelWaitForAll
         {
-            let absent =
-                before.seats().iter().filter(|seat| !self.configuration.members.contains(&seat.node));
+            let absent = before
+                .seats()
+                .iter()
+                .filter(|seat| self.node.vote_state().is_some_and(|state| state.member(seat.node).is_none()));
             let absent = absent.filter_map(|seat| NodeId::new(seat.node)).collect();
             out.events.push(NodeEvent::QuorumForced { by: sender, absent });
         }
@@ -387,11 +482,11 @@ impl Votequorum {
         }
     }
 
-    /// The members may soon have this token timeout, so their leases may become longer. A node calls this before it
+    /// The members may soon wait this long after a visit of the token, so their leases may become longer. A node calls this before it
     /// agrees to a reload, and no node applies the reload before all have agreed. So no lease is ever longer than the
     /// others assume.
-    pub(crate) fn expect(&mut self, token_timeout: Duration) {
-        self.holders.expect_length(lease::length_for(token_timeout));
+    pub(crate) fn expect(&mut self, absence_max: Duration, settings: &Settings) {
+        self.holders.expect_length(lease::length_for(absence_max, settings));
     }
 
     fn log_decision(&self, before: Option<&VoterSet>) {
@@ -413,16 +508,16 @@ impl Votequorum {
         &mut self,
         now: Instant,
         (settings, cluster): (Settings, ClusterId),
-        token_timeout: Duration,
+        patience: (Duration, Duration),
         out: &mut Outbox,
     ) {
-        self.lease.set_token_timeout(token_timeout);
         self.store.set_cluster(cluster);
         self.wish(now, &settings, out);
         if self.device.configure(settings.device.as_ref()) {
             self.announce_device(out);
         }
         self.node.reconfigure(settings);
+        self.set_patience(patience);
         self.store_votes(out);
     }
 
@@ -488,14 +583,17 @@ impl Votequorum {
     /// Handles the timers that have expired. Returns whether the keys in cmap are out of date.
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         let notification = self.lease.handle_timeout(now);
-        // If the lease has expired, the event says so at warning level.
-        if notification == Some(Notification { quorate: true }) {
-            info!("the leases of lost nodes have expired: quorum announced");
-        }
         self.notify(notification, out);
+        if matches!(self.leases, LeaseWait::Open(Some(at)) if at <= now) {
+            self.check_leases(now, out);
+        }
         // Each member has a window, but one message is enough.
         if self.window.take_if(|at| *at <= now).is_some()
-            && self.configuration.members.first() == Some(&self.this.get())
+            && self
+                .node
+                .vote_state()
+                .and_then(|state| state.members().first())
+                .is_some_and(|first| first.node == self.this.get())
         {
             self.multicast(&VoteMessage::Change(Change::Shrink), out);
         }
@@ -507,7 +605,8 @@ impl Votequorum {
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        [self.lease.poll_timeout(), self.window, self.device.deadline(), self.wait.poll_timeout()]
+        let inquiry = if let LeaseWait::Open(at) = self.leases { at } else { None };
+        [self.lease.poll_timeout(), inquiry, self.window, self.device.deadline(), self.wait.poll_timeout()]
             .into_iter()
             .flatten()
             .min()
@@ -517,13 +616,29 @@ impl Votequorum {
 /// What follows from a change of votes.
 impl Votequorum {
     /// The votes may have changed: notifies clients and administrators.
-    fn settle(&mut self, now: Instant, out: &mut Outbox) {
+    pub(crate) fn settle(&mut self, now: Instant, out: &mut Outbox) {
         let Some(vote_state) = self.node.vote_state() else { return };
         let (verdict, pending) = (vote_state.verdict(), vote_state.is_pending());
         let quorate = verdict.is_quorate();
         if verdict.expected != std::mem::replace(&mut self.expected, verdict.expected) {
             self.clients
                 .notify(out, |context| Event::ExpectedVotes { context, expected_votes: verdict.expected });
+        }
+        // Clients that have quorum keep their view, in all services, until the next one can have quorum, too. All members must
+        // agree on that, so their own clocks do not count then.
+        let has_view = self.holds_view() && self.configuration.has_view;
+        let may_wait = self.leases != LeaseWait::Over && (has_view || self.holders.expire_at(now).is_some());
+        // With `two_node`, both nodes have quorum without the other one anyway.
+        let is_delayed =
+            quorate && may_wait && verdict.reason != Reason::TwoNode && !mutant!(AnnouncedAtOnce);
+        let is_held = pending || is_delayed && has_view;
+        let view = self.configuration.next.take_if(|_| !is_held).zip(self.configuration.installed);
+        if let Some((members, ring)) = &view {
+            (self.configuration.ring, self.configuration.members, self.quorate) =
+                (Some(*ring), Arc::clone(members), None);
+            if self.node.settings().device.is_none() {
+                self.announce_members(ring, members, out);
+            }
         }
         if pending {
             self.quorate = None;
@@ -533,17 +648,16 @@ impl Votequorum {
             self.quorate = Some(quorate);
             let (total, quorum, expected) = (verdict.total, verdict.quorum, verdict.expected);
             info!(quorate, reason = %verdict.reason, total, quorum, expected, "quorum");
-            let announced_from = self.announced_from(now, verdict.reason);
-            let notification = self.lease.decide(now, quorate, announced_from);
-            if let (Some(from), None) = (announced_from, notification) {
-                let (wait_ms, keeps) = (from.since(now).as_millis(), self.lease.is_valid(now));
+            let notification = self.lease.decide(now, quorate, is_delayed);
+            self.notify(notification.or(view.map(|_| Notification { quorate: false })), out);
+            if let Some(until) = self.holders.expire_at(now).filter(|_| is_delayed) {
+                let wait_ms = until.since(now).as_millis();
                 info!(
                     wait_ms,
-                    quorate = keeps,
                     "quorum in the new membership will be announced when the leases of lost nodes have expired"
                 );
             }
-            self.notify(notification, out);
+            self.check_leases(now, out);
         }
         if !pending {
             out.events.extend(self.wait.update(now, self.node.waiting()));
@@ -556,13 +670,20 @@ impl Votequorum {
         }
     }
 
-    /// When a new view may be announced, if not immediately: lost members may still hold their leases.
-    fn announced_from(&self, now: Instant, reason: Reason) -> Option<Instant> {
-        // With `two_node`, both nodes have quorum without the other one anyway.
-        if !self.node.settings().lease || reason == Reason::TwoNode || mutant!(AnnouncedAtOnce) {
-            return None;
-        }
-        self.holders.expire_at(now)
+    /// If quorum waits for the leases of lost nodes: tells the members when they are over, and asks those nodes until then.
+    fn check_leases(&mut self, now: Instant, out: &mut Outbox) {
+        let (LeaseWait::Open(_), Some(ring)) = (self.leases, self.configuration.installed) else { return };
+        self.leases = match self.holders.expire_at(now).filter(|_| self.node.settings().lease) {
+            _ if !self.lease.is_delayed() => LeaseWait::Open(None),
+            Some(until) => {
+                out.frames.extend(self.holders.nodes().map(|node| (node, inquiry::question(&ring))));
+                LeaseWait::Open(Some(until.min(now + INQUIRY_INTERVAL)))
+            }
+            None => {
+                self.multicast(&VoteMessage::LeasesOver, out);
+                LeaseWait::Told
+            }
+        };
     }
 
     fn notify(&mut self, notification: Option<Notification>, out: &mut Outbox) {
@@ -597,9 +718,9 @@ impl Votequorum {
         self.node.vote_state().map(VoteState::verdict)
     }
 
-    /// Whether the vote of the quorum device decides, and it has not voted for the current configuration yet.
-    pub(crate) fn awaits_device(&self) -> bool {
-        self.node.vote_state().is_some_and(VoteState::is_pending)
+    /// Whether clients must not be told of the installed ring yet: the quorum device has to vote, or leases have to expire.
+    pub(crate) fn holds_view(&self) -> bool {
+        self.configuration.next.is_some()
     }
 
     /// Whether the current members are known to have quorum. The vote of a quorum device may still be missing.
@@ -620,9 +741,9 @@ impl Votequorum {
         self.node.settings().device.map(|_| device.alive && device.casts)
     }
 
-    fn announce_members(&self, out: &mut Outbox) {
-        let Announcement { ring, members, .. } = self.latest(false);
-        self.clients.notify(out, |context| Event::NodeList { context, ring, members: Arc::clone(&members) });
+    fn announce_members(&self, ring: &RingId, members: &Arc<[u32]>, out: &mut Outbox) {
+        let ring = client_ring(ring);
+        self.clients.notify(out, |context| Event::NodeList { context, ring, members: Arc::clone(members) });
     }
 
     /// The votes that this node contributes to a ring.
@@ -695,17 +816,14 @@ impl Votequorum {
         let Some(ring) = self.configuration.installed else { return };
         let guarantee = match ordered {
             VoteMessage::Register(_)
+            | VoteMessage::LeasesOver
             | VoteMessage::Change(Change::Device(_) | Change::Leaving | Change::Stored(_)) => {
                 Guarantee::Agreed
             }
             VoteMessage::Change(_) => Guarantee::Safe,
         };
-        // While the end of the sync waits for the device, others are held back.
-        let is_awaited = self.awaits_device()
-            && matches!(
-                ordered,
-                VoteMessage::Register(_) | VoteMessage::Change(Change::Device(_) | Change::Leaving)
-            );
+        // While the end of the sync waits, the changes of administrators are held back.
+        let is_awaited = self.holds_view() && guarantee == Guarantee::Agreed;
         out.messages.push_back(OrderedMessage {
             class: if is_awaited { Class::Sync } else { Class::Control },
             guarantee,
@@ -785,7 +903,13 @@ impl Votequorum {
     /// clients have received, too.
     fn tell_current(&self, now: Instant, client: ClientId, context: u64, out: &mut Outbox) {
         let quorate = self.lease.is_valid(now);
-        let Announcement { ring, members, .. } = self.latest(quorate);
+        let Announcement { mut ring, mut members, .. } = self.latest(quorate);
+        // A quorum device that starts meanwhile has to vote for the installed ring.
+        if let (Some(next), Some(installed), Some(_)) =
+            (&self.configuration.next, &self.configuration.installed, self.node.settings().device)
+        {
+            (ring, members) = (client_ring(installed), Arc::clone(next));
+        }
         out.notify(client, Event::NodeList { context, ring, members });
         out.notify(client, Event::Quorum { quorate, context, nodes: self.roster.entries(&self.device) });
     }

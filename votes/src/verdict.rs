@@ -266,6 +266,11 @@ impl<'a> Tally<'a> {
             && (!self.others_win(set) || set.rules().two_node || self.is_whole(set))
     }
 
+    /// Whether no other nodes can have quorum while the members stay together, except with `two_node`.
+    pub fn is_decisive(&self) -> bool {
+        self.sets.iter().all(|set| self.dominates(set))
+    }
+
     /// Whether the members have more than half of the expected votes in each voter set, and no device decides alone. Then
     /// every partition with quorum contains one of them, except with `two_node`.
     pub fn is_majority(&self) -> bool {

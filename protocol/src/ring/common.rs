@@ -90,8 +90,6 @@ pub(crate) struct Common {
     pub(crate) served: BTreeSet<Seq>,
     /// The last time at which this node retransmitted a frame twice in a row.
     pub(crate) repeated_at: Instant,
-    /// The same for the quorum lease: a roll call counts like a visit.
-    pub(crate) presence: Visits,
     /// A member whose pause was announced is away. Meanwhile no other node is admitted: the larger ring would lack the
     /// member.
     pub(crate) is_waiting: bool,
@@ -132,7 +130,6 @@ impl Common {
             visits: Visits { previous: now, last: now },
             served: BTreeSet::new(),
             repeated_at: Instant::ZERO,
-            presence: Visits { previous: now, last: now },
             is_waiting: false,
             tried: Vec::new(),
             trace: Trace::default(),
@@ -168,12 +165,8 @@ impl Common {
 
     /// How long the installed ring waits for its token after a visit. An idle token is held at another member first,
     /// and when it is forwarded, a member may be paused for as long as in a busy ring.
-    ///
-    /// Quorum leases last for two token timeouts. So after a slow rotation, the hold time counts as part of the
-    /// timeout.
     pub(crate) fn absence_max(&self) -> Duration {
-        let (timeout, rotation) = (self.token_timeout(), self.now.since(self.visits.last));
-        timeout + self.settings.token_hold.min(timeout.saturating_sub(rotation))
+        self.token_timeout() + self.settings.token_hold
     }
 
     /// Requests that this ring sequence number is put on stable storage, if it is not there yet. Call it as soon as the
@@ -412,9 +405,6 @@ impl Common {
         let (ring, seq, aru) = (token.ring, token.seq, token.aru);
         self.trace.note(|| TraceEvent::TokenVisited { ring, seq, aru, own_aru, stable });
         self.visits.previous = std::mem::replace(&mut self.visits.last, self.now);
-        // A roll call may have been answered by all others since the last visit.
-        let previous = self.presence.previous.max(self.visits.previous);
-        self.presence = Visits { previous, last: self.now };
     }
 
     pub(crate) fn configure(&mut self, configuration: Configuration) {

@@ -106,8 +106,11 @@ impl Timers {
         *self.slot(timer) < Instant::NEVER
     }
 
+    /// Disarms the timers of a state. The roll call outlives states.
     pub(crate) fn clear(&mut self) {
+        let roll_call = *self.slot(Timer::RollCall);
         *self = Self::default();
+        self.arm(Timer::RollCall, roll_call);
     }
 
     /// The earliest armed timer. Ties are broken by the order of [`TIMERS`].

@@ -37,14 +37,16 @@ pub struct TokenAck {
 
 /// A call to the other members of a ring, or an answer to it. Either shows that its sender is in the ring.
 ///
-/// Body: the ring's id, the time of the call (8 bytes), and flags (1 byte): 1 for an answer, 2 if its sender waits for the
-/// caller.
+/// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 if its sender waits for the
+/// caller, and the generation (8 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RollCall {
     /// The sender's ring.
     pub ring: RingId,
     /// When the call was sent: nanoseconds of the caller's clock. An answer repeats it.
     pub called_at: u64,
+    /// The caller's generation: see [`Ring::set_generation`](crate::ring::Ring::set_generation).
+    pub generation: u64,
     /// This is an answer.
     pub is_answer: bool,
     /// In an answer: its sender waits for the caller, whose pause was announced.
@@ -79,13 +81,14 @@ impl RollCall {
         out.put_ring(self.ring);
         out.put_u64(self.called_at);
         out.put_u8(u8::from(self.is_answer) | u8::from(self.awaits_caller) << 1);
+        out.put_u64(self.generation);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
         let mut from = Reader::new(FrameKind::RollCall, body);
         let (ring, called_at, flags) = (from.ring()?, from.u64()?, from.u8()?);
         let (is_answer, awaits_caller) = (flags & 1 != 0, flags & 2 != 0);
-        Ok(Self { ring, called_at, is_answer, awaits_caller })
+        Ok(Self { ring, called_at, generation: from.u64()?, is_answer, awaits_caller })
     }
 }
 

@@ -215,8 +215,8 @@ fn notices_and_parts() {
     check(&Frame::HoldCancel(request), &encode(|out| request.encode(out)), &by_hand(5));
     check(&Frame::TokenAck(ack), &encode(|out| ack.encode(out)), &by_hand(7));
     for (is_answer, awaits_caller, flags) in [(false, false, 0), (true, false, 1), (true, true, 3)] {
-        let call = RollCall { ring, called_at: 5, is_answer, awaits_caller };
-        let by_hand = bytes(&[&by_hand(9), &[flags]]);
+        let call = RollCall { ring, called_at: 5, generation: 7, is_answer, awaits_caller };
+        let by_hand = bytes(&[&by_hand(9), &[flags, 0, 0, 0, 0, 0, 0, 0, 7]]);
         check(&Frame::RollCall(call), &encode(|out| call.encode(out)), &by_hand);
     }
     let part = Part { id: 1, index: 2, count: 3, bytes: b"x" };

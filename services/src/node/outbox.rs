@@ -123,6 +123,8 @@ pub(crate) struct Outbox {
     pub(crate) effects: VecDeque<Effect>,
     /// For the ring, in order.
     pub(crate) messages: VecDeque<OrderedMessage>,
+    /// Frames for single nodes, outside the ring.
+    pub(crate) frames: Vec<(NodeId, Bytes)>,
     /// What has happened to the node, in order.
     pub(crate) events: Vec<NodeEvent>,
     /// The node is to leave after the effects and messages above.

@@ -3,10 +3,7 @@
 //! When a member drops out of the ring, its clients may rely on the old view until its lease has expired. No new view
 //! is announced before that. Nodes learn of such leases from each other in the sync.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use protocol::{BootId, Instant, Member, NodeId};
 
@@ -25,8 +22,8 @@ pub(super) struct LeaseHolders {
     members: Vec<(Member, Duration)>,
     /// Members of former configurations, and when their leases expire.
     former: BTreeMap<Member, Instant>,
-    /// Members that have announced their departure. They hold no lease.
-    departed: BTreeSet<Member>,
+    /// The last incarnation of each node that is known to have left or ended. It holds no lease.
+    ended: BTreeMap<NodeId, BootId>,
 }
 
 impl LeaseHolders {
@@ -42,7 +39,7 @@ impl LeaseHolders {
         &mut self,
         now: Instant,
         this: NodeId,
-        lease: &QuorumLease,
+        (lease, promised): (&QuorumLease, &BTreeMap<NodeId, Instant>),
         members: &[Member],
     ) -> Vec<(Member, Duration)> {
         // Until the members have sent their leases, the longest known one is assumed for all.
@@ -51,10 +48,10 @@ impl LeaseHolders {
         let members = members.iter().map(|member| (*member, longest)).collect();
         let mut own = None;
         for (member, length) in std::mem::replace(&mut self.members, members) {
-            let rest = lease.remaining(now, length);
+            let rest = lease.remaining(now, length, promised.get(&member.node).copied());
             if member.node == this {
                 own = lease.is_valid(now).then_some((member, rest));
-            } else if !self.departed.contains(&member) {
+            } else if self.ended.get(&member.node) != Some(&member.boot) {
                 let until = self.former.entry(member).or_insert(now);
                 *until = (*until).max(now + rest);
             }
@@ -87,7 +84,18 @@ impl LeaseHolders {
     /// A member has announced its departure.
     pub(super) fn depart(&mut self, node: NodeId) {
         let member = self.members.iter().find(|(member, _)| member.node == node);
-        self.departed.extend(member.map(|(member, _)| *member));
+        self.ended.extend(member.map(|(member, _)| (member.node, member.boot)));
+    }
+
+    /// The daemon of this incarnation has ended.
+    pub(super) fn end(&mut self, member: Member) {
+        self.ended.insert(member.node, member.boot);
+        self.former.remove(&member);
+    }
+
+    /// No incarnation of these nodes holds a lease.
+    pub(super) fn release(&mut self, is_released: impl Fn(NodeId) -> bool) {
+        self.former.retain(|member, _| !is_released(member.node));
     }
 
     /// The sync is complete: merges what its `members` know of lease holders outside the configuration. `parts`: what they
@@ -115,13 +123,12 @@ impl LeaseHolders {
                 |part: &&SyncPart| part.lease_holders.iter().any(|(listed, _)| listed.node == member.node);
             member.boot != ASSUMED || !is_known && informed.iter().all(is_listed)
         });
-        let departed = &self.departed;
+        let ended = &self.ended;
         self.former.retain(|member, until| {
             // An incarnation that has ended holds no lease.
             let is_here = members.iter().any(|other| other.node == member.node);
-            !is_here && *until > now && !departed.contains(member)
+            !is_here && *until > now && ended.get(&member.node) != Some(&member.boot)
         });
-        self.departed.retain(|member| !members.contains(member));
     }
 
     /// The nodes outside the configuration whose leases may be valid.

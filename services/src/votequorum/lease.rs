@@ -1,19 +1,18 @@
 //! The quorum lease: how long clients may rely on "quorate".
 //!
-//! A node learns later than others that its configuration has ended. So "quorate" is a lease: it is valid for two token
-//! timeouts from the second-to-last visit of the token, and each visit renews it. Clients that ask and clients that
-//! track changes get the same answer. It names a *view*, the configuration for which it was announced:
+//! A node learns later than others that its configuration has ended. So "quorate" is a lease. It counts from the last time at
+//! which this node knows that no other partition can have had quorum: the second-to-last visit of the token ([`Visits`]), or a roll
+//! call that enough members have answered. It ends just before the others may give up the token, so it runs out while they
+//! wait for a silent node, and costs no further time. Clients that ask and clients that track changes get the same answer. It names
+//! a *view*, the configuration for which it was announced:
 //!
 //! - If a change of the membership ends with quorum while the lease is valid, there is no gap: the old view stays
 //!   meanwhile.
-//! - If the new configuration has quorum and lacks members of the old one, the lease for the old view continues, renewed
-//!   by the new ring's token. The new view is announced when the leases of the lost members have certainly expired. So
-//!   two partitions never have quorum in different views (no split brain), and a majority that stays together always has
-//!   quorum in one.
+//! - If the new configuration has quorum, but lost members may still hold leases, the lease for the old view continues, renewed
+//!   by the new ring. The new view is announced when those leases have certainly expired. So two partitions never have quorum in
+//!   different views (no split brain), and a majority that stays together always has quorum in one.
 //! - If the new configuration has no quorum, the lease ends immediately.
-//! - If one of two nodes has to wait for the verdict of a quorum device, the lease lasts longer: see [`device_wait`].
-//!
-//! The lease counts from the second-to-last visit, and the wait for lost members from the last one: see [`Visits`].
+//! - With a quorum device, the lease lasts until the device can have voted: see [`length_for`].
 
 use std::time::Duration;
 
@@ -25,8 +24,7 @@ use votes::Settings;
 pub(crate) struct RingWatch {
     /// A ring is installed, and no other one is being formed.
     pub(crate) operational: bool,
-    /// The visits of the token. While it is at a member whose pause was announced, answers of the others count like visits.
-    /// `None` for a ring of one.
+    /// The visits of the token. `None` for a ring of one.
     pub(crate) visits: Option<Visits>,
 }
 
@@ -37,8 +35,8 @@ enum LeaseDecision {
     Open,
     /// No quorum.
     Inquorate,
-    /// Quorum, to be announced at this time.
-    Delayed(Instant),
+    /// Quorum, to be announced when the leases of lost nodes have expired.
+    Delayed,
     /// Quorum.
     Quorate,
 }
@@ -58,9 +56,9 @@ pub(crate) struct QuorumLease {
     up: bool,
     /// The last visit of the token in the configuration that has ended.
     last_visit: Option<Instant>,
-    token_timeout: Duration,
-    /// See [`device_wait`].
-    device_wait: Duration,
+    /// The installed ring has or had quorum, so answers of its members renew the lease, also after its end.
+    is_backed: bool,
+    length: Duration,
 }
 
 /// The length of a lease, with a margin for clock drift.
@@ -74,23 +72,24 @@ pub(crate) fn without_margin(rest: Duration) -> Duration {
     lease - Duration::from_nanos(u64::from(lease.subsec_nanos() % 1_000_000))
 }
 
-/// The length of a lease. In a stable ring, the second-to-last visit of the token is older only if two rotations in a row
-/// take about a token timeout each.
-pub(crate) fn length_for(token_timeout: Duration) -> Duration {
-    token_timeout * 2
-}
+/// The time that a quorum device needs to vote, once its server knows of both partitions.
+const DEVICE_VOTE: Duration = Duration::from_secs(1);
 
-/// The minimum time that a lease may last after the end of a ring, if there are two nodes and a quorum device. Otherwise
-/// zero.
+/// The length of a lease in a ring that waits for `absence_max` after a visit of its token.
 ///
-/// If one machine loses power, its connection to corosync-qnetd stays open for up to 1.2 times the device's timeout. Only
-/// then does the device vote for the other node. Without this time, that node would lose quorum meanwhile, and pacemaker
-/// would stop all resources. In larger clusters, most losses leave a majority without the device, and a longer lease
-/// would only delay the new view.
-pub(crate) fn device_wait(settings: &Settings) -> Duration {
-    let device = settings.device.filter(|device| device.votes > 0 && settings.lease);
-    let device = device.filter(|_| settings.voter_set.seats().len() == 2);
-    device.map_or(Duration::ZERO, |device| device.timeout * 3 / 2)
+/// Nodes that need the quorum device cannot renew their lease by a roll call, so it has to last until the device has voted. If
+/// one of two machines loses power, its connection to corosync-qnetd stays open for up to 1.2 times the device's timeout. Without
+/// this time, the other node would lose quorum meanwhile, and pacemaker would stop all resources. In larger clusters, most losses
+/// leave a majority without the device, and a longer lease would only delay the new view.
+pub(crate) fn length_for(absence_max: Duration, settings: &Settings) -> Duration {
+    let usual = without_margin(absence_max);
+    match settings.device.filter(|device| device.votes > 0 && settings.lease) {
+        Some(device) if settings.voter_set.seats().len() == 2 => {
+            (usual + DEVICE_VOTE).max(device.timeout * 3 / 2)
+        }
+        Some(_) => usual + DEVICE_VOTE,
+        None => usual,
+    }
 }
 
 /// A message to all clients that track changes.
@@ -100,7 +99,7 @@ pub(crate) struct Notification {
 }
 
 impl QuorumLease {
-    pub(crate) fn new(token_timeout: Duration, device_wait: Duration) -> Self {
+    pub(crate) fn new(length: Duration) -> Self {
         Self {
             decision: LeaseDecision::Open,
             announced: false,
@@ -108,58 +107,56 @@ impl QuorumLease {
             entered: false,
             up: false,
             last_visit: None,
-            token_timeout,
-            device_wait,
+            is_backed: false,
+            length,
         }
     }
 
     /// How long the lease may be valid after the second-to-last visit of the token.
     pub(crate) fn length(&self) -> Duration {
-        self.usual_length().max(self.device_wait)
+        self.length
     }
 
-    /// The same while the ring is installed.
-    fn usual_length(&self) -> Duration {
-        length_for(self.token_timeout)
-    }
-
-    pub(crate) fn token_timeout(&self) -> Duration {
-        self.token_timeout
-    }
-
-    /// Changes the token timeout. Before it becomes longer, the other nodes must know the new value.
-    pub(crate) fn set_token_timeout(&mut self, token_timeout: Duration) {
-        self.token_timeout = token_timeout;
-    }
-
-    /// Changes the wait for the quorum device. The others must know the new length before the next ring.
-    pub(crate) fn set_device_wait(&mut self, device_wait: Duration) {
-        self.device_wait = device_wait;
+    /// Changes the length. Before it becomes longer, the other nodes must know the new value.
+    pub(crate) fn set_length(&mut self, length: Duration) {
+        self.length = length;
     }
 
     /// How much longer the lease of another member may be valid, if it has this length: counted from the last visit of the
-    /// token here, with a margin for clock drift. Zero if this node was in no configuration.
-    pub(crate) fn remaining(&self, now: Instant, length: Duration) -> Duration {
-        let Some(last) = self.last_visit else { return Duration::ZERO };
+    /// token here, or from when this node has `answered` its roll call, with a margin for clock drift.
+    pub(crate) fn remaining(&self, now: Instant, length: Duration, answered: Option<Instant>) -> Duration {
+        let Some(last) = self.last_visit.max(answered) else { return Duration::ZERO };
         with_margin(length).saturating_sub(now.since(last))
     }
 
-    /// Renews the lease, or lets it expire. Returns the notification for clients, if there is one.
-    pub(crate) fn watch(&mut self, now: Instant, ring: RingWatch) -> Option<Notification> {
+    /// Renews the lease, or lets it expire. `confirmed`: the last roll call that enough members have answered. Returns the
+    /// notification for clients, if there is one.
+    pub(crate) fn watch(
+        &mut self,
+        now: Instant,
+        ring: RingWatch,
+        confirmed: Option<Instant>,
+    ) -> Option<Notification> {
         if ring.operational {
             self.up = true;
-            return self.renew(now, ring.visits);
+            return self.renew(
+                now,
+                ring.visits.map(|visits| confirmed.map_or(visits.previous, |at| at.max(visits.previous))),
+            );
         }
         // A ring of one ends only by this node's own decision: its lease was valid until now.
         self.end(ring.visits.unwrap_or(Visits { previous: now, last: now }));
+        if self.announced && self.is_backed {
+            self.expires = self.expires.max(confirmed.map(|at| at + self.length));
+        }
         self.handle_timeout(now)
     }
 
     /// The ring is installed, as far as this node knows; the others may have moved on already. A lease that has expired is
-    /// granted again when the token is back.
-    fn renew(&mut self, now: Instant, visits: Option<Visits>) -> Option<Notification> {
-        if matches!(self.decision, LeaseDecision::Quorate | LeaseDecision::Delayed(_)) {
-            let expires = visits.map(|visits| visits.previous + self.usual_length());
+    /// granted again when the token or the answers are back.
+    fn renew(&mut self, now: Instant, since: Option<Instant>) -> Option<Notification> {
+        if matches!(self.decision, LeaseDecision::Quorate | LeaseDecision::Delayed) {
+            let expires = since.map(|since| since + self.length);
             let stands = expires.is_none_or(|at| now < at);
             if self.announced {
                 self.expires = expires;
@@ -185,73 +182,53 @@ impl QuorumLease {
             self.last_visit = Some(visits.last);
             let was_open = std::mem::replace(&mut self.decision, LeaseDecision::Open) == LeaseDecision::Open;
             if self.announced && !(was_open && self.expires.is_some()) {
-                self.expires = Some(visits.previous + self.length());
+                self.expires = self.expires.max(Some(visits.previous + self.length));
             }
         }
     }
 
     /// A configuration starts: from now on, deliveries belong to it.
     pub(crate) fn begin(&mut self) {
-        self.entered = true;
+        (self.entered, self.is_backed) = (true, false);
     }
 
-    /// There is a verdict on the configuration. Quorum in a configuration that has ended is void. `announced_from`: the
-    /// new view must not be announced before; the old one stays meanwhile. Returns the notification for clients, if
-    /// there is one.
-    pub(crate) fn decide(
-        &mut self,
-        now: Instant,
-        quorate: bool,
-        announced_from: Option<Instant>,
-    ) -> Option<Notification> {
+    /// There is a verdict on the configuration. Quorum in a configuration that has ended is void. `is_delayed`: the new view
+    /// must not be announced yet; the old one stays meanwhile. Returns the notification for clients, if there is one.
+    pub(crate) fn decide(&mut self, now: Instant, quorate: bool, is_delayed: bool) -> Option<Notification> {
         if quorate && !self.entered {
             return None;
         }
-        match announced_from.filter(|from| quorate && now < *from) {
-            Some(from) => {
-                let word = self.handle_timeout(now);
-                self.decision = LeaseDecision::Delayed(from);
-                word
-            }
-            None => Some(self.tell(quorate)),
+        self.is_backed = quorate;
+        if quorate && is_delayed {
+            self.decision = LeaseDecision::Delayed;
+            return self.handle_timeout(now);
         }
+        Some(self.tell(quorate))
     }
 
     /// The verdict is not final: the last announcement stays until its lease expires.
     pub(crate) fn leave_open(&mut self, now: Instant) -> Option<Notification> {
-        self.decision = LeaseDecision::Open;
+        (self.decision, self.is_backed) = (LeaseDecision::Open, false);
         if self.announced {
             let last = self.last_visit.unwrap_or(now);
-            self.expires.get_or_insert(last + self.usual_length());
+            self.expires.get_or_insert(last + self.length);
         }
         self.handle_timeout(now)
     }
 
     /// Handles the timers that have expired.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Option<Notification> {
-        if self.expires.is_some_and(|at| at <= now) {
-            self.expires = None;
-            self.announced = false;
-            return Some(Notification { quorate: false });
-        }
-        if let LeaseDecision::Delayed(from) = self.decision
-            && from <= now
-        {
-            return Some(self.tell(true));
-        }
-        None
+        self.expires.filter(|at| *at <= now).and_then(|_| self.revoke())
     }
 
-    /// Other nodes have announced a later view without this node. So the lease has expired, even if it still seems
-    /// valid by this node's clock.
+    /// Ends the lease.
     pub(crate) fn revoke(&mut self) -> Option<Notification> {
         self.expires = None;
         std::mem::take(&mut self.announced).then_some(Notification { quorate: false })
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let held = if let LeaseDecision::Delayed(from) = self.decision { Some(from) } else { None };
-        [held, self.expires].into_iter().flatten().min()
+        self.expires
     }
 
     fn tell(&mut self, quorate: bool) -> Notification {
@@ -263,7 +240,7 @@ impl QuorumLease {
 
     /// Whether there is quorum in a new view that is not announced yet.
     pub(crate) fn is_delayed(&self) -> bool {
-        matches!(self.decision, LeaseDecision::Delayed(_))
+        self.decision == LeaseDecision::Delayed
     }
 
     /// Whether clients may rely on quorum now.
@@ -291,7 +268,7 @@ mod tests {
     }
 
     fn begun() -> QuorumLease {
-        let mut lease = QuorumLease::new(TOKEN, Duration::ZERO);
+        let mut lease = QuorumLease::new(TOKEN * 2);
         lease.begin();
         lease
     }
@@ -299,9 +276,9 @@ mod tests {
     /// Quorum since 0, and a token that was here at 100 and 200.
     fn quorate() -> QuorumLease {
         let mut lease = begun();
-        assert_eq!(lease.watch(at(0), up(0, 0)), None);
-        assert_eq!(lease.decide(at(0), true, None), Some(Notification { quorate: true }));
-        assert_eq!(lease.watch(at(200), up(100, 200)), None);
+        assert_eq!(lease.watch(at(0), up(0, 0), None), None);
+        assert_eq!(lease.decide(at(0), true, false), Some(Notification { quorate: true }));
+        assert_eq!(lease.watch(at(200), up(100, 200), None), None);
         lease
     }
 
@@ -310,14 +287,14 @@ mod tests {
         // The node was paused for less than the token timeout, and the others continued without it. Then its links were
         // cut before it could learn of that, so its ring counts as installed until the links time out.
         let mut lease = quorate();
-        assert_eq!(lease.watch(at(1_100), up(200, 1_100)), None);
+        assert_eq!(lease.watch(at(1_100), up(200, 1_100), None), None);
         assert_eq!(lease.poll_timeout(), Some(at(2_200)));
         assert!(lease.is_valid(at(2_199)) && !lease.is_valid(at(2_200)));
-        assert_eq!(lease.watch(at(2_200), up(200, 1_100)), Some(Notification { quorate: false }));
-        assert_eq!(lease.watch(at(2_300), up(200, 1_100)), None, "once");
-        let back = lease.watch(at(2_400), up(1_100, 2_390));
+        assert_eq!(lease.watch(at(2_200), up(200, 1_100), None), Some(Notification { quorate: false }));
+        assert_eq!(lease.watch(at(2_300), up(200, 1_100), None), None, "once");
+        let back = lease.watch(at(2_400), up(1_100, 2_390), None);
         assert_eq!(back, Some(Notification { quorate: true }), "it was only slow");
-        assert_eq!(lease.watch(at(2_500), up(2_390, 2_500)), None);
+        assert_eq!(lease.watch(at(2_500), up(2_390, 2_500), None), None);
     }
 
     #[test]
@@ -325,7 +302,7 @@ mod tests {
         let mut lease = quorate();
         for rotation in 1..20 {
             let last = 200 + rotation * 999;
-            assert_eq!(lease.watch(at(last), up(last - 999, last)), None);
+            assert_eq!(lease.watch(at(last), up(last - 999, last), None), None);
             assert!(lease.is_valid(at(last + 998)));
         }
     }
@@ -333,24 +310,24 @@ mod tests {
     #[test]
     fn the_word_stays_while_a_quorum_device_may_still_vote() {
         let mut lease = quorate();
-        lease.set_device_wait(TOKEN * 15);
+        lease.set_length(TOKEN * 15);
         for round in 0..2 {
             // A second ring that breaks without a verdict changes nothing.
-            assert_eq!(lease.watch(at(300 + round), down(100, 200)), None);
+            assert_eq!(lease.watch(at(300 + round), down(100, 200), None), None);
             lease.begin();
             assert_eq!(lease.leave_open(at(1_200 + round)), None);
         }
         assert_eq!(lease.poll_timeout(), Some(at(15_100)));
         assert!(lease.is_valid(at(15_099)));
         let mut other = lease.clone();
-        assert_eq!(other.decide(at(9_000), false, None), Some(Notification { quorate: false }));
+        assert_eq!(other.decide(at(9_000), false, false), Some(Notification { quorate: false }));
         assert_eq!(lease.handle_timeout(at(15_100)), Some(Notification { quorate: false }));
     }
 
     #[test]
     fn the_end_of_a_ring_ends_the_word_with_the_lease() {
         let mut lease = quorate();
-        assert_eq!(lease.watch(at(300), down(100, 200)), None);
+        assert_eq!(lease.watch(at(300), down(100, 200), None), None);
         assert!(lease.is_valid(at(2_099)));
         assert_eq!(lease.poll_timeout(), Some(at(2_100)));
         assert_eq!(lease.handle_timeout(at(2_100)), Some(Notification { quorate: false }));
@@ -360,20 +337,24 @@ mod tests {
     #[test]
     fn a_majority_that_stays_together_keeps_its_word_until_the_new_view_is_announced() {
         let mut lease = quorate();
-        assert_eq!(lease.watch(at(300), down(100, 200)), None);
+        assert_eq!(lease.watch(at(300), down(100, 200), None), None);
         assert_eq!(
-            lease.remaining(at(300), lease.length()),
+            lease.remaining(at(300), lease.length(), None),
             Duration::from_micros(1_931_250),
             "two token timeouts and a 64th, from the last visit on"
         );
         lease.begin();
-        assert_eq!(lease.watch(at(400), up(400, 400)), None);
-        assert_eq!(lease.decide(at(400), true, Some(at(2_232))), None);
+        assert_eq!(lease.watch(at(400), up(400, 400), None), None);
+        assert_eq!(lease.decide(at(400), true, true), None);
         for now in (500..2_200).step_by(100) {
-            assert_eq!(lease.watch(at(now), up(now - 100, now)), None);
+            assert_eq!(lease.watch(at(now), up(now - 100, now), None), None);
             assert!(lease.is_valid(at(now)), "the lease for the old view is renewed by the new ring");
         }
-        assert_eq!(lease.handle_timeout(at(2_232)), Some(Notification { quorate: true }), "for the new view");
+        assert_eq!(
+            lease.decide(at(2_232), true, false),
+            Some(Notification { quorate: true }),
+            "for the new view"
+        );
         assert!(lease.is_valid(at(2_232)));
     }
 
@@ -381,12 +362,12 @@ mod tests {
     fn a_word_for_the_old_view_ends_with_the_lease_of_the_new_ring() {
         // The members of the ring without this node wait only until this time.
         let mut lease = quorate();
-        lease.watch(at(300), down(100, 200));
+        lease.watch(at(300), down(100, 200), None);
         lease.begin();
-        lease.watch(at(400), up(400, 400));
-        lease.decide(at(400), true, Some(at(2_232)));
-        assert_eq!(lease.watch(at(600), up(500, 600)), None);
-        assert_eq!(lease.watch(at(700), down(500, 600)), None);
+        lease.watch(at(400), up(400, 400), None);
+        lease.decide(at(400), true, true);
+        assert_eq!(lease.watch(at(600), up(500, 600), None), None);
+        assert_eq!(lease.watch(at(700), down(500, 600), None), None);
         assert_eq!(lease.handle_timeout(at(2_499)), None);
         assert_eq!(lease.handle_timeout(at(2_500)), Some(Notification { quorate: false }));
     }
@@ -394,11 +375,11 @@ mod tests {
     #[test]
     fn a_node_without_a_word_gets_none_before_the_new_view_is_announced() {
         let mut lease = begun();
-        assert_eq!(lease.watch(at(400), up(400, 400)), None);
-        assert_eq!(lease.decide(at(400), true, Some(at(2_000))), None);
-        assert_eq!(lease.watch(at(1_000), up(900, 1_000)), None);
+        assert_eq!(lease.watch(at(400), up(400, 400), None), None);
+        assert_eq!(lease.decide(at(400), true, true), None);
+        assert_eq!(lease.watch(at(1_000), up(900, 1_000), None), None);
         assert!(!lease.is_valid(at(1_000)));
-        assert_eq!(lease.handle_timeout(at(2_000)), Some(Notification { quorate: true }));
+        assert_eq!(lease.decide(at(2_000), true, false), Some(Notification { quorate: true }));
     }
 
     #[test]
@@ -406,27 +387,45 @@ mod tests {
         let mut lease = quorate();
         // The node was paused for a minute, and its ring has not detected that yet.
         assert!(!lease.is_valid(at(60_000)));
-        assert_eq!(lease.watch(at(60_000), down(100, 200)), Some(Notification { quorate: false }));
+        assert_eq!(lease.watch(at(60_000), down(100, 200), None), Some(Notification { quorate: false }));
+    }
+
+    #[test]
+    fn answers_to_a_roll_call_renew_the_lease_until_the_next_ring_begins() {
+        let mut lease = quorate();
+        assert_eq!(lease.watch(at(1_000), up(100, 200), Some(at(900))), None);
+        assert_eq!(lease.poll_timeout(), Some(at(2_900)));
+        assert_eq!(lease.watch(at(2_000), down(100, 200), Some(at(1_900))), None);
+        assert_eq!(lease.poll_timeout(), Some(at(3_900)));
+        assert_eq!(
+            lease.remaining(at(2_000), TOKEN, Some(at(2_000))),
+            with_margin(TOKEN),
+            "this node has answered, too"
+        );
+        lease.begin();
+        lease.watch(at(2_100), up(2_050, 2_100), None);
+        assert_eq!(lease.watch(at(3_000), down(2_050, 2_100), Some(at(2_900))), None);
+        assert_eq!(lease.poll_timeout(), Some(at(3_900)), "that ring had no verdict");
     }
 
     #[test]
     fn a_ring_of_one_needs_no_token() {
         let mut lease = begun();
         let alone = RingWatch { operational: true, visits: None };
-        assert_eq!(lease.watch(at(0), alone), None);
-        assert_eq!(lease.decide(at(0), true, None), Some(Notification { quorate: true }));
+        assert_eq!(lease.watch(at(0), alone, None), None);
+        assert_eq!(lease.decide(at(0), true, false), Some(Notification { quorate: true }));
         assert!(lease.is_valid(at(1_000_000)));
     }
 
     #[test]
     fn a_verdict_that_stays_open_ends_the_word_with_the_lease() {
         let mut lease = quorate();
-        assert_eq!(lease.watch(at(300), down(100, 200)), None);
+        assert_eq!(lease.watch(at(300), down(100, 200), None), None);
         lease.begin();
-        assert_eq!(lease.watch(at(400), up(400, 400)), None);
+        assert_eq!(lease.watch(at(400), up(400, 400), None), None);
         assert_eq!(lease.leave_open(at(400)), None);
         assert_eq!(lease.handle_timeout(at(2_100)), Some(Notification { quorate: false }));
-        assert_eq!(lease.decide(at(2_300), true, None), Some(Notification { quorate: true }));
+        assert_eq!(lease.decide(at(2_300), true, false), Some(Notification { quorate: true }));
     }
 
     #[test]
@@ -435,31 +434,31 @@ mod tests {
         // ring from another member. One of them was the vote that made the old ring quorate. The node counted as quorate
         // in the new ring until its sync.
         let mut lease = begun();
-        assert_eq!(lease.watch(at(200), up(100, 200)), None);
-        assert_eq!(lease.watch(at(300), down(100, 200)), None);
-        assert_eq!(lease.decide(at(400), true, None), None, "as if the old ring were still there");
+        assert_eq!(lease.watch(at(200), up(100, 200), None), None);
+        assert_eq!(lease.watch(at(300), down(100, 200), None), None);
+        assert_eq!(lease.decide(at(400), true, false), None, "as if the old ring were still there");
         lease.interrupt(at(400));
         lease.begin();
-        assert_eq!(lease.watch(at(400), up(400, 400)), None);
+        assert_eq!(lease.watch(at(400), up(400, 400), None), None);
         assert!(!lease.is_valid(at(400)), "the new one has not been judged");
-        assert_eq!(lease.decide(at(450), true, None), Some(Notification { quorate: true }));
+        assert_eq!(lease.decide(at(450), true, false), Some(Notification { quorate: true }));
         assert!(lease.is_valid(at(450)));
     }
 
     #[test]
     fn a_ring_that_came_and_went_between_two_looks_was_there() {
         let mut lease = quorate();
-        assert_eq!(lease.watch(at(300), down(100, 200)), None);
+        assert_eq!(lease.watch(at(300), down(100, 200), None), None);
         lease.begin();
         lease.interrupt(at(900));
         assert_eq!(
-            lease.remaining(at(900), TOKEN),
+            lease.remaining(at(900), TOKEN, None),
             with_margin(TOKEN),
             "its members may hold leases from here on"
         );
         lease.begin();
-        assert_eq!(lease.watch(at(1_000), down(950, 980)), None);
-        assert_eq!(lease.remaining(at(980), TOKEN), with_margin(TOKEN));
+        assert_eq!(lease.watch(at(1_000), down(950, 980), None), None);
+        assert_eq!(lease.remaining(at(980), TOKEN, None), with_margin(TOKEN));
     }
 
     #[test]
@@ -474,8 +473,8 @@ mod tests {
     #[test]
     fn losing_quorum_is_told_at_once() {
         let mut lease = quorate();
-        assert_eq!(lease.watch(at(300), down(100, 200)), None);
-        assert_eq!(lease.decide(at(400), false, None), Some(Notification { quorate: false }));
+        assert_eq!(lease.watch(at(300), down(100, 200), None), None);
+        assert_eq!(lease.decide(at(400), false, false), Some(Notification { quorate: false }));
         assert_eq!(lease.poll_timeout(), None);
     }
 }

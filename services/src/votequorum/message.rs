@@ -18,7 +18,6 @@
 //! - the length of the sender's lease in milliseconds (4),
 //! - the lease holders: a count (2), and for each the node (4), the incarnation (8) and its remaining lease time in
 //!   milliseconds (4),
-//! - the view in which the sender's clients have quorum (seq 8, rep 4, nonce 4; all zero if there is none),
 //! - the name of the sender's device: a count (1) and bytes.
 //!
 //! A change consists of the topic (1), the kind (1), the ring that it is for (seq 8, rep 4, nonce 4), and fields that
@@ -46,8 +45,6 @@ pub(crate) struct SyncPart {
     /// Lost members that may still hold a lease, and the remaining time of each lease. If the sender's own lease is valid,
     /// the sender is listed, too.
     pub(crate) lease_holders: Vec<(Member, Duration)>,
-    /// The view in which its clients have quorum.
-    pub(crate) view: Option<RingId>,
     /// The name of its device.
     pub(crate) device: Option<DeviceName>,
 }
@@ -59,6 +56,8 @@ pub(crate) enum VoteMessage {
     Change(Change),
     /// The sender's device wants to be registered under this name.
     Register(DeviceName),
+    /// The sender knows that no lost node holds a lease any more.
+    LeasesOver,
 }
 
 /// Maximum number of lease holders in a part. No cluster has that many members.
@@ -109,6 +108,7 @@ mod kind {
     pub(super) const REGISTER: u8 = 8;
     pub(super) const STORED: u8 = 9;
     pub(super) const FORCE: u8 = 10;
+    pub(super) const LEASES_OVER: u8 = 11;
 }
 
 impl SyncPart {
@@ -123,9 +123,6 @@ impl SyncPart {
             out.put_u64(member.boot.0);
             out.put_u32(milliseconds(*longer));
         }
-        out.put_u64(self.view.map_or(0, |view| view.seq.0));
-        out.put_u32(self.view.map_or(0, |view| view.rep.get()));
-        out.put_u32(self.view.map_or(0, |view| view.nonce));
         put_name(&mut out, self.device.as_ref());
         out.freeze()
     }
@@ -142,10 +139,8 @@ impl SyncPart {
         let lease = Duration::from_millis(rest.try_get_u32()?.into());
         let count = rest.try_get_u16()?;
         let lease_holders = (0..count).map(|_| get_lease_holder(&mut rest)).collect::<Result<_, _>>()?;
-        let (seq, rep, nonce) = (RingSeq(rest.try_get_u64()?), rest.try_get_u32()?, rest.try_get_u32()?);
-        let view = NodeId::new(rep).map(|rep| RingId { seq, rep, nonce });
         let device = get_name(&mut rest)?;
-        Ok(Self { vote_report, lease, lease_holders, view, device })
+        Ok(Self { vote_report, lease, lease_holders, device })
     }
 }
 
@@ -172,6 +167,7 @@ impl VoteMessage {
             }
             Self::Change(Change::Stored(voter_set)) => put_voter_set(&mut out, voter_set),
             Self::Change(Change::CancelWaitForAll | Change::Leaving | Change::Shrink | Change::Force) => {}
+            Self::LeasesOver => {}
             Self::Register(name) => put_name(&mut out, Some(name)),
         }
         out.freeze()
@@ -188,6 +184,7 @@ impl VoteMessage {
             Self::Change(Change::CancelWaitForAll) => kind::CANCEL_WAIT_FOR_ALL,
             Self::Change(Change::Leaving) => kind::LEAVING,
             Self::Change(Change::Stored(_)) => kind::STORED,
+            Self::LeasesOver => kind::LEASES_OVER,
             Self::Register(_) => kind::REGISTER,
         }
     }
@@ -208,6 +205,7 @@ impl VoteMessage {
             kind::CANCEL_WAIT_FOR_ALL => Change::CancelWaitForAll,
             kind::LEAVING => Change::Leaving,
             kind::STORED => Change::Stored(get_voter_set(&mut rest)?),
+            kind::LEASES_OVER => return Ok((RingId { seq, rep, nonce }, Self::LeasesOver)),
             kind::REGISTER => {
                 let name = get_name(&mut rest)?;
                 let name = name.ok_or(MessageError::Value { field: "device name", value: 0 })?;
@@ -383,7 +381,6 @@ mod tests {
                 Member { node: NodeId::new(3).expect("not zero"), boot: BootId(77) },
                 Duration::from_millis(1_250),
             )],
-            view: Some(ring()),
             device: DeviceName::new(b"Qdevice"),
         }
     }
@@ -405,7 +402,11 @@ mod tests {
             Change::Stored(voter_set(8)),
         ];
         let name = DeviceName::new(b"Qdevice").expect("a name");
-        changes.map(VoteMessage::Change).into_iter().chain([VoteMessage::Register(name)]).collect()
+        changes
+            .map(VoteMessage::Change)
+            .into_iter()
+            .chain([VoteMessage::Register(name), VoteMessage::LeasesOver])
+            .collect()
     }
 
     #[test]

@@ -33,6 +33,11 @@ use crate::{
 
 const TOKEN: Duration = Duration::from_millis(1_000);
 
+/// The times of a ring whose leases last for twice this many seconds.
+fn patience(factor: u32) -> (Duration, Duration) {
+    (TOKEN * factor, lease::with_margin(TOKEN * 2 * factor))
+}
+
 struct Cluster {
     options: Options,
     nodes: BTreeMap<u32, Host>,
@@ -113,7 +118,7 @@ impl Cluster {
             settings,
             Member { node: id, boot: BootId(self.boots) },
             ClusterId::default(),
-            TOKEN,
+            patience(1),
         );
         let host = Host {
             services: Services::new(id, self.boots, cfg, Cmap::default(), Some(votes)),
@@ -155,10 +160,10 @@ impl Cluster {
             if let Some(old_ring) = old[number] {
                 let along = members.iter().filter(|m| old[&m.node.get()] == old[number]).copied().collect();
                 let end = RingConfiguration::Transitional { old: old_ring, new: ring, members: along };
-                host.services.handle_configuration(now, end, &mut host.out);
+                host.services.handle_configuration(now, end, &BTreeMap::new(), &mut host.out);
             }
             let begin = RingConfiguration::Regular { ring, members: members.clone() };
-            host.services.handle_configuration(now, begin, &mut host.out);
+            host.services.handle_configuration(now, begin, &BTreeMap::new(), &mut host.out);
             host.ring = Some(ring);
             host.up = true;
             host.alone = members.len() == 1;
@@ -266,7 +271,7 @@ impl Cluster {
         let now = self.now;
         let host = self.host(client.0);
         let ring = host.watch(now);
-        host.services.watch(now, ring, &mut host.out);
+        host.services.watch(now, ring, std::iter::empty(), &mut host.out);
         host.services.handle_request(now, client.1, request, &mut host.out);
         host.collect();
         std::mem::take(&mut host.program(client).answers)
@@ -329,7 +334,7 @@ impl Host {
 
     fn turn(&mut self, now: Instant) {
         let ring = self.watch(now);
-        self.services.watch(now, ring, &mut self.out);
+        self.services.watch(now, ring, std::iter::empty(), &mut self.out);
         self.collect();
     }
 

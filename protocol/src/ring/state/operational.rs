@@ -2,16 +2,14 @@
 
 mod hold_cancel;
 mod merge_detection;
-mod roll_call;
 
 use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::{merge_detection::Merge, roll_call::RollCall};
+use self::merge_detection::Merge;
 use crate::{
     identity::{Member, NodeId},
-    links::{Destination, Routing},
     ring::{
         cause::{GatherCause, Step},
         common::{Common, FRAME_BYTES_USUAL, Visits},
@@ -34,7 +32,7 @@ use crate::{
         trace::TraceEvent,
     },
     time::Instant,
-    wire::{self, FrameKind, Join, MergeDetect, Regular, Seq, Token},
+    wire::{FrameKind, Join, MergeDetect, Regular, Seq, Token},
 };
 
 /// An installed ring (Amir et al. 1995, section 3).
@@ -92,8 +90,6 @@ pub(crate) struct Operational {
     repair_requested_at: Instant,
     /// The token, while it is held here.
     held: Option<Token>,
-    /// A member's pause was announced.
-    roll_call: Option<RollCall>,
 }
 
 impl Operational {
@@ -102,8 +98,6 @@ impl Operational {
         common.measure_paths();
         let now = common.now;
         common.visits = Visits { previous: now, last: now };
-        common.presence = common.visits;
-        common.is_waiting = false;
         let installed = &common.installed;
         let last = match installed.queue.get(installed.high_seen) {
             Some(slot) => (slot.head.seq, slot.head.sender),
@@ -146,7 +140,6 @@ impl Operational {
             has_asked_all: false,
             repair_requested_at: Instant::ZERO,
             held: None,
-            roll_call: None,
         }
     }
 
@@ -154,9 +147,6 @@ impl Operational {
     pub(crate) fn visit(&mut self, common: &mut Common, mut token: Token) {
         common.timers.arm(Timer::TokenLoss, common.now + common.absence_max());
         common.timers.disarm(Timer::TokenHold);
-        if self.roll_call.as_ref().is_some_and(|roll_call| roll_call.ends_with_visit(common)) {
-            self.end_roll_call(common);
-        }
         // Requests left over from recovery: all members have these frames, so no visit would remove the requests.
         token.rtr.retain(|range| range.ring == token.ring);
         let installed = &mut common.installed;
@@ -447,19 +437,11 @@ impl Operational {
         self.settle(common);
     }
 
-    /// The next roll call is due, or the wait has ended.
-    fn call_again(&mut self, common: &mut Common) {
-        if self.roll_call.as_ref().is_some_and(|roll_call| !roll_call.call(common)) {
-            self.end_roll_call(common);
-        }
-    }
-
     pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::TokenLost),
             Timer::MergeDetect => return self.merge.on_timeout(common),
             Timer::TokenRetransmit => self.retransmitter.resend(common),
-            Timer::RollCall => self.call_again(common),
             Timer::TokenHold if self.held.is_some() => self.end_hold(common),
             // The token did not arrive after the hold-cancel.
             Timer::TokenHold if common.packer.has_sendable() && rules::may_request_token(self.cancels) => {
@@ -543,46 +525,6 @@ impl Operational {
     /// A peer is down, or its incarnation has ended. If it is a member, the ring ends with `step`.
     pub(crate) fn on_peer_gone(&mut self, common: &mut Common, peer: Member, step: Step) -> Step {
         if common.installed.has_member(peer) { step } else { self.merge.on_peer(common) }
-    }
-
-    /// The member whose pause was announced, and until when the others wait for it. It may be this node.
-    pub(crate) fn awaited(&self) -> Option<(NodeId, Instant)> {
-        self.roll_call.as_ref().map(RollCall::awaited)
-    }
-
-    /// A member will be paused, and the others wait for it until then. A time in the past ends the wait.
-    pub(crate) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
-        if until > common.now {
-            self.roll_call = Some(RollCall::new(common, node, until));
-        } else if self.awaited().is_some_and(|(awaited, _)| awaited == node) {
-            self.end_roll_call(common);
-        }
-    }
-
-    fn end_roll_call(&mut self, common: &mut Common) {
-        self.roll_call = None;
-        common.is_waiting = false;
-        common.timers.disarm(Timer::RollCall);
-    }
-
-    /// Handles a roll call from another member, or an answer to this node's call.
-    pub(crate) fn on_roll_call(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
-        if call.ring != common.installed.ring || !common.installed.has_member(from) {
-            return;
-        }
-        if call.is_answer {
-            let roll_call = self.roll_call.as_mut();
-            if roll_call.is_some_and(|roll_call| !roll_call.on_answer(common, from.node, call)) {
-                self.end_roll_call(common);
-            }
-            return;
-        }
-        // The caller's quorum lease will rely on this node's presence at this time.
-        common.presence.last = common.now;
-        let awaits_caller = self.awaited().is_some_and(|(awaited, _)| awaited == from.node);
-        let answer = wire::RollCall { is_answer: true, awaits_caller, ..call };
-        let frame = common.build(|out| answer.encode(out));
-        common.send_over(Routing::Redundant, Destination::Node(from.node), frame);
     }
 
     /// How long the token may have been held since its last visit, or may still be held.

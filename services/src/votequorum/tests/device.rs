@@ -124,7 +124,7 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
     let ring = cluster.ring(1);
     assert_eq!(cluster.ask(first, poll(true, ring)), CsError::Ok);
     assert!(cluster.quorate(1) && cluster.told(votes).is_empty(), "node 2 may still hold its lease");
-    assert!(cluster.nodes[&1].services.synchronised());
+    assert!(!cluster.nodes[&1].services.synchronised());
     for _ in 0..2 {
         assert!(
             cluster.quorate(1) && cluster.told(votes).is_empty(),
@@ -133,6 +133,7 @@ fn a_new_configuration_waits_for_its_device_and_the_old_view_goes_on_meanwhile()
         cluster.pass(milliseconds(7_400));
         assert_eq!(cluster.ask(first, poll(true, ring)), CsError::Ok);
     }
+    assert!(cluster.nodes[&1].services.synchronised());
     assert_eq!(cluster.told(votes), ["3 1 1M 2D 0M 9"]);
     assert_eq!(cluster.told(quorum), ["7 1.8 [1] [] [2]", "6 1 1.8 [1]"]);
 

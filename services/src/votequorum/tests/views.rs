@@ -16,8 +16,8 @@ fn a_majority_that_loses_a_node_has_quorum_throughout_and_a_new_view_when_the_lo
     assert!([1, 2, 3].into_iter().all(|node| cluster.quorate(node)), "all hold their leases");
     cluster.form(&[1, 2]);
     cluster.settle();
-    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]"]);
-    assert_eq!(cluster.told(votes), ["5 1.8 [1, 2] 9"]);
+    assert!(cluster.told(quorum).is_empty() && cluster.told(votes).is_empty());
+    assert!(!cluster.nodes[&1].services.synchronised(), "process groups have the old view, too");
     assert!(cluster.quorate(1) && cluster.quorate(2));
     assert_eq!(cluster.host(1).services.quorate_in(at(100)), old, "programs of node 3 still have this view");
 
@@ -27,8 +27,9 @@ fn a_majority_that_loses_a_node_has_quorum_throughout_and_a_new_view_when_the_lo
     assert_eq!(cluster.told(lost), ["6 0 1.4 [1, 2, 3]"], "its lease is over, two token timeouts");
     assert!(cluster.told(quorum).is_empty() && cluster.quorate(1) && cluster.quorate(2));
     cluster.pass(milliseconds(40));
-    assert_eq!(cluster.told(quorum), ["6 1 1.8 [1, 2]"]);
-    assert_eq!(cluster.told(votes), ["3 1 1M 2M 3D 9"]);
+    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);
+    assert_eq!(cluster.told(votes), ["5 1.8 [1, 2] 9", "3 1 1M 2M 3D 9"]);
+    assert!(cluster.nodes[&1].services.synchronised());
     assert!(cluster.quorate(1) && cluster.quorate(2) && !cluster.quorate(3));
     assert_eq!(cluster.host(1).services.quorate_in(at(2_040)), cluster.nodes[&1].ring);
 }
@@ -42,9 +43,91 @@ fn a_client_that_begins_to_listen_before_the_new_view_is_announced_hears_what_th
     let flags = TrackFlags::CHANGES;
     cluster.ask_any(quorum, AnyRequest::Quorum(quorum::Request::ModelGetType { model: 1 }));
     cluster.ask_any(quorum, AnyRequest::Quorum(quorum::Request::TrackStart { flags }));
-    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] []", "6 1 1.4 [1, 2, 3]"]);
+    assert_eq!(cluster.told(quorum), ["7 1.4 [1, 2, 3] [] []", "6 1 1.4 [1, 2, 3]"]);
     cluster.pass(milliseconds(2_100));
-    assert_eq!(cluster.told(quorum), ["6 1 1.8 [1, 2]"]);
+    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);
+}
+
+#[test]
+fn a_node_that_is_back_before_its_lease_has_expired_leaves_and_joins_in_one_view() {
+    // dlm_controld learns of a restart only in this way, or by a quorum view without the node.
+    let mut cluster = Cluster::of(options(3));
+    let (_, quorum) = cluster.listen(1);
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    cluster.restart(3);
+    cluster.form(&[1, 2, 3]);
+    cluster.settle();
+    assert_eq!(cluster.told(quorum), ["7 1.c [1, 2, 3] [3] [3]", "6 1 1.c [1, 2, 3]"]);
+}
+
+#[test]
+fn a_node_that_was_cut_off_hears_so_before_the_merged_view() {
+    let mut cluster = Cluster::of(options(3));
+    let (_, quorum) = cluster.listen(3);
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    cluster.form(&[1, 2, 3]);
+    cluster.settle();
+    assert_eq!(
+        cluster.told(quorum),
+        ["6 0 1.4 [1, 2, 3]", "7 1.c [1, 2, 3] [1, 2] [1, 2]", "6 1 1.c [1, 2, 3]"]
+    );
+}
+
+#[test]
+fn the_first_view_is_named_without_quorum_while_leases_may_run() {
+    let mut cluster = Cluster::apart(options(3));
+    let (_, quorum) = cluster.listen(1);
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    assert_eq!(cluster.told(quorum), ["7 1.4 [1, 2] [1, 2] []", "6 0 1.4 [1, 2]"]);
+    cluster.pass(milliseconds(2_100));
+    assert_eq!(cluster.told(quorum), ["6 1 1.4 [1, 2]"]);
+}
+
+#[test]
+fn the_end_of_a_daemon_ends_its_lease() {
+    let mut cluster = Cluster::of(options(3));
+    let (_, quorum) = cluster.listen(1);
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    let (now, lost) = (cluster.now, cluster.nodes[&3].member);
+    let host = cluster.host(2);
+    host.services.handle_ended(now, Member { boot: BootId(99), ..lost }, &mut host.out);
+    host.turn(now);
+    cluster.settle();
+    assert!(cluster.told(quorum).is_empty(), "another incarnation");
+    let host = cluster.host(2);
+    host.services.handle_ended(now, lost, &mut host.out);
+    host.turn(now);
+    cluster.settle();
+    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);
+}
+
+#[test]
+fn a_lost_node_is_believed_that_it_has_no_lease_only_from_a_ring_of_its_own() {
+    let mut cluster = Cluster::of(options(3));
+    let (_, quorum) = cluster.listen(1);
+    cluster.form(&[1, 2]);
+    cluster.settle();
+    let (now, [asker, lost]) = (cluster.now, [1, 3].map(|node| cluster.nodes[&node].member.node));
+    let (_, question) = cluster.host(1).out.frames.pop().expect("node 3 is asked");
+    let tell = |cluster: &mut Cluster, node, from, frame: &[u8]| {
+        let host = cluster.host(node);
+        host.services.handle_inquiry(now, from, frame, &mut host.out);
+        host.turn(now);
+        cluster.settle();
+        cluster.host(node).out.frames.pop().map(|(_, frame)| frame)
+    };
+    assert_eq!(tell(&mut cluster, 3, asker, &question), None, "it still has quorum");
+    tell(&mut cluster, 1, lost, &inquiry::answer(&question, &[2, 3]));
+    assert!(cluster.told(quorum).is_empty(), "node 2 may have renewed its lease");
+    cluster.form(&[3]);
+    cluster.settle();
+    let answer = tell(&mut cluster, 3, asker, &question).expect("it has none");
+    tell(&mut cluster, 1, lost, &answer);
+    assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);
 }
 
 #[test]
@@ -157,7 +240,7 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
     // Node 3 is absent, so the others need the poor link between them. Their ring waits four times as long for its token.
     let mut cluster = Cluster::of(options(3));
     cluster.lose(&[3]);
-    [1, 2].into_iter().for_each(|node| cluster.host(node).services.set_token_timeout(TOKEN * 4));
+    [1, 2].into_iter().for_each(|node| cluster.host(node).services.set_patience(patience(4)));
     cluster.form(&[1, 2]);
     cluster.settle();
     cluster.pass(milliseconds(2_100));
@@ -184,7 +267,7 @@ fn a_node_that_restarts_waits_for_the_leases_of_a_ring_that_needed_a_poor_link()
 #[test]
 fn the_length_of_a_lease_is_stored_before_any_member_has_quorum() {
     let mut cluster = Cluster::of(options(3));
-    cluster.host(1).services.set_token_timeout(TOKEN * 4);
+    cluster.host(1).services.set_patience(patience(4));
     cluster.form(&[1, 2]);
     let written = cluster.host(1).disk.writing.as_ref().map(|(_, votes)| votes.lease);
     assert_eq!(written, Some(TOKEN * 8), "nothing of the sync is ordered yet");

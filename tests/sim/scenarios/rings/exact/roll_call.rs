@@ -31,8 +31,13 @@ fn rings(net: &Net, node: u32) -> usize {
     net.seen(node).iter().filter(|seen| matches!(seen, Seen::Regular(_))).count()
 }
 
-fn presence(net: &Net, node: u32) -> Visits {
-    net.ring(node).presence().expect("a ring of three")
+/// When `node` last knew that `other` was in the ring, and when `other` last vouched for it.
+fn presence(net: &Net, node: u32, other: u32) -> Visits {
+    let visits = |node| net.ring(node).visits().expect("a ring of three");
+    let answer = net.ring(node).answers().find(|(peer, _)| peer.get() == other).map(|(_, at)| at);
+    let promise = net.ring(other).promised().get(&net.member(node).node).copied();
+    let later = |visit: Instant, call: Option<Instant>| call.map_or(visit, |call| call.max(visit));
+    Visits { previous: later(visits(node).previous, answer), last: later(visits(other).last, promise) }
 }
 
 #[test]
@@ -44,9 +49,9 @@ fn a_ring_waits_for_a_member_whose_pause_was_announced() {
         net.say(others[0], "meanwhile");
         for _ in 0..250 {
             net.run_for(ms(100));
-            let [one, other] = [others[0], others[1]].map(|other| presence(&net, other));
+            let [one, other] = [presence(&net, others[0], others[1]), presence(&net, others[1], others[0])];
             // The quorum lease counts from the first time, and the wait for it from the second one at another member.
-            assert!(one.previous <= other.last && other.previous <= one.last, "{one:?} {other:?}");
+            assert!(one.previous <= one.last && other.previous <= other.last, "{one:?} {other:?}");
             if lose.is_none() {
                 assert!(net.now().since(one.previous.min(other.previous)) < ms(300), "the lease is renewed");
             }

@@ -1,0 +1,184 @@
+//! The roll call: while the token is overdue, the members show each other that they are still in the ring.
+//!
+//! ```text
+//!   1                        2                   3, silent, has the token
+//!   | call, at 7.0 --------> | ----------------> |
+//!   | <-------- answer, 7.0  |
+//!   2 was in the ring at 7.0 or later, and has promised 1 to respect a quorum lease from then on
+//! ```
+//!
+//! So a majority keeps its quorum lease while it waits for a silent member, and the lease of that member runs out meanwhile.
+//! The calls continue while the next ring is formed.
+//!
+//! If the pause of a member was announced, the answers also postpone the loss of the token, but only while all other members
+//! answer. No other member can replace the token: the paused one may have sequenced frames with it. If none of the others answers
+//! the awaited member after its pause, it waits like them: after a live migration, the network may be late.
+
+use std::collections::BTreeMap;
+
+use super::{common::Common, timers::Timer};
+use crate::{
+    identity::{Member, NodeId},
+    links::{Destination, Routing},
+    time::Instant,
+    wire,
+};
+
+/// A member is called when its last answer is older than the token timeout divided by this. The first call comes when the token
+/// is as much overdue.
+const CALLS: u32 = 8;
+
+/// Number of checks per token timeout, so that a lost call or answer is soon repeated.
+const LOOKS: u32 = 16;
+
+/// A member counts as away when its last answer is older than the token timeout divided by this.
+const AWAY_DIVISOR: u32 = 2;
+
+/// What one member of the ring knows.
+#[derive(Debug, Default)]
+pub(super) struct RollCall {
+    /// The other members of the installed ring.
+    others: Vec<Other>,
+    /// When this node last answered each node, in any ring.
+    promised: BTreeMap<NodeId, Instant>,
+    /// See [`Ring::set_generation`](super::Ring::set_generation).
+    pub(super) generation: u64,
+    /// The member whose pause was announced, and when the wait for it ends. It may be this node.
+    awaited: Option<(NodeId, Instant)>,
+}
+
+/// One of the other members.
+#[derive(Debug)]
+struct Other {
+    node: NodeId,
+    /// The time of the last call that it has answered.
+    answered: Instant,
+    /// The time of the last call to which it has answered that it waits for this node.
+    waited: Option<Instant>,
+}
+
+impl RollCall {
+    /// A ring was installed.
+    pub(super) fn begin(&mut self, common: &mut Common) {
+        let others = common.installed.members.iter().filter(|member| **member != common.me);
+        self.others =
+            others.map(|member| Other { node: member.node, answered: Instant::ZERO, waited: None }).collect();
+        self.end_wait(common);
+        self.on_visit(common);
+    }
+
+    /// The token has arrived, and its visit is not recorded yet.
+    pub(super) fn on_visit(&mut self, common: &mut Common) {
+        let (timeout, hold) = (common.token_timeout(), common.settings.token_hold);
+        // A shorter absence may have another reason than the announced pause.
+        let is_back = |node| node != common.me.node && common.now.since(common.visits.last) > timeout + hold;
+        if self.awaited.is_some_and(|(node, _)| is_back(node)) {
+            self.end_wait(common);
+        }
+        if self.others.is_empty() {
+            common.timers.disarm(Timer::RollCall);
+        } else if self.awaited.is_none() {
+            common.timers.arm(Timer::RollCall, common.now + hold + timeout / CALLS);
+        }
+    }
+
+    /// Each other member with the time of the last call that it has answered.
+    pub(super) fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
+        self.others.iter().map(|other| (other.node, other.answered))
+    }
+
+    pub(super) fn promised(&self) -> &BTreeMap<NodeId, Instant> {
+        &self.promised
+    }
+
+    pub(super) fn awaited(&self) -> Option<(NodeId, Instant)> {
+        self.awaited
+    }
+
+    /// A member will be paused, and the others wait for it until then. A time in the past ends the wait.
+    pub(super) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
+        if until > common.now {
+            self.awaited = Some((node, until));
+            self.others.iter_mut().for_each(|other| other.waited = None);
+            common.timers.arm(Timer::RollCall, common.now);
+        } else if self.awaited.is_some_and(|(awaited, _)| awaited == node) {
+            self.end_wait(common);
+        }
+    }
+
+    /// No member is awaited any more.
+    pub(super) fn end_wait(&mut self, common: &mut Common) {
+        (self.awaited, common.is_waiting) = (None, false);
+    }
+
+    /// Calls the others that have not answered recently.
+    pub(super) fn call(&mut self, common: &mut Common) {
+        match self.awaited {
+            Some((_, until)) if until <= common.now => self.end_wait(common),
+            Some((awaited, _)) => self.postpone_loss(common, awaited),
+            None => {}
+        }
+        let (ring, called_at, generation) = (common.installed.ring, common.now.as_nanos(), self.generation);
+        let call = wire::RollCall { ring, called_at, generation, is_answer: false, awaits_caller: false };
+        let frame = common.build(|out| call.encode(out));
+        let lately = common.now - common.token_timeout() / CALLS;
+        for other in self.others.iter().filter(|other| other.answered <= lately) {
+            common.send_over(Routing::Redundant, Destination::Node(other.node), frame.clone());
+        }
+        common.timers.arm(Timer::RollCall, common.now + common.token_timeout() / LOOKS);
+    }
+
+    /// Handles the call of another member, or the answer to this node's call.
+    pub(super) fn on_frame(&mut self, common: &mut Common, from: Member, call: wire::RollCall) {
+        if call.ring != common.installed.ring || !common.installed.has_member(from) {
+            return;
+        }
+        if call.is_answer {
+            return self.on_answer(common, from.node, call);
+        }
+        if call.generation >= self.generation {
+            self.promised.insert(from.node, common.now);
+            let awaits_caller = self.awaited.is_some_and(|(awaited, _)| awaited == from.node);
+            let answer = wire::RollCall { is_answer: true, awaits_caller, ..call };
+            let frame = common.build(|out| answer.encode(out));
+            common.send_over(Routing::Redundant, Destination::Node(from.node), frame);
+        }
+    }
+
+    fn on_answer(&mut self, common: &mut Common, from: NodeId, answer: wire::RollCall) {
+        let called_at = Instant::from_nanos(answer.called_at);
+        // This node has sent no call in the future.
+        let other = self.others.iter_mut().find(|other| other.node == from && called_at <= common.now);
+        let Some(other) = other else { return };
+        other.answered = called_at.max(other.answered);
+        if answer.awaits_caller {
+            other.waited = other.waited.max(Some(called_at));
+        }
+        // It has seen the end of the pause. This node may not have noticed the pause: its clock can be paused, too.
+        let is_over = !answer.awaits_caller && other.waited.is_some_and(|waited| waited < called_at);
+        if is_over && self.awaited.is_some_and(|(awaited, _)| awaited == common.me.node) {
+            self.end_wait(common);
+        }
+    }
+
+    /// While the awaited member is away, the token cannot come.
+    fn postpone_loss(&self, common: &mut Common, awaited: NodeId) {
+        let (now, patience) = (common.now, common.token_timeout());
+        // The token has shown that all members were in the ring at its second-to-last visit.
+        let present = |other: &Other| other.answered.max(common.visits.previous);
+        let is_away = |other: &Other| present(other) + patience / AWAY_DIVISOR <= now;
+        let since = if awaited == common.me.node {
+            self.others.iter().all(is_away).then_some(now)
+        } else {
+            let all_present = self.others.iter().filter(|other| other.node != awaited).map(present).min();
+            self.others
+                .iter()
+                .any(|other| other.node == awaited && is_away(other))
+                .then(|| all_present.unwrap_or(now))
+        };
+        common.is_waiting = since.is_some();
+        if let Some(since) = since {
+            common.timers.postpone(Timer::TokenLoss, since + patience);
+        }
+    }
+}
