@@ -436,18 +436,18 @@ impl Ring {
     }
 
     /// The other members of the installed ring, even if it has ended, each with the time of the last roll call that it has
-    /// answered. It was in that ring then.
+    /// answered with a promise. It was in that ring then.
     pub fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
         self.roll_call.answers()
     }
 
-    /// When this node last answered the roll call of each node, in any ring. That node may count a quorum lease from then.
+    /// When this node last answered the roll call of each node with a promise, in any ring. That node may count a quorum lease from then.
     pub fn promised(&self) -> &BTreeMap<NodeId, Instant> {
         self.roll_call.promised()
     }
 
     /// Sets how recent this node's knowledge of the voters is. A caller with a lower generation would count the answers by
-    /// outdated votes, so it gets none.
+    /// outdated votes, so it gets no promise.
     pub fn set_generation(&mut self, generation: u64) {
         self.roll_call.generation = generation;
     }

@@ -8,13 +8,14 @@
 //! ```
 //!
 //! So a majority keeps its quorum lease while it waits for a silent member, and the lease of that member runs out meanwhile.
-//! The calls continue while the next ring is formed.
+//! The calls continue while the next ring is formed. A member that sends but receives nothing gets no promise: the others would
+//! wait for a lease that it does not have.
 //!
 //! If the pause of a member was announced, the answers also postpone the loss of the token, but only while all other members
 //! answer. No other member can replace the token: the paused one may have sequenced frames with it. If none of the others answers
 //! the awaited member after its pause, it waits like them: after a live migration, the network may be late.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use super::{common::Common, timers::Timer};
 use crate::{
@@ -31,6 +32,9 @@ const CALLS: u32 = 8;
 /// Number of checks per token timeout, so that a lost call or answer is soon repeated.
 const LOOKS: u32 = 16;
 
+/// The longest time between two checks. An outage that ends just within a long token timeout must not cost the lease.
+const LOOK_WAIT_MAX: Duration = Duration::from_millis(100);
+
 /// A member counts as away when its last answer is older than the token timeout divided by this.
 const AWAY_DIVISOR: u32 = 2;
 
@@ -39,7 +43,7 @@ const AWAY_DIVISOR: u32 = 2;
 pub(super) struct RollCall {
     /// The other members of the installed ring.
     others: Vec<Other>,
-    /// When this node last answered each node, in any ring.
+    /// When this node last gave each node a promise, in any ring.
     promised: BTreeMap<NodeId, Instant>,
     /// See [`Ring::set_generation`](super::Ring::set_generation).
     pub(super) generation: u64,
@@ -53,6 +57,8 @@ struct Other {
     node: NodeId,
     /// The time of the last call that it has answered.
     answered: Instant,
+    /// The time of the last call that it has answered with a promise.
+    confirmed: Instant,
     /// The time of the last call to which it has answered that it waits for this node.
     waited: Option<Instant>,
 }
@@ -61,8 +67,9 @@ impl RollCall {
     /// A ring was installed.
     pub(super) fn begin(&mut self, common: &mut Common) {
         let others = common.installed.members.iter().filter(|member| **member != common.me);
+        let (answered, confirmed) = (Instant::ZERO, Instant::ZERO);
         self.others =
-            others.map(|member| Other { node: member.node, answered: Instant::ZERO, waited: None }).collect();
+            others.map(|member| Other { node: member.node, answered, confirmed, waited: None }).collect();
         self.end_wait(common);
         self.on_visit(common);
     }
@@ -82,9 +89,9 @@ impl RollCall {
         }
     }
 
-    /// Each other member with the time of the last call that it has answered.
+    /// Each other member with the time of the last call that it has answered with a promise.
     pub(super) fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
-        self.others.iter().map(|other| (other.node, other.answered))
+        self.others.iter().map(|other| (other.node, other.confirmed))
     }
 
     pub(super) fn promised(&self) -> &BTreeMap<NodeId, Instant> {
@@ -119,13 +126,20 @@ impl RollCall {
             None => {}
         }
         let (ring, called_at, generation) = (common.installed.ring, common.now.as_nanos(), self.generation);
-        let call = wire::RollCall { ring, called_at, generation, is_answer: false, awaits_caller: false };
+        let call = wire::RollCall {
+            ring,
+            called_at,
+            generation,
+            is_answer: false,
+            awaits_caller: false,
+            is_promise: false,
+        };
         let frame = common.build(|out| call.encode(out));
         let lately = common.now - common.token_timeout() / CALLS;
-        for other in self.others.iter().filter(|other| other.answered <= lately) {
+        for other in self.others.iter().filter(|other| other.confirmed <= lately) {
             common.send_over(Routing::Redundant, Destination::Node(other.node), frame.clone());
         }
-        common.timers.arm(Timer::RollCall, common.now + common.token_timeout() / LOOKS);
+        common.timers.arm(Timer::RollCall, common.now + LOOK_WAIT_MAX.min(common.token_timeout() / LOOKS));
     }
 
     /// Handles the call of another member, or the answer to this node's call.
@@ -136,13 +150,18 @@ impl RollCall {
         if call.is_answer {
             return self.on_answer(common, from.node, call);
         }
-        if call.generation >= self.generation {
+        let away = common.token_timeout() / AWAY_DIVISOR;
+        let receives =
+            |other: &Other| other.answered > Instant::ZERO && common.now.since(other.answered) < away;
+        let is_promise = call.generation >= self.generation
+            && self.others.iter().any(|other| other.node == from.node && receives(other));
+        if is_promise {
             self.promised.insert(from.node, common.now);
-            let awaits_caller = self.awaited.is_some_and(|(awaited, _)| awaited == from.node);
-            let answer = wire::RollCall { is_answer: true, awaits_caller, ..call };
-            let frame = common.build(|out| answer.encode(out));
-            common.send_over(Routing::Redundant, Destination::Node(from.node), frame);
         }
+        let awaits_caller = self.awaited.is_some_and(|(awaited, _)| awaited == from.node);
+        let answer = wire::RollCall { is_answer: true, awaits_caller, is_promise, ..call };
+        let frame = common.build(|out| answer.encode(out));
+        common.send_over(Routing::Redundant, Destination::Node(from.node), frame);
     }
 
     fn on_answer(&mut self, common: &mut Common, from: NodeId, answer: wire::RollCall) {
@@ -151,6 +170,9 @@ impl RollCall {
         let other = self.others.iter_mut().find(|other| other.node == from && called_at <= common.now);
         let Some(other) = other else { return };
         other.answered = called_at.max(other.answered);
+        if answer.is_promise {
+            other.confirmed = called_at.max(other.confirmed);
+        }
         if answer.awaits_caller {
             other.waited = other.waited.max(Some(called_at));
         }

@@ -38,7 +38,7 @@ pub struct TokenAck {
 /// A call to the other members of a ring, or an answer to it. Either shows that its sender is in the ring.
 ///
 /// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 if its sender waits for the
-/// caller, and the generation (8 bytes).
+/// caller, 4 for a promise; then the generation (8 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct RollCall {
     /// The sender's ring.
@@ -51,6 +51,8 @@ pub struct RollCall {
     pub is_answer: bool,
     /// In an answer: its sender waits for the caller, whose pause was announced.
     pub awaits_caller: bool,
+    /// In an answer: the sender respects a quorum lease that the caller counts from `called_at`.
+    pub is_promise: bool,
 }
 
 macro_rules! token_notice {
@@ -80,15 +82,17 @@ impl RollCall {
         put_head(out, FrameKind::RollCall);
         out.put_ring(self.ring);
         out.put_u64(self.called_at);
-        out.put_u8(u8::from(self.is_answer) | u8::from(self.awaits_caller) << 1);
+        out.put_u8(
+            u8::from(self.is_answer) | u8::from(self.awaits_caller) << 1 | u8::from(self.is_promise) << 2,
+        );
         out.put_u64(self.generation);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
         let mut from = Reader::new(FrameKind::RollCall, body);
         let (ring, called_at, flags) = (from.ring()?, from.u64()?, from.u8()?);
-        let (is_answer, awaits_caller) = (flags & 1 != 0, flags & 2 != 0);
-        Ok(Self { ring, called_at, generation: from.u64()?, is_answer, awaits_caller })
+        let (is_answer, awaits_caller, is_promise) = (flags & 1 != 0, flags & 2 != 0, flags & 4 != 0);
+        Ok(Self { ring, called_at, generation: from.u64()?, is_answer, awaits_caller, is_promise })
     }
 }
 

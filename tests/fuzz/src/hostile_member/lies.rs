@@ -347,7 +347,7 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
         8 => {
             let (called_at, flags) = (known.some_seq(input), input.u8());
             let (is_answer, awaits_caller) = (flags & 1 != 0, flags & 2 != 0);
-            Frame::RollCall(RollCall { ring, called_at, generation: known.some_seq(input), is_answer, awaits_caller })
+            Frame::RollCall(RollCall { ring, called_at, generation: known.some_seq(input), is_answer, awaits_caller, is_promise: is_answer })
         }
         _ => {
             let part =
