@@ -274,7 +274,7 @@ impl TokenRetransmitter {
         retained.copies = retained.copies.saturating_add(1);
         self.sent_twice = (retained.copies == 2).then_some((retained.hop, retained.lost_before));
         let is_quick = is_needed && retained.copies <= COPIES_QUICK;
-        let most = if is_quick { RESEND_WAIT_MAX * 2 } else { common.settings.token_retransmit };
+        let most = if is_quick { RESEND_WAIT_MAX * 2 } else { BACKOFF_MAX };
         retained.wait = (retained.wait * 2).min(most).min(common.settings.token_retransmit);
         let wait =
             if retained.pace == Pace::Idle { retained.wait.max(RESEND_WAIT_MAX) } else { retained.wait };
@@ -336,6 +336,8 @@ const RESEND_WAIT_FIRST: Duration = Duration::from_millis(10);
 const RESEND_WAIT_MIN: Duration = Duration::from_millis(1);
 /// A lost token must be repaired quickly, even if a rotation takes longer.
 const RESEND_WAIT_MAX: Duration = Duration::from_millis(20);
+/// The longest wait between two copies, so that the ring continues soon after an outage, however long its token timeout is.
+const BACKOFF_MAX: Duration = Duration::from_millis(300);
 /// While members wait for the token, the waits between this many copies are at most twice as long. On a path that loses
 /// 40 % of its packets, one token in 10,000 needs more. If the successor is paused, many copies would only fill its
 /// socket.
