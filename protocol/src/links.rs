@@ -34,6 +34,7 @@ mod error;
 pub mod frame;
 mod handshake;
 mod heartbeat;
+mod icmp;
 mod keyring;
 mod link;
 mod path;
@@ -46,7 +47,6 @@ mod selection;
 mod settings;
 mod stats;
 mod suppression;
-mod suspicion;
 #[cfg(test)]
 mod tests;
 

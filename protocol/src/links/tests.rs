@@ -13,6 +13,7 @@ mod crash_notice;
 mod drops;
 mod duplicates;
 mod flood;
+mod icmp;
 mod keyring;
 mod path;
 mod reconfigure;
@@ -22,7 +23,6 @@ mod replay;
 mod segments;
 mod sessions;
 mod sizes;
-mod suspicion;
 mod versions;
 
 const LATENCY: Duration = Duration::from_millis(1);
