@@ -18,7 +18,7 @@ use std::{
 use protocol::{
     Versions,
     crypto::{ClusterKey, Protection},
-    links::{LinkSettings, PeerSettings},
+    links::{FailureDetection, LinkSettings, PeerSettings},
     ring::RingSettings,
 };
 use services::executive::{Accounts, ExecutiveSettings, Right};
@@ -33,6 +33,7 @@ use crate::{
         document::Document,
         scalar::{Account, absolute},
         setting::{Found, Setting},
+        tree::Dialect,
     },
     settings::{
         ClusterSettings, Config, FileChoice, IpcSettings, IpcTransport, ObserveSettings, SystemSettings,
@@ -60,7 +61,7 @@ pub(crate) fn check(
         return None;
     }
     let totem = document.once("totem");
-    let timers = Timers::check(&totem, document.repeated("nodelist.node").len(), report);
+    let timers = Timers::check(&totem, detection(document), document.repeated("nodelist.node").len(), report);
     let window = Window::check(&totem, report);
     let interfaces = Interfaces::read(document, report);
     let cluster = nodelist::check(document, &interfaces, host, report);
@@ -112,8 +113,20 @@ pub(crate) fn check(
     Some(config)
 }
 
+/// A `corosync.conf` means what it means to corosync, unless it says otherwise.
+pub(crate) fn detection(document: &Document) -> FailureDetection {
+    let given = document.once("totem").text("failure_detection");
+    let is_compatible = if given.is_given() {
+        given.value == FailureDetection::Compatible.name()
+    } else {
+        document.dialect == Dialect::Conf
+    };
+    if is_compatible { FailureDetection::Compatible } else { FailureDetection::Fast }
+}
+
 /// The timers of the section `totem`.
 struct Timers {
+    detection: FailureDetection,
     token: Setting<u64>,
     token_retransmit: Setting<u64>,
     hold: Setting<u64>,
@@ -125,8 +138,8 @@ struct Timers {
 }
 
 impl Timers {
-    fn check(totem: &Found, nodes: usize, report: &mut Report) -> Self {
-        let token = effective_token(totem, nodes);
+    fn check(totem: &Found, detection: FailureDetection, nodes: usize, report: &mut Report) -> Self {
+        let token = effective_token(totem, detection, nodes);
         let retransmits = totem.integer("token_retransmits_before_loss_const");
         let token_retransmit = totem.integer("token_retransmit");
         let usual = token_retransmit.derived(
@@ -134,6 +147,8 @@ impl Timers {
             "computed from token".to_owned(),
             &[&retransmits, &token],
         );
+        // corosync computes its hold time in the same way, but without a maximum.
+        let retransmit_there = if token_retransmit.is_given() { token_retransmit.value } else { usual.value };
         let token_retransmit = below(token_retransmit, usual, &token, report);
         let hold = totem.integer("hold");
         let usual = hold.derived(
@@ -144,9 +159,11 @@ impl Timers {
             "computed from token_retransmit".to_owned(),
             &[&token_retransmit],
         );
+        let hold_there = if hold.is_given() { hold.value } else { retransmit_there * 8 / 10 };
         let hold = below(hold, usual, &token_retransmit, report);
         let consensus = totem.integer("consensus");
         let least = consensus.derived((token.value * 12).div_ceil(10), "1.2 * token".to_owned(), &[&token]);
+        let consensus_there = if consensus.is_given() { consensus.value } else { least.value };
         let consensus = at_least(consensus, least, &token, report);
         let join = below(totem.integer("join"), default(totem, "join"), &consensus, report);
         if join.value >= consensus.value && !join.is_invalid() && !consensus.is_invalid() {
@@ -154,10 +171,19 @@ impl Timers {
             complain(&join, &consensus, &message, report);
         }
         let (base, heartbeat) = (totem.integer("token"), totem.integer("heartbeat"));
-        let peer_timeout = totem.integer("peer_timeout").or_derived(
+        let (silence, how) = match detection {
             // Without `token_coefficient`: the detection of a lost peer does not depend on the size of the cluster.
-            base.value.max(3 * heartbeat.value),
-            "computed from token and heartbeat".to_owned(),
+            FailureDetection::Fast => (base.value, "computed from token and heartbeat"),
+            // corosync counts from the last visit of the token, which may be a hold time before the node fell silent. So only
+            // this much is certain there. Here, the time counts from the end of a hold.
+            FailureDetection::Compatible => (
+                (token.value + consensus_there).saturating_sub(hold_there + hold.value / 2).max(token.value),
+                "computed from token and consensus",
+            ),
+        };
+        let peer_timeout = totem.integer("peer_timeout").or_derived(
+            silence.max(3 * heartbeat.value),
+            how.to_owned(),
             &[&base, &heartbeat],
         );
         if peer_timeout.value < 3 * heartbeat.value && !peer_timeout.is_invalid() && !heartbeat.is_invalid() {
@@ -165,7 +191,7 @@ impl Timers {
             complain(&peer_timeout, &heartbeat, &message, report);
         }
         let merge = totem.integer("merge");
-        Self { token, token_retransmit, hold, join, consensus, merge, heartbeat, peer_timeout }
+        Self { detection, token, token_retransmit, hold, join, consensus, merge, heartbeat, peer_timeout }
     }
 }
 
@@ -213,8 +239,11 @@ fn default(section: &Found, name: &'static str) -> Setting<u64> {
 }
 
 /// The token timeout in use: `token` plus `token_coefficient` for each node above two.
-fn effective_token(totem: &Found, nodes: usize) -> Setting<u64> {
-    let (token, coefficient) = (totem.integer("token"), totem.integer("token_coefficient"));
+fn effective_token(totem: &Found, detection: FailureDetection, nodes: usize) -> Setting<u64> {
+    let [token, coefficient] = TOKEN_KEYS.map(|name| match detection {
+        FailureDetection::Fast => totem.integer(name),
+        FailureDetection::Compatible => totem.integer_as_in_corosync(name),
+    });
     let above_two = u64::try_from(nodes.min(nodelist::NODES_MAX)).unwrap_or(0).saturating_sub(2);
     if above_two == 0 || coefficient.value == 0 {
         return token;
@@ -362,6 +391,9 @@ fn key(
 /// than 300 ms.
 const HOLD_MAX_MS: u64 = 180;
 
+/// The keys whose defaults depend on `failure_detection`.
+pub(crate) const TOKEN_KEYS: [&str; 2] = ["token", "token_coefficient"];
+
 /// The keys that decide how packets are protected.
 const PROTECTION: [&str; 3] = ["crypto_cipher", "crypto_hash", "keyfile"];
 
@@ -415,6 +447,7 @@ fn links(
         netmtu: u16::try_from(totem.integer("netmtu").value).ok()?,
         heartbeat: duration(&timers.heartbeat),
         peer_timeout: duration(&timers.peer_timeout),
+        detection: timers.detection,
         mode: link_mode(&totem.text("link_mode").value),
         priorities: interfaces.priorities,
         versions: Versions::OURS,

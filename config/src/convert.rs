@@ -5,17 +5,23 @@
 
 use std::{collections::BTreeMap, fmt, fmt::Write, path::Path};
 
+use protocol::links::FailureDetection;
+
 use crate::{
+    check,
     diagnostic::{Diagnostics, Location, Report, quoted},
     keys::{self, Key, Kind, Section, Shape, Support},
     parser::{
         conf_syntax,
         document::Document,
         scalar::{Account, Value},
-        setting::Found,
+        setting::{Found, Other},
         tree::{Content, Dialect, Scalar, Table},
     },
 };
+
+/// The one key whose default depends on the syntax of the file.
+const DETECTION: &str = "failure_detection";
 
 /// The result of a conversion.
 #[derive(Clone, Debug)]
@@ -56,6 +62,8 @@ pub enum Fate {
     Dropped(&'static str),
     /// The old file does not have the key, and this daemon has a different default, given here.
     OtherDefault(String),
+    /// The old file does not have the key. The new one has its former default, because the default differs there.
+    Added,
 }
 
 /// Prints one line, for example `corosync.conf:3:5: changed: logging.to_stderr: "no" becomes false`.
@@ -70,6 +78,7 @@ impl fmt::Display for Change {
             Fate::Dropped(reason) => {
                 write!(f, "{location}: dropped: {key}: {before} has no effect here: {reason}")
             }
+            Fate::Added => write!(f, "{location}: added: {key} = {before}: the default of a corosync.conf"),
             Fate::OtherDefault(value) => {
                 write!(
                     f,
@@ -94,13 +103,21 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     let mut old = OldFile::default();
     old.table(&parsed.tree, Some(&keys::ROOT), "", None);
     let mut changes = old.changes;
+    let mut totem = document.once("totem");
+    if !totem.has(DETECTION) {
+        // Otherwise the conversion would make the cluster evict nodes sooner.
+        let (location, text) = (document.start.clone(), FailureDetection::Compatible.name().to_owned());
+        let (key, before) = (format!("totem.{DETECTION}"), quoted_toml(&text));
+        changes.push(Change { location: location.clone(), key, before, fate: Fate::Added });
+        totem.others.push(Other { name: DETECTION.to_owned(), location, text });
+    }
     changes.extend(other_defaults(&document).map(|(key, theirs, ours)| Change {
         location: document.start.clone(),
         key,
         before: theirs.to_owned(),
         fate: Fate::OtherDefault(ours.to_owned()),
     }));
-    Ok(Conversion { text: written(&document, file_name), changes })
+    Ok(Conversion { text: written(&document, &totem, file_name), changes })
 }
 
 /// The replacement text for the old file after conversion: comments that say which file is in use. `kept` is the name
@@ -187,9 +204,11 @@ fn reason(support: Support) -> Option<&'static str> {
 /// Keys that the file does not have and whose defaults differ: full name, corosync's default, and the default here.
 fn other_defaults(document: &Document) -> impl Iterator<Item = (String, &'static str, &'static str)> {
     let sections = keys::ROOT.all().into_iter().filter(|section| section.shape == Shape::Once);
+    let is_compatible = check::detection(document) == FailureDetection::Compatible;
+    let differs = move |key: &&Key| !(is_compatible && check::TOKEN_KEYS.contains(&key.name));
     sections.flat_map(move |section| {
         let found = document.once(section.path);
-        let keys = section.keys.iter().filter(move |key| !found.has(key.name));
+        let keys = section.keys.iter().filter(differs).filter(move |key| !found.has(key.name));
         keys.filter_map(move |key| {
             Some((format!("{}.{}", section.path, key.name), key.elsewhere?, key.example()))
         })
@@ -209,13 +228,16 @@ pub(crate) fn defaults_note(document: &Document) -> Option<String> {
 }
 
 /// The text of the new file.
-fn written(document: &Document, file_name: &str) -> String {
+fn written(document: &Document, totem: &Found, file_name: &str) -> String {
     let name: String = file_name.chars().filter(|character| !character.is_control()).collect();
     let mut out = format!("# Converted from {}. See corosync.toml(5).\n", quoted(&name));
     for section in keys::ROOT.all() {
-        for found in document.repeated(section.path) {
-            section_written(found, &mut out);
-        }
+        let found = if section.path == "totem" {
+            std::slice::from_ref(totem)
+        } else {
+            document.repeated(section.path)
+        };
+        found.iter().for_each(|found| section_written(found, &mut out));
     }
     out
 }

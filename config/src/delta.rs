@@ -178,6 +178,7 @@ impl Comparison {
         self.time("totem.consensus", was.consensus, is.consensus);
         self.time("totem.merge", was.merge, is.merge);
         let (was, is) = (&running.executive.links, &new.executive.links);
+        self.text("totem.failure_detection", was.detection.name(), is.detection.name());
         self.time("totem.heartbeat", was.heartbeat, is.heartbeat);
         self.time("totem.peer_timeout", was.peer_timeout, is.peer_timeout);
     }

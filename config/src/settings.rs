@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, net::SocketAddr, path::PathBuf, sync::Arc,
 use protocol::{
     NodeId,
     crypto::{ClusterKey, Protection},
-    links::Addresses,
+    links::{Addresses, FailureDetection},
 };
 use services::executive::{ExecutiveSettings, Right};
 
@@ -50,6 +50,26 @@ impl Config {
     /// Whether a network partition would cause split brain: there are several nodes and no quorum provider.
     pub fn risks_split_brain(&self) -> bool {
         self.quorum.is_none() && self.cluster.nodes.len() > 1
+    }
+
+    /// One sentence on how long a silent node stays a member.
+    pub fn failure_detection(&self) -> String {
+        let (ring, links) = (self.executive.ring_in_use(), &self.executive.links);
+        let least = links.peer_timeout.min(ring.token_timeout + ring.consensus);
+        let most = least.max(ring.token_timeout) + ring.token_hold;
+        let other = match links.detection {
+            FailureDetection::Fast => "\"compatible\" waits as long as corosync",
+            FailureDetection::Compatible => {
+                "as with corosync; \"fast\" waits only for totem.token, 1 s by default"
+            }
+        };
+        format!(
+            "a silent or paused node stays a member for {:.1} s, and failover starts within {:.1} s; after a crash or stop of \
+             its daemon, at once (totem.failure_detection is \"{}\": {other})",
+            least.as_secs_f64(),
+            most.as_secs_f64(),
+            links.detection.name()
+        )
     }
 
     /// `totem.config_version`: increases with each change that `corosyncctl` makes. 0 without one.

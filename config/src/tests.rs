@@ -153,7 +153,8 @@ fn settings(config: &Config) -> String {
 /// Checks that two configurations are equal, except for keys without an effect.
 fn assert_same(before: &Config, after: &Config) {
     assert_eq!(settings(before), settings(after));
-    for (key, value) in after.cmap_entries() {
+    // A conversion adds this key, because its default depends on the syntax.
+    for (key, value) in after.cmap_entries().filter(|(key, _)| *key != "totem.failure_detection") {
         assert!(before.cmap_entries().any(|entry| entry == (key, value)), "{key} = {value:?} is new");
     }
 }

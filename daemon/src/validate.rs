@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{self, IsTerminal as _},
+    io::{self, IsTerminal as _, Write as _},
     path::Path,
 };
 
@@ -16,7 +16,8 @@ use crate::cli::{Exit, tell};
 pub(crate) const NO_PROVIDER: &str = "no quorum provider is configured: after a network partition, every side counts \
     as quorate (split brain); set quorum.provider to \"corosync_votequorum\"";
 
-/// Reads and checks a configuration file. Prints all errors and warnings to standard error.
+/// Reads and checks a configuration file. Prints all errors and warnings to standard error, and the effective timeouts to
+/// standard output.
 pub(crate) fn check(file: &Path) -> Exit {
     // As in the daemon: the key is read, and must not end up in a core dump.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
@@ -26,6 +27,8 @@ pub(crate) fn check(file: &Path) -> Exit {
             if config.risks_split_brain() {
                 tell(format_args!("{}: warning: {NO_PROVIDER}", file.display()));
             }
+            // A closed pipe is not an error.
+            let _ = writeln!(io::stdout(), "{}: {}", file.display(), config.failure_detection());
             Exit::Done
         }
         Err(diagnostics) => {

@@ -58,7 +58,9 @@ pub use error::DatagramError;
 pub use frame::LinkFrameError;
 pub use peer::DownCause;
 pub use quality::{Quality, Tally};
-pub use settings::{Addresses, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError, PeerSettings};
+pub use settings::{
+    Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError, PeerSettings,
+};
 pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic};
 pub use suppression::TokenVisit;
 

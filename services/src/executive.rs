@@ -121,7 +121,7 @@ impl Executive {
     /// `settings.ring.send_queue_bytes_max` several times that. A client that sends a message above either limit is
     /// disconnected.
     pub fn new(settings: ExecutiveSettings, boot: Boot, now: Instant) -> Self {
-        let ring = Ring::new(settings.ring.clone(), boot, now);
+        let ring = Ring::new(settings.ring_in_use(), boot, now);
         Self::with(settings, ring, boot, now)
     }
 
@@ -131,7 +131,7 @@ impl Executive {
         let cmap = Cmap::new(addresses.clone());
         let links = settings.usable_links();
         let cfg = Cfg::new(&settings.addresses, &settings.links, Digest::of(&settings));
-        let token_timeout = settings.ring.token_timeout;
+        let token_timeout = ring.token_timeout();
         let (this, cluster) = (Member { node, boot: boot.id }, settings.cluster_id());
         let mut votequorum =
             settings.quorum.map(|quorum| Votequorum::new(quorum, this, cluster, patience(&ring)));
@@ -166,7 +166,7 @@ impl Executive {
     /// A node that cannot start membership yet, because its address or its stored state is missing. It answers clients,
     /// and has no quorum. Until [`enter`](Self::enter), drop its datagrams and submit none.
     pub fn outside(settings: ExecutiveSettings, boot: Boot, now: Instant) -> Self {
-        let ring = Ring::outside(settings.ring.clone(), boot, now);
+        let ring = Ring::outside(settings.ring_in_use(), boot, now);
         Self::with(settings, ring, boot, now)
     }
 
@@ -333,7 +333,8 @@ impl Executive {
                     // Other nodes may apply the reload, and use its key, before this one does. They do so only after
                     // this node's verdict, which follows now.
                     self.links.accept_key(now, &settings.links);
-                    self.services.expect_settings(settings, self.ring.absence_max(Some(&settings.ring)));
+                    self.services
+                        .expect_settings(settings, self.ring.absence_max(Some(&settings.ring_in_use())));
                 }
                 self.services.handle_checked(check, checked, &mut self.out);
             }
@@ -698,9 +699,9 @@ impl Executive {
     /// Applies checked settings to all parts, at the position of the reload in the total order.
     fn reconfigure(&mut self, now: Instant, settings: &ExecutiveSettings) {
         self.nodes_configured = settings.links.peers.len() + 1;
-        self.pause_detector.set_token_timeout(settings.ring.token_timeout);
+        self.pause_detector.set_token_timeout(settings.ring_in_use().token_timeout);
         self.addresses.reconfigure(now, settings, &mut self.links);
-        self.ring.reconfigure(&settings.ring);
+        self.ring.reconfigure(&settings.ring_in_use());
         self.services.reconfigure(now, settings, patience(&self.ring), &mut self.out);
         self.update_status();
     }

@@ -21,10 +21,17 @@ pub(super) static TOTEM: Section = Section {
                 "The name of the cluster. Packet keys are derived from it, so clusters with different names never \
                  communicate, even if they have the same key file.",
             ),
+        choice("failure_detection", &["fast", "compatible"]).or("\"fast\"").ours().common().reloads().doc(
+            "How long a silent or paused node stays a member. \"fast\": for token, and a node with heavy packet loss is \
+             evicted within seconds. \"compatible\": as long as with corosync, which is about token plus consensus, and \
+             token and token_coefficient have corosync's defaults. A corosync.conf has the default \"compatible\". A daemon \
+             that crashes or stops is noticed at once with either value. corosync -t prints the resulting time.",
+        ),
         milliseconds("token", 30, 600_000).or("1000").theirs("3000").common().reloads().any_number().doc(
             "Token timeout. If the token does not arrive within this time, a node declares the ring lost and forms \
              a new one. For each node above two, token_coefficient is added. A longer timeout tolerates CPU load, pauses \
-             and network latency; a shorter one gives faster failover. corosync's default is 3000 ms.",
+             and network latency; a shorter one gives faster failover. With failure_detection \"compatible\", the \
+             default is 3000 ms, and the ring is kept for peer_timeout.",
         ),
         milliseconds("token_coefficient", 0, 60_000)
             .or("125")
@@ -34,7 +41,7 @@ pub(super) static TOTEM: Section = Section {
             .any_number()
             .doc(
                 "This value is added to token for each node above two. With 0, token is the same for all cluster \
-                 sizes. corosync's default is 650 ms.",
+                 sizes. With failure_detection \"compatible\", the default is 650 ms.",
             ),
         milliseconds("token_retransmit", 2, 600_000)
             .derived("token (including token_coefficient) / (token_retransmits_before_loss_const + 0.2)", "267")
@@ -160,7 +167,8 @@ pub(super) static TOTEM: Section = Section {
             .common()
             .reloads()
             .doc(
-                "If nothing is received from a node for this long, the node counts as unreachable. Must be at \
+                "If nothing is received from a node for this long, the node counts as unreachable. With failure_detection \
+                 \"compatible\", the default is token plus consensus, less the time for which an idle token is held. Must be at \
                  least 3 * heartbeat, so that the loss of two heartbeats has no effect.",
             ),
         choice("ip_version", &["ipv4", "ipv6", "ipv4-6", "ipv6-4"]).or("\"ipv6-4\"").reloads().doc(

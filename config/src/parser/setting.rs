@@ -150,6 +150,13 @@ impl Found {
         setting
     }
 
+    /// The same, with corosync's default.
+    pub(crate) fn integer_as_in_corosync(&self, name: &'static str) -> Setting<u64> {
+        let setting = self.integer(name);
+        let theirs = self.key(name).elsewhere.and_then(|text| text.parse().ok());
+        Setting { value: theirs.filter(|_| !self.has(name)).unwrap_or(setting.value), ..setting }
+    }
+
     /// The value of a boolean key.
     pub(crate) fn boolean(&self, name: &'static str) -> Setting<bool> {
         self.setting(

@@ -57,6 +57,7 @@ system {
 [totem]
 version = 2
 cluster_name = \"example\"
+failure_detection = \"compatible\"
 token = 5000
 [[totem.interface]]
 linknumber = 0
@@ -92,7 +93,7 @@ fn sections_go_on_where_they_are_there_again() {
          ring0_addr: 192.0.2.3\n }}\n}}\n"
     ))
     .unwrap_or_else(|problems| panic!("{problems}"));
-    assert_eq!(config.executive.ring.token_timeout.as_millis(), 2125);
+    assert_eq!(config.executive.ring.token_timeout.as_millis(), 2650);
     assert_eq!(config.executive.ring.join.as_millis(), 60);
     assert_eq!(config.cluster.nodes.len(), 3);
 }
@@ -332,15 +333,43 @@ fn nodes_without_a_number_get_it_from_their_address() {
 fn what_a_file_leaves_to_other_defaults_is_said_once() {
     let first = |text: &str| as_conf(text).expect("good").warnings.first().map(ToString::to_string);
     let note = first(CONF_NODES).expect("there is a note");
+    assert!(!note.contains("totem.token"), "{note}");
+    let fast = format!("{CONF_NODES}totem {{\n failure_detection: fast\n}}\n");
+    let note = first(&fast).expect("there is a note");
     assert!(note.starts_with("c.conf:1:1: note: the file omits keys whose defaults differ"), "{note}");
     for part in
         ["totem.token 1000 (3000)", "totem.token_coefficient 125 (650)", "logging.to_syslog false (true)"]
     {
         assert!(note.contains(part), "{part}: {note}");
     }
-    let note = first(&format!("{CONF_NODES}totem {{\n token: 3000\n}}\n")).expect("there is a note");
+    let note = first(&format!("{fast}totem {{\n token: 3000\n}}\n")).expect("there is a note");
     assert!(!note.contains("totem.token 1000"), "{note}");
     assert_eq!(good("").warnings, vec![], "TOML files are written for this daemon");
+}
+
+#[test]
+fn a_silent_node_stays_as_long_as_with_corosync() {
+    // corosync keeps no node for longer than token + consensus - token / 4, and has no new view before token + consensus - hold.
+    for (totem, token, consensus) in [
+        ("", 3_000, 3_600),
+        ("token: 10000", 10_000, 12_000),
+        ("token: 30000\nconsensus: 36000", 30_000, 36_000),
+        ("token: 5000\nconsensus: 20000", 5_000, 20_000),
+    ] {
+        let config = as_conf(&format!("{CONF_NODES}totem {{\n{totem}\n}}\n")).expect("good");
+        let (waits, ring) = (config.executive.links.peer_timeout, config.executive.ring_in_use());
+        let window = token + consensus - token / 4..=token + consensus - token * 19 / 100;
+        assert!(window.contains(&waits.as_millis()), "{totem}: {waits:?}");
+        assert!(ring.token_timeout == waits && ring.consensus >= waits, "{totem}");
+        let shown = config.cmap_entries().find(|(key, _)| *key == "runtime.config.totem.token");
+        assert_eq!(
+            shown.map(|(_, value)| value),
+            Some(&TypedValue::U32(u32::try_from(token).expect("small")))
+        );
+    }
+    let fast = as_conf(&format!("{CONF_NODES}totem {{\nfailure_detection: fast\n}}\n")).expect("good");
+    assert_eq!(fast.executive.ring_in_use(), good("").executive.ring);
+    assert_eq!(fast.executive.links.peer_timeout, Duration::from_secs(1));
 }
 
 #[test]

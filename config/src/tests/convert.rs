@@ -84,6 +84,7 @@ fn the_new_file_is_laid_out_like_the_old_one() {
 # Converted from \"old.conf\". See corosync.toml(5).
 
 [totem]
+failure_detection = \"compatible\"
 token = 2000
 # transport = \"knet\"  # no effect: the only transport is unicast UDP
 join = 60

@@ -113,7 +113,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
         "the same manual: scale-out with a majority maker",
         "totem { version: 2; token: 30000; consensus: 36000; transport: udpu }; @7; quorum { provider: corosync_votequorum; \
          expected_votes: 7; two_node: 0 }",
-        Starts(&["consensus is raised to 36750 ms"]),
+        Starts(&["consensus is raised to 39900 ms"]),
     ),
     (
         "another cloud's script: host names",
@@ -129,7 +129,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
          mode: disabled }; quorum { provider: corosync_votequorum; expected_votes: 1 }; aisexec { user: root; group: root \
          }; logging { syslog_facility: daemon; logger_subsys { subsys: AMF; debug: off; tags: enter|leave|trace1 } }",
         Starts(&[
-            "consensus is raised to 3750 ms",
+            "consensus is raised to 4380 ms",
             "expected_votes is 1, but the sum of all votes, 3,",
             "no subsystem \"AMF\"",
         ]),

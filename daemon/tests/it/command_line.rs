@@ -30,11 +30,12 @@ fn configuration(directory: &Path, more: &str) -> PathBuf {
 }
 
 #[test]
-fn a_good_configuration_passes_the_check_in_silence() {
+fn a_good_configuration_passes_the_check_and_gets_its_timeouts_printed() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = configuration(directory.path(), "");
     let output = corosync(&["-t", "-c", &file.to_string_lossy()]);
     assert_eq!(text(&output.stderr), "");
+    assert!(text(&output.stdout).contains("stays a member for 1.0 s, and failover starts within 1.2 s"));
     assert_eq!(output.status.code(), Some(0));
 }
 

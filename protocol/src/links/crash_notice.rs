@@ -12,7 +12,7 @@
 //!
 //! A notice ends one session of one incarnation, and only once. So a recorded one, or one of an earlier incarnation, has no
 //! effect. If a machine was cloned while it ran, the death of the clone ends the sessions of the original, too. They are
-//! re-established with the next hello. So a notice must not decide more than that: it does not end quorum leases.
+//! re-established with the next hello.
 //!
 //! The daemon's port must be free for the next daemon. So a notice comes from another port, and its sender's address does
 //! not matter. It is sealed long before it is sent, so its packet number is not compared with the replay window.

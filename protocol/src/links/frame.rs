@@ -1,11 +1,7 @@
 //! Link frames: the frames that links exchange with each other. They are sealed like all others.
 
 use super::Tally;
-use crate::{
-    identity::{BootId, Member, NodeId},
-    time::Instant,
-    version::Versions,
-};
+use crate::{identity::BootId, time::Instant, version::Versions};
 
 /// A number that its issuer uses only once: its clock in nanoseconds, which also gives the challenge's age.
 ///
@@ -51,9 +47,6 @@ pub enum Kind {
     Probe(Echo),
     /// The recipient's node id is in use by another running node. Only the incarnation that the frame echoes obeys it.
     Refused(Echo),
-    /// The machine of this member has reported to the sender that its port is closed. The recipient should ask the
-    /// member, too. Needs no answer.
-    Suspicion(Member),
     /// The sender's daemon has crashed. Its crash notifier sends this; see [`CrashNotice`](super::CrashNotice). Needs
     /// no answer.
     Crashed,
@@ -66,13 +59,13 @@ pub enum Kind {
 ///
 /// | bytes  | field          | note                                                      |
 /// |--------|----------------|-----------------------------------------------------------|
-/// | 0      | kind           | 1 hello, 2 ping, 3 pong, 4 probe, 5 refused, 6 suspicion, 7 crashed |
+/// | 0      | kind           | 1 hello, 2 ping, 3 pong, 4 probe, 5 refused, 7 crashed |
 /// | 1      | avoided        | [`avoided`](Self::avoided), one bit for each link         |
 /// | 2      | oldest         | the oldest version that the sender speaks, see [`Versions`] |
 /// | 3      | newest         | the newest one                                            |
 /// | 4..12  | challenge      | the sender's, to be echoed                                |
-/// | 12..20 | echo session   | [`Echo::session`]; zero in a hello and a crash notice; the suspected incarnation |
-/// | 20..28 | echo challenge | [`Echo::challenge`]; zero in a hello and a crash notice; the suspected node |
+/// | 12..20 | echo session   | [`Echo::session`]; zero in a hello and a crash notice |
+/// | 20..28 | echo challenge | [`Echo::challenge`]; zero in a hello and a crash notice |
 /// | 28..40 | tally          | [`Tally`]: sent, seen, received                           |
 /// | 40..   | padding        | zeros; tests whether a datagram of this size passes       |
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -105,7 +98,7 @@ pub enum LinkFrameError {
         /// The code in the first byte.
         kind: u8,
     },
-    /// A hello has an echo, or the suspected node has id zero.
+    /// A hello or a crash notice has an echo.
     #[error("reserved bytes of a link frame are set")]
     Reserved,
 }
@@ -114,22 +107,17 @@ impl LinkFrame {
     /// Length in bytes without padding.
     pub const BYTES: usize = 40;
 
-    /// The echo; `None` for a hello, a suspicion and a crash notice.
+    /// The echo; `None` for a hello and a crash notice.
     pub const fn echo(&self) -> Option<Echo> {
         match self.kind {
-            Kind::Hello | Kind::Suspicion(_) | Kind::Crashed => None,
+            Kind::Hello | Kind::Crashed => None,
             Kind::Ping(echo) | Kind::Pong(echo) | Kind::Probe(echo) | Kind::Refused(echo) => Some(echo),
         }
     }
 
     /// Encodes the frame without padding.
     pub fn encode(&self) -> [u8; Self::BYTES] {
-        let echo = match self.kind {
-            Kind::Suspicion(member) => {
-                Echo { session: member.boot, challenge: Challenge(u64::from(member.node.get())) }
-            }
-            _ => self.echo().unwrap_or(NO_ECHO),
-        };
+        let echo = self.echo().unwrap_or(NO_ECHO);
         let mut bytes = [0; Self::BYTES];
         bytes[0] = match self.kind {
             Kind::Hello => 1,
@@ -137,7 +125,6 @@ impl LinkFrame {
             Kind::Pong(_) => 3,
             Kind::Probe(_) => 4,
             Kind::Refused(_) => 5,
-            Kind::Suspicion(_) => 6,
             Kind::Crashed => 7,
         };
         bytes[1] = self.avoided;
@@ -176,11 +163,6 @@ impl LinkFrame {
             3 => Kind::Pong(echo),
             4 => Kind::Probe(echo),
             5 => Kind::Refused(echo),
-            6 => {
-                let node = u32::try_from(echo.challenge.0).ok().and_then(NodeId::new);
-                let node = node.ok_or(LinkFrameError::Reserved)?;
-                Kind::Suspicion(Member { node, boot: echo.session })
-            }
             kind => return Err(LinkFrameError::Kind { kind }),
         };
         let half = |at: usize| bytes[at..at + 4].iter().fold(0, |half, byte| half << 8 | u32::from(*byte));
@@ -240,19 +222,6 @@ mod tests {
         };
         assert_eq!(frame.encode(), hello);
         assert_eq!(LinkFrame::decode(&hello), Ok(frame));
-    }
-
-    #[test]
-    fn a_suspicion_names_a_member() {
-        let mut bytes = PING;
-        bytes[0] = 6;
-        bytes[20..28].copy_from_slice(&3_u64.to_be_bytes());
-        let frame = LinkFrame::decode(&bytes).unwrap();
-        let member = Member { node: NodeId::new(3).unwrap(), boot: BootId(0xfedc_ba98_7654_3210) };
-        assert_eq!((frame.kind, frame.echo()), (Kind::Suspicion(member), None));
-        assert_eq!(frame.encode(), bytes);
-        bytes[20] = 1;
-        assert_eq!(LinkFrame::decode(&bytes), Err(LinkFrameError::Reserved), "no node has this number");
     }
 
     #[test]

@@ -87,7 +87,6 @@ impl Links {
                 self.say(now, node, to, Kind::Pong(echo), bytes);
             }
             (Kind::Pong(_), Some(_)) => {}
-            (Kind::Suspicion(suspected), _) => self.on_suspicion(now, suspected),
             (Kind::Refused(_), Some(_)) => self.on_refused(member),
             // A crash notice never comes over a link.
             (Kind::Crashed, _) | (Kind::Pong(_) | Kind::Refused(_), None) => {
@@ -156,8 +155,7 @@ impl Links {
             (Kind::Hello | Kind::Ping(_), None) => {
                 self.say(now, node, source, Kind::Pong(echo), claim.bytes);
             }
-            (Kind::Suspicion(_) | Kind::Crashed, _)
-            | (Kind::Pong(_) | Kind::Probe(_) | Kind::Refused(_), None) => {
+            (Kind::Crashed, _) | (Kind::Pong(_) | Kind::Probe(_) | Kind::Refused(_), None) => {
                 return Err(DatagramError::Stale { node });
             }
         }
@@ -243,8 +241,7 @@ impl Links {
             (_, Some(_)) | (Kind::Hello | Kind::Ping(_), None) => {
                 return Err(DatagramError::Unproven { node });
             }
-            (Kind::Suspicion(_) | Kind::Crashed, _)
-            | (Kind::Pong(_) | Kind::Probe(_) | Kind::Refused(_), None) => {
+            (Kind::Crashed, _) | (Kind::Pong(_) | Kind::Probe(_) | Kind::Refused(_), None) => {
                 return Err(DatagramError::Stale { node });
             }
         }

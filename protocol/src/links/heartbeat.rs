@@ -45,7 +45,6 @@ impl Links {
             self.settle_contest(now, index);
             self.settle_path_probe(now, index);
             for link in 0..self.peers[index].links.len() {
-                self.settle_suspicion(now, index, link);
                 self.settle_path(now, index, link);
                 self.give_up(now, index, link);
             }
@@ -98,7 +97,10 @@ impl Links {
         let poor_since = link_state.estimator.poor_since();
         let contact = link_state.contact.as_ref();
         if let Some(contact) = contact.filter(|contact| contact.end(&limits, poor_since) <= now) {
-            let cause = contact.cause(&limits, poor_since);
+            let cause = match contact.cause(&limits, poor_since) {
+                DownCause::Silent if self.peers[index].is_port_closed() => DownCause::Unreachable,
+                cause => cause,
+            };
             self.disconnect(now, index, link, cause);
         }
     }
@@ -191,8 +193,8 @@ impl Links {
         } else {
             self.ping(now, index, at, LinkFrame::BYTES);
         }
-        if self.peers[index].links.len() > 1 {
-            // A link may have been good for long enough now.
+        if self.peers[index].links.len() > 1 || self.peers[index].all_poor_since.is_some() {
+            // A link may have been good, or poor, for long enough now.
             self.select_links(now, index);
         }
     }

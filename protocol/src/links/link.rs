@@ -3,14 +3,13 @@
 use std::{net::SocketAddr, time::Duration};
 
 use super::{
-    ATTEMPT_BURST, ATTEMPT_REFILL, DownCause, LinkAddress, LinkId, LinkSettings,
+    ATTEMPT_BURST, ATTEMPT_REFILL, DownCause, FailureDetection, LinkAddress, LinkId, LinkSettings,
     bucket::Attempts,
     frame::Challenge,
     path::{self, Path},
     quality::QualityEstimator,
     selection::Stability,
     stats::{LinkStatus, LinkTraffic},
-    suspicion::Suspicion,
 };
 use crate::{crypto::segmented::SegmentBuffer, identity::NodeId, time::Instant};
 
@@ -196,10 +195,6 @@ pub(super) struct Contact {
     pub(super) beats: u32,
     /// Number of heartbeats that still follow at the faster pace after a pause.
     pub(super) beats_urgent: u32,
-    /// Set while the peer is reported as unreachable.
-    pub(super) suspicion: Option<Suspicion>,
-    /// Earliest time at which the next such report causes pings.
-    pub(super) suspicion_after: Instant,
     /// Until then, the link is watched: pings follow each other more closely, even if heartbeats to the peer are
     /// suppressed.
     pub(super) watched_until: Instant,
@@ -233,8 +228,6 @@ impl Contact {
             challenge,
             beats: 0,
             beats_urgent: 0,
-            suspicion: None,
-            suspicion_after: now,
             watched_until: now + WATCHED_FIRST,
             rtt: None,
             path,
@@ -259,7 +252,6 @@ impl Contact {
     pub(super) fn hear(&mut self, now: Instant) {
         self.heard = now;
         self.waits.sign = None;
-        self.suspicion = None;
     }
 
     /// Records an echo. `base`: it came in a datagram of the base size.
@@ -274,9 +266,13 @@ impl Contact {
         }
     }
 
-    /// The peer's silence was expected. Once it is back, it gets the usual timeout for outstanding answers.
-    pub(super) fn forgive(&mut self, now: Instant, limits: &PeerTimeouts) {
-        if now.since(self.heard) < limits.silence {
+    /// The peer's silence was expected. Once it is back, it gets the usual timeout for outstanding answers. `is_in_ring`: the
+    /// ring continues. The peer may then be back although nothing has come over this link yet.
+    pub(super) fn forgive(&mut self, now: Instant, limits: &PeerTimeouts, is_in_ring: bool) {
+        if is_in_ring {
+            self.waits.sign = self.waits.sign.map(|since| since.max(now + limits.grace - limits.silence));
+        }
+        if is_in_ring || now.since(self.heard) < limits.silence {
             self.waits.echo = self.waits.echo.map(|since| since.max(now));
             self.waits.base = self.waits.base.map(|since| since.max(now));
         }
@@ -317,18 +313,16 @@ impl Contact {
     ///
     /// Datagrams that this node missed during a pause do not count against the peer.
     fn ends(&self, limits: &PeerTimeouts, poor_since: Option<Instant>) -> [Instant; CAUSES.len()] {
-        let PeerTimeouts { silence, echo, base, grace, resumed } = *limits;
+        let PeerTimeouts { silence, echo, base, grace, resumed, detection } = *limits;
         let after = |last: Option<Instant>, limit: Duration| {
             let Some(last) = last else { return Instant::NEVER };
-            let lives_on = poor_since.is_some_and(|poor| last > poor);
+            let lives_on = detection == FailureDetection::Fast && poor_since.is_some_and(|poor| last > poor);
             last + if lives_on { limit * PATIENCE_POOR } else { limit }
         };
         let heard = after(self.waits.sign, silence).max(resumed + grace);
         let echoed = after(self.waits.echo.map(|since| since.max(resumed)), echo);
         let echoed_base = after(self.waits.base.map(|since| since.max(resumed)), base);
-        let suspected =
-            self.suspicion.map_or(Instant::NEVER, |suspicion| suspicion.until.max(resumed + grace));
-        [heard, suspected, echoed, echoed_base]
+        [heard, echoed, echoed_base]
     }
 
     /// Usual upper limit of the time to answer a ping; zero before the first measurement.
@@ -344,8 +338,7 @@ fn still_waits(since: Option<Instant>, echo: Challenge, asked: Challenge) -> Opt
 }
 
 /// The causes that this node detects by timeout. If several apply at once, the first one is reported.
-const CAUSES: [DownCause; 4] =
-    [DownCause::Silent, DownCause::Unreachable, DownCause::OneWay, DownCause::BaseSizeLost];
+const CAUSES: [DownCause; 3] = [DownCause::Silent, DownCause::OneWay, DownCause::BaseSizeLost];
 
 /// A new contact is watched closely for this long: its losses, latency and path MTU are not known yet.
 const WATCHED_FIRST: Duration = Duration::from_secs(3);
@@ -369,22 +362,32 @@ pub(super) struct PeerTimeouts {
     grace: Duration,
     /// End of the last pause of this node.
     pub(super) resumed: Instant,
+    detection: FailureDetection,
 }
 
 impl PeerTimeouts {
     pub(super) fn new(settings: &LinkSettings) -> Self {
+        let (silence, heartbeat) = (settings.peer_timeout, settings.heartbeat);
+        // With a long timeout, there are enough heartbeats anyway, and twice the timeout would double the failover time.
+        let echo = (silence * 2).min(heartbeat * ECHO_HEARTBEATS).max(silence + heartbeat * 2);
         Self {
-            silence: settings.peer_timeout,
-            echo: settings.peer_timeout * 2,
+            silence,
+            echo,
             base: BASE_TIMEOUT_MIN
-                .max(settings.heartbeat * BASE_TIMEOUT_HEARTBEATS)
-                .max(settings.peer_timeout * 2),
+                .max(heartbeat * BASE_TIMEOUT_HEARTBEATS)
+                .max(echo + heartbeat * BASE_LATER_HEARTBEATS),
+            detection: settings.detection,
             grace: settings.heartbeat * GRACE_HEARTBEATS,
             resumed: Instant::ZERO,
         }
     }
 
-    /// The limits for a peer that may be silent. A report that its daemon has exited counts nevertheless.
+    /// How long the links to a peer must have been poor before that counts against the peer.
+    pub(super) fn poor_min(&self) -> Option<Duration> {
+        (self.detection == FailureDetection::Compatible).then_some(self.silence)
+    }
+
+    /// The limits for a peer that may be silent. Its crash notice counts nevertheless.
     pub(super) fn without_silence(&self) -> Self {
         Self { silence: FOREVER, echo: FOREVER, base: FOREVER, ..*self }
     }
@@ -420,6 +423,11 @@ const LATE_SHARE: u32 = 4;
 /// datagram stays connected.
 const BASE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const BASE_TIMEOUT_HEARTBEATS: u32 = 50;
+/// Only every fifth heartbeat has the base size, so the last such echo is older than the last sign of a peer that falls silent.
+const BASE_LATER_HEARTBEATS: u32 = 10;
+
+/// A path that loses many datagrams gets at least this many attempts for an echo, within twice the peer timeout.
+const ECHO_HEARTBEATS: u32 = 20;
 
 /// After a pause of this node, peers have this many heartbeat intervals to show that they are alive.
 const GRACE_HEARTBEATS: u32 = 5;

@@ -33,6 +33,8 @@ pub(super) struct Peer {
     pub(super) unreachable: Option<(BootId, Instant)>,
     /// The peer belongs to the ring whose token circulates.
     pub(super) in_ring: bool,
+    /// Until then, the token of a ring that has ended was a sign that the peer is alive.
+    pub(super) vouched: Instant,
     /// The peer may be silent, because its pause was announced, or that of this node.
     pub(super) is_awaited: bool,
     /// Set while the links to the peer are compared.
@@ -67,6 +69,7 @@ impl Peer {
             floor,
             unreachable: None,
             in_ring: false,
+            vouched: Instant::ZERO,
             is_awaited: false,
             path_probe: None,
             path_probe_after: now,
@@ -90,6 +93,12 @@ impl Peer {
         self.links[0].address
     }
 
+    /// Whether the peer's machine has reported "port unreachable" since the peer last answered.
+    pub(super) fn is_port_closed(&self) -> bool {
+        let session = self.session.as_ref().map(|session| session.member().boot);
+        self.unreachable.is_some_and(|(boot, _)| Some(boot) == session)
+    }
+
     /// Whether any link is connected.
     pub(super) fn is_connected(&self) -> bool {
         self.links.iter().any(|link| link.contact.is_some())
@@ -106,9 +115,8 @@ impl Peer {
         let (suppressed, limits) = (suppressed && self.in_ring, self.limits(limits));
         let links = self.links.iter().map(|link| {
             let Some(contact) = &link.contact else { return link.beat };
-            let ask = contact.suspicion.map_or(Instant::NEVER, |suspicion| suspicion.ask_at);
             let end = contact.end(&limits, link.estimator.poor_since());
-            link.next_beat(suppressed).min(end).min(ask).min(contact.path.due())
+            link.next_beat(suppressed).min(end).min(contact.path.due())
         });
         let contest = self.contest.as_ref().map_or(Instant::NEVER, |contest| contest.due);
         let path_probe = self.path_probe.as_ref().map_or(Instant::NEVER, |path_probe| path_probe.due);
@@ -146,10 +154,10 @@ const PATIENCE_MIN: Duration = Duration::from_millis(30);
 pub enum DownCause {
     /// No datagram arrived from the peer for [`LinkSettings::peer_timeout`](super::LinkSettings::peer_timeout).
     Silent,
-    /// Datagrams arrive from the peer, but for twice the peer timeout none echoed a challenge of this node. Only one
+    /// Datagrams arrive from the peer, but for longer than the peer timeout none echoed a challenge of this node. Only one
     /// direction of the path works.
     OneWay,
-    /// The peer's machine reported "port unreachable", and the peer answered none of the pings that followed.
+    /// The same as [`Silent`](Self::Silent), and the peer's machine reported "port unreachable" meanwhile.
     Unreachable,
     /// The peer's daemon has exited without leaving the ring: see [`CrashNotice`](super::CrashNotice).
     Crashed,

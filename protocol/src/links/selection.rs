@@ -203,14 +203,15 @@ impl Links {
         let any = peer.is_connected();
         let links = peer.links.iter().filter(|link| link.contact.is_some() || !any);
         let Some(mut quality) = links.map(|link| link.estimator.quality()).min() else { return };
-        if quality != Quality::Poor {
-            peer.all_poor_since = None;
-        } else if peer.connected() > 1 {
+        let since = peer.all_poor_since.unwrap_or(now);
+        peer.all_poor_since = (quality == Quality::Poor).then_some(since);
+        let poor_for = peer.all_poor_since.map_or(Duration::ZERO, |since| now.since(since));
+        if peer.quality < Quality::Suspect && self.limits.poor_min().is_some_and(|min| poor_for < min) {
+            // Short outages and pauses in a row look like a poor link, and corosync would keep the node.
+            quality = quality.min(Quality::Doubtful);
+        } else if quality == Quality::Poor && peer.connected() > 1 && poor_for < ALL_POOR_MIN {
             // One link may still count as poor because of an earlier failure, and answer again in a moment.
-            let since = *peer.all_poor_since.get_or_insert(now);
-            if now.since(since) < ALL_POOR_MIN {
-                quality = peer.quality.max(Quality::Suspect);
-            }
+            quality = peer.quality.max(Quality::Suspect);
         }
         if std::mem::replace(&mut peer.quality, quality) != quality {
             self.events.push_back(LinkEvent::QualityChanged { node: peer.node, quality });

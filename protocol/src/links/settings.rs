@@ -106,6 +106,26 @@ pub enum LinkMode {
     RoundRobin,
 }
 
+/// How soon a member that does not respond is evicted.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum FailureDetection {
+    /// After the peer timeout or the token timeout, and after a few seconds of heavy loss or late answers.
+    #[default]
+    Fast,
+    /// Never before the peer timeout, which stands for corosync's `token` plus `consensus`.
+    Compatible,
+}
+
+impl FailureDetection {
+    /// The value in the configuration file.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Fast => "fast",
+            Self::Compatible => "compatible",
+        }
+    }
+}
+
 /// A peer, as configured.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct PeerSettings {
@@ -135,6 +155,8 @@ pub struct LinkSettings {
     /// A peer that was silent for this long is reported as down. One second by default. At least three heartbeats, so
     /// that one lost datagram does not count as a dead node.
     pub peer_timeout: Duration,
+    /// Whether anything but proof may evict a peer before the peer timeout.
+    pub detection: FailureDetection,
     /// Which links carry the frames.
     pub mode: LinkMode,
     /// The priority of each link, by number, for [`LinkMode::Passive`]. The highest one is preferred.
@@ -176,6 +198,7 @@ impl LinkSettings {
             netmtu: Self::NETMTU_DEFAULT,
             heartbeat: Self::HEARTBEAT_DEFAULT,
             peer_timeout: Self::PEER_TIMEOUT_DEFAULT,
+            detection: FailureDetection::default(),
             mode: LinkMode::default(),
             priorities: [Self::PRIORITY_DEFAULT; LinkId::COUNT],
             versions: Versions::OURS,

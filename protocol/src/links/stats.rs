@@ -46,7 +46,7 @@ pub struct LinkStats {
     pub unreachable: u64,
     /// Frames of the ring that were dropped because they were too large. A non-zero value is a bug in this daemon.
     pub too_large: u64,
-    /// "Port unreachable" messages that caused a ping to the peer, to check whether it is alive.
+    /// "Port unreachable" messages about a peer that is up.
     pub hints: u64,
     /// "Port unreachable" messages that match no peer that is up, or quote no datagram of this node.
     pub hints_ignored: u64,

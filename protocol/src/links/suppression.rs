@@ -131,7 +131,7 @@ impl Rotation {
 
     /// Until this time, the token is a sign that the peer is alive: the peer has forwarded it, or it may be held.
     pub(super) fn vouches(&self, peer: &Peer) -> Instant {
-        if peer.in_ring { self.last_visit + self.hold } else { Instant::ZERO }
+        if peer.in_ring { self.last_visit + self.hold } else { peer.vouched }
     }
 }
 
@@ -142,7 +142,9 @@ impl Links {
         let Some(visit) = visit else {
             if self.rotation.ring.take().is_some() {
                 (self.rotation.is_suppressed, self.rotation.successor) = (false, None);
-                self.peers.iter_mut().for_each(|peer| peer.in_ring = false);
+                for peer in &mut self.peers {
+                    (peer.vouched, peer.in_ring) = (self.rotation.vouches(peer), false);
+                }
                 self.await_member(now, None);
                 self.schedule();
             }
@@ -206,7 +208,7 @@ impl Links {
             let is_awaited = peer.in_ring && awaited.is_some_and(is_it);
             if std::mem::replace(&mut peer.is_awaited, is_awaited) && !is_awaited {
                 let contacts = peer.links.iter_mut().filter_map(|link| link.contact.as_mut());
-                contacts.for_each(|contact| contact.forgive(now, &self.limits));
+                contacts.for_each(|contact| contact.forgive(now, &self.limits, peer.in_ring));
             }
         }
     }

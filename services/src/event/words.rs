@@ -68,7 +68,10 @@ pub(super) const fn down(cause: DownCause) -> (&'static str, &'static str) {
     match cause {
         DownCause::Silent => ("silent", "no packets arrive from it"),
         DownCause::OneWay => ("one_way", "packets pass in one direction only"),
-        DownCause::Unreachable => ("unreachable", "its machine reports that corosync is not running"),
+        DownCause::Unreachable => (
+            "unreachable",
+            "its machine rejects packets: corosync is not running there, or a firewall blocks it",
+        ),
         DownCause::Crashed => ("crashed", "its daemon crashed or was killed"),
         DownCause::BaseSizeLost => (
             "base_size_lost",

@@ -87,7 +87,7 @@ impl AddressBook {
     /// Applies new settings to the links. New addresses are applied later if they would disconnect a peer.
     pub(super) fn reconfigure(&mut self, now: Instant, settings: &ExecutiveSettings, links: &mut Links) {
         let (mut usable, addresses) = (settings.usable_links(), settings.addresses_by_node());
-        let later = now + settings.ring.token_timeout;
+        let later = now + settings.ring_in_use().token_timeout;
         let at = match &self.next_move {
             // Often each node requests a reload.
             Some(next) if addresses == self.addresses => Some(next.at),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use protocol::{
     NodeId,
     crypto::{ClusterKey, ClusterSecret, Protection},
-    links::{Addresses, LinkSettings},
+    links::{Addresses, FailureDetection, LinkSettings},
     ring::RingSettings,
 };
 
@@ -52,6 +52,18 @@ impl ExecutiveSettings {
             key: self.links.protection.key().map_or(0, lasting),
             nodes: self.common_digest()[0],
         }
+    }
+
+    /// The settings that the ring runs with. corosync gives up its ring after `token`, and waits for `consensus` while it forms the
+    /// next one. This ring is kept for the whole time instead, so that a member that returns costs no membership change and no
+    /// quorum lease.
+    pub fn ring_in_use(&self) -> RingSettings {
+        let mut ring = self.ring.clone();
+        if self.links.detection == FailureDetection::Compatible {
+            ring.token_timeout = ring.token_timeout.max(self.links.peer_timeout);
+            ring.consensus = ring.consensus.max(self.links.peer_timeout);
+        }
+        ring
     }
 
     /// The addresses of each node, this one included.

@@ -130,6 +130,7 @@ fn three_of_five_that_reach_each_other_have_quorum_whatever_else_is_cut() {
     for (one, other) in [("a", "b"), ("a", "e"), ("c", "d"), ("d", "e")] {
         world.cut([one], [other]);
     }
+    world.run_until_rings(&[&["a", "d"], &["b", "c", "e"]], SETTLED);
     world.run_until_that("b, c and e have quorum, and a and d have none", SETTLED, |world| {
         ["a", "b", "c", "d", "e"].map(|name| world.is_quorate(name)) == [false, true, true, false, true]
     });

@@ -103,11 +103,12 @@ fn an_idle_ring_stays_cheap_on_a_busy_machine() {
     });
 }
 
-/// One node of an idle ring dies. The survivors must have another ring within `bound`. `closed_ports`: the dead node's
-/// machine lives on and answers datagrams with "port unreachable".
-fn finds_the_dead(matrix: &Matrix, closed_ports: bool, bound: Duration) {
+/// One node of an idle ring dies. The survivors must have another ring within `bound`. `is_killed`: only the daemon
+/// dies, and its crash notice is sent.
+fn finds_the_dead(matrix: &Matrix, is_killed: bool, bound: Duration) {
     matrix.play(|case| {
-        let mut world = idle(case, Options { closed_ports, ..Options::default() });
+        let mut world =
+            idle(case, Options { closed_ports: is_killed, crash_notifiers: is_killed, ..Options::default() });
         let victim = world.dice().index(case.nodes);
         let rest: Vec<&str> =
             case.names().iter().copied().filter(|name| *name != case.names()[victim]).collect();
@@ -177,7 +178,7 @@ const SECONDS: u64 = 30;
 const DATAGRAMS_MAX: u64 = 20;
 /// The longest time from the death of a machine, which nothing reports, to the ring without it.
 const SILENT_MAX: Duration = Duration::from_millis(1_500);
-/// The same for the death of a daemon, which its machine reports.
+/// The same for the death of a daemon, which its crash notice reports.
 const KILLED_MAX: Duration = Duration::from_millis(500);
 
 /// Ten minutes in a full run, and otherwise two.

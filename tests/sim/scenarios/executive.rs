@@ -509,18 +509,5 @@ fn a_node_alone_has_nothing_to_lose_by_a_pause() {
     assert_eq!(net.heard(1).len(), 1);
 }
 
-#[test]
-fn a_member_whose_machine_says_that_it_is_gone_is_soon_down() {
-    let mut net = Net::new(3);
-    net.run_for(Duration::from_secs(1));
-    net.crash(3);
-    net.world.options.closed_ports = true;
-    net.run_for(Duration::from_millis(500));
-    for node in 1..=2 {
-        let peers = net.executive(node).links().peers();
-        assert_eq!(peers.map(|peer| peer.session.is_some()).collect::<Vec<_>>(), [true, false]);
-    }
-}
-
 /// The largest cluster in these tests.
 const NODES_MAX: usize = 5;

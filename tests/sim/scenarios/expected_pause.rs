@@ -135,8 +135,7 @@ fn a_node_that_is_cut_off_instead_has_no_quorum_meanwhile_and_is_still_a_member(
         world.heal();
         world.run_until_quorate(case.names(), case.timing().token_timeout * 3);
         assert_eq!(losses(&world, &others), lost);
-        // An eviction takes two rings. One is a known limitation: the token can return before the heartbeats do.
-        assert!(world.most_rings_since(&rings, case.names().iter().copied()) <= 1);
+        assert_eq!(world.most_rings_since(&rings, case.names().iter().copied()), 0);
         case.finish(&mut world);
     });
 }

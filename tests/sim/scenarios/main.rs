@@ -25,6 +25,7 @@ mod obligations;
 mod ordering;
 mod pace;
 mod partition;
+mod patience;
 mod pause;
 mod quorum;
 mod recovery;

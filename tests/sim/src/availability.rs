@@ -190,7 +190,7 @@ impl Trial {
 /// The way in which a node is lost.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Going {
-    /// Its process ends. The machine answers datagrams with "port unreachable".
+    /// Its process ends, and its crash notice is sent.
     Crash,
     /// The whole machine fails and answers nothing.
     Silence,
@@ -235,8 +235,12 @@ impl AddAssign for Denials {
 
 /// One node after the other is lost and returns, `events` times in all. The other nodes stay together.
 pub fn deny(seed: Seed, nodes: usize, going: Going, events: usize) -> Denials {
-    let mut world =
-        calm_cluster(seed, nodes, Options { closed_ports: going != Going::Silence, ..Options::default() });
+    let is_alive = going != Going::Silence;
+    let mut world = calm_cluster(
+        seed,
+        nodes,
+        Options { closed_ports: is_alive, crash_notifiers: is_alive, ..Options::default() },
+    );
     let mut denials = Denials::default();
     for event in 0..events {
         // The lowest, the highest, and others between them.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::AddAssign, time::Duration};
 use protocol::{
     Instant, RingSeq,
     crypto::{ClusterKey, Protection},
-    links::{LinkId, LinkMode, LinkSettings},
+    links::{FailureDetection, LinkId, LinkMode, LinkSettings},
     ring::RingSettings,
 };
 
@@ -128,6 +128,11 @@ impl Plan {
         options.segmentation_after =
             *Rng::new(seed ^ 0x7472_6169_6e00).pick(&[0, 8, options.segmentation_after]);
         options.crash_notifiers = seed.is_multiple_of(3);
+        if seed % 7 == 2 {
+            let timing = &mut options.timing;
+            timing.peer_timeout = timing.peer_timeout.max(timing.token_timeout * 2);
+            timing.detection = FailureDetection::Compatible;
+        }
         let (mut degraded, mut degraded_for) = (None, Duration::ZERO);
         if case.degraded && seed % 4 == 1 {
             degraded_for = case.busy() * 3 / 2;

@@ -127,6 +127,7 @@ fn change_json(change: &Change) -> Value {
         Fate::Respelt(value) => ("respelt", json!({ "after": value })),
         Fate::Renamed { key, value } => ("renamed", json!({ "new_key": key, "after": value })),
         Fate::Dropped(reason) => ("dropped", json!({ "reason": reason })),
+        Fate::Added => ("added", json!({ "after": change.before })),
         Fate::OtherDefault(value) => ("default", json!({ "after": value })),
     };
     let mut value = json!({

@@ -81,7 +81,7 @@ pub(crate) enum Assumption {
     Settled,
     /// A quorum device that votes continues to vote for the remaining nodes.
     DeviceStays,
-    /// The result applies after all nodes have detected the loss: with the quorum lease, two token timeouts after it.
+    /// The result applies after all nodes have detected the loss: about one token timeout after it.
     Noticed,
 }
 
@@ -96,7 +96,7 @@ impl Assumption {
             }
             Self::Settled => "the voters do not change meanwhile",
             Self::DeviceStays => "the quorum device votes for the remaining nodes",
-            Self::Noticed => "all nodes have detected the loss, which takes about 1.5 token timeouts",
+            Self::Noticed => "all nodes have detected the loss",
         }
     }
 

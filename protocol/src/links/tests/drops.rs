@@ -250,14 +250,13 @@ fn any_link_frame() -> impl Strategy<Value = LinkFrame> {
     let echo = (session, prop_oneof![now - 100_000_000..now + 10, any::<u64>()])
         .prop_map(|(session, challenge)| Echo { session: BootId(session), challenge: Challenge(challenge) });
     let numbers = (any::<u8>(), any::<u64>(), any::<[u32; 3]>());
-    (0..6, echo, numbers).prop_map(|(kind, echo, (avoided, challenge, tally))| LinkFrame {
+    (0..5, echo, numbers).prop_map(|(kind, echo, (avoided, challenge, tally))| LinkFrame {
         kind: match kind {
             0 => Kind::Hello,
             1 => Kind::Ping(echo),
             2 => Kind::Pong(echo),
             3 => Kind::Probe(echo),
-            4 => Kind::Refused(echo),
-            _ => Kind::Suspicion(Member { node: node(2), boot: echo.session }),
+            _ => Kind::Refused(echo),
         },
         avoided,
         versions: Versions::OURS,

@@ -19,19 +19,23 @@ fn hint(world: &mut World, quoted: &[u8]) {
 }
 
 #[test]
-fn a_peer_whose_port_is_closed_is_down_after_a_fifth_of_a_second() {
-    let mut world = World::together(3);
-    let quoted = quoted(&mut world);
-    let dead = world.kill(2);
-    world.run(ms(20));
-    let hinted = world.now;
-    hint(&mut world, &quoted);
-    assert_eq!(world.host(1).take_events(), [], "the message alone has no effect");
-    let asked = world.host(1).links.stats().sent.datagrams;
-    world.run(ms(300));
-    let [(at, event)] = world.host(1).events[..] else { panic!("one event") };
-    assert_eq!((at.since(hinted), event), (ms(200), down(dead.member, DownCause::Unreachable)));
-    assert!(world.host(1).links.stats().sent.datagrams > asked + 4, "there were several pings");
+fn a_closed_port_names_the_cause_and_shortens_no_timeout() {
+    let down_after = |is_hinted: bool| {
+        let mut world = World::together(3);
+        let quoted = quoted(&mut world);
+        world.kill(2);
+        let killed = world.now;
+        world.run(ms(20));
+        if is_hinted {
+            hint(&mut world, &quoted);
+        }
+        world.run(ms(1_500));
+        let [(at, event)] = world.host(1).events[..] else { panic!("one event") };
+        (at.since(killed), event)
+    };
+    let (usual, event) = down_after(false);
+    assert_eq!(event, down(member(2, 2), DownCause::Silent));
+    assert_eq!(down_after(true), (usual, down(member(2, 2), DownCause::Unreachable)));
 }
 
 #[test]
@@ -49,7 +53,7 @@ fn a_live_peer_survives_any_number_of_hints() {
         assert_eq!(world.host(1).take_events(), [], "seed {seed}");
         assert_eq!(world.host(1).links.stats().hints, 1_000);
         let sent = world.host(1).links.stats().sent.datagrams;
-        assert!(sent < 1_000 + 400, "{sent}: not every message causes pings");
+        assert!(sent < 1_000 + 400, "{sent}: the messages cause no pings");
     }
 }
 
@@ -97,26 +101,12 @@ fn a_hint_about_a_peer_that_is_down_means_nothing() {
 }
 
 #[test]
-fn a_far_peer_has_longer_to_show_that_it_is_there() {
-    // Answers take 400 ms.
-    let mut world = World::together(2);
-    world.weather.delay = ms(200);
-    world.run(ms(5_000));
-    for _ in 0..20 {
-        let quoted = quoted(&mut world);
-        hint(&mut world, &quoted);
-        world.run(ms(300));
-    }
-    assert_eq!(world.host(1).take_events(), []);
-}
-
-#[test]
 fn a_node_that_was_paused_reports_no_live_peer_as_down() {
     // Nodes 1 and 2 are up. Node 1 is paused for three seconds; datagrams sent to it in that time are lost.
-    for suspected in [false, true] {
+    for is_hinted in [false, true] {
         let mut world = World::together(2);
         let quoted = quoted(&mut world);
-        if suspected {
+        if is_hinted {
             hint(&mut world, &quoted);
         }
         world.now += ms(3_000);
@@ -124,7 +114,7 @@ fn a_node_that_was_paused_reports_no_live_peer_as_down() {
         world.host(1).links.handle_pause(now);
         world.host(1).links.handle_timeout(now);
         world.host(1).note_events(now);
-        world.run(ms(50));
+        world.run(ms(150));
         assert_eq!(world.host(1).take_events(), []);
         // But a dead peer is still detected soon.
         world.host(2).mute = true;

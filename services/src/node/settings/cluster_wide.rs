@@ -64,6 +64,7 @@ impl CommonSettings {
             ("peer_timeout", links.peer_timeout),
         ];
         times.into_iter().for_each(|(key, time)| self.add(format!("totem.{key}"), milliseconds(time)));
+        self.add("totem.failure_detection".to_owned(), links.detection.name().to_owned());
         self.add("totem.cluster_name".to_owned(), format!("{:?}", links.cluster_name));
         // The key cannot be derived from its fingerprint.
         self.add(

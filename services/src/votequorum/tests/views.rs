@@ -24,7 +24,7 @@ fn a_majority_that_loses_a_node_has_quorum_throughout_and_a_new_view_when_the_lo
     cluster.pass(milliseconds(1_899));
     assert!(cluster.told(lost).is_empty() && cluster.quorate(1));
     cluster.pass(milliseconds(1));
-    assert_eq!(cluster.told(lost), ["6 0 1.4 [1, 2, 3]"], "its lease is over, two token timeouts");
+    assert_eq!(cluster.told(lost), ["6 0 1.4 [1, 2, 3]"], "its lease is over");
     assert!(cluster.told(quorum).is_empty() && cluster.quorate(1) && cluster.quorate(2));
     cluster.pass(milliseconds(40));
     assert_eq!(cluster.told(quorum), ["7 1.8 [1, 2] [] [3]", "6 1 1.8 [1, 2]"]);

@@ -273,8 +273,8 @@ fn a_reload_does_not_shorten_the_lease_of_a_ring_that_needs_a_poor_link() {
         for node in [1, 2] {
             let executive = net.executive(node);
             assert_eq!(executive.ring().token_timeout(), after * 4, "node {node}");
-            assert!(executive.quorate_in(net.now() + after * 6).is_some(), "node {node}, {after:?}");
-            assert!(executive.quorate_in(net.now() + after * 8).is_none(), "node {node}, {after:?}");
+            assert!(executive.quorate_in(net.now() + after * 3).is_some(), "node {node}, {after:?}");
+            assert!(executive.quorate_in(net.now() + after * 5).is_none(), "node {node}, {after:?}");
         }
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::{
     Versions,
     crypto::{ClusterKey, Protection},
-    links::{Addresses, LinkSettings, PeerSettings},
+    links::{Addresses, FailureDetection, LinkSettings, PeerSettings},
     ring::RingSettings,
 };
 use services::executive::{Accounts, ExecutiveSettings};
@@ -30,6 +30,7 @@ pub struct Timing {
     pub listen: Duration,
     pub heartbeat: Duration,
     pub peer_timeout: Duration,
+    pub detection: FailureDetection,
 }
 
 impl Timing {
@@ -46,6 +47,7 @@ impl Timing {
             listen: Duration::from_millis(300),
             heartbeat: Duration::from_millis(100),
             peer_timeout: token_timeout.max(Duration::from_millis(400)),
+            detection: FailureDetection::Fast,
         }
     }
 
@@ -60,6 +62,13 @@ impl Timing {
             peer_timeout: Duration::from_millis(1000),
             ..Self::for_token(token_timeout)
         }
+    }
+
+    /// The timers of a `corosync.conf` with this token timeout (`config`, section totem).
+    pub fn compatible(token_timeout: Duration) -> Self {
+        let (usual, token_hold) = (Self::for_token(token_timeout), Duration::from_millis(180));
+        let peer_timeout = token_timeout + usual.consensus - usual.token_retransmit * 8 / 10 - token_hold / 2;
+        Self { token_hold, peer_timeout, detection: FailureDetection::Compatible, ..usual }
     }
 
     /// Within this time, connected nodes are in one ring and synchronised, whatever happened before.
@@ -111,6 +120,7 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         netmtu: options.netmtu,
         heartbeat: timing.heartbeat,
         peer_timeout: timing.peer_timeout,
+        detection: timing.detection,
         mode: options.link_mode,
         priorities: options.link_priorities,
         versions: release.versions,

@@ -118,7 +118,10 @@ impl Loss {
         } else if is_down("crashed") {
             ("crash", format!("corosync on {node} crashed or was killed."))
         } else if is_down("unreachable") {
-            ("unreachable", format!("corosync on {node} exited; its host still responds."))
+            let text = format!(
+                "the host of {node} rejected packets: corosync had exited, or a firewall blocked it."
+            );
+            ("unreachable", text)
         } else if has("losses") {
             bad_link("losses")
         } else if is_down("one_way") {

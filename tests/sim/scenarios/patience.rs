@@ -1,0 +1,170 @@
+//! The timeouts of a `corosync.conf`: a node stays as long as with corosync, and failover starts no later.
+
+use std::time::Duration;
+
+use protocol::ring::Guarantee;
+use sim::{
+    seed,
+    world::{Options, Seed, Timing, World},
+};
+
+const ALL: [&str; 3] = ["a", "b", "c"];
+const REST: [&str; 2] = ["a", "b"];
+
+/// What a node may take to learn that an outage has ended.
+const RECOVERY: Duration = Duration::from_millis(250);
+/// What a new ring may take, once its members are known.
+const FORMING: Duration = Duration::from_millis(100);
+
+/// The timers for `token: 3000` and `token: 30000` with three nodes.
+fn timings() -> [Timing; 2] {
+    [3_650, 30_650].map(|ms| Timing::compatible(Duration::from_millis(ms)))
+}
+
+/// The longest outage that costs no quorum lease. That counts from the second-to-last visit of the token, has a margin for clock
+/// drift, and takes two roll calls to renew.
+fn unnoticed(timing: Timing) -> Duration {
+    timing.peer_timeout - timing.peer_timeout / 64 - timing.token_hold - RECOVERY
+}
+
+fn cluster(seed: Seed, timing: Timing) -> World {
+    let quorum = Some(votes::Options::default());
+    let mut world =
+        World::started(seed, ALL, Options { timing, quorum, crash_notifiers: true, ..Options::default() });
+    world.run_until_operational();
+    world.run_until_quorate(&ALL, Duration::from_secs(5));
+    world.run_for(Duration::from_secs(5));
+    world
+}
+
+fn losses(world: &World, names: &[&str]) -> u32 {
+    names.iter().map(|name| world.nodes()[world.index(name)].quorum_losses).sum()
+}
+
+/// Runs until a and b have quorum without c.
+fn failover(world: &mut World) -> Duration {
+    let bound = world.options.timing.peer_timeout * 3;
+    let took = world.run_until_that("a and b have quorum in a view without c", bound, |world| {
+        world.nodes()[..2]
+            .iter()
+            .all(|node| node.quorate_view.as_ref().is_some_and(|(_, members)| members.len() == 2))
+    });
+    assert_eq!(losses(world, &REST), 0, "the majority had a gap");
+    took
+}
+
+#[test]
+fn outages_and_pauses_within_the_peer_timeout_go_unnoticed_even_in_a_row() {
+    for timing in timings() {
+        let mut world = cluster(seed!(), timing);
+        let (rings, longest) = (world.rings_told(), unnoticed(timing));
+        for lasts in [Duration::from_millis(300), timing.token_timeout, longest] {
+            for round in 0..12 {
+                if round % 2 == 0 {
+                    world.each_sends(3, Guarantee::Safe);
+                }
+                match round / 4 {
+                    0 => world.cut(["c"], REST),
+                    1 => world.pause("c", lasts),
+                    _ => REST.iter().for_each(|other| world.cut_one_way(other, "c")),
+                }
+                world.run_for(lasts);
+                world.heal();
+                world.run_for(Duration::from_millis(700 + 37 * round));
+                let noticed = (world.most_rings_since(&rings, ALL), losses(&world, &ALL));
+                assert_eq!(noticed, (0, 0), "round {round} of {lasts:?}");
+            }
+        }
+        world.finish();
+    }
+}
+
+#[test]
+fn a_node_stays_a_member_until_the_peer_timeout() {
+    for timing in timings() {
+        let mut world = cluster(seed!(), timing);
+        let (rings, lasts) = (world.rings_told(), timing.peer_timeout - RECOVERY);
+        for round in 0..8 {
+            if round < 4 {
+                world.cut(["c"], REST)
+            } else {
+                world.pause("c", lasts)
+            }
+            world.run_for(lasts);
+            world.heal();
+            world.run_for(Duration::from_millis(2_000 + 47 * round));
+            assert_eq!((world.most_rings_since(&rings, ALL), losses(&world, &REST)), (0, 0), "round {round}");
+        }
+        world.finish();
+    }
+}
+
+#[test]
+fn a_lease_expires_during_the_wait_for_a_silent_node_and_not_after_it() {
+    for timing in timings().into_iter().chain([Timing::of_daemon(3)]) {
+        for (is_deaf, is_mute) in [(true, true), (true, false), (false, true)] {
+            let mut world = cluster(seed!(), timing);
+            for other in REST {
+                if is_deaf {
+                    world.cut_one_way(other, "c");
+                }
+                if is_mute {
+                    world.cut_one_way("c", other);
+                }
+            }
+            let took = failover(&mut world);
+            let patience = timing.peer_timeout.max(timing.token_timeout) + timing.token_hold;
+            // With few heartbeats in a timeout, a path that works in one direction gets longer.
+            let echo = if is_mute { Duration::ZERO } else { timing.heartbeat * 10 };
+            assert!(took <= patience + echo + FORMING, "{took:?}; deaf: {is_deaf}, mute: {is_mute}");
+            world.heal();
+            world.finish();
+        }
+    }
+}
+
+#[test]
+fn a_crash_notice_ends_the_wait_and_the_lease() {
+    for timing in timings() {
+        let mut world = cluster(seed!(), timing);
+        world.crash("c");
+        assert!(failover(&mut world) <= FORMING);
+        world.finish();
+    }
+}
+
+#[test]
+fn a_closed_port_shortens_nothing() {
+    let timing = timings()[0];
+    let mut world = cluster(seed!(), timing);
+    world.options.crash_notifiers = false;
+    world.crash("c");
+    world.restart("c");
+    world.run_until_operational();
+    world.run_until_quorate(&ALL, Duration::from_secs(5));
+    world.crash("c");
+    assert!(failover(&mut world) >= timing.peer_timeout - timing.token_hold);
+    world.finish();
+}
+
+#[test]
+fn a_paused_node_is_kept_while_a_ring_forms_for_another_reason() {
+    let timing = timings()[0];
+    let mut world = cluster(seed!(), timing);
+    world.pause("b", unnoticed(timing));
+    world.crash("c");
+    failover(&mut world);
+    world.finish();
+}
+
+#[test]
+fn a_node_whose_clock_missed_its_pause_hears_of_the_gap_before_the_merged_view() {
+    let timing = timings()[0];
+    let mut world = cluster(seed!(), timing);
+    world.stall_node(2, timing.peer_timeout * 2);
+    failover(&mut world);
+    world.run_for(timing.peer_timeout * 2);
+    world.run_until_quorate(&ALL, Duration::from_secs(5));
+    assert_eq!((losses(&world, &REST), losses(&world, &["c"])), (0, 1));
+    world.finish();
+}
