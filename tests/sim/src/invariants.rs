@@ -24,6 +24,7 @@ pub mod ring_self;
 pub mod safe_delivery;
 pub mod self_delivery;
 pub mod total_order;
+pub mod views_in_step;
 pub mod virtual_synchrony;
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use protocol::{
 };
 use services::executive::{Done, Effect, Executive, FlowControl};
 
-use crate::{disk::Disk, schedule::Moment};
+use crate::{disk::Disk, invariants::views_in_step::Views, schedule::Moment};
 
 /// A node's clock. It has its own origin, and its rate deviates a little.
 #[derive(Clone, Copy, Debug)]
@@ -110,6 +110,8 @@ pub enum ClientInput {
 
 /// A client on each node that is subscribed to the quorum service, if the cluster uses quorum.
 pub const LISTENER: ClientId = ClientId(u64::MAX - 1);
+/// Its connection to votequorum.
+pub const VOTES_LISTENER: ClientId = ClientId(u64::MAX - 2);
 
 /// An operator's client. Only one runs at a time.
 pub const OPERATOR: ClientId = ClientId(u64::MAX);
@@ -197,6 +199,8 @@ pub struct Node {
     pub ready: bool,
     /// The ring and its members, if the last notification to [`LISTENER`] was "quorate".
     pub quorate_view: Option<(RingId, Arc<[u32]>)>,
+    /// The views that its clients were told last.
+    pub views: Views,
     /// How often [`LISTENER`] was notified of the loss of quorum, over all incarnations.
     pub quorum_losses: u32,
     /// The node has had no turn since its pause. Its clients cannot run before that turn.
@@ -265,6 +269,7 @@ impl Node {
             held: BTreeSet::new(),
             ready: false,
             quorate_view: None,
+            views: Views::default(),
             quorum_losses: 0,
             just_resumed: false,
             paused_until: None,
@@ -361,6 +366,7 @@ impl Node {
         self.held.clear();
         self.ready = false;
         self.quorate_view = None;
+        self.views = Views::default();
         self.paused_until = None;
         self.leaving = false;
         self.turn_at = None;

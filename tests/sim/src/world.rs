@@ -22,6 +22,7 @@ use crate::{
     client::Client,
     files::Job,
     history::{End, Fate, History, NodeHistory},
+    invariants::views_in_step::Merges,
     network::{Arrival, Network, Quality},
     node::{Clock, Identity, Node, Outgoing, Packet, address_on},
     rng::Rng,
@@ -279,6 +280,8 @@ pub struct World {
     /// Frames delivered by the rings of all nodes together.
     pub(crate) frames_delivered: u64,
     traps: Vec<Action>,
+    /// Which nodes had quorum until a merge.
+    merges: Merges,
     /// The last reply to an operator's request.
     operators_answer: Option<Reply>,
     faults_over: bool,
@@ -329,6 +332,7 @@ impl World {
             records: Vec::new(),
             frames_delivered: 0,
             traps: Vec::new(),
+            merges: Merges::default(),
             operators_answer: None,
             faults_over: false,
             faults_held: Instant::ZERO,

@@ -19,14 +19,14 @@ pub fn check(history: &History) -> Result<(), String> {
         places.entry(span.ring).or_default().push(span);
     }
     for span in &spans {
-        let crash_notifiers = places.get(&span.ring).map(Vec::as_slice).unwrap_or_default();
+        let companions = places.get(&span.ring).map(Vec::as_slice).unwrap_or_default();
         if span.regular.iter().any(|frame| frame.safe) {
-            let installed = |id: u32| crash_notifiers.iter().any(|other| other.life.id == id);
+            let installed = |id: u32| companions.iter().any(|other| other.life.id == id);
             if let Some(absent) = span.members.iter().find(|member| !installed(member.node.get())) {
                 return Err(format!("{} delivers safe frames, {absent:?} never installed it", span.name()));
             }
         }
-        for other in crash_notifiers.iter().filter(|other| other.who != span.who && other.owes(history)) {
+        for other in companions.iter().filter(|other| other.who != span.who && other.owes(history)) {
             owed(span, other)?;
         }
     }

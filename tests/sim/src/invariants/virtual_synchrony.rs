@@ -50,9 +50,9 @@ pub fn check(history: &History) -> Result<(), String> {
             // enough. A client that joined within the ring is compared with all others.
             let joined_here =
                 items(client, segment, &straddled).iter().any(|item| item.joins(client.process));
-            let crash_notifiers: Vec<_> =
+            let companions: Vec<_> =
                 if joined_here { together.collect() } else { crash_notifier.into_iter().collect() };
-            for (other, theirs) in crash_notifiers {
+            for (other, theirs) in companions {
                 if !parted(one, other.process.node) && !parted(other.process.node, one) {
                     compare((client, segment), (other, theirs), &straddled)?;
                 }
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn crash_notifiers_must_have_the_same_messages() {
+    fn companions_must_have_the_same_messages() {
         let mut story = story(&[0, 1], &[0]);
         for client in 1..3 {
             story.view(client, &[1, 2], &[], &[(0, Reason::NodeDown)]);

@@ -4,11 +4,15 @@ use std::{collections::BTreeSet, time::Duration};
 
 use ipc::message::{Reply, Request, votequorum};
 use protocol::{Instant, RingId, RingSeq};
+use services::executive::Executive;
 
 use super::World;
 use crate::{
     history::{RingName, What},
-    invariants::quorate_side::{self, Source, Told},
+    invariants::{
+        quorate_side::{self, Source, Told},
+        views_in_step,
+    },
     node::Node,
 };
 
@@ -72,11 +76,26 @@ impl World {
         self.note(quorate_side::PROPERTY, checked);
     }
 
+    /// Records a violation if an event for a client does not fit the views that the node has announced.
+    pub(super) fn check_views(&mut self, index: usize, executive: &Executive, event: &ipc::message::Event) {
+        let node = &mut self.nodes[index];
+        // With `two_node`, both sides of a partition have quorum.
+        let has_one_side = self.options.quorum.as_ref().is_some_and(|quorum| !quorum.two_node);
+        let merged =
+            if has_one_side { self.merges.check(node.identity.id.get(), &node.views, event) } else { Ok(()) };
+        let installed = executive.ring().rotation().map(|visit| {
+            (ipc::message::RingId { nodeid: visit.ring.rep.get(), seq: visit.ring.seq.0 }, visit.members)
+        });
+        let checked = merged.and(node.views.check(event, installed));
+        let checked = checked.map_err(|story| format!("node {}: {story}", node.identity.id));
+        self.note(views_in_step::PROPERTY, checked);
+    }
+
     /// Whether no clock has jumped while a lease may be valid. A lease depends on the clocks of two nodes: the one that
     /// relies on it and the one that waits for it to expire. A stopped clock counts as a jump, unless the daemon
     /// detected it as a pause.
     fn clocks_run_alike(&self) -> bool {
-        let lease_max = self.options.timing.token_timeout * 3;
+        let lease_max = self.options.timing.token_timeout.max(self.options.timing.peer_timeout) * 3;
         let over = |at: Option<Instant>| at.is_none_or(|at| self.now.since(at) >= lease_max);
         self.nodes.iter().all(|node| over(node.clock_jumped) && over(node.clock_fell_back))
     }

@@ -6,6 +6,7 @@ use ipc::message::{
     ClientId, Request, Service,
     cpg::GroupName,
     quorum::{self, TrackFlags},
+    votequorum,
 };
 use protocol::{Instant, crypto::Salt, links::LinkAddress};
 use services::executive::{
@@ -19,7 +20,7 @@ use crate::{
     digest::digest,
     disk::Write,
     history::{End, Fate},
-    node::{ClientInput, Identity, LISTENER, OPERATOR, Outgoing, Packet},
+    node::{ClientInput, Identity, LISTENER, OPERATOR, Outgoing, Packet, VOTES_LISTENER},
     schedule::Moment,
 };
 
@@ -205,8 +206,17 @@ impl World {
                     {
                         executive.handle_request(now, LISTENER, Request::Quorum(request));
                     }
+                    if self.options.quorum.is_some() {
+                        let joined = ClientChange::Joined(Service::Votequorum, ClientProcess::ROOT);
+                        executive.handle_client(now, VOTES_LISTENER, joined);
+                        let track = votequorum::Request::TrackStart { context: 0, flags };
+                        executive.handle_request(now, VOTES_LISTENER, Request::Votequorum(track));
+                    }
                 }
-                ClientInput::Gone(client) => executive.handle_client(now, client, ClientChange::Gone),
+                ClientInput::Gone(client) => {
+                    self.nodes[index].views.forget_cpg();
+                    executive.handle_client(now, client, ClientChange::Gone);
+                }
                 ClientInput::Request(id, request, message) => {
                     if let Some(client) = self.clients.get_mut(&id) {
                         client.taken(&request);
@@ -239,6 +249,17 @@ impl World {
             // What a node reports changes nothing, so it does not count as an effect between two crashes.
             if let Effect::Event(_, event) = &effect {
                 self.log(index, || event.facts().text);
+                continue;
+            }
+            match &effect {
+                Effect::Notify { event, .. } => self.check_views(index, executive, event),
+                Effect::Disconnect { .. } => self.nodes[index].views.forget_cpg(),
+                _ => {}
+            }
+            if let Effect::Notify { client: VOTES_LISTENER, .. }
+            | Effect::Reply { client: VOTES_LISTENER, .. }
+            | Effect::Disconnect { client: VOTES_LISTENER, .. } = effect
+            {
                 continue;
             }
             if let Some(left) = &mut self.nodes[index].crash_after {

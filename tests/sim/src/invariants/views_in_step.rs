@@ -1,0 +1,119 @@
+//! Views in step: cpg, quorum and votequorum tell the clients of a node one sequence of views, as corosync does.
+//!
+//! dlm_controld relies on each of these rules:
+//!
+//! 1. Each view comes in all services with the same ring id, and none skips one.
+//! 2. A member whose incarnation has ended is named as having left, even if the node is in the next view again.
+//! 3. No group has a member on a node that the quorum service has not named.
+//! 4. Of two nodes that merge, at most one had quorum without a gap. Otherwise each would kill the other.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use ipc::message::{Event, RingId, cpg, quorum, votequorum};
+use protocol::Member;
+
+/// The property's name in reports.
+pub const PROPERTY: &str = "views in step";
+
+/// What the clients of one incarnation of a node were told last.
+#[derive(Debug, Default)]
+pub struct Views {
+    /// By the node list of the quorum service, with the incarnations of the members if they are known.
+    listed: Option<(RingId, Arc<[u32]>, Vec<Member>)>,
+    /// By the quorum callback.
+    quorum: Option<(RingId, bool)>,
+    votequorum: Option<RingId>,
+    cpg: Option<RingId>,
+}
+
+/// For the sequence number and representative of each ring: pairs of a node that had quorum until then, and one that joined it.
+#[derive(Debug, Default)]
+pub struct Merges(BTreeMap<(u64, u32), Vec<(u32, u32)>>);
+
+impl Merges {
+    /// Checks rule 4 for an event on `node`, before [`Views::check`] gets it.
+    pub fn check(&mut self, node: u32, views: &Views, event: &Event) -> Result<(), String> {
+        let Event::Quorum(quorum::Event::NodeListNotification { ring, joined, .. }) = event else {
+            return Ok(());
+        };
+        if views.quorum.is_some_and(|(_, quorate)| quorate) {
+            let pairs = self.0.entry((ring.seq, ring.nodeid)).or_default();
+            if let Some(other) = joined.iter().find(|other| pairs.contains(&(**other, node))) {
+                return Err(format!(
+                    "nodes {node} and {other} merge in {ring:?}, and both had quorum until then"
+                ));
+            }
+            pairs.extend(joined.iter().map(|other| (node, *other)));
+        }
+        Ok(())
+    }
+}
+
+impl Views {
+    /// Checks rules 1 to 3 for the next event. `installed`: the ring that the node is in, with its members.
+    pub fn check(&mut self, event: &Event, installed: Option<(RingId, &[Member])>) -> Result<(), String> {
+        match event {
+            Event::Quorum(quorum::Event::NodeListNotification { ring, members, joined, left }) => {
+                let incarnations =
+                    installed.filter(|(id, _)| id == ring).map_or(&[][..], |(_, members)| members);
+                let before = self.listed.replace((*ring, Arc::clone(members), incarnations.to_vec()));
+                let Some((last, former, former_incarnations)) = before else { return Ok(()) };
+                let told = [self.quorum.map(|(ring, _)| ring), self.cpg];
+                if told.iter().flatten().any(|ring| *ring != last) {
+                    return Err(format!("{last:?} was skipped: quorum and cpg have {told:?}"));
+                }
+                let has_ended = |node: u32| {
+                    let of = |members: &[Member]| members.iter().find(|it| it.node.get() == node).copied();
+                    !members.contains(&node)
+                        || of(&former_incarnations).zip(of(incarnations)).is_some_and(|(a, b)| a != b)
+                };
+                let is_new = |node: &&u32| !former.contains(node) || left.contains(node);
+                if former.iter().any(|node| has_ended(*node) && !left.contains(node))
+                    || !members.iter().filter(is_new).eq(joined.iter())
+                {
+                    return Err(format!(
+                        "{ring:?}: from {former:?} to {members:?}, {left:?} left and {joined:?} joined"
+                    ));
+                }
+            }
+            Event::Quorum(quorum::Event::QuorumNotification { quorate, ring, members }) => {
+                self.quorum = Some((*ring, *quorate));
+                if self.listed.as_ref().is_some_and(|(id, listed, _)| id != ring || listed != members) {
+                    return Err(format!(
+                        "quorum names {ring:?} of {members:?}, the node list {:?}",
+                        self.listed
+                    ));
+                }
+                if self.listed.is_some() && self.votequorum.is_some_and(|id| id != *ring) {
+                    return Err(format!("quorum names {ring:?}, votequorum {:?}", self.votequorum));
+                }
+            }
+            Event::Votequorum(votequorum::Event::NodeList { ring, .. }) => {
+                let before = self.votequorum.replace(*ring);
+                if before.zip(self.listed.as_ref()).is_some_and(|(before, (last, ..))| before != *last) {
+                    return Err(format!("only votequorum has named {before:?}"));
+                }
+            }
+            Event::Cpg(cpg::Event::TotemConfigurationChange { ring, .. }) if self.listed.is_some() => {
+                self.cpg = Some(*ring);
+                if self.quorum.map(|(ring, _)| ring) != Some(*ring) {
+                    return Err(format!("cpg names {ring:?}, quorum {:?}", self.quorum));
+                }
+            }
+            Event::Cpg(cpg::Event::ConfigurationChange { joined, .. }) => {
+                let is_unnamed =
+                    |node| self.listed.as_ref().is_some_and(|(_, named, _)| !named.contains(&node));
+                if joined.iter().any(|process| is_unnamed(process.nodeid)) {
+                    return Err(format!("{joined:?} joined a group, but quorum has named {:?}", self.listed));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// A cpg client has gone, and perhaps the last one.
+    pub fn forget_cpg(&mut self) {
+        self.cpg = None;
+    }
+}
