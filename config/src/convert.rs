@@ -196,7 +196,7 @@ fn changed(key: &Key, renamed: bool, path: &str, before: &str) -> Option<Fate> {
 /// The reason why a section or key has no effect, if it has none.
 fn reason(support: Support) -> Option<&'static str> {
     match support {
-        Support::Now => None,
+        Support::Now | Support::Foreign(_) => None,
         Support::Moot(reason) | Support::Missing(reason) | Support::Refused(reason) => Some(reason),
     }
 }
@@ -253,7 +253,7 @@ fn section_written(found: &Found, out: &mut String) {
         };
         lines.insert(location, line);
     }
-    for other in &found.others {
+    for other in found.others.iter().filter(|other| is_for_others(Some(section), &other.name)) {
         lines.insert(&other.location, format!("{} = {}", toml_name(&other.name), toml_text(&other.text)));
     }
     // Top-level keys need no header, nor does a section that contains only other sections.

@@ -318,6 +318,8 @@ pub enum Origin {
 pub enum Support {
     /// Supported.
     Now,
+    /// Only other programs read it, from cmap. The text says which, and for what. Reported as a note.
+    Foreign(&'static str),
     /// corosync has it; this daemon does not need it, for this reason. Reported as a note.
     Moot(&'static str),
     /// corosync has it; this daemon lacks the feature, as the reason explains. Reported as a warning.

@@ -153,6 +153,12 @@ impl Page {
             _ => None,
         });
         self.raw(".PP");
+        self.text("The following names are passed on to cmap, because other programs read them:");
+        self.names(|support| match support {
+            Support::Foreign(reader) => Some(reader),
+            _ => None,
+        });
+        self.raw(".PP");
         self.text("For the following names the daemon logs a warning, because the feature is not supported:");
         self.names(|support| match support {
             Support::Missing(reason) => Some(reason),

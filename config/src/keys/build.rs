@@ -92,6 +92,11 @@ pub(super) const fn no_effect(name: &'static str, reason: &'static str) -> Key {
     Key { support: Support::Moot(reason), ..key(name, Kind::Any) }
 }
 
+/// A corosync key that this daemon does not need, but another program does.
+pub(super) const fn foreign(name: &'static str, reader: &'static str) -> Key {
+    Key { support: Support::Foreign(reader), ..key(name, Kind::Any) }
+}
+
 /// A corosync key that this daemon rejects.
 pub(super) const fn refused(name: &'static str, reason: &'static str) -> Key {
     Key { support: Support::Refused(reason), ..key(name, Kind::Any) }

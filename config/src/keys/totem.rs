@@ -4,7 +4,9 @@ use protocol::links::LinkSettings;
 
 use super::{
     MapType, OLD, STOP_ALL, Section, Support, Unit,
-    build::{boolean, choice, dscp, integer, millis, milliseconds, moot, no_effect, path, refused, text},
+    build::{
+        boolean, choice, dscp, foreign, integer, millis, milliseconds, moot, no_effect, path, refused, text,
+    },
 };
 
 pub(super) static TOTEM: Section = Section {
@@ -218,7 +220,7 @@ pub(super) static TOTEM: Section = Section {
         no_effect("nodeid", NODEID).map(MapType::U32),
         no_effect("threads", OLD).map(MapType::U32),
         no_effect("vsftype", OLD),
-        no_effect("rrp_mode", OLD),
+        foreign("rrp_mode", "dlm_controld reads it at its start, and uses SCTP instead of TCP unless it is \"none\""),
         no_effect("rrp_token_expired_timeout", OLD).map(MapType::U32),
         no_effect("rrp_problem_count_timeout", OLD).map(MapType::U32),
         no_effect("rrp_problem_count_threshold", OLD).map(MapType::U32),

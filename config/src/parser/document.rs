@@ -160,6 +160,7 @@ impl Reader<'_> {
                 self.other(item, &mut found);
             } else {
                 self.unknown(item, section);
+                keep_unknown(item, &mut found);
             }
         }
         self.document.sections.entry(section.path).or_default().push(found);
@@ -187,7 +188,7 @@ impl Reader<'_> {
     fn inner_section(&mut self, item: &Item<'_>, section: &'static Section) {
         let header = section.header();
         match section.support {
-            Support::Now => {}
+            Support::Now | Support::Foreign(_) => {}
             Support::Moot(reason) => {
                 return self.report.note(&item.location, format!("{header} has no effect here: {reason}"));
             }
@@ -232,6 +233,10 @@ impl Reader<'_> {
         };
         match key.support {
             Support::Now => {}
+            Support::Foreign(reader) => {
+                self.report
+                    .note(&item.location, format!("{} is only passed on to cmap: {reader}", full_name()));
+            }
             Support::Moot(reason) => {
                 self.report.note(&item.location, format!("{} has no effect here: {reason}", full_name()));
             }
@@ -328,6 +333,23 @@ impl Reader<'_> {
             Dialect::Conf => self.report.warning(&item.location, message),
             Dialect::Toml => self.report.error(&item.location, message),
         }
+    }
+}
+
+/// Passes an unknown key of corosync.conf on to cmap, as corosync does: some program may read it. A name with a dot or at the
+/// top level is left out, because it could stand for a key of the daemon.
+fn keep_unknown(item: &Item<'_>, found: &mut Found) {
+    let name = item.name.as_ref();
+    let Content::Scalar(scalar @ Scalar::Text(_), location) = &item.content else { return };
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    found.others.retain(|other| other.name != name);
+    let fits = (1..=OTHER_NAME_BYTES_MAX).contains(&name.len()) && found.others.len() < OTHERS_MAX;
+    if is_plain
+        && fits
+        && !found.section.path.is_empty()
+        && let Ok(text) = free_text(name, *scalar)
+    {
+        found.others.push(Other { name: name.to_owned(), location: location.clone(), text });
     }
 }
 

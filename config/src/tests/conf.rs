@@ -218,7 +218,7 @@ fn a_list_of_tie_breakers_has_blanks_between() {
 #[test]
 fn old_and_foreign_keys_are_noted_and_never_errors() {
     let said = said(
-        "compatibility: whitetank\ntotem {\n secauth: off\n rrp_mode: passive\n knet_mtu: 0\n transport: udpu\n interface {\n \
+        "compatibility: whitetank\ntotem {\n secauth: off\n vsftype: none\n knet_mtu: 0\n transport: udpu\n interface {\n \
          bindnetaddr: 192.0.2.0\n mcastaddr: 239.1.1.1\n member {\n memberaddr: 192.0.2.1\n }\n }\n}\nservice {\n name: \
          pacemaker\n ver: 0\n}\nnozzle {\n name: noz\n ipaddr: 192.168.1.0\n}\nresources {\n watchdog_device: off\n \
          system {\n memory_used {\n max: 80\n }\n }\n}\nsystem {\n priority: max\n}\n",

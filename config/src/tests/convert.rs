@@ -1,7 +1,10 @@
 //! Tests of the conversion from corosync.conf to corosync.toml.
 
 use super::{CONF_NODES, as_conf, assert_same, parse};
-use crate::convert::{Change, Fate, convert};
+use crate::{
+    TypedValue,
+    convert::{Change, Fate, convert},
+};
 
 /// A file with all kinds of keys.
 const FULL: &str = "\
@@ -137,4 +140,29 @@ fn what_is_wrong_is_not_converted() {
     assert_eq!(problems, "c:2:9: token must be a whole number of milliseconds, not \"5x\"");
     let dropped = &changes("totem {\n tokn: 5\n}\n")[0];
     assert_eq!((dropped.key.as_str(), &dropped.fate), ("totem.tokn", &Fate::Dropped("the key is unknown")));
+}
+
+#[test]
+fn a_key_that_another_program_reads_is_kept() {
+    let conf = format!("totem {{\n rrp_mode: passive\n}}\n{CONF_NODES}");
+    let conversion = convert(&conf, "c").expect("a good file");
+    assert!(conversion.changes.iter().all(|change| change.key != "totem.rrp_mode"));
+    for config in [as_conf(&conf), parse(&conversion.text)] {
+        let config = config.expect("a good file");
+        let value = TypedValue::String("passive".to_owned());
+        assert!(config.cmap_entries().any(|entry| entry == ("totem.rrp_mode", &value)));
+        assert!(config.warnings.iter().any(|note| note.message.contains("dlm_controld reads it")));
+    }
+}
+
+#[test]
+fn an_unknown_key_is_in_cmap_until_the_file_is_converted() {
+    let conf = format!("stray: 1\n{}", CONF_NODES.replace("name: beta", "name: beta\n site: east\n a.b: c"));
+    let config = as_conf(&conf).expect("a good file");
+    let value = TypedValue::String("east".to_owned());
+    assert!(config.cmap_entries().any(|entry| entry == ("nodelist.node.1.site", &value)));
+    assert!(!config.cmap_entries().any(|(key, _)| key == "stray" || key.ends_with("a.b")));
+    let conversion = convert(&conf, "c").expect("a good file");
+    assert!(conversion.changes.iter().any(|change| change.key == "nodelist.node.site"));
+    parse(&conversion.text).expect("the result has no unknown key");
 }

@@ -340,7 +340,10 @@ fn messages(host: &FakeHost, text: &str) -> (bool, Vec<String>) {
         Severity::Error => true,
         Severity::Warning => starts,
         Severity::Note => {
-            starts && !message.contains("has no effect") && !message.contains("defaults differ")
+            starts
+                && !["has no effect", "only passed on", "defaults differ"]
+                    .iter()
+                    .any(|it| message.contains(it))
         }
     };
     let counted = all.iter().filter(|line| counts(line.severity, &line.message));
