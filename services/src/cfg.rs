@@ -46,6 +46,7 @@ use self::{
 };
 use crate::{
     cmap::Map,
+    dlm::DlmUse,
     event::NodeEvent,
     node::{
         effect::{CheckId, Checked, DisconnectCause, Effect, FileProposal, KeyProposal, Proposal},
@@ -63,6 +64,7 @@ pub(crate) struct Cfg {
     clients: BTreeMap<ClientId, ShutdownTracking>,
     shutdown: Option<ShutdownPoll>,
     shutdown_timeout: Duration,
+    dlm: DlmUse,
     reload: Reload,
     inspection: Inspection,
     restarts: Restarts,
@@ -116,6 +118,7 @@ impl Cfg {
             clients: BTreeMap::new(),
             shutdown: None,
             shutdown_timeout: shutdown::TIMEOUT,
+            dlm: DlmUse::default(),
             reload: Reload::default(),
             inspection: Inspection::default(),
             restarts: Restarts::default(),
@@ -135,6 +138,11 @@ impl Cfg {
     /// Asks whether the other members would lose quorum without this node. Call it before each delivered message.
     pub(crate) fn set_needed_for_quorum(&mut self, is_needed: impl FnOnce(NodeId) -> bool) {
         self.restarts.is_needed = is_needed(self.nodes.node());
+    }
+
+    /// Sets what the DLM needs of this node. Call it before anything that could stop the node or change its addresses.
+    pub(crate) fn set_dlm_use(&mut self, dlm: DlmUse) {
+        self.dlm = dlm;
     }
 
     /// Sets how long tracking clients may take to object to a shutdown. `None`: the default. A shutdown that is already
@@ -234,7 +242,10 @@ impl Cfg {
         self.settlement.own.stored_votes = votes.stored;
         self.settlement.report(out);
         let forces = self.settlement.confirm(ring, votes, out);
-        if !self.is_retired && !self.is_tracked() && self.settlement.is_removed(&members, votes) {
+        if !self.is_retired
+            && self.settlement.is_removed(&members, votes)
+            && self.objection_to_stop().is_none()
+        {
             warn!("this node is removed from the cluster: leaving");
             out.effects.push_back(Effect::Retire);
             (self.is_retired, out.leave) = (true, true);
@@ -432,6 +443,10 @@ impl Cfg {
         if self.shutdown.is_some() {
             return out.reply(client, answer(CsError::Exist));
         }
+        if let Some(reason) = self.dlm.objection_to_stop().filter(|_| kind == Shutdown::Request) {
+            info!(reason, "shutdown refused");
+            return out.reply(client, answer(CsError::Busy));
+        }
         let tracking = self.clients.iter().filter(|(_, tracking)| **tracking == ShutdownTracking::On);
         let others = tracking.map(|(&other, _)| other);
         let conversation = ShutdownPoll::new(client, kind, others, now + self.shutdown_timeout);
@@ -492,7 +507,7 @@ impl Cfg {
                 if effectiveness == Effectiveness::Certain && self.has_member(target) =>
             {
                 info!(node = %target.node, by = %sender, "restart of a node requested");
-                self.restarts.on_request(now, target, (me, self.is_tracked()), out);
+                self.restarts.on_request(now, target, (me, self.objection_to_stop().is_some()), out);
                 None
             }
             CfgMessage::Restart(_) => None,
@@ -585,10 +600,14 @@ impl Cfg {
         obstacle: Option<String>,
         out: &mut Outbox,
     ) {
-        let checked = match checked {
-            Checked::Unlisted if self.is_tracked() => Checked::Bad(vec![OBJECTION.to_owned()]),
-            checked => checked,
+        let objection = match &checked {
+            Checked::Unlisted => self.objection_to_stop(),
+            Checked::Good(settings) => {
+                self.dlm.objection_to_move(self.nodes.own_addresses(), &settings.addresses)
+            }
+            Checked::Bad(_) => None,
         };
+        let checked = objection.map_or(checked, |line| Checked::Bad(vec![line]));
         self.reload.on_checked(check, checked, obstacle, out);
     }
 
@@ -686,9 +705,10 @@ impl Cfg {
         self.ring.as_ref().is_some_and(|ring| ring.members.contains(&member))
     }
 
-    /// Whether clients want to be asked before the node stops. They object while they have work on it.
-    fn is_tracked(&self) -> bool {
-        self.clients.values().any(|tracking| *tracking == ShutdownTracking::On)
+    /// Why a command must not stop this node. Clients that want to be asked object while they have work on it.
+    fn objection_to_stop(&self) -> Option<String> {
+        let is_tracked = self.clients.values().any(|tracking| *tracking == ShutdownTracking::On);
+        is_tracked.then(|| OBJECTION.to_owned()).or_else(|| self.dlm.objection_to_stop())
     }
 
     fn members(&self) -> Vec<NodeId> {

@@ -51,11 +51,14 @@ use self::{
     payload::Payload,
     process::{FragmentCheck, FragmentError, ProcessId},
 };
-use crate::node::{
-    effect::DisconnectCause,
-    outbox::{OrderedMessage, Outbox, RingNeed},
-    rights::{Caller, Priority},
-    sync::Completion,
+use crate::{
+    dlm::DlmUse,
+    node::{
+        effect::DisconnectCause,
+        outbox::{OrderedMessage, Outbox, RingNeed},
+        rights::{Caller, Priority},
+        sync::Completion,
+    },
 };
 
 /// Largest ordered message in bytes: the largest request with the longest head. The ring's `message_bytes_max` must
@@ -135,6 +138,14 @@ impl Cpg {
     /// Number of group memberships of this node's processes.
     pub(crate) fn processes_local(&self) -> usize {
         self.groups.memberships(self.node)
+    }
+
+    /// What the groups show of the kernel's DLM.
+    pub(crate) fn dlm_use(&self) -> DlmUse {
+        let members = self.groups.starting_with(DlmUse::GROUP_PREFIX).flat_map(|group| {
+            group.members().map(move |member| (group.name().as_bytes(), member.node.get()))
+        });
+        DlmUse::of(self.node.get(), members)
     }
 
     /// Adds a client that has connected.

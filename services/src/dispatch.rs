@@ -194,6 +194,7 @@ impl Services {
                 let votes = self.votequorum.as_ref();
                 self.cfg
                     .set_needed_for_quorum(|me| votes.is_some_and(|votes| !votes.keeps_quorum_without(me)));
+                self.cfg.set_dlm_use(self.cpg.dlm_use());
                 let effectiveness = self.effectiveness();
                 let to = (self.cmap.map(), &mut *out);
                 let fits =
@@ -344,7 +345,10 @@ impl Services {
         out: &mut Outbox,
     ) {
         match request {
-            Request::Cfg(request) => self.cfg.handle_request(now, client, request, out),
+            Request::Cfg(request) => {
+                self.cfg.set_dlm_use(self.cpg.dlm_use());
+                self.cfg.handle_request(now, client, request, out);
+            }
             Request::Cmap(request) => match self.objection(&request) {
                 Some(code) => out.reply(client, Reply::Refused(code)),
                 None => self.cmap.handle_request(now, client, request, out),
@@ -509,6 +513,7 @@ impl Services {
                 .map(|obstacle| obstacle.to_string()),
             _ => None,
         };
+        self.cfg.set_dlm_use(self.cpg.dlm_use());
         self.cfg.handle_checked(check, checked, obstacle, out);
     }
 
@@ -533,6 +538,7 @@ impl Services {
             needs_force: votes.is_some_and(Votequorum::needs_force),
             voters: &votes.map(Votequorum::voters).unwrap_or_default(),
         };
+        self.cfg.set_dlm_use(self.cpg.dlm_use());
         if self.cfg.advance(now, &facts, out)
             && let Some(votequorum) = &mut self.votequorum
         {

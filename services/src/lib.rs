@@ -11,7 +11,7 @@
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
 //! | the services | `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `history_exchange` |
-//! | what all services share | `node`, [`event`] |
+//! | what all services share | `node`, [`dlm`], [`event`] |
 
 #![forbid(unsafe_code)]
 
@@ -21,6 +21,7 @@ mod cfg;
 mod cmap;
 mod cpg;
 mod dispatch;
+pub mod dlm;
 pub mod event;
 mod evs;
 pub mod executive;

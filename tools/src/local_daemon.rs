@@ -4,6 +4,7 @@ use std::{fmt::Display, io, sync::mpsc, thread, time::Duration};
 
 use clap::Args;
 use corosync_client::{CsError, Error, cfg, cmap, cpg, quorum, votequorum};
+use services::dlm::DlmUse;
 
 use crate::{Failure, node_list::text};
 
@@ -83,6 +84,12 @@ impl Daemon {
             format_args!("{message}\nthe daemon is still busy after {seconds} s: {reason}"),
             BUSY,
         )
+    }
+
+    /// What the process groups show of the DLM, as far as it concerns this member.
+    pub(crate) fn dlm_use(&self, node: u32) -> Result<DlmUse, Error> {
+        let members = self.cpg()?.iterate(cpg::IterationKind::All, None)?;
+        Ok(DlmUse::of(node, members.iter().map(|(group, member)| (group.as_bytes(), member.nodeid))))
     }
 
     /// What the node waits for. The daemon answers this at any time.

@@ -57,6 +57,11 @@ impl NodeTable {
         self.node
     }
 
+    /// The addresses of the local node.
+    pub(super) fn own_addresses(&self) -> &Addresses {
+        &self.addresses
+    }
+
     /// The other nodes of the node list, and these.
     pub(super) fn peers_and(&self, more: &BTreeSet<NodeId>) -> Vec<NodeId> {
         self.peers

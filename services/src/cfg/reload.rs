@@ -29,7 +29,7 @@
 //! and checks it instead of its own file.
 //!
 //! If a new configuration file lacks a member, that member is removed (`corosyncctl node remove`). It agrees, unless
-//! its clients want to be asked before it stops. The others install the new file, and apply it by a plain reload when
+//! that would harm its clients. The others install the new file, and apply it by a plain reload when
 //! that member has lost its vote and left.
 
 use std::{

@@ -78,8 +78,8 @@ impl Restarts {
         self.pending.take_if(|pending| pending.client == client);
     }
 
-    /// Handles a delivered request for a member of the ring. `objects`: clients of this node want to be asked before it
-    /// stops.
+    /// Handles a delivered request for a member of the ring. `objects`: clients of this node would be harmed if it
+    /// stopped.
     pub(super) fn on_request(
         &mut self,
         now: Instant,

@@ -1,6 +1,9 @@
 //! The groups and their members: the state that all nodes of a configuration share.
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    ops::Bound,
+};
 
 use ipc::message::{
     ClientId,
@@ -161,6 +164,12 @@ impl Groups {
     /// All groups, ascending by name.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Group> {
         self.groups.values()
+    }
+
+    /// The groups whose names begin with `prefix`, ascending by name.
+    pub(super) fn starting_with<'a>(&'a self, prefix: &'a [u8]) -> impl Iterator<Item = &'a Group> {
+        let rest = self.groups.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        rest.take_while(move |(name, _)| name.starts_with(prefix)).map(|(_, group)| group)
     }
 
     /// Number of memberships of one node.

@@ -244,7 +244,11 @@ fn shutdown(daemon: &Daemon, force: bool) -> Result<u8, Failure> {
     match cfg.shutdown(how) {
         // The daemon may exit before its reply arrives.
         Ok(()) | Err(Error::Disconnected) => Ok(0),
-        Err(error) => Err(Failure::new(format_args!("Could not shutdown (error = {})", error.code() as i32))),
+        Err(error) => {
+            let dlm = cfg.local_get().ok().and_then(|node| daemon.dlm_use(node).ok()?.objection_to_stop());
+            let why = dlm.map(|objection| format!(": {objection}")).unwrap_or_default();
+            Err(Failure::new(format_args!("Could not shutdown (error = {}){why}", error.code() as i32)))
+        }
     }
 }
 

@@ -80,6 +80,12 @@ impl Voting {
 pub(super) fn run(restart: &Restart, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let snapshot = Snapshot::take(daemon)?;
     let order = order(&snapshot, &restart.nodes)?;
+    // Each node refuses by itself, but then others might have restarted already.
+    for &node in &order {
+        if let Some(objection) = daemon.dlm_use(node)?.objection_to_stop() {
+            return Err(Failure::new(format_args!("cannot restart {}: {objection}", snapshot.label(node))));
+        }
+    }
     let mut restarted: Vec<Value> = Vec::new();
     for (index, &node) in order.iter().enumerate() {
         let began = Instant::now();
@@ -136,7 +142,7 @@ fn begin(daemon: &Daemon, members: &[u32], node: u32) -> Result<Target, Failure>
     let joins = if is_own { None } else { joins(&map, node)? };
     cfg.restart_node(node).map_err(|error| match error {
         Error::Service(CsError::FailedOperation) => would_end_quorum(&snapshot, &voting, node),
-        error => refusal(daemon, &label, &error),
+        error => refusal(daemon, (node, &label), &error),
     })?;
     // This node's daemon answers until it leaves.
     while is_own && cfg.local_get().is_ok() {
@@ -196,12 +202,13 @@ fn obstacle(cfg: &cfg::Client, map: &cmap::Client, node: u32) -> Result<Option<S
     }
 }
 
-fn refusal(daemon: &Daemon, label: &str, error: &Error) -> Failure {
+fn refusal(daemon: &Daemon, (node, label): (u32, &str), error: &Error) -> Failure {
+    let dlm = daemon.dlm_use(node).ok().and_then(|dlm| dlm.objection_to_stop());
     let why = match error {
-        Error::Service(CsError::Busy) => {
+        Error::Service(CsError::Busy) => dlm.as_deref().unwrap_or(
             "a client such as pacemaker must approve its shutdown. Move its resources away, and run `systemctl \
              restart corosync` there"
-        }
+        ),
         Error::Service(CsError::NotSupported) => {
             "no service manager would start its daemon again. Restart the daemon there"
         }

@@ -7,7 +7,7 @@ use ipc::{
         ClientId, CsError, Event, Reply, Request, RingId, Service,
         cfg::{self, Interface, LinkStatus, NodeStatus},
         cmap::{self, Change, Found, Key, MapId, Text, Value},
-        quorum, votequorum,
+        cpg, quorum, votequorum,
     },
     server::{AccessRules, Input, Limits, Server, ServerSettings, Transport},
 };
@@ -94,6 +94,7 @@ impl Daemon {
         match request {
             Request::Cfg(request) => Reply::Cfg(cfg_reply(&request)),
             Request::Cmap(request) => Reply::Cmap(self.cmap(client, request)),
+            Request::Cpg(request) => Reply::Cpg(cpg_reply(&request)),
             Request::Quorum(request) => Reply::Quorum(self.quorum(client, request)),
             Request::Votequorum(request) => Reply::Votequorum(self.votequorum(request)),
             other => panic!("a tool asked {other:?}"),
@@ -223,6 +224,16 @@ impl Daemon {
 pub(crate) fn outcome(output: &Output) -> (i32, String, String) {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("text");
     (output.status.code().expect("no signal"), text(&output.stdout), text(&output.stderr))
+}
+
+/// There are no process groups.
+fn cpg_reply(request: &cpg::Request) -> cpg::Reply {
+    match request {
+        cpg::Request::IterationInitialize { .. } => cpg::Reply::IterationInitialize(Ok(1)),
+        cpg::Request::IterationNext { .. } => cpg::Reply::IterationNext(Err(CsError::NoSections)),
+        cpg::Request::IterationFinalize { .. } => cpg::Reply::IterationFinalize(CsError::Ok),
+        other => panic!("a tool asked {other:?}"),
+    }
 }
 
 fn cfg_reply(request: &cfg::Request) -> cfg::Reply {

@@ -105,6 +105,15 @@ fn a_member_that_must_not_stop_or_would_not_come_back_stays() {
 }
 
 #[test]
+fn a_member_with_dlm_controld_stays() {
+    let mut ring = Ring::new();
+    ring.member(2).set_dlm_use(DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]));
+    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, CsError::Busy)], vec![]));
+    ring.member(2).set_dlm_use(DlmUse::default());
+    assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
+}
+
+#[test]
 fn a_member_that_the_others_need_for_quorum_stays() {
     let mut ring = Ring::new();
     ring.member(2).set_needed_for_quorum(|_| true);
