@@ -481,4 +481,4 @@ fn keep_logs(nodes: &[Node]) {
 /// The number of lines of each log that a failed test prints.
 const LINES_SHOWN: usize = 15;
 /// Logs that other programs may have left in a node's directory.
-const OTHER_LOGS: [&str; 3] = ["pacemaker.log", "qdevice.log", "qnetd.log"];
+const OTHER_LOGS: [&str; 4] = ["dlm.log", "pacemaker.log", "qdevice.log", "qnetd.log"];

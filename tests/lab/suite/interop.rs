@@ -4,6 +4,7 @@ use lab::sandbox::Test;
 
 mod crmsh;
 mod debian;
+mod dlm;
 mod guide;
 mod pacemaker;
 mod package;
@@ -18,6 +19,7 @@ pub(crate) fn tests() -> Vec<Test> {
     [
         crmsh::tests(),
         debian::tests(),
+        dlm::tests(),
         guide::tests(),
         pacemaker::tests(),
         package::tests(),

@@ -1,0 +1,193 @@
+//! Debian's unmodified `dlm_controld` on the nodes of a cluster, with a stand-in for the kernel (`c/dlm_kernel.c`).
+//!
+//! A test sees what `dlm_controld` tells the kernel and the fence agent. The agent only records its victim, which keeps
+//! running, as with storage fencing.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    os::unix::{fs::PermissionsExt as _, net::UnixDatagram},
+    path::{Path, PathBuf},
+};
+
+use rustix::{
+    fs::{CWD, FileType, Mode, mknodat},
+    process::Signal,
+};
+
+use crate::{Cluster, Ended, HANG, NodeNumber, Process, compile, eventually, sandbox};
+
+/// `dlm_controld` on some nodes of a cluster. Each node needs private files; see [`Spec::hosts`](super::Spec::hosts).
+#[derive(Debug)]
+pub struct Dlm {
+    stand_in: PathBuf,
+    /// The directory of the fence agent and of each node's kernel.
+    directory: PathBuf,
+    settings: String,
+    daemons: BTreeMap<NodeNumber, Process>,
+}
+
+impl Dlm {
+    /// No daemon runs yet. After a node has joined, nobody is fenced for `post_join_seconds`.
+    #[must_use]
+    pub fn new(post_join_seconds: u32) -> Self {
+        let directory = sandbox::root().join("dlm");
+        drop(fs::remove_dir_all(&directory));
+        let agent = directory.join("agent");
+        write(&agent, AGENT);
+        fs::set_permissions(&agent, fs::Permissions::from_mode(0o755)).expect("change a file's mode");
+        let settings = format!(
+            "enable_helper=0\nenable_startup_fencing=0\npost_join_delay={post_join_seconds}\nfence_all {}\n",
+            agent.display()
+        );
+        Self {
+            stand_in: compile("dlm_kernel", &["-shared", "-fPIC"]),
+            directory,
+            settings,
+            daemons: BTreeMap::new(),
+        }
+    }
+
+    /// Starts `dlm_controld` on a fresh kernel, and waits until it takes events from it.
+    pub fn boot(&mut self, cluster: &Cluster, node: NodeNumber) {
+        self.daemons.remove(&node);
+        let root = self.root(node);
+        drop(fs::remove_dir_all(&root));
+        for directory in ["sys/kernel/config/dlm", "sys/kernel/dlm", "dev/misc", "var"] {
+            fs::create_dir_all(root.join(directory)).expect("create a directory");
+        }
+        mknodat(CWD, root.join("dev/misc/dlm_plock"), FileType::Fifo, Mode::RWXU, 0).expect("create a FIFO");
+        write(&root.join("proc/misc"), "1 dlm_plock\n");
+        write(&root.join("etc/dlm/dlm.conf"), &self.settings);
+        let mut command = cluster.command(node, "env");
+        command.env("DLM_ROOT", &root).arg(format!("LD_PRELOAD={}", self.stand_in.display()));
+        command.args(["/usr/sbin/dlm_controld", "-D"]);
+        self.daemons
+            .insert(node, Process::start(&mut command, &cluster.node(node).directory().join("dlm.log")));
+        self.wait("the start of dlm_controld", || root.join("uevents").exists());
+    }
+
+    /// Stops `dlm_controld`, as `systemctl stop dlm` does. It ignores the signal until it has left its last lockspace.
+    pub fn stop(&mut self, node: NodeNumber) {
+        let mut daemon = self.daemons.remove(&node).expect("dlm_controld runs on the node");
+        let stops = || {
+            daemon.signal(Signal::TERM);
+            daemon.wait(HANG / 60)
+        };
+        assert_eq!(eventually(HANG, stops), Some(Ended::Exit(0)), "dlm_controld stops on node {node}");
+    }
+
+    /// The node's kernel creates a lockspace, as for a mount.
+    pub fn join(&self, node: NodeNumber, lockspace: &str) {
+        for attribute in ["control", "event_done", "id", "nodir"] {
+            write(&self.root(node).join("sys/kernel/dlm").join(lockspace).join(attribute), "");
+        }
+        self.uevent(node, "online", lockspace);
+    }
+
+    /// The node's kernel releases a lockspace, as for an unmount.
+    pub fn leave(&self, node: NodeNumber, lockspace: &str) {
+        self.uevent(node, "offline", lockspace);
+        let configuration = self.root(node).join(CLUSTER).join("spaces").join(lockspace);
+        self.wait("the end of a lockspace", || !configuration.exists());
+    }
+
+    /// Waits until the kernels of exactly these nodes grant locks in a lockspace together.
+    pub fn wait_running(&self, lockspace: &str, nodes: &[NodeNumber]) {
+        let what = format!("lockspace {lockspace} on nodes {nodes:?}");
+        self.wait(&what, || {
+            nodes.iter().all(|&node| self.members(node, lockspace).as_deref() == Some(nodes))
+        });
+    }
+
+    /// The members of a lockspace in a node's kernel. `None` while it is stopped there.
+    #[must_use]
+    pub fn members(&self, node: NodeNumber, lockspace: &str) -> Option<Vec<NodeNumber>> {
+        let root = self.root(node);
+        let entries = fs::read_dir(root.join(CLUSTER).join("spaces").join(lockspace).join("nodes")).ok()?;
+        let mut members: Vec<NodeNumber> =
+            entries.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect();
+        members.sort_unstable();
+        // The members change only while the lockspace is stopped, so this is read last.
+        read(&root.join("sys/kernel/dlm").join(lockspace).join("control")).starts_with('1').then_some(members)
+    }
+
+    /// The nodes to which a node's kernel has closed its connection, in order.
+    #[must_use]
+    pub fn closed(&self, node: NodeNumber) -> Vec<NodeNumber> {
+        numbers(&self.root(node).join("closed"))
+    }
+
+    /// Whether a node's kernel was told to use SCTP.
+    #[must_use]
+    pub fn uses_sctp(&self, node: NodeNumber) -> bool {
+        read(&self.root(node).join(CLUSTER).join("protocol")) == "1"
+    }
+
+    /// The nodes for which the fence agent was called, in order.
+    #[must_use]
+    pub fn fenced(&self) -> Vec<NodeNumber> {
+        numbers(&self.directory.join("fenced"))
+    }
+
+    /// No call of the fence agent returns until [`release_fencing`](Self::release_fencing).
+    pub fn hold_fencing(&self) {
+        write(&self.directory.join("hold"), "");
+    }
+
+    /// Lets the calls of the fence agent succeed.
+    pub fn release_fencing(&self) {
+        fs::remove_file(self.directory.join("hold")).expect("remove a file");
+    }
+
+    /// The debug log of all incarnations of a node's `dlm_controld`.
+    #[must_use]
+    pub fn log(&self, node: NodeNumber) -> String {
+        self.daemons[&node].log()
+    }
+
+    /// Waits until a condition holds.
+    ///
+    /// # Panics
+    /// If that takes longer than [`HANG`].
+    pub fn wait(&self, what: &str, mut holds: impl FnMut() -> bool) {
+        let held = eventually(HANG, || holds().then_some(()));
+        assert!(
+            held.is_some(),
+            "waited in vain for {what}; fenced: {:?}; see dlm.log of each node",
+            self.fenced()
+        );
+    }
+
+    fn uevent(&self, node: NodeNumber, action: &str, lockspace: &str) {
+        let event = format!("{action}@/kernel/dlm/{lockspace}");
+        let socket = UnixDatagram::unbound().expect("create a socket");
+        socket.send_to(event.as_bytes(), self.root(node).join("uevents")).expect("dlm_controld runs");
+    }
+
+    fn root(&self, node: NodeNumber) -> PathBuf {
+        self.directory.join(node.to_string())
+    }
+}
+
+fn write(path: &Path, text: &str) {
+    fs::create_dir_all(path.parent().expect("a file has a directory")).expect("create a directory");
+    fs::write(path, text).expect("write a file");
+}
+
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+fn numbers(path: &Path) -> Vec<NodeNumber> {
+    read(path).lines().map(|line| line.parse().expect("a node id")).collect()
+}
+
+const CLUSTER: &str = "sys/kernel/config/dlm/cluster";
+
+/// A fence agent gets its arguments as lines of its input.
+const AGENT: &str = r#"#!/bin/sh
+cd "${0%/*}" || exit
+sed -n 's/^node=//p' >>fenced
+while [ -e hold ]; do sleep 0.05; done
+"#;

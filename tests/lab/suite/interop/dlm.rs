@@ -1,0 +1,177 @@
+//! Debian's `dlm_controld`, with a stand-in for the kernel. Except for the refusals, the tests also run on Debian's corosync,
+//! with `DEBIAN_COROSYNC=1` in the environment.
+
+use std::fs;
+
+use lab::{
+    Cluster, Ended, Flavour, Network, NodeNumber, Spec,
+    dlm::Dlm,
+    sandbox::{self, Need},
+    system_tests,
+};
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    const DLM: Need = Need::Packages(&["dlm-controld", "gcc"]);
+    system_tests![
+        [DLM] a_crashed_node_is_fenced_and_the_lockspace_recovers,
+        [DLM] a_minority_stops_and_is_killed_when_it_returns,
+        [DLM] commands_that_would_break_the_dlm_are_refused,
+        [DLM] rrp_mode_selects_the_protocol_of_the_dlm,
+    ]
+}
+
+const ALL: [NodeNumber; 3] = [1, 2, 3];
+const SPACE: &str = "shared";
+
+/// Lines of the `totem` section for tests that wait until a silent node is evicted.
+const SHORT: &str = "token: 3000";
+/// For tests in which no timeout must expire.
+const LONG: &str = "token: 20000";
+
+/// Nodes with one lockspace.
+struct Nodes {
+    // Dropped before the cluster.
+    dlm: Dlm,
+    cluster: Cluster,
+}
+
+impl Nodes {
+    /// Without a delay after a join, a node that returns from a partition would fence the others before it hears from them.
+    fn three(totem: &str) -> Self {
+        Self::start(Spec::default(), totem, Dlm::new(6), &ALL)
+    }
+
+    fn start(spec: Spec, totem: &str, dlm: Dlm, running: &[NodeNumber]) -> Self {
+        let mut cluster = Cluster::new(Spec { hosts: true, token_ms: None, ..spec });
+        // Commands distribute one file, so all nodes get the same. Each has a private /var/lib/corosync.
+        let state = cluster.node(1).directory().join("state").display().to_string();
+        let text = fs::read_to_string(cluster.node(1).config())
+            .expect("read a configuration")
+            .replace(&state, "/var/lib/corosync")
+            .replace("totem {", &format!("totem {{\n{totem}\ntoken_coefficient: 0"))
+            .replace("system {", "system {\nsched_rr: no");
+        for node in 1..=cluster.spec().nodes {
+            cluster.node(node).edit_config(|_| text.clone());
+        }
+        for &node in running {
+            cluster.start_node(node);
+        }
+        let mut nodes = Self { dlm, cluster };
+        for &node in running {
+            mount(&nodes.cluster, &mut nodes.dlm, node, running);
+        }
+        nodes.dlm.wait_running(SPACE, running);
+        nodes
+    }
+
+    /// The daemon dies and says so. Then the rest of the node goes, too.
+    fn crash(&mut self, node: NodeNumber) {
+        let before = self.dlm.log(1).len();
+        self.cluster.node_mut(node).kill();
+        self.wait_lost(node, before);
+        self.cluster.host(node).kill_all();
+    }
+
+    /// Waits until `dlm_controld` on node 1 reports the loss of a node, after this position in its log.
+    fn wait_lost(&self, node: NodeNumber, position: usize) {
+        let line = format!("daemon remove {node} ");
+        self.dlm.wait("the loss of a node", || self.dlm.log(1)[position..].contains(&line));
+    }
+
+    /// Proves that these nodes have handled all earlier events, and can still change lockspaces.
+    fn assert_alive(&self, nodes: &[NodeNumber]) {
+        for &node in nodes {
+            self.dlm.join(node, "probe");
+        }
+        self.dlm.wait_running("probe", nodes);
+        self.dlm.wait_running(SPACE, nodes);
+    }
+
+    /// Runs one of our tools. Returns its output, as an error if it fails.
+    fn run(&self, node: NodeNumber, line: &str) -> Result<String, String> {
+        let mut words = line.split(' ');
+        let output = self.cluster.run_on(node, sandbox::program(words.next().expect("a program")), words);
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(said) } else { Err(said) }
+    }
+
+    fn assert_refused(&self, node: NodeNumber, line: &str, reason: &str) {
+        let said = self.run(node, line).expect_err(line);
+        assert!(said.contains(reason) && said.contains("systemctl stop dlm"), "{line}: {said}");
+    }
+}
+
+/// Starts `dlm_controld` and joins the lockspace as soon as the node's daemon has these members, without waiting for quorum.
+fn mount(cluster: &Cluster, dlm: &mut Dlm, node: NodeNumber, members: &[NodeNumber]) {
+    dlm.wait("a ring", || {
+        let keys = cluster.run_on(node, "/usr/sbin/corosync-cmapctl", ["runtime.members."]).stdout;
+        let keys = String::from_utf8_lossy(&keys);
+        members.iter().all(|member| keys.contains(&format!(".{member}.status (str) = joined")))
+    });
+    dlm.boot(cluster, node);
+    dlm.join(node, SPACE);
+}
+
+fn a_crashed_node_is_fenced_and_the_lockspace_recovers() {
+    let mut nodes = Nodes::start(Spec::default(), SHORT, Dlm::new(0), &ALL);
+    nodes.crash(3);
+    nodes.dlm.wait_running(SPACE, &[1, 2]);
+    assert_eq!((nodes.dlm.fenced(), nodes.dlm.closed(1), nodes.dlm.closed(2)), (vec![3], vec![3], vec![3]));
+}
+
+fn a_minority_stops_and_is_killed_when_it_returns() {
+    let mut nodes = Nodes::three(SHORT);
+    nodes.cluster.network().cut(&[1], &[2, 3]);
+    nodes.dlm.wait_running(SPACE, &[2, 3]);
+    nodes
+        .dlm
+        .wait("node 1 alone", || nodes.dlm.closed(1).len() == 2 && nodes.dlm.members(1, SPACE).is_none());
+    nodes.cluster.network().heal();
+    nodes.cluster.node_mut(1).wait_end();
+    nodes.assert_alive(&[2, 3]);
+    assert_eq!(nodes.dlm.fenced(), [1]);
+}
+
+fn commands_that_would_break_the_dlm_are_refused() {
+    let spec = Spec { flavour: Flavour::Ours, ..Spec::default() };
+    let mut nodes = Nodes::start(spec, LONG, Dlm::new(0), &ALL);
+    let (old, new) = (Network::address(2).to_string(), Network::address(22).to_string());
+    assert!(nodes.cluster.run_on(2, "ip", ["address", "add", &new, "dev", "lo"]).status.success());
+    let move_node = format!("corosyncctl node move node2 {new}");
+    let stops = [
+        "corosyncctl restart node2",
+        "corosyncctl restart --rolling",
+        "corosyncctl node remove node2",
+        "corosyncctl node remove node2 --force",
+        "corosync-cfgtool -H",
+    ];
+    for line in stops.into_iter().chain([move_node.as_str()]) {
+        nodes.assert_refused(2, line, SPACE);
+    }
+    let edit = |from: &str, to: &str| {
+        for node in ALL {
+            nodes.cluster.node(node).edit_config(|text| text.replace(from, to));
+        }
+    };
+    edit(&old, &new);
+    nodes.assert_refused(1, "corosync-cfgtool -R", SPACE);
+    edit(&new, &old);
+    nodes.run(1, "corosyncctl config set totem.token 21000").expect("other changes are possible");
+
+    nodes.dlm.leave(2, SPACE);
+    nodes.assert_refused(1, "corosyncctl restart node2", "dlm_controld runs on that node");
+    nodes.dlm.stop(2);
+    nodes.dlm.wait("the end of dlm_controld", || nodes.dlm.log(1).contains("daemon remove 2 "));
+    nodes.assert_refused(1, &move_node, "on nodes 1, 3");
+    nodes.run(2, "corosync-cfgtool -H").expect("the DLM is stopped there");
+    assert_eq!(nodes.cluster.node_mut(2).wait_end(), Ended::Exit(0));
+    nodes.cluster.wait_ring(&[1, 3]);
+    nodes.run(1, &move_node).expect("the node is down");
+    nodes.assert_alive(&[1, 3]);
+    assert!(nodes.dlm.fenced().is_empty(), "{:?}", nodes.dlm.fenced());
+}
+
+fn rrp_mode_selects_the_protocol_of_the_dlm() {
+    let spec = Spec { nodes: 1, ..Spec::default() };
+    assert!(Nodes::start(spec, "rrp_mode: passive", Dlm::new(0), &[1]).dlm.uses_sctp(1));
+}
