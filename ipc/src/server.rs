@@ -46,7 +46,7 @@ pub use settings::{AccessRules, GoneCause, Input, Limits, ServerSettings};
 pub use stream::{close_untrusted, read_untrusted};
 
 use crate::message::{
-    ClientId, CsError, Encode, Event, MESSAGE_BYTES_MAX, Reply, Request, ServerStats,
+    ClientId, CsError, Encode, Event, Reply, Request, ServerStats,
     cpg::{self, ZeroCopy},
 };
 use acceptor::{Acceptor, AcceptorCommand, AcceptorHandle, Admitted};
@@ -350,7 +350,7 @@ impl Server {
             let _ = epoll::delete(&self.epoll, &connection.socket);
             match connection.state {
                 State::Open => {
-                    connection.state = State::HungUp { bytes_left: RING_BYTES };
+                    connection.state = State::HungUp { bytes_left: crate::shm::data_file_bytes() };
                     // Work on its zero-copy buffer can be slow, and must not keep the connection open.
                     connection.awaits_buffer = false;
                 }
@@ -653,6 +653,4 @@ const LEFT_KEPT: usize = 1024;
 const EVENT_COST_BYTES: usize = 1024;
 /// How long a client may take to read its last reply.
 const CLOSING_TIME: Duration = Duration::from_secs(1);
-/// Upper bound for the bytes in a request ring.
-const RING_BYTES: usize = MESSAGE_BYTES_MAX + 4096;
 const NOT_AT_ALL: Timespec = Timespec { tv_sec: 0, tv_nsec: 0 };

@@ -34,13 +34,14 @@ use mapping::Area;
 use ring_buffer::{Reader, Writer};
 use ring_layout::{
     CONTROL_FILE_BYTES, CONTROL_FLOW, DATA_FILE_BYTES, DATA_PATH, FLOW_CONTROL, HEADER_FILE_BYTES,
-    HEADER_PATH, PATH_BYTES, REF_COUNT, REQUEST_HEADER_FILE_BYTES, WORD_COUNT, WORDS,
+    HEADER_PATH, PATH_BYTES, REF_COUNT, REQUEST_HEADER_FILE_BYTES, WORD_COUNT,
 };
 use semaphore::Semaphore;
 
 pub use credentials::Credentials;
 pub use ring_buffer::RingError;
 pub(crate) use ring_buffer::WriteError;
+pub(crate) use ring_layout::data_file_bytes;
 
 use crate::message::{Encode, Service};
 
@@ -72,16 +73,17 @@ impl ServerRings {
         client: Credentials,
     ) -> io::Result<(Self, RingPaths)> {
         let header_bytes = [REQUEST_HEADER_FILE_BYTES, HEADER_FILE_BYTES, HEADER_FILE_BYTES];
+        let data_bytes = data_file_bytes();
         for (ring, header_bytes) in RINGS.iter().zip(header_bytes) {
             let [header, data] = directory::ring_files(ring, service);
             directory.create(header, header_bytes, client)?;
-            directory.create(data, DATA_FILE_BYTES, client)?;
+            directory.create(data, data_bytes, client)?;
         }
-        let areas = map_rings(directory.files())?;
+        let areas = map_rings(directory.files(), data_bytes)?;
         let path = directory.path();
-        for (ring, [header, _]) in RINGS.iter().zip(&areas) {
+        for (ring, areas) in RINGS.iter().zip(&areas) {
             let [header_file, data_file] = directory::ring_files(ring, service);
-            initialize(header, &format!("{path}/{header_file}"), &format!("{path}/{data_file}"));
+            initialize(areas, &format!("{path}/{header_file}"), &format!("{path}/{data_file}"));
         }
         let headers = std::array::from_fn(|ring| areas[ring][0].clone());
         let [requests, replies, events] = areas;
@@ -159,10 +161,11 @@ impl ClientRings {
             Ok([open_existing(&format!("{base}-header"))?, open_existing(&format!("{base}-data"))?])
         };
         let files = [open(&paths.request)?, open(&paths.response)?, open(&paths.event)?];
-        let areas = map_rings(files.iter().flatten().map(AsFd::as_fd))?;
-        for [header, _] in &areas {
-            if header.u32(WORD_COUNT).load(Ordering::Acquire) != WORDS {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "rings of another size"));
+        let data_bytes = stated_data_bytes(&files[0][0])?;
+        let areas = map_rings(files.iter().flatten().map(AsFd::as_fd), data_bytes)?;
+        for [header, data] in &areas {
+            if header.u32(WORD_COUNT).load(Ordering::Acquire) != ring_buffer::words(data) {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "rings of different sizes"));
             }
             header.u32(REF_COUNT).fetch_add(1, Ordering::AcqRel);
         }
@@ -246,25 +249,42 @@ fn map_one(file: BorrowedFd<'_>) -> io::Result<Area> {
 }
 
 /// Maps the headers and data of the rings. The files come in the order of [`RINGS`], and each header before its data.
-fn map_rings<'a>(mut files: impl Iterator<Item = BorrowedFd<'a>>) -> io::Result<[[Area; 2]; 3]> {
+fn map_rings<'a>(
+    mut files: impl Iterator<Item = BorrowedFd<'a>>,
+    data_bytes: usize,
+) -> io::Result<[[Area; 2]; 3]> {
     let mut next =
         |bytes: usize| -> io::Result<_> { Ok((files.next().ok_or(io::ErrorKind::NotFound)?, bytes)) };
     let [a, b, c, d, e, f] = Area::map([
         next(REQUEST_HEADER_FILE_BYTES)?,
-        next(DATA_FILE_BYTES)?,
+        next(data_bytes)?,
         next(HEADER_FILE_BYTES)?,
-        next(DATA_FILE_BYTES)?,
+        next(data_bytes)?,
         next(HEADER_FILE_BYTES)?,
-        next(DATA_FILE_BYTES)?,
+        next(data_bytes)?,
     ])?;
     Ok([[a, b], [c, d], [e, f]])
 }
 
-fn initialize(header: &Area, header_path: &str, data_path: &str) {
+/// The size of a ring's data file in bytes, as the server has written it into the header file.
+fn stated_data_bytes(header: &OwnedFd) -> io::Result<usize> {
+    let mut words = [0; 4];
+    rustix::io::pread(header, &mut words, WORD_COUNT as u64)?;
+    let bytes = u32::from_ne_bytes(words) as usize * 4;
+    if !DATA_FILE_BYTES.contains(&bytes) {
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("unsupported ring size of {bytes} bytes"),
+        ));
+    }
+    Ok(bytes)
+}
+
+fn initialize([header, data]: &[Area; 2], header_path: &str, data_path: &str) {
     assert!(header_path.len() < PATH_BYTES && data_path.len() < PATH_BYTES, "paths are short");
     header.copy_in(HEADER_PATH, header_path.as_bytes());
     header.copy_in(DATA_PATH, data_path.as_bytes());
-    header.u32(WORD_COUNT).store(WORDS, Ordering::Relaxed);
+    header.u32(WORD_COUNT).store(ring_buffer::words(data), Ordering::Relaxed);
     header.u32(REF_COUNT).store(1, Ordering::Relaxed);
     Semaphore::of(header).initialize();
 }

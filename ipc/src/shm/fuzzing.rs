@@ -11,8 +11,8 @@ use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
 use super::{
     mapping::Area,
     reader,
-    ring_buffer::{Reader, RingError, WriteError, Writer},
-    ring_layout::{DATA_FILE_BYTES, HEADER_FILE_BYTES, READ_INDEX, SEMAPHORE, WORDS, WRITE_INDEX},
+    ring_buffer::{Reader, RingError, WriteError, Writer, words},
+    ring_layout::{HEADER_FILE_BYTES, READ_INDEX, SEMAPHORE, WRITE_INDEX, data_file_bytes_for},
     semaphore::Semaphore,
     writer,
 };
@@ -28,20 +28,20 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// Creates an empty ring.
+    /// Creates an empty ring, with the size that it has on a machine with this page size.
     ///
     /// # Panics
     /// If memory cannot be allocated.
     #[must_use]
-    #[expect(clippy::new_without_default, reason = "it maps files")]
-    pub fn new() -> Self {
+    pub fn new(page_bytes: usize) -> Self {
+        let data_bytes = data_file_bytes_for(page_bytes);
         let file = |bytes: usize| -> OwnedFd {
             let file = memfd_create("fuzz", MemfdFlags::CLOEXEC).expect("memory");
             ftruncate(&file, bytes as u64).expect("memory");
             file
         };
-        let (header, data) = (file(HEADER_FILE_BYTES), file(DATA_FILE_BYTES));
-        let map = [(header.as_fd(), HEADER_FILE_BYTES), (data.as_fd(), DATA_FILE_BYTES)];
+        let (header, data) = (file(HEADER_FILE_BYTES), file(data_bytes));
+        let map = [(header.as_fd(), HEADER_FILE_BYTES), (data.as_fd(), data_bytes)];
         let [header, data] = Area::map(map).expect("memory");
         Semaphore::of(&header).initialize();
         let areas = || [header.clone(), data.clone()];
@@ -61,7 +61,7 @@ impl Ring {
 
     /// Moves both ends to this word of the ring. The data there does not change.
     pub fn start_at(&mut self, word: u32) {
-        let word = word % WORDS;
+        let word = word % words(&self.data);
         for offset in [WRITE_INDEX, READ_INDEX] {
             self.header.u32(offset).store(word, Ordering::Relaxed);
         }
@@ -78,7 +78,7 @@ impl Ring {
 
     /// Overwrites one word of the data, as a hostile peer can.
     pub fn spoil_data(&mut self, word: u32, value: u32) {
-        self.data.u32((word % WORDS) as usize * 4).store(value, Ordering::Relaxed);
+        self.data.u32((word % words(&self.data)) as usize * 4).store(value, Ordering::Relaxed);
     }
 
     /// Reads one chunk. `None` if the ring is empty.

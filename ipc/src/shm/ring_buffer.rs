@@ -12,7 +12,7 @@ use super::{
     mapping::Area,
     ring_layout::{
         CHUNK_HEADER_WORDS, CHUNK_MARGIN_BYTES, MAGIC_COMMITTED, MAGIC_CONSUMED, MAGIC_RESERVED, READ_INDEX,
-        WORDS, WRITE_INDEX,
+        WRITE_INDEX,
     },
     semaphore::{Semaphore, Wait},
 };
@@ -79,7 +79,7 @@ impl Reader {
 
     /// The first word of the oldest chunk, if the semaphore counts one. The writer can still change the word.
     pub(super) fn peek(&self) -> Option<u32> {
-        let first = wrap(self.next + CHUNK_HEADER_WORDS);
+        let first = wrap(&self.data, self.next + CHUNK_HEADER_WORDS);
         let counted = Semaphore::of(&self.header).count() > 0;
         counted.then(|| word(&self.data, first).load(Ordering::Acquire))
     }
@@ -111,7 +111,7 @@ impl Reader {
     fn take(&mut self, pool: &mut BytesMut) -> Result<Bytes, RingError> {
         let chunk = self.next;
         let length = word(&self.data, chunk);
-        let state = word(&self.data, wrap(chunk + 1));
+        let state = word(&self.data, wrap(&self.data, chunk + 1));
         let magic = state.load(Ordering::Acquire);
         let bytes = length.load(Ordering::Relaxed);
         let write = self.header.u32(WRITE_INDEX).load(Ordering::Acquire);
@@ -122,7 +122,7 @@ impl Reader {
             return Err(RingError::Magic { magic });
         }
         let next = self.end_of_chunk(bytes, write)?;
-        let payload = self.copy_out(wrap(chunk + CHUNK_HEADER_WORDS), bytes as usize, pool);
+        let payload = self.copy_out(wrap(&self.data, chunk + CHUNK_HEADER_WORDS), bytes as usize, pool);
         // The header is cleared before the writer may use the words again.
         length.store(0, Ordering::Relaxed);
         state.store(MAGIC_CONSUMED, Ordering::Release);
@@ -133,18 +133,19 @@ impl Reader {
 
     /// The index after a chunk of this length. An error if the chunk is longer than the written part.
     fn end_of_chunk(&self, bytes: u32, write: u32) -> Result<u32, RingError> {
-        if write >= WORDS {
-            return Err(RingError::Index { index: write, words: WORDS });
+        let words = words(&self.data);
+        if write >= words {
+            return Err(RingError::Index { index: write, words });
         }
-        let written = match (write + WORDS - self.next) % WORDS {
-            0 => WORDS,
+        let written = match wrap(&self.data, write + words - self.next) {
+            0 => words,
             some => some,
         };
         let room = (written.saturating_sub(CHUNK_HEADER_WORDS) as usize * 4).min(MESSAGE_BYTES_MAX);
         if bytes as usize > room {
             return Err(RingError::Length { bytes, max: room });
         }
-        Ok(wrap(self.next + CHUNK_HEADER_WORDS + bytes.div_ceil(4)))
+        Ok(wrap(&self.data, self.next + CHUNK_HEADER_WORDS + bytes.div_ceil(4)))
     }
 
     fn copy_out(&self, start: u32, bytes: usize, pool: &mut BytesMut) -> Bytes {
@@ -192,15 +193,15 @@ impl Writer {
         }
         let chunk = self.next;
         let length = word(&self.data, chunk);
-        let state = word(&self.data, wrap(chunk + 1));
+        let state = word(&self.data, wrap(&self.data, chunk + 1));
         length.store(0, Ordering::Relaxed);
         state.store(MAGIC_RESERVED, Ordering::Relaxed);
-        let position = wrap(chunk + CHUNK_HEADER_WORDS) as usize * 4;
+        let position = wrap(&self.data, chunk + CHUNK_HEADER_WORDS) as usize * 4;
         let mut filling = Filling { data: &self.data, position, left: bytes };
         message.encode(&mut filling);
         assert_eq!(filling.left, 0, "a message is as long as it says");
         length.store(bytes as u32, Ordering::Relaxed);
-        self.next = wrap(chunk + CHUNK_HEADER_WORDS + bytes.div_ceil(4) as u32);
+        self.next = wrap(&self.data, chunk + CHUNK_HEADER_WORDS + bytes.div_ceil(4) as u32);
         self.header.u32(WRITE_INDEX).store(self.next, Ordering::Release);
         fence(Ordering::Release);
         state.store(MAGIC_COMMITTED, Ordering::Release);
@@ -218,16 +219,17 @@ impl Writer {
         if self.header.is_broken() {
             return Err(RingError::Truncated);
         }
-        if read >= WORDS {
-            return Err(RingError::Index { index: read, words: WORDS });
+        let words = words(&self.data);
+        if read >= words {
+            return Err(RingError::Index { index: read, words });
         }
-        let words = match (read + WORDS - self.next) % WORDS {
-            0 if Semaphore::of(&self.header).count() == 0 => WORDS,
+        let free = match wrap(&self.data, read + words - self.next) {
+            0 if Semaphore::of(&self.header).count() == 0 => words,
             // The reader has decremented the semaphore for its last chunk, but has not advanced its index yet.
             0 => 0,
             some => some - 1,
         };
-        Ok(words as usize * 4)
+        Ok(free as usize * 4)
     }
 }
 
@@ -253,8 +255,14 @@ fn word(data: &Area, index: u32) -> &std::sync::atomic::AtomicU32 {
     data.u32(index as usize * 4)
 }
 
-fn wrap(index: u32) -> u32 {
-    index % WORDS
+/// The size of the ring. It is that of this process's mapping, which the peer cannot change.
+pub(super) fn words(data: &Area) -> u32 {
+    (data.bytes() / 4) as u32
+}
+
+/// The position of an index that is less than one round past the end. A division would be slower.
+fn wrap(data: &Area, index: u32) -> u32 {
+    index.checked_sub(words(data)).unwrap_or(index)
 }
 
 /// Memory for small requests is allocated in blocks of this size. A block is freed when the last message in it is

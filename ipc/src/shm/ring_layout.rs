@@ -16,6 +16,8 @@
 //! The data file is a ring of 32-bit words. A chunk consists of its length in bytes, a magic number and the
 //! payload, padded to a whole word. All word indexes wrap, including those of length and magic number.
 
+use std::ops::RangeInclusive;
+
 use crate::message::MESSAGE_BYTES_MAX;
 
 #[cfg(not(all(target_pointer_width = "64", target_endian = "little")))]
@@ -36,10 +38,33 @@ pub(super) const REQUEST_HEADER_FILE_BYTES: usize = 8252;
 /// Size of the header files of the other two rings. Clients truncate the files to this size.
 pub(super) const HEADER_FILE_BYTES: usize = 8248;
 
-/// Size of a data file. Clients compute it from the largest message and truncate the file to it.
-pub(super) const DATA_FILE_BYTES: usize = (MESSAGE_BYTES_MAX + 13).next_multiple_of(4096);
-/// Words of a data file.
-pub(super) const WORDS: u32 = (DATA_FILE_BYTES / 4) as u32;
+/// Size of a data file on this machine, in bytes.
+///
+/// libqb's clients do not read it from the header. They compute it from the largest message and the page size
+/// (`qb_rb_open_2`), and map the file twice in a row. With any other size, they would not find the end of a chunk that wraps.
+pub(crate) fn data_file_bytes() -> usize {
+    // SAFETY: the call takes no pointers. It is the one that libqb uses, so that both get the same answer.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+    data_file_bytes_for(usize::try_from(page_bytes).expect("Linux has a page size"))
+}
+
+/// Size of a data file on a machine with this page size, in bytes.
+pub(super) const fn data_file_bytes_for(page_bytes: usize) -> usize {
+    let unit = if page_bytes < ALIGNMENT_MIN { ALIGNMENT_MIN } else { page_bytes };
+    (MESSAGE_BYTES_MAX + CHUNK_MARGIN_BYTES + 1).next_multiple_of(unit)
+}
+
+/// The sizes of a data file that a client accepts from a server, in bytes.
+pub(super) const DATA_FILE_BYTES: RangeInclusive<usize> =
+    data_file_bytes_for(4096)..=data_file_bytes_for(4 << 20);
+
+/// On some architectures, libqb aligns shared mappings to 16 KiB even if pages are smaller (`QB_FORCE_SHM_ALIGN`).
+const ALIGNMENT_MIN: usize =
+    if cfg!(any(target_arch = "powerpc64", target_arch = "mips64", target_arch = "mips64r6")) {
+        16 * 1024
+    } else {
+        4096
+    };
 
 /// Words in front of a chunk's payload.
 pub(super) const CHUNK_HEADER_WORDS: u32 = 2;
@@ -59,6 +84,7 @@ pub(super) const CONTROL_FILE_BYTES: usize = 24;
 pub(super) const CONTROL_FLOW: usize = 4;
 
 const _: () = {
-    assert!(DATA_FILE_BYTES == 1_052_672);
-    assert!(WORDS == 263_168);
+    assert!(ALIGNMENT_MIN > 4096 || data_file_bytes_for(4096) == 1_052_672);
+    assert!(data_file_bytes_for(16_384) == 1_064_960);
+    assert!(data_file_bytes_for(65_536) == 1_114_112);
 };

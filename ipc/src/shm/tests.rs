@@ -11,10 +11,14 @@ use bytes::BytesMut;
 use rustix::fs::{MemfdFlags, ftruncate, memfd_create};
 
 use super::{
-    ring_layout::{MAGIC_COMMITTED, READ_INDEX, SEMAPHORE, WRITE_INDEX},
+    ring_layout::{MAGIC_COMMITTED, READ_INDEX, SEMAPHORE, WRITE_INDEX, data_file_bytes_for},
     *,
 };
 use crate::message::MESSAGE_BYTES_MAX;
+
+/// The tests do not depend on the page size of the machine.
+const DATA_BYTES: usize = data_file_bytes_for(16_384);
+const WORDS: u32 = (DATA_BYTES / 4) as u32;
 
 struct Files {
     header: OwnedFd,
@@ -28,13 +32,13 @@ impl Files {
             ftruncate(&file, bytes as u64).expect("memory");
             file
         };
-        let files = Self { header: file(HEADER_FILE_BYTES), data: file(DATA_FILE_BYTES) };
+        let files = Self { header: file(HEADER_FILE_BYTES), data: file(DATA_BYTES) };
         Semaphore::of(&files.map()[0]).initialize();
         files
     }
 
     fn map(&self) -> [Area; 2] {
-        Area::map([(self.header.as_fd(), HEADER_FILE_BYTES), (self.data.as_fd(), DATA_FILE_BYTES)])
+        Area::map([(self.header.as_fd(), HEADER_FILE_BYTES), (self.data.as_fd(), DATA_BYTES)])
             .expect("mapped")
     }
 }

@@ -33,13 +33,18 @@ use rustix::{
 use crate::daemon::{Daemon, instance, settings};
 
 const SOON: Option<Duration> = Some(Duration::from_secs(60));
-const WORDS: u32 = 263_168;
 const WRITE_INDEX: u64 = 0;
 const READ_INDEX: u64 = 4;
 const REF_COUNT: u64 = 8204;
 const SEMAPHORE: u64 = 8208;
 const FLOW_CONTROL: u64 = 8240;
 const COMMITTED: u32 = 0xA1A1_A1A1;
+
+/// The size of a ring in words: libqb rounds it up to whole pages.
+fn ring_words() -> u32 {
+    let unit = rustix::param::page_size().max(if cfg!(target_arch = "powerpc64") { 16_384 } else { 0 });
+    u32::try_from(1_048_589_usize.next_multiple_of(unit) / 4).expect("small")
+}
 
 /// A client without a library. It uses the stream and writes to the ring's files directly.
 struct Raw {

@@ -8,13 +8,13 @@ use ipc::fuzzing::Ring;
 use crate::input::Input;
 
 thread_local! {
-    /// The ring is reused, because mapping files takes more time than everything else.
-    static RING: RefCell<Ring> = RefCell::new(Ring::new());
+    /// One ring for each common page size. They are reused, because mapping files takes more time than everything else.
+    static RINGS: RefCell<[Ring; 3]> = RefCell::new([4096, 16_384, 65_536].map(Ring::new));
 }
 
 /// Runs steps of the two ends, and of a hostile peer that writes at arbitrary offsets.
 pub fn run(bytes: &[u8]) {
-    RING.with_borrow_mut(|ring| steps(ring, &mut Input(bytes)));
+    RINGS.with_borrow_mut(|rings| steps(&mut rings[bytes.len() % 3], &mut Input(bytes)));
 }
 
 fn steps(ring: &mut Ring, input: &mut Input<'_>) {

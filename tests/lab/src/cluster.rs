@@ -224,6 +224,8 @@ pub struct Node {
     number: NodeNumber,
     flavour: Flavour,
     build: Option<PathBuf>,
+    /// A command line that the daemon's own is appended to.
+    launcher: Vec<String>,
     directory: PathBuf,
     config: PathBuf,
     notify: NotifySocket,
@@ -254,6 +256,7 @@ impl Node {
             number,
             flavour: spec.flavour,
             build: spec.build.clone(),
+            launcher: Vec::new(),
             directory,
             config,
             notify,
@@ -284,6 +287,11 @@ impl Node {
     /// From its next start on, the node runs this build of our daemon. `None`: the one of this workspace.
     pub fn install(&mut self, build: Option<PathBuf>) {
         self.build = build;
+    }
+
+    /// Starts the daemon through this command from now on, such as `env` or `setpriv` with their options.
+    pub fn start_through<'a>(&mut self, launcher: impl IntoIterator<Item = &'a str>) {
+        self.launcher = launcher.into_iter().map(str::to_owned).collect();
     }
 
     /// Replaces the node's key file.
@@ -410,7 +418,7 @@ impl Node {
         assert!(self.daemon.is_none(), "node {} runs already", self.number);
         self.notify.clear();
         let mut command = host::enter(network, own_files);
-        command.arg(match self.flavour {
+        command.args(&self.launcher).arg(match self.flavour {
             Flavour::Ours => self.build.clone().unwrap_or_else(|| program("corosync")),
             Flavour::Debian => "/usr/sbin/corosync".into(),
         });

@@ -17,6 +17,7 @@ pub(crate) mod history;
 mod hostile;
 mod interrupted;
 mod links;
+mod machine;
 mod mtu;
 mod nodes;
 mod order;
@@ -43,6 +44,7 @@ pub(crate) fn tests() -> Vec<Test> {
         hostile::tests(),
         interrupted::tests(),
         links::tests(),
+        machine::tests(),
         mtu::tests(),
         nodes::tests(),
         order::tests(),

@@ -39,7 +39,10 @@ fn rubbish_in_the_request_ring_ends_the_connection() {
         (number("data", 0, 17), RingError::Length { bytes: 17, max: 16 }.into()),
         (number("data", 0, u32::MAX), RingError::Length { bytes: u32::MAX, max: 16 }.into()),
         (number("data", 4, 0xA110_CED0), RingError::Magic { magic: 0xA110_CED0 }.into()),
-        (number("header", WRITE_INDEX, WORDS), RingError::Index { index: WORDS, words: WORDS }.into()),
+        (
+            number("header", WRITE_INDEX, ring_words()),
+            RingError::Index { index: ring_words(), words: ring_words() }.into(),
+        ),
         (number("header", WRITE_INDEX, 1), RingError::Length { bytes: 16, max: 0 }.into()),
         (message(wrong_size), MessageError::Size { size: 17, have: 16 }.into()),
         (message(negative), MessageError::Size { size: -1, have: 16 }.into()),
@@ -124,9 +127,9 @@ fn files_that_are_cut_end_the_connection_and_not_the_daemon() {
 fn indexes_of_the_rings_that_we_write_are_checked() {
     let (daemon, instance, good) = world("indexes", Limits::default());
     let mut bad = Raw::connect(&instance);
-    bad.put(Ring::Response, "header", READ_INDEX, WORDS);
+    bad.put(Ring::Response, "header", READ_INDEX, ring_words());
     bad.request(&Request::LocalGet);
-    assert_eq!(daemon.gone(), RingError::Index { index: WORDS, words: WORDS }.into());
+    assert_eq!(daemon.gone(), RingError::Index { index: ring_words(), words: ring_words() }.into());
     assert!(bad.is_cut_off());
     works(&good);
 }

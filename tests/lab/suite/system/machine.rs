@@ -1,0 +1,59 @@
+//! Real daemons on machines and networks that differ from the usual ones.
+
+use corosync_client::{
+    Guarantee,
+    cpg::{self, Event, GroupName},
+};
+use lab::{Client, ClientOptions, Cluster, Flavour, HANG, Spec, compile, sandbox, system_tests};
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    use sandbox::Need::Libcpg;
+    system_tests![
+        [Libcpg] messages_are_intact_with_pages_of_16_and_64_kib,
+    ]
+}
+
+fn ours(nodes: u8) -> Spec {
+    Spec { flavour: Flavour::Ours, nodes, ..Spec::default() }
+}
+
+/// Each client sends enough to go round its rings several times. The one that uses libcpg exits at a wrong byte. The Rust
+/// client sees the machine's real page size, and must follow the daemon.
+fn messages_are_intact_with_pages_of_16_and_64_kib() {
+    const MESSAGES: u8 = 200;
+    const BYTES: usize = 20_011;
+    let library = compile("page_size", &["-shared", "-fPIC", "-ldl"]);
+    for page_bytes in [16_384, 65_536] {
+        let variables = [format!("LD_PRELOAD={}", library.display()), format!("PAGE_BYTES={page_bytes}")];
+        let mut cluster = Cluster::new(ours(1));
+        cluster.node_mut(1).start_through(["env", &variables[0], &variables[1]]);
+        cluster.start_node(1);
+        cluster.node_mut(1).wait_ready();
+
+        let on_node = |program: &std::path::Path| {
+            let mut command = cluster.command(1, "env");
+            command.args(&variables).arg(program);
+            command
+        };
+        let mut client =
+            Client::start(on_node, &ClientOptions { size: Some(BYTES), ..ClientOptions::default() });
+        client.wait_members(0, &[1]);
+        client.command(&format!("send {MESSAGES}"));
+        assert_eq!(client.drain().delivered, u64::from(MESSAGES), "pages of {page_bytes} bytes");
+
+        cluster.network().node(1).enter(|| {
+            let client = cpg::Client::connect_within(None, HANG).expect("connected");
+            client.join(GroupName::new(b"rust").expect("short")).expect("joined");
+            let next = || client.dispatch(Some(HANG)).expect("connected").expect("in time");
+            assert!(matches!(next(), Event::ConfigurationChange { .. }));
+            for number in 0..MESSAGES {
+                let sent: Vec<u8> = (number..=u8::MAX).cycle().take(BYTES).collect();
+                client.multicast(Guarantee::Agreed, &sent).expect("sent");
+                assert!(
+                    matches!(next(), Event::Deliver { message, .. } if message == sent),
+                    "message {number}"
+                );
+            }
+        });
+    }
+}
