@@ -234,6 +234,11 @@ impl Bus {
         self.program(client).replies.pop_front()
     }
 
+    /// The oldest reply to a client that came later than its request.
+    pub(crate) fn late_reply(&mut self, client: Client) -> Option<Reply> {
+        self.program(client).replies.pop_front()
+    }
+
     /// The events that a client of another service than cpg has received since the last call.
     pub(crate) fn heard(&mut self, client: Client) -> Vec<Event> {
         self.program(client).heard.drain(..).collect()

@@ -6,6 +6,10 @@
 //! node. A request changes its connection and sends an ordered message; the delivery of that message changes the groups
 //! on every node.
 //!
+//! A message that a client sends in fragments belongs to the view in which its last fragment is delivered. If a process
+//! joins between the first and the last fragment, it would lack a part. So every node cancels the message at that join.
+//! The sender learns this from the reply to its last fragment, which waits until that fragment is delivered.
+//!
 //! Behaviour towards clients is that of corosync 3.1 (cpg_overview(3) and the pages it names), with these differences,
 //! which no client can have relied upon:
 //!
@@ -14,6 +18,7 @@
 //! - A user that neither manages the cluster nor belongs to pacemaker may join a limited number of times in a second.
 //! - A leave request leaves the group that the connection joined. The group and process in the request are ignored.
 //! - Fragments must add up to the length that the first fragment announced.
+//! - Only a join interrupts a message in fragments. A leave does not.
 
 mod connection;
 #[cfg(fuzzing)]
@@ -201,7 +206,11 @@ impl Cpg {
                 Reply::ZeroCopyExecute(self.multicast(client, guarantee, message, out))
             }
             Request::PartialMulticast { guarantee, message_bytes, kind, fragment } => {
-                Reply::PartialMulticast(self.partial(client, guarantee, message_bytes, kind, fragment, out))
+                match self.partial(client, guarantee, message_bytes, kind, fragment, out) {
+                    // `on_fragment` replies, when it is known whether the members get the message.
+                    CsError::Ok if kind == Some(Fragment::Last) => return,
+                    result => Reply::PartialMulticast(result),
+                }
             }
             Request::MembershipGet { group } => Reply::MembershipGet(self.membership(group)),
             Request::LocalGet => Reply::LocalGet { nodeid: self.node.get() },
@@ -297,7 +306,7 @@ impl Cpg {
     }
 
     fn remove_lost_nodes(&mut self, completion: &Completion, out: &mut Outbox) {
-        let Self { groups, connections, node, .. } = self;
+        let Self { groups, node, .. } = self;
         // This node's own processes stay, whatever `survivors` contains.
         let stays = |id: ProcessId| {
             id.node == *node
@@ -306,25 +315,26 @@ impl Cpg {
         };
         groups.remove_all(
             |_, id| !stays(id),
-            |group, lost| announce(group, MembershipChange::Left(Reason::NodeDown, lost), connections, out),
+            |group, lost| announce(group, MembershipChange::Left(Reason::NodeDown, lost), out),
         );
     }
 
     fn add_reported(&mut self, staging: &Staging, out: &mut Outbox) {
         for (name, reported) in staging.iter() {
             let new: Vec<ProcessId> = reported.filter(|&id| self.groups.insert(name, id).is_some()).collect();
-            if let Some(group) = self.groups.group(name).filter(|_| !new.is_empty()) {
-                announce(group, MembershipChange::Joined(Reason::NodeUp, &new), &mut self.connections, out);
+            if let Some(group) = self.groups.group_mut(name).filter(|_| !new.is_empty()) {
+                group.cancel_unfinished();
+                announce(group, MembershipChange::Joined(Reason::NodeUp, &new), out);
             }
         }
     }
 
     fn remove_unreported(&mut self, staging: &Staging, out: &mut Outbox) {
-        let Self { groups, connections, node, .. } = self;
+        let Self { groups, node, .. } = self;
         groups.remove_all(
             // A report never removes this node's own processes: only delivered messages do.
             |group, id| id.node != *node && !staging.contains(group.name().as_bytes(), id),
-            |group, ended| announce(group, MembershipChange::Left(Reason::ProcDown, ended), connections, out),
+            |group, ended| announce(group, MembershipChange::Left(Reason::ProcDown, ended), out),
         );
     }
 }
@@ -442,7 +452,6 @@ impl Cpg {
         }
         match FragmentCheck::add(&mut connection.upload, kind, message_bytes, payload.len()) {
             Ok(()) => {}
-            // No message was started, or it was cancelled because the group changed.
             Err(FragmentError::NotBegun) => return CsError::Interrupt,
             Err(FragmentError::WrongSize) => return CsError::InvalidParam,
         }
@@ -534,32 +543,38 @@ impl Cpg {
     ) -> bool {
         let Some(group) = self.groups.group_mut(group) else { return false };
         let Some(process) = group.count(sender, fragment.len()) else { return false };
-        if FragmentCheck::add(&mut process.fragments, kind, message_bytes, fragment.len()).is_err() {
-            // The first fragment was delivered before this node recorded the process, or the sender is faulty.
-            return false;
-        }
-        if !group.listeners().is_empty() {
+        let added = FragmentCheck::add(&mut process.fragments, kind, message_bytes, fragment.len());
+        if added.is_ok() && !group.listeners().is_empty() {
             self.unwatched += group::cost(fragment.len());
         }
-        let name = *group.name();
-        for client in group.listeners_of(sender, kind) {
-            let event = Event::PartialDeliver {
-                group: name,
-                nodeid: sender.node.get(),
-                pid: sender.pid,
-                message_bytes,
-                kind,
-                fragment: fragment.first(),
-            };
-            out.notify(client, fragment.complete(event));
+        for &client in group.listeners() {
+            if added.is_ok() {
+                let event = Event::PartialDeliver {
+                    group: *group.name(),
+                    nodeid: sender.node.get(),
+                    pid: sender.pid,
+                    message_bytes,
+                    kind,
+                    fragment: fragment.first(),
+                };
+                out.notify(client, fragment.complete(event));
+            }
+            // The messages of a process id keep their order with its joins and leaves. So the listener that has the id
+            // now is the connection that sent the fragment.
+            let pid = || Some(self.connections.get(&client)?.state.membership()?.pid);
+            if kind == Fragment::Last && sender.node == self.node && pid() == Some(sender.pid) {
+                let result = if added.is_ok() { CsError::Ok } else { CsError::Interrupt };
+                out.reply(client, AnyReply::Cpg(Reply::PartialMulticast(result)));
+            }
         }
-        true
+        added != Err(FragmentError::WrongSize)
     }
 
     fn on_join(&mut self, process: ProcessId, name: &[u8], client: ClientId, out: &mut Outbox) -> bool {
         let Some(group) = self.groups.insert(name, process) else {
             return false;
         };
+        group.cancel_unfinished();
         let own = (process.node == self.node).then(|| self.connections.get_mut(&client)).flatten();
         let mut wants_ring = false;
         // The connection may have closed meanwhile. Then its down message follows.
@@ -574,7 +589,7 @@ impl Cpg {
             group.listen(client);
             wants_ring = membership.flags & JOIN_INITIAL_TOTEM_CONF != 0;
         }
-        announce(group, MembershipChange::Joined(Reason::Join, &[process]), &mut self.connections, out);
+        announce(group, MembershipChange::Joined(Reason::Join, &[process]), out);
         if wants_ring {
             out.notify(client, self.ring.event());
         }
@@ -592,7 +607,7 @@ impl Cpg {
         let Some(group) = self.groups.remove(name, process) else {
             return false;
         };
-        announce(group, MembershipChange::Left(reason, &[process]), &mut self.connections, out);
+        announce(group, MembershipChange::Left(reason, &[process]), out);
         if process.node == self.node {
             group.unlisten(client);
             if let Some(connection) = self.connections.get_mut(&client) {
@@ -662,9 +677,8 @@ enum MembershipChange<'a> {
     Left(Reason, &'a [ProcessId]),
 }
 
-/// Sends a membership change to the group's local listeners. Their unfinished fragmented messages are cancelled: the
-/// members that got the first fragments are no longer those that would get the last.
-fn announce(group: &Group, change: MembershipChange<'_>, connections: &mut Connections, out: &mut Outbox) {
+/// Sends a membership change to the group's local listeners.
+fn announce(group: &Group, change: MembershipChange<'_>, out: &mut Outbox) {
     if group.listeners().is_empty() {
         return;
     }
@@ -680,11 +694,6 @@ fn announce(group: &Group, change: MembershipChange<'_>, connections: &mut Conne
             Event::ConfigurationChange { group: *group.name(), members: members.clone(), joined, left };
         for &client in group.listeners() {
             out.notify(client, event.clone());
-        }
-    }
-    for client in group.listeners() {
-        if let Some(connection) = connections.get_mut(client) {
-            connection.upload = None;
         }
     }
 }

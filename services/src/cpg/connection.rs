@@ -14,8 +14,7 @@ pub(super) struct Connection {
     pub(super) caller: Caller,
     /// Joins and leaves take effect when the ring delivers them, so the state lags behind the requests.
     pub(super) state: JoinState,
-    /// Progress of a message that the client sends in fragments. `None` also after the group has changed: the client
-    /// must then start the message again.
+    /// Progress of a message that the client sends in fragments.
     pub(super) upload: Option<FragmentCheck>,
     pub(super) iterations: Iterations,
     /// The client's progress in reading its group's messages.

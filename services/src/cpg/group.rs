@@ -7,7 +7,7 @@ use std::{
 
 use ipc::message::{
     ClientId,
-    cpg::{Address, Fragment, GroupName, Reason},
+    cpg::{Address, GroupName, Reason},
 };
 use protocol::NodeId;
 
@@ -21,9 +21,6 @@ pub(super) struct Group {
     members: Vec<Process>,
     /// Local connections that receive the group's messages and membership changes, ascending.
     listeners: Vec<ClientId>,
-    /// Listeners that joined while a member was sending a message in fragments, with that member. They get none of its
-    /// fragments: libcpg copies them into the buffer that it has made for the first one.
-    latecomers: Vec<(ProcessId, ClientId)>,
     /// Memory of the latest messages in bytes, between half of [`RECENT_MAX`] and all of it.
     pub(super) recent: u64,
 }
@@ -38,7 +35,7 @@ pub(super) fn cost(payload_bytes: usize) -> u64 {
 
 impl Group {
     fn new(name: GroupName) -> Self {
-        Self { name, members: Vec::new(), listeners: Vec::new(), latecomers: Vec::new(), recent: 0 }
+        Self { name, members: Vec::new(), listeners: Vec::new(), recent: 0 }
     }
 
     /// The name with its exact length: `crmd` and `crmd\0` are two groups.
@@ -93,28 +90,18 @@ impl Group {
     pub(super) fn listen(&mut self, client: ClientId) {
         if let Err(index) = self.listeners.binary_search(&client) {
             self.listeners.insert(index, client);
-            let sending = self.members.iter().filter(|member| member.fragments.is_some());
-            self.latecomers.extend(sending.map(|member| (member.id, client)));
         }
     }
 
-    /// The listeners for a fragment of this member, ascending.
-    pub(super) fn listeners_of(
-        &mut self,
-        sender: ProcessId,
-        kind: Fragment,
-    ) -> impl Iterator<Item = ClientId> {
-        if kind == Fragment::First {
-            self.latecomers.retain(|(member, _)| *member != sender);
-        }
-        let latecomers = &self.latecomers;
-        self.listeners.iter().copied().filter(move |client| !latecomers.contains(&(sender, *client)))
+    /// Cancels the messages of which only some fragments were delivered. Call this when processes have joined: they lack
+    /// those fragments, and a message reaches all members of a view or none.
+    pub(super) fn cancel_unfinished(&mut self) {
+        self.members.iter_mut().for_each(|member| member.fragments = None);
     }
 
     /// Removes a listener, if it is there.
     pub(super) fn unlisten(&mut self, client: ClientId) {
         self.listeners.retain(|&listener| listener != client);
-        self.latecomers.retain(|&(_, latecomer)| latecomer != client);
     }
 
     fn insert(&mut self, id: ProcessId) -> bool {
@@ -128,7 +115,6 @@ impl Group {
     }
 
     fn remove(&mut self, id: ProcessId) -> bool {
-        self.latecomers.retain(|&(member, _)| member != id);
         self.index(id).map(|index| self.members.remove(index)).is_ok()
     }
 

@@ -21,7 +21,7 @@ impl ProcessId {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Process {
     pub(super) id: ProcessId,
-    /// Progress of a fragmented message from this process. `None`: no first fragment was delivered here.
+    /// Progress of a fragmented message from this process. `None`: there is none, or a join has cancelled it.
     pub(super) fragments: Option<FragmentCheck>,
     /// Its part of [`Group::recent`](super::group::Group::recent).
     pub(super) recent: u64,

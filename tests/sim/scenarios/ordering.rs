@@ -87,6 +87,39 @@ fn every_size_around_the_limits_arrives_whole() {
     assert_eq!(fragmented.filter(|sent| sent.accepted && sent.len > 1_047_552).count(), 4);
 }
 
+/// A process joins, or its node merges, at several moments while a message in three fragments is on its way.
+#[test]
+fn a_message_in_fragments_reaches_all_members_of_its_view_or_none() {
+    for merges in [false, true] {
+        let (mut accepted, mut refused) = (0, 0);
+        for after_ms in [0, 600, 1_000, 1_400, 3_000] {
+            let quality = Quality { delay: Duration::from_millis(10), ..Quality::default() };
+            let options = Options { quality, groups: vec!["alpha"], ..Options::default() };
+            let mut world = World::started(seed!(), ["a", "b", "c"], options);
+            world.run_until_operational();
+            if merges {
+                world.cut(["a", "b"], ["c"]);
+                world.run_until_rings(&[&["a", "b"], &["c"]], Duration::from_secs(60));
+            }
+            world.sends("a", 2, 2_200_000, Guarantee::Safe);
+            world.run_for(Duration::from_millis(after_ms));
+            if merges {
+                world.heal();
+            } else {
+                world.connect(world.index("b"), "alpha");
+            }
+            world.run_until_operational();
+            world.run_until_delivered();
+            world.finish();
+            for sent in world.history.clients.values().flat_map(|client| &client.sent) {
+                accepted += u32::from(sent.accepted);
+                refused += u32::from(sent.refused);
+            }
+        }
+        assert!(accepted > 0 && refused > 0, "{accepted} accepted, {refused} refused");
+    }
+}
+
 #[test]
 fn small_messages_are_not_held_up_by_large_ones() {
     let mut world = World::new(seed!(), ["a", "b", "c"]);

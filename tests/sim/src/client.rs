@@ -42,9 +42,7 @@ pub enum State {
 pub struct Asked {
     /// The request itself.
     pub request: Request,
-    /// The number of the message that this request completes. A multicast has no reply: it counts as accepted when the
-    /// node reads it. A fragmented message counts as accepted when the reply to its last fragment says so, and has
-    /// `None` here.
+    /// The number of the message that this request completes.
     pub message: Option<u64>,
 }
 
@@ -282,7 +280,8 @@ impl Client {
         let message_bytes = u32::try_from(partial.payload.len()).expect("payloads are small");
         let (guarantee, kind) = (partial.guarantee, Some(kind));
         let request = cpg::Request::PartialMulticast { guarantee, message_bytes, kind, fragment };
-        Some(Asked { request: Request::Cpg(request), message: None })
+        let message = (end == partial.payload.len()).then_some(partial.number);
+        Some(Asked { request: Request::Cpg(request), message })
     }
 
     /// Continues with the next fragment, or gives the message up after an error, as libcpg does.
@@ -290,11 +289,11 @@ impl Client {
         let Some(partial) = self.partial.as_mut() else { return Next::Wait };
         partial.waiting = false;
         let complete = partial.sent == partial.payload.len();
+        if complete {
+            history.answered(self.id, partial.number, result);
+        }
         match result {
-            CsError::Ok if complete => {
-                history.submitted(self.id, partial.number);
-                self.partial = None;
-            }
+            CsError::Ok if complete => self.partial = None,
             CsError::Ok => {}
             CsError::TryAgain | CsError::Interrupt => self.partial = None,
             unexpected => panic!("c{}: a fragment was answered {unexpected}", self.id.0),

@@ -7,8 +7,8 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientId,
-    cpg::{Address, GroupName, Reason},
+    ClientId, CsError,
+    cpg::{ATOMIC_MESSAGE_BYTES_MAX, Address, GroupName, Reason},
 };
 use protocol::{
     BootId, Instant, RingSeq,
@@ -156,6 +156,8 @@ pub struct Sent {
     pub guarantee: Guarantee,
     /// The node has accepted the whole message.
     pub accepted: bool,
+    /// The node has replied to the last fragment with an error.
+    pub refused: bool,
 }
 
 /// The record of one client.
@@ -378,15 +380,24 @@ impl History {
         if len > FRAME_BYTES_LARGEST {
             self.points.meet("message of many frames");
         }
-        self.client(id).sent.push(Sent { len, guarantee, accepted: false });
+        self.client(id).sent.push(Sent { len, guarantee, accepted: false, refused: false });
         (number, payload)
     }
 
-    /// Records that a node has accepted a client's whole message.
+    /// Records that a node has read a client's whole message. That accepts it, unless it has fragments: then the reply to the
+    /// last one decides, see [`Self::answered`].
     pub fn submitted(&mut self, id: ClientId, number: u64) {
         let index = usize::try_from(number).expect("a count");
-        self.client(id).sent[index].accepted = true;
+        let sent = &mut self.client(id).sent[index];
+        sent.accepted = sent.len <= ATOMIC_MESSAGE_BYTES_MAX;
         self.saw(id, What::Submitted(number));
+    }
+
+    /// Records the reply to the last fragment of a message.
+    pub fn answered(&mut self, id: ClientId, number: u64, result: CsError) {
+        let index = usize::try_from(number).expect("a count");
+        let sent = &mut self.client(id).sent[index];
+        (sent.accepted, sent.refused) = (result == CsError::Ok, result != CsError::Ok);
     }
 
     /// Records an event of a client.

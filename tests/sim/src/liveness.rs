@@ -269,7 +269,8 @@ impl World {
                 continue;
             }
             let last = client.seen.iter().rev().find_map(|seen| match seen.what {
-                What::Submitted(number) => Some(MessageId { client: client.id, number }),
+                What::Submitted(number) => Some(MessageId { client: client.id, number })
+                    .filter(|message| self.history.accepted(*message).is_some()),
                 _ => None,
             });
             let Some(last) = last else { continue };

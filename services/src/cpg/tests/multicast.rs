@@ -77,35 +77,29 @@ fn fragments_are_relayed_in_order() {
     let mut bus = Bus::ring_of(&[1, 2]);
     let (a, b) = (bus.member(1, "g", 10), bus.member(2, "g", 20));
     bus.forget();
-    for (kind, text) in [(Fragment::First, "ab"), (Fragment::Continued, "cd"), (Fragment::Last, "e")] {
+    for (kind, text) in [(Fragment::First, "ab"), (Fragment::Continued, "cd")] {
         assert_eq!(bus.call(a, fragment(kind, 5, text)), Reply::PartialMulticast(CsError::Ok));
     }
-    bus.settle();
+    bus.ask(a, fragment(Fragment::Last, 5, "e"));
+    assert_eq!(bus.late_reply(a), None, "the outcome is not known yet");
+    assert_eq!(outcome(&mut bus, a), CsError::Ok);
+    assert_eq!(bus.late_reply(b), None);
     let expected = ["g 1.10: First of 5: ab", "g 1.10: Continued of 5: cd", "g 1.10: Last of 5: e"];
     assert_eq!(bus.told(b), expected);
     assert_eq!(bus.told(a), expected);
 }
 
-#[test]
-fn a_change_of_the_group_interrupts_a_message_in_fragments() {
-    let mut bus = Bus::ring_of(&[1]);
-    let a = bus.member(1, "g", 10);
-    let send = |bus: &mut Bus, kind, text| match bus.call(a, fragment(kind, 4, text)) {
-        Reply::PartialMulticast(error) => error,
+/// Orders all messages, and returns the reply to the client's last fragment.
+fn outcome(bus: &mut Bus, sender: crate::bus::Client) -> CsError {
+    bus.settle();
+    match bus.late_reply(sender) {
+        Some(AnyReply::Cpg(Reply::PartialMulticast(result))) => result,
         other => panic!("{other:?}"),
-    };
-    assert_eq!(send(&mut bus, Fragment::First, "ab"), CsError::Ok);
-    bus.member(1, "other", 11);
-    assert_eq!(send(&mut bus, Fragment::Continued, "c"), CsError::Ok, "another group does not matter");
-    bus.member(1, "g", 12);
-    assert_eq!(send(&mut bus, Fragment::Last, "d"), CsError::Interrupt);
-    assert_eq!(send(&mut bus, Fragment::Last, "d"), CsError::Interrupt, "the message is given up");
-    assert_eq!(send(&mut bus, Fragment::First, "ab"), CsError::Ok);
-    assert_eq!(send(&mut bus, Fragment::Last, "cd"), CsError::Ok);
+    }
 }
 
 #[test]
-fn a_client_that_joins_during_a_message_in_fragments_gets_none_of_them() {
+fn a_join_between_the_fragments_cancels_the_message_for_all_and_the_sender_is_told() {
     let mut bus = Bus::ring_of(&[1, 2]);
     let (a, b) = (bus.member(1, "g", 10), bus.member(2, "g", 20));
     bus.call(a, fragment(Fragment::First, 4, "ab"));
@@ -113,14 +107,48 @@ fn a_client_that_joins_during_a_message_in_fragments_gets_none_of_them() {
     bus.forget();
     let late = bus.connect(2);
     assert_eq!(bus.join(late, "g", 21), CsError::Ok);
-    bus.call(a, fragment(Fragment::Last, 4, "cd"));
-    assert!(bus.order(2), "the join comes before the last fragment");
+    bus.ask(a, fragment(Fragment::Last, 4, "cd"));
+    assert!(bus.order(2), "the join overtakes a last fragment that the node has accepted");
+    assert_eq!(outcome(&mut bus, a), CsError::Interrupt);
+    for member in [a, b, late] {
+        assert_eq!(bus.told(member), ["g 1.10 2.20 2.21 +2.21 join"]);
+    }
+
+    bus.call(a, fragment(Fragment::First, 4, "ab"));
+    bus.ask(a, fragment(Fragment::Last, 4, "cd"));
+    assert_eq!(outcome(&mut bus, a), CsError::Ok);
+    for member in [a, b, late] {
+        assert_eq!(bus.told(member), ["g 1.10: First of 4: ab", "g 1.10: Last of 4: cd"]);
+    }
+}
+
+#[test]
+fn a_merge_between_the_fragments_cancels_the_message_if_it_brings_members() {
+    for (other_group, expected) in [("g", CsError::Interrupt), ("other", CsError::Ok)] {
+        let mut bus = Bus::ring_of(&[1, 2]);
+        let (a, b) = (bus.member(1, "g", 10), bus.member(2, other_group, 20));
+        bus.form(&[1]);
+        bus.form(&[2]);
+        bus.call(a, fragment(Fragment::First, 4, "ab"));
+        bus.settle();
+        bus.ask(a, fragment(Fragment::Last, 4, "cd"));
+        bus.form(&[1, 2]);
+        assert_eq!(outcome(&mut bus, a), expected);
+        let has_end = |events: Vec<String>| events.iter().any(|event| event.contains("Last"));
+        assert_eq!((has_end(bus.told(a)), has_end(bus.told(b))), (expected == CsError::Ok, false));
+    }
+}
+
+#[test]
+fn a_leave_or_a_join_of_another_group_does_not_interrupt_a_message() {
+    let mut bus = Bus::ring_of(&[1]);
+    let (a, b) = (bus.member(1, "g", 10), bus.member(1, "g", 11));
+    bus.call(a, fragment(Fragment::First, 4, "ab"));
+    bus.member(1, "other", 12);
+    assert_eq!(bus.leave(b), CsError::Ok);
     bus.settle();
-    assert_eq!(bus.told(b).len(), 2, "the join, and the end of the message");
-    assert_eq!(bus.told(late).len(), 1, "only its join");
-    bus.call(a, fragment(Fragment::First, 1, "a"));
-    bus.settle();
-    assert_eq!(bus.told(late).len(), 1);
+    bus.ask(a, fragment(Fragment::Last, 4, "cd"));
+    assert_eq!(outcome(&mut bus, a), CsError::Ok);
 }
 
 #[test]

@@ -27,11 +27,20 @@ pub fn check(history: &History) -> Result<(), String> {
                     let story = format!("{message} was delivered before its node had accepted it");
                     return Err(story + &excerpt(client, index));
                 }
+                Content::Sent(message) if is_refused(history, *message) => {
+                    let story = format!("{message} was delivered, but its sender got an error");
+                    return Err(story + &excerpt(client, index));
+                }
                 Content::Sent(_) => {}
             }
         }
     }
     Ok(())
+}
+
+fn is_refused(history: &History, message: MessageId) -> bool {
+    let index = usize::try_from(message.number).expect("a count");
+    history.clients[&message.client].sent[index].refused
 }
 
 #[cfg(test)]

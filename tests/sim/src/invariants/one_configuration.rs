@@ -17,9 +17,7 @@ pub fn check(history: &History) -> Result<(), String> {
     for client in history.clients.values() {
         for segment in segments(client) {
             for index in segment.events {
-                let What::Delivered { content: Content::Sent(message), straddled: false, .. } =
-                    client.seen[index].what
-                else {
+                let What::Delivered { content: Content::Sent(message), .. } = client.seen[index].what else {
                     continue;
                 };
                 let (ring, other, there) = *first.entry(message).or_insert((segment.ring, client.id, index));

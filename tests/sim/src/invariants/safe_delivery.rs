@@ -52,8 +52,7 @@ fn held_by_all<'a>(
     message: MessageId,
     got: impl Fn(Process) -> Option<&'a BTreeSet<MessageId>>,
 ) -> Result<(), String> {
-    let straddled = matches!(client.seen[index].what, What::Delivered { straddled: true, .. });
-    for member in view.iter().filter(|_| !straddled) {
+    for member in view {
         if got(*member).is_some_and(|messages| !messages.contains(&message)) {
             let story = format!("{message} was delivered as safe, but {member} never delivered it");
             let other = history.client_of(*member);

@@ -18,7 +18,7 @@ pub fn check(history: &History) -> Result<(), String> {
                 let What::Submitted(number) = seen.what else { continue };
                 let message = MessageId { client: sender.id, number };
                 let owed = sender.id == receiver.id || joined.is_some_and(|step| step < seen.step);
-                if owed && !delivered.contains(&message) {
+                if owed && history.accepted(message).is_some() && !delivered.contains(&message) {
                     let story = format!("c{} never got {message}", receiver.id.0);
                     return Err(story + &excerpt(sender, index) + &excerpt(receiver, receiver.seen.len()));
                 }

@@ -1,6 +1,7 @@
 //! Virtual synchrony: processes that go from one ring to the next together have delivered the same messages and the
 //! same changes of the group in the first ring, in the same order (Moser et al. 1994, section 3, failure atomicity;
-//! Chockler, Keidar and Vitenberg 2001, property "Virtual Synchrony").
+//! Chockler, Keidar and Vitenberg 2001, property "Virtual Synchrony"). A process that joins is compared from its
+//! join on. This holds for messages of any size, wherever their first fragments were delivered.
 //!
 //! Two nodes stayed together if neither notified its clients that processes of the other node left or joined with the
 //! new ring. When a run has settled, all nodes in one ring count as having stayed together.
@@ -36,7 +37,6 @@ pub fn check(history: &History) -> Result<(), String> {
             cohorts.entry((passage, client.group.as_bytes())).or_default().push((client, segment));
         }
     }
-    let straddled = straddled(history);
     for ((passage, _), cohort) in &cohorts {
         for (index, (client, segment)) in cohort.iter().enumerate() {
             let parted = |one: u32, other: u32| {
@@ -48,13 +48,12 @@ pub fn check(history: &History) -> Result<(), String> {
                 .find(|(other, _)| !parted(one, other.process.node) && !parted(other.process.node, one));
             // If no client joined within the ring, equality is transitive, and a comparison with the next crash notifier is
             // enough. A client that joined within the ring is compared with all others.
-            let joined_here =
-                items(client, segment, &straddled).iter().any(|item| item.joins(client.process));
+            let joined_here = items(client, segment).iter().any(|item| item.joins(client.process));
             let companions: Vec<_> =
                 if joined_here { together.collect() } else { crash_notifier.into_iter().collect() };
             for (other, theirs) in companions {
                 if !parted(one, other.process.node) && !parted(other.process.node, one) {
-                    compare((client, segment), (other, theirs), &straddled)?;
+                    compare((client, segment), (other, theirs))?;
                 }
             }
         }
@@ -83,9 +82,8 @@ impl Item {
 fn compare(
     (one, ours): (&ClientHistory, &Segment),
     (other, theirs): (&ClientHistory, &Segment),
-    straddled: &BTreeSet<MessageId>,
 ) -> Result<(), String> {
-    let (a, b) = (items(one, ours, straddled), items(other, theirs, straddled));
+    let (a, b) = (items(one, ours), items(other, theirs));
     // The comparison starts at the later of the two joins within this ring.
     let join = |items: &[Item], process| items.iter().position(|item| item.joins(process));
     let starts = match (join(&a, one.process), join(&b, other.process)) {
@@ -124,28 +122,15 @@ fn compare(
     ))
 }
 
-fn items(client: &ClientHistory, segment: &Segment, straddled: &BTreeSet<MessageId>) -> Vec<Item> {
+fn items(client: &ClientHistory, segment: &Segment) -> Vec<Item> {
     let events = client.seen[segment.events.clone()].iter();
     events
         .filter_map(|seen| match &seen.what {
-            What::Delivered { content: Content::Sent(message), .. } => {
-                (!straddled.contains(message)).then_some(Item::Message(*message))
-            }
+            What::Delivered { content: Content::Sent(message), .. } => Some(Item::Message(*message)),
             What::View { joined, left, .. } => {
                 let processes = |list: &[(Process, Reason)]| list.iter().map(|entry| entry.0).collect();
                 Some(Item::Change { joined: processes(joined), left: processes(left) })
             }
-            _ => None,
-        })
-        .collect()
-}
-
-/// Messages with fragments on both sides of a change of the group. A client that joined in between cannot deliver them.
-fn straddled(history: &History) -> BTreeSet<MessageId> {
-    let events = history.clients.values().flat_map(|client| &client.seen);
-    events
-        .filter_map(|seen| match seen.what {
-            What::Delivered { content: Content::Sent(message), straddled: true, .. } => Some(message),
             _ => None,
         })
         .collect()
