@@ -157,7 +157,7 @@ pub enum Request {
     Quorum(quorum::Request),
     /// A request to the votequorum service.
     Votequorum(votequorum::Request),
-    /// The service has no request with this id. The reply is a header with id 0 and [`CsError::InvalidParam`].
+    /// The service has no request with this id. The reply is a header with id 0 and [`CsError::NotSupported`].
     Unknown,
 }
 

@@ -364,7 +364,7 @@ impl Services {
                 Some(votequorum) => votequorum.handle_request(now, client, request, out),
                 None => out.reply(client, Reply::Refused(CsError::NotSupported)),
             },
-            Request::Unknown => out.reply(client, Reply::Refused(CsError::InvalidParam)),
+            Request::Unknown => out.reply(client, Reply::Refused(CsError::NotSupported)),
         }
     }
 

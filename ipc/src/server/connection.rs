@@ -356,7 +356,9 @@ impl Connection {
         self.figures.replies += 1;
         match reply {
             Reply::Refused(CsError::TryAgain) => self.figures.overloads += 1,
-            Reply::Refused(CsError::InvalidParam) => self.figures.invalid_requests += 1,
+            Reply::Refused(CsError::InvalidParam | CsError::NotSupported) => {
+                self.figures.invalid_requests += 1
+            }
             _ => {}
         }
         self.channel.write_reply(reply, memory)

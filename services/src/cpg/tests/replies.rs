@@ -84,3 +84,21 @@ fn iterations_belong_to_their_connection_and_are_bounded() {
         Reply::IterationInitialize(Err(CsError::NoResources))
     );
 }
+
+#[test]
+fn an_unknown_request_to_any_service_is_not_supported_and_the_client_stays() {
+    let mut bus = Bus::ring_of(&[1]);
+    for service in ipc::message::Service::ALL {
+        let client = bus.connect_to(1, service);
+        // A header with id 99, and data that a later library might add.
+        let mut bytes = vec![0; 64];
+        (bytes[0], bytes[8]) = (99, 64);
+        let Ok(ipc::message::Incoming::Request(request)) =
+            ipc::message::Incoming::decode(service, bytes.into())
+        else {
+            panic!("{service} would disconnect the client");
+        };
+        assert_eq!(bus.request(client, request), Some(AnyReply::Refused(CsError::NotSupported)), "{service}");
+        assert!(!bus.is_disconnected(client), "{service}");
+    }
+}
