@@ -446,15 +446,10 @@ impl Acceptor {
             self.quota.left(now, pending.owner);
             pending.owner = owner;
         }
-        let location = self.shared.find(Duration::ZERO)?;
+        let location = self.shared.find(FIND_MAX)?;
         let start = cpu_time();
         let created = pending.create_channel(now, self.transport, &location);
         self.quota.charge(owner, cpu_time().saturating_sub(start), &self.limits);
-        if created == Err(Errno::NOENT) {
-            // The base directory was deleted. There will be another one when the client tries again.
-            self.shared.forget();
-            return Err(Errno::AGAIN);
-        }
         created
     }
 
@@ -647,8 +642,8 @@ const FLOOD: usize = 32;
 pub(super) const FLOOD_PAUSE: Duration = Duration::from_millis(10);
 /// Time between two attempts to bind a name that another process has taken.
 const BIND_RETRY: Duration = Duration::from_millis(500);
-/// How long the server waits for the base directory of clients' files when it starts. Usually, this takes less than a
-/// millisecond.
+/// How long the server waits for the base directory of clients' files, when it starts and after the directory was deleted.
+/// Usually, this takes less than a millisecond.
 const FIND_MAX: Duration = Duration::from_secs(2);
 /// How long the server waits for the thread to exit.
 const END_MAX: Duration = Duration::from_secs(1);

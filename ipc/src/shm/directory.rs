@@ -38,6 +38,14 @@ impl Location {
     fn open(path: &str) -> Result<Self, Errno> {
         Ok(Self { directory: Arc::new(directory_at(path)?), path: path.into() })
     }
+
+    /// Whether clients still find the directory at its path. An administrator may have emptied or replaced the file
+    /// system.
+    fn is_reachable(&self) -> bool {
+        // The link count comes first: looking up a name that is gone can wait for the lock of its directory.
+        let Some(own) = fs::fstat(&self.directory).ok().filter(|own| own.st_nlink > 0) else { return false };
+        fs::stat(&*self.path).is_ok_and(|found| (found.st_dev, found.st_ino) == (own.st_dev, own.st_ino))
+    }
 }
 
 /// Finds the [`Location`].
@@ -65,7 +73,8 @@ impl SharedMemory {
         self.location.as_ref().is_none_or(|location| *location.path != *PRIVATE)
     }
 
-    /// Returns the base directory, or waits at most this long for it.
+    /// Returns the base directory. If there is none, or it is gone, starts a search and waits at most this long for it.
+    /// Later calls do not wait for the same search again.
     ///
     /// Others can hold the lock of [`PUBLIC`], so a thread without descriptors looks for the base directory. If it waits
     /// forever, it keeps no socket open that the next daemon needs.
@@ -73,12 +82,15 @@ impl SharedMemory {
     /// # Errors
     /// `AGAIN`: it has not been found yet, or it cannot be created; the next call retries.
     pub(crate) fn find(&mut self, patience: Duration) -> Result<Location, Errno> {
+        self.location.take_if(|location| !location.is_reachable());
         if let Some(location) = &self.location {
             return Ok(location.clone());
         }
-        let search = match self.search.take() {
-            Some(search) => search,
-            None => search().map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?,
+        let (search, patience) = match self.search.take() {
+            Some(search) => (search, Duration::ZERO),
+            None => {
+                (search().map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?, patience)
+            }
         };
         match search.recv_timeout(patience) {
             Ok(found) => Ok(self.location.insert(Location::open(&found?)?).clone()),
@@ -88,11 +100,6 @@ impl SharedMemory {
             }
             Err(RecvTimeoutError::Disconnected) => Err(Errno::AGAIN),
         }
-    }
-
-    /// The base directory was deleted. The next call of [`Self::find`] looks for another one.
-    pub(crate) fn forget(&mut self) {
-        self.location = None;
     }
 }
 

@@ -38,7 +38,7 @@ const SMOKE: &[&str] = &[
     "system::hostile::a_node_with_the_wrong_key",
     "system::hostile::a_recording",
     "system::hostile::a_second_node",
-    "system::machine::messages_are_intact",
+    "system::machine::",
     "system::mtu::nodes_on",
     "system::nodes::a_change_is_applied_everywhere",
     "system::nodes::a_new_machine",

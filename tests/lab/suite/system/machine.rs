@@ -1,5 +1,7 @@
 //! Real daemons on machines and networks that differ from the usual ones.
 
+use std::process::Command;
+
 use corosync_client::{
     Guarantee,
     cpg::{self, Event, GroupName},
@@ -10,6 +12,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;
     system_tests![
         [Libcpg] messages_are_intact_with_pages_of_16_and_64_kib,
+        [] an_emptied_or_replaced_dev_shm_fails_no_connection,
     ]
 }
 
@@ -56,4 +59,21 @@ fn messages_are_intact_with_pages_of_16_and_64_kib() {
             }
         });
     }
+}
+
+fn an_emptied_or_replaced_dev_shm_fails_no_connection() {
+    let cluster = Cluster::start(ours(1));
+    let connect = || cluster.network().node(1).enter(|| cpg::Client::connect(None));
+    let earlier =
+        cluster.network().node(1).enter(|| cpg::Client::connect_within(None, HANG)).expect("connected");
+    assert_eq!(earlier.local_nodeid().expect("a reply"), 1);
+    // The test has a /dev/shm of its own.
+    for script in ["rm -r /dev/shm/*", "mv /dev/shm/corosync-* /dev/shm/old", "mount -t tmpfs tmpfs /dev/shm"]
+    {
+        assert!(Command::new("sh").args(["-c", script]).status().expect("run a shell").success(), "{script}");
+        // One attempt only, as libqb's clients make. The reply shows that the daemon has finished with the files.
+        let client = connect().unwrap_or_else(|error| panic!("after `{script}`: {error}"));
+        assert_eq!(client.local_nodeid().expect("a reply"), 1);
+    }
+    assert_eq!(earlier.local_nodeid().expect("a reply"), 1);
 }
