@@ -410,7 +410,7 @@ impl Links {
             return self.on_crash_notice(now, index, sealed).map(|()| None);
         }
         let peer = &mut self.peers[index];
-        let Some(at) = peer.link_at(source) else {
+        let Some(at) = peer.link_from(source) else {
             let error = self.on_unlisted_source(now, source, index, sealed);
             self.hasten(index);
             return Err(error);

@@ -69,7 +69,7 @@ pub enum DatagramError {
         /// The claimed sender.
         node: NodeId,
     },
-    /// The datagram does not come from the configured address of its sender. A link frame is nevertheless checked, and
+    /// The datagram does not come from the configured IP address of its sender. A link frame is nevertheless checked, and
     /// perhaps answered, because it can reveal a duplicate node id.
     #[error("node {node} is not configured to send from {source_address}")]
     UnlistedSource {

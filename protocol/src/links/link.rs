@@ -79,10 +79,18 @@ impl Link {
         LinkAddress { link: self.id, address: self.address }
     }
 
-    /// Whether datagrams from `source` belong to this link. IPv6 flow labels and zones are ignored.
-    pub(super) fn is_at(&self, source: LinkAddress) -> bool {
-        let address = source.address;
-        self.id == source.link && self.address.ip() == address.ip() && self.address.port() == address.port()
+    /// Whether this link sends to `to`. IPv6 flow labels and zones are ignored.
+    pub(super) fn is_at(&self, to: LinkAddress) -> bool {
+        self.is_from(to) && self.address.port() == to.address.port()
+    }
+
+    /// Whether the peer's datagrams from `source` belong to this link. NAT may have changed the port, and the header
+    /// tells apart the nodes that share an address.
+    ///
+    /// Answers still go to the configured port. The source port is not authenticated, so whoever could repeat a
+    /// datagram could otherwise redirect them. And an echo must prove the path that all other frames take.
+    pub(super) fn is_from(&self, source: LinkAddress) -> bool {
+        self.id == source.link && self.address.ip() == source.address.ip()
     }
 
     /// Time of the next hello or ping. `suppressed`: the token shows that the peer is alive.

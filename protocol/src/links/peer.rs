@@ -83,9 +83,14 @@ impl Peer {
         }
     }
 
-    /// The link to which datagrams from `source` belong.
-    pub(super) fn link_at(&self, source: LinkAddress) -> Option<usize> {
-        self.links.iter().position(|link| link.is_at(source))
+    /// The link that sends to this address.
+    pub(super) fn link_at(&self, to: LinkAddress) -> Option<usize> {
+        self.links.iter().position(|link| link.is_at(to))
+    }
+
+    /// The link to which this peer's datagrams from `source` belong.
+    pub(super) fn link_from(&self, source: LinkAddress) -> Option<usize> {
+        self.links.iter().position(|link| link.is_from(source))
     }
 
     /// The address on the lowest link, for log lines.

@@ -26,6 +26,17 @@ impl Links {
         self.peers[index].session.is_some().then_some(index)
     }
 
+    /// The peer and its connected link over which a relayed datagram has come. The header does not name that peer. If
+    /// several share the address and NAT has changed the port, the first one counts, which only affects statistics.
+    fn relaying_from(&self, source: LinkAddress) -> Option<(usize, usize)> {
+        self.connected_at(source).or_else(|| {
+            self.peers.iter().enumerate().find_map(|(index, peer)| {
+                let at = peer.link_from(source)?;
+                peer.links[at].contact.is_some().then_some((index, at))
+            })
+        })
+    }
+
     /// Opens a relayed datagram of peer `index`, and forwards it. It comes from the address of any peer.
     pub(super) fn on_relayed<'d>(
         &mut self,
@@ -35,7 +46,7 @@ impl Links {
     ) -> Result<Option<Opened<'d>>, DatagramError> {
         let Header { sender: node, session: boot, class, .. } = sealed.header;
         let bytes = sealed.datagram_bytes();
-        let Some((by, at)) = self.connected_at(source) else {
+        let Some((by, at)) = self.relaying_from(source) else {
             return Err(DatagramError::UnlistedSource { node, source_address: source.address });
         };
         let next = self.next_member().filter(|next| *next != index && class == Class::Frame);

@@ -49,7 +49,7 @@ impl Links {
         if !is_proven || header.class != Class::Frame {
             return Err(DatagramError::Unproven { node });
         }
-        let at = sender.link_at(source).filter(|_| !header.relayed);
+        let at = sender.link_from(source).filter(|_| !header.relayed);
         let at = at.ok_or(DatagramError::UnlistedSource { node, source_address: source.address })?;
         let segments = match self.peers[index].links[at].reassembly.take(segment, whole) {
             Arrival::Complete { segments } => segments,

@@ -171,6 +171,8 @@ struct World {
     narrow_from: Option<(SocketAddr, usize)>,
     /// All datagrams from the first to the second address are lost.
     cut_paths: Vec<(SocketAddr, SocketAddr)>,
+    /// Datagrams from the first address arrive with the second one as their source.
+    translated: Vec<(SocketAddr, SocketAddr)>,
 }
 
 impl World {
@@ -201,6 +203,7 @@ impl World {
             link_loss: [0; 8],
             narrow_from: None,
             cut_paths: Vec::new(),
+            translated: Vec::new(),
         }
     }
 
@@ -284,8 +287,10 @@ impl World {
                 let turn = usize::try_from(turn).unwrap() % owners.len();
                 owners = vec![owners.swap_remove(turn)];
             }
+            let translated = self.translated.iter().find(|(from, _)| *from == packet.from);
+            let source = translated.map_or(packet.from, |(_, source)| *source);
             for host in owners {
-                host.handle(self.now, packet.from, &packet.bytes);
+                host.handle(self.now, source, &packet.bytes);
             }
         }
     }

@@ -28,7 +28,7 @@ pub(crate) struct Reporter {
     /// When packets of a node were last reported as refused, and why.
     rejected: BTreeMap<NodeId, (Instant, Discriminant<DatagramError>)>,
     /// When packets of a node were last refused, and why, as readable text.
-    refusals: BTreeMap<NodeId, (Instant, &'static str)>,
+    refusals: BTreeMap<NodeId, (Instant, (&'static str, &'static str))>,
     lateness: Lateness,
 }
 
@@ -155,7 +155,7 @@ impl Reporter {
         };
         self.refusals.retain(|_, (at, _)| now.since(*at) < REFUSAL_MAX);
         if self.refusals.len() < REJECTED_MAX || self.refusals.contains_key(&node) {
-            self.refusals.insert(node, (now, refusal(&cause).1));
+            self.refusals.insert(node, (now, refusal(&cause)));
         }
         let kind = discriminant(&cause);
         let is_known = |&(at, known): &(Instant, _)| known == kind && now.since(at) < REJECTED_INTERVAL;
@@ -170,8 +170,8 @@ impl Reporter {
         Some(NodeEvent::Rejected { node, source, cause })
     }
 
-    /// Why packets of a node are refused at present.
-    pub(crate) fn refusal(&self, now: Instant, node: NodeId) -> Option<&'static str> {
+    /// Why packets of a node are refused at present: a word for programs, and a clause.
+    pub(crate) fn refusal(&self, now: Instant, node: NodeId) -> Option<(&'static str, &'static str)> {
         let recent = self.refusals.get(&node).filter(|(at, _)| now.since(*at) < REFUSAL_MAX);
         recent.map(|(_, why)| *why)
     }

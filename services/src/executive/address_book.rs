@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::{
     Instant, NodeId,
-    links::{Addresses, LinkAddress, LinkId, LinkSettings, Links, PeerSettings},
+    links::{Addresses, DatagramError, LinkAddress, LinkId, LinkSettings, Links, PeerSettings},
 };
 
 use crate::node::settings::ExecutiveSettings;
@@ -47,6 +47,21 @@ impl AddressBook {
     pub(super) fn node_at(&self, source: LinkAddress) -> Option<NodeId> {
         let mut nodes = self.addresses.iter();
         nodes.find(|(_, known)| known.on(source.link) == Some(source.address)).map(|(&node, _)| node)
+    }
+
+    /// The node that a rejected datagram is attributed to. If NAT has changed the port, that is the node that the header
+    /// names, provided that it has this IP address.
+    pub(super) fn sender_of(&self, source: LinkAddress, error: DatagramError) -> Option<NodeId> {
+        let named = match error {
+            DatagramError::OtherSuite { node, .. }
+            | DatagramError::OtherKey { node }
+            | DatagramError::FormerKey { node } => Some(node),
+            _ => None,
+        };
+        let listed = |node: &NodeId| self.addresses.get(node)?.on(source.link);
+        named
+            .filter(|node| listed(node).is_some_and(|at| at.ip() == source.address.ip()))
+            .or_else(|| self.node_at(source))
     }
 
     /// When the scheduled change is due.

@@ -41,7 +41,8 @@ impl DropLog {
         reporter: &mut Reporter,
     ) -> Option<NodeEvent> {
         let suppressed = self.datagram_errors.admit(now, discriminant(&error))?;
-        if let Some(event) = reporter.on_datagram_error(now, source.address, addresses.node_at(source), error)
+        if let Some(event) =
+            reporter.on_datagram_error(now, source.address, addresses.sender_of(source, error), error)
         {
             return Some(event);
         }

@@ -55,6 +55,8 @@ pub(crate) struct Node {
     pub(crate) refused: Option<String>,
     /// Why this node drops packets of a node that is not connected, for example because it has a different key.
     pub(crate) rejected: Option<String>,
+    /// The same as one word, such as `other_key`.
+    pub(crate) rejected_cause: Option<String>,
     /// How long at most the others will wait, if a pause of the node was announced.
     pub(crate) pause_seconds: Option<u32>,
 }
@@ -218,6 +220,7 @@ pub(crate) fn add_links(daemon: &Daemon, snapshot: &mut Snapshot) -> Result<(), 
         listed.pause_seconds = number(&map, &format!("runtime.pause_expected.{node}"))?;
         listed.refused = text(&figures, &format!("stats.knet.node{node}.refused"))?;
         listed.rejected = text(&figures, &format!("stats.knet.node{node}.rejected"))?;
+        listed.rejected_cause = text(&figures, &format!("stats.knet.node{node}.rejected_cause"))?;
         let status = match cfg.node_status(*node) {
             Ok(status) => status,
             // A member that is no longer in the configuration.

@@ -93,13 +93,6 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
             |d| &mut d.unlisted_source,
         ),
         (
-            "another port",
-            SocketAddr::new(home(2).ip(), 5406),
-            forge(&ours, outsider, Class::Frame, b"data"),
-            DatagramError::UnlistedSource { node: two, source_address: SocketAddr::new(home(2).ip(), 5406) },
-            |d| &mut d.unlisted_source,
-        ),
-        (
             "unproven",
             home(2),
             forge(&ours, outsider, Class::Frame, b"data"),
@@ -184,7 +177,7 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
         *counter(&mut expected) += 1;
         assert_eq!(world.host(1).links.stats().dropped, expected, "{name}");
     }
-    assert_eq!(world.host(1).links.stats().dropped.total(), 18);
+    assert_eq!(world.host(1).links.stats().dropped.total(), 17);
     assert_eq!(world.host(1).session_of(2), Some(BootId(2)));
 }
 
@@ -304,4 +297,27 @@ proptest! {
             prop_assert!(host.events.len() <= 2 * 60);
         }
     }
+}
+
+/// Nodes 2 and 3 are behind one router, which forwards a port to each and changes the source port of their datagrams.
+#[test]
+fn nodes_that_share_an_address_are_accepted_from_any_port_and_answered_at_their_own() {
+    let address = |id: u32| if id == 3 { SocketAddr::new(home(2).ip(), 5415) } else { home(id) };
+    let mut world = World::new();
+    // Node 3 even gets the port at which node 2 is listed.
+    world.translated = vec![(address(2), SocketAddr::new(home(2).ip(), 40_000)), (address(3), address(2))];
+    let start = |world: &mut World, id: u32, boot: u64| {
+        let mut settings = settings(id, 3);
+        settings.peers.iter_mut().for_each(|peer| peer.addresses = address(peer.node.get()).into());
+        world.start_with(settings, boot, address(id));
+    };
+    (1..=3).for_each(|id| start(&mut world, id, id.into()));
+    world.run(ms(100));
+    assert_eq!([2, 3].map(|id| world.host(1).session_of(id)), [Some(BootId(2)), Some(BootId(3))]);
+
+    world.kill(3);
+    start(&mut world, 3, 33);
+    world.run(ms(3_000));
+    assert_eq!([2, 3].map(|id| world.host(1).session_of(id)), [Some(BootId(2)), Some(BootId(33))]);
+    assert!(world.captured.iter().all(|packet| (1..=3).any(|id| packet.to == address(id))));
 }

@@ -6,13 +6,17 @@ use corosync_client::{
     Guarantee,
     cpg::{self, Event, GroupName},
 };
-use lab::{Client, ClientOptions, Cluster, Flavour, HANG, Spec, compile, sandbox, system_tests};
+use lab::{
+    Client, ClientOptions, Cluster, Flavour, HANG, Network, PORT, Spec, compile, eventually, sandbox,
+    system_tests,
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;
     system_tests![
         [Libcpg] messages_are_intact_with_pages_of_16_and_64_kib,
         [] an_emptied_or_replaced_dev_shm_fails_no_connection,
+        [] a_node_whose_source_port_is_rewritten_joins_and_one_whose_address_is_gets_advice,
     ]
 }
 
@@ -66,14 +70,39 @@ fn an_emptied_or_replaced_dev_shm_fails_no_connection() {
     let connect = || cluster.network().node(1).enter(|| cpg::Client::connect(None));
     let earlier =
         cluster.network().node(1).enter(|| cpg::Client::connect_within(None, HANG)).expect("connected");
-    assert_eq!(earlier.local_nodeid().expect("a reply"), 1);
+    assert_eq!(earlier.local_get().expect("a reply"), 1);
     // The test has a /dev/shm of its own.
     for script in ["rm -r /dev/shm/*", "mv /dev/shm/corosync-* /dev/shm/old", "mount -t tmpfs tmpfs /dev/shm"]
     {
         assert!(Command::new("sh").args(["-c", script]).status().expect("run a shell").success(), "{script}");
         // One attempt only, as libqb's clients make. The reply shows that the daemon has finished with the files.
         let client = connect().unwrap_or_else(|error| panic!("after `{script}`: {error}"));
-        assert_eq!(client.local_nodeid().expect("a reply"), 1);
+        assert_eq!(client.local_get().expect("a reply"), 1);
     }
-    assert_eq!(earlier.local_nodeid().expect("a reply"), 1);
+    assert_eq!(earlier.local_get().expect("a reply"), 1);
+}
+
+fn a_node_whose_source_port_is_rewritten_joins_and_one_whose_address_is_gets_advice() {
+    let mut cluster = Cluster::new(ours(2));
+    let rewrite = |cluster: &Cluster, how: &str| {
+        let rules = format!(
+            "add table ip rewrite; flush table ip rewrite; \
+             add chain ip rewrite out {{ type filter hook postrouting priority 0; }}; \
+             add rule ip rewrite out udp sport {PORT} {how}"
+        );
+        assert!(cluster.run_on(2, "nft", [rules]).status.success());
+    };
+    rewrite(&cluster, "udp sport set 40000");
+    cluster.start_node(1);
+    cluster.start_node(2);
+    cluster.wait_ring(&[1, 2]);
+
+    rewrite(&cluster, &format!("ip saddr set {}", Network::address(77)));
+    let mut diagnosis = String::new();
+    let advised = eventually(HANG, || {
+        let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["doctor"]);
+        diagnosis = String::from_utf8_lossy(&output.stdout).into_owned();
+        diagnosis.contains("ring0_bind").then_some(())
+    });
+    assert!(advised.is_some() && !diagnosis.contains("key file"), "{diagnosis}");
 }

@@ -39,6 +39,8 @@ pub(super) struct Node {
     pub(super) refused: Option<String>,
     /// Why this node drops its packets, although it is not connected.
     pub(super) rejected: Option<String>,
+    /// The same as one word, such as `other_key`.
+    pub(super) rejected_cause: Option<String>,
     /// How long at most the others will wait, if a pause of the node was announced.
     pub(super) pause_seconds: Option<u32>,
     /// What it has reported about itself.
@@ -74,6 +76,7 @@ impl Cluster {
                 is_reachable: node.links.iter().any(|link| link.is_connected),
                 refused: node.refused.clone(),
                 rejected: node.rejected.clone(),
+                rejected_cause: node.rejected_cause.clone(),
                 pause_seconds: node.pause_seconds,
                 facts: reports.remove(&number),
             };

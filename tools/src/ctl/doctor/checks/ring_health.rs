@@ -37,7 +37,7 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
         }
         if let Some(rejected) = &state.rejected {
             let text = format!("not in the ring because its packets are dropped: {rejected}");
-            let remedy = "if that lasts, copy the key file and the totem section from a quorate node, then: systemctl restart corosync";
+            let remedy = rejected_remedy(state.rejected_cause.as_deref());
             findings.push(Finding::new(Warning, "rejected", text, remedy).at(node));
             continue;
         }
@@ -83,6 +83,33 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
         .at(node)
     }));
     findings
+}
+
+/// What to do on a node whose packets are rejected for this cause.
+fn rejected_remedy(cause: Option<&str>) -> &'static str {
+    match cause {
+        Some("other_key" | "former_key") => {
+            "if that lasts, copy the key file from a quorate node to the node that is outside, then there: systemctl \
+             restart corosync"
+        }
+        Some("other_cluster") => {
+            "if it belongs to this cluster, set totem.cluster_name as on the other nodes, then: systemctl restart corosync"
+        }
+        Some("other_cipher") => {
+            "set totem.crypto_cipher and totem.crypto_hash as on the other nodes, then: systemctl restart corosync"
+        }
+        Some("other_version") => {
+            "corosync -v; install the same release as on the other nodes, then: systemctl restart corosync"
+        }
+        Some("other_address") => {
+            "compare its ring0_addr and further addresses with the source that `corosyncctl history` shows; if NAT \
+             changes the address, list the translated one, and set ring0_bind to the node's own"
+        }
+        Some("not_listed") => {
+            "if it was removed: systemctl disable --now corosync; otherwise add it with corosyncctl node add"
+        }
+        _ => LOG,
+    }
 }
 
 /// Checks quorum now, and after one more node failure.

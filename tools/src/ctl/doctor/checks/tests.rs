@@ -169,6 +169,22 @@ fn an_absent_node_makes_quorum_fragile_and_its_links_are_not_judged() {
     let rejected = Some("the node has another cluster key".to_owned());
     two_of_three.nodes.insert(3, Node { rejected, ..Node::default() });
     assert_eq!(brief(&two_of_three)[0], ("rejected", Warning, vec![3]));
+    for (cause, word) in [
+        ("other_key", "key file"),
+        ("former_key", "key file"),
+        ("other_cluster", "cluster_name"),
+        ("other_cipher", "crypto_cipher"),
+        ("other_version", "release"),
+        ("other_address", "ring0_bind"),
+        ("not_listed", "node add"),
+    ] {
+        two_of_three.nodes.get_mut(&3).expect("listed").rejected_cause = Some(cause.to_owned());
+        let remedy = ring_health::check(&two_of_three).remove(0).remedy;
+        assert!(
+            remedy.contains(word) && remedy.contains("key file") == (word == "key file"),
+            "{cause}: {remedy}"
+        );
+    }
 
     let mut whole = cluster(&[]);
     whole.quorum.decisive = BTreeSet::from([2]);
