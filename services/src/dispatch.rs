@@ -61,7 +61,7 @@ impl Services {
     pub(crate) fn new(node: NodeId, seed: u64, cfg: Cfg, cmap: Cmap, votequorum: Option<Votequorum>) -> Self {
         Self {
             admission: Admission::default(),
-            barrier: Barrier::new(),
+            barrier: Barrier::new(node),
             cfg,
             cmap,
             cpg: Cpg::new(node, seed),
@@ -165,6 +165,7 @@ impl Services {
                 let cfg = (Service::Cfg, self.cfg.begin_sync());
                 let parts = votes.into_iter().chain([cfg]).chain(cmap).chain(cpg);
                 self.barrier.begin(ring, members, parts, &mut out.messages);
+                self.barrier.start_deadline(now);
             }
         }
     }
@@ -620,6 +621,8 @@ impl Services {
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         self.cfg.handle_timeout(now, self.cmap.map(), out);
         self.history.handle_timeout(now, out);
+        let devices = self.votequorum.as_ref().map(Votequorum::awaited_devices).unwrap_or_default();
+        self.barrier.handle_timeout(now, &devices, &mut out.messages);
         if let Some(votequorum) = &mut self.votequorum
             && votequorum.handle_timeout(now, out)
         {
@@ -684,7 +687,7 @@ impl Services {
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let votes = self.votequorum.as_ref().and_then(Votequorum::poll_timeout);
         let others = [self.cfg.poll_timeout(), self.cmap.poll_timeout(), self.history.poll_timeout()];
-        others.into_iter().chain([votes]).flatten().min()
+        others.into_iter().chain([votes, self.barrier.poll_timeout()]).flatten().min()
     }
 
     /// A message that is delivered while the configuration is ending may not have reached all its members.
@@ -753,12 +756,25 @@ impl Services {
                     "synchronised"
                 );
                 if let Some(votequorum) = &mut self.votequorum {
+                    self.barrier.start_deadline(now + votequorum.sync_timeout());
                     votequorum.activate(now, &completion, out);
                 }
                 // A node that was cut off says so before it names the new members.
                 self.announce_quorum(out);
                 if let Some(votequorum) = &mut self.votequorum {
                     votequorum.settle(now, out);
+                    votequorum.write_keys(self.cmap.map());
+                }
+                self.follow_votes(now, out);
+            }
+            SyncOutput::Dropped => {
+                let reason =
+                    "this node did not finish synchronisation; please report this as a bug".to_owned();
+                out.effects.push_back(Effect::Killed { by: delivery.sender, reason });
+            }
+            SyncOutput::VotesOverdue => {
+                if let Some(votequorum) = &mut self.votequorum {
+                    votequorum.give_up_devices(now, out);
                     votequorum.write_keys(self.cmap.map());
                 }
                 self.follow_votes(now, out);

@@ -372,9 +372,7 @@ impl Votequorum {
         if self.node.settings().device.is_some() {
             self.announce_members(&completion.ring, &members, out);
         }
-        let settings = self.node.settings().device;
-        let sync_timeout = settings.map_or(DeviceSettings::SYNC_TIMEOUT, |settings| settings.sync_timeout);
-        self.device.await_poll(now + sync_timeout);
+        self.device.await_poll(now + self.sync_timeout());
         if let Some(name) = self.device.registering().cloned() {
             self.multicast(&VoteMessage::Register(name), out);
         }
@@ -721,6 +719,36 @@ impl Votequorum {
     /// Whether clients must not be told of the installed ring yet: the quorum device has to vote, or leases have to expire.
     pub(crate) fn holds_view(&self) -> bool {
         self.configuration.next.is_some()
+    }
+
+    /// How long a quorum device may take to vote for a new configuration.
+    pub(crate) fn sync_timeout(&self) -> Duration {
+        self.node.settings().device.map_or(DeviceSettings::SYNC_TIMEOUT, |settings| settings.sync_timeout)
+    }
+
+    /// The members that have reported neither the vote of their quorum device nor its timeout, if that decides.
+    pub(crate) fn awaited_devices(&self) -> Vec<NodeId> {
+        let members =
+            self.node.vote_state().filter(|state| state.is_pending()).map_or(&[][..], VoteState::members);
+        let awaited = members.iter().filter(|member| member.device.alive && !member.device.polled);
+        awaited.filter_map(|member| NodeId::new(member.node)).collect()
+    }
+
+    /// Does for the awaited members what they should have done after [`Self::sync_timeout`]: reports their devices as dead.
+    /// All members call this at the same position in the total order.
+    pub(crate) fn give_up_devices(&mut self, now: Instant, out: &mut Outbox) {
+        for node in self.awaited_devices() {
+            let Some(member) = self.node.vote_state().and_then(|state| state.member(node.get())) else {
+                continue;
+            };
+            let dead = Change::Device(votes::Device { alive: false, casts: false, ..member.device });
+            warn!(
+                %node,
+                service = "votequorum",
+                "the node did not report the vote of its quorum device: continuing without that vote; restart corosync there"
+            );
+            self.on_change(now, node, &dead, Effectiveness::Certain, out);
+        }
     }
 
     /// Whether the current members are known to have quorum. The vote of a quorum device may still be missing.

@@ -316,7 +316,7 @@ pub enum Effect {
     Killed {
         /// That node.
         by: NodeId,
-        /// The reason, as the client has given it.
+        /// The reason, as the client or the sync has given it.
         reason: String,
     },
     /// Exit immediately, so that a new incarnation of this node starts: the memory of this one was restored from a

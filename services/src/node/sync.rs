@@ -11,40 +11,50 @@
 //! If a peer leaves out a part or sends one twice, only the contribution of that peer is void. All members receive the
 //! same messages, so they all reach this result.
 //!
+//! The same happens to a member that does not finish its contribution by the [`deadline`], and that member stops. If a member
+//! does not report its quorum device's vote in time, its device counts as dead.
+//!
 //! A message, with big-endian integers:
 //!
 //! | bytes  | field   | note                                                |
 //! |--------|---------|-----------------------------------------------------|
 //! | 0      | topic   | [`Topic::Sync`]                                     |
-//! | 1      | kind    | 1 part, 2 done                                      |
+//! | 1      | kind    | 1 part, 2 done; reminder: 3 of parts, 4 of votes    |
 //! | 2..10  | seq     | of the ring's id                                    |
 //! | 10..14 | rep     | of the ring's id                                    |
 //! | 14..18 | nonce   | of the ring's id                                    |
 //! | 18..22 | count   | parts that this sender has sent before in the round |
+//! |        |         | or the number of a reminder                         |
 //! | 22     | service | of a part: its number                               |
 //! | 23..   | data    | of a part: the service's own                        |
+
+mod deadline;
 
 use std::collections::VecDeque;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::Service;
 use protocol::{
-    Member, NodeId, RingId, RingSeq, mutant,
+    Instant, Member, NodeId, RingId, RingSeq, mutant,
     ring::{Class, Guarantee},
 };
-use tracing::{debug, trace, warn};
+use tracing::{debug, error, trace, warn};
 
+use self::deadline::Deadline;
 use crate::node::outbox::{OrderedMessage, Topic};
 
 /// One node's side of the barrier.
 #[derive(Debug)]
 pub(crate) struct Barrier {
+    node: NodeId,
     /// Members of the last completed round that have been in all configurations since. Only they have the same state as
     /// this node. Any other member of that round counts as gone, even if it is back: as a new incarnation, or after it
     /// was in another ring.
     survivors: Vec<Member>,
     configuration: Option<(RingId, usize)>,
     phase: SyncPhase,
+    /// Limits the phases `Running` and `Deciding`, each by itself.
+    deadline: Deadline,
 }
 
 /// Whether all live members of the configuration have received a message.
@@ -84,6 +94,10 @@ pub(crate) enum SyncOutput {
     },
     /// All members have sent their contributions: the services activate the new state, and then call [`Barrier::finish`].
     Completed(Completion),
+    /// The members continue without this node's contribution. Its state differs from theirs now, so it must stop.
+    Dropped,
+    /// The members no longer wait for the votes of quorum devices.
+    VotesOverdue,
 }
 
 /// The result of a completed round.
@@ -101,6 +115,8 @@ pub(crate) struct Completion {
 #[derive(Debug)]
 struct SyncRound {
     ring: RingId,
+    /// The services in the order in which members send their parts.
+    services: Vec<Service>,
     progress: Vec<Contribution>,
 }
 
@@ -109,14 +125,22 @@ struct SyncRound {
 struct Contribution {
     member: Member,
     parts: u32,
+    /// The service of the last part.
+    last: Option<Service>,
     void: bool,
     done: bool,
 }
 
 impl Barrier {
     /// A barrier that waits for its first configuration.
-    pub(crate) fn new() -> Self {
-        Self { survivors: Vec::new(), configuration: None, phase: SyncPhase::Waiting }
+    pub(crate) fn new(node: NodeId) -> Self {
+        Self {
+            node,
+            survivors: Vec::new(),
+            configuration: None,
+            phase: SyncPhase::Waiting,
+            deadline: Deadline::default(),
+        }
     }
 
     /// Whether the round of the current configuration has completed, and no other is coming.
@@ -175,16 +199,53 @@ impl Barrier {
         parts: impl IntoIterator<Item = (Service, Bytes)>,
         out: &mut VecDeque<OrderedMessage>,
     ) {
-        let mut count = 0u32;
+        let (mut count, mut services) = (0u32, Vec::new());
         for (service, data) in parts {
+            services.push(service);
             out.push_back(ordered(encode(&ring, count, Some(service)), data));
             count += 1;
         }
         out.push_back(ordered(encode(&ring, count, None), Bytes::new()));
 
+        services.dedup();
         self.configuration = Some((ring, members.len()));
         let progress = members.into_iter().map(Contribution::new).collect();
-        self.phase = SyncPhase::Running(SyncRound { ring, progress });
+        self.phase = SyncPhase::Running(SyncRound { ring, services, progress });
+    }
+
+    /// Limits the phase that has just begun. What the members owe in it is overdue from `start` on.
+    pub(crate) fn start_deadline(&mut self, start: Instant) {
+        self.deadline = Deadline::starting(start);
+    }
+
+    /// When to call [`Self::handle_timeout`] next.
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        let is_waiting = matches!(self.phase, SyncPhase::Running(_) | SyncPhase::Deciding(_));
+        self.deadline.poll_timeout().filter(|_| is_waiting)
+    }
+
+    /// Logs who holds up the sync, and sends a reminder, if that is due. `devices`: the members that have not reported
+    /// the vote of their quorum device.
+    pub(crate) fn handle_timeout(
+        &mut self,
+        now: Instant,
+        devices: &[NodeId],
+        out: &mut VecDeque<OrderedMessage>,
+    ) {
+        let (ring, kind, awaited): (_, _, Vec<_>) = match &self.phase {
+            SyncPhase::Running(round) => (round.ring, KIND_PARTS_REMINDER, round.awaited().collect()),
+            SyncPhase::Deciding(completion) => (
+                completion.ring,
+                KIND_VOTES_REMINDER,
+                devices.iter().map(|&node| (node, Service::Votequorum)).collect(),
+            ),
+            SyncPhase::Waiting | SyncPhase::Complete | SyncPhase::Ending => return,
+        };
+        let Some(number) = self.deadline.handle_timeout(now, !awaited.is_empty()) else { return };
+        for (node, service) in awaited {
+            warn!(%node, %service, "client messages are on hold: the node has not finished synchronisation; see its log");
+        }
+        out.push_back(ordered(encode_head(&ring, kind, number).freeze(), Bytes::new()));
     }
 
     /// A message of the barrier was delivered.
@@ -198,9 +259,24 @@ impl Barrier {
         };
         // A message that names another ring belongs to an aborted round: its sender had queued it before the
         // configuration changed.
+        if let (SyncPhase::Deciding(completion), SyncMessage::VotesReminder { count }) = (&self.phase, &frame)
+        {
+            let is_over = completion.ring == ring && self.deadline.handle_reminder(*count);
+            return if is_over { SyncOutput::VotesOverdue } else { SyncOutput::Nothing };
+        }
         let SyncPhase::Running(round) = &mut self.phase else { return SyncOutput::Nothing };
         if round.ring != ring && !mutant!(AbortedRoundCounts) {
             return SyncOutput::Nothing;
+        }
+        if let SyncMessage::PartsReminder { count } = frame
+            && self.deadline.handle_reminder(count)
+        {
+            let is_dropped = round.awaited().any(|(node, _)| node == self.node);
+            round.give_up();
+            if is_dropped {
+                self.phase = SyncPhase::Waiting;
+                return SyncOutput::Dropped;
+            }
         }
         let step = round.handle_frame(sender, frame);
         let done = |progress: &Contribution| progress.done;
@@ -220,20 +296,49 @@ impl SyncRound {
         let Some(progress) = self.progress.iter_mut().find(|p| p.member.node == sender && !p.done) else {
             return SyncOutput::Nothing;
         };
-        progress.void |= frame.count() != progress.parts;
         match frame {
-            SyncMessage::Part { service: Some(service), data, .. } if !progress.void => {
+            SyncMessage::Part { count, service, data } => {
+                progress.void |= count != progress.parts;
                 progress.parts = progress.parts.saturating_add(1);
-                SyncOutput::Part { service, data }
+                progress.last = service.or(progress.last);
+                match service {
+                    Some(service) if !progress.void => SyncOutput::Part { service, data },
+                    _ => SyncOutput::Nothing,
+                }
             }
-            SyncMessage::Part { .. } => {
-                progress.parts = progress.parts.saturating_add(1);
-                SyncOutput::Nothing
-            }
-            SyncMessage::Done { .. } => {
+            SyncMessage::Done { count } => {
+                progress.void |= count != progress.parts;
                 progress.done = true;
                 SyncOutput::Nothing
             }
+            SyncMessage::PartsReminder { .. } | SyncMessage::VotesReminder { .. } => SyncOutput::Nothing,
+        }
+    }
+
+    /// The members that have not finished, each with the service that it has got to. cpg is the last one, and may have
+    /// any number of parts.
+    fn awaited(&self) -> impl Iterator<Item = (NodeId, Service)> {
+        self.progress.iter().filter(|progress| !progress.done).map(|progress| {
+            let next = match progress.last {
+                None => self.services.first(),
+                Some(last) => self.services.iter().skip_while(|service| **service != last).nth(1),
+            };
+            (progress.member.node, next.copied().unwrap_or(Service::Cpg))
+        })
+    }
+
+    /// Ends the contributions that are not finished. They are void.
+    fn give_up(&mut self) {
+        for (node, service) in self.awaited() {
+            error!(
+                %node,
+                %service,
+                "the node did not finish synchronisation: continuing without its votes and its processes; if it is still \
+                 in the ring, stop corosync there"
+            );
+        }
+        for progress in self.progress.iter_mut().filter(|progress| !progress.done) {
+            (progress.done, progress.void) = (true, true);
         }
     }
 
@@ -250,7 +355,7 @@ impl SyncRound {
 
 impl Contribution {
     fn new(member: Member) -> Self {
-        Self { member, parts: 0, void: false, done: false }
+        Self { member, parts: 0, last: None, void: false, done: false }
     }
 }
 
@@ -258,6 +363,8 @@ impl Contribution {
 const HEAD_BYTES: usize = 23;
 const KIND_PART: u8 = 1;
 const KIND_DONE: u8 = 2;
+const KIND_PARTS_REMINDER: u8 = 3;
+const KIND_VOTES_REMINDER: u8 = 4;
 
 enum SyncMessage {
     /// `service` is `None` if this version does not know the service. The part is counted and dropped.
@@ -269,29 +376,33 @@ enum SyncMessage {
     Done {
         count: u32,
     },
-}
-
-impl SyncMessage {
-    fn count(&self) -> u32 {
-        match self {
-            Self::Part { count, .. } | Self::Done { count } => *count,
-        }
-    }
+    PartsReminder {
+        count: u32,
+    },
+    VotesReminder {
+        count: u32,
+    },
 }
 
 /// `service` is `None` for DONE.
 fn encode(ring: &RingId, count: u32, service: Option<Service>) -> Bytes {
-    let mut head = BytesMut::with_capacity(HEAD_BYTES);
-    head.put_u8(Topic::Sync as u8);
-    head.put_u8(if service.is_some() { KIND_PART } else { KIND_DONE });
-    head.put_u64(ring.seq.0);
-    head.put_u32(ring.rep.get());
-    head.put_u32(ring.nonce);
-    head.put_u32(count);
+    let mut head = encode_head(ring, if service.is_some() { KIND_PART } else { KIND_DONE }, count);
     if let Some(service) = service {
         head.put_u8(service as u8);
     }
     head.freeze()
+}
+
+/// The fields that all kinds have.
+fn encode_head(ring: &RingId, kind: u8, count: u32) -> BytesMut {
+    let mut head = BytesMut::with_capacity(HEAD_BYTES);
+    head.put_u8(Topic::Sync as u8);
+    head.put_u8(kind);
+    head.put_u64(ring.seq.0);
+    head.put_u32(ring.rep.get());
+    head.put_u32(ring.nonce);
+    head.put_u32(count);
+    head
 }
 
 /// Why a message of the barrier was dropped.
@@ -329,6 +440,8 @@ fn decode(message: &Bytes) -> Result<(RingId, SyncMessage), SyncMessageError> {
             }
         }
         KIND_DONE => SyncMessage::Done { count },
+        KIND_PARTS_REMINDER => SyncMessage::PartsReminder { count },
+        KIND_VOTES_REMINDER => SyncMessage::VotesReminder { count },
         _ => return Err(SyncMessageError::UnknownKind(kind)),
     };
     Ok((RingId { seq, rep, nonce }, frame))

@@ -4,6 +4,7 @@ mod device;
 mod messages;
 mod operators;
 mod records;
+mod stuck;
 mod views;
 
 use std::collections::VecDeque;
@@ -47,6 +48,7 @@ struct Cluster {
     clients: u64,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "independent conditions of a test")]
 struct Host {
     services: Services,
     member: Member,
@@ -60,6 +62,9 @@ struct Host {
     client: VecDeque<OrderedMessage>,
     programs: BTreeMap<ClientId, Inbox>,
     disk: Disk,
+    /// None of its messages are ordered, although it passes the token on.
+    is_stuck: bool,
+    is_killed: bool,
 }
 
 /// The votes that a host has stored, and those that it is writing.
@@ -132,6 +137,8 @@ impl Cluster {
             client: VecDeque::new(),
             programs: BTreeMap::new(),
             disk: Disk::default(),
+            is_stuck: false,
+            is_killed: false,
         };
         self.nodes.insert(node, host);
     }
@@ -319,6 +326,9 @@ impl Cluster {
 
 impl Host {
     fn next(&mut self) -> Option<OrderedMessage> {
+        if self.is_stuck {
+            return None;
+        }
         if let Some(message) = self.sync.pop_front() {
             return Some(message);
         }
@@ -358,6 +368,7 @@ impl Host {
                     self.programs.get_mut(&client).expect("it listens").told.push(describe(&event));
                 }
                 Effect::Disconnect { .. } => {}
+                Effect::Killed { .. } => self.is_killed = true,
                 Effect::StoreVotes { record, votes } => self.disk.writing = Some((record, *votes)),
                 other => panic!("services do not request {other:?}"),
             }

@@ -1,6 +1,6 @@
 //! Entry points for the fuzz targets: messages of the sync barrier.
 
-use super::{Bytes, SyncMessage, decode, encode};
+use super::{Bytes, SyncMessage, decode, encode, encode_head};
 
 /// Decodes a message of the barrier. If that succeeds, encoding it again must give the same bytes.
 pub fn sync_message(message: &Bytes) {
@@ -12,8 +12,10 @@ pub fn sync_message(message: &Bytes) {
             let head = encode(&ring, count, service);
             assert_eq!([&head[1..], &data].concat(), message[1..], "all but the topic comes back");
         }
-        SyncMessage::Done { count } => {
-            let head = encode(&ring, count, None);
+        SyncMessage::Done { count }
+        | SyncMessage::PartsReminder { count }
+        | SyncMessage::VotesReminder { count } => {
+            let head = encode_head(&ring, message[1], count);
             assert!(message[1..].starts_with(&head[1..]), "all but the topic comes back");
         }
     }

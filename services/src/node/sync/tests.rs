@@ -51,7 +51,7 @@ fn layouts_are_as_documented() {
 
 #[test]
 fn a_round_sends_all_parts_and_then_done() {
-    let mut barrier = Barrier::new();
+    let mut barrier = Barrier::new(id(1));
     let sent = begin(&mut barrier, 4, &[member(1, 1)], &[b"a", b"b"]);
     assert_eq!(sent, [part(4, 0, b"a"), part(4, 1, b"b"), done(4, 2)]);
     assert!(!barrier.is_complete());
@@ -59,7 +59,7 @@ fn a_round_sends_all_parts_and_then_done() {
 
 #[test]
 fn the_last_done_completes_the_round_and_no_earlier_one() {
-    let mut barrier = Barrier::new();
+    let mut barrier = Barrier::new(id(1));
     let members = [member(1, 1), member(2, 2), member(3, 3)];
     begin(&mut barrier, 4, &members, &[]);
     assert_eq!(barrier.handle_message(id(2), &done(4, 0)), SyncOutput::Nothing);
@@ -80,7 +80,7 @@ fn the_last_done_completes_the_round_and_no_earlier_one() {
 
 #[test]
 fn messages_of_another_ring_are_ignored() {
-    let mut barrier = Barrier::new();
+    let mut barrier = Barrier::new(id(1));
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     begin(&mut barrier, 8, &[member(1, 1)], &[]);
     assert_eq!(barrier.handle_message(id(1), &part(4, 0, b"old")), SyncOutput::Nothing);
@@ -93,7 +93,7 @@ fn messages_of_another_ring_are_ignored() {
 
 #[test]
 fn a_transitional_configuration_aborts_a_round_and_ends_a_completed_one_softly() {
-    let mut barrier = Barrier::new();
+    let mut barrier = Barrier::new(id(1));
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     barrier.interrupt(&[member(1, 1)]);
     assert_eq!(barrier.handle_message(id(1), &done(4, 0)), SyncOutput::Nothing);
@@ -111,7 +111,7 @@ fn a_transitional_configuration_aborts_a_round_and_ends_a_completed_one_softly()
 #[test]
 fn a_round_that_ends_while_the_services_wait_for_a_device_was_none() {
     let (a, b) = (member(1, 1), member(2, 2));
-    let mut barrier = Barrier::new();
+    let mut barrier = Barrier::new(id(1));
     begin(&mut barrier, 4, &[a], &[]);
     complete(&mut barrier, id(1), &done(4, 0));
     begin(&mut barrier, 8, &[a, b], &[]);
@@ -132,7 +132,7 @@ fn a_round_that_ends_while_the_services_wait_for_a_device_was_none() {
 #[test]
 fn survivors_are_the_members_of_every_configuration_in_between() {
     let (a, b, c) = (member(1, 1), member(2, 2), member(3, 3));
-    let mut barrier = Barrier::new();
+    let mut barrier = Barrier::new(id(1));
     begin(&mut barrier, 4, &[a, b, c], &[]);
     for node in [1, 2] {
         let _ = barrier.handle_message(id(node), &done(4, 0));
@@ -153,7 +153,7 @@ fn survivors_are_the_members_of_every_configuration_in_between() {
 
 #[test]
 fn a_contribution_with_a_gap_is_void_and_does_not_stop_the_round() {
-    let mut barrier = Barrier::new();
+    let mut barrier = Barrier::new(id(1));
     begin(&mut barrier, 4, &[member(1, 1), member(2, 2), member(3, 3)], &[]);
     assert_eq!(barrier.handle_message(id(2), &part(4, 1, b"x")), SyncOutput::Nothing, "part 0 is missing");
     assert_eq!(barrier.handle_message(id(2), &part(4, 1, b"x")), SyncOutput::Nothing);
@@ -165,7 +165,7 @@ fn a_contribution_with_a_gap_is_void_and_does_not_stop_the_round() {
 
 #[test]
 fn cut_messages_are_ignored() {
-    let mut barrier = Barrier::new();
+    let mut barrier = Barrier::new(id(1));
     begin(&mut barrier, 4, &[member(1, 1)], &[]);
     for message in [part(4, 0, b""), done(4, 0)] {
         for len in 0..message.len() {
@@ -180,4 +180,20 @@ fn cut_messages_are_ignored() {
     unknown[1] = 3;
     assert_eq!(barrier.handle_message(id(1), &unknown.into()), SyncOutput::Nothing);
     complete(&mut barrier, id(1), &done(4, 0));
+}
+
+#[test]
+fn a_member_that_does_not_finish_is_named_with_the_service_that_it_has_got_to() {
+    let mut barrier = Barrier::new(id(1));
+    let parts = [Service::Votequorum, Service::Cfg].map(|service| (service, Bytes::new()));
+    barrier.begin(ring(4), (1..=4).map(|node| member(node, 1)).collect(), parts, &mut VecDeque::new());
+    let _ = barrier.handle_message(id(1), &done(4, 0));
+    for (node, count, service) in
+        [(3, 0, Service::Votequorum), (4, 0, Service::Votequorum), (4, 1, Service::Cfg)]
+    {
+        let _ = barrier.handle_message(id(node), &encode(&ring(4), count, Some(service)));
+    }
+    let SyncPhase::Running(round) = &barrier.phase else { panic!("it still runs") };
+    let expected = [(id(2), Service::Votequorum), (id(3), Service::Cfg), (id(4), Service::Cpg)];
+    assert_eq!(round.awaited().collect::<Vec<_>>(), expected);
 }
