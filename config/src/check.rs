@@ -75,6 +75,8 @@ pub(crate) fn check(
     let system = SystemSettings {
         state_dir: absolute(directory, &system.text("state_dir").value),
         sched_rr: system.boolean("sched_rr").value,
+        sched_rr_priority: i32::try_from(system.integer("sched_rr_priority").value).expect("at most 99"),
+        nice: nice(&system, report),
     };
 
     let (cluster, protection) = (cluster?, protection?);
@@ -495,6 +497,21 @@ fn observe(system: &Found, report: &mut Report) -> ObserveSettings {
         );
     }
     ObserveSettings { history_bytes: system.integer("history_bytes").value, metrics_address }
+}
+
+/// The nice value of `system.priority`. As in corosync, a number outside the range counts as its nearer end.
+fn nice(system: &Found, report: &mut Report) -> i32 {
+    let priority = system.text("priority");
+    let nice = match priority.value.as_str() {
+        "" => Some(0),
+        "max" => Some(i32::MIN),
+        "min" => Some(i32::MAX),
+        number => number.parse().ok(),
+    };
+    if let (Some(location), None) = (priority.location(), nice) {
+        report.error(location, "priority must be \"max\", \"min\" or a nice value from -20 to 19");
+    }
+    nice.unwrap_or(0).clamp(-20, 19)
 }
 
 /// The settings of the IPC server: transport, socket names and access rules.

@@ -144,6 +144,8 @@ impl Comparison {
         let (was, is) = (&running.system, &new.system);
         self.value("system.state_dir", was.state_dir.display(), is.state_dir.display());
         self.value("system.sched_rr", was.sched_rr, is.sched_rr);
+        self.value("system.sched_rr_priority", was.sched_rr_priority, is.sched_rr_priority);
+        self.value("system.priority", was.nice, is.nice);
         let (was, is) = (&running.observe, &new.observe);
         self.value("system.history_bytes", was.history_bytes, is.history_bytes);
         let address = |address: Option<SocketAddr>| address.map_or_else(String::new, |at| at.to_string());

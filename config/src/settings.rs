@@ -375,6 +375,10 @@ pub struct SystemSettings {
     pub state_dir: PathBuf,
     /// `sched_rr`: whether the daemon requests real-time scheduling.
     pub sched_rr: bool,
+    /// `sched_rr_priority`: the real-time priority, from 1 to 99.
+    pub sched_rr_priority: i32,
+    /// `priority`: the nice value without `sched_rr`, from -20 to 19. With 0, as in corosync, it is not changed.
+    pub nice: i32,
 }
 
 /// Settings of the history and the metrics.

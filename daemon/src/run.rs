@@ -170,7 +170,7 @@ fn start(
         node.allow_restarts();
     }
     node.configure(now, ConfigureReason::Start, entries);
-    let sched_rr = config.system.sched_rr;
+    let system = config.system.clone();
     let mut reload = Reload::new(file.to_owned(), config);
     node.keep_file(now, reload.file().clone());
     if let Some(settings) = reload.stored_proposal() {
@@ -180,7 +180,7 @@ fn start(
         Handles { network, clients, store, reload, inspector, observer, crash_notifier, launch, log };
     let driver = Driver::new(node, handles, manager, clock, startup, signals, wakeup);
     // Must come after all helper threads are started: they keep normal priority.
-    scheduling::apply(sched_rr);
+    scheduling::apply(&system);
     // Must come last, so that memory needed only during startup is returned to the kernel.
     sys::keep_freed_memory();
     Ok(driver.run())

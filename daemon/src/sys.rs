@@ -49,15 +49,14 @@ pub(crate) fn ignore_signals() {
     }
 }
 
-/// Sets real-time scheduling (SCHED_RR) for the calling thread: it then runs before all threads with normal
+/// Sets real-time scheduling (SCHED_RR) with this priority for the calling thread: it then runs before all threads with normal
 /// scheduling. Threads and processes that it starts later do not inherit this.
 ///
 /// # Errors
 ///
 /// If the process lacks the permission.
-pub(crate) fn schedule_real_time() -> io::Result<()> {
-    // The lowest real-time priority: above all normal threads, below the kernel's own real-time threads.
-    let parameters = libc::sched_param { sched_priority: 1 };
+pub(crate) fn schedule_real_time(priority: i32) -> io::Result<()> {
+    let parameters = libc::sched_param { sched_priority: priority };
     // SAFETY: the call reads only `parameters`, which lives until it returns.
     let result = unsafe {
         libc::sched_setscheduler(0, libc::SCHED_RR | libc::SCHED_RESET_ON_FORK, &raw const parameters)

@@ -1,8 +1,8 @@
 //! Keys of the sections `logging` and `system`.
 
 use super::{
-    MapType, STOP_THIS, Section, Support, Unit,
-    build::{boolean, choice, integer, moot, no_effect, path, text},
+    Kind, MapType, STOP_THIS, Section, Support, Unit,
+    build::{boolean, choice, integer, key, moot, no_effect, path, text},
 };
 
 pub(super) static LOGGING: Section = Section {
@@ -112,10 +112,17 @@ pub(super) static SYSTEM: Section = Section {
                  no authentication.",
             ),
         boolean("sched_rr").or("true").doc(
-            "Whether the daemon runs with real-time scheduling (SCHED_RR with the lowest priority). Without it, \
-             high CPU load can cause token timeouts and get the node fenced. If the daemon lacks the permission, it logs \
-             this and \
-             continues with normal scheduling.",
+            "Whether the daemon runs with real-time scheduling (SCHED_RR). Without it, high CPU load can cause token \
+             timeouts and get the node fenced. If the kernel refuses it, the daemon logs this and takes the lowest nice \
+             value that it may have.",
+        ),
+        integer("sched_rr_priority", 1, 99, Unit::None).or("99").ours().doc(
+            "The real-time priority, if sched_rr is on. The default is the highest, as in corosync, so that no real-time \
+             program can keep the daemon from running. If RLIMIT_RTPRIO allows less, the daemon takes that.",
+        ),
+        key("priority", Kind::Any).absent("the nice value is not changed", "0").doc(
+            "The nice value, if sched_rr is off: a number as for nice(1), \"max\" for the highest priority (-20), or \
+             \"min\" for the lowest (19).",
         ),
         choice("qb_ipc_type", &["native", "shm", "socket"]).or("\"native\"").doc(
             "How clients exchange requests and events with the daemon: through shared memory (\"shm\", the same as \
@@ -138,11 +145,8 @@ pub(super) static SYSTEM: Section = Section {
             .ours()
             .never_reloads(STOP_THIS)
             .doc("The nodeid of this node."),
-        no_effect("priority", SERVICE_MANAGER),
-        no_effect("move_to_root_cgroup", SERVICE_MANAGER),
+        no_effect("move_to_root_cgroup", "the service manager sets this (Slice= in the unit file)"),
         no_effect("allow_knet_handle_fallback", "knet is not used"),
     ],
     ..Section::once("system")
 };
-
-const SERVICE_MANAGER: &str = "the service manager sets this (Nice= and Slice= in the unit file)";

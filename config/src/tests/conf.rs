@@ -221,11 +221,20 @@ fn old_and_foreign_keys_are_noted_and_never_errors() {
         "compatibility: whitetank\ntotem {\n secauth: off\n vsftype: none\n knet_mtu: 0\n transport: udpu\n interface {\n \
          bindnetaddr: 192.0.2.0\n mcastaddr: 239.1.1.1\n member {\n memberaddr: 192.0.2.1\n }\n }\n}\nservice {\n name: \
          pacemaker\n ver: 0\n}\nnozzle {\n name: noz\n ipaddr: 192.168.1.0\n}\nresources {\n watchdog_device: off\n \
-         system {\n memory_used {\n max: 80\n }\n }\n}\nsystem {\n priority: max\n}\n",
+         system {\n memory_used {\n max: 80\n }\n }\n}\nsystem {\n move_to_root_cgroup: auto\n}\n",
     );
     assert_eq!(said.len(), 12, "{said:?}");
     assert!(said.iter().all(|line| line.contains(" has no effect here: ")), "{said:?}");
     assert_eq!(said.iter().filter(|line| line.contains(": warning: ")).count(), 2, "{said:?}");
+}
+
+#[test]
+fn priority_is_a_nice_value_as_in_corosync() {
+    for (text, nice) in [("max", -20), ("min", 19), ("-5", -5), ("+3", 3), ("-100", -20)] {
+        let config = as_conf(&format!("{CONF_NODES}system {{\n priority: {text}\n}}\n")).expect("valid");
+        assert_eq!((config.system.nice, config.system.sched_rr_priority), (nice, 99), "{text}");
+    }
+    assert!(said("system {\n priority: high\n}\n")[0].contains("priority must be"));
 }
 
 #[test]

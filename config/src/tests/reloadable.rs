@@ -21,6 +21,7 @@ fn two_values(key: &Key) -> [Option<String>; 2] {
         Kind::Dscp => both("0", "46"),
         Kind::TieBreaker => both("lowest", "highest"),
         Kind::Account => both("1", "2"),
+        Kind::Any if key.name == "priority" => both("max", "min"),
         Kind::Text { .. } if key.name == "metrics_address" => both("127.0.0.1:9664", "[::1]:9664"),
         Kind::Text { .. } | Kind::Path | Kind::Address | Kind::Any => both("a", "b"),
     }

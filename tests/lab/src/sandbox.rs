@@ -379,6 +379,13 @@ pub(crate) fn furnish() {
     // have it.
     drop(fs::write("/proc/sys/net/unix/max_dgram_qlen", "512"));
     run(Command::new("ip").args(["link", "set", "lo", "up"]));
+    // Daemons run at the highest real-time priority, and some kernels reserve no CPU time for other processes. With this
+    // limit, the kernel kills one that runs for 20 s without ever sleeping. It fails only if the limit is lower already.
+    let limit = Some(20_000_000);
+    let _ = rustix::process::setrlimit(
+        rustix::process::Resource::Rttime,
+        rustix::process::Rlimit { current: limit, maximum: limit },
+    );
 }
 
 /// Removes the directories of runs that were killed.

@@ -1,6 +1,6 @@
 //! Real daemons on machines and networks that differ from the usual ones.
 
-use std::process::Command;
+use std::{fs, process::Command};
 
 use corosync_client::{
     Guarantee,
@@ -12,11 +12,12 @@ use lab::{
 };
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::Libcpg;
+    use sandbox::Need::{CCompiler, Libcpg};
     system_tests![
         [Libcpg] messages_are_intact_with_pages_of_16_and_64_kib,
         [] an_emptied_or_replaced_dev_shm_fails_no_connection,
         [] a_node_whose_source_port_is_rewritten_joins_and_one_whose_address_is_gets_advice,
+        [CCompiler] the_daemon_takes_the_configured_priority_or_the_nearest_that_is_granted,
     ]
 }
 
@@ -105,4 +106,40 @@ fn a_node_whose_source_port_is_rewritten_joins_and_one_whose_address_is_gets_adv
         diagnosis.contains("ring0_bind").then_some(())
     });
     assert!(advised.is_some() && !diagnosis.contains("key file"), "{diagnosis}");
+}
+
+/// The daemons are idle, so their priority takes no CPU time from other tests.
+fn the_daemon_takes_the_configured_priority_or_the_nearest_that_is_granted() {
+    let succeeds = |script: &str| {
+        Command::new("sh").args(["-c", script]).output().expect("run a shell").status.success()
+    };
+    let (may_real_time, may_nice) =
+        (succeeds("chrt --rr 99 true"), succeeds("test $(nice -n -40 nice) = -20"));
+    // This library refuses real-time scheduling, as a cgroup without a budget for it does.
+    let refusal = format!("LD_PRELOAD={}", compile("no_real_time", &["-shared", "-fPIC"]).display());
+    let inherited = i64::from(rustix::process::getpriority_process(None).expect("a nice value"));
+    for (is_possible, launcher, setting, expected) in [
+        (may_real_time, &[][..], "", (99, inherited)),
+        (may_real_time, &[], "sched_rr_priority = 7\npriority = \"min\"", (7, inherited)),
+        (may_nice, &["env", &refusal], "", (0, -20)),
+        (may_nice, &[], "sched_rr = false\npriority = -5", (0, -5)),
+        (true, &[], "sched_rr = false\npriority = \"min\"", (0, 19)),
+        (true, &[], "sched_rr = false", (0, inherited)),
+    ] {
+        if !is_possible {
+            println!("not permitted here: {launcher:?} {setting}");
+            continue;
+        }
+        let mut cluster = Cluster::new(ours(1));
+        cluster.node(1).edit_config(|text| text.replace("[system]\n", &format!("[system]\n{setting}\n")));
+        cluster.node_mut(1).start_through(launcher.iter().copied());
+        cluster.start_node(1);
+        cluster.node_mut(1).wait_ready();
+        let stat = fs::read_to_string(format!("/proc/{}/stat", cluster.node_mut(1).daemon().pid()))
+            .expect("it runs");
+        // The fields after the name start with the third: see proc_pid_stat(5).
+        let fields: Vec<&str> = stat.rsplit_once(')').expect("a name").1.split_whitespace().collect();
+        let field = |number: usize| fields[number - 3].parse::<i64>().expect("a number");
+        assert_eq!((field(40), field(19)), expected, "real-time priority and nice: {launcher:?} {setting}");
+    }
 }
