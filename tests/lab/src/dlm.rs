@@ -130,14 +130,14 @@ impl Dlm {
         numbers(&self.directory.join("fenced"))
     }
 
-    /// No call of the fence agent returns until [`release_fencing`](Self::release_fencing).
-    pub fn hold_fencing(&self) {
-        write(&self.directory.join("hold"), "");
-    }
-
-    /// Lets the calls of the fence agent succeed.
-    pub fn release_fencing(&self) {
-        fs::remove_file(self.directory.join("hold")).expect("remove a file");
+    /// Waits until the fence agent was called and the lockspace is stopped on these nodes, and lets the agent succeed.
+    ///
+    /// A real agent takes seconds. If it were done before `dlm_controld` has seen the failure in a lockspace, that
+    /// lockspace would wait for another call forever.
+    pub fn confirm_fencing(&self, lockspace: &str, survivors: &[NodeNumber]) {
+        let is_stopped = |&node: &NodeNumber| self.members(node, lockspace).is_none();
+        self.wait("the fence agent", || !self.fenced().is_empty() && survivors.iter().all(is_stopped));
+        write(&self.directory.join("confirmed"), "");
     }
 
     /// The debug log of all incarnations of a node's `dlm_controld`.
@@ -189,5 +189,5 @@ const CLUSTER: &str = "sys/kernel/config/dlm/cluster";
 const AGENT: &str = r#"#!/bin/sh
 cd "${0%/*}" || exit
 sed -n 's/^node=//p' >>fenced
-while [ -e hold ]; do sleep 0.05; done
+until [ -e confirmed ]; do sleep 0.1; done
 "#;

@@ -1,10 +1,10 @@
 //! Debian's `dlm_controld`, with a stand-in for the kernel. Except for the refusals, the tests also run on Debian's corosync,
 //! with `DEBIAN_COROSYNC=1` in the environment.
 
-use std::fs;
+use std::{fs, thread, time::Duration};
 
 use lab::{
-    Cluster, Ended, Flavour, Network, NodeNumber, Spec,
+    Cluster, Ended, Flavour, Network, NodeNumber, Spec, assert_in_some_trial,
     dlm::Dlm,
     sandbox::{self, Need},
     system_tests,
@@ -14,7 +14,12 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     const DLM: Need = Need::Packages(&["dlm-controld", "gcc"]);
     system_tests![
         [DLM] a_crashed_node_is_fenced_and_the_lockspace_recovers,
+        [DLM] a_node_that_returns_quickly_gets_new_connections_and_is_not_fenced,
+        [DLM] a_node_joins_while_the_others_recover_from_a_crash,
+        [DLM] a_node_joins_while_the_others_wait_for_a_silent_one,
         [DLM] a_minority_stops_and_is_killed_when_it_returns,
+        [DLM] a_pause_within_token_and_consensus_changes_nothing,
+        [DLM] after_a_long_pause_only_the_paused_node_is_killed,
         [DLM] commands_that_would_break_the_dlm_are_refused,
         [DLM] rrp_mode_selects_the_protocol_of_the_dlm,
     ]
@@ -45,11 +50,13 @@ impl Nodes {
         let mut cluster = Cluster::new(Spec { hosts: true, token_ms: None, ..spec });
         // Commands distribute one file, so all nodes get the same. Each has a private /var/lib/corosync.
         let state = cluster.node(1).directory().join("state").display().to_string();
+        let system =
+            if cluster.spec().flavour == Flavour::Debian { "system {\nsched_rr: no" } else { "system {" };
         let text = fs::read_to_string(cluster.node(1).config())
             .expect("read a configuration")
             .replace(&state, "/var/lib/corosync")
             .replace("totem {", &format!("totem {{\n{totem}\ntoken_coefficient: 0"))
-            .replace("system {", "system {\nsched_rr: no");
+            .replace("system {", system);
         for node in 1..=cluster.spec().nodes {
             cluster.node(node).edit_config(|_| text.clone());
         }
@@ -69,6 +76,14 @@ impl Nodes {
         let before = self.dlm.log(1).len();
         self.cluster.node_mut(node).kill();
         self.wait_lost(node, before);
+        self.cluster.host(node).kill_all();
+    }
+
+    /// The node falls silent.
+    fn power_off(&mut self, node: NodeNumber) {
+        let others: Vec<_> = (1..=self.cluster.spec().nodes).filter(|other| *other != node).collect();
+        self.cluster.network().cut(&[node], &others);
+        self.cluster.node_mut(node).kill();
         self.cluster.host(node).kill_all();
     }
 
@@ -115,13 +130,52 @@ fn mount(cluster: &Cluster, dlm: &mut Dlm, node: NodeNumber, members: &[NodeNumb
 fn a_crashed_node_is_fenced_and_the_lockspace_recovers() {
     let mut nodes = Nodes::start(Spec::default(), SHORT, Dlm::new(0), &ALL);
     nodes.crash(3);
+    nodes.dlm.confirm_fencing(SPACE, &[1, 2]);
     nodes.dlm.wait_running(SPACE, &[1, 2]);
     assert_eq!((nodes.dlm.fenced(), nodes.dlm.closed(1), nodes.dlm.closed(2)), (vec![3], vec![3], vec![3]));
+}
+
+/// With an old connection, the kernel would discard the messages of the new incarnation, and its mount would hang.
+fn a_node_that_returns_quickly_gets_new_connections_and_is_not_fenced() {
+    let mut nodes = Nodes::start(Spec::default(), LONG, Dlm::new(600), &ALL);
+    let mut closed = Vec::new();
+    for fail in [Nodes::crash, Nodes::power_off] {
+        fail(&mut nodes, 3);
+        nodes.cluster.host(3).clear();
+        nodes.cluster.network().heal();
+        nodes.cluster.start_node(3);
+        mount(&nodes.cluster, &mut nodes.dlm, 3, &ALL);
+        nodes.dlm.wait_running(SPACE, &ALL);
+        closed.push(3);
+        assert_eq!([nodes.dlm.closed(1), nodes.dlm.closed(2)], [closed.as_slice(); 2]);
+    }
+    assert!(nodes.dlm.fenced().is_empty(), "{:?}", nodes.dlm.fenced());
+}
+
+fn a_node_joins_while_the_others_recover_from_a_crash() {
+    node_5_joins_after(Nodes::crash);
+}
+
+fn a_node_joins_while_the_others_wait_for_a_silent_one() {
+    node_5_joins_after(Nodes::power_off);
+}
+
+/// `dlm_controld` ignores a node that was in the lockspace before the quorum service named it, and then waits for it forever.
+fn node_5_joins_after(fail: fn(&mut Nodes, NodeNumber)) {
+    let mut nodes = Nodes::start(Spec { nodes: 5, ..Spec::default() }, SHORT, Dlm::new(0), &[1, 2, 3, 4]);
+    fail(&mut nodes, 4);
+    nodes.cluster.start_node(5);
+    mount(&nodes.cluster, &mut nodes.dlm, 5, &[1, 2, 3, 5]);
+    nodes.dlm.wait("node 5 in the lockspace", || nodes.dlm.log(1).contains("joined nodeid 5"));
+    nodes.dlm.confirm_fencing(SPACE, &[1, 2, 3]);
+    nodes.dlm.wait_running(SPACE, &[1, 2, 3, 5]);
+    assert_eq!(nodes.dlm.fenced(), [4]);
 }
 
 fn a_minority_stops_and_is_killed_when_it_returns() {
     let mut nodes = Nodes::three(SHORT);
     nodes.cluster.network().cut(&[1], &[2, 3]);
+    nodes.dlm.confirm_fencing(SPACE, &[2, 3]);
     nodes.dlm.wait_running(SPACE, &[2, 3]);
     nodes
         .dlm
@@ -130,6 +184,41 @@ fn a_minority_stops_and_is_killed_when_it_returns() {
     nodes.cluster.node_mut(1).wait_end();
     nodes.assert_alive(&[2, 3]);
     assert_eq!(nodes.dlm.fenced(), [1]);
+}
+
+fn a_pause_within_token_and_consensus_changes_nothing() {
+    let mut nodes = Nodes::three("token: 2000\nconsensus: 30000");
+    nodes.cluster.node_mut(3).pause();
+    thread::sleep(Duration::from_secs(4));
+    nodes.cluster.node_mut(3).resume();
+    nodes.assert_alive(&ALL);
+    assert_eq!((nodes.dlm.fenced(), nodes.dlm.closed(1), nodes.dlm.closed(3)), (vec![], vec![], vec![]));
+}
+
+/// After a merge, `dlm_controld` kills the other side if it has had quorum since before it lost that side.
+fn after_a_long_pause_only_the_paused_node_is_killed() {
+    // It compares the two times in whole seconds, so it can err if a second begins between its callbacks.
+    assert_in_some_trial(|| {
+        let mut nodes = Nodes::three(SHORT);
+        let before = nodes.dlm.log(3).len();
+        nodes.cluster.node_mut(3).pause();
+        nodes.wait_lost(3, 0);
+        nodes.cluster.node_mut(3).resume();
+        nodes.dlm.wait("a kill", || ALL.iter().any(|&node| !nodes.cluster.node_mut(node).runs()));
+        let log = nodes.dlm.log(3).split_off(before);
+        let first = log.lines().find(|line| line.contains("cluster quorum "));
+        assert!(first.is_none_or(|line| line.contains("cluster quorum 0")), "node 3 kept quorum: {log}");
+        if log.contains("tell corosync to remove") {
+            return Err(format!("the paused node kills others: {log}"));
+        }
+        nodes.cluster.node_mut(3).wait_end();
+        let has_lost_it_twice = |node| nodes.dlm.log(node).matches("remove nodeid 3 reason").count() == 2;
+        nodes.dlm.wait("the second loss of node 3", || has_lost_it_twice(1) && has_lost_it_twice(2));
+        nodes.dlm.confirm_fencing(SPACE, &[1, 2]);
+        nodes.assert_alive(&[1, 2]);
+        assert_eq!(nodes.dlm.fenced(), [3]);
+        Ok(())
+    });
 }
 
 fn commands_that_would_break_the_dlm_are_refused() {
