@@ -155,7 +155,6 @@ impl Entries {
             ("hold", milliseconds(ring.token_hold)),
             ("join", milliseconds(ring.join)),
             ("consensus", milliseconds(ring.consensus)),
-            ("peer_timeout", milliseconds(config.executive.links.peer_timeout)),
             ("merge", milliseconds(ring.merge)),
             ("window_size", ring.window_size),
             ("max_messages", ring.max_messages),

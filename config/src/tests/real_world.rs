@@ -245,7 +245,7 @@ const FILES: &[(&str, &str, Outcome)] = &[
          2500; seqno_unchanged_const: 2000; window_size: 50; max_messages: 17 }; @3; quorum { provider: \
          corosync_votequorum; expected_votes: 3; auto_tie_breaker: 1; last_man_standing: 1 }",
         Starts(&[
-            "consensus is raised to 6150 ms",
+            "consensus is raised to 6780 ms",
             "unknown key `fail_to_recv_const`",
             "last_man_standing: quorum depends",
         ]),
