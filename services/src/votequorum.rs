@@ -367,6 +367,10 @@ impl Votequorum {
         {
             let notification = self.lease.revoke();
             self.notify(notification, out);
+            let has_stayed = |node| completion.survivors.iter().any(|member| member.node.get() == node);
+            if self.configuration.members.iter().any(|node| members.contains(node) && !has_stayed(*node)) {
+                self.lease.begin_gap(now);
+            }
         }
         // A quorum device needs the members before it votes.
         if self.node.settings().device.is_some() {

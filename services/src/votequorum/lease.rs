@@ -58,8 +58,14 @@ pub(crate) struct QuorumLease {
     last_visit: Option<Instant>,
     /// The installed ring has or had quorum, so answers of its members renew the lease, also after its end.
     is_backed: bool,
+    /// Quorum is not announced before this time.
+    gap_until: Option<Instant>,
     length: Duration,
 }
+
+/// How long a node stays without quorum after a merge that its clients have not seen coming. dlm_controld kills the other side
+/// unless it has handled the change of its groups before quorum returns, and it reads the quorum service first.
+const MERGE_GAP: Duration = Duration::from_millis(200);
 
 /// The length of a lease, with a margin for clock drift.
 pub(crate) fn with_margin(lease: Duration) -> Duration {
@@ -108,6 +114,7 @@ impl QuorumLease {
             up: false,
             last_visit: None,
             is_backed: false,
+            gap_until: None,
             length,
         }
     }
@@ -137,6 +144,7 @@ impl QuorumLease {
         ring: RingWatch,
         confirmed: Option<Instant>,
     ) -> Option<Notification> {
+        self.gap_until.take_if(|until| *until <= now);
         if ring.operational {
             self.up = true;
             return self.renew(
@@ -160,7 +168,7 @@ impl QuorumLease {
             let stands = expires.is_none_or(|at| now < at);
             if self.announced {
                 self.expires = expires;
-            } else if stands && self.decision == LeaseDecision::Quorate {
+            } else if stands && self.decision == LeaseDecision::Quorate && self.gap_until.is_none() {
                 (self.announced, self.expires) = (true, expires);
                 return Some(Notification { quorate: true });
             }
@@ -218,6 +226,7 @@ impl QuorumLease {
 
     /// Handles the timers that have expired.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Option<Notification> {
+        self.gap_until.take_if(|until| *until <= now);
         self.expires.filter(|at| *at <= now).and_then(|_| self.revoke())
     }
 
@@ -227,15 +236,20 @@ impl QuorumLease {
         std::mem::take(&mut self.announced).then_some(Notification { quorate: false })
     }
 
+    /// The next view names nodes as having left and joined, and they may have continued without this one.
+    pub(crate) fn begin_gap(&mut self, now: Instant) {
+        self.gap_until = Some(now + MERGE_GAP);
+    }
+
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.expires
+        self.expires.into_iter().chain(self.gap_until).min()
     }
 
     fn tell(&mut self, quorate: bool) -> Notification {
         self.decision = if quorate { LeaseDecision::Quorate } else { LeaseDecision::Inquorate };
-        self.announced = quorate;
+        self.announced = quorate && self.gap_until.is_none();
         self.expires = None;
-        Notification { quorate }
+        Notification { quorate: self.announced }
     }
 
     /// Whether there is quorum in a new view that is not announced yet.
@@ -341,7 +355,7 @@ mod tests {
         assert_eq!(
             lease.remaining(at(300), lease.length(), None),
             Duration::from_micros(1_931_250),
-            "two token timeouts and a 64th, from the last visit on"
+            "a lease and a 64th, from the last visit on"
         );
         lease.begin();
         assert_eq!(lease.watch(at(400), up(400, 400), None), None);

@@ -163,7 +163,11 @@ fn a_node_whose_clock_missed_its_pause_hears_of_the_gap_before_the_merged_view()
     let mut world = cluster(seed!(), timing);
     world.stall_node(2, timing.peer_timeout * 2);
     failover(&mut world);
-    world.run_for(timing.peer_timeout * 2);
+    world.run_until_that("c is a member again", timing.peer_timeout * 2, |world| {
+        world.members_at("a").len() == 3
+    });
+    world.run_for(FORMING);
+    assert!(world.members_at("c").len() == 3 && !world.is_quorate("c"), "clients handle the view first");
     world.run_until_quorate(&ALL, Duration::from_secs(5));
     assert_eq!((losses(&world, &REST), losses(&world, &["c"])), (0, 1));
     world.finish();

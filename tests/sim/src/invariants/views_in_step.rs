@@ -20,6 +20,8 @@ pub const PROPERTY: &str = "views in step";
 pub struct Views {
     /// By the node list of the quorum service, with the incarnations of the members if they are known.
     listed: Option<(RingId, Arc<[u32]>, Vec<Member>)>,
+    /// The nodes that have joined by that list.
+    joined: Vec<u32>,
     /// By the quorum callback.
     quorum: Option<(RingId, bool)>,
     votequorum: Option<RingId>,
@@ -33,10 +35,11 @@ pub struct Merges(BTreeMap<(u64, u32), Vec<(u32, u32)>>);
 impl Merges {
     /// Checks rule 4 for an event on `node`, before [`Views::check`] gets it.
     pub fn check(&mut self, node: u32, views: &Views, event: &Event) -> Result<(), String> {
-        let Event::Quorum(quorum::Event::NodeListNotification { ring, joined, .. }) = event else {
+        let Event::Quorum(quorum::Event::QuorumNotification { quorate: true, ring, .. }) = event else {
             return Ok(());
         };
-        if views.quorum.is_some_and(|(_, quorate)| quorate) {
+        if views.quorum.is_some_and(|(former, quorate)| quorate && former != *ring) {
+            let joined = &views.joined;
             let pairs = self.0.entry((ring.seq, ring.nodeid)).or_default();
             if let Some(other) = joined.iter().find(|other| pairs.contains(&(**other, node))) {
                 return Err(format!(
@@ -54,6 +57,7 @@ impl Views {
     pub fn check(&mut self, event: &Event, installed: Option<(RingId, &[Member])>) -> Result<(), String> {
         match event {
             Event::Quorum(quorum::Event::NodeListNotification { ring, members, joined, left }) => {
+                self.joined = joined.to_vec();
                 let incarnations =
                     installed.filter(|(id, _)| id == ring).map_or(&[][..], |(_, members)| members);
                 let before = self.listed.replace((*ring, Arc::clone(members), incarnations.to_vec()));
