@@ -66,7 +66,9 @@ impl Loss {
             };
             return Some(("paused", text));
         }
-        let next = own().find(|row| row.time > self.start)?;
+        // A node that restarts within the peer timeout is lost only by that.
+        let is_restart = |row: &Row| row.kind == "started" && self.is_near(row.time);
+        let next = own().find(|row| row.time > self.start || is_restart(row))?;
         match (next.kind.as_str(), next.cause()) {
             ("started", "crash") => {
                 let text = format!("corosync on {node} crashed or was killed.");

@@ -48,6 +48,14 @@ fn a_node_of_which_nothing_is_known_is_silent() {
 }
 
 #[test]
+fn a_node_that_restarts_before_it_is_missed_says_why() {
+    let mut rows = lost_by_two("restarted");
+    rows.push(row(3, 9_900, "started", &[], "crash"));
+    rows.extend(back(10_500));
+    assert_eq!(told(rows), one(3, "crash"));
+}
+
+#[test]
 fn a_node_that_ran_meanwhile_was_cut_off_and_the_others_are_not_accused() {
     let mut rows = lost_by_two("silent");
     rows.extend([
