@@ -37,10 +37,10 @@ use tracing::warn;
 
 use crate::{cli::Exit, sys};
 
-/// The process name. `killall corosync` does not match it, and `ps` shows what it is for.
-const NAME: &str = "corosync-notice";
+/// The process name. `pkill corosync` does not match it, and `ps` shows what it is for.
+const NAME: &str = "crash-notifier";
 
-/// The delay before each copy of a notice. A lost notice delays the other nodes by 0.2 s.
+/// The delay before each copy of a notice. If all are lost, the other nodes wait for the peer timeout.
 const COPIES: [Duration; 3] = [Duration::ZERO, Duration::from_millis(2), Duration::from_millis(8)];
 
 /// The longest message to the crash notifier, in bytes: 127 peers with eight IPv6 addresses each.
@@ -172,7 +172,7 @@ pub(crate) fn is_wanted() -> bool {
 pub(crate) fn run() -> Exit {
     // The service manager sends its signals to all processes of the daemon.
     sys::ignore_signals();
-    let _ = set_name(c"corosync-notice");
+    let _ = set_name(c"crash-notifier");
     if let Some((to, datagram)) = parse(&last_message(stdin())) {
         deliver(&to, datagram);
     }

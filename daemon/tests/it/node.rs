@@ -134,7 +134,7 @@ impl Daemon {
 
     /// The process that would tell the other nodes of a crash of this daemon.
     pub(crate) fn crash_notifier(&self) -> Option<Pid> {
-        let line = format!("corosync-notice\0{}\0", self.child.id());
+        let line = format!("crash-notifier\0{}\0", self.child.id());
         let mut processes = fs::read_dir("/proc").expect("there are processes").flatten();
         processes.find_map(|process| {
             let number = process.file_name().to_str()?.parse().ok()?;
