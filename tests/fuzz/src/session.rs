@@ -115,6 +115,10 @@ impl Node {
                 let later = matches!(
                     request,
                     Request::Votequorum(_)
+                        | Request::Cpg(cpg::Request::PartialMulticast {
+                            kind: Some(cpg::Fragment::Last),
+                            ..
+                        })
                         | Request::Evs(
                             evs::Request::MulticastJoined { .. } | evs::Request::MulticastGroups { .. }
                         )
