@@ -130,6 +130,8 @@ check() {
     esac
     if [ -n "$(ls /sys/kernel/dlm 2>/dev/null)" ]; then
         echo "fault dlm has active lockspaces, which end with corosync; stop their users: $(ls -x /sys/kernel/dlm)"
+    elif pidof dlm_controld >/dev/null; then
+        echo "fault dlm_controld is running, and would fence the nodes that stop first; run systemctl stop dlm, or stop its resource"
     fi
     for directory in /var/lib /usr; do
         free=$(df --output=avail --block-size=1M "$directory" | tail -n 1)
