@@ -1,5 +1,5 @@
 //! Debian's `dlm_controld`, with a stand-in for the kernel. Except for the refusals, the tests also run on Debian's corosync,
-//! with `DEBIAN_COROSYNC=1` in the environment.
+//! with `DEBIAN_COROSYNC=1` in the environment. `tests/guests` has the real kernel.
 
 use std::{fs, thread, time::Duration};
 
