@@ -16,6 +16,7 @@ pub mod compare;
 pub mod containers;
 pub mod degraded_node;
 mod dialogue;
+pub mod differential;
 pub mod dlm;
 mod evs;
 mod files;

@@ -17,7 +17,7 @@ use std::{
 
 use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space, unshare_unsafe};
 
-use crate::{NodeNumber, relay::Relay, sandbox::run};
+use crate::{NodeNumber, PORT, relay::Relay, sandbox::run};
 
 /// A network namespace. It ends with this value and its last process.
 #[derive(Debug)]
@@ -222,6 +222,19 @@ impl Network {
     pub fn set_interface(&self, link: LinkNumber, number: NodeNumber, up: bool) {
         let state = if up { "up" } else { "down" };
         self.node(number).enter(|| ip(&format!("link set eth{link} {state}\n")));
+    }
+
+    /// Makes a node's own firewall reject the cluster's packets in both directions, or ends that. [`heal`](Self::heal)
+    /// does not end it.
+    pub fn set_rejecting(&self, number: NodeNumber, is_rejecting: bool) {
+        let mut rules = String::from("table inet firewall {}\nflush table inet firewall\n");
+        for hook in ["input", "output"].into_iter().filter(|_| is_rejecting) {
+            rules.push_str(&format!(
+                "add chain inet firewall {hook} {{ type filter hook {hook} priority 0; }}\n\
+                 add rule inet firewall {hook} udp dport {PORT} reject\n"
+            ));
+        }
+        self.node(number).enter(|| feed(Command::new("nft").args(["-f", "-"]), &rules));
     }
 
     /// Delays each frame from and to a node on link 0 from now on. Only one node can be delayed at a time; further calls change

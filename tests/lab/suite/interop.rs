@@ -4,6 +4,7 @@ use lab::sandbox::Test;
 
 mod crmsh;
 mod debian;
+mod differential;
 mod dlm;
 mod guide;
 mod pacemaker;
@@ -19,6 +20,7 @@ pub(crate) fn tests() -> Vec<Test> {
     [
         crmsh::tests(),
         debian::tests(),
+        differential::tests(),
         dlm::tests(),
         guide::tests(),
         pacemaker::tests(),

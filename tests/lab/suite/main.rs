@@ -49,5 +49,10 @@ const SMOKE: &[&str] = &[
     "system::upgrade::one_command",
 ];
 
-const EXCLUSIVE: &[&str] =
-    &["system::control::", "system::order::", "system::hostile::packets_without", "system::hostile::forged"];
+const EXCLUSIVE: &[&str] = &[
+    "interop::differential::",
+    "system::control::",
+    "system::order::",
+    "system::hostile::packets_without",
+    "system::hostile::forged",
+];

@@ -1,0 +1,154 @@
+//! Runs the same configuration and the same fault on Debian's corosync and on our daemon, side by side, and compares
+//! what their clients are told. Nothing is read from logs.
+//!
+//! corosync's reaction depends on the phase of its timers, and a busy machine disturbs both daemons. So a case in which
+//! corosync does better is repeated on new clusters, and only what our daemon does again in every trial counts.
+
+mod case;
+mod record;
+mod testbed;
+
+use std::{collections::BTreeSet, fmt, fs, sync::Mutex, thread, time::Duration};
+
+pub use self::{
+    case::{Case, Configuration, Disruption, Fault},
+    record::Symptom,
+};
+use self::{record::Record, testbed::Testbed};
+use crate::{ATTEMPTS, Flavour, sandbox};
+
+/// The results of one case.
+#[derive(Debug)]
+pub struct Comparison {
+    /// The case.
+    pub case: Case,
+    /// In what our daemon was worse than corosync in the first trial, and no better in the others.
+    pub worse: BTreeSet<Symptom>,
+    /// In what it was worse in some trials only.
+    pub sporadic: BTreeSet<Symptom>,
+    /// The number of trials.
+    pub trials: usize,
+    last: Trial,
+}
+
+/// Runs the cases, `parallel` at a time. Returns the results in the order of the cases.
+///
+/// `slack` is added to every limit of a time. A case is not repeated for a symptom that `is_accepted`.
+///
+/// # Panics
+/// If a cluster does not form.
+#[must_use]
+pub fn run(
+    cases: &[Case],
+    parallel: usize,
+    slack: Duration,
+    is_accepted: impl Fn(&Case, Symptom) -> bool + Sync,
+) -> Vec<Comparison> {
+    // The longest cases are taken first, so that none of them runs alone at the end.
+    let mut waiting: Vec<_> = cases.iter().copied().enumerate().collect();
+    waiting.sort_by_key(|(_, case)| case.estimated_time());
+    let (waiting, done) = (Mutex::new(waiting), Mutex::new(Vec::new()));
+    let next = || waiting.lock().expect("no thread panics with this lock").pop();
+    thread::scope(|scope| {
+        for _ in 0..parallel {
+            scope.spawn(|| {
+                while let Some((index, case)) = next() {
+                    let comparison = Comparison::new(case, slack, |symptom| is_accepted(&case, symptom));
+                    done.lock().expect("no thread panics with this lock").push((index, comparison));
+                }
+            });
+        }
+    });
+    let mut done = done.into_inner().expect("no thread panics with this lock");
+    done.sort_by_key(|(index, _)| *index);
+    done.into_iter().map(|(_, comparison)| comparison).collect()
+}
+
+impl Comparison {
+    fn new(case: Case, slack: Duration, is_accepted: impl Fn(Symptom) -> bool) -> Self {
+        let mut last = Trial::run(case, slack, 1);
+        let (mut worse, mut seen, mut trials) = (last.worse.clone(), last.worse.clone(), 1);
+        while trials < ATTEMPTS && !worse.iter().all(|&symptom| is_accepted(symptom)) {
+            trials += 1;
+            last = Trial::run(case, slack, trials);
+            // That corosync can do without a symptom is known from the first trial, even if it has it in this one.
+            worse = &worse & &(&last.worse | &last.ours.symptoms(slack));
+            seen = &seen | &last.worse;
+        }
+        Self { case, sporadic: &seen - &worse, worse, trials, last }
+    }
+
+    /// The times from the fault until all other nodes had a quorate view without the victim, in the last trial: ours,
+    /// and corosync's.
+    #[must_use]
+    pub fn failover(&self) -> Option<(Duration, Duration)> {
+        self.last.ours.failover().zip(self.last.theirs.failover())
+    }
+
+    /// All callbacks of the last trial.
+    #[must_use]
+    pub fn callbacks(&self) -> String {
+        self.last.to_string()
+    }
+}
+
+/// One row of a Markdown table: the case, corosync, our daemon, and what is worse.
+impl fmt::Display for Comparison {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let worse = self.worse.iter().map(|symptom| format!("{symptom:?}"));
+        let sporadic = self.sporadic.iter().map(|symptom| format!("({symptom:?})"));
+        let symptoms = worse.chain(sporadic).collect::<Vec<_>>().join(" ");
+        let Trial { ours, theirs, .. } = &self.last;
+        write!(f, "| {} | {} | {} | {symptoms} |", self.case, theirs.summary(), ours.summary())
+    }
+}
+
+/// One case on one cluster of each daemon.
+#[derive(Debug)]
+struct Trial {
+    ours: Record,
+    theirs: Record,
+    worse: BTreeSet<Symptom>,
+}
+
+impl Trial {
+    fn run(case: Case, slack: Duration, number: usize) -> Self {
+        // Starting daemons need the CPUs. So one trial starts at a time, and none while a short failover is measured.
+        static CPUS: Mutex<()> = Mutex::new(());
+        let [mut ours, mut theirs] = {
+            let _cpus = CPUS.lock();
+            let mut both = [Flavour::under_test(), Flavour::Debian].map(|it| Testbed::start(it, case));
+            both.iter_mut().for_each(Testbed::wait_started);
+            both
+        };
+        ours.wait_formed();
+        theirs.wait_formed();
+        // The fault hits a random phase of the token's rotation and of the heartbeats.
+        thread::sleep(case.configuration.token().mul_f64(fastrand::f64() / 4.0));
+        let (our_record, their_record) = thread::scope(|scope| {
+            let cpus = (case.fault.is_permanent() && case.speedup_min() > 1).then(|| CPUS.lock());
+            let theirs = scope.spawn(|| theirs.inject());
+            let ours = ours.inject();
+            drop(cpus);
+            (ours, theirs.join().expect("the fault is injected"))
+        });
+        let worse = our_record.worse_than(&their_record, slack);
+        let trial = Self { ours: our_record, theirs: their_record, worse };
+        keep(case, number, &format!("worse: {:?}\n{trial}\n{}", trial.worse, ours.logs()));
+        trial
+    }
+}
+
+impl fmt::Display for Trial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "-- {}\n{}-- {}\n{}", Flavour::Debian, self.theirs, Flavour::Ours, self.ours)
+    }
+}
+
+/// Saves a text about a trial beside the logs of failed tests.
+fn keep(case: Case, trial: usize, text: &str) {
+    let place = sandbox::target_dir().join("system-logs/differential");
+    let name = case.to_string().replace(", ", "_").replace(' ', "-");
+    drop(fs::create_dir_all(&place));
+    drop(fs::write(place.join(format!("{name}.{trial}.log")), text));
+}
