@@ -1,6 +1,7 @@
 //! `bench kill`, `cut`, `quiet`, `announced` and `faulty`: how quickly a cluster removes a failed node and merges after a
 //! partition, whether packet loss and pauses cause needless membership changes, and how one faulty node affects the others.
-//! All daemons have default settings.
+//! All daemons have default settings. Ours has a `corosync.toml`, and so fast failure detection, except in `faulty`, where both
+//! have the same `corosync.conf`.
 
 use std::{path::Path, time::Duration};
 

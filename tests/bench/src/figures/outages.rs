@@ -29,15 +29,60 @@ enum Outage {
 const OUTAGES: [(Outage, &str); 2] =
     [(Outage::Killed, "`kill -9` of the daemon"), (Outage::Dead, "a dead machine (silent cut)")];
 
+/// A daemon and its configuration file.
+struct Contender {
+    name: &'static str,
+    spec: Spec,
+    /// Additional lines of the `totem` section of `corosync.conf`.
+    totem: &'static str,
+}
+
+impl Contender {
+    /// With default timeouts.
+    fn new(name: &'static str, flavour: Flavour, hosts: bool) -> Self {
+        Self { name, spec: Spec { flavour, hosts, token_ms: None, ..Spec::default() }, totem: "" }
+    }
+
+    fn start(&self) -> Cluster {
+        let mut cluster = Cluster::new(self.spec.clone());
+        // Several corosync daemons with real-time priority can starve a small host during a fault.
+        let system = if self.spec.flavour == Flavour::Debian { "  sched_rr: no\n" } else { "" };
+        for node in NODES {
+            cluster.node(node).edit_config(|text| {
+                text.replace("system {\n", &format!("system {{\n{system}"))
+                    .replace("totem {\n", &format!("totem {{\n{}", self.totem))
+            });
+            cluster.start_node(node);
+        }
+        for node in NODES {
+            cluster.node_mut(node).wait_ready();
+        }
+        cluster
+    }
+
+    /// The `token` and `consensus` timeouts that a running daemon reports, in milliseconds.
+    fn timeouts(&self) -> [u32; 2] {
+        let cluster = self.start();
+        ["token", "consensus"].map(|name| {
+            let key = format!("runtime.config.totem.{name}");
+            let output = cluster.run_on(1, "/usr/sbin/corosync-cmapctl", ["-g", &key]);
+            let text = String::from_utf8_lossy(&output.stdout);
+            let value = text.split_whitespace().last().and_then(|value| value.parse().ok());
+            value.unwrap_or_else(|| panic!("{key}: {output:?}"))
+        })
+    }
+}
+
 pub(super) fn membership(trials: usize) -> Section {
-    let [ours, theirs] = defaults();
-    let [our_timeouts, their_timeouts] = [&ours, &theirs].map(timeouts);
-    let tuned = Spec { token_ms: Some(our_timeouts[0]), ..theirs.clone() };
-    let daemons =
-        [("this daemon", ours), ("corosync", theirs), ("corosync with this daemon's timeouts", tuned)];
-    let (mut section, medians) = compare("New membership", &daemons, |spec, outage| {
+    let fast = Contender::new("this daemon, `corosync.toml`", Flavour::Ours, false);
+    let [compatible, theirs] = with_the_same_file();
+    let ([our_token, our_consensus], [their_token, their_consensus]) = (fast.timeouts(), theirs.timeouts());
+    let mut tuned = Contender::new("corosync with the timeouts of `corosync.toml`", Flavour::Debian, true);
+    tuned.spec.token_ms = Some(our_token);
+    let contenders = [fast, compatible, theirs, tuned];
+    let (mut section, medians) = compare("New membership", &contenders, |contender, outage| {
         let prepare = || {
-            let cluster = start(spec);
+            let cluster = contender.start();
             let clients = cluster.clients(&ClientOptions::default());
             thread::sleep(SETTLE);
             (clients, cluster)
@@ -55,68 +100,84 @@ pub(super) fn membership(trials: usize) -> Section {
             Duration::from_nanos(times.max().expect("survivors") - failed_at)
         })
     });
-    let ([our_token, our_consensus], [their_token, their_consensus]) = (our_timeouts, their_timeouts);
     let defaults = format!(
-        "Both daemons had their default timeouts, which differ: `token` {our_token} ms and `consensus` {our_consensus} ms here,\n\
-         {their_token} ms and {their_consensus} ms in corosync."
+        "The default timeouts differ: `token` {our_token} ms and `consensus` {our_consensus} ms in a `corosync.toml`,\n\
+         {their_token} ms and {their_consensus} ms in a `corosync.conf`."
     );
     section.markdown += &format!("\n{defaults}\n");
     section.note = format!(
-        "{defaults} With this daemon's timeouts, corosync had the new membership\n\
+        "{defaults} With the timeouts of `corosync.toml`, corosync had the new membership\n\
          {} after `kill -9` and {} after a dead machine.\n",
-        medians[0][2], medians[1][2],
+        medians[0][3], medians[1][3],
     );
     section
 }
 
 pub(super) fn pacemaker(trials: usize) -> Section {
-    let [ours, theirs] = defaults().map(|spec| Spec { hosts: true, ..spec });
-    let (mut section, _) =
-        compare("Resource failover", &[("this daemon", ours), ("corosync", theirs)], |spec, outage| {
-            let prepare = || {
-                let cluster = start(spec);
-                let pacemaker = Pacemaker::start(&cluster);
-                // Polling `crm_mon` takes CPU time from the starting daemons, and pacemaker waits this long for its election anyway.
-                thread::sleep(Duration::from_secs(5));
-                let victim = View::wait_settled(&cluster, &NODES);
-                thread::sleep(SETTLE);
-                (pacemaker, cluster, victim)
-            };
-            overlap(trials, Duration::from_millis(2_530), prepare, |_, (_, cluster, victim)| {
-                let (failed_at, survivors) = (SystemTime::now(), survivors(*victim));
-                outage.inject(cluster, *victim);
-                let started =
-                    eventually(HANG, || survivors.iter().find_map(|&node| started_at(cluster, node)));
-                started
-                    .expect("the resource moves")
-                    .duration_since(failed_at)
-                    .expect("it moves after the failure")
-            })
-        });
+    // Nodes with private files, which pacemaker needs, always have a `corosync.conf`.
+    let fast = Contender::new("this daemon, `failure_detection: fast`", Flavour::Ours, true);
+    let fast = Contender { totem: "  failure_detection: fast\n", ..fast };
+    let [compatible, theirs] = with_the_same_file();
+    let (mut section, _) = compare("Resource failover", &[fast, compatible, theirs], |contender, outage| {
+        let prepare = || {
+            let cluster = contender.start();
+            let pacemaker = Pacemaker::start(&cluster);
+            // Polling `crm_mon` takes CPU time from the starting daemons, and pacemaker waits this long for its election anyway.
+            thread::sleep(Duration::from_secs(5));
+            let victim = View::wait_settled(&cluster, &NODES);
+            thread::sleep(SETTLE);
+            (pacemaker, cluster, victim)
+        };
+        overlap(trials, Duration::from_millis(2_530), prepare, |_, (_, cluster, victim)| {
+            let (failed_at, survivors) = (SystemTime::now(), survivors(*victim));
+            outage.inject(cluster, *victim);
+            let started = eventually(HANG, || survivors.iter().find_map(|&node| started_at(cluster, node)));
+            started
+                .expect("the resource moves")
+                .duration_since(failed_at)
+                .expect("it moves after the failure")
+        })
+    });
     section.note =
         "Resource failover is that of a Pacemaker `Dummy` resource, and does not include fencing.\n"
             .to_owned();
     section
 }
 
-/// Measures each outage with each daemon. The README gets the first two daemons. Also returns the medians, by outage and daemon.
+/// This daemon and corosync with a `corosync.conf` that has no timeouts.
+fn with_the_same_file() -> [Contender; 2] {
+    [
+        Contender::new("this daemon, the same `corosync.conf`", Flavour::Ours, true),
+        Contender::new("corosync", Flavour::Debian, true),
+    ]
+}
+
+/// Measures each outage with each contender. The README gets the first three: this daemon with fast failure detection, and
+/// those of [`with_the_same_file`]. Also returns the medians, by outage and contender.
 fn compare(
     what: &str,
-    daemons: &[(&str, Spec)],
-    measure: impl Fn(&Spec, Outage) -> Vec<Duration>,
+    contenders: &[Contender],
+    measure: impl Fn(&Contender, Outage) -> Vec<Duration>,
 ) -> (Section, [Vec<String>; 2]) {
     let markdown =
         "| after | daemon | trials | median | min | max |\n|---|---|---:|---:|---:|---:|\n".to_owned();
     let mut section = Section { markdown, ..Section::default() };
     let medians = OUTAGES.map(|(outage, label)| {
         let mut medians = Vec::new();
-        for (name, spec) in daemons {
-            let Summary { count, min_ms, median_ms, max_ms, .. } = Summary::new(&measure(spec, outage));
+        for contender in contenders {
+            let name = contender.name;
+            let Summary { count, min_ms, median_ms, max_ms, .. } = Summary::new(&measure(contender, outage));
             let [median, min, max] = [median_ms, min_ms, max_ms].map(|ms| time(ms * 1e3));
             section.markdown += &format!("| {label} | {name} | {count} | {median} | {min} | {max} |\n");
             medians.push(median);
         }
-        section.rows.push([format!("{what} after {label}"), medians[0].clone(), medians[1].clone()]);
+        for (ours, settings) in medians.iter().zip(["fast failure detection", "the same `corosync.conf`"]) {
+            section.rows.push([
+                format!("{what} after {label}, {settings}"),
+                ours.clone(),
+                medians[2].clone(),
+            ]);
+        }
         medians
     });
     (section, medians)
@@ -164,38 +225,6 @@ impl Outage {
             }
         }
     }
-}
-
-/// This daemon and corosync, with their default timeouts.
-fn defaults() -> [Spec; 2] {
-    [Flavour::Ours, Flavour::Debian].map(|flavour| Spec { flavour, token_ms: None, ..Spec::default() })
-}
-
-fn start(spec: &Spec) -> Cluster {
-    let mut cluster = Cluster::new(spec.clone());
-    for node in NODES {
-        if spec.flavour == Flavour::Debian {
-            // Several corosync daemons with real-time priority can starve a small host during a fault.
-            cluster.node(node).edit_config(|text| text.replace("system {\n", "system {\n  sched_rr: no\n"));
-        }
-        cluster.start_node(node);
-    }
-    for node in NODES {
-        cluster.node_mut(node).wait_ready();
-    }
-    cluster
-}
-
-/// The `token` and `consensus` timeouts that a running daemon reports, in milliseconds.
-fn timeouts(spec: &Spec) -> [u32; 2] {
-    let cluster = start(spec);
-    ["token", "consensus"].map(|name| {
-        let key = format!("runtime.config.totem.{name}");
-        let output = cluster.run_on(1, "/usr/sbin/corosync-cmapctl", ["-g", &key]);
-        let text = String::from_utf8_lossy(&output.stdout);
-        let value = text.split_whitespace().last().and_then(|value| value.parse().ok());
-        value.unwrap_or_else(|| panic!("{key}: {output:?}"))
-    })
 }
 
 fn survivors(victim: NodeNumber) -> Vec<NodeNumber> {
