@@ -197,7 +197,7 @@ fn a_pause_within_token_and_consensus_changes_nothing() {
 
 /// After a merge, `dlm_controld` kills the other side if it has had quorum since before it lost that side.
 fn after_a_long_pause_only_the_paused_node_is_killed() {
-    // It compares the two times in whole seconds, so it can err if a second begins between its callbacks.
+    // On a busy machine, it can fall so far behind that it sees the return of quorum before the loss.
     assert_in_some_trial(|| {
         let mut nodes = Nodes::three(SHORT);
         let before = nodes.dlm.log(3).len();
