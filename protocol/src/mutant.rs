@@ -112,6 +112,8 @@ mutants! {
     /// Rings merge as soon as they detect each other, even while other changes are in progress (the paper, and corosync
     /// to this day: when many partitions detect each other at once, they merge two by two).
     MergeAtOnce,
+    /// The choice of a ring gives no weight to who is a member now.
+    MembersDisplaced,
     /// A node that is lost repeatedly is admitted at once each time.
     FlappingNotDamped,
 

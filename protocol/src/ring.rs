@@ -50,6 +50,7 @@ use self::{
 pub use self::{
     cause::{GatherCause, PeerChange},
     common::Visits,
+    membership::damping::DampedNode,
     output::{Configuration, Delivery, Guarantee, Output},
     settings::{Boot, RingSettings},
     stats::{FrameCounts, RingStats},
@@ -301,6 +302,30 @@ impl Ring {
     /// The member whose pause was announced, and until when the others wait for it at most. It may be this node.
     pub fn awaited(&self) -> Option<(NodeId, Instant)> {
         self.roll_call.awaited()
+    }
+
+    /// The reachable nodes that flap damping keeps out of this node's ring, ascending; or this node, if another ring keeps it
+    /// out. A wait ends when it has ended on all members.
+    pub fn damped(&self, now: Instant) -> Vec<DampedNode> {
+        let Common { me, installed, reach, damping, .. } = &self.common;
+        let is_up = |node| reach.peers().any(|peer| peer.node == node);
+        let concerns_it = |wait: &DampedNode| match installed.has_node(wait.by) {
+            true => !installed.has_node(wait.node) && is_up(wait.node),
+            false => wait.node == me.node && is_up(wait.by),
+        };
+        let all = self.common.damped().chain(damping.announced().filter(concerns_it));
+        let mut waits: Vec<_> = all.filter(|wait| wait.until > now).collect();
+        waits.sort_by_key(|wait| (wait.node, std::cmp::Reverse(wait.until)));
+        waits.dedup_by_key(|wait| wait.node);
+        waits
+    }
+
+    /// Ends flap damping for `node`, and forgets its losses. All members call this at the same position in the total order.
+    pub fn admit(&mut self, now: Instant, node: NodeId) {
+        self.common.now = now;
+        self.common.damping.forgive(node);
+        self.handle(|state, common| state.on_own_row(common, false, node));
+        self.pump();
     }
 
     /// Forms the ring again, because an administrator or a client has requested it.
@@ -590,7 +615,7 @@ impl Ring {
         if !rules::is_leave_believed() {
             return;
         }
-        self.common.damping.on_left(from.node);
+        self.common.damping.on_left(from);
         self.handle(|state, common| state.on_member_over(common, from, GatherCause::Left(from.node)));
     }
 

@@ -13,6 +13,7 @@
 
 mod commit_token;
 mod cursor;
+mod flaps;
 mod join_frame;
 mod merge_detect;
 mod notice;
@@ -26,11 +27,12 @@ use std::fmt;
 pub(crate) use self::cursor::{Reader, Writer};
 pub use self::{
     commit_token::{CommitEntry, CommitReport, CommitToken, Held, Terms},
+    flaps::{FlapRecord, FlapTable, FlapWait},
     join_frame::Join,
     merge_detect::MergeDetect,
     notice::{HoldCancel, Leave, RollCall, TokenAck},
     part::{PART_HEAD_BYTES, Part},
-    reach_table::{Marks, ReachRow, ReachTable, Stake},
+    reach_table::{Marks, QuorateRing, ReachRow, ReachTable, Stake},
     regular::{
         Entries, Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, REGULAR_HEAD_BYTES, Regular, RegularHead,
         WHOLE_HEAD_BYTES,

@@ -11,7 +11,7 @@ use tracing::trace;
 use super::{
     flow::frame_size::Paths,
     membership::{
-        damping::Damping,
+        damping::{DampedNode, Damping},
         reach::Reach,
         ring_seq_storage::{ANSWER_MAX, Storage},
     },
@@ -31,15 +31,15 @@ use crate::{
     random,
     ring_id::{RingId, RingSeq},
     time::Instant,
-    wire::{Entries, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular, RegularHead, Seq, Stake, Token},
+    wire::{
+        CommitToken, Entries, FlapTable, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular, RegularHead,
+        Seq, Stake, Token,
+    },
 };
 
 /// A ring that needs a member with poor links waits this many token timeouts. Then a node that answers two seconds
 /// late, or loses four of five packets, rarely breaks the ring.
 const PATIENCE_POOR: u32 = 4;
-
-/// Where quorum is missing, a node that flaps is damped for at most this many token timeouts.
-const DAMPING_TIMEOUTS: u32 = 3;
 
 /// Frames are cut from chunks of this size, so that not every frame needs an allocation.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -184,16 +184,37 @@ impl Common {
         self.serial
     }
 
-    /// Recomputes the damped peers: peers outside the ring whose links flap, and `declined` peers, which refuse to merge
-    /// with this node. The others must not count on these links either, so this node's own row reports them as unreachable.
-    pub(crate) fn refresh_damping(&mut self, declined: BTreeSet<Member>) {
-        let has_quorum = self.reach.has_quorum(&self.installed.members);
-        self.damping.limit((!has_quorum).then(|| self.settings.token_timeout * DAMPING_TIMEOUTS));
-        let is_damped = |&peer: &Member| {
-            !self.installed.has_member(peer) && self.damping.until(peer, &self.reach) > self.now
+    /// Brings this node's row up to date with the installed ring and the peers that it damps.
+    pub(crate) fn refresh_standing(&mut self) {
+        let waits = |&peer: &Member| {
+            self.damping.until(peer, &self.reach).is_some_and(|until| until > self.now)
+                && !self.installed.has_member(peer)
+                && self.reach.has_own_quorum(&self.installed.members)
         };
-        let damped = self.reach.peers().filter(is_damped).chain(declined).collect();
-        self.reach.set_damped(damped);
+        let damped = self.reach.peers().filter(waits).collect();
+        self.reach.set_standing(self.installed.ring.seq, damped);
+    }
+
+    /// The peers that this node's row names as damped.
+    pub(crate) fn damped(&self) -> impl Iterator<Item = DampedNode> {
+        self.reach.damped_by(self.me).iter().filter_map(|&peer| {
+            let until = self.damping.until(peer, &self.reach)?;
+            Some(DampedNode { node: peer.node, by: self.me.node, until })
+        })
+    }
+
+    /// Writes the new ring's flap table into the commit token, if this node comes from the latest ring with quorum. A ring
+    /// without quorum gets an empty table: there, a node that flaps is better than none.
+    pub(crate) fn hand_over_flaps(&self, token: &mut CommitToken) {
+        let (source, old, new) =
+            (self.installed.ring.seq, &self.installed.members, Vec::from_iter(token.members()));
+        let has_quorum = |members| self.reach.has_own_quorum(members);
+        if self.formed && source > token.flaps.source && has_quorum(old) && has_quorum(&new) {
+            let is_missed = |tried: &Member| self.reach.up_since(*tried).is_none() && !new.contains(tried);
+            let missed = self.tried.iter().copied().filter(is_missed);
+            let records = self.damping.next_records(self.now, (old, &new), missed, &self.reach);
+            token.flaps = FlapTable { source, records };
+        }
     }
 
     /// Frames of up to this size reach a peer. `None`: it is down.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Guarantee, Ring, RingSettings, State, order::sort_queue::SortQueue};
+use super::{Guarantee, Ring, RingSettings, State, common::Common, order::sort_queue::SortQueue};
 use crate::{
     identity::{Member, NodeId},
     ring_id::{RingId, RingSeq},
@@ -87,10 +87,10 @@ pub fn forget_stable(ring: &mut Ring) {
     ring.common.installed.stable = Seq(0);
 }
 
-/// Records that `peer` joined this node's ring and was lost again at once.
+/// Records on this node alone that a merge with `peer` has failed because the peer was lost.
 pub fn record_flap(ring: &mut Ring, now: Instant, peer: Member) {
-    let me = ring.common.me;
-    let both = [me.min(peer), me.max(peer)];
-    ring.common.damping.on_installed(now, &[me], &both);
-    ring.common.damping.on_installed(now, &both, &[me]);
+    let Common { damping, installed, reach, .. } = &mut ring.common;
+    let members = &installed.members[..];
+    let records = damping.next_records(now, (members, members), [peer].into_iter(), reach);
+    damping.adopt(now, &records, false);
 }

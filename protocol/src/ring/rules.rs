@@ -249,6 +249,13 @@ pub(super) fn waits_before_merge() -> bool {
     !mutant!(MergeAtOnce)
 }
 
+/// A ring with quorum keeps its members: no node outside takes the place of one, unless quorum needs that.
+///
+/// Deviation 17. Broken by: MembersDisplaced.
+pub(super) fn incumbents(members: u128) -> u128 {
+    if mutant!(MembersDisplaced) { 0 } else { members }
+}
+
 /// A node that is lost repeatedly waits longer each time before a ring admits it.
 ///
 /// Deviation 19; as route-flap damping in RFC 2439. Broken by: FlappingNotDamped.

@@ -77,6 +77,7 @@ impl State {
         if from.node == common.me.node || !common.reach.is_news(from, notice.serial) {
             return Step::Stay;
         }
+        common.damping.on_announced(common.now, from.node, &notice.waits);
         if !common.formed {
             // The stored sequence may be out of date, and this node's first ring may have no other member. There may be
             // a node that this one receives from, and that does not receive from this one yet. That node must never see

@@ -80,7 +80,8 @@ fn a_node_that_completes_a_recovery_takes_over_the_obligations_of_the_others() {
     let ring = RingId { seq: RingSeq(8), rep: member(1).node, nonce: 0 };
     let entries = vec![entry(1, &[]), entry(2, &[2, 3])];
     let retransmitter = TokenRetransmitter::new(ring, &[member(1), member(2)], member(1));
-    let mut recovery = Recovery::new(&mut common, retransmitter, CommitToken { ring, hop: 3, entries });
+    let token = CommitToken { ring, hop: 3, entries, flaps: crate::wire::FlapTable::default() };
+    let mut recovery = Recovery::new(&mut common, retransmitter, token);
     let _ = recovery.visit(&mut common, Token { token_seq: 5, ..Token::first(ring) });
     let obligations = common.installed.report(terms).obligations;
     assert_eq!(obligations.iter().map(|node| node.get()).collect::<Vec<_>>(), [1, 2, 3]);

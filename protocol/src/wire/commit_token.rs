@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{FrameError, FrameKind, MEMBERS_MAX, Reader, Seq, Writer, put_head};
+use super::{FlapTable, FrameError, FrameKind, MEMBERS_MAX, Reader, Seq, Writer, put_head};
 use crate::{
     identity::{Member, NodeId},
     ring_id::RingId,
@@ -24,6 +24,7 @@ const MORE_BYTES_MAX: usize = 1024;
 /// | 16..20 | hop   | grows by one at every hop; identifies resent tokens     |
 /// | 20..22 | count | of the members, at most [`MEMBERS_MAX`]                 |
 /// | ..     | entries | 12 for the member, 2 = bytes of its report, or 0 if it has not reported yet, then the report |
+/// | ..     | flaps | [`FlapTable`]                                           |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct CommitToken {
     /// The new ring.
@@ -32,6 +33,8 @@ pub struct CommitToken {
     pub hop: u32,
     /// One entry for each member, ascending.
     pub entries: Vec<CommitEntry>,
+    /// The new ring's table for flap damping. It is final after the first rotation.
+    pub flaps: FlapTable,
 }
 
 /// A member of the new ring, with its report.
@@ -179,6 +182,7 @@ impl CommitToken {
                 out[start..start + 2].copy_from_slice(&bytes.to_be_bytes());
             }
         }
+        self.flaps.encode(out);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
@@ -205,7 +209,7 @@ impl CommitToken {
                 what: "the lowest member is not the representative",
             });
         }
-        Ok(Self { ring, hop, entries })
+        Ok(Self { ring, hop, entries, flaps: FlapTable::decode(&mut from)? })
     }
 }
 

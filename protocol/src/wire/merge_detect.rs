@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{FrameError, FrameKind, Marks, ReachTable, Reader, Writer, put_head};
+use super::{FlapWait, FrameError, FrameKind, Marks, ReachTable, Reader, Writer, put_head};
 use crate::ring_id::RingId;
 
 /// A member sends this frame if it reaches a node outside its ring. The frame contains the ring's members, and the
@@ -16,6 +16,7 @@ use crate::ring_id::RingId;
 /// | 20..   | reach    | [`ReachTable`]                                      |
 /// | ..     | members  | of the sender's ring, one bit for each              |
 /// | ..     | chosen   | one bit for each                                    |
+/// | ..     | waits    | 2 = their count, then each [`FlapWait`]             |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct MergeDetect {
     /// The sender's ring.
@@ -28,6 +29,8 @@ pub struct MergeDetect {
     pub members: Marks,
     /// The members that the sender wants in the merged ring.
     pub chosen: Marks,
+    /// The nodes that the sender damps, so that every node can report the remaining time.
+    pub waits: Vec<FlapWait>,
 }
 
 impl MergeDetect {
@@ -39,6 +42,7 @@ impl MergeDetect {
         self.reach.encode(out);
         self.reach.encode_marks(out, self.members);
         self.reach.encode_marks(out, self.chosen);
+        FlapWait::encode_all(&self.waits, out);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
@@ -48,6 +52,6 @@ impl MergeDetect {
         let reach = ReachTable::decode(&mut from, kind)?;
         let members = reach.decode_marks(&mut from, kind)?;
         let chosen = reach.decode_marks(&mut from, kind)?;
-        Ok(Self { ring, serial, reach, members, chosen })
+        Ok(Self { ring, serial, reach, members, chosen, waits: FlapWait::decode_all(&mut from)? })
     }
 }

@@ -3,7 +3,7 @@
 use bytes::{BufMut, BytesMut};
 
 use super::{FrameError, FrameKind, MEMBERS_MAX, Reader, Writer, check_sorted};
-use crate::identity::Member;
+use crate::{identity::Member, ring_id::RingSeq};
 
 /// A subset of the members in a [`ReachTable`]: one bit for each index in the table.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -93,7 +93,10 @@ impl Default for Stake {
 /// | ..     |         | then one bit for each member: reaches                                |
 /// | ..     |         | where flag 1 is set, one bit for each member: poor                   |
 /// | ..     |         | where flag 2 is set, one bit for each member: doubtful               |
-/// | ..     |         | the same for each other flag, which only a later version knows       |
+/// | ..     |         | where flag 4 is set, one bit for each member: damped                 |
+/// | ..     |         | where flag 8 is set, a [`QuorateRing`]: seq (8), one bit for each member |
+/// | ..     |         | where flag 16 is set, nothing: the ring is the last one that was given |
+/// | ..     |         | one bit for each member for each other flag, which only a later version knows       |
 ///
 /// Bits are in the order of the members, first bit lowest.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -104,7 +107,8 @@ pub struct ReachTable {
     pub rows: Vec<ReachRow>,
 }
 
-/// The members that one member reaches, and the quality of the links to them.
+/// What one member reports. `reaches`, `poor` and `doubtful` are facts about its links. `ring` and `damped` are decisions
+/// of its ring, and say nothing about links.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct ReachRow {
     /// The owner's index among the members.
@@ -119,6 +123,19 @@ pub struct ReachRow {
     pub poor: Marks,
     /// Members whose link to the owner may be poor.
     pub doubtful: Marks,
+    /// The owner's installed ring, if that has quorum.
+    pub ring: Option<QuorateRing>,
+    /// Members that flap damping keeps out of that ring.
+    pub damped: Marks,
+}
+
+/// An installed ring that has quorum. Its members take precedence in the choice of the next ring.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct QuorateRing {
+    /// Its sequence number.
+    pub seq: RingSeq,
+    /// Its members.
+    pub members: Marks,
 }
 
 impl ReachTable {
@@ -144,16 +161,27 @@ impl ReachTable {
             out.put_member(member);
         }
         out.put_count(self.rows.len());
+        let mut last_ring = None;
         for row in &self.rows {
             out.put_u8(row.owner);
             out.put_u32(row.version);
             let Stake { votes, device, needed } = row.stake;
             [votes, device, needed].into_iter().for_each(|number| out.put_u16(number));
-            let optional = [(FLAG_POOR, row.poor), (FLAG_DOUBTFUL, row.doubtful)];
+            let optional = [(FLAG_POOR, row.poor), (FLAG_DOUBTFUL, row.doubtful), (FLAG_DAMPED, row.damped)];
             let given = || optional.into_iter().filter(|(_, marks)| *marks != Marks::default());
-            out.put_u8(given().fold(0, |flags, (flag, _)| flags | flag));
+            let new_ring = row.ring.filter(|&ring| last_ring.replace(ring) != Some(ring));
+            let ring_flag = match (new_ring, row.ring) {
+                (Some(_), _) => FLAG_RING,
+                (None, Some(_)) => FLAG_SAME_RING,
+                (None, None) => 0,
+            };
+            out.put_u8(given().fold(ring_flag, |flags, (flag, _)| flags | flag));
             row.reaches.encode(out, self.members.len());
             given().for_each(|(_, marks)| marks.encode(out, self.members.len()));
+            if let Some(ring) = new_ring {
+                out.put_u64(ring.seq.0);
+                ring.members.encode(out, self.members.len());
+            }
         }
     }
 
@@ -162,6 +190,7 @@ impl ReachTable {
         let members = (0..count).map(|_| from.member()).collect::<Result<Vec<_>, _>>()?;
         check_sorted(kind, &members)?;
         let rows = from.count(count, ROW_HEAD_BYTES + count.div_ceil(8))?;
+        let mut last_ring = None;
         let row = |_| {
             let (owner, version) = (from.u8()?, from.u32()?);
             let stake = Stake { votes: from.u16()?, device: from.u16()?, needed: from.u16()? };
@@ -169,10 +198,16 @@ impl ReachTable {
             let mut marks = |given| if given { Marks::decode(from, kind, count) } else { Ok(Marks(0)) };
             let (reaches, poor) = (marks(true)?, marks(flags & FLAG_POOR != 0)?);
             let doubtful = marks(flags & FLAG_DOUBTFUL != 0)?;
-            for _ in 0..(flags & !(FLAG_POOR | FLAG_DOUBTFUL)).count_ones() {
-                marks(true)?;
+            let damped = marks(flags & FLAG_DAMPED != 0)?;
+            if flags & FLAG_RING != 0 {
+                let seq = RingSeq(from.u64()?);
+                last_ring = Some(QuorateRing { seq, members: Marks::decode(from, kind, count)? });
             }
-            Ok(ReachRow { owner, version, stake, reaches, poor, doubtful })
+            let ring = last_ring.filter(|_| flags & (FLAG_RING | FLAG_SAME_RING) != 0);
+            for _ in 0..(flags & FLAGS_UNKNOWN).count_ones() {
+                Marks::decode(from, kind, count)?;
+            }
+            Ok(ReachRow { owner, version, stake, reaches, poor, doubtful, ring, damped })
         };
         let rows = (0..rows).map(row).collect::<Result<Vec<_>, FrameError>>()?;
         let ascending = rows.is_sorted_by(|a, b| a.owner < b.owner);
@@ -195,3 +230,7 @@ impl ReachTable {
 const ROW_HEAD_BYTES: usize = 12;
 const FLAG_POOR: u8 = 1;
 const FLAG_DOUBTFUL: u8 = 1 << 1;
+const FLAG_DAMPED: u8 = 1 << 2;
+const FLAG_RING: u8 = 1 << 3;
+const FLAG_SAME_RING: u8 = 1 << 4;
+const FLAGS_UNKNOWN: u8 = u8::MAX << 5;

@@ -151,9 +151,29 @@ fn join() {
 #[test]
 fn merge_detect() {
     let (members, chosen) = (Marks(0b001), Marks(0b111));
-    let notice = MergeDetect { ring: ring(), serial: 9, reach: reach(), members, chosen };
-    let by_hand = bytes(&[&[4, 1], &RING, &[0, 0, 0, 9], &reach_by_hand(), &[0b001, 0b111]]);
+    let waits = vec![FlapWait { node: node(3), left_ms: 0x0102 }];
+    let notice = MergeDetect { ring: ring(), serial: 9, reach: reach(), members, chosen, waits };
+    let waits = [0, 1, 0, 0, 0, 3, 0, 0, 1, 2];
+    let by_hand = bytes(&[&[4, 1], &RING, &[0, 0, 0, 9], &reach_by_hand(), &[0b001, 0b111], &waits]);
     check(&Frame::MergeDetect(notice.clone()), &encode(|out| notice.encode(out)), &by_hand);
+}
+
+#[test]
+fn rows_of_one_ring_give_it_once() {
+    let ring = Some(QuorateRing { seq: RingSeq(0x0c), members: Marks(0b101) });
+    let mut reach = reach();
+    reach.rows.iter_mut().for_each(|row| (row.ring, row.poor, row.doubtful) = (ring, Marks(0), Marks(0)));
+    reach.rows[0].damped = Marks(0b010);
+    let none = Marks(0);
+    let join = Join { ring_seq: RingSeq(8), serial: 9, reach, fail: none, heard: none, chosen: none };
+    let by_hand = bytes(&[
+        &[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9],
+        &reach_by_hand()[..40],
+        &[0, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 12, 0b110, 0b010, 0, 0, 0, 0, 0, 0, 0, 0x0c, 0b101],
+        &[2, 0, 0, 0, 7, 0, 2, 1, 2, 0, 4, 16, 0b001],
+        &[0, 0, 0],
+    ]);
+    check(&Frame::Join(join.clone()), &encode(|out| join.encode(out)), &by_hand);
 }
 
 #[test]
@@ -190,7 +210,11 @@ fn commit_token() {
         CommitEntry { member: member(1), report: Some(report) },
         CommitEntry { member: member(2), report: None },
     ];
-    let token = CommitToken { ring: ring(), hop: 6, entries };
+    let (losses, crashes, age_ms, waited_ms) = (4, 5, 0x0607, 8);
+    let record =
+        FlapRecord { member: member(3), losses, crashes, is_lost: true, has_left: false, age_ms, waited_ms };
+    let flaps = FlapTable { source: RingSeq(9), records: vec![record] };
+    let token = CommitToken { ring: ring(), hop: 6, entries, flaps };
     let by_hand = bytes(&[
         &[3, 1],
         &RING,
@@ -201,6 +225,8 @@ fn commit_token() {
         &[0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 13],
         &[0, 1, 0, 0, 0, 7, 0, 2, 0b10, 0b10, 0xee],
         &[0, 0, 0, 2, 2, 0, 0, 0, 0, 0, 0xb0, 0x07, 0, 0],
+        &[0, 0, 0, 0, 0, 0, 0, 9, 0, 1],
+        &[0, 0, 0, 3, 3, 0, 0, 0, 0, 0, 0xb0, 0x07, 4, 5, 1, 0, 0, 6, 7, 0, 0, 0, 8],
     ]);
     check(&Frame::CommitToken(token.clone()), &encode(|out| token.encode(out)), &by_hand);
 }

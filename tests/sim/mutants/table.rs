@@ -94,7 +94,8 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
             scenario!(a_silent_node_is_left_out_until_its_frames_arrive)
         }
         M::MergeAtOnce => scenario!(many_that_meet_at_once_become_one_ring_by_one_change),
-        M::FlappingNotDamped => scenario!(halves_that_come_and_go_are_kept_apart),
+        M::MembersDisplaced => scenario!(nodes_that_return_displace_no_member),
+        M::FlappingNotDamped => scenario!(a_minority_that_comes_and_goes_is_kept_out),
         M::AppliedDespiteRefusal => scenario!(a_full_disk_refuses_a_change_for_all_nodes),
         M::ProposalWithoutQuorum => scenario!(a_partition_without_quorum_changes_nothing),
         M::ObstacleIgnored => scenario!(votes_that_would_end_quorum_are_refused),

@@ -8,7 +8,8 @@ use sim::{
     world::matrix::{Case, Matrix},
 };
 
-/// Separates and merges two halves this many times. Returns the most rings that any node installed.
+/// Separates and merges two halves this many times; with an odd number of nodes, the first is the majority.
+/// Returns the most rings that any node installed.
 fn flap(case: &Case, times: u32, away: Duration, together: Duration) -> usize {
     let mut world = case.cluster();
     world.run_for(Duration::from_secs(2));
@@ -38,7 +39,8 @@ fn a_link_that_is_away_for_less_than_the_token_timeout_makes_no_rings() {
 
 #[test]
 fn a_link_that_flaps_a_hundred_times_makes_few_rings() {
-    Matrix::new(seed!()).nodes([2, 4, 8]).losses([0, 10]).play(|case| {
+    // Only a ring with quorum damps nodes.
+    Matrix::new(seed!()).nodes([3, 5, 9]).losses([0, 10]).play(|case| {
         let away = case.timing().token_timeout * 2;
         let made = flap(case, 100, away, away);
         assert!(made <= 2 * 8, "{made} rings");

@@ -2,6 +2,7 @@
 //! simulator again.
 
 mod administration;
+mod admission;
 mod asymmetry;
 mod availability;
 mod barrier;

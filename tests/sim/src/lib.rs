@@ -4,6 +4,7 @@
 //! all from one seed. A [`history::History`] records what nodes and clients observe, and the [`invariants`] check it.
 
 pub mod administration;
+pub mod admission;
 pub mod availability;
 pub mod case;
 pub mod client;

@@ -114,9 +114,9 @@ impl World {
     /// The longest time for which a ring keeps out a member that it has lost repeatedly
     /// (`protocol/src/ring/membership/damping.rs`): 600 ms after the third loss, twice as long after each further one, up to 30 s.
     pub(crate) fn held_off_max(&self) -> Duration {
-        let watchers =
-            self.history.clients.values().filter(|client| client.watcher && client.ended.is_none());
-        let losses = watchers.map(|client| losses_most(&client.seen)).max().unwrap_or_default();
+        // The counts outlive the incarnations that saw the losses.
+        let watchers = self.history.clients.values().filter(|client| client.watcher);
+        let losses = losses_most(watchers.map(|client| &client.seen[..]));
         let Some(costly) = losses.checked_sub(HELD_OFF_LOSSES) else { return Duration::ZERO };
         HELD_OFF_FIRST.saturating_mul(1_u32.checked_shl(costly).unwrap_or(u32::MAX)).min(HELD_OFF_MOST)
     }
@@ -291,19 +291,21 @@ impl World {
     }
 }
 
-/// For one node: how often the member that was lost most often was missing in the next ring.
-fn losses_most(seen: &[Seen]) -> u32 {
-    let rings = seen.iter().filter_map(|seen| match &seen.what {
-        What::Totem { members, .. } => Some(members),
-        _ => None,
-    });
-    let mut losses: BTreeMap<u32, u32> = BTreeMap::new();
-    for (before, after) in rings.clone().zip(rings.skip(1)) {
-        for lost in before.iter().filter(|member| !after.contains(member)) {
-            *losses.entry(*lost).or_default() += 1;
+/// In how many rings the member that was lost most often went missing, according to these clients.
+fn losses_most<'a>(clients: impl Iterator<Item = &'a [Seen]>) -> u32 {
+    let mut losses: BTreeMap<u32, BTreeSet<RingName>> = BTreeMap::new();
+    for seen in clients {
+        let rings = seen.iter().filter_map(|seen| match &seen.what {
+            What::Totem { ring, members, .. } => Some((ring, members)),
+            _ => None,
+        });
+        for ((_, before), (ring, after)) in rings.clone().zip(rings.skip(1)) {
+            for lost in before.iter().filter(|member| !after.contains(member)) {
+                losses.entry(*lost).or_default().insert(*ring);
+            }
         }
     }
-    losses.into_values().max().unwrap_or_default()
+    u32::try_from(losses.values().map(BTreeSet::len).max().unwrap_or_default()).unwrap_or(u32::MAX)
 }
 
 /// The first loss of a member after which a ring waits before it takes the member in again.

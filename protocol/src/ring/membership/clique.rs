@@ -6,7 +6,10 @@
 //!
 //! 1. It has quorum, and no link in it is poor.
 //! 2. It has quorum.
-//! 3. It has the most members; then the fewest doubtful links, the most votes, the lowest nodes.
+//! 3. It keeps the most incumbents: members of the ring that has quorum now. So no node outside displaces a member.
+//! 4. It has the most members; then the fewest doubtful links, the most votes, the lowest nodes.
+//!
+//! Damped nodes are considered only if the others have no quorum without them.
 //!
 //! Nodes that hold the same links and stakes choose the same cliques. The search is exact for up to 16 nodes, whatever
 //! their links, and for any number of nodes if few links are missing. After [`STEPS_MAX`] steps it takes the best
@@ -24,12 +27,17 @@ pub(crate) struct Graph {
     /// For each node, the nodes to which its link may be poor.
     pub(crate) doubtful: Vec<u128>,
     pub(crate) stakes: Vec<Stake>,
+    /// The members of the ring that has quorum now, as bits.
+    pub(crate) incumbents: u128,
+    /// The nodes that this ring damps, as bits.
+    pub(crate) damped: u128,
 }
 
 /// The quality of a ring. A membership change is worth its cost only if it leads to a higher rank.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Rank {
     quorum: QuorumRank,
+    incumbents: u32,
     members: u32,
 }
 
@@ -82,10 +90,20 @@ impl Graph {
         } else {
             QuorumRank::NoQuorum
         };
-        Rank { quorum, members: group.count_ones() }
+        Rank { quorum, incumbents: (group & self.incumbents).count_ones(), members: group.count_ones() }
     }
 
     fn best(&self, among: u128) -> u128 {
+        if among & self.damped != 0 {
+            let group = self.best_by_links(among & !self.damped);
+            if self.has_quorum(group, false) {
+                return group;
+            }
+        }
+        self.best_by_links(among)
+    }
+
+    fn best_by_links(&self, among: u128) -> u128 {
         let good: Vec<u128> =
             self.links.iter().enumerate().map(|(index, links)| links & !row(&self.poor, index)).collect();
         let group = Search::new(self, &good, false).run(among);
@@ -121,9 +139,9 @@ struct Search<'a> {
     steps_left: u32,
 }
 
-/// Quorum, members, fewest doubtful links, votes, lowest indices. They are compared in this order, and the highest
-/// score wins.
-type Score = (bool, u32, std::cmp::Reverse<u32>, u32, u128);
+/// Quorum, incumbents, members, fewest doubtful links, votes, lowest indices. They are compared in this order, and the
+/// highest score wins.
+type Score = (bool, u32, u32, std::cmp::Reverse<u32>, u32, u128);
 
 /// The bound for a search. One step takes some hundred nanoseconds.
 const STEPS_MAX: u32 = 10_000;
@@ -138,6 +156,8 @@ impl<'a> Search<'a> {
         let in_all = |index: &usize| row(self.links, *index) & among == among & !bit(*index);
         let core = Marks(among).indices().filter(in_all).fold(0, |core, index| core | bit(index));
         self.consider(core | self.without_the_weakest(among & !core));
+        let incumbents = among & self.graph.incumbents & !core;
+        self.consider(core | self.without_the_weakest(incumbents));
         self.extend(core, among & !core, 0);
         self.best.map_or(0, |(_, group)| group)
     }
@@ -170,7 +190,9 @@ impl<'a> Search<'a> {
         let votes = Marks(group).indices().filter_map(|index| graph.stakes.get(index));
         let votes = votes.fold(0_u32, |sum, stake| sum.saturating_add(stake.votes.into()));
         let quorum = graph.has_quorum(group, self.with_device);
-        let score = (quorum, group.count_ones(), std::cmp::Reverse(doubts), votes, group.reverse_bits());
+        let incumbents = (group & graph.incumbents).count_ones();
+        let score =
+            (quorum, incumbents, group.count_ones(), std::cmp::Reverse(doubts), votes, group.reverse_bits());
         if group != 0 && self.best.is_none_or(|(best, _)| score > best) {
             self.best = Some((score, group));
         }
@@ -219,6 +241,7 @@ mod tests {
             poor: rows(&|a, b| listed(poor, a, b)),
             doubtful: vec![0; nodes],
             stakes: votes.iter().map(|votes| Stake { votes: votes * 2, device: 0, needed }).collect(),
+            ..Graph::default()
         }
     }
 
@@ -271,6 +294,25 @@ mod tests {
         assert_eq!(graph.group_of(2), 0b101);
         (graph.doubtful[0], graph.doubtful[2]) = (0b100, 0b001);
         assert_eq!(graph.group_of(2), 0b110);
+    }
+
+    #[test]
+    fn nodes_outside_displace_a_member_only_for_quorum() {
+        // 1 and 2 do not reach 5.
+        let mut graph = graph(&[1; 5], &[(0, 4), (1, 4)], &[]);
+        assert_eq!(graph.group_of(2), 0b01111);
+        graph.incumbents = 0b11100;
+        assert_eq!(groups(&graph), [0b00011, 0b00011, 0b11100, 0b11100, 0b11100]);
+        assert!(graph.rank(0b11100) > graph.rank(0b01111));
+        assert_eq!(graph.best(0b10111), 0b00111, "without node 4, nodes 3 and 5 have no quorum");
+    }
+
+    #[test]
+    fn a_damped_node_is_chosen_only_for_quorum() {
+        let graph = Graph { incumbents: 0b11110, damped: 0b00001, ..graph(&[1; 5], &[], &[]) };
+        assert_eq!(groups(&graph), [0b00001, 0b11110, 0b11110, 0b11110, 0b11110]);
+        assert_eq!(graph.best(0b01111), 0b01110);
+        assert_eq!(graph.best(0b00111), 0b00111);
     }
 
     #[test]

@@ -1,17 +1,22 @@
 //! Flap damping for nodes that repeatedly join and fail, modelled on route flap damping (RFC 2439).
 //!
 //! A node whose link goes up and down, or that crashes repeatedly, would cost its ring two membership changes each time.
-//! Each loss soon after the node has joined, or while it is about to join, makes the next merge with it wait longer. The
-//! wait counts from when the node's link came up, or from the loss if the link stayed up: a link that does not stay up that
-//! long causes no further membership changes. A node that has announced its departure was not lost.
+//! Each loss soon after the node has joined, or while it is about to join, makes it wait longer for its next admission.
+//! The wait counts from when the node's link came up, or from the loss if the link stayed up: a link that does not stay up
+//! that long causes no further membership changes. A node that has announced its departure was not lost.
+//!
+//! The counts belong to the ring. One member of the last ring with quorum writes them into the commit token, and all
+//! members of the new ring adopt them. So a member that has just restarted knows them, and the node that flapped brings no
+//! counts of its own, although for that node it was the others that came and went.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use super::reach::Reach;
 use crate::{
-    identity::{BootId, Member, NodeId},
+    identity::{Member, NodeId},
     ring::rules,
     time::Instant,
+    wire::{FlapRecord, FlapWait, MEMBERS_MAX},
 };
 
 /// For each period of this length that a peer stayed in the ring before it was lost, half of its earlier losses are
@@ -20,122 +25,193 @@ const STAYED: Duration = Duration::from_secs(60);
 /// The same for crashes, which cost them less.
 const STAYED_CRASHES: Duration = Duration::from_secs(10);
 /// Number of losses without a penalty.
-const FREE: u32 = 2;
+const FREE: u8 = 2;
 /// Number of crashes without a penalty.
-const FREE_CRASHES: u32 = 12;
+const FREE_CRASHES: u8 = 12;
 /// Number of further losses at which the wait reaches its maximum. Later ones are not counted.
-const COSTLY_MAX: u32 = 7;
+const COSTLY_MAX: u8 = 7;
 /// The wait after the first penalised loss; it doubles with each further one.
 const WAIT_FIRST: Duration = Duration::from_millis(600);
 /// The longest wait.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// A loss this long ago is forgotten.
+/// A node that was lost this long ago does not wait.
 const FORGOTTEN: Duration = Duration::from_secs(300);
+/// A node that has just started may install its first ring this long before all its links are up.
+const LINKS_START: Duration = Duration::from_secs(1);
 
-/// How often each node was lost, in all its incarnations.
-#[derive(Debug, Default)]
-pub(crate) struct Damping {
-    nodes: BTreeMap<NodeId, FlapHistory>,
-    /// The current upper limit on all waits.
-    limit: Option<Duration>,
+/// A node that is reachable, and that flap damping keeps out of a ring.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct DampedNode {
+    /// The node. It may be this one.
+    pub node: NodeId,
+    /// A member of the ring that damps it.
+    pub by: NodeId,
+    /// When the wait ends, if the node's links stay up.
+    pub until: Instant,
 }
 
+/// The installed ring's record of lost nodes.
 #[derive(Debug, Default)]
-struct FlapHistory {
-    /// It has announced its departure since it joined.
-    left: bool,
-    /// How often a new incarnation has replaced the last one.
-    crashes: u32,
-    joined: Instant,
-    lost: Option<Instant>,
-    losses: u32,
-    boot: Option<BootId>,
+pub(crate) struct Damping {
+    records: BTreeMap<NodeId, FlapRecord>,
+    /// The times in the records count back from here.
+    adopted: Instant,
+    /// A link that came up later has interrupted the wait of its node.
+    linked: Instant,
+    /// The waits in the last merge-detect of each peer, if it had any. They are only reported, and decide nothing.
+    announced: BTreeMap<NodeId, Vec<DampedNode>>,
 }
 
 impl Damping {
-    /// The ring of `old` was replaced by the ring of `new`.
-    pub(crate) fn on_installed(&mut self, now: Instant, old: &[Member], new: &[Member]) {
-        for &member in new {
-            if !old.contains(&member) {
-                let record = self.nodes.entry(member.node).or_default();
-                // A newer incarnation: the one before it was lost, even if no ring was formed without it.
-                if old.iter().any(|before| before.node == member.node) {
-                    record.end(now);
-                }
-                if record.boot.replace(member.boot).is_some_and(|boot| boot != member.boot) && !record.left {
-                    // The machine is healthy and only its daemon crashes: that is damped later.
-                    record.losses = record.losses.saturating_sub(1);
-                    record.crashes = (record.crashes + 1).min(FREE_CRASHES + COSTLY_MAX);
-                }
-                (record.joined, record.lost, record.left) = (now, None, false);
-            }
+    /// The records for a ring of `new` that replaces the ring of `old`. `missed`: nodes for which the old ring was given up,
+    /// and that were lost before the merge was complete.
+    pub(crate) fn next_records(
+        &self,
+        now: Instant,
+        (old, new): (&[Member], &[Member]),
+        missed: impl Iterator<Item = Member>,
+        reach: &Reach,
+    ) -> Vec<FlapRecord> {
+        let mut records = self.records.clone();
+        for record in records.values_mut() {
+            let up = reach.peers().find(|peer| peer.node == record.member.node);
+            let up = up.and_then(|peer| reach.up_since(peer));
+            record.waited_ms = up.map_or(0, |up| millis(self.waited(record, up, now)));
+            record.age_ms = millis(self.age(record, now));
         }
-        for member in old {
-            let replaced = new.iter().any(|now| now.node == member.node);
-            if let Some(record) = self.nodes.get_mut(&member.node).filter(|_| !replaced) {
-                record.end(now);
-            }
+        for &member in old.iter().filter(|member| !new.contains(member)) {
+            lose(records.entry(member.node).or_insert(first_record(member)));
         }
-        self.nodes.retain(|_, record| record.lost.is_none_or(|lost| now.since(lost) < FORGOTTEN));
+        for member in missed {
+            let record = records.entry(member.node).or_insert(first_record(member));
+            join(record, member);
+            lose(record);
+        }
+        for &member in new.iter().filter(|member| !old.contains(member)) {
+            records.entry(member.node).and_modify(|record| join(record, member));
+        }
+        let matters = |record: &FlapRecord| {
+            let is_recent = !record.is_lost || duration(record.age_ms) < FORGOTTEN;
+            is_recent && counts(record, duration(record.age_ms)) != (0, 0)
+        };
+        records.into_values().filter(matters).take(MEMBERS_MAX).collect()
     }
 
-    /// This node gave up its ring to merge with `member`, which was lost before the merge was complete.
-    pub(crate) fn on_missed(&mut self, now: Instant, member: Member) {
-        self.nodes.entry(member.node).or_default().lose(now);
+    /// A ring with these records is installed. `is_first`: it is the first one of this incarnation.
+    pub(crate) fn adopt(&mut self, now: Instant, records: &[FlapRecord], is_first: bool) {
+        self.records = records.iter().map(|record| (record.member.node, *record)).collect();
+        self.adopted = now;
+        self.linked = if is_first { now + LINKS_START } else { now };
     }
 
-    /// Records that `node` has announced its departure.
-    pub(crate) fn on_left(&mut self, node: NodeId) {
-        if let Some(record) = self.nodes.get_mut(&node) {
-            record.left = true;
+    /// Records that `member` has announced its departure.
+    pub(crate) fn on_left(&mut self, member: Member) {
+        self.records.entry(member.node).or_insert(first_record(member)).has_left = true;
+    }
+
+    /// Forgets all losses of `node`.
+    pub(crate) fn forgive(&mut self, node: NodeId) {
+        self.records.remove(&node);
+    }
+
+    /// When the wait of `peer` ends. `None` if it has none, or is not up.
+    ///
+    /// The incarnation that was lost waits for its losses. A new one waits only for the crashes: a machine that was fenced
+    /// or repaired returns at once.
+    pub(crate) fn until(&self, peer: Member, reach: &Reach) -> Option<Instant> {
+        let record = self.records.get(&peer.node).filter(|record| !record.has_left)?;
+        let up = reach.up_since(peer).filter(|_| rules::damps_flapping())?;
+        let age = self.age(record, up);
+        if record.is_lost && age >= FORGOTTEN {
+            return None;
+        }
+        let (losses, crashes) = counts(record, age);
+        let costly = match record.member == peer {
+            true => losses.checked_sub(FREE + 1)?,
+            false => crashes.checked_sub(FREE_CRASHES + 1)?,
+        };
+        let wait = (WAIT_FIRST * (1 << costly.min(COSTLY_MAX))).min(WAIT_MAX);
+        let from = up.max(self.adopted);
+        Some(from + wait.saturating_sub(self.waited(record, up, from)))
+    }
+
+    /// Records the waits that a peer has announced.
+    pub(crate) fn on_announced(&mut self, now: Instant, by: NodeId, waits: &[FlapWait]) {
+        let damped = |wait: &FlapWait| DampedNode {
+            node: wait.node,
+            by,
+            until: now + duration(wait.left_ms).min(WAIT_MAX),
+        };
+        self.announced.retain(|&peer, waits| peer != by && waits.iter().any(|wait| wait.until > now));
+        if !waits.is_empty() {
+            self.announced.insert(by, waits.iter().map(damped).collect());
         }
     }
 
-    /// Limits all waits from now on. Where quorum is missing, a node that flaps is better than none.
-    pub(crate) fn limit(&mut self, limit: Option<Duration>) {
-        self.limit = limit;
+    /// The waits that peers have announced. Some may be over.
+    pub(crate) fn announced(&self) -> impl Iterator<Item = DampedNode> {
+        self.announced.values().flatten().copied()
     }
 
-    /// The time from which this node would merge with `member`.
-    pub(crate) fn until(&self, member: Member, reach: &Reach) -> Instant {
-        let known = self.nodes.get(&member.node).filter(|_| rules::damps_flapping());
-        let Some(record) = known else { return Instant::ZERO };
-        let costly = record.losses.checked_sub(FREE + 1).max(record.crashes.checked_sub(FREE_CRASHES + 1));
-        let Some(costly) = costly else { return Instant::ZERO };
-        let wait = WAIT_FIRST
-            .saturating_mul(1_u32.checked_shl(costly).unwrap_or(u32::MAX))
-            .min(WAIT_MAX)
-            .min(self.limit.unwrap_or(WAIT_MAX));
-        let lost = record.lost.unwrap_or(Instant::ZERO);
-        reach.up_since(member).map_or(Instant::NEVER, |up| up.max(lost) + wait)
+    fn age(&self, record: &FlapRecord, at: Instant) -> Duration {
+        duration(record.age_ms) + at.since(self.adopted)
+    }
+
+    /// How long a node whose link came up at `up` has waited at the time `at`.
+    fn waited(&self, record: &FlapRecord, up: Instant, at: Instant) -> Duration {
+        if up <= self.linked { duration(record.waited_ms) + at.since(self.adopted) } else { at.since(up) }
     }
 }
 
-impl FlapHistory {
-    /// Records the end of the node's time in the ring.
-    fn end(&mut self, now: Instant) {
-        let half = |count: u32, stayed: Duration| {
-            let times = now.since(self.joined).as_secs() / stayed.as_secs();
-            u32::try_from(times).ok().and_then(|times| count.checked_shr(times)).unwrap_or(0)
-        };
-        (self.losses, self.crashes) = (half(self.losses, STAYED), half(self.crashes, STAYED_CRASHES));
-        if self.left {
-            self.lost = Some(now);
-        } else {
-            self.lose(now);
-        }
+impl DampedNode {
+    /// The wait as it is announced at `now`.
+    pub(crate) fn announcement(self, now: Instant) -> FlapWait {
+        FlapWait { node: self.node, left_ms: millis(self.until.since(now)) }
     }
+}
 
-    fn lose(&mut self, now: Instant) {
-        self.losses = (self.losses + 1).min(FREE + COSTLY_MAX);
-        self.lost = Some(now);
+const fn first_record(member: Member) -> FlapRecord {
+    FlapRecord { member, losses: 0, crashes: 0, is_lost: false, has_left: false, age_ms: 0, waited_ms: 0 }
+}
+
+/// The losses and crashes of a record of this age. They decay while the node is a member.
+fn counts(record: &FlapRecord, age: Duration) -> (u8, u8) {
+    let stayed = if record.is_lost { Duration::ZERO } else { age };
+    let halved = |count: u8, period: Duration| {
+        let times = u32::try_from(stayed.as_secs() / period.as_secs()).ok();
+        times.and_then(|times| count.checked_shr(times)).unwrap_or(0)
+    };
+    (halved(record.losses, STAYED), halved(record.crashes, STAYED_CRASHES))
+}
+
+fn lose(record: &mut FlapRecord) {
+    let (losses, crashes) = counts(record, duration(record.age_ms));
+    let losses = losses.saturating_add((!record.has_left).into()).min(FREE + COSTLY_MAX);
+    *record = FlapRecord { losses, crashes, is_lost: true, age_ms: 0, waited_ms: 0, ..*record };
+}
+
+fn join(record: &mut FlapRecord, member: Member) {
+    let (mut losses, mut crashes) = (record.losses, record.crashes);
+    if record.member != member && !record.has_left {
+        // The last loss was a crash.
+        losses = losses.saturating_sub(1);
+        crashes = crashes.saturating_add(1).min(FREE_CRASHES + COSTLY_MAX);
     }
+    *record = FlapRecord { losses, crashes, ..first_record(member) };
+}
+
+fn millis(time: Duration) -> u32 {
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
+}
+
+fn duration(ms: u32) -> Duration {
+    Duration::from_millis(ms.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::Stake;
+    use crate::{identity::BootId, wire::Stake};
 
     fn member(node: u32) -> Member {
         Member { node: NodeId::new(node).unwrap(), boot: BootId(node.into()) }
@@ -149,18 +225,53 @@ mod tests {
         Instant::from_nanos(ms * 1_000_000)
     }
 
-    /// Node 2 joins and is lost `times` times, staying for `stays` ms. Gives the wait after the last time.
-    fn wait_after(times: u64, stays: u64) -> Duration {
-        let (mut damping, mut reach) = (Damping::default(), Reach::new(member(1), Stake::default()));
-        let (one, two) = ([member(1)], [member(1), member(2)]);
-        for round in 0..times {
-            let start = round * (stays + 1_000);
-            damping.on_installed(at(start), &one, &two);
-            damping.on_installed(at(start + stays), &two, &one);
+    /// Node 1, which watches node 2.
+    struct Watcher {
+        damping: Damping,
+        reach: Reach,
+        ring: Vec<Member>,
+    }
+
+    impl Watcher {
+        fn new() -> Self {
+            let reach = Reach::new(member(1), Stake::default());
+            Self { damping: Damping::default(), reach, ring: vec![member(1)] }
         }
-        let up = at(times * (stays + 1_000));
-        reach.up(member(2), up);
-        damping.until(member(2), &reach).since(up)
+
+        fn records(&self, now: u64, new: &[Member], missed: Option<Member>) -> Vec<FlapRecord> {
+            self.damping.next_records(at(now), (&self.ring, new), missed.into_iter(), &self.reach)
+        }
+
+        fn install(&mut self, now: u64, with: Option<Member>) {
+            let new: Vec<_> = [member(1)].into_iter().chain(with).collect();
+            self.damping.adopt(at(now), &self.records(now, &new, None), false);
+            self.ring = new;
+        }
+
+        /// Node 2 joins and is lost `times` times, staying for `stays` ms. Returns a time soon after that.
+        fn flap(&mut self, times: u64, stays: u64) -> u64 {
+            for start in (0..times).map(|round| round * (stays + 1_000)) {
+                self.install(start, Some(member(2)));
+                self.install(start + stays, None);
+            }
+            times * (stays + 1_000)
+        }
+
+        /// The wait of `peer` if its link comes up at `now`.
+        fn wait(&mut self, now: u64, peer: Member) -> Duration {
+            self.reach.up(peer, at(now));
+            self.damping.until(peer, &self.reach).map_or(Duration::ZERO, |until| until.since(at(now)))
+        }
+    }
+
+    fn wait_after(times: u64, stays: u64) -> Duration {
+        let mut one = Watcher::new();
+        let now = one.flap(times, stays);
+        one.wait(now, member(2))
+    }
+
+    fn incarnation(boot: u64) -> Member {
+        Member { boot: BootId(100 + boot), ..member(2) }
     }
 
     #[test]
@@ -172,27 +283,33 @@ mod tests {
 
     #[test]
     fn a_peer_that_is_lost_while_it_is_about_to_join_waits_longer_too() {
-        let (mut damping, mut reach) = (Damping::default(), Reach::new(member(1), Stake::default()));
-        (0..4).for_each(|round| damping.on_missed(at(round * 1_000), member(2)));
-        reach.up(member(2), at(4_000));
-        assert_eq!(damping.until(member(2), &reach), at(4_000) + 2 * WAIT_FIRST);
+        let mut one = Watcher::new();
+        for now in [0, 1_000, 2_000, 3_000] {
+            one.damping.adopt(at(now), &one.records(now, &[member(1)], Some(member(2))), false);
+        }
+        assert_eq!(one.wait(4_000, member(2)), 2 * WAIT_FIRST);
     }
 
     #[test]
     fn a_node_that_crashes_again_and_again_waits_longer_and_one_that_leaves_does_not() {
         for (leaves, waits) in [(false, ms(1_200)), (true, ms(0))] {
-            let (mut damping, mut reach) = (Damping::default(), Reach::new(member(1), Stake::default()));
-            let life = |boot| Member { boot: BootId(boot), ..member(2) };
+            let mut one = Watcher::new();
             for boot in 0..15 {
-                let before = if boot == 0 { vec![member(1)] } else { vec![member(1), life(boot - 1)] };
-                damping.on_installed(at(boot * 1_000), &before, &[member(1), life(boot)]);
+                one.install(boot * 1_000, Some(incarnation(boot)));
                 if leaves {
-                    damping.on_left(member(2).node);
+                    one.damping.on_left(incarnation(boot));
                 }
             }
-            reach.up(life(15), at(20_000));
-            assert_eq!(damping.until(life(15), &reach).since(at(20_000)), waits);
+            assert_eq!(one.wait(20_000, incarnation(15)), waits);
+            assert_eq!(one.wait(30_000, incarnation(15)), ms(0), "the last incarnation ran for a while");
         }
+    }
+
+    #[test]
+    fn a_new_incarnation_does_not_wait_for_the_losses_of_the_old_one() {
+        let mut one = Watcher::new();
+        let now = one.flap(100, 2_000);
+        assert_eq!(one.wait(now, incarnation(1)), Duration::ZERO);
     }
 
     #[test]
@@ -202,28 +319,33 @@ mod tests {
 
     #[test]
     fn a_peer_that_stays_for_long_is_forgiven_all() {
-        let (mut damping, mut reach) = (Damping::default(), Reach::new(member(1), Stake::default()));
-        let (one, two) = ([member(1)], [member(1), member(2)]);
-        for round in 0..500 {
-            damping.on_installed(at(round * 10), &one, &two);
-            damping.on_installed(at(round * 10 + 5), &two, &one);
-        }
-        damping.on_installed(at(10_000), &one, &two);
-        damping.on_installed(at(200_000), &two, &one);
-        reach.up(member(2), at(200_000));
-        assert_eq!(damping.until(member(2), &reach), Instant::ZERO, "it need not wait");
+        let mut one = Watcher::new();
+        let now = one.flap(500, 5);
+        one.install(now, Some(member(2)));
+        one.install(now + 190_000, None);
+        assert_eq!(one.wait(now + 190_000, member(2)), Duration::ZERO);
     }
 
     #[test]
-    fn a_peer_whose_link_is_down_is_not_waited_for() {
-        let (mut damping, reach) = (Damping::default(), Reach::new(member(1), Stake::default()));
-        for round in 0..3 {
-            damping.on_installed(at(round * 2), &[member(1)], &[member(1), member(2)]);
-            damping.on_installed(at(round * 2 + 1), &[member(1), member(2)], &[member(1)]);
-        }
-        assert_eq!(damping.until(member(2), &reach), Instant::NEVER);
-        assert_eq!(damping.until(member(3), &reach), Instant::ZERO, "never lost");
-        damping.on_installed(at(400_000), &[member(1)], &[member(1)]);
-        assert!(damping.nodes.is_empty(), "forgotten after five minutes");
+    fn a_loss_is_forgotten_after_five_minutes() {
+        let mut one = Watcher::new();
+        let now = one.flap(100, 2_000);
+        assert_eq!(one.damping.until(member(2), &one.reach), None, "its link is down");
+        assert_eq!(one.wait(now + 290_000, member(2)), WAIT_MAX);
+        assert_eq!(one.wait(now + 300_000, member(2)), Duration::ZERO);
+        assert_eq!(one.records(now + 300_000, &[member(1)], None), []);
+    }
+
+    #[test]
+    fn a_member_that_has_just_started_continues_the_wait() {
+        let mut one = Watcher::new();
+        let now = one.flap(100, 2_000);
+        assert_eq!(one.wait(now, member(2)), WAIT_MAX);
+        let records = one.records(now + 20_000, &[member(1), member(3)], None);
+        // Its clock has just begun, and its link to node 2 comes up after its first ring.
+        let mut three = Watcher::new();
+        three.damping.adopt(at(5), &records, true);
+        assert_eq!(three.wait(105, member(2)), ms(9_900));
+        assert_eq!(three.wait(5_000, member(2)), WAIT_MAX, "the link has failed meanwhile");
     }
 }

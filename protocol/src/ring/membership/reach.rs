@@ -1,4 +1,6 @@
 //! Reachability: which nodes reach each other, as far as this node knows.
+//!
+//! Each row also carries its owner's [`Standing`], so that all nodes choose the next ring from the same data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +9,9 @@ use crate::{
     identity::{Member, NodeId},
     links::Quality,
     ring::rules,
+    ring_id::RingSeq,
     time::Instant,
-    wire::{MEMBERS_MAX, Marks, ReachRow, ReachTable, Stake},
+    wire::{MEMBERS_MAX, Marks, QuorateRing, ReachRow, ReachTable, Stake},
 };
 
 /// Maximum number of members whose rows are kept.
@@ -27,8 +30,9 @@ pub(crate) struct Reach {
     /// Peers that are up and did not participate when this node gathered. They are left out until the next ring is
     /// installed.
     unresponsive: BTreeSet<Member>,
-    /// Damped peers. This node's row denies them, so that the other members know.
-    damped: BTreeSet<Member>,
+    /// Peers in other rings that do not take part while this node gathers. Its row denies them, too.
+    declined: BTreeSet<Member>,
+    standing: Option<Standing>,
     /// Nodes whose links to this one are not good. The entries outlive restarts of the nodes.
     quality: BTreeMap<NodeId, Quality>,
     /// Members of the last ring whose links were doubtful when this node began to gather: they may be why it broke.
@@ -47,6 +51,15 @@ pub(crate) struct Reach {
     /// The last result of [`group`](Self::group), until something changes: most joins bring nothing new, and the computation
     /// is cubic in the number of members.
     grouped: Option<Grouped>,
+}
+
+/// The decisions of a node's installed ring, if that has quorum. They are no facts about links, and change none.
+#[derive(Clone, Debug, Eq, PartialEq)]
+struct Standing {
+    seq: RingSeq,
+    /// Both are ascending.
+    members: Vec<Member>,
+    damped: Vec<Member>,
 }
 
 /// What a row reports about a bad link.
@@ -75,6 +88,7 @@ struct Row {
     reaches: Vec<Member>,
     poor: Vec<Member>,
     doubtful: Vec<Member>,
+    standing: Option<Standing>,
 }
 
 impl Reach {
@@ -85,7 +99,8 @@ impl Reach {
             peers: BTreeMap::new(),
             incarnations: BTreeMap::new(),
             unresponsive: BTreeSet::new(),
-            damped: BTreeSet::new(),
+            declined: BTreeSet::new(),
+            standing: None,
             quality: BTreeMap::new(),
             doubtful: BTreeSet::new(),
             ring: Vec::new(),
@@ -143,6 +158,7 @@ impl Reach {
             self.unresponsive.clear();
         }
         self.doubtful.clear();
+        self.declined.clear();
         self.renew();
         self.grouped = None;
         let peers = &self.peers;
@@ -171,7 +187,7 @@ impl Reach {
     pub(crate) fn reaches(&self, member: Member) -> bool {
         self.peers.contains_key(&member)
             && !self.unresponsive.contains(&member)
-            && !self.damped.contains(&member)
+            && !self.declined.contains(&member)
     }
 
     /// Whether the row of `owner`, another node, is known and lists `member`.
@@ -179,12 +195,33 @@ impl Reach {
         self.rows.get(&owner).is_some_and(|row| row.reaches.binary_search(&member).is_ok())
     }
 
-    /// From now on these peers are damped, and no others.
-    pub(crate) fn set_damped(&mut self, peers: BTreeSet<Member>) {
-        if self.damped != peers {
-            self.damped = peers;
+    /// From now on these peers refuse to form a ring with this node, and no others.
+    pub(crate) fn set_declined(&mut self, peers: BTreeSet<Member>) {
+        if self.declined != peers {
+            self.declined = peers;
             self.renew();
         }
+    }
+
+    /// The installed ring has this sequence number, and damps these peers, which are ascending. Once the ring has ended,
+    /// whether it had quorum is not judged again: the rows of lost members may be gone.
+    pub(crate) fn set_standing(&mut self, seq: RingSeq, damped: Vec<Member>) {
+        let stakes = self.ring.iter().map(|member| self.stake_of(*member));
+        let is_quorate = if self.is_installed { has_quorum(stakes, true) } else { self.standing.is_some() };
+        let standing = is_quorate.then(|| Standing { seq, members: self.ring.clone(), damped });
+        if self.standing != standing {
+            self.standing = standing;
+            self.renew();
+        }
+    }
+
+    /// The peers that `owner` damps, ascending.
+    pub(crate) fn damped_by(&self, owner: Member) -> &[Member] {
+        self.standing_of(owner).map_or(&[], |standing| &standing.damped)
+    }
+
+    fn standing_of(&self, owner: Member) -> Option<&Standing> {
+        if owner == self.me { self.standing.as_ref() } else { self.rows.get(&owner)?.standing.as_ref() }
     }
 
     /// This node begins to gather: the current state of its links counts until a ring is installed.
@@ -254,9 +291,9 @@ impl Reach {
         says(one, other) || says(other, one)
     }
 
-    /// Whether a ring of `members` has quorum, as far as is known.
-    pub(crate) fn has_quorum(&self, members: &[Member]) -> bool {
-        has_quorum(members.iter().map(|member| self.stake_of(*member)), true)
+    /// Whether `members` have quorum with their own votes, as far as is known. A quorum device may vote for other nodes.
+    pub(crate) fn has_own_quorum(&self, members: &[Member]) -> bool {
+        has_quorum(members.iter().map(|member| self.stake_of(*member)), false)
     }
 
     /// Whether any link between two of `members` is poor.
@@ -302,6 +339,11 @@ impl Reach {
                 reaches: members(row.reaches),
                 poor: members(row.poor),
                 doubtful: members(row.doubtful),
+                standing: row.ring.map(|ring| Standing {
+                    seq: ring.seq,
+                    members: members(ring.members),
+                    damped: members(row.damped),
+                }),
             };
             match self.rows.get_mut(&owner) {
                 _ if owner == self.me => {}
@@ -331,18 +373,30 @@ impl Reach {
         let mut table = ReachTable { members, rows: Vec::new() };
         for (index, member) in table.members.iter().enumerate() {
             let Ok(owner) = u8::try_from(index) else { break };
+            let marks = |members: &[Member]| table.marks(members.iter().copied());
+            let standing = self.standing_of(*member);
+            let ring = standing.map(|ring| QuorateRing { seq: ring.seq, members: marks(&ring.members) });
+            let damped = marks(self.damped_by(*member));
             if *member == self.me {
                 let reaches = table.marks(self.peers().filter(|peer| self.reaches(*peer)));
                 let poor = table.marks(self.own_marks(Mark::Poor));
                 let doubtful = table.marks(self.own_marks(Mark::Doubtful));
                 let (version, stake) = (self.version, self.stake);
-                table.rows.push(ReachRow { owner, version, stake, reaches, poor, doubtful });
+                table.rows.push(ReachRow { owner, version, stake, reaches, poor, doubtful, ring, damped });
             } else if let Some(row) = self.rows.get(member) {
-                let marks = |members: &Vec<Member>| table.marks(members.iter().copied());
                 let (reaches, poor, doubtful) = (marks(&row.reaches), marks(&row.poor), marks(&row.doubtful));
                 if reaches.0.count_ones() as usize == row.reaches.len() {
                     let (version, stake) = (row.version, row.stake);
-                    table.rows.push(ReachRow { owner, version, stake, reaches, poor, doubtful });
+                    table.rows.push(ReachRow {
+                        owner,
+                        version,
+                        stake,
+                        reaches,
+                        poor,
+                        doubtful,
+                        ring,
+                        damped,
+                    });
                 }
             }
         }
@@ -390,11 +444,34 @@ impl Reach {
         let me = members.binary_search(&self.me).unwrap_or_default();
         let stakes = members.iter().map(|&member| self.stake_of(member)).collect();
         let [poor, doubtful] = [Mark::Poor, Mark::Doubtful].map(|mark| self.marked(members, mark));
-        let mut graph = Graph { links, poor, doubtful, stakes };
+        let incumbents = self.incumbents(members);
+        // If one member damps a node, its ring does: that member's link to the node may have failed last.
+        let damped = Marks(incumbents).indices().flat_map(|index| self.damped_by(members[index]));
+        let damped = bits(members, damped) & !incumbents;
+        let mut graph =
+            Graph { links, poor, doubtful, stakes, incumbents: rules::incumbents(incumbents), damped };
         graph.distrust_common_ends();
         let reached = graph.links.get(me).map_or(0, |links| links | 1 << me);
         let group = rules::members_of_ring(|| graph.group_of(me), reached);
         Grouped { members: members.to_vec(), graph, group: Marks(group) }
+    }
+
+    /// Those of `members` that are in the ring that has quorum now, as bits.
+    ///
+    /// A ring is over if one of its members is in a later ring, so a node that was away does not bring back its old one. Of
+    /// rings that exist side by side, each counting on the quorum device, the larger one counts.
+    fn incumbents(&self, members: &[Member]) -> u128 {
+        let mut rings: Vec<_> = members.iter().filter_map(|owner| self.standing_of(*owner)).collect();
+        rings.sort_by_key(|ring| std::cmp::Reverse(ring.seq));
+        rings.dedup_by(|one, other| one.seq == other.seq && one.members == other.members);
+        let (mut in_later_ring, mut incumbents) = (0, 0_u128);
+        for ring in rings.into_iter().map(|ring| bits(members, &ring.members)) {
+            if ring & in_later_ring == 0 && ring.count_ones() > incumbents.count_ones() {
+                incumbents = ring;
+            }
+            in_later_ring |= ring;
+        }
+        incumbents
     }
 
     fn stake_of(&self, member: Member) -> Stake {
@@ -450,6 +527,12 @@ impl Reach {
     }
 }
 
+/// Those of `some` that are among the ascending `members`, as bits.
+fn bits<'a>(members: &[Member], some: impl IntoIterator<Item = &'a Member>) -> u128 {
+    let indices = some.into_iter().filter_map(|member| members.binary_search(member).ok());
+    indices.fold(0, |bits, index| bits | 1 << index)
+}
+
 impl Row {
     /// Whether a received row has the same content.
     fn says(&self, table: &ReachTable, row: &ReachRow) -> bool {
@@ -458,6 +541,14 @@ impl Row {
             && same(&self.reaches, row.reaches)
             && same(&self.poor, row.poor)
             && same(&self.doubtful, row.doubtful)
+            && match (&self.standing, row.ring) {
+                (Some(known), Some(ring)) => {
+                    known.seq == ring.seq
+                        && same(&known.members, ring.members)
+                        && same(&known.damped, row.damped)
+                }
+                (known, ring) => known.is_none() && ring.is_none(),
+            }
     }
 }
 
@@ -509,6 +600,24 @@ mod tests {
         one.on_installed(&all(2));
         assert_eq!(one.group(&all(3)), all(3));
         assert_eq!(one.version(), 4);
+    }
+
+    #[test]
+    fn the_latest_ring_with_quorum_names_the_incumbents_and_the_damped_nodes() {
+        let in_ring = |me, peers: &[u32], seq, ring: &[Member], damped: Vec<Member>| {
+            let mut reach = reach(me, peers);
+            reach.on_installed(ring);
+            reach.set_standing(RingSeq(seq), damped);
+            reach.table(all(3))
+        };
+        // Node 3 has just started. Node 1 was paused, and knows only the ring of all three.
+        let mut three = reach(3, &[1, 2]);
+        three.learn(member(1), &in_ring(1, &[2, 3], 4, &all(3), Vec::new()));
+        assert_eq!(three.incumbents(&all(3)), 0b111);
+        three.learn(member(2), &in_ring(2, &[1, 3], 8, &all(3)[1..], vec![member(1)]));
+        assert_eq!(three.incumbents(&all(3)), 0b110);
+        assert_eq!(three.group(&all(3)), all(3)[1..]);
+        assert!(three.says(member(2), member(1)), "the link is not denied");
     }
 
     #[test]

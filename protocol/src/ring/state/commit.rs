@@ -72,6 +72,7 @@ impl Commit {
         if let Some(entry) = token.entries.iter_mut().find(|entry| entry.member == common.me) {
             entry.report = Some(common.installed.report(common.settings.terms()));
         }
+        common.hand_over_flaps(&mut token);
         pass(common, &mut self.retransmitter, &mut token);
     }
 

@@ -15,7 +15,7 @@ use crate::{
     },
     ring_id::{RingId, RingSeq},
     time::Instant,
-    wire::{CommitEntry, CommitToken, Join, MEMBERS_MAX, Marks, MergeDetect, ReachTable, Regular},
+    wire::{CommitEntry, CommitToken, FlapTable, Join, MEMBERS_MAX, Marks, MergeDetect, ReachTable, Regular},
 };
 
 /// Number of join intervals to wait for a node of another ring that would not admit this one: it may not know yet that it
@@ -139,7 +139,8 @@ impl Gather {
         common.store(common.ring_seq.next());
         let patient = common.now.since(self.began) < common.settings.join * DECLINE_JOINS;
         let declined = self.elsewhere.iter().filter(|&(_, &wants_me)| !wants_me && !patient);
-        common.refresh_damping(declined.map(|(&member, _)| member).collect());
+        common.reach.set_declined(declined.map(|(&member, _)| member).collect());
+        common.refresh_standing();
         let candidates: Vec<_> = self.candidates(common).collect();
         self.chosen = common.reach.group(&candidates);
         let announced = Announced {
@@ -314,15 +315,16 @@ impl Gather {
     /// Considered peers that are up, but have sent neither a join nor a merge-detect.
     fn silent(&self, common: &Common) -> impl Iterator<Item = Member> {
         let heard = |m: &Member| self.proposals.contains_key(m) || self.elsewhere.contains_key(m);
-        self.reached(common)
-            .filter(move |member| !heard(member) && !self.is_left_out_as_poor(common, *member))
+        self.reached(common).filter(move |member| !heard(member) && !self.is_kept_out(common, *member))
     }
 
-    /// Whether a member is not chosen because its links are poor. It is not waited for, because it may take long to
-    /// answer.
-    fn is_left_out_as_poor(&self, common: &Common, member: Member) -> bool {
-        self.chosen.binary_search(&member).is_err()
-            && self.chosen.iter().any(|&chosen| common.reach.is_poor(chosen, member))
+    /// Whether a member is not chosen because it is damped or its links are poor. It is not waited for, because it may
+    /// take long to answer.
+    fn is_kept_out(&self, common: &Common, member: Member) -> bool {
+        let objects = |&chosen: &Member| {
+            common.reach.is_poor(chosen, member) || common.reach.damped_by(chosen).contains(&member)
+        };
+        self.chosen.binary_search(&member).is_err() && self.chosen.iter().any(objects)
     }
 
     fn reached(&self, common: &Common) -> impl Iterator<Item = Member> {
@@ -353,7 +355,7 @@ impl Gather {
         }
         let ring = RingId { seq: common.ring_seq.next(), rep: common.me.node, nonce: common.random() };
         let entries = self.chosen.iter().map(|&member| CommitEntry { member, report: None }).collect();
-        Step::Commit(CommitToken { ring, hop: 0, entries })
+        Step::Commit(CommitToken { ring, hop: 0, entries, flaps: FlapTable::default() })
     }
 
     /// Whether the choice leaves out a node that gathers, too, and that this node or a chosen member reaches. Links come up
@@ -363,13 +365,13 @@ impl Gather {
         // For unreachable members there is only indirect evidence: another member has received a join from them.
         let gathers = |member| match common.reach.reaches(member) {
             true => self.proposals.contains_key(&member),
-            false => self.heard.contains(&member) && near(member),
+            false => self.heard.contains(&member) && !self.elsewhere.contains_key(&member) && near(member),
         };
         let mut left_out =
             self.candidates(common).filter(|member| self.chosen.binary_search(member).is_err());
         common.now.since(self.changed) < common.settings.listen
             && common.now.since(self.began) < common.settings.consensus * LINKS_CONSENSUS
-            && left_out.any(|member| gathers(member) && !self.is_left_out_as_poor(common, member))
+            && left_out.any(|member| gathers(member) && !self.is_kept_out(common, member))
     }
 
     /// Accepts a proposed ring if its members are the ones that this node has chosen. If this node still waits for a

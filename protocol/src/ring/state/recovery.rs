@@ -15,7 +15,7 @@ use crate::{
         timers::Timer,
         trace::{Point, TraceEvent},
     },
-    wire::{CommitToken, Join, MergeDetect, Regular, Seq, Terms, Token},
+    wire::{CommitToken, FlapRecord, Join, MergeDetect, Regular, Seq, Terms, Token},
 };
 
 /// Number of token timeouts that a node waits for missing messages while the token circulates.
@@ -32,6 +32,8 @@ pub(crate) struct Recovery {
     plan: Plan,
     /// Window size and other terms of the new ring.
     terms: Terms,
+    /// The new ring's records for flap damping.
+    flaps: Vec<FlapRecord>,
     /// Frames of the new ring from members that have installed it already.
     early: SortQueue,
     /// The representative has started the regular token.
@@ -63,7 +65,8 @@ impl Recovery {
             common.trace.meet(Point::RecoveryLacks);
         }
         commit::pass(common, &mut retransmitter, &mut token);
-        Self { retransmitter, members, plan, terms, early: SortQueue::default(), started: false, lacking: 0 }
+        let (flaps, early) = (token.flaps.records, SortQueue::default());
+        Self { retransmitter, members, plan, terms, flaps, early, started: false, lacking: 0 }
     }
 
     /// The commit token has come back to the representative after its second rotation: all members are in Recovery, and
@@ -172,7 +175,7 @@ impl Recovery {
     /// Ends the old configuration and installs the new one. The plan alone decides what is delivered in the old regular
     /// and what in the transitional configuration (Moser et al. 1994).
     pub(crate) fn install(self, common: &mut Common) -> TokenRetransmitter {
-        let Self { retransmitter, members, plan, terms, early, .. } = self;
+        let Self { retransmitter, members, plan, terms, flaps, early, .. } = self;
         let ring = retransmitter.ring();
         let old = common.installed.ring;
         let mut seq = common.installed.delivered.next();
@@ -201,12 +204,8 @@ impl Recovery {
             }
             seq = seq.next();
         }
-        common.damping.on_installed(common.now, &common.installed.members, &members);
-        for missed in std::mem::take(&mut common.tried) {
-            if common.reach.up_since(missed).is_none() && !members.contains(&missed) {
-                common.damping.on_missed(common.now, missed);
-            }
-        }
+        common.damping.adopt(common.now, &flaps, !common.formed);
+        common.tried.clear();
         common.reach.on_installed(&members);
         if rules::forgets_split_messages() {
             common.assembler.clear();
@@ -215,6 +214,7 @@ impl Recovery {
         common.formed = true;
         common.served.clear();
         common.installed = Installed { queue: early, ..Installed::new(ring, members.clone(), terms) };
+        common.refresh_standing();
         common.configure(Configuration::Regular { ring, members });
         retransmitter
     }

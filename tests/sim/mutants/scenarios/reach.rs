@@ -77,16 +77,31 @@ pub(crate) fn many_that_meet_at_once_become_one_ring_by_one_change() {
     assert_eq!(world.most_rings_since(&before, names), 1);
 }
 
-/// Two halves are separated and merge repeatedly.
-pub(crate) fn halves_that_come_and_go_are_kept_apart() {
-    let names = ["a", "b", "c", "d"];
+/// Two nodes return that do not reach one of the three members. The ring without that member would be larger.
+pub(crate) fn nodes_that_return_displace_no_member() {
+    let mut world = World::new(seed!(), ["a", "b", "c", "d", "e"]);
+    world.run_until_operational();
+    world.crash("a");
+    world.crash("b");
+    world.run_until_rings(&[&["c", "d", "e"]], ms(5000));
+    world.cut(["a", "b"], ["e"]);
+    world.start_all();
+    world.run_for(ms(5000));
+    assert_eq!(world.members_at("e"), ["c", "d", "e"]);
+    world.heal();
+    world.finish();
+}
+
+/// A minority is cut off and returns repeatedly.
+pub(crate) fn a_minority_that_comes_and_goes_is_kept_out() {
+    let names = ["a", "b", "c", "d", "e"];
     let mut world = World::new(seed!(), names);
     world.run_until_operational();
     world.run_for(ms(2000));
     let before = world.rings_told();
     let away = Duration::from_secs(3);
     for _ in 0..20 {
-        world.cut(["a", "b"], ["c", "d"]);
+        world.cut(["a", "b"], ["c", "d", "e"]);
         world.run_for(away);
         world.heal();
         world.run_for(away);

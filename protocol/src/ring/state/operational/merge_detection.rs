@@ -153,7 +153,10 @@ impl Merge {
 
     /// Chooses members, and starts to gather if all of them have chosen the same.
     fn consider(&mut self, common: &mut Common) -> Step {
-        common.refresh_damping(BTreeSet::new());
+        common.refresh_standing();
+        if let Some(freed) = common.damped().map(|damped| damped.until).min() {
+            common.timers.arm_earlier(Timer::MergeDetect, freed);
+        }
         if self.row != common.reach.version() {
             self.row = common.reach.version();
             self.announce_soon(common);
@@ -188,24 +191,26 @@ impl Merge {
         let ring = &common.installed.members;
         let old = common.now - common.settings.merge * NOTICE_INTERVALS;
         self.notices.retain(|_, notice| notice.at >= old);
-        let heard: Vec<_> = self.foreign_nodes(common).filter(|m| self.notices.contains_key(m)).collect();
+        let damped = common.reach.damped_by(common.me);
+        let is_candidate = |m: &Member| self.notices.contains_key(m) && !damped.contains(m);
+        let heard: Vec<_> = self.foreign_nodes(common).filter(is_candidate).collect();
         let poor = common.reach.has_poor_links(ring);
         if heard.is_empty() && !poor || common.is_waiting {
             self.met = None;
             return (ring.clone(), None);
         }
         let met = *self.met.get_or_insert(common.now);
-        let until = |member: &Member| self.damped_until(common, *member);
-        let (ready, damped): (Vec<_>, Vec<_>) = heard.into_iter().partition(|m| until(m) <= common.now);
+        let until = |member: &Member| self.doubtful_until(common, *member);
+        let (ready, doubtful): (Vec<_>, Vec<_>) = heard.into_iter().partition(|m| until(m) <= common.now);
         let opens = self.opens(common, met, &ready);
         if common.now < opens || (ready.is_empty() && !poor) {
-            let freed = damped.iter().map(until).min().filter(|&at| at < Instant::NEVER);
+            let freed = doubtful.iter().map(until).min();
             return (ring.clone(), Some(opens).filter(|&at| at > common.now).or(freed));
         }
         let with = ready.iter().filter_map(|m| self.notices.get(m)).flat_map(|notice| &notice.members);
         let all: BTreeSet<_> = ring.iter().chain(&ready).chain(with).copied().take(MEMBERS_MAX).collect();
-        // A damped node is excluded, even if another ring lists it.
-        let all: Vec<_> = all.into_iter().filter(|m| !damped.contains(m)).collect();
+        // A node with a doubtful link is excluded, even if another ring lists it.
+        let all: Vec<_> = all.into_iter().filter(|m| !doubtful.contains(m)).collect();
         let group = common.reach.group_if_better(&all, ring);
         let heard = |m: &Member| common.installed.has_member(*m) || ready.contains(m);
         if group.iter().all(heard) {
@@ -214,9 +219,9 @@ impl Merge {
         (ring.clone(), None)
     }
 
-    /// The time from which this node would merge with `foreign`. A ring is admitted as a whole or not at all, so this is the
-    /// latest time of all its members that are up: admitting some of them now would cost another change for the rest.
-    fn damped_until(&self, common: &Common, foreign: Member) -> Instant {
+    /// The time from which doubtful links no longer delay a merge with `foreign`. This is the latest time of all members
+    /// of its ring that are up: admitting some of them now would cost another change for the rest.
+    fn doubtful_until(&self, common: &Common, foreign: Member) -> Instant {
         let members = self.notices.get(&foreign).map_or(&[][..], |notice| &notice.members);
         let up = |member: &Member| {
             common.reach.up_since(*member).is_some() && !common.installed.has_member(*member)
@@ -226,8 +231,7 @@ impl Merge {
             true => self.installed + DOUBTFUL_WAIT,
             false => Instant::ZERO,
         };
-        let until = |member| common.damping.until(member, &common.reach).max(wait(member));
-        members.iter().copied().filter(up).map(until).fold(until(foreign), Instant::max)
+        members.iter().copied().filter(up).map(wait).fold(wait(foreign), Instant::max)
     }
 
     /// The time from which a merge with `foreign_nodes` may start.
@@ -268,6 +272,7 @@ impl Merge {
             serial,
             members: reach.marks(ring.iter().copied()),
             chosen: reach.marks(self.chosen.iter().copied()),
+            waits: common.damped().map(|damped| damped.announcement(common.now)).take(MEMBERS_MAX).collect(),
             reach,
         };
         let frame = common.build(|out| notice.encode(out));

@@ -147,7 +147,8 @@ fn a_member_that_has_gone_another_way_is_not_waited_for_in_commit() {
         let ring = RingId { seq, rep: second.node, nonce: 3 };
         let serial = 1000 + u32::try_from(seq.0).unwrap();
         let mut frame = BytesMut::new();
-        MergeDetect { ring, serial, members: Marks(1), chosen: Marks(1), reach }.encode(&mut frame);
+        MergeDetect { ring, serial, members: Marks(1), chosen: Marks(1), reach, waits: Vec::new() }
+            .encode(&mut frame);
         frame
     };
     let seq = fixtures::ring_seq(net.ring(1));

@@ -83,7 +83,8 @@ fn a_node_whose_record_went_back_gives_no_ring_a_number_that_it_hears_of() {
     let ring = RingId { seq: RingSeq(400), rep: second.node, nonce: 3 };
     let reach = ReachTable { members: vec![second], rows: Vec::new() };
     let mut frame = bytes::BytesMut::new();
-    MergeDetect { ring, serial: 1, members: Marks(1), chosen: Marks(1), reach }.encode(&mut frame);
+    MergeDetect { ring, serial: 1, members: Marks(1), chosen: Marks(1), reach, waits: Vec::new() }
+        .encode(&mut frame);
     let now = net.now();
     net.with(1, |ring, _| ring.handle_frame(now, second, &frame).unwrap());
     net.cut(|_, _| true);

@@ -47,30 +47,28 @@ fn a_node_that_died_260_times_without_being_taken_in_is_taken_in_when_it_stays()
 
 #[test]
 fn a_node_that_only_some_members_hold_off_does_not_split_them() {
-    // Nodes 1 and 3 damp each other, and node 2 damps neither. Then the ring of 1, 2 and 4 loses node 4.
-    let mut net = Net::new(4);
+    // Only node 5 damps node 1, as if only their link had failed again. Then the ring of the other four loses node 4.
+    let mut net = Net::new(5);
     net.run_for(secs(1));
-    net.cut(|a, b| (a == 3) != (b == 3));
-    for n in [1, 2, 4] {
-        link(&mut net, n, 3, PeerChange::Down);
+    net.cut(|a, b| (a == 1) != (b == 1));
+    for n in 2..=5 {
+        link(&mut net, n, 1, PeerChange::Down);
     }
     net.run_for(secs(3));
-    for (at, of) in [(1, 3), (3, 1)] {
-        let (now, peer) = (net.now(), net.member(of));
-        (0..8).for_each(|_| fixtures::record_flap(net.ring_mut(at), now, peer));
-    }
+    let (now, peer) = (net.now(), net.member(1));
+    (0..8).for_each(|_| fixtures::record_flap(net.ring_mut(5), now, peer));
     net.cut(|_, _| false);
-    for n in [1, 2, 4] {
-        link(&mut net, n, 3, PeerChange::Up);
+    for n in 2..=5 {
+        link(&mut net, n, 1, PeerChange::Up);
     }
     net.run_for(secs(2));
     let gone = net.crash(4);
     let t = net.now();
     net.down(gone);
-    while net.members(1) != [1, 2] && net.now() < t + secs(40) {
+    while net.members(5) != [2, 3, 5] && net.now() < t + secs(40) {
         net.run_for(ms(10));
     }
-    assert!(net.now().since(t) < secs(1) && !rings(&net, 1).contains(&vec![1]), "slow or split");
+    assert!(net.now().since(t) < secs(1) && !rings(&net, 5).contains(&vec![5]), "slow or split");
 }
 
 #[test]
@@ -165,11 +163,16 @@ fn a_life_that_this_node_has_not_met_is_not_taken_for_one_that_is_over() {
 
 #[test]
 fn a_node_that_still_waits_for_another_refuses_to_go_on_without_it() {
-    // As before, but node 3 learns that node 2 gathers only after node 1 has proposed a ring without node 2.
+    // As before, but node 3 learns that node 2 gathers only after node 1 has proposed a ring without node 2. The
+    // ring has no quorum, because otherwise node 3 would choose the member 2 in any case.
     let mut net = Net::new(3);
+    net.run_for(secs(1));
+    let lacks_quorum = |ring: &mut Ring, now| ring.set_stake(now, protocol::wire::Stake::equal(7));
+    (1..=3).for_each(|node| net.with(node, lacks_quorum));
     net.run_for(secs(1));
     let old = net.crash(1);
     net.boot(1, RingSeq(4));
+    net.with(1, lacks_quorum);
     net.cut(|a, b| a + b == 3 || (a, b) == (2, 3));
     replaced(&mut net, 3, old);
     while net.phase(1) != Some(Phase::Commit) {
