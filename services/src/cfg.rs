@@ -96,6 +96,7 @@ pub(crate) fn ring_need(request: &Request) -> RingNeed {
         | Request::ReloadConfig
         | Request::ExpectPause { .. }
         | Request::RestartNode { .. }
+        | Request::AdmitNode { .. }
         | Request::RotateKey { .. }
         | Request::ReplaceConfig { .. } => RingNeed::Configuration,
         _ => RingNeed::Nothing,
@@ -344,6 +345,7 @@ impl Cfg {
                     Err(error) => Reply::Command(Command::ExpectPause, error),
                 }
             }
+            Request::AdmitNode { nodeid } => Reply::Command(Command::AdmitNode, admit(nodeid, out)),
             Request::TryShutdown { flags } => return self.try_shutdown(now, client, flags, out),
             Request::ReplyToShutdown { agrees } => {
                 let asked = self.shutdown.is_some();
@@ -525,6 +527,11 @@ impl Cfg {
                     let lasts = Duration::from_secs(seconds.min(PAUSE_SECONDS_MAX).into());
                     self.pauses.deliver(ExpectedPause { ring, by: sender, member: target, lasts });
                 }
+                None
+            }
+            CfgMessage::Admit(node) => {
+                out.admitted = Some(node);
+                out.events.push(NodeEvent::Admitted { node, by: sender });
                 None
             }
             CfgMessage::Inspect => {
@@ -714,6 +721,13 @@ impl Cfg {
     fn members(&self) -> Vec<NodeId> {
         self.ring.iter().flat_map(|ring| &ring.members).map(|member| member.node).collect()
     }
+}
+
+/// Asks all members to end flap damping for a node.
+fn admit(nodeid: u32, out: &mut Outbox) -> CsError {
+    let Some(node) = NodeId::new(nodeid) else { return CsError::InvalidParam };
+    out.messages.push_back(CfgMessage::Admit(node).send());
+    CsError::Ok
 }
 
 /// Logs and publishes why a reload was refused.

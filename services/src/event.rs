@@ -133,6 +133,29 @@ pub enum NodeEvent {
     },
     /// A link to that peer is good again.
     PeerGood(NodeId),
+    /// Flap damping keeps a reachable node out of this node's ring.
+    Damped {
+        /// The node.
+        node: NodeId,
+        /// The rest of its wait.
+        wait: Duration,
+    },
+    /// Flap damping keeps this node out of another ring.
+    DampedHere {
+        /// This node.
+        node: NodeId,
+        /// A member of that ring.
+        by: NodeId,
+        /// The rest of the wait.
+        wait: Duration,
+    },
+    /// An administrator has ended flap damping for a node.
+    Admitted {
+        /// The node.
+        node: NodeId,
+        /// The node on which the command was run.
+        by: NodeId,
+    },
     /// The daemon was not scheduled for at least half of the token timeout.
     Paused {
         /// For how long.
@@ -363,7 +386,7 @@ pub struct EventFacts {
     pub cause: Option<&'static str>,
     /// For a ring: its members.
     pub members: Vec<NodeId>,
-    /// For a pause: its duration. For an announced pause: the maximum duration.
+    /// For a pause: its duration. For an announced pause: the maximum duration. For flap damping: the wait.
     pub lasted: Option<Duration>,
     /// For a clock step: its size in milliseconds.
     pub clock_moved_ms: Option<i64>,
@@ -512,6 +535,15 @@ impl NodeEvent {
             }
             Self::PeerGood(node) => {
                 EventFacts::new(Kind::PEER_GOOD, format!("the connection to node {node} is good again")).about(&[*node])
+            }
+            Self::Damped { node, wait } => damped(&format!("node {node}"), "the ring", *wait)
+                .about(&[*node])
+                .note(format!("check its network and its log; `corosyncctl node admit {node}` ends the wait")),
+            Self::DampedHere { node, by, wait } => damped("this node", &format!("the ring of node {by}"), *wait)
+                .note(format!("check this node's network; `corosyncctl node admit {node}` on node {by} ends the wait")),
+            Self::Admitted { node, by } => {
+                let text = format!("an administrator on node {by} ended flap damping for node {node}");
+                EventFacts::new(Kind::ADMITTED, text).about(&[*node])
             }
             Self::Paused { late } => {
                 // corosync's phrase, which administrators search for.
@@ -665,6 +697,15 @@ fn ring(members: &[NodeId], joined: &[NodeId], lost: &[NodeId], cause: Option<Ga
     let facts =
         EventFacts::new(EventKind::RING, text).about(lost).warns_if(!lost.is_empty() && word != Some("left"));
     EventFacts { cause: word, members: members.to_vec(), ..facts }
+}
+
+fn damped(node: &str, ring: &str, wait: Duration) -> EventFacts {
+    let seconds = wait.as_secs_f64();
+    let text =
+        format!("{node} was lost repeatedly, so flap damping keeps it out of {ring} for {seconds:.1} s");
+    let facts = EventFacts { lasted: Some(wait), ..EventFacts::new(EventKind::DAMPED, text) };
+    let facts = facts.because("flapping").warns();
+    facts.note("the wait starts again if a link fails, and ends if quorum needs the node")
 }
 
 fn slow_token(rotation: Duration, limit: Duration, slowest: Option<NodeId>) -> EventFacts {

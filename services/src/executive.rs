@@ -569,6 +569,7 @@ impl Executive {
             self.ring.leave(now);
             self.carry_out(now);
         }
+        self.reporter.on_damped(now, self.node, &self.ring.damped(now), &mut self.out.events);
         self.report_services();
     }
 
@@ -686,6 +687,9 @@ impl Executive {
         self.services.handle_delivery(now, delivery, &mut self.out);
         if let Some(settings) = self.out.reconfigure.take() {
             self.reconfigure(now, &settings);
+        }
+        if let Some(node) = self.out.admitted.take() {
+            self.ring.admit(now, node);
         }
         self.pause_wait.on_delivery(now, &mut self.ring, &mut self.services, &mut self.out);
         if self.services.synchronised() != before {

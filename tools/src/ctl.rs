@@ -2,6 +2,7 @@
 //!
 //! It complements corosync's own tools, which are in [`crate::compat`].
 
+mod admit;
 mod bench;
 mod blame;
 mod config;
@@ -89,7 +90,7 @@ enum Command {
     Restart(Restart),
     /// Announce a node pause, such as a live migration, so that it does not cause a failover.
     PauseExpected(PauseExpected),
-    /// Add, remove, readdress or rename nodes in a running cluster.
+    /// Add, remove, readdress, rename or admit nodes in a running cluster.
     #[command(subcommand)]
     Node(Node),
     /// Change the configuration on all nodes, atomically.

@@ -112,6 +112,13 @@ calls! {
     /// [`CsError::FailedOperation`]: the other members would have no quorum without it.
     fn restart_node(nodeid: u32) -> () = Ask::new(Request::RestartNode { nodeid }, |reply| command(reply, Command::RestartNode));
 
+    /// Asks the members to end flap damping for a node, and to forget how often it was lost. Does not wait for the node to
+    /// join. The request is lost if the membership changes before it is delivered.
+    ///
+    /// # Errors
+    /// [`CsError::InvalidParam`]: the node id is 0.
+    fn admit_node(nodeid: u32) -> () = Ask::new(Request::AdmitNode { nodeid }, |reply| command(reply, Command::AdmitNode));
+
     /// Announces that a member will be paused, for example for a live migration. The other members wait up to `seconds` for
     /// it and keep membership and quorum. The pause can start when this call returns. 0 cancels the announcement. Only one
     /// pause can be announced at a time.

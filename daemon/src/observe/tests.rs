@@ -173,6 +173,8 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::LossesOver(node, link),
         NodeEvent::PeerPoor { node, percent: [80, 0], rtt: time },
         NodeEvent::PeerGood(node),
+        NodeEvent::Damped { node, wait: time },
+        NodeEvent::Admitted { node, by: node },
         NodeEvent::Paused { late: time },
         NodeEvent::PauseExpected { node, lasts: time },
         NodeEvent::PauseOver { node, cause: WaitEnd::Returned },

@@ -79,6 +79,11 @@ pub enum Request {
         /// The member.
         nodeid: u32,
     },
+    /// Id 121, which corosync does not have: the members end flap damping for a node. The reply is sent at once.
+    AdmitNode {
+        /// The node that waits.
+        nodeid: u32,
+    },
     /// Id 100, which corosync does not have: all nodes switch to a new cluster key. The reply is sent once all have
     /// switched.
     RotateKey {
@@ -136,6 +141,7 @@ impl Request {
             Self::Inspect => Command::Inspect,
             Self::ExpectPause { .. } => Command::ExpectPause,
             Self::RestartNode { .. } => Command::RestartNode,
+            Self::AdmitNode { .. } => Command::AdmitNode,
             Self::RotateKey { .. } => Command::RotateKey,
             Self::ReplaceConfig { .. } => Command::ReplaceConfig,
             Self::Invite(_) => Command::Invite,
@@ -196,6 +202,8 @@ pub enum Command {
     ExpectPause,
     /// Id 120.
     RestartNode,
+    /// Id 121.
+    AdmitNode,
     /// Id 100.
     RotateKey,
     /// Id 101.
@@ -206,7 +214,7 @@ pub enum Command {
 
 impl Command {
     /// All commands, in the order of their ids.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::RingReenable,
         Self::KillNode,
         Self::TryShutdown,
@@ -221,6 +229,7 @@ impl Command {
         Self::Inspect,
         Self::ExpectPause,
         Self::RestartNode,
+        Self::AdmitNode,
     ];
 
     /// The id of the reply, which differs from that of the request.
@@ -240,6 +249,7 @@ impl Command {
             Self::Inspect => id::INSPECT,
             Self::ExpectPause => id::EXPECT_PAUSE,
             Self::RestartNode => id::RESTART_NODE,
+            Self::AdmitNode => id::ADMIT_NODE,
         }
     }
 }
@@ -353,6 +363,7 @@ mod id {
     pub(super) const INSPECT: i32 = 110;
     pub(super) const EXPECT_PAUSE: i32 = 111;
     pub(super) const RESTART_NODE: i32 = 120;
+    pub(super) const ADMIT_NODE: i32 = 121;
 
     pub(super) const EVENT_SHUTDOWN_TEST: i32 = 10;
 

@@ -7,7 +7,8 @@
 //! | 0      | topic    | [`Topic::Cfg`]                                             |
 //! | 1      | kind     | 1 kill, 2 reload, 3 good, 4 bad, 5 no quorum, 6 absent,    |
 //! |        |          | 7 state, 8 inspect, 9 facts,                               |
-//! |        |          | 10 expected pause, 12 restart, 13 answer to a restart      |
+//! |        |          | 10 expected pause, 12 restart, 13 answer to a restart,     |
+//! |        |          | 14 admit                                                   |
 //! |        |          | *kill*                                                     |
 //! | 2..6   | node     | the node whose daemon must exit                            |
 //! | 6..14  | boot     | its incarnation                                            |
@@ -21,6 +22,8 @@
 //! | 6..14  | boot     | its incarnation                                            |
 //! |        |          | *answer*, of the node that must restart                    |
 //! | 2      | result   | the number of a [`CsError`], `CS_OK` if it restarts        |
+//! |        |          | *admit*                                                    |
+//! | 2..6   | node     | the node whose flap damping ends                           |
 //! |        |          | *inspect* has no more fields                               |
 //! |        |          | *facts*                                                    |
 //! | 2..    | lines    | a text of at most [`FACTS_BYTES_MAX`]                      |
@@ -95,6 +98,8 @@ pub(super) enum CfgMessage {
     Restart(Member),
     /// Whether the sender, which was requested to restart, does so.
     RestartAnswer(CsError),
+    /// All members must end flap damping for this node.
+    Admit(NodeId),
     /// All members must report facts about themselves.
     Inspect,
     /// Facts about the sender.
@@ -177,6 +182,7 @@ const KIND_FACTS: u8 = 9;
 const KIND_PAUSE: u8 = 10;
 const KIND_RESTART: u8 = 12;
 const KIND_RESTART_ANSWER: u8 = 13;
+const KIND_ADMIT: u8 = 14;
 const KIND_RELOAD: u8 = 2;
 const KIND_GOOD: u8 = 3;
 const KIND_BAD: u8 = 4;
@@ -231,6 +237,10 @@ impl CfgMessage {
             Self::RestartAnswer(answer) => {
                 bytes.put_u8(KIND_RESTART_ANSWER);
                 bytes.put_u8(u8::try_from(*answer as i32).unwrap_or(u8::MAX));
+            }
+            Self::Admit(node) => {
+                bytes.put_u8(KIND_ADMIT);
+                bytes.put_u32(node.get());
             }
             Self::Inspect => bytes.put_u8(KIND_INSPECT),
             Self::Facts(lines) => {
@@ -310,6 +320,7 @@ impl CfgMessage {
                 let answer = CsError::from_number(rest.try_get_u8()?.into());
                 Self::RestartAnswer(answer.unwrap_or(CsError::FailedOperation))
             }
+            KIND_ADMIT => Self::Admit(node(rest.try_get_u32()?)?),
             KIND_INSPECT => Self::Inspect,
             KIND_FACTS => Self::Facts(cut(&String::from_utf8_lossy(rest), FACTS_BYTES_MAX).to_owned()),
             KIND_RELOAD => {
@@ -446,6 +457,7 @@ mod tests {
         let (restart, answer) = (CfgMessage::Restart(target), CfgMessage::RestartAnswer(CsError::Busy));
         assert_eq!(restart.encode()[..], *b"\x04\x0c\0\0\x0a\x0b\0\0\0\0\0\0\0\x07");
         assert_eq!(answer.encode()[..], *b"\x04\x0d\x0a");
+        assert_eq!(CfgMessage::Admit(node(0x0a0b)).encode()[..], *b"\x04\x0e\0\0\x0a\x0b");
         let pause = CfgMessage::ExpectPause { target, seconds: 30 };
         assert_eq!(pause.encode()[..], *b"\x04\x0a\0\0\x0a\x0b\0\0\0\0\0\0\0\x07\0\0\0\x1e");
         assert_eq!(pause.send().guarantee, Guarantee::Safe);

@@ -10,7 +10,7 @@ use std::{
 use protocol::{
     Instant, Member, NodeId, RingId,
     links::{DatagramError, LinkEvent, LinkId, Links, Quality},
-    ring::GatherCause,
+    ring::{DampedNode, GatherCause},
 };
 
 use super::{EventPosition, NodeEvent, PeerLink, lateness::Lateness, words::refusal};
@@ -29,6 +29,8 @@ pub(crate) struct Reporter {
     rejected: BTreeMap<NodeId, (Instant, Discriminant<DatagramError>)>,
     /// When packets of a node were last refused, and why, as readable text.
     refusals: BTreeMap<NodeId, (Instant, (&'static str, &'static str))>,
+    /// The nodes that were reported as damped, with the reported ends of their waits.
+    damped: BTreeMap<NodeId, Instant>,
     lateness: Lateness,
 }
 
@@ -41,6 +43,9 @@ const REFUSAL_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum number of nodes reported as rejected in this interval. Forged packets can carry any node id.
 const REJECTED_MAX: usize = 32;
+
+/// A wait that ends this much later than reported has started again. The members' links do not come up at the same moment.
+const DAMPED_AGAIN: Duration = Duration::from_secs(1);
 
 impl Reporter {
     /// The position of an event that happens now.
@@ -121,6 +126,30 @@ impl Reporter {
             }
             LinkEvent::Cloned => Some(NodeEvent::Cloned),
             LinkEvent::QualityChanged { .. } | LinkEvent::Path { .. } | LinkEvent::Refused { .. } => None,
+        }
+    }
+
+    /// Adds an event for each wait in `damped` that is new or has started again. `me`: this node.
+    pub(crate) fn on_damped(
+        &mut self,
+        now: Instant,
+        me: NodeId,
+        damped: &[DampedNode],
+        events: &mut Vec<NodeEvent>,
+    ) {
+        if !self.damped.is_empty() {
+            self.damped.retain(|&node, _| damped.iter().any(|wait| wait.node == node));
+        }
+        for &DampedNode { node, by, until } in damped {
+            if self.damped.get(&node).is_none_or(|&reported| until >= reported + DAMPED_AGAIN) {
+                self.damped.insert(node, until);
+                let wait = until.since(now);
+                events.push(if node == me {
+                    NodeEvent::DampedHere { node, by, wait }
+                } else {
+                    NodeEvent::Damped { node, wait }
+                });
+            }
         }
     }
 

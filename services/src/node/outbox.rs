@@ -139,6 +139,8 @@ pub(crate) struct Outbox {
     pub(crate) needed_peers: Option<BTreeMap<NodeId, Addresses>>,
     /// The wait for a paused member starts or ends.
     pub(crate) pause: Option<ExpectedPause>,
+    /// The node whose flap damping an administrator has ended just now.
+    pub(crate) admitted: Option<NodeId>,
     /// Clients that were disconnected. The server reports nothing more of them, so the node must forget them itself.
     pub(crate) disconnected: Vec<ClientId>,
 }

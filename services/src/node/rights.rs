@@ -260,6 +260,7 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             cfg::Request::RingReenable => (Manage, "corosync_cfg_ring_reenable"),
             cfg::Request::ExpectPause { .. } => (Manage, "corosyncctl pause-expected"),
             cfg::Request::RestartNode { .. } => (Manage, "corosyncctl restart"),
+            cfg::Request::AdmitNode { .. } => (Manage, "corosyncctl node admit"),
             cfg::Request::ReloadConfig => (Manage, "corosync_cfg_reload_config"),
             cfg::Request::RotateKey { .. } => (Manage, "corosyncctl key rotate"),
             cfg::Request::ReplaceConfig { .. } => (Own, "corosyncctl config"),

@@ -204,6 +204,7 @@ fn cfg_requests() -> [cfg::Request; 18] {
         cfg::Request::Inspect,
         cfg::Request::ExpectPause { nodeid: 1, seconds: 30 },
         cfg::Request::RestartNode { nodeid: 1 },
+        cfg::Request::AdmitNode { nodeid: 1 },
         cfg::Request::ReplaceConfig { text: Bytes::from_static(b"[totem]"), force: false },
         cfg::Request::Invite(cfg::Invitation {
             seconds: 9,

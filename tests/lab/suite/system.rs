@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod cmap;
 mod control;
+mod damping;
 mod doctor;
 mod evs;
 mod examples;
@@ -35,6 +36,7 @@ pub(crate) fn tests() -> Vec<Test> {
         clients::tests(),
         cluster::tests(),
         cmap::tests(),
+        damping::tests(),
         doctor::tests(),
         evs::tests(),
         examples::tests(),

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ipc::message::{Request, cfg};
 use sim::{
     admission, effort, seed,
     world::{Options, Seed, World},
@@ -113,6 +114,32 @@ fn a_damped_node_is_admitted_at_once_when_quorum_needs_it() {
     world.leave("e");
     world.run_until_rings(&[&["a", "b", "c"]], Duration::from_millis(500));
     world.check_invariants();
+}
+
+#[test]
+fn all_nodes_know_the_same_wait_after_a_rolling_restart_and_a_command_ends_it() {
+    let mut world = cluster(seed!());
+    flap(&mut world, 9);
+    world.run_for(secs(10));
+    let healed = world.now() - secs(10);
+    for name in &NAMES[1..] {
+        restart(&mut world, name);
+        world.run_for(secs(1));
+        world.run_until_rings(&[&NAMES[1..]], secs(1));
+    }
+    let left = (healed + secs(30)).since(world.now());
+    for node in world.nodes() {
+        let now = node.clock.local(world.now());
+        let damped = node.executive.as_ref().expect("all nodes run").ring().damped(now);
+        let [wait] = damped[..] else { panic!("{}: {damped:?}", node.identity.name) };
+        assert_eq!(wait.node.get(), 1);
+        assert!(wait.until.since(now).abs_diff(left) < secs(1), "{wait:?} at {now}, and {left:?} are left");
+    }
+    world.ask("c", Request::Cfg(cfg::Request::AdmitNode { nodeid: 1 }));
+    world.run_until_rings(&[&NAMES], secs(1));
+    flap(&mut world, 1);
+    world.run_until_rings(&[&NAMES], secs(1));
+    world.finish();
 }
 
 #[test]

@@ -198,7 +198,8 @@ fn bars(node: u32, lane: usize, rows: &[Row], end: i64) -> Vec<Bar> {
             _ if row.warning => "warning",
             _ => continue,
         };
-        let from = row.time - row.lasted_ms.unwrap_or_default();
+        // The wait of a damped node lies ahead, and may be cut short.
+        let from = row.time - row.lasted_ms.filter(|_| row.kind != "damped").unwrap_or_default();
         bars.push(Bar { lane, from, to: row.time, class, colour: None, title: row.text.clone() });
     }
     bars

@@ -16,7 +16,7 @@ use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::{
-    Exit,
+    Exit, admit,
     config::{File, Force, refused, report},
     print,
     snapshot::Snapshot,
@@ -71,6 +71,13 @@ pub(crate) enum Node {
         #[command(flatten)]
         force: Force,
     },
+    /// Let a node that was lost repeatedly join now: end its flap damping.
+    ///
+    /// Run this on a member of the ring that keeps the node out. The ring also forgets how often it has lost the node.
+    Admit {
+        /// The name of the node, or its nodeid.
+        name: String,
+    },
 }
 
 /// How long to wait until a removed node has left and the others use the new list.
@@ -79,6 +86,7 @@ const REMOVAL_MAX: Duration = Duration::from_secs(10);
 pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     match node {
         Node::Add { name, addresses, valid } => add(daemon, name, addresses, *valid, as_json),
+        Node::Admit { name } => admit::run(name, daemon, as_json),
         Node::Revoke { name } => revoke(daemon, name, as_json),
         Node::Remove { name, force } => remove(daemon, name, *force, as_json),
         Node::Move { name, addresses, force } => {

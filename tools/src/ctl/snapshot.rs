@@ -59,6 +59,17 @@ pub(crate) struct Node {
     pub(crate) rejected_cause: Option<String>,
     /// How long at most the others will wait, if a pause of the node was announced.
     pub(crate) pause_seconds: Option<u32>,
+    /// Its wait, if flap damping keeps it out of a ring.
+    pub(crate) damped: Option<FlapWait>,
+}
+
+/// The wait of a node that flap damping keeps out of a ring.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FlapWait {
+    /// The remaining time, rounded up.
+    pub(crate) seconds: u32,
+    /// A member of that ring.
+    pub(crate) by: u32,
 }
 
 /// A link from this node to another one.
@@ -211,7 +222,7 @@ pub(crate) fn awaited(map: &cmap::Client) -> Result<Option<u32>, Error> {
     Ok(entries.iter().find_map(|(key, _)| key.as_str().strip_prefix(PREFIX)?.parse().ok()))
 }
 
-/// Adds the links to all configured nodes, and the announced pause of one.
+/// Adds the links to all configured nodes, and their announced pauses and waits.
 pub(crate) fn add_links(daemon: &Daemon, snapshot: &mut Snapshot) -> Result<(), Failure> {
     let cfg = daemon.cfg()?;
     let (map, figures) = (daemon.cmap()?, daemon.cmap()?);
@@ -221,6 +232,9 @@ pub(crate) fn add_links(daemon: &Daemon, snapshot: &mut Snapshot) -> Result<(), 
         listed.refused = text(&figures, &format!("stats.knet.node{node}.refused"))?;
         listed.rejected = text(&figures, &format!("stats.knet.node{node}.rejected"))?;
         listed.rejected_cause = text(&figures, &format!("stats.knet.node{node}.rejected_cause"))?;
+        let damped = |name: &str| number(&figures, &format!("stats.knet.node{node}.damped_{name}"));
+        listed.damped =
+            damped("ms")?.zip(damped("by")?).map(|(ms, by)| FlapWait { seconds: ms.div_ceil(1_000), by });
         let status = match cfg.node_status(*node) {
             Ok(status) => status,
             // A member that is no longer in the configuration.

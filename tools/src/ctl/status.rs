@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use votes::{Reason, Verdict};
 
 use super::{
-    snapshot::{Link, Snapshot, Votes, state_name},
+    snapshot::{FlapWait, Link, Snapshot, Votes, state_name},
     what_if::{Explanation, Outcome, Part},
 };
 
@@ -44,6 +44,13 @@ pub(crate) fn status(snapshot: &Snapshot) -> String {
         let _ = writeln!(out, "  {:<28} {state}{this}{vote}", snapshot.label(*number));
         if let Some(seconds) = node.pause_seconds {
             let _ = writeln!(out, "    pause announced: the other nodes wait up to {seconds} s");
+        }
+        if let Some(FlapWait { seconds, by }) = node.damped {
+            let place = if is_local { format!(" on {}", snapshot.label(by)) } else { String::new() };
+            let _ = writeln!(
+                out,
+                "    flap damping: lost repeatedly, waits {seconds} s more; to end that{place}: corosyncctl node admit {number}"
+            );
         }
         if let Some(refused) = &node.refused {
             let _ = writeln!(out, "    refused: {}; upgrade the older of the two", refused.escape_debug());
@@ -85,6 +92,7 @@ pub(crate) fn status_json(snapshot: &Snapshot) -> Value {
                 "refused": node.refused,
                 "rejected": node.rejected,
                 "pause_seconds": node.pause_seconds,
+                "damped_seconds": node.damped.map(|wait| wait.seconds),
                 "links": node.links.iter().map(link_json).collect::<Vec<Value>>(),
             })
         })

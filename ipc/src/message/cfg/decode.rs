@@ -39,6 +39,7 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
             Request::ExpectPause { nodeid: fields.u32(16), seconds: fields.u32(24) }
         }
         id::RESTART_NODE => Request::RestartNode { nodeid: fields.need(24)?.u32(16) },
+        id::ADMIT_NODE => Request::AdmitNode { nodeid: fields.need(24)?.u32(16) },
         id::ROTATE_KEY => Request::RotateKey { force: fields.need(24)?.u32(16) == 1 },
         id::REPLACE_CONFIG => {
             Request::ReplaceConfig { force: fields.need(24)?.u32(16) == 1, text: message.slice(24..) }

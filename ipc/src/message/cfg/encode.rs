@@ -26,6 +26,7 @@ impl Encode for Request {
             | Self::GetNodeAddrs { .. }
             | Self::TrackStart { .. }
             | Self::RestartNode { .. }
+            | Self::AdmitNode { .. }
             | Self::RotateKey { .. } => 24,
             Self::NodeStatusGet { .. } | Self::ExpectPause { .. } => 32,
             Self::KillNode { .. } => kill_node::BYTES,
@@ -59,6 +60,7 @@ impl Encode for Request {
                 Fixed::<32>::request(id::EXPECT_PAUSE, 32).u32(16, *nodeid).u32(24, *seconds).put(sink);
             }
             Self::RestartNode { nodeid } => put_number(id::RESTART_NODE, *nodeid, sink),
+            Self::AdmitNode { nodeid } => put_number(id::ADMIT_NODE, *nodeid, sink),
             Self::RotateKey { force } => put_number(id::ROTATE_KEY, u32::from(*force), sink),
             Self::ReplaceConfig { text, force } => {
                 let bytes = self.encoded_bytes();

@@ -50,6 +50,7 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
         (Fixture::request(110, 16), Request::Inspect),
         (Fixture::request(111, 32).u32(16, 3).u32(24, 30), Request::ExpectPause { nodeid: 3, seconds: 30 }),
         (Fixture::request(120, 24).u32(16, 3), Request::RestartNode { nodeid: 3 }),
+        (Fixture::request(121, 24).u32(16, 3), Request::AdmitNode { nodeid: 3 }),
     ];
     for (fixture, request) in cases {
         assert_eq!(fixture.decode(Service::Cfg), Ok(asked(request.clone())));

@@ -153,6 +153,15 @@ impl StatsSnapshot {
                 self.value(prefix, "rejected", why);
             }
         }
+        for damped in node.ring.damped(now) {
+            let prefix = &format!("stats.knet.node{}", damped.node);
+            self.value(
+                prefix,
+                "damped_ms",
+                u32::try_from(damped.until.since(now).as_millis()).unwrap_or(u32::MAX),
+            );
+            self.value(prefix, "damped_by", damped.by.get());
+        }
         let (sent, received) = (links.stats().sent.datagrams, links.stats().received.datagrams);
         let sealed = |count: u64| if links.is_protected() { count } else { 0 };
         let overhead = sealed(sent).wrapping_mul(protocol::crypto::OVERHEAD_BYTES as u64);

@@ -80,7 +80,7 @@ fn every_request_of_every_service_needs_its_right() {
             let Some(request) = request(service, id) else { continue };
             let needs = match (service, id) {
                 (Service::Cfg, 0 | 5 | 6 | 9 | 11 | 110) => Right::Read,
-                (Service::Cfg, 1..=4 | 7 | 8 | 10 | 100 | 111 | 120) => Right::Manage,
+                (Service::Cfg, 1..=4 | 7 | 8 | 10 | 100 | 111 | 120 | 121) => Right::Manage,
                 (Service::Cfg, 101 | 102) => Right::Own,
                 (Service::Cmap, 2 | 4..=9) => Right::Read,
                 (Service::Cmap, 0 | 1 | 3) => Right::Manage,

@@ -7,7 +7,7 @@ use corosync_client::{CsError, Error, cfg, cmap};
 
 use super::{
     super::{
-        snapshot::{self, Snapshot},
+        snapshot::{self, FlapWait, Snapshot},
         what_if::{self, Change},
     },
     facts::Facts,
@@ -43,6 +43,8 @@ pub(super) struct Node {
     pub(super) rejected_cause: Option<String>,
     /// How long at most the others will wait, if a pause of the node was announced.
     pub(super) pause_seconds: Option<u32>,
+    /// Its wait, if flap damping keeps it out of a ring.
+    pub(super) damped: Option<FlapWait>,
     /// What it has reported about itself.
     pub(super) facts: Option<Facts>,
 }
@@ -78,6 +80,7 @@ impl Cluster {
                 rejected: node.rejected.clone(),
                 rejected_cause: node.rejected_cause.clone(),
                 pause_seconds: node.pause_seconds,
+                damped: node.damped,
                 facts: reports.remove(&number),
             };
             (number, known)
@@ -99,6 +102,11 @@ impl Cluster {
     pub(super) fn key(&self) -> Option<(&str, u64)> {
         let keys = self.facts().filter_map(|(_, facts)| Some((facts.key.as_deref()?, facts.key_age_s?)));
         keys.max_by_key(|(_, age)| *age)
+    }
+
+    /// Whether flap damping keeps this node out of the ring that has quorum.
+    pub(super) fn is_damped(&self) -> bool {
+        self.nodes.get(&self.own).is_some_and(|own| own.damped.is_some())
     }
 
     /// The members of the ring, and this node.

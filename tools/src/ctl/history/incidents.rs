@@ -22,6 +22,7 @@ pub(super) fn incidents(rows: &[Row], names: &Names) -> Vec<Incident> {
     }
     degradations::add(rows, names, &losses, &mut incidents);
     incidents.sort_by_key(|incident| Reverse(incident.time));
+    add_damping(rows, names, &mut incidents);
     add_quorum(rows, names, &losses, &mut incidents);
     incidents.sort_by_key(|incident| Reverse(incident.time));
     incidents
@@ -162,6 +163,23 @@ fn alone(loss: &Loss, all: &[Loss], rows: &[Row]) -> Option<(u32, Vec<u32>)> {
     let is_beside = |other: &&Loss| other.by == loss.by && is_near(other) && !has_left(other);
     let others: Vec<u32> = all.iter().filter(is_beside).map(|other| other.node).collect();
     (others.len() > 1 && rows.iter().any(is_alone)).then_some((node, others))
+}
+
+/// Adds the last wait of a damped node to the incident that came before it. `incidents`: newest first.
+fn add_damping(rows: &[Row], names: &Names, incidents: &mut [Incident]) {
+    let mut added = BTreeSet::new();
+    for row in rows.iter().rev().filter(|row| row.kind == "damped") {
+        let node = row.nodes.first().copied().unwrap_or(row.on);
+        let is_cause = |known: &Incident| known.time <= row.time && known.nodes.contains(&node);
+        let Some(index) = incidents.iter().position(is_cause).filter(|&index| added.insert((index, node)))
+        else {
+            continue;
+        };
+        let (label, wait) = (capital(&names.label(node)), duration(row.lasted_ms.unwrap_or_default()));
+        let effect =
+            format!("{label} was lost repeatedly, so flap damping set a wait of {wait} on its return.");
+        incidents[index].effects.push(effect);
+    }
 }
 
 /// Adds which nodes had no quorum, and for how long, to the incident that caused it. `incidents`: newest first.

@@ -10,6 +10,7 @@ use super::{
     },
     list,
 };
+use crate::ctl::snapshot::FlapWait;
 
 /// What to do if the cause is only in the log and in the history.
 const LOG: &str = "corosyncctl history shows the cause; otherwise: journalctl -u corosync -n 30";
@@ -27,8 +28,12 @@ pub(super) fn check(cluster: &Cluster) -> Vec<Finding> {
         let text = format!("not in a ring: {what}");
         return vec![Finding::new(Critical, "outside", text, remedy).at(cluster.own)];
     }
-    let mut findings = Vec::new();
+    let mut findings = damped(cluster);
     for (&node, state) in cluster.nodes.iter().filter(|(_, state)| !state.is_member) {
+        // If this node is damped, that explains why the nodes that it reaches are not in its ring.
+        if state.damped.is_some() || (cluster.is_damped() && state.is_reachable) {
+            continue;
+        }
         if let Some(refused) = &state.refused {
             let text = format!("its release is incompatible with this node's: {refused}");
             let remedy = "install the same release of corosync on both, and restart the one that was changed";
@@ -112,6 +117,20 @@ fn rejected_remedy(cause: Option<&str>) -> &'static str {
     }
 }
 
+/// Nodes that flap damping keeps out of a ring.
+fn damped(cluster: &Cluster) -> Vec<Finding> {
+    let waits = cluster.nodes.iter().filter_map(|(&node, state)| Some((node, state.damped?)));
+    let finding = |(node, FlapWait { seconds, by })| {
+        let text = format!("lost repeatedly, so flap damping keeps it out of the ring for {seconds} s more");
+        let place = if node == cluster.own { format!(" on {}", cluster.label(by)) } else { String::new() };
+        let remedy = format!(
+            "corosyncctl history shows the losses; to end the wait{place}: corosyncctl node admit {node}"
+        );
+        Finding::new(Warning, "damped", text, remedy).about([node])
+    };
+    waits.map(finding).collect()
+}
+
 /// Checks quorum now, and after one more node failure.
 pub(super) fn check_quorum(cluster: &Cluster) -> Vec<Finding> {
     let quorum = &cluster.quorum;
@@ -130,7 +149,11 @@ fn check_votes(cluster: &Cluster) -> Vec<Finding> {
     if !quorum.is_quorate {
         let reason = quorum.reason.as_deref().unwrap_or("this node is not in a ring yet");
         let text = format!("there is no quorum: {reason}");
-        let remedy = "corosyncctl quorum explain; if the missing nodes are certainly powered off: corosyncctl quorum force";
+        let remedy = if cluster.is_damped() {
+            "other nodes have quorum, and this node waits for admission: corosyncctl status"
+        } else {
+            "corosyncctl quorum explain; if the missing nodes are certainly powered off: corosyncctl quorum force"
+        };
         return vec![Finding::new(Critical, "no_quorum", text, remedy)];
     }
     if !quorum.has_provider && cluster.nodes.len() > 1 {

@@ -211,6 +211,20 @@ fn daemons_that_cannot_report_are_named_once_if_none_can() {
 }
 
 #[test]
+fn a_damped_node_is_named_on_both_sides() {
+    for (own, outside) in [(1, vec![3]), (3, vec![1, 2])] {
+        let mut cluster = Cluster { own, ..cluster(&[]) };
+        for (number, node) in &mut cluster.nodes {
+            node.is_member = !outside.contains(number);
+            node.damped = (*number == 3).then_some(crate::ctl::snapshot::FlapWait { seconds: 9, by: 2 });
+        }
+        assert_eq!(brief(&cluster), [("damped", Warning, vec![3])]);
+        let remedy = findings(&cluster).remove(0).remedy;
+        assert_eq!(remedy.contains("on node 2"), own == 3, "{remedy}");
+    }
+}
+
+#[test]
 fn nodes_that_wait_for_an_announced_pause_need_no_restart() {
     let mut waiting = cluster(&[]);
     for node in [2, 3] {

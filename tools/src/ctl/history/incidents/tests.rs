@@ -129,6 +129,18 @@ fn faults_without_a_loss_are_named_once() {
 }
 
 #[test]
+fn the_wait_of_a_damped_node_is_told_once_with_its_loss() {
+    let mut rows = lost_by_two("silent");
+    let damped =
+        |on, nodes: &[u32]| Row { lasted_ms: Some(30_000), ..row(on, 12_000, "damped", nodes, "flapping") };
+    rows.extend([damped(1, &[3]), damped(2, &[3]), damped(3, &[])]);
+    let incidents = incidents(&rows, &Names::default());
+    let effects: Vec<_> = incidents.iter().flat_map(|incident| &incident.effects).collect();
+    let wait = "Node 3 was lost repeatedly, so flap damping set a wait of 30 s on its return.";
+    assert_eq!(effects, ["Node 3 has not rejoined yet.", wait]);
+}
+
+#[test]
 fn a_pause_that_was_announced_is_no_fault() {
     let paused = |time| Row { lasted_ms: Some(20_000), ..row(3, time, "paused", &[], "paused") };
     let announced = row(3, 1_000, "pause_expected", &[3], "announced");

@@ -1,0 +1,72 @@
+//! Flap damping as an administrator sees it.
+
+use std::time::{Duration, Instant};
+
+use lab::{
+    Cluster, Flavour, HANG, NodeNumber, Spec, eventually,
+    sandbox::{self, program},
+    system_tests,
+};
+
+use crate::system::history::wait_metric;
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    system_tests![
+        [] a_damped_node_is_shown_with_its_wait_and_a_command_admits_it,
+    ]
+}
+
+fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
+    let cluster = Cluster::start(Spec { flavour: Flavour::Ours, ..Spec::default() });
+    let mut wait = 0;
+    // On a busy machine a wait may end before everything was looked at. Then node 3 flaps again, and waits longer.
+    for _ in 0..30 {
+        (1..=3).for_each(|number| wait_metric(&cluster, number, "corosync_ring_members 3"));
+        cluster.network().cut(&[3], &[1, 2]);
+        wait_metric(&cluster, 1, "corosync_ring_members 2");
+        wait_metric(&cluster, 3, "corosync_ring_members 1");
+        cluster.network().heal();
+        let seen = eventually(HANG, || {
+            let asked = Instant::now();
+            let status = ctl(&cluster, 1, &["status"]);
+            let seconds =
+                status.split_once("lost repeatedly, waits ").and_then(|(_, rest)| rest.split_once(' '));
+            let seconds = seconds.map(|(seconds, _)| seconds.parse::<u64>().expect("seconds"));
+            seconds.or((!status.contains("not in the ring")).then_some(0)).map(|seconds| (asked, seconds))
+        });
+        let (asked, seconds) = seen.expect("node 3 neither joins nor is damped");
+        wait = seconds;
+        if wait >= 4 && is_shown_and_admitted(&cluster, asked + Duration::from_secs(wait - 1)) {
+            cluster
+                .node(2)
+                .wait_log("node 3 was lost repeatedly, so flap damping keeps it out of the ring for");
+            cluster.node(3).wait_log("this node was lost repeatedly, so flap damping keeps it out");
+            cluster.node(1).wait_log("an administrator on node 2 ended flap damping for node 3");
+            let is_told =
+                || ctl(&cluster, 1, &["history"]).contains("flap damping set a wait of").then_some(());
+            assert!(eventually(HANG, is_told).is_some(), "{}", ctl(&cluster, 1, &["history"]));
+            return;
+        }
+    }
+    panic!("the wait was not shown or not ended; the last one was {wait} s");
+}
+
+/// Whether both sides show the wait, and the command lets node 3 join before its wait would end.
+fn is_shown_and_admitted(cluster: &Cluster, end: Instant) -> bool {
+    let shows = |number, arguments: &[&str], text: &str| {
+        let is_shown = || ctl(cluster, number, arguments).contains(text).then_some(());
+        eventually(end.saturating_duration_since(Instant::now()), is_shown).is_some()
+    };
+    shows(3, &["status"], "to end that on node")
+        && shows(2, &["doctor"], "corosyncctl node admit 3")
+        && shows(3, &["doctor"], "flap damping keeps it out of the ring")
+        && shows(3, &["node", "admit", "3"], "this node itself waits for admission")
+        && ctl(cluster, 2, &["node", "admit", "node3"]).contains("has joined the ring")
+        && Instant::now() < end
+}
+
+/// Runs corosyncctl on a node, and returns all that it prints.
+fn ctl(cluster: &Cluster, number: NodeNumber, arguments: &[&str]) -> String {
+    let output = cluster.run_on(number, program("corosyncctl"), arguments);
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+}
