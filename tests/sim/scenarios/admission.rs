@@ -61,6 +61,12 @@ fn undisturbed_members_stay_together_while_others_flap_and_restart() {
 }
 
 #[test]
+fn a_restart_just_before_the_consensus_timeout_splits_no_members() {
+    let seed = Seed { value: 179_829_998_705_228, ..seed!() };
+    assert_eq!(admission::run(seed).err(), None);
+}
+
+#[test]
 fn a_damped_node_does_not_displace_a_member_after_others_have_restarted() {
     for (is_killed, is_orderly) in [(true, false), (true, true), (false, false), (false, true)] {
         let mut world = cluster(seed!());

@@ -32,6 +32,8 @@ const SEQ_FREE: u64 = 1 << 62;
 const SEQ_STEP_MAX: u64 = 1 << 32;
 /// Maximum number of consensus timeouts to wait for missing links.
 const LINKS_CONSENSUS: u32 = 4;
+/// Join intervals without a change after which another choice counts as disagreement.
+const SETTLED_JOINS: u32 = 2;
 /// The join interval divided by this is the wait for other nodes that leave at the same time.
 const LEAVE_DIVISOR: u32 = 5;
 
@@ -299,7 +301,10 @@ impl Gather {
         common.timers.arm(Timer::Consensus, common.now + common.settings.consensus);
         let fresh = std::mem::take(&mut self.fresh);
         let mut left_out: Vec<_> = self.reached(common).filter(|member| !fresh.contains(member)).collect();
-        if left_out.is_empty() && std::mem::take(&mut self.disagreed) {
+        // Just after a change, the others differ only because their answers are on the way.
+        let is_settled = common.now.since(self.changed) >= common.settings.join * SETTLED_JOINS
+            || common.now.since(self.began) >= common.settings.consensus * LINKS_CONSENSUS;
+        if left_out.is_empty() && is_settled && std::mem::take(&mut self.disagreed) {
             left_out = self.dissenters(common).collect();
         } else {
             self.disagreed = left_out.is_empty();
