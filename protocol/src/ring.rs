@@ -150,7 +150,12 @@ impl Ring {
         self.common.now = now;
         while let Some(timer) = self.common.timers.expire(now) {
             match timer {
-                Timer::RollCall => self.roll_call.call(&mut self.common),
+                Timer::RollCall => {
+                    if self.is_operational() {
+                        self.roll_call.warn(&self.common);
+                    }
+                    self.roll_call.call(&mut self.common);
+                }
                 timer => self.handle(|state, common| state.on_timeout(common, timer)),
             }
             self.pump();

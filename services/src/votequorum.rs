@@ -656,6 +656,7 @@ impl Votequorum {
                 let wait_ms = until.since(now).as_millis();
                 info!(
                     wait_ms,
+                    nodes = ?self.holders.nodes().map(NodeId::get).collect::<Vec<_>>(),
                     "quorum in the new membership will be announced when the leases of lost nodes have expired"
                 );
             }

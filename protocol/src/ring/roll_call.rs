@@ -17,6 +17,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use tracing::warn;
+
 use super::{common::Common, timers::Timer};
 use crate::{
     identity::{Member, NodeId},
@@ -35,6 +37,10 @@ const LOOKS: u32 = 16;
 /// The longest time between two checks. An outage that ends just within a long token timeout must not cost the lease.
 const LOOK_WAIT_MAX: Duration = Duration::from_millis(100);
 
+/// A wait is logged when the calls have gone on for this long, and they begin after this time at the latest. With a short token
+/// timeout, the ring has ended by then.
+const WARN_AFTER: Duration = Duration::from_secs(1);
+
 /// A member counts as away when its last answer is older than the token timeout divided by this.
 const AWAY_DIVISOR: u32 = 2;
 
@@ -49,6 +55,8 @@ pub(super) struct RollCall {
     pub(super) generation: u64,
     /// The member whose pause was announced, and when the wait for it ends. It may be this node.
     awaited: Option<(NodeId, Instant)>,
+    /// When the calls begin for this absence of the token, until that is logged.
+    unlogged: Option<Instant>,
 }
 
 /// One of the other members.
@@ -85,7 +93,9 @@ impl RollCall {
         if self.others.is_empty() {
             common.timers.disarm(Timer::RollCall);
         } else if self.awaited.is_none() {
-            common.timers.arm(Timer::RollCall, common.now + hold + timeout / CALLS);
+            let first = common.now + hold + (timeout / CALLS).min(WARN_AFTER);
+            self.unlogged = Some(first);
+            common.timers.arm(Timer::RollCall, first);
         }
     }
 
@@ -105,7 +115,7 @@ impl RollCall {
     /// A member will be paused, and the others wait for it until then. A time in the past ends the wait.
     pub(super) fn expect_pause(&mut self, common: &mut Common, node: NodeId, until: Instant) {
         if until > common.now {
-            self.awaited = Some((node, until));
+            (self.awaited, self.unlogged) = (Some((node, until)), None);
             self.others.iter_mut().for_each(|other| other.waited = None);
             common.timers.arm(Timer::RollCall, common.now);
         } else if self.awaited.is_some_and(|(awaited, _)| awaited == node) {
@@ -140,6 +150,24 @@ impl RollCall {
             common.send_over(Routing::Redundant, Destination::Node(other.node), frame.clone());
         }
         common.timers.arm(Timer::RollCall, common.now + LOOK_WAIT_MAX.min(common.token_timeout() / LOOKS));
+    }
+
+    /// Logs which members do not answer, once for each absence of the token.
+    pub(super) fn warn(&mut self, common: &Common) {
+        let Some(first) = self.unlogged.take_if(|first| common.now.since(*first) >= WARN_AFTER) else {
+            return;
+        };
+        // Otherwise this node was paused, and has called nobody.
+        if common.now.since(first) > WARN_AFTER + LOOK_WAIT_MAX * 2 {
+            return;
+        }
+        let silent = self.others.iter().filter(|other| other.answered < first);
+        warn!(
+            silent = ?silent.map(|other| other.node.get()).collect::<Vec<_>>(),
+            waited_ms = common.now.since(common.visits.last).as_millis(),
+            timeout_ms = common.token_timeout().as_millis(),
+            "the token has not been received: messages wait until the silent nodes respond or the timeout evicts them"
+        );
     }
 
     /// Handles the call of another member, or the answer to this node's call.
