@@ -40,6 +40,7 @@ fn a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running() {
     nodes.run(1, "dpkg --install /opt/ours.deb");
     let report = nodes.run(1, "corosyncctl takeover --check");
     assert!(report.ends_with("all nodes can migrate to the new daemon"), "{report}");
+    assert!(report.contains("a silent or paused node stays a member for"), "{report}");
     for number in [2, 3] {
         nodes.run(number, IS_UNTOUCHED);
     }
