@@ -15,7 +15,7 @@ use crate::{
         conf_syntax,
         document::Document,
         scalar::{Account, Value},
-        setting::{Found, Other},
+        setting::{Entry, Found},
         tree::{Content, Dialect, Scalar, Table},
     },
 };
@@ -104,12 +104,12 @@ pub fn convert(text: &str, file_name: &str) -> Result<Conversion, Diagnostics> {
     old.table(&parsed.tree, Some(&keys::ROOT), "", None);
     let mut changes = old.changes;
     let mut totem = document.once("totem");
-    if !totem.has(DETECTION) {
+    if let Some(added) = totem.section.key(DETECTION).filter(|key| !totem.has(key.name)) {
         // Otherwise the conversion would make the cluster evict nodes sooner.
         let (location, text) = (document.start.clone(), FailureDetection::Compatible.name().to_owned());
         let (key, before) = (format!("totem.{DETECTION}"), quoted_toml(&text));
         changes.push(Change { location: location.clone(), key, before, fate: Fate::Added });
-        totem.others.push(Other { name: DETECTION.to_owned(), location, text });
+        totem.insert(added, Entry::Valid { location, value: Value::Text(text) });
     }
     changes.extend(other_defaults(&document).map(|(key, theirs, ours)| Change {
         location: document.start.clone(),

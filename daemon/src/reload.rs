@@ -663,7 +663,7 @@ mod tests {
         // The daemon uses a corosync.conf, and this file has appeared beside it.
         let file = File::new();
         let conf = file.0.path().join("corosync.conf");
-        let text = "totem {\n crypto_cipher: none\n crypto_hash: none\n}\n\
+        let text = "totem {\n crypto_cipher: none\n crypto_hash: none\n failure_detection: fast\n}\n\
                     nodelist {\n node {\n nodeid: 1\n ring0_addr: 127.0.0.1\n }\n}\n";
         fs::write(&conf, text).expect("written");
         let running = config::load(&conf).expect("a good file");
