@@ -353,6 +353,12 @@ impl Votequorum {
         self.configuration.current = true;
         self.holders.unite(now, &completion.members, &staged);
         let was_cut_off = self.was_cut_off(&completion.survivors);
+        // A member of the view that clients still have comes from another configuration with quorum.
+        let has_missed_views = staged.iter().any(|(node, (part, _))| {
+            part.vote_report.quorate
+                && self.configuration.members.contains(&node.get())
+                && completion.survivors.iter().all(|member| member.node != *node)
+        });
         self.roster
             .set_devices(staged.iter().filter_map(|(node, (part, _))| Some((*node, part.device.clone()?))));
         let before = self.node.own().known.decided.clone();
@@ -367,8 +373,7 @@ impl Votequorum {
         {
             let notification = self.lease.revoke();
             self.notify(notification, out);
-            let has_stayed = |node| completion.survivors.iter().any(|member| member.node.get() == node);
-            if self.configuration.members.iter().any(|node| members.contains(node) && !has_stayed(*node)) {
+            if has_missed_views {
                 self.lease.begin_gap(now);
             }
         }

@@ -71,8 +71,10 @@ fn a_node_that_was_cut_off_hears_so_before_the_merged_view() {
     cluster.settle();
     assert_eq!(
         cluster.told(quorum),
-        ["6 0 1.4 [1, 2, 3]", "7 1.c [1, 2, 3] [1, 2] [1, 2]", "6 1 1.c [1, 2, 3]"]
+        ["6 0 1.4 [1, 2, 3]", "7 1.c [1, 2, 3] [1, 2] [1, 2]", "6 0 1.c [1, 2, 3]"]
     );
+    cluster.pass(milliseconds(200));
+    assert_eq!(cluster.told(quorum), ["6 1 1.c [1, 2, 3]"], "clients have had time to handle the view");
 }
 
 #[test]
