@@ -357,7 +357,7 @@ impl Connection {
         match reply {
             Reply::Refused(CsError::TryAgain) => self.figures.overloads += 1,
             Reply::Refused(CsError::InvalidParam | CsError::NotSupported) => {
-                self.figures.invalid_requests += 1
+                self.figures.invalid_requests += 1;
             }
             _ => {}
         }

@@ -81,9 +81,9 @@ fn a_damped_node_does_not_displace_a_member_after_others_have_restarted() {
         }
         world.run_for(secs(1));
         if is_orderly {
-            world.leave("d")
+            world.leave("d");
         } else {
-            world.crash("d")
+            world.crash("d");
         }
         let until = world.now() + secs(10);
         while world.now() < until {

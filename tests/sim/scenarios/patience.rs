@@ -86,9 +86,9 @@ fn a_node_stays_a_member_until_the_peer_timeout() {
         let (rings, lasts) = (world.rings_told(), timing.peer_timeout - RECOVERY);
         for round in 0..8 {
             if round < 4 {
-                world.cut(["c"], REST)
+                world.cut(["c"], REST);
             } else {
-                world.pause("c", lasts)
+                world.pause("c", lasts);
             }
             world.run_for(lasts);
             world.heal();

@@ -5,9 +5,9 @@ use protocol::{
     BootId, Member, NodeId, RingId, RingSeq,
     ring::Guarantee,
     wire::{
-        CommitEntry, CommitReport, CommitToken, FlapRecord, FlapTable, FlapWait, Frame, Held, HoldCancel, Join, Leave, Marks, MergeDetect,
-        Part, QuorateRing, REGULAR_HEAD_BYTES, ReachRow, ReachTable, Regular, RegularHead, RetransmitRange, RollCall, Seq,
-        Stake, Terms, Token, TokenAck,
+        CommitEntry, CommitReport, CommitToken, FlapRecord, FlapTable, FlapWait, Frame, Held, HoldCancel,
+        Join, Leave, Marks, MergeDetect, Part, QuorateRing, REGULAR_HEAD_BYTES, ReachRow, ReachTable,
+        Regular, RegularHead, RetransmitRange, RollCall, Seq, Stake, Terms, Token, TokenAck,
     },
 };
 
@@ -246,7 +246,8 @@ fn some_reach(known: &Known, input: &mut Input<'_>) -> ReachTable {
             let stake = Stake { votes: input.u16(), device: input.u16(), needed: input.u16() };
             let (poor, doubtful) = (some_marks(&reach, input), some_marks(&reach, input));
             let (seq, members) = (RingSeq(input.u8().into()), some_marks(&reach, input));
-            let (ring, damped) = ((seq.0 & 1 == 1).then_some(QuorateRing { seq, members }), some_marks(&reach, input));
+            let (ring, damped) =
+                ((seq.0 & 1 == 1).then_some(QuorateRing { seq, members }), some_marks(&reach, input));
             reach.rows.push(ReachRow { owner, version, stake, reaches, poor, doubtful, ring, damped });
         }
     }
@@ -337,19 +338,32 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
             entries.dedup_by_key(|entry| entry.member.node);
             let rep = entries.first().map_or(ring.rep, |entry| entry.member.node);
             let record = |_| {
-                let (member, losses, crashes, flags) = (known.some_member(input), input.u8(), input.u8(), input.u8());
+                let (member, losses, crashes, flags) =
+                    (known.some_member(input), input.u8(), input.u8(), input.u8());
                 let (is_lost, has_left) = (flags & 1 != 0, flags & 2 != 0);
                 let [age_ms, waited_ms] = [0; 2].map(|_: u8| u32::from(input.u8()) << (flags >> 3));
                 FlapRecord { member, losses, crashes, is_lost, has_left, age_ms, waited_ms }
             };
             let flaps = FlapTable { source: ring.seq, records: (0..entries.len() % 3).map(record).collect() };
-            Frame::CommitToken(CommitToken { ring: RingId { rep, ..ring }, hop: u32::from(what), entries, flaps })
+            Frame::CommitToken(CommitToken {
+                ring: RingId { rep, ..ring },
+                hop: u32::from(what),
+                entries,
+                flaps,
+            })
         }
         4 => {
             let reach = some_reach(known, input);
             let [members, chosen] = [0; 2].map(|_: u8| some_marks(&reach, input));
             let waits = vec![FlapWait { node: known.some_member(input).node, left_ms: input.u16().into() }];
-            Frame::MergeDetect(MergeDetect { ring, serial: u32::from(input.u8()), reach, members, chosen, waits })
+            Frame::MergeDetect(MergeDetect {
+                ring,
+                serial: u32::from(input.u8()),
+                reach,
+                members,
+                chosen,
+                waits,
+            })
         }
         5 => Frame::HoldCancel(HoldCancel { ring, token_seq: known.some_seq(input) }),
         6 => Frame::Leave(Leave { ring }),
@@ -357,7 +371,14 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
         8 => {
             let (called_at, flags) = (known.some_seq(input), input.u8());
             let (is_answer, awaits_caller) = (flags & 1 != 0, flags & 2 != 0);
-            Frame::RollCall(RollCall { ring, called_at, generation: known.some_seq(input), is_answer, awaits_caller, is_promise: is_answer })
+            Frame::RollCall(RollCall {
+                ring,
+                called_at,
+                generation: known.some_seq(input),
+                is_answer,
+                awaits_caller,
+                is_promise: is_answer,
+            })
         }
         _ => {
             let part =
