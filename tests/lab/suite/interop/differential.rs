@@ -38,7 +38,10 @@ fn corosync_does_no_better_in_any_case() {
     let mut cases = all_cases();
     cases.retain(|case| case.to_string().contains(&selection));
     assert!(!cases.is_empty(), "{SELECTION}: no case has {selection:?} in its name");
-    let comparisons = compare(&cases, Duration::ZERO);
+    // Failover times are measured apart from the disruptions, whose clusters would compete for the CPUs.
+    let (deaths, others): (Vec<_>, Vec<_>) = cases.into_iter().partition(|case| case.fault.is_permanent());
+    let comparisons: Vec<_> =
+        [deaths, others].iter().flat_map(|part| compare(part, Duration::ZERO)).collect();
     print_figures(&comparisons);
     check(&comparisons);
 }
