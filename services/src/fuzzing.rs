@@ -9,6 +9,7 @@ pub use crate::{
 
 /// Decodes `vote_report` and `change`, and applies the change to the vote report.
 pub fn votes(vote_report: &[u8], change: &[u8]) {
+    crate::votequorum::fuzzing::lease_inquiry(change);
     crate::votequorum::fuzzing::change(crate::votequorum::fuzzing::part(vote_report), change);
 }
 

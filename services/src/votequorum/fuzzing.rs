@@ -2,7 +2,10 @@
 
 use votes::VoteState;
 
-use super::message::{SyncPart, VoteMessage};
+use super::{
+    inquiry,
+    message::{SyncPart, VoteMessage},
+};
 
 /// Decodes a part of the sync. If that succeeds, it survives encoding and decoding, and can be evaluated.
 pub(crate) fn part(bytes: &[u8]) -> Option<VoteState> {
@@ -19,4 +22,11 @@ pub(crate) fn change(vote_state: Option<VoteState>, bytes: &[u8]) {
         // The change may be refused, but must not panic.
         let _ = vote_state.apply(ring.rep.get(), &change);
     }
+}
+
+/// Decodes a frame of the lease inquiry. If that succeeds, it survives encoding and decoding.
+pub(crate) fn lease_inquiry(bytes: &[u8]) {
+    let Some((question, members)) = inquiry::decode(bytes) else { return };
+    let again = inquiry::answer(question, &members);
+    assert_eq!(inquiry::decode(&again), Some((question, members)));
 }
