@@ -58,7 +58,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         M::WindowMovedUnopened => scenario!(a_forged_number_moves_no_window),
         M::WindowBackwards => scenario!(a_late_datagram_is_not_an_old_one),
         M::WindowNotCleared => random(&[2]),
-        M::PoorLinksIgnored => random(&[13]),
+        M::PoorLinksIgnored => scenario!(a_node_with_heavy_loss_stays_outside),
         M::UnwinnableProposal
         | M::FileWinsAtStart
         | M::DeviceIsWitness

@@ -47,6 +47,19 @@ pub(crate) fn a_forged_number_moves_no_window() {
     world.finish();
 }
 
+/// A node that loses two of three datagrams is evicted, and stays outside.
+pub(crate) fn a_node_with_heavy_loss_stays_outside() {
+    let options = Options { quorum: Some(votes::Options::default()), ..Options::default() };
+    let mut world = World::started(seed!(), ["a", "b", "c"], options);
+    world.run_until_operational();
+    let lossy = Quality { loss: 660, ..world.network_view().base() };
+    (0..2).for_each(|other| world.network().set_path(2, other, lossy));
+    world.run_for(ms(20_000));
+    let before = world.rings_told();
+    world.run_for(ms(90_000));
+    assert_eq!((world.members_at("a"), world.most_rings_since(&before, ["a", "b"])), (vec!["a", "b"], 0));
+}
+
 /// A network that only reorders datagrams must not cause drops.
 pub(crate) fn a_late_datagram_is_not_an_old_one() {
     let mut world = sealed(seed!(), Quality { reorder: 200, ..Quality::default() });

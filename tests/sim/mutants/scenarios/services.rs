@@ -100,7 +100,9 @@ pub(crate) fn nobody_waits_for_a_node_that_may_have_quorum_alone() {
     world.cut(["a"], ["b", "c"]);
     world.crash("a");
     world.restart("a");
-    world.run_for(ms(15_000));
+    // Otherwise b and c would hold all clients for a node that has continued without them.
+    world.run_until_rings(&[&["a"], &["b", "c"]], ms(10_000));
+    world.run_for(ms(5_000));
     world.heal();
     world.run_until_operational();
     world.finish();
