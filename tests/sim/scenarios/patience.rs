@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
+    network::Quality,
     seed,
     world::{Options, Seed, Timing, World},
 };
@@ -121,6 +122,20 @@ fn a_lease_expires_during_the_wait_for_a_silent_node_and_not_after_it() {
             world.finish();
         }
     }
+}
+
+#[test]
+fn heavy_loss_evicts_a_node_but_only_after_the_peer_timeout() {
+    let timing = timings()[0];
+    let mut world = cluster(seed!(), timing);
+    let lossy = Quality { loss: 700, ..world.network_view().base() };
+    (0..2).for_each(|other| world.network().set_path(2, other, lossy));
+    let took = world.run_until_rings(&[&REST], Duration::from_secs(60));
+    assert!(took >= timing.peer_timeout, "{took:?}");
+    assert_eq!(losses(&world, &REST), 0);
+    world.heal();
+    world.run_until_rings(&[&ALL], Duration::from_secs(60));
+    world.finish();
 }
 
 #[test]
