@@ -238,7 +238,7 @@ fn a_configuration_is_converted_and_never_written_over_another() {
 
     let (code, text, account) = run(&[&old]);
     assert_eq!(code, 0);
-    assert!(text.contains("\n[totem]\nversion = 2\n"), "{text}");
+    assert!(text.contains("\n[totem]\nfailure_detection = \"compatible\"\nversion = 2\n"), "{text}");
     assert!(
         account.contains(&format!("{old}:3:3: dropped: totem.transport: \"knet\" has no effect here")),
         "{account}"
