@@ -26,6 +26,9 @@ fn a_disk_that_hangs_holds_up_no_ring_and_its_node_stays_a_member() {
     Matrix::new(seed!()).nodes([2, 3, 5, 8]).losses([0, 10]).play(|case| {
         for degraded in [case.names()[0], case.names()[case.nodes - 1]] {
             let mut world = case.cluster();
+            // So that the times are those of forming a ring, and not of detecting the crash.
+            world.options.crash_notifiers = true;
+            world.run_for(Duration::from_secs(2));
             world.run_until_operational();
             world.hang_disk(degraded);
             let others: Vec<_> = case.names().iter().copied().filter(|name| *name != degraded).collect();
