@@ -92,6 +92,8 @@ pub(crate) struct Votequorum {
     view: Option<View>,
     /// Whether the members wait for the leases of lost nodes before they announce quorum. All members agree on this.
     leases: LeaseWait,
+    /// When this incarnation first ran. The one before has renewed no lease since.
+    started: Option<Instant>,
     /// How long the ring waits for its token: in all, and after a visit.
     patience: (Duration, Duration),
     /// The expected votes that were announced last.
@@ -189,6 +191,7 @@ impl Votequorum {
             quorate: None,
             view: None,
             leases: LeaseWait::Over,
+            started: None,
             patience,
             expected: 0,
             announcement: None,
@@ -225,6 +228,7 @@ impl Votequorum {
         answers: impl Iterator<Item = (NodeId, Instant)>,
         out: &mut Outbox,
     ) {
+        self.started.get_or_insert(now);
         // Counting answers is too slow for every turn of a busy ring.
         let is_overdue = ring.visits.is_some_and(|visits| now.since(visits.previous) > self.patience.1 / 3);
         let confirmed = is_overdue.then(|| self.confirmed(now, answers)).flatten();
@@ -311,7 +315,8 @@ impl Votequorum {
                 .chain(self.store.nodes())
                 .filter(|node| *node != self.this.get());
             // Other nodes may hold leases as long as those of the last incarnation.
-            let until = now + lease::with_margin(self.store.lease().max(self.lease.length()));
+            let until =
+                self.started.unwrap_or(now) + lease::with_margin(self.store.lease().max(self.lease.length()));
             self.holders.assume(others.filter_map(NodeId::new), until);
         }
         let lease_holders = self.holders.retire(now, self.this, (&self.lease, promised), members);

@@ -3,7 +3,10 @@
 //! When a member drops out of the ring, its clients may rely on the old view until its lease has expired. No new view
 //! is announced before that. Nodes learn of such leases from each other in the sync.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use protocol::{BootId, Instant, Member, NodeId};
 
@@ -133,7 +136,7 @@ impl LeaseHolders {
 
     /// The nodes outside the configuration whose leases may be valid.
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> {
-        self.former.keys().map(|member| member.node)
+        self.former.keys().map(|member| member.node).collect::<BTreeSet<_>>().into_iter()
     }
 
     /// When the last lease of a node outside the configuration expires; `None` if all have.

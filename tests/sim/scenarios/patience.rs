@@ -125,6 +125,21 @@ fn a_lease_expires_during_the_wait_for_a_silent_node_and_not_after_it() {
 }
 
 #[test]
+fn a_node_that_restarts_during_the_wait_counts_old_leases_from_its_start() {
+    let timing = timings()[0];
+    let mut world = cluster(seed!(), timing);
+    world.cut(["c"], REST);
+    world.run_for(Duration::from_secs(2));
+    world.crash("b");
+    world.restart("b");
+    // Its last incarnation may have renewed the lease of c.
+    world.run_for(timing.peer_timeout + timing.token_hold + FORMING);
+    assert!(world.members_at("a") == REST && REST.iter().all(|name| world.is_quorate(name)));
+    world.heal();
+    world.finish();
+}
+
+#[test]
 fn heavy_loss_evicts_a_node_but_only_after_the_peer_timeout() {
     let timing = timings()[0];
     let mut world = cluster(seed!(), timing);
