@@ -436,6 +436,7 @@ impl Votequorum {
                 self.settle(now, out);
             }
             VoteMessage::LeasesOver => {}
+            VoteMessage::LeaseLength(length) => self.holders.set_length(sender, length),
             VoteMessage::Change(change) => {
                 let own = sender == self.this && matches!(change, Change::Device(_));
                 if own && self.device.announced() {
@@ -529,7 +530,13 @@ impl Votequorum {
             self.announce_device(out);
         }
         self.node.reconfigure(settings);
+        let before = self.lease.length();
         self.set_patience(patience);
+        self.holders.end_expectation();
+        // The others assume the longer lease until they know that this node has applied the reload.
+        if self.lease.length() < before && self.configuration.current {
+            self.multicast(&VoteMessage::LeaseLength(self.lease.length()), out);
+        }
         self.store_votes(out);
     }
 
@@ -860,6 +867,7 @@ impl Votequorum {
         let guarantee = match ordered {
             VoteMessage::Register(_)
             | VoteMessage::LeasesOver
+            | VoteMessage::LeaseLength(_)
             | VoteMessage::Change(Change::Device(_) | Change::Leaving | Change::Stored(_)) => {
                 Guarantee::Agreed
             }

@@ -23,6 +23,8 @@ pub(super) struct LeaseHolders {
     /// The members of the installed configuration, with the lengths of their leases. They are recorded even if the
     /// configuration has no quorum here, or if its sync is not complete here: other members may be further along.
     members: Vec<(Member, Duration)>,
+    /// A reload that this node has agreed to may give the members leases of this length.
+    expected: Duration,
     /// Members of former configurations, and when their leases expire.
     former: BTreeMap<Member, Instant>,
     /// The last incarnation of each node that is known to have left or ended. It holds no lease.
@@ -45,6 +47,7 @@ impl LeaseHolders {
         (lease, promised): (&QuorumLease, &BTreeMap<NodeId, Instant>),
         members: &[Member],
     ) -> Vec<(Member, Duration)> {
+        self.end_expectation();
         // Until the members have sent their leases, the longest known one is assumed for all.
         let known = self.members.iter().map(|(_, length)| *length);
         let longest = known.fold(lease.length(), Duration::max);
@@ -66,7 +69,7 @@ impl LeaseHolders {
     /// A member has sent the length of its lease.
     pub(super) fn set_length(&mut self, node: NodeId, length: Duration) {
         if let Some((_, known)) = self.members.iter_mut().find(|(member, _)| member.node == node) {
-            *known = length;
+            *known = length.max(self.expected);
         }
     }
 
@@ -79,9 +82,15 @@ impl LeaseHolders {
 
     /// Leases may become as long as this.
     pub(super) fn expect_length(&mut self, length: Duration) {
+        self.expected = self.expected.max(length);
         for (_, known) in &mut self.members {
             *known = (*known).max(length);
         }
+    }
+
+    /// The reload is applied. Lengths that members send from now on are not older than it.
+    pub(super) fn end_expectation(&mut self) {
+        self.expected = Duration::ZERO;
     }
 
     /// A member has announced its departure.

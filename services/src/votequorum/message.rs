@@ -58,6 +58,8 @@ pub(crate) enum VoteMessage {
     Register(DeviceName),
     /// The sender knows that no lost node holds a lease any more.
     LeasesOver,
+    /// A reload has given the sender's lease this length.
+    LeaseLength(Duration),
 }
 
 /// Maximum number of lease holders in a part. No cluster has that many members.
@@ -109,6 +111,7 @@ mod kind {
     pub(super) const STORED: u8 = 9;
     pub(super) const FORCE: u8 = 10;
     pub(super) const LEASES_OVER: u8 = 11;
+    pub(super) const LEASE_LENGTH: u8 = 12;
 }
 
 impl SyncPart {
@@ -168,6 +171,7 @@ impl VoteMessage {
             Self::Change(Change::Stored(voter_set)) => put_voter_set(&mut out, voter_set),
             Self::Change(Change::CancelWaitForAll | Change::Leaving | Change::Shrink | Change::Force) => {}
             Self::LeasesOver => {}
+            Self::LeaseLength(length) => out.put_u32(milliseconds(*length)),
             Self::Register(name) => put_name(&mut out, Some(name)),
         }
         out.freeze()
@@ -185,6 +189,7 @@ impl VoteMessage {
             Self::Change(Change::Leaving) => kind::LEAVING,
             Self::Change(Change::Stored(_)) => kind::STORED,
             Self::LeasesOver => kind::LEASES_OVER,
+            Self::LeaseLength(_) => kind::LEASE_LENGTH,
             Self::Register(_) => kind::REGISTER,
         }
     }
@@ -206,6 +211,10 @@ impl VoteMessage {
             kind::LEAVING => Change::Leaving,
             kind::STORED => Change::Stored(get_voter_set(&mut rest)?),
             kind::LEASES_OVER => return Ok((RingId { seq, rep, nonce }, Self::LeasesOver)),
+            kind::LEASE_LENGTH => {
+                let length = Duration::from_millis(rest.try_get_u32()?.into());
+                return Ok((RingId { seq, rep, nonce }, Self::LeaseLength(length)));
+            }
             kind::REGISTER => {
                 let name = get_name(&mut rest)?;
                 let name = name.ok_or(MessageError::Value { field: "device name", value: 0 })?;
@@ -405,7 +414,11 @@ mod tests {
         changes
             .map(VoteMessage::Change)
             .into_iter()
-            .chain([VoteMessage::Register(name), VoteMessage::LeasesOver])
+            .chain([
+                VoteMessage::Register(name),
+                VoteMessage::LeasesOver,
+                VoteMessage::LeaseLength(Duration::from_secs(7)),
+            ])
             .collect()
     }
 

@@ -215,6 +215,21 @@ fn times_that_a_reload_changes_hold_in_the_ring_that_stands() {
 }
 
 #[test]
+fn a_shorter_timeout_applies_to_the_first_failover() {
+    let second = Duration::from_secs(1);
+    let mut net = Net::administered_as(3, |node, nodes| voting(node, nodes, second * 8));
+    net.run_for(second * 20);
+    net.command(1, cfg::Request::ReloadConfig);
+    net.run_for(second / 5);
+    net.check(|node| Checked::Good(Box::new(voting(node, 3, second))));
+    net.run_for(second * 2);
+    let before = net.executive(1).quorate_in(net.now()).expect("quorum");
+    net.isolate(3);
+    net.run_for(second * 2);
+    assert!(net.executive(1).quorate_in(net.now()).is_some_and(|view| view != before));
+}
+
+#[test]
 fn a_ring_keeps_its_quorum_whatever_becomes_of_its_times() {
     let second = Duration::from_secs(1);
     for (before, after) in [(second, second * 8), (second * 8, second), (second, second)] {
