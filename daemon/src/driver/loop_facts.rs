@@ -28,7 +28,7 @@ pub(super) fn collect(now: Instant, node: &Executive, sockets: &Sockets, running
     }
     let links: Vec<LinkStatus> = node.links().links().collect();
     add_links(&mut facts, &links);
-    facts.add("token", running.executive.ring.token_timeout.as_millis());
+    facts.add("token", running.executive.ring_in_use().token_timeout.as_millis());
     if !running.system.sched_rr {
         facts.add("real_time", "off");
     }

@@ -143,8 +143,8 @@ pub(super) fn check_timeouts(cluster: &Cluster) -> Vec<Finding> {
         }
         let ago = words(Duration::from_secs(pause.seconds_ago));
         let text = format!(
-            "the daemon was paused for {} ms, {ago} ago; a pause above the token timeout ({token_ms} ms) removes it from \
-             the ring",
+            "the daemon was paused for {} ms, {ago} ago; a pause of more than about {token_ms} ms removes it from the \
+             ring",
             pause.ms
         );
         let search = "look for CPU load, snapshots and live migrations at that time: journalctl -u corosync -g 'not scheduled'";
