@@ -67,6 +67,12 @@ fn a_restart_just_before_the_consensus_timeout_splits_no_members() {
 }
 
 #[test]
+fn a_crash_while_only_some_members_have_installed_the_ring_splits_no_members() {
+    let seed = Seed { value: 7_003_325, ..seed!() };
+    assert_eq!(admission::run(seed).err(), None);
+}
+
+#[test]
 fn a_damped_node_does_not_displace_a_member_after_others_have_restarted() {
     for (is_killed, is_orderly) in [(true, false), (true, true), (false, false), (false, true)] {
         let mut world = cluster(seed!());

@@ -249,15 +249,16 @@ impl Gather {
         self.update(common)
     }
 
-    /// The sender is up and in a ring. If that is the installed ring, the sender does not know yet that this node
-    /// gathers.
+    /// The sender is up and in a ring. If this node is a member of that ring, even if it has not installed it, the sender
+    /// does not know yet that this node gathers, and its join is awaited.
     pub(crate) fn on_merge_detect(
         &mut self,
         common: &mut Common,
         from: Member,
         notice: &MergeDetect,
     ) -> Step {
-        if notice.ring != common.installed.ring && !self.fail.contains(&from) {
+        let lists_me = notice.reach.marked(notice.members).any(|member| member == common.me);
+        if notice.ring != common.installed.ring && !lists_me && !self.fail.contains(&from) {
             let wants_me = notice.reach.marked(notice.chosen).any(|member| member == common.me);
             self.proposals.remove(&from);
             self.elsewhere.insert(from, wants_me);
