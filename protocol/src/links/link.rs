@@ -87,7 +87,7 @@ impl Link {
     /// Whether the peer's datagrams from `source` belong to this link. NAT may have changed the port, and the header
     /// tells apart the nodes that share an address.
     ///
-    /// Answers still go to the configured port. The source port is not authenticated, so whoever could repeat a
+    /// Answers still go to the configured port. The source port is not authenticated, so any host that could repeat a
     /// datagram could otherwise redirect them. And an echo must prove the path that all other frames take.
     pub(super) fn is_from(&self, source: LinkAddress) -> bool {
         self.id == source.link && self.address.ip() == source.address.ip()
