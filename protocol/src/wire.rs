@@ -32,7 +32,7 @@ pub use self::{
     merge_detect::MergeDetect,
     notice::{HoldCancel, Leave, RollCall, TokenAck},
     part::{PART_HEAD_BYTES, Part},
-    reach_table::{Marks, QuorateRing, ReachRow, ReachTable, Stake},
+    reach_table::{InstalledRing, Marks, ReachRow, ReachTable, Stake},
     regular::{
         Entries, Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, REGULAR_HEAD_BYTES, Regular, RegularHead,
         WHOLE_HEAD_BYTES,

@@ -94,7 +94,7 @@ impl Default for Stake {
 /// | ..     |         | where flag 1 is set, one bit for each member: poor                   |
 /// | ..     |         | where flag 2 is set, one bit for each member: doubtful               |
 /// | ..     |         | where flag 4 is set, one bit for each member: damped                 |
-/// | ..     |         | where flag 8 is set, a [`QuorateRing`]: seq (8), one bit for each member |
+/// | ..     |         | where flag 8 is set, an [`InstalledRing`]: seq (8), one bit for each member |
 /// | ..     |         | where flag 16 is set, nothing: the ring is the last one that was given |
 /// | ..     |         | one bit for each member for each other flag, which only a later version knows       |
 ///
@@ -123,18 +123,18 @@ pub struct ReachRow {
     pub poor: Marks,
     /// Members whose link to the owner may be poor.
     pub doubtful: Marks,
-    /// The owner's installed ring, if that has quorum.
-    pub ring: Option<QuorateRing>,
+    /// The owner's installed ring.
+    pub ring: Option<InstalledRing>,
     /// Members that flap damping keeps out of that ring.
     pub damped: Marks,
 }
 
-/// An installed ring that has quorum. Its members take precedence in the choice of the next ring.
+/// An installed ring. If it has quorum, its members take precedence in the choice of the next ring.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct QuorateRing {
+pub struct InstalledRing {
     /// Its sequence number.
     pub seq: RingSeq,
-    /// Its members.
+    /// Its members; none if it has no quorum.
     pub members: Marks,
 }
 
@@ -201,7 +201,7 @@ impl ReachTable {
             let damped = marks(flags & FLAG_DAMPED != 0)?;
             if flags & FLAG_RING != 0 {
                 let seq = RingSeq(from.u64()?);
-                last_ring = Some(QuorateRing { seq, members: Marks::decode(from, kind, count)? });
+                last_ring = Some(InstalledRing { seq, members: Marks::decode(from, kind, count)? });
             }
             let ring = last_ring.filter(|_| flags & (FLAG_RING | FLAG_SAME_RING) != 0);
             for _ in 0..(flags & FLAGS_UNKNOWN).count_ones() {

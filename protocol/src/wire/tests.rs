@@ -160,7 +160,7 @@ fn merge_detect() {
 
 #[test]
 fn rows_of_one_ring_give_it_once() {
-    let ring = Some(QuorateRing { seq: RingSeq(0x0c), members: Marks(0b101) });
+    let ring = Some(InstalledRing { seq: RingSeq(0x0c), members: Marks(0b101) });
     let mut reach = reach();
     reach.rows.iter_mut().for_each(|row| (row.ring, row.poor, row.doubtful) = (ring, Marks(0), Marks(0)));
     reach.rows[0].damped = Marks(0b010);

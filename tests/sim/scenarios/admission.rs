@@ -67,6 +67,12 @@ fn a_restart_just_before_the_consensus_timeout_splits_no_members() {
 }
 
 #[test]
+fn a_node_that_has_left_for_a_ring_of_its_own_displaces_no_member_that_stayed() {
+    let seed = Seed { value: 8_009_753, ..seed!() };
+    assert_eq!(admission::run(seed).err(), None);
+}
+
+#[test]
 fn a_crash_while_only_some_members_have_installed_the_ring_splits_no_members() {
     let seed = Seed { value: 7_003_325, ..seed!() };
     assert_eq!(admission::run(seed).err(), None);

@@ -11,7 +11,7 @@ use crate::{
     ring::rules,
     ring_id::RingSeq,
     time::Instant,
-    wire::{MEMBERS_MAX, Marks, QuorateRing, ReachRow, ReachTable, Stake},
+    wire::{InstalledRing, MEMBERS_MAX, Marks, ReachRow, ReachTable, Stake},
 };
 
 /// Maximum number of members whose rows are kept.
@@ -53,7 +53,7 @@ pub(crate) struct Reach {
     grouped: Option<Grouped>,
 }
 
-/// The decisions of a node's installed ring, if that has quorum. They are no facts about links, and change none.
+/// The decisions of a node's installed ring; none if that has no quorum. They are no facts about links, and change none.
 #[derive(Clone, Debug, Eq, PartialEq)]
 struct Standing {
     seq: RingSeq,
@@ -207,8 +207,10 @@ impl Reach {
     /// whether it had quorum is not judged again: the rows of lost members may be gone.
     pub(crate) fn set_standing(&mut self, seq: RingSeq, damped: Vec<Member>) {
         let stakes = self.ring.iter().map(|member| self.stake_of(*member));
-        let is_quorate = if self.is_installed { has_quorum(stakes, true) } else { self.standing.is_some() };
-        let standing = is_quorate.then(|| Standing { seq, members: self.ring.clone(), damped });
+        let was_quorate = self.standing.as_ref().is_some_and(|standing| !standing.members.is_empty());
+        let is_quorate = if self.is_installed { has_quorum(stakes, true) } else { was_quorate };
+        let (members, damped) = if is_quorate { (self.ring.clone(), damped) } else { Default::default() };
+        let standing = Some(Standing { seq, members, damped });
         if self.standing != standing {
             self.standing = standing;
             self.renew();
@@ -375,7 +377,7 @@ impl Reach {
             let Ok(owner) = u8::try_from(index) else { break };
             let marks = |members: &[Member]| table.marks(members.iter().copied());
             let standing = self.standing_of(*member);
-            let ring = standing.map(|ring| QuorateRing { seq: ring.seq, members: marks(&ring.members) });
+            let ring = standing.map(|ring| InstalledRing { seq: ring.seq, members: marks(&ring.members) });
             let damped = marks(self.damped_by(*member));
             if *member == self.me {
                 let reaches = table.marks(self.peers().filter(|peer| self.reaches(*peer)));
@@ -458,18 +460,23 @@ impl Reach {
 
     /// Those of `members` that are in the ring that has quorum now, as bits.
     ///
-    /// A ring is over if one of its members is in a later ring, so a node that was away does not bring back its old one. Of
-    /// rings that exist side by side, each counting on the quorum device, the larger one counts.
+    /// A node that has installed a later ring has left, and has no precedence over those that stayed. If the later ring has
+    /// quorum, the earlier one is over, so a node that was away does not bring back its old one. Of rings that exist side by
+    /// side, each counting on the quorum device, the larger one counts.
     fn incumbents(&self, members: &[Member]) -> u128 {
         let mut rings: Vec<_> = members.iter().filter_map(|owner| self.standing_of(*owner)).collect();
         rings.sort_by_key(|ring| std::cmp::Reverse(ring.seq));
         rings.dedup_by(|one, other| one.seq == other.seq && one.members == other.members);
         let (mut in_later_ring, mut incumbents) = (0, 0_u128);
-        for ring in rings.into_iter().map(|ring| bits(members, &ring.members)) {
-            if ring & in_later_ring == 0 && ring.count_ones() > incumbents.count_ones() {
-                incumbents = ring;
+        for ring in rings {
+            let has_stayed =
+                |member: &&Member| self.standing_of(**member).is_none_or(|own| own.seq <= ring.seq);
+            let (all, stayed) =
+                (bits(members, &ring.members), bits(members, ring.members.iter().filter(has_stayed)));
+            if all & in_later_ring == 0 && stayed.count_ones() > incumbents.count_ones() {
+                incumbents = stayed;
             }
-            in_later_ring |= ring;
+            in_later_ring |= all;
         }
         incumbents
     }
@@ -618,6 +625,18 @@ mod tests {
         assert_eq!(three.incumbents(&all(3)), 0b110);
         assert_eq!(three.group(&all(3)), all(3)[1..]);
         assert!(three.says(member(2), member(1)), "the link is not denied");
+    }
+
+    #[test]
+    fn a_node_that_has_installed_a_later_ring_without_quorum_is_no_incumbent() {
+        let (mut one, mut two) = (reach(1, &[2, 3]), reach(2, &[1, 3]));
+        one.on_installed(&all(3));
+        one.set_standing(RingSeq(4), Vec::new());
+        two.on_installed(&[member(2)]);
+        two.set_standing(RingSeq(8), Vec::new());
+        assert_eq!(one.incumbents(&all(3)), 0b111);
+        one.learn(member(2), &two.table(all(3)));
+        assert_eq!(one.incumbents(&all(3)), 0b101);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use protocol::{
     ring::Guarantee,
     wire::{
         CommitEntry, CommitReport, CommitToken, FlapRecord, FlapTable, FlapWait, Frame, Held, HoldCancel,
-        Join, Leave, Marks, MergeDetect, Part, QuorateRing, REGULAR_HEAD_BYTES, ReachRow, ReachTable,
+        InstalledRing, Join, Leave, Marks, MergeDetect, Part, REGULAR_HEAD_BYTES, ReachRow, ReachTable,
         Regular, RegularHead, RetransmitRange, RollCall, Seq, Stake, Terms, Token, TokenAck,
     },
 };
@@ -247,7 +247,7 @@ fn some_reach(known: &Known, input: &mut Input<'_>) -> ReachTable {
             let (poor, doubtful) = (some_marks(&reach, input), some_marks(&reach, input));
             let (seq, members) = (RingSeq(input.u8().into()), some_marks(&reach, input));
             let (ring, damped) =
-                ((seq.0 & 1 == 1).then_some(QuorateRing { seq, members }), some_marks(&reach, input));
+                ((seq.0 & 1 == 1).then_some(InstalledRing { seq, members }), some_marks(&reach, input));
             reach.rows.push(ReachRow { owner, version, stake, reaches, poor, doubtful, ring, damped });
         }
     }
