@@ -69,6 +69,26 @@ impl Quality {
     }
 }
 
+/// A rate-limited port between a node and the switch, with a queue in each direction.
+#[derive(Clone, Copy, Debug)]
+pub struct Port {
+    /// The rate, including the headers of Ethernet, IP and UDP.
+    pub bits_per_second: u64,
+    /// A datagram that finds more bytes in the queue is dropped.
+    pub queue_bytes: u64,
+}
+
+impl Port {
+    /// Queues a datagram behind others that have left at `free`. Returns when it has left, unless it is dropped.
+    fn pass(self, free: &mut Instant, at: Instant, len: usize) -> Option<Instant> {
+        let time = |bytes: u64| Duration::from_nanos(bytes * 8 * 1_000_000_000 / self.bits_per_second);
+        (free.since(at) <= time(self.queue_bytes)).then(|| {
+            *free = at.max(*free) + time(len as u64 + HEADER_BYTES);
+            *free
+        })
+    }
+}
+
 /// A recorded datagram, for replay.
 #[derive(Clone, Debug)]
 pub struct Captured {
@@ -94,7 +114,7 @@ pub struct Arrival {
 pub struct NetworkCounts {
     /// Datagrams that nodes sent.
     pub sent: u64,
-    /// Datagrams lost at random.
+    /// Datagrams lost at random, or at a full queue.
     pub lost: u64,
     /// Datagrams lost because the path was cut.
     pub cut: u64,
@@ -132,6 +152,8 @@ pub struct Network {
     last_arrival: BTreeMap<(usize, usize), Instant>,
     link_free: BTreeMap<usize, Instant>,
     byte_time: Duration,
+    /// For each node with a port: when its queues from and to the node are empty.
+    ports: BTreeMap<usize, (Port, [Instant; 2])>,
     captured: Vec<Captured>,
     counts: NetworkCounts,
 }
@@ -148,6 +170,7 @@ impl Network {
             last_arrival: BTreeMap::new(),
             link_free: BTreeMap::new(),
             byte_time: BYTE_TIME,
+            ports: BTreeMap::new(),
             captured: Vec::new(),
             counts: NetworkCounts::default(),
         }
@@ -166,6 +189,11 @@ impl Network {
     /// Sets how long an interface needs for each byte: 8 ns with 1 Gb/s. Without this, 1 ns.
     pub fn set_byte_time(&mut self, time: Duration) {
         self.byte_time = time;
+    }
+
+    /// Limits the rate from and to a node until [`Self::heal`].
+    pub fn set_port(&mut self, node: usize, port: Port) {
+        self.ports.insert(node, (port, [Instant::ZERO; 2]));
     }
 
     /// Changes [`Self::base`].
@@ -203,6 +231,7 @@ impl Network {
     pub fn heal(&mut self, base: Quality) {
         self.cuts.clear();
         self.paths.clear();
+        self.ports.clear();
         self.last_arrival.clear();
         self.base = base;
     }
@@ -246,6 +275,11 @@ impl Network {
             self.counts.lost += 1;
             return;
         }
+        let sent = self.through_port(from, 0, leaves, datagram.len());
+        let Some(leaves) = sent.and_then(|at| self.through_port(to, 1, at, datagram.len())) else {
+            self.counts.lost += 1;
+            return;
+        };
         let mut at = leaves + quality.delay + self.rng.duration(Duration::ZERO..quality.jitter);
         if let Some((_, late)) = quality.late_above.filter(|&(size, _)| datagram.len() > size) {
             at += late;
@@ -281,6 +315,14 @@ impl Network {
         let free = self.link_free.entry(from).or_insert(now);
         *free = (*free).max(now) + self.byte_time * len as u32;
         *free
+    }
+
+    /// When a datagram has passed one queue of a node's port, unless that is full.
+    fn through_port(&mut self, node: usize, queue: usize, at: Instant, len: usize) -> Option<Instant> {
+        match self.ports.get_mut(&node) {
+            Some((port, free)) => port.pass(&mut free[queue], at, len),
+            None => Some(at),
+        }
     }
 
     /// Keeps a random sample of all datagrams, old and new.
@@ -320,6 +362,8 @@ impl Network {
     }
 }
 
+/// The headers of Ethernet, IPv4 and UDP.
+const HEADER_BYTES: u64 = 42;
 /// The speed of all interfaces: 10 Gb/s.
 const BYTE_TIME: Duration = Duration::from_nanos(1);
 /// The number of datagrams that [`Network::pick_captured`] chooses from.
