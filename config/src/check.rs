@@ -469,7 +469,6 @@ fn ring(timers: &Timers, window: &Window, links: &LinkSettings) -> RingSettings 
         window_size: count(&window.window_size),
         max_messages: count(&window.max_messages),
         accelerated: window.accelerated,
-        segmentation_after: Some(RingSettings::SEGMENTATION_AFTER),
         seqno_unchanged_const: count(&window.seqno_unchanged_const),
         frame_bytes_max: links.frame_bytes_max(),
         message_bytes_max: services::MESSAGE_BYTES_MAX,

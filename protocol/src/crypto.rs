@@ -19,7 +19,6 @@
 pub mod header;
 pub mod replay;
 pub mod secret;
-pub mod segmented;
 
 mod aes_gcm;
 mod buffer;
@@ -191,12 +190,12 @@ impl Sealer {
         Self { secret, cipher, generation: 0, header_mac: cluster.header_mac().clone(), header }
     }
 
-    /// Seals the datagrams of `batch` that are not sealed yet, in order, and splits segmented frames into their segments.
+    /// Seals the datagrams of `batch` that are not sealed yet, in order.
     ///
     /// `salt` must come from the kernel's random number generator, and must be drawn after the last datagram was added to
     /// the batch. Allocates once every 2^26 datagrams.
     pub fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
-        let SealBuffer { bytes, drafts, to_segment } = batch;
+        let SealBuffer { bytes, drafts } = batch;
         let mut previous = None;
         for draft in drafts.drain(..) {
             if crate::mutant!(NonceSharedByLinks)
@@ -206,9 +205,6 @@ impl Sealer {
                 self.header.number -= 1;
             }
             self.seal_one(salt, draft, &mut bytes[draft.start..draft.start + draft.len]);
-        }
-        for (range, datagram_bytes) in to_segment.drain(..) {
-            segmented::cut(&mut bytes[range], datagram_bytes);
         }
     }
 

@@ -42,7 +42,6 @@ mod peer;
 mod quality;
 mod reconfigure;
 mod relay;
-mod segments;
 mod selection;
 mod settings;
 mod stats;
@@ -65,7 +64,7 @@ pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic};
 pub use suppression::TokenVisit;
 
 use crate::{
-    crypto::{Class, Header, Sealed, Sealer, segmented::Segment},
+    crypto::{Class, Header, Sealed, Sealer},
     identity::{BootId, Member, NodeId},
     time::Instant,
     version::Versions,
@@ -286,8 +285,7 @@ impl Links {
     }
 
     /// Opens a datagram in place. `None` means that the datagram was link traffic and is already handled; an answer may be
-    /// in [`transmits`](Self::transmits). It may also have been a segment of a [segmented frame](crate::crypto::segmented)
-    /// that is not complete. A complete one is opened in `whole`: any vector, whose allocation is reused.
+    /// in [`transmits`](Self::transmits).
     ///
     /// # Errors
     /// The reason why the datagram was dropped. It is also counted in [`stats`](Self::stats).
@@ -296,15 +294,9 @@ impl Links {
         now: Instant,
         source: LinkAddress,
         datagram: &'d mut [u8],
-        whole: &'d mut Vec<u8>,
     ) -> Result<Option<Opened<'d>>, DatagramError> {
         self.stats.received.count(1, datagram.len());
-        let opened = match Segment::parse(datagram) {
-            Ok(None) => self.open(now, source, datagram),
-            Ok(Some(segment)) => self.on_segment(now, source, &segment, whole),
-            Err(error) => Err(error.into()),
-        };
-        opened.inspect_err(|error| self.stats.dropped.count(*error))
+        self.open(now, source, datagram).inspect_err(|error| self.stats.dropped.count(*error))
     }
 
     /// Adds `frame` to the batch, in which it is sealed once.

@@ -242,7 +242,6 @@ impl Ring {
             window_size: _,
             max_messages: _,
             accelerated: _,
-            segmentation_after: _,
             seqno_unchanged_const: _,
             frame_bytes_max: _,
             message_bytes_max: _,

@@ -89,8 +89,6 @@ pub struct Executive {
     node: NodeId,
     nodes_configured: usize,
     links: Links,
-    /// Where the links decrypt a segmented frame.
-    reassembly_buffer: Vec<u8>,
     addresses: AddressBook,
     /// Transfers the configuration file to nodes that have an older one.
     config_sync: ConfigSync,
@@ -140,7 +138,6 @@ impl Executive {
             node,
             nodes_configured: settings.links.peers.len() + 1,
             links: Links::new(links, boot.id, boot.seed, now),
-            reassembly_buffer: Vec::new(),
             addresses: AddressBook::new(node, addresses),
             config_sync: ConfigSync::default(),
             send_queue: SendQueue::new(&settings.ring),
@@ -219,10 +216,8 @@ impl Executive {
         if mutant!(TimersBeforeInputs) {
             self.handle_timeout(now);
         }
-        let mut reassembly_buffer = std::mem::take(&mut self.reassembly_buffer);
         for received in datagrams {
-            let opened =
-                self.links.handle_datagram(now, received.source, received.datagram, &mut reassembly_buffer);
+            let opened = self.links.handle_datagram(now, received.source, received.datagram);
             // A datagram that completes a peer's session may be followed by frames of that peer. The ring must learn of
             // the peer first.
             while let Some(event) = self.links.poll_event() {
@@ -253,7 +248,6 @@ impl Executive {
                 }
             }
         }
-        self.reassembly_buffer = reassembly_buffer;
         self.ring.handle_drained(now);
         self.settle(now);
     }
@@ -664,10 +658,6 @@ impl Executive {
             Output::StoreRingSeq(seq) => self.out.effects.push_back(Effect::StoreRingSeq(seq)),
             Output::Send { to, routing, frame } => {
                 self.links.send(now, to, routing, &frame);
-                self.announce_transmits();
-            }
-            Output::SendSegmented { frame, path_bytes } => {
-                self.links.send_segmented(&frame, path_bytes);
                 self.announce_transmits();
             }
             Output::CompareLinks(node) => {

@@ -9,7 +9,7 @@ use libc::{
     BPF_ABS, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_JEQ, BPF_JGE, BPF_JMP, BPF_K, BPF_LD, BPF_LEN, BPF_RET,
     BPF_W, SKF_AD_OFF, SKF_AD_RANDOM,
 };
-use protocol::crypto::Header;
+use protocol::crypto::{Header, OVERHEAD_BYTES};
 use socket2::{SockFilter, SockRef};
 
 /// One in this many mismatching datagrams passes; a power of two.
@@ -26,8 +26,7 @@ pub(super) fn attach(io: &UdpSocket, cluster_tag: u16) -> std::io::Result<()> {
 /// Jumps count from the next instruction: first if the condition holds, then if not.
 fn program(cluster_tag: u16) -> [SockFilter; 13] {
     const ALL: u32 = u32::MAX;
-    // The last segment of a segmented frame may have one byte.
-    let shortest = UDP_BYTES + u32::try_from(Header::BYTES + 1).unwrap_or_default();
+    let shortest = UDP_BYTES + u32::try_from(OVERHEAD_BYTES).unwrap_or_default();
     let random = SKF_AD_OFF.wrapping_add(SKF_AD_RANDOM).cast_unsigned();
     let step = |code: u32, k| SockFilter::new(code as u16, 0, 0, k);
     let jump = |condition: u32, k, yes, no| SockFilter::new((BPF_JMP | condition | BPF_K) as u16, yes, no, k);
@@ -62,16 +61,14 @@ mod tests {
         receiver.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket option");
         attach(&receiver, 0xabcd).expect("every process may filter its own sockets");
         let to = receiver.local_addr().expect("bound");
-        let mut good = vec![0; Header::BYTES + 1];
+        let mut good = vec![0; OVERHEAD_BYTES];
         good[..4].copy_from_slice(&[Header::VERSION << 4 | 1, 0, 0xab, 0xcd]);
         let with = |at: usize, byte: u8| {
             let mut wrong = good.clone();
             wrong[at] = byte;
             wrong
         };
-        for wrong in
-            [with(0, 0x11), with(2, 0), with(3, 0), good[..Header::BYTES].to_vec(), vec![], vec![7; 1_400]]
-        {
+        for wrong in [with(0, 0x11), with(2, 0), with(3, 0), good[1..].to_vec(), vec![], vec![7; 1_400]] {
             // Few enough for the socket's buffer, even if all of them passed.
             for _ in 0..100 {
                 sender.send_to(&wrong, to).expect("sent");

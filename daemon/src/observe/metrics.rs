@@ -340,7 +340,6 @@ impl Snapshot {
             ("replayed", drops.replayed),
             ("too_old", drops.too_old),
             ("far_ahead", drops.far_ahead),
-            ("stray_segment", drops.stray_segment),
             ("forged", drops.forged),
             ("malformed", drops.link_frame),
             ("stale", drops.stale),

@@ -10,8 +10,6 @@ use crate::identity::NodeId;
 pub struct SealBuffer {
     pub(super) bytes: Vec<u8>,
     pub(super) drafts: Vec<Draft>,
-    /// Datagrams that are segmented when they are sealed: the range of all their segments, and the size of one.
-    pub(super) to_segment: Vec<(Range<usize>, usize)>,
 }
 
 /// A datagram that is not sealed yet. Its frame is in clear, and its header and tag are missing.
@@ -60,23 +58,6 @@ impl SealBuffer {
         start..self.bytes.len()
     }
 
-    /// Turns the datagram at `range`, which was appended last, into a [segmented frame](super::segmented). Returns the
-    /// ranges of its segments. Each is `datagram_bytes` long; the last may be shorter. A datagram that is not larger stays
-    /// as it is.
-    pub fn cut(
-        &mut self,
-        range: &Range<usize>,
-        datagram_bytes: usize,
-    ) -> impl Iterator<Item = Range<usize>> + use<> {
-        let segments = (range.len() - Header::BYTES).div_ceil(datagram_bytes - Header::BYTES);
-        let end = range.end + (segments - 1) * Header::BYTES;
-        if segments > 1 {
-            self.bytes.resize(end, 0);
-            self.to_segment.push((range.start..end, datagram_bytes));
-        }
-        (range.start..end).step_by(datagram_bytes).map(move |start| start..end.min(start + datagram_bytes))
-    }
-
     /// Removes the datagram at `range`, which was appended last.
     pub fn take_back(&mut self, range: &Range<usize>) {
         self.bytes.truncate(range.start);
@@ -87,10 +68,7 @@ impl SealBuffer {
     /// # Panics
     /// If one of them is not sealed: its frame would be sent in clear.
     pub fn bytes(&self) -> &[u8] {
-        assert!(
-            self.drafts.is_empty() && self.to_segment.is_empty(),
-            "datagrams are sealed before they are read"
-        );
+        assert!(self.drafts.is_empty(), "datagrams are sealed before they are read");
         &self.bytes
     }
 
@@ -98,6 +76,5 @@ impl SealBuffer {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.drafts.clear();
-        self.to_segment.clear();
     }
 }

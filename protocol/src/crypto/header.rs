@@ -85,7 +85,6 @@ pub struct Salt(pub u64);
 /// | 4       | epoch       | derived from the cluster key; selects it during a change   |
 /// | 5       | flags       | 0x01: for one node only; the tag covers its number, too    |
 /// |         |             | 0x02: to be forwarded along the ring, see `links/relay.rs` |
-/// |         |             | 0x04: only in the segments of a [segmented frame](super::segmented)      |
 /// | 6..8    | header MAC       | of a link frame: see `crypto/header_mac.rs`; otherwise zero       |
 /// | 8..12   | sender      | [`NodeId`], not zero                                       |
 /// | 12..20  | session     | the sender's [`BootId`]                                    |
@@ -150,16 +149,6 @@ pub enum HeaderError {
     /// The sender's number is zero, which no node has.
     #[error("the sender is node 0")]
     NoSender,
-    /// The datagram is marked as a segment of a segmented frame, but is not a valid one.
-    #[error("invalid segment {index} of {count} with {bytes} bytes")]
-    Segment {
-        /// The number of the segment, from 0.
-        index: u8,
-        /// The number of segments.
-        count: u8,
-        /// Bytes after the header.
-        bytes: usize,
-    },
 }
 
 impl Header {

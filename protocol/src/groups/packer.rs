@@ -220,18 +220,16 @@ impl Packer {
 
     /// Appends entries of at most `room` bytes to `out`. `None` if no message may be sent.
     ///
-    /// `room` must be the room in an empty frame, and `whole_max` that in a frame of one datagram. It must be enough
-    /// for a fragment. Only a message that needs more is ever split.
-    pub fn fill(&mut self, out: &mut BytesMut, room: usize, whole_max: usize) -> Option<Packed> {
-        let mut room = room;
+    /// `room` must be the room in an empty frame, and enough for a fragment. Only a message that needs more is ever split.
+    pub fn fill(&mut self, out: &mut BytesMut, room: usize) -> Option<Packed> {
+        let (whole_max, mut room) = (room, room);
         let mut packed: Option<Packed> = None;
         while let Some(class) = self.next_class() {
-            let (queue, turn_max) = match class {
-                Class::Sync => (&mut self.sync, usize::MAX),
-                Class::Control => (&mut self.control, usize::MAX),
+            let queue = match class {
+                Class::Sync => &mut self.sync,
+                Class::Control => &mut self.control,
                 Class::Client => self.clients.choose(whole_max),
             };
-            let entry_max = room.min(turn_max);
             let message = queue.messages.front().expect("next_class names a queue that is not empty");
             // A frame with a safe message is delivered only when it is stable. Agreed messages before it must not wait
             // for that.
@@ -239,7 +237,7 @@ impl Packer {
                 break;
             }
             let (offset, left) = (queue.offset, queue.left());
-            if offset == 0 && WHOLE_HEAD_BYTES + left <= entry_max {
+            if offset == 0 && WHOLE_HEAD_BYTES + left <= room {
                 Entry::encode_head(out, None, bytes_u16(left));
                 message.copy(0, left, out);
                 room -= WHOLE_HEAD_BYTES + left;
@@ -255,7 +253,7 @@ impl Packer {
                 self.splits = self.splits.wrapping_add(1);
                 queue.split = self.splits;
             }
-            let piece = left.min(entry_max - FRAGMENT_HEAD_BYTES);
+            let piece = left.min(room - FRAGMENT_HEAD_BYTES);
             let lane = if class == Class::Client { Lane::Client } else { Lane::Urgent };
             let fragment = Fragment {
                 message: lane.number(queue.split),
@@ -348,7 +346,7 @@ mod tests {
             packer.push(Class::Client, 0, Guarantee::Agreed, message(96), Bytes::new()).unwrap();
         }
         let mut out = BytesMut::new();
-        let packed = packer.fill(&mut out, 700, 700).unwrap();
+        let packed = packer.fill(&mut out, 700).unwrap();
         assert_eq!((packed.count, out.len()), (7, 700));
         assert_eq!(packer.queued_bytes(), 3 * 96);
     }
@@ -359,9 +357,9 @@ mod tests {
         packer.push(Class::Client, 0, Guarantee::Agreed, message(400), Bytes::new()).unwrap();
         packer.push(Class::Client, 0, Guarantee::Safe, message(400), Bytes::new()).unwrap();
         let mut out = BytesMut::new();
-        assert_eq!(packer.fill(&mut out, 700, 700), Some(Packed { count: 1, guarantee: Guarantee::Agreed }));
-        assert_eq!(packer.fill(&mut out, 700, 700), Some(Packed { count: 1, guarantee: Guarantee::Safe }));
-        assert_eq!(packer.fill(&mut out, 700, 700), None);
+        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 1, guarantee: Guarantee::Agreed }));
+        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 1, guarantee: Guarantee::Safe }));
+        assert_eq!(packer.fill(&mut out, 700), None);
     }
 
     #[test]
@@ -372,9 +370,9 @@ mod tests {
             packer.push(Class::Client, 0, guarantee, message(10), Bytes::new()).unwrap();
         }
         let mut out = BytesMut::new();
-        assert_eq!(packer.fill(&mut out, 700, 700), Some(Packed { count: 2, guarantee: agreed }));
+        assert_eq!(packer.fill(&mut out, 700), Some(Packed { count: 2, guarantee: agreed }));
         assert_eq!(
-            packer.fill(&mut out, 700, 700),
+            packer.fill(&mut out, 700),
             Some(Packed { count: 3, guarantee: safe }),
             "what follows waits"
         );
@@ -385,12 +383,12 @@ mod tests {
         let mut packer = packer();
         packer.push(Class::Client, 0, Guarantee::Agreed, message(10), message(1990)).unwrap();
         let mut first = BytesMut::new();
-        packer.fill(&mut first, 700, 700).unwrap();
+        packer.fill(&mut first, 700).unwrap();
         packer.hold();
-        assert_eq!(packer.fill(&mut first, 700, 700), None, "clients wait for the barrier");
+        assert_eq!(packer.fill(&mut first, 700), None, "clients wait for the barrier");
         packer.release();
         let mut again = BytesMut::new();
-        packer.fill(&mut again, 700, 700).unwrap();
+        packer.fill(&mut again, 700).unwrap();
         assert_eq!(again[8..], first[8..], "the same piece");
         assert_ne!(again[4..8], first[4..8], "under another number");
         assert_eq!(packer.queued_bytes(), 2000, "it counts until its last piece is numbered");
@@ -399,7 +397,7 @@ mod tests {
     /// The messages that a receiver gets from the next frame, as first byte and length of each.
     fn received(packer: &mut Packer, assembler: &mut Assembler) -> Vec<(u8, usize)> {
         let mut out = BytesMut::new();
-        let Some(Packed { count, guarantee }) = packer.fill(&mut out, 700, 700) else { return Vec::new() };
+        let Some(Packed { count, guarantee }) = packer.fill(&mut out, 700) else { return Vec::new() };
         let sender = NodeId::new(1).unwrap();
         let ring = RingId { seq: RingSeq(4), rep: sender, nonce: 0 };
         let head = RegularHead { guarantee, count, sender, ring, seq: Seq(1) };
@@ -471,21 +469,10 @@ mod tests {
             (0..60_000 / len).for_each(|_| send(&mut packer, client, b'm', len));
         }
         for _ in 0..40 {
-            packer.fill(&mut BytesMut::new(), 700, 700).unwrap();
+            packer.fill(&mut BytesMut::new(), 700).unwrap();
         }
         let sent = [1, 2].map(|client| 60_000 - packer.queued_by(client));
         assert!(sent[0] > 10_000 && sent[0].abs_diff(sent[1]) <= 700, "{sent:?}");
-    }
-
-    #[test]
-    fn clients_have_equal_shares_of_a_segmented_frame_and_one_alone_fills_it_in_one_piece() {
-        let mut packer = packer();
-        send(&mut packer, 1, b'a', 500_000);
-        assert_eq!(packer.fill(&mut BytesMut::new(), 11_200, 700).map(|packed| packed.count), Some(1));
-        (0..2_000).for_each(|_| send(&mut packer, 2, b's', 200));
-        (0..10).for_each(|_| _ = packer.fill(&mut BytesMut::new(), 11_200, 700));
-        let small = 400_000 - packer.queued_by(2);
-        assert!((45_000..60_000).contains(&small), "{small} of 112,000 bytes");
     }
 
     #[test]

@@ -7,11 +7,7 @@
 use std::time::Duration;
 
 use super::{LinkAddress, LinkEvent, Links};
-use crate::{
-    crypto::{Header, segmented},
-    identity::BootId,
-    time::Instant,
-};
+use crate::{crypto::Header, identity::BootId, time::Instant};
 
 /// The message must quote one of the last 65,536 datagrams sent.
 const QUOTED_MAX: u64 = 1 << 16;
@@ -50,7 +46,7 @@ impl Links {
     pub(super) fn is_ours(&self, quoted: &[u8]) -> bool {
         quoted
             .first_chunk::<{ Header::BYTES }>()
-            .and_then(|head| Header::decode(&segmented::sealed_head(head)).ok())
+            .and_then(|head| Header::decode(head).ok())
             .is_some_and(|header| self.sealer.has_sealed(&header, QUOTED_MAX))
     }
 

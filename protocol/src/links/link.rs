@@ -11,7 +11,7 @@ use super::{
     selection::Stability,
     stats::{LinkStatus, LinkTraffic},
 };
-use crate::{crypto::segmented::SegmentBuffer, identity::NodeId, time::Instant};
+use crate::{identity::NodeId, time::Instant};
 
 /// A configured link to a peer, connected or not.
 #[derive(Debug)]
@@ -39,7 +39,6 @@ pub(super) struct Link {
     pub(super) attempts: Attempts,
     pub(super) estimator: QualityEstimator,
     pub(super) traffic: LinkTraffic,
-    pub(super) reassembly: SegmentBuffer,
     /// Whether frames to the peer take this link.
     pub(super) in_use: bool,
     /// The peer receives nothing over this link, or avoids it for another reason.
@@ -66,7 +65,6 @@ impl Link {
             attempts: Attempts::new(ATTEMPT_REFILL, ATTEMPT_BURST, now),
             estimator: QualityEstimator::new(),
             traffic: LinkTraffic::default(),
-            reassembly: SegmentBuffer::default(),
             in_use: false,
             is_avoided: false,
             stability: Stability::default(),

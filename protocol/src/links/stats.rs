@@ -52,7 +52,7 @@ pub struct LinkStats {
     pub hints_ignored: u64,
 }
 
-/// Received datagrams that were dropped: one counter for each kind of [`DatagramError`], and one for segmented frames.
+/// Received datagrams that were dropped: one counter for each kind of [`DatagramError`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Drops {
     /// Shorter than a sealed header and tag.
@@ -87,9 +87,6 @@ pub struct Drops {
     pub link_frame: u64,
     /// Authentic, but with an echo of a challenge that has expired.
     pub stale: u64,
-    /// Segments of a segmented frame that arrived out of order: an earlier one was lost, or they were reordered or
-    /// duplicated. No error reports them.
-    pub stray_segment: u64,
 }
 
 impl Drops {
@@ -140,7 +137,6 @@ impl Drops {
             forged,
             link_frame,
             stale,
-            stray_segment,
         } = *self;
         [
             too_short,
@@ -159,7 +155,6 @@ impl Drops {
             forged,
             link_frame,
             stale,
-            stray_segment,
         ]
         .into_iter()
         .fold(0, u64::wrapping_add)

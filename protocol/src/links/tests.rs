@@ -20,7 +20,6 @@ mod reconfigure;
 mod redundancy;
 mod relay;
 mod replay;
-mod segments;
 mod sessions;
 mod sizes;
 mod versions;
@@ -96,8 +95,8 @@ struct Host {
 
 impl Host {
     fn handle(&mut self, now: Instant, source: SocketAddr, datagram: &[u8]) {
-        let (mut datagram, mut whole) = (datagram.to_vec(), Vec::new());
-        match self.links.handle_datagram(now, placed(source), &mut datagram, &mut whole) {
+        let mut datagram = datagram.to_vec();
+        match self.links.handle_datagram(now, placed(source), &mut datagram) {
             Ok(Some(opened)) => self.frames.push((opened.from, opened.frame.to_vec())),
             Ok(None) => {}
             Err(error) => self.errors.push(error),

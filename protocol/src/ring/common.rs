@@ -24,7 +24,6 @@ use super::{
     trace::{Trace, TraceEvent},
 };
 use crate::{
-    crypto::segmented,
     groups::{Assembled, Assembler, Packer},
     identity::{Member, NodeId},
     links::{Destination, Routing},
@@ -251,16 +250,9 @@ impl Common {
     }
 
     /// Packs waiting messages into the frame for sequence number `seq` of the installed ring. `None` if nothing may be sent.
-    /// The frame may fill this many datagrams, at least one. `before`: the length of the previous frame, if both are sent
-    /// together, or 0.
-    pub(crate) fn next_frame(
-        &mut self,
-        seq: Seq,
-        before: usize,
-        datagrams: usize,
-    ) -> Option<(RegularHead, Bytes)> {
-        let path_bytes = self.frame_bytes();
-        let frame_bytes = segmented::frame_bytes(datagrams, path_bytes);
+    /// `before`: the length of the previous frame, if both are sent together, or 0.
+    pub(crate) fn next_frame(&mut self, seq: Seq, before: usize) -> Option<(RegularHead, Bytes)> {
+        let frame_bytes = self.frame_bytes();
         let is_large = frame_bytes.min(self.packer.queued_bytes()) >= Assembler::LARGE_FRAME_BYTES;
         let mut own = BytesMut::with_capacity(if is_large { frame_bytes } else { 0 });
         if !is_large {
@@ -270,34 +262,16 @@ impl Common {
         let (sender, ring) = (self.me.node, self.installed.ring);
         let mut head = RegularHead { guarantee: Guarantee::Agreed, count: 0, sender, ring, seq };
         head.encode(out);
-        let (room, whole_max) = (frame_bytes - REGULAR_HEAD_BYTES, path_bytes - REGULAR_HEAD_BYTES);
-        let Some(packed) = self.packer.fill(out, room, whole_max) else {
+        let Some(packed) = self.packer.fill(out, frame_bytes - REGULAR_HEAD_BYTES) else {
             out.clear();
             return None;
         };
         (head.guarantee, head.count) = (packed.guarantee, packed.count);
         head.rewrite(out);
         if self.packer.has_sendable() {
-            out.put_bytes(0, padding(out.len(), before, path_bytes));
+            out.put_bytes(0, padding(out.len(), before.min(frame_bytes)));
         }
         Some((head, out.split().freeze()))
-    }
-
-    /// The number of datagrams that a frame needs on the current paths.
-    pub(crate) fn datagrams(&self, frame: &[u8]) -> u32 {
-        u32::try_from(segmented::segments(frame.len(), self.frame_bytes())).unwrap_or(u32::MAX)
-    }
-
-    /// The flow-control weight of a newly sequenced frame. A segmented frame counts like its datagrams.
-    pub(crate) fn fresh_weight(&self, frame: &[u8]) -> u32 {
-        self.datagrams(frame).saturating_mul(weight(&frame[..frame.len().min(self.frame_bytes())]))
-    }
-
-    /// The datagrams of the longest segmented frame within this weight. With 1, the frame is not segmented.
-    pub(crate) fn datagrams_within(&self, weight: u32) -> usize {
-        let path_bytes = self.frame_bytes();
-        (weight as usize / path_bytes.div_ceil(FRAME_BYTES_USUAL))
-            .clamp(1, segmented::segments_max(path_bytes))
     }
 
     fn reserve(&mut self, bytes: usize) {
@@ -321,14 +295,9 @@ impl Common {
         }
     }
 
-    /// Sends a frame that was just sequenced to all. If it is larger than the paths carry, it is a segmented frame,
-    /// which is never relayed.
+    /// Sends a frame that was just sequenced to all.
     pub(crate) fn send_fresh(&mut self, routing: Routing, frame: Bytes) {
-        let path_bytes = self.frame_bytes();
-        if frame.len() <= path_bytes {
-            return self.send_over(routing, Destination::All, frame);
-        }
-        self.outputs.push_back(Output::SendSegmented { frame, path_bytes });
+        self.send_over(routing, Destination::All, frame);
     }
 
     /// Sends a frame of any size, in fragments if it is larger than the path carries.
@@ -342,7 +311,7 @@ impl Common {
         self.send_within(Routing::Retransmitted, to, frame, FRAME_BYTES_LEAST);
     }
 
-    /// Retransmits a sequenced frame. It may be larger than the paths carry now: it was a segmented frame, or they have
+    /// Retransmits a sequenced frame. It may be larger than the paths carry now: they have
     /// changed, or a node with other paths has sequenced it. Then it goes in fragments, because those of several
     /// attempts add up. Returns its weight.
     pub(crate) fn send_ordered_again(&mut self, routing: Routing, frame: Bytes) -> u32 {
@@ -448,18 +417,14 @@ pub struct Visits {
 
 /// The flow-control weight of a frame: the number of standard Ethernet packets that its bytes would fill. So a full window
 /// takes the same room in the receivers' buffers, whatever the size of frames.
-fn weight(frame: &[u8]) -> u32 {
+pub(crate) fn weight(frame: &[u8]) -> u32 {
     u32::try_from(frame.len().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX)
 }
 
-/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length at once. A segmented
-/// frame fills its last datagram. A single frame is padded only if it is a little shorter than the one `before`.
-fn padding(frame_bytes: usize, before: usize, path_bytes: usize) -> usize {
-    if frame_bytes > path_bytes {
-        return segmented::frame_bytes(segmented::segments(frame_bytes, path_bytes), path_bytes)
-            - frame_bytes;
-    }
-    let missing = before.min(path_bytes).saturating_sub(frame_bytes);
+/// Bytes of padding for a frame that others follow: the kernel takes datagrams of equal length at once. It is
+/// padded only if it is a little shorter than the one `before`.
+fn padding(frame_bytes: usize, before: usize) -> usize {
+    let missing = before.saturating_sub(frame_bytes);
     if missing <= PADDING_MAX { missing } else { 0 }
 }
 

@@ -24,7 +24,6 @@ pub fn settings(node: u32, peers: usize) -> RingSettings {
         window_size: 50,
         max_messages: 17,
         accelerated: true,
-        segmentation_after: None,
         seqno_unchanged_const: 1,
         frame_bytes_max: 1400,
         message_bytes_max: 1 << 20,

@@ -6,5 +6,4 @@ pub(super) mod frame_size;
 pub(super) mod hold;
 pub(super) mod recent_frames;
 pub(super) mod relaying;
-pub(super) mod segmentation;
 pub(super) mod window;

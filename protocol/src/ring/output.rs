@@ -69,13 +69,6 @@ pub enum Output {
         /// The plain frame.
         frame: Bytes,
     },
-    /// Seal the plain frame, and send it to all as a [segmented frame](crate::crypto::segmented).
-    SendSegmented {
-        /// The plain frame.
-        frame: Bytes,
-        /// The largest frame that one datagram carries to all members, in bytes.
-        path_bytes: usize,
-    },
     /// Compare the links to this member: a frame that it had sent was lost on its way here.
     CompareLinks(NodeId),
     /// Deliver a message.

@@ -46,10 +46,6 @@ pub struct RingSettings {
     /// Offer to forward the token before the last frames of a visit (Babay and Amir 2016). It takes effect if all
     /// members of the ring offer it.
     pub accelerated: bool,
-    /// A node sends [segmented frames](crate::crypto::segmented) after this many frames without a loss in the ring,
-    /// usually [`SEGMENTATION_AFTER`](Self::SEGMENTATION_AFTER). `None`: it does not offer them, and so no member of
-    /// its ring sends any.
-    pub segmentation_after: Option<u32>,
     /// Idle rotations before the token is held, at least one.
     pub seqno_unchanged_const: u32,
     /// Largest frame in one datagram in bytes, even if the paths carry larger ones (`Ring::handle_path`).
@@ -67,9 +63,6 @@ pub struct RingSettings {
 const CROWD: usize = 16;
 
 impl RingSettings {
-    /// A network that loses one datagram in a hundred almost never carries so many without a loss.
-    pub const SEGMENTATION_AFTER: u32 = 512;
-
     /// These settings with intervals scaled to the cluster size. Otherwise a ring of 64 nodes would need more CPU time for
     /// joins than one machine has.
     pub(crate) fn paced(mut self) -> Self {
@@ -83,7 +76,6 @@ impl RingSettings {
     /// The terms that this node offers for a new ring.
     pub(crate) fn terms(&self) -> Terms {
         let accelerated = if self.accelerated { Terms::ACCELERATED } else { 0 };
-        let segmentation = if self.segmentation_after.is_some() { Terms::SEGMENTATION } else { 0 };
-        Terms { features: accelerated | segmentation, window: self.window_size }
+        Terms { features: accelerated, window: self.window_size }
     }
 }

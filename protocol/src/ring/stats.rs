@@ -11,7 +11,7 @@ use crate::{
 /// Counters of a ring since the node started. Frames from a node to itself are not counted.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct RingStats {
-    /// Frames sent. A regular frame is counted once, at the node that has sequenced it, even if it is a segmented frame.
+    /// Frames sent. A regular frame is counted once, at the node that has sequenced it.
     pub sent: FrameCounts,
     /// Frames received.
     pub received: FrameCounts,

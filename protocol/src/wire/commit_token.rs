@@ -100,10 +100,6 @@ impl Terms {
     /// request these frames again at once.
     pub const ACCELERATED: u32 = 1;
 
-    /// A frame may travel as a [segmented frame](crate::crypto::segmented). Members without this feature would drop its
-    /// datagrams.
-    pub const SEGMENTATION: u32 = 2;
-
     /// The terms that both members support.
     #[must_use]
     pub fn common(self, other: Self) -> Self {
@@ -113,11 +109,6 @@ impl Terms {
     /// Whether [`Self::ACCELERATED`] is offered.
     pub const fn accelerated(self) -> bool {
         self.features & Self::ACCELERATED != 0
-    }
-
-    /// Whether [`Self::SEGMENTATION`] is offered.
-    pub const fn segmentation(self) -> bool {
-        self.features & Self::SEGMENTATION != 0
     }
 }
 

@@ -237,7 +237,6 @@ mod tests {
             window_size: 1,
             max_messages: 1,
             accelerated: true,
-            segmentation_after: None,
             seqno_unchanged_const: 1,
             frame_bytes_max: 1_400,
             message_bytes_max: 1_000,

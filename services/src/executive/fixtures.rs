@@ -41,7 +41,6 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         window_size: 50,
         max_messages: 17,
         accelerated: true,
-        segmentation_after: Some(RingSettings::SEGMENTATION_AFTER),
         seqno_unchanged_const: 30,
         frame_bytes_max: links.frame_bytes_max(),
         message_bytes_max: MESSAGE_BYTES_MAX,

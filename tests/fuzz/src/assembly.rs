@@ -36,10 +36,7 @@ const SENDERS: [(Class, u64); 5] =
 /// arrive in the same order, for all sizes. The frames pass the same checks as those from the network. A message's first
 /// byte is the index of its sender.
 fn messages_come_back(input: &mut Input<'_>) {
-    // The room in one datagram, and in a segmented frame.
-    let choice = usize::from(input.u16());
-    let whole_max = 272 + choice % 1200;
-    let room = (whole_max * (1 + choice / 1200 % 16), whole_max);
+    let room = 272 + usize::from(input.u16() % 1200);
     let mut packer = Packer::new(QUEUE_BYTES_MAX, MESSAGE_BYTES_MAX);
     let mut assembler = Assembler::new(MESSAGE_BYTES_MAX);
     let mut sent = SENDERS.map(|_| VecDeque::new());
@@ -93,15 +90,10 @@ fn messages_come_back(input: &mut Input<'_>) {
 }
 
 /// Transfers one frame from the sender to the receiver.
-fn frame(
-    packer: &mut Packer,
-    (room, whole_max): (usize, usize),
-    place: u64,
-    assembler: &mut Assembler,
-) -> Vec<Bytes> {
+fn frame(packer: &mut Packer, room: usize, place: u64, assembler: &mut Assembler) -> Vec<Bytes> {
     let ring = RingId { seq: RingSeq(4), rep: node(1), nonce: 1 };
     let mut entries = BytesMut::new();
-    let Some(packed) = packer.fill(&mut entries, room, whole_max) else { return Vec::new() };
+    let Some(packed) = packer.fill(&mut entries, room) else { return Vec::new() };
     assert!(entries.len() <= room);
     let (guarantee, count) = (packed.guarantee, packed.count);
     let head = RegularHead { guarantee, count, sender: node(1), ring, seq: Seq(place) };

@@ -1,4 +1,4 @@
-//! Datagrams: header, link frame, decryption with valid and invalid tags, the replay window, and segmented frames.
+//! Datagrams: header, link frame, decryption with valid and invalid tags, and the replay window.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -6,10 +6,8 @@ use bytes::Bytes;
 use protocol::{
     BootId, Member, NodeId,
     crypto::{
-        Class, ClusterKey, ClusterSecret, Header, OVERHEAD_BYTES, Opener, Protection, Salt, SealBuffer,
-        Sealed, Sealer,
+        Class, ClusterKey, ClusterSecret, Header, Opener, Protection, Salt, SealBuffer, Sealed, Sealer,
         replay::{ReplayError, ReplayWindow},
-        segmented::{self, Arrival, Segment, SegmentBuffer},
     },
     links::frame::LinkFrame,
 };
@@ -19,9 +17,7 @@ use crate::input::Input;
 /// The first byte selects the test.
 pub fn run(bytes: &[u8]) {
     let mut input = Input(bytes);
-    let first = input.u8();
-    match first % 4 {
-        _ if first >= 0xe0 => segmented_frames(&mut input),
+    match input.u8() % 4 {
         0 => headers(input.0),
         1 => link_frames(input.0),
         2 => openings(&mut input),
@@ -87,39 +83,6 @@ fn openings(input: &mut Input<'_>) {
                 assert!(opened.insert(which), "and only once");
             }
             Ok(_) | Err(_) => {}
-        }
-    }
-}
-
-/// A sender seals two segmented frames. Their segments arrive in any order, and some are modified or truncated.
-fn segmented_frames(input: &mut Input<'_>) {
-    let mut sealer = Sealer::new(&SECRETS[0], SENDER);
-    let (mut batch, mut places) = (SealBuffer::default(), Vec::new());
-    let frames = [1, 2].map(|fill| vec![fill; 49 + usize::from(input.u8()) * 3]);
-    for frame in &frames {
-        let place = batch.lay_out(Class::Frame, None, frame);
-        places.extend(batch.cut(&place, 100));
-    }
-    sealer.seal(Salt(5), &mut batch);
-    let (mut reassembly, mut whole) = (SegmentBuffer::default(), Vec::new());
-    while !input.is_empty() {
-        let (which, fault) = (usize::from(input.u8()), input.u8());
-        let mut arrived = batch.bytes()[places[which % places.len()].clone()].to_vec();
-        let at = usize::from(fault >> 2) % arrived.len();
-        match fault & 3 {
-            1 => arrived[at] ^= input.u8(),
-            2 => arrived.resize(usize::from(input.u16()), fault),
-            _ => {}
-        }
-        let Ok(Some(segment)) = Segment::parse(&arrived) else { continue };
-        if let Arrival::Complete { .. } = reassembly.take(&segment, &mut whole) {
-            assert!(whole.len() <= segmented::FRAME_BYTES_MAX + OVERHEAD_BYTES);
-            let opened =
-                Sealed::parse(&mut whole).ok().and_then(|sealed| sealed.open_once(&SECRETS[0], ME).ok());
-            assert!(
-                opened.is_none_or(|text| frames.iter().any(|frame| frame == text)),
-                "only what was sealed opens"
-            );
         }
     }
 }

@@ -36,5 +36,4 @@ mod rule_book;
 mod scale;
 mod scenarios;
 mod start;
-mod trains;
 mod upgrade;

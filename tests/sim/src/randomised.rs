@@ -6,7 +6,6 @@ use protocol::{
     Instant, RingSeq,
     crypto::{ClusterKey, Protection},
     links::{FailureDetection, LinkId, LinkMode, LinkSettings},
-    ring::RingSettings,
 };
 
 use crate::{
@@ -124,9 +123,6 @@ impl Plan {
         let mut schedule = schedule::draw(&mut rng, &scope);
         let deaf = deaf(&mut rng, nodes);
         options.quorum = quorum(seed);
-        // Few runs send enough without a loss for the daemon's number. The generator is separate, see `quorum`.
-        options.segmentation_after =
-            *Rng::new(seed ^ 0x7472_6169_6e00).pick(&[0, 8, options.segmentation_after]);
         options.crash_notifiers = seed.is_multiple_of(3);
         if seed % 7 == 2 {
             let timing = &mut options.timing;
@@ -316,8 +312,6 @@ fn options(rng: &mut Rng) -> Options {
         crash_notifiers: false,
         trace_datagrams: false,
         accelerated: rng.chance(800),
-        // `Plan::new` lets some clusters begin sooner.
-        segmentation_after: RingSettings::SEGMENTATION_AFTER,
     }
 }
 

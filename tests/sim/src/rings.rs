@@ -558,7 +558,7 @@ impl Rings {
         let identities: Vec<Identity> = (0..self.case.nodes.max(node)).map(identity).collect();
         let identities: Vec<&Identity> = identities.iter().collect();
         let mut settings = settings(&Options::default(), &identities, node as usize - 1).ring;
-        (settings.accelerated, settings.segmentation_after) = (self.case.accelerated, None);
+        settings.accelerated = self.case.accelerated;
         (self.case.tweak)(node, &mut settings);
         settings
     }
@@ -692,7 +692,6 @@ impl Rings {
                 }
                 Output::CompareLinks(peer) => self.monitor.compares(member, peer.get()),
                 Output::Left => {}
-                Output::SendSegmented { .. } => unreachable!("trains need links, so these nodes offer none"),
                 Output::Send { to, frame, .. } => {
                     if let Some(left) = self.dying.get_mut(&id) {
                         let Some(less) = left.checked_sub(1) else { return self.crash(id) };

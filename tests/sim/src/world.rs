@@ -108,8 +108,6 @@ pub struct Options {
     pub max_messages: u32,
     /// The token may overtake frames (Accelerated Ring).
     pub accelerated: bool,
-    /// After so many frames without a loss, nodes send trains.
-    pub segmentation_after: u32,
     /// Rotations without new frames before the token is held.
     pub idle_rotations: u32,
     /// The largest deviation of a clock's rate, in parts per million.
@@ -148,7 +146,6 @@ impl Default for Options {
             window_size: 50,
             max_messages: 17,
             accelerated: true,
-            segmentation_after: protocol::ring::RingSettings::SEGMENTATION_AFTER,
             idle_rotations: 1,
             drift: 100,
             groups: vec!["alpha"],

@@ -57,10 +57,8 @@ impl FairQueue {
         queue.push(message);
     }
 
-    /// The queue whose first message is sent next, and how many bytes its entry may have. `room`: bytes in an empty
-    /// frame of one datagram. That is the limit while other clients have turns, also in a larger frame. There must be a
-    /// message.
-    pub(super) fn choose(&mut self, room: usize) -> (&mut Queue, usize) {
+    /// The queue whose first message is sent next. `room`: bytes in an empty frame. There must be a message.
+    pub(super) fn choose(&mut self, room: usize) -> &mut Queue {
         let client = loop {
             let client = *self.turns.front().expect("the program that may send a large message has turns");
             let entry_bytes = WHOLE_HEAD_BYTES + self.queues.get(&client).map_or(0, Queue::left);
@@ -73,8 +71,7 @@ impl FairQueue {
                 self.turns.pop_front();
             }
         };
-        let queue = self.queues.get_mut(&client).expect("a program has turns while it has messages");
-        (queue, if self.turns.len() > 1 { room } else { usize::MAX })
+        self.queues.get_mut(&client).expect("a program has turns while it has messages")
     }
 
     /// Whether this client may send its large message now. If not, it waits behind the others.

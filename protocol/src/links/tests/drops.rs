@@ -189,7 +189,7 @@ fn a_flood_with_a_peers_address_costs_no_attempts_and_does_not_hurt_the_peer() {
     for boot in 0..10_000 {
         let mut datagram = forge(&other_key, member(2, 1_000 + boot), Class::Link, &hello());
         let host = world.host(1);
-        assert!(host.links.handle_datagram(now, home(2).into(), &mut datagram, &mut Vec::new()).is_err());
+        assert!(host.links.handle_datagram(now, home(2).into(), &mut datagram).is_err());
         assert!(host.links.transmits().is_empty());
     }
     let dropped = world.host(1).links.stats().dropped;
@@ -209,9 +209,7 @@ fn a_flood_from_nowhere_is_hardly_looked_at() {
     for port in 1..10_000 {
         let source = SocketAddr::new(home(9).ip(), port);
         let host = world.host(1);
-        assert!(
-            host.links.handle_datagram(now, source.into(), &mut recorded.clone(), &mut Vec::new()).is_err()
-        );
+        assert!(host.links.handle_datagram(now, source.into(), &mut recorded.clone()).is_err());
         answers += outgoing(&mut host.links, home(1)).len();
     }
     assert_eq!(answers, 100);
@@ -268,7 +266,7 @@ proptest! {
         let now = world.now;
         let host = world.host(1);
         let mut bytes = bytes;
-        prop_assert!(host.links.handle_datagram(now, home(from).into(), &mut bytes, &mut Vec::new()).is_err());
+        prop_assert!(host.links.handle_datagram(now, home(from).into(), &mut bytes).is_err());
         prop_assert!(host.links.transmits().is_empty());
         prop_assert_eq!(host.links.stats().dropped.total(), 1);
     }

@@ -44,26 +44,18 @@ impl Acceleration {
         self.asked = self.asked.saturating_add(self.followed.requested(ring, token));
     }
 
-    /// Returns how many frames of a batch follow the token. `batch` has the datagrams of each frame, and `last` is its
-    /// highest sequence number. The window counts datagrams, but a segmented frame is not divided: at least one frame
-    /// follows.
-    pub(crate) fn split(&mut self, last: Seq, batch: impl DoubleEndedIterator<Item = u32> + Clone) -> usize {
+    /// Returns how many frames of a batch follow the token. `last` is its highest sequence number.
+    pub(crate) fn split(&mut self, last: Seq, frames: usize) -> usize {
         let Some(window) = self.window else { return 0 };
-        let count = batch.clone().sum();
+        let count = u32::try_from(frames).unwrap_or(u32::MAX);
         if count < BATCH_MIN {
             return 0;
         }
-        let (mut frames, mut follow) = (0, 0);
-        for datagrams in batch.rev() {
-            if frames > 0 && follow + datagrams > window {
-                break;
-            }
-            (frames, follow) = (frames + 1, follow + datagrams);
-        }
-        self.followed.add(last, frames);
+        let follow = count.min(window);
+        self.followed.add(last, follow);
         self.sent = self.sent.saturating_add(follow);
         self.adapt(window, count);
-        frames as usize
+        follow as usize
     }
 
     /// Adapts the window. It shrinks by a quarter if too many frames were requested again, and grows by one frame if
@@ -115,71 +107,51 @@ mod tests {
         for visit in 1..=visits {
             let first = Seq(visit * 100 - u64::from(asked));
             let rtr = vec![RetransmitRange { ring: ring(), first, count: asked }];
-            acceleration.split(Seq(visit * 100 - 1), singles(40));
+            acceleration.split(Seq(visit * 100 - 1), 40);
             acceleration.on_requests(ring(), &Token { rtr, ..Token::first(ring()) });
         }
-    }
-
-    fn singles(count: usize) -> std::iter::RepeatN<u32> {
-        std::iter::repeat_n(1, count)
-    }
-
-    #[test]
-    fn segmented_frames_count_like_their_datagrams_and_are_not_divided() {
-        let follow = |batch: &[u32]| Acceleration::new(true, 256).split(Seq(40), batch.iter().copied());
-        assert_eq!(
-            [follow(&[16, 16, 16]), follow(&[16, 10, 6]), follow(&[16, 16, 1]), follow(&[3])],
-            [1, 2, 1, 0]
-        );
     }
 
     #[test]
     fn without_acceleration_nothing_follows_the_token() {
         let mut acceleration = Acceleration::new(false, 50);
-        assert_eq!(acceleration.split(Seq(40), singles(40)), 0);
+        assert_eq!(acceleration.split(Seq(40), 40), 0);
     }
 
     #[test]
     fn a_few_frames_go_before_the_token() {
         let mut acceleration = Acceleration::new(true, 50);
-        assert_eq!((acceleration.split(Seq(3), singles(3)), acceleration.split(Seq(7), singles(4))), (0, 4));
+        assert_eq!((acceleration.split(Seq(3), 3), acceleration.split(Seq(7), 4)), (0, 4));
     }
 
     #[test]
     fn the_window_grows_up_to_a_visits_worth_while_no_frame_is_requested() {
         let mut acceleration = Acceleration::new(true, 50);
-        assert_eq!(
-            (acceleration.split(Seq(40), singles(40)), acceleration.split(Seq(44), singles(4))),
-            (16, 4)
-        );
+        assert_eq!((acceleration.split(Seq(40), 40), acceleration.split(Seq(44), 4)), (16, 4));
         visits(&mut acceleration, 1000, 0);
-        assert_eq!(acceleration.split(Seq(200_000), singles(60)), 41, "not beyond the size of the batches");
+        assert_eq!(acceleration.split(Seq(200_000), 60), 41, "not beyond the size of the batches");
         let mut small = Acceleration::new(true, 20);
         visits(&mut small, 1000, 0);
-        assert_eq!(small.split(Seq(200_000), singles(40)), 20);
+        assert_eq!(small.split(Seq(200_000), 40), 20);
     }
 
     #[test]
     fn the_window_shrinks_where_its_frames_are_asked_for_and_recovers() {
         let mut acceleration = Acceleration::new(true, 50);
         visits(&mut acceleration, 1000, 1);
-        assert_eq!(
-            acceleration.split(Seq(200_000), singles(40)),
-            1,
-            "one request is too many for a small window"
-        );
+        assert_eq!(acceleration.split(Seq(200_000), 40), 1, "one request is too many for a small window");
         visits(&mut acceleration, 4000, 0);
-        assert!(acceleration.split(Seq(900_000), singles(40)) > 10);
+        assert!(acceleration.split(Seq(900_000), 40) > 10);
     }
 
     #[test]
     fn requests_for_what_went_before_the_token_say_nothing() {
         let mut acceleration = Acceleration::new(true, 50);
         for visit in 1..100_u64 {
-            acceleration.split(Seq(visit * 100 - 1), singles(40));
+            acceleration.split(Seq(visit * 100 - 1), 40);
             let rtr = vec![RetransmitRange { ring: ring(), first: Seq(visit * 100 - 40), count: 20 }];
             acceleration.on_requests(ring(), &Token { rtr, ..Token::first(ring()) });
         }
-        assert!(acceleration.split(Seq(200_000), singles(40)) > 16);
+        assert!(acceleration.split(Seq(200_000), 40) > 16);
     }
 }

@@ -52,11 +52,6 @@ impl Relaying {
         }
     }
 
-    /// Whether the ring is large enough.
-    pub(crate) fn is_possible(&self) -> bool {
-        self.is_possible
-    }
-
     /// Counts requests for relayed frames. Call this before any request is served.
     pub(crate) fn on_requests(&mut self, ring: RingId, token: &Token) {
         self.requested = self.requested.saturating_add(self.recent.requested(ring, token));

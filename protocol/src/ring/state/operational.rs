@@ -12,13 +12,12 @@ use crate::{
     identity::{Member, NodeId},
     ring::{
         cause::{GatherCause, Step},
-        common::{Common, FRAME_BYTES_USUAL, Visits},
+        common::{Common, FRAME_BYTES_USUAL, Visits, weight},
         flow::{
             acceleration::Acceleration,
             demand::Demand,
             hold::{CONVERSING, Proof, STREAM_MESSAGES, Situation, Visit, batch_frames, proof_at},
             relaying::Relaying,
-            segmentation::Segmentation,
             window::{Flow, FlowLimits, URGENT_MAX},
         },
         order::sort_queue::SPAN_MAX,
@@ -45,7 +44,6 @@ pub(crate) struct Operational {
     flow: Flow,
     acceleration: Acceleration,
     relaying: Relaying,
-    segmentation: Segmentation,
     /// Frames that were sequenced and are not sent yet; they are sent once the token has been processed.
     batch: Vec<Bytes>,
     /// `token.aru` as it was forwarded at the previous visit.
@@ -104,9 +102,6 @@ impl Operational {
             None => (Seq(0), installed.ring.rep),
         };
         let relaying = Relaying::new(installed.members.len());
-        // A member could forward a segmented frame only after its last segment, and the token would wait for that at
-        // each hop.
-        let may_segment = installed.terms.segmentation() && !relaying.is_possible();
         Self {
             retransmitter,
             merge: Merge::new(common),
@@ -118,7 +113,6 @@ impl Operational {
                 common.settings.max_messages,
             ),
             relaying,
-            segmentation: Segmentation::new(common.settings.segmentation_after.filter(|_| may_segment)),
             batch: Vec::new(),
             aru_prev: Seq(0),
             seq_prev: Seq(0),
@@ -158,7 +152,6 @@ impl Operational {
         }
         self.acceleration.on_requests(token.ring, &token);
         self.relaying.on_requests(token.ring, &token);
-        self.segmentation.on_token(&token, self.seq_prev);
         (self.cancels, self.defers_cancel, self.has_asked_all, self.comes_back) = (0, false, false, false);
         let (others_send, is_hasty) = (token.seq > self.seq_prev, token.haste > 0);
         if is_hasty {
@@ -308,16 +301,10 @@ impl Operational {
         let mut fresh = 0;
         while fresh < batch_max || (fresh < urgent_max && common.packer.has_urgent()) {
             let before = self.batch.last().map_or(0, Bytes::len);
-            let segmented_max =
-                if self.segmentation.is_allowed() { batch_max.saturating_sub(fresh) } else { 0 };
-            let Some(frame) = sequence_next(common, token, before, common.datagrams_within(segmented_max))
-            else {
-                break;
-            };
-            fresh += common.fresh_weight(&frame);
+            let Some(frame) = sequence_next(common, token, before) else { break };
+            fresh += weight(&frame);
             self.batch.push(frame);
         }
-        self.segmentation.on_sequenced(fresh);
         self.demand.on_sequenced(common.now, fresh);
         self.visit.has_more = batch_max <= fresh && fresh < fresh_max;
         if fresh > 0 {
@@ -361,8 +348,7 @@ impl Operational {
         self.hasten(common, &mut token);
         // Without a backlog, throughput is not the bottleneck. A safe message would wait one rotation longer.
         let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
-        let datagrams = self.batch.iter().map(|frame| common.datagrams(frame));
-        let follow = if is_busy { self.acceleration.split(token.seq, datagrams) } else { 0 };
+        let follow = if is_busy { self.acceleration.split(token.seq, self.batch.len()) } else { 0 };
         let precede = self.batch.len() - follow;
         let routing = self.relaying.choose(token.seq, self.batch.len());
         let mut batch = self.batch.drain(..);
@@ -395,7 +381,7 @@ impl Operational {
         // No message waits for a token here, so none has to wait for others.
         self.demand = Demand::new(common.now);
         let Some(token) = &mut self.held else { return };
-        while sequence_next(common, token, 0, 1).is_some() {
+        while sequence_next(common, token, 0).is_some() {
             common.installed.stable = common.installed.queue.aru();
             self.seq_prev = token.seq;
             self.aru_prev = token.seq;
@@ -461,8 +447,7 @@ impl Operational {
             common.outputs.push_back(Output::CompareLinks(sender));
         }
         if seq > self.last.0 && common.installed.queue.has(seq) {
-            let amount = common.datagrams(regular.bytes).max(regular.head.count.into());
-            self.heard = self.heard.saturating_add(amount);
+            self.heard = self.heard.saturating_add(regular.head.count.into());
             let before = std::mem::replace(&mut self.last, (seq, sender)).1;
             if before != sender && before != common.me.node {
                 self.turned_at = common.now;
@@ -544,13 +529,13 @@ impl Operational {
 }
 
 /// Assigns the next sequence number to the next frame and keeps the frame; the caller sends it. `None` if nothing may
-/// be sent, or if the queue here is full. `before` and `datagrams`: see [`Common::next_frame`].
-fn sequence_next(common: &mut Common, token: &mut Token, before: usize, datagrams: usize) -> Option<Bytes> {
+/// be sent, or if the queue here is full. `before`: see [`Common::next_frame`].
+fn sequence_next(common: &mut Common, token: &mut Token, before: usize) -> Option<Bytes> {
     let seq = token.seq.next();
     if seq.since(common.installed.queue.released()) > SPAN_MAX || !common.packer.has_sendable() {
         return None;
     }
-    let (head, frame) = common.next_frame(seq, before, datagrams)?;
+    let (head, frame) = common.next_frame(seq, before)?;
     let (ring, guarantee) = (head.ring, head.guarantee);
     common.trace.note(|| TraceEvent::Sequenced { ring, seq, guarantee });
     common.stats.sent.count(FrameKind::Regular);

@@ -45,7 +45,6 @@ fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
         window_size: 50,
         max_messages: 17,
         accelerated: false,
-        segmentation_after: None,
         seqno_unchanged_const: 30,
         frame_bytes_max: links.frame_bytes_max(),
         message_bytes_max: 1 << 20,

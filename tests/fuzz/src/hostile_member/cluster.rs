@@ -315,10 +315,7 @@ impl Node {
         let id = u64::try_from(index).expect("three nodes");
         let boot = BootId(life << 8 | id);
         let boot_with = Boot { id: boot, seed: life * 3 + id, ring_seq: RingSeq(0) };
-        let mut settings = settings(index as u32 + 1, 3);
-        // This network reads each datagram as a frame.
-        settings.ring.segmentation_after = None;
-        let executive = Executive::new(settings, boot_with, now);
+        let executive = Executive::new(settings(index as u32 + 1, 3), boot_with, now);
         Self { executive, boot, client: None, silent: false, storing: Vec::new(), over: false }
     }
 

@@ -110,7 +110,7 @@ fn drained(ring: &mut Ring, now: protocol::Instant) -> usize {
     let mut sent = 0;
     while let Some(output) = ring.poll_output() {
         match output {
-            Output::Send { .. } | Output::SendSegmented { .. } => sent += 1,
+            Output::Send { .. } => sent += 1,
             Output::StoreRingSeq(seq) => ring.handle_stored(now, seq),
             Output::Configure(_) => ring.release_clients(now),
             Output::CompareLinks(_) | Output::Deliver(_) | Output::Left => {}

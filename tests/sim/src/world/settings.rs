@@ -89,7 +89,7 @@ impl Default for Timing {
 pub struct Release {
     /// The versions of the protocol that it speaks.
     pub versions: Versions,
-    /// Whether it lets the token overtake frames, and has trains. This stands for all that a ring does only if all members can.
+    /// Whether it lets the token overtake frames. This stands for all that a ring does only if all members can.
     pub accelerated: bool,
 }
 
@@ -137,7 +137,6 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         window_size: options.window_size,
         max_messages: options.max_messages,
         accelerated: options.accelerated && release.accelerated,
-        segmentation_after: release.accelerated.then_some(options.segmentation_after),
         seqno_unchanged_const: options.idle_rotations,
         frame_bytes_max: links.frame_bytes_max(),
         message_bytes_max: options.queue.message,
