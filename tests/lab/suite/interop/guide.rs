@@ -13,8 +13,6 @@ use std::{
 
 use lab::{HANG, NodeNumber, containers::Containers, eventually, sandbox, system_tests};
 
-use crate::system::history::without_busy;
-
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
     system_tests![
@@ -98,6 +96,8 @@ fn items(guide: &str) -> Vec<Item> {
                 items.push(Item::Typed { place: place.to_owned(), command, answer: Vec::new() });
             } else if let Some(Item::Typed { answer, .. }) = items.last_mut() {
                 answer.push(line.to_owned());
+                // A busy machine can add an incident at any moment.
+                answer.extend(line.ends_with("newest first:").then(|| "...".to_owned()));
             }
         } else if let Some(title) = line.strip_prefix("## ") {
             items.push(Item::Section(title.to_owned()));
@@ -176,7 +176,7 @@ impl Reader {
         let wait = |child: Child| {
             let output = child.wait_with_output().expect("wait for a command");
             let said = String::from_utf8_lossy(&output.stdout).into_owned();
-            let said = if command.starts_with("corosyncctl history") { without_busy(&said) } else { said };
+
             (output.status.success(), said)
         };
         children.into_iter().map(wait).collect()

@@ -1,13 +1,15 @@
 //! Debian's unmodified corosync-qdevice and corosync-qnetd: a quorum device that lets one of two nodes continue. They
 //! run on our daemon, or with `DEBIAN_COROSYNC=1` in the environment on Debian's corosync, which checks the tests themselves.
 
+use std::time::SystemTime;
+
 use lab::{
     Cluster, Ended, Flavour, HANG, Info, NodeNumber, Spec, Watch, Watched, eventually, now_ns,
     qdevice::{self, DeviceSpec, Qdevice, Qnetd},
     sandbox, system_tests,
 };
 
-use crate::system::history::{wait_metric, wait_told};
+use crate::system::history::{wait_incident, wait_metric};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{Libquorum, Qdevice};
@@ -83,10 +85,11 @@ fn a_lost_device_no_longer_counts_as_a_vote() {
     let mut cluster = new_cluster();
     let mut qnetd = Qnetd::start(&cluster);
     let (mut watches, devices) = registered(&cluster, &qnetd);
+    let killed = SystemTime::now();
     qnetd.kill();
     wait_votes(&mut watches, 2);
     if cluster.spec().flavour == Flavour::Ours {
-        wait_told(&cluster, &["the quorum device no longer votes for this node"]);
+        wait_incident(&cluster, killed, &["the quorum device no longer votes for this node"]);
         wait_metric(&cluster, 1, "corosync_quorum_device_votes 0");
     }
     // Two of three votes are enough, one is not.

@@ -1,5 +1,5 @@
-//! Faults that an administrator meets, one after the other in a running cluster. After each, the first lines of
-//! `corosyncctl history` name the cause and the node, and a metric has moved. docs/internals/testing.md lists all such faults; those that
+//! Faults that an administrator meets, one after the other in a running cluster. After each, a new incident in
+//! `corosyncctl history` names the cause and the node, and a metric has moved. docs/internals/testing.md lists all such faults; those that
 //! need no kernel are played elsewhere.
 
 use std::{
@@ -8,7 +8,7 @@ use std::{
     path::Path,
     process::{Command, Output},
     thread,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use lab::{
@@ -17,7 +17,7 @@ use lab::{
     system_tests,
 };
 
-use crate::system::history::{is_told, wait_metric, wait_told};
+use crate::system::history::{find_incident, wait_incident, wait_metric};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
@@ -28,7 +28,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 /// A fault, and what must show it.
 struct Fault<'a> {
     name: &'a str,
-    /// What the first lines of the history on node 1 contain.
+    /// What the cause of its incident contains, in the history on node 1.
     words: &'a [&'a str],
     /// A node, and a sample in its metrics that moves.
     sample: (NodeNumber, &'a str),
@@ -63,21 +63,23 @@ impl Trial {
     }
 
     /// Injects a fault, and waits until the history and the metrics show it. If they do not, the others are played nevertheless.
-    fn play(&mut self, fault: &Fault<'_>, inject: impl FnOnce(&mut Cluster)) {
+    /// Returns the time of the injection.
+    fn play(&mut self, fault: &Fault<'_>, inject: impl FnOnce(&mut Cluster)) -> SystemTime {
         let Fault { name, words, sample: (number, sample) } = *fault;
-        let (before, begin) = (value(&self.cluster, number, sample), Instant::now());
+        let (begin, before) = (SystemTime::now(), value(&self.cluster, number, sample));
         inject(&mut self.cluster);
-        let told = is_told(&self.cluster, words);
+        let told = find_incident(&self.cluster, begin, words);
         let moves = || (value(&self.cluster, number, sample) != before).then_some(());
         if eventually(HANG, moves).is_none() {
             self.missing.push(format!("{name}: on node {number}, {sample} stays at {before:?}"));
         }
         self.faults += 1;
-        let time = begin.elapsed().as_secs_f64();
+        let time = begin.elapsed().unwrap_or_default().as_secs_f64();
         match told {
-            Ok(line) => println!("{:2} {name}, {time:.1} s: {}", self.faults, line.trim()),
-            Err(text) => self.missing.push(format!("{name}: the first lines never have {words:?}:\n{text}")),
+            Ok(cause) => println!("{:2} {name}, {time:.1} s: {cause}", self.faults),
+            Err(error) => self.missing.push(format!("{name}: {error}")),
         }
+        begin
     }
 
     /// Waits until nodes 1 to `count` are one ring.
@@ -155,13 +157,13 @@ fn network(trial: &mut Trial) {
         words: &["othing was received from node 3 (node3)"],
         sample: (1, "corosync_peer_up{node=\"3\"}"),
     };
-    trial.play(&cable, |cluster| {
+    let injected = trial.play(&cable, |cluster| {
         cluster.network().cut(&[3], &[1, 2, 4]);
         // Its own account tells a cut from a machine that has stopped.
         wait_metric(cluster, 3, "corosync_ring_members 1");
     });
     trial.heal(NODES);
-    wait_told(&trial.cluster, &["ode 3 (node3) was cut off"]);
+    wait_incident(&trial.cluster, injected, &["ode 3 (node3) was cut off"]);
 
     let address = Fault {
         name: "another machine has the address",
@@ -210,12 +212,12 @@ fn machines(trial: &mut Trial) {
         words: &["orosync on node 2 (node2) crashed"],
         sample: (1, "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"crashed\"}"),
     };
-    trial.play(&killed, |cluster| {
+    let injected = trial.play(&killed, |cluster| {
         cluster.node_mut(2).kill();
     });
     trial.cluster.start_node(2);
     trial.wait_whole(NODES);
-    wait_told(&trial.cluster, &["orosync on node 2 (node2) crashed or was killed"]);
+    wait_incident(&trial.cluster, injected, &["orosync on node 2 (node2) crashed or was killed"]);
 
     let gone = Fault {
         name: "a machine loses its power",
@@ -366,15 +368,16 @@ fn partition(trial: &mut Trial) {
         words: &["ode 1 (node1) received nothing from nodes 2 (node2) and 3 (node3)"],
         sample: (1, "corosync_quorate"),
     };
-    trial.play(&quorum, |cluster| {
+    let injected = trial.play(&quorum, |cluster| {
         cluster.network().cut(&[1], &[2, 3]);
         cluster.network().cut(&[2], &[3]);
         // Until then, two of them may still be one part.
         (1..=3).for_each(|number| wait_metric(cluster, number, "corosync_ring_members 1"));
     });
     trial.heal(3);
-    wait_told(
+    wait_incident(
         &trial.cluster,
+        injected,
         &["o packets passed between node 1 (node1) and", "the network was partitioned"],
     );
 }

@@ -1,6 +1,6 @@
 //! The history, the metrics and the page of real daemons. `system_faults` shows what they say of faults.
 
-use std::{collections::BTreeSet, fs, path::Path};
+use std::{collections::BTreeSet, fs, path::Path, time::SystemTime};
 
 use lab::{Cluster, Flavour, HANG, NodeNumber, Spec, eventually, sandbox, system_tests};
 
@@ -10,23 +10,6 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_history_is_there_without_its_daemon_and_a_page_shows_it,
         [] dashboard_and_alert_rules_use_metrics_of_a_real_daemon,
     ]
-}
-
-/// What a busy machine can add to the history at any moment.
-const BUSY: [&str; 6] = [
-    "corosync was delayed for",
-    "was not scheduled for",
-    "oken rotation takes",
-    "was paused for",
-    "has high latency, which slows the token",
-    "is degraded, so the ring avoids it",
-];
-
-/// The history without the incidents that a busy machine has added.
-pub(crate) fn without_busy(history: &str) -> String {
-    let is_busy = |first: &str| BUSY.iter().any(|word| first.contains(word));
-    let parts = history.split("\n\n").filter(|part| !part.lines().next().is_some_and(is_busy));
-    parts.collect::<Vec<_>>().join("\n\n")
 }
 
 /// Three nodes with quorum.
@@ -40,11 +23,6 @@ fn cluster() -> Cluster {
     (1..=3).for_each(|number| cluster.node_mut(number).wait_ready());
     wait_whole(&cluster);
     cluster
-}
-
-fn history(cluster: &Cluster, number: NodeNumber) -> String {
-    let output = cluster.run_on(number, sandbox::program("corosyncctl"), ["history", "--since", "1h"]);
-    String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 /// Waits until the metrics of a node have this line, or one that begins with it and has a number above zero.
@@ -66,28 +44,30 @@ fn wait_whole(cluster: &Cluster) {
     (1..=3).for_each(|number| wait_metric(cluster, number, "corosync_ring_members 3"));
 }
 
-/// Waits until the first lines of the history on node 1 have all these words.
-pub(crate) fn wait_told(cluster: &Cluster, words: &[&str]) {
-    if let Err(text) = is_told(cluster, words) {
-        panic!("the first lines never have {words:?}:\n{text}");
+/// Like [`find_incident`], for an incident that must come.
+#[track_caller]
+pub(crate) fn wait_incident(cluster: &Cluster, since: SystemTime, words: &[&str]) {
+    if let Err(error) = find_incident(cluster, since, words) {
+        panic!("{error}");
     }
 }
 
-/// Waits until the latest incident in the history on node 1 has all these words in its first line. Returns that line, or if it
-/// never comes the whole history.
-pub(crate) fn is_told(cluster: &Cluster, words: &[&str]) -> Result<String, String> {
-    let mut text = String::new();
+/// Waits until the history on node 1 has an incident that began at `since` or later, and whose cause has all these words.
+/// Returns that cause. Other incidents may follow it, because a busy machine causes some at any moment.
+pub(crate) fn find_incident(cluster: &Cluster, since: SystemTime, words: &[&str]) -> Result<String, String> {
+    let history = |arguments: &[&str]| cluster.run_on(1, sandbox::program("corosyncctl"), arguments).stdout;
+    let since_ms = since.duration_since(SystemTime::UNIX_EPOCH).expect("a clock that is set").as_millis();
     let found = eventually(HANG, || {
-        text = history(cluster, 1);
-        // Incidents follow the first line. What has followed from one is indented.
-        let incidents = text.lines().skip(1).take_while(|line| !line.starts_with("Event logs from"));
-        let mut firsts = incidents.filter(|line| !line.is_empty() && !line.starts_with(' '));
-        let is_meant = |line: &str| words.iter().all(|word| line.contains(word));
-        let is_other = |line: &str| !BUSY.iter().any(|word| line.contains(word));
-        let latest = firsts.find(|line| is_meant(line) || is_other(line));
-        latest.filter(|line| is_meant(line)).map(str::to_owned)
+        let history: serde_json::Value = serde_json::from_slice(&history(&["history", "--json"])).ok()?;
+        let incidents = history["incidents"].as_array()?.iter();
+        let new = incidents.filter(|it| it["time"].as_u64().is_some_and(|ms| u128::from(ms) >= since_ms));
+        let mut causes = new.filter_map(|it| it["text"].as_str());
+        causes.find(|cause| words.iter().all(|word| cause.contains(word))).map(str::to_owned)
     });
-    found.ok_or(text)
+    found.ok_or_else(|| {
+        let (ago, text) = (since.elapsed().unwrap_or_default(), history(&["history"]));
+        format!("no incident of the last {ago:.3?} has {words:?}:\n{}", String::from_utf8_lossy(&text))
+    })
 }
 
 fn quorum_that_is_lost_is_one_warning_with_its_reason_on_each_node() {

@@ -6,7 +6,7 @@ use std::{
     fs,
     io::ErrorKind,
     net::{SocketAddrV4, UdpSocket},
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime},
 };
 
 use lab::{
@@ -15,7 +15,7 @@ use lab::{
 };
 use rustix::process::Signal;
 
-use crate::system::history::{wait_metric, wait_told};
+use crate::system::history::{wait_incident, wait_metric};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Libcpg;
@@ -198,6 +198,7 @@ fn a_client_that_stops_reading_is_cut_off_and_others_go_on() {
     let mut sleeper = cluster.client(1, &options);
     sleeper.wait_for("its own membership", |event| matches!(event, Event::Confchg { .. }).then_some(()));
     let sleeper_pid = sleeper.pid();
+    let stopped = SystemTime::now();
     sleeper.process().signal(Signal::STOP);
     for client in &mut clients {
         client.command("send 1000000");
@@ -218,7 +219,7 @@ fn a_client_that_stops_reading_is_cut_off_and_others_go_on() {
     cluster.node(1).wait_log(&sleeper_pid.to_string());
     if cluster.spec().flavour == Flavour::Ours {
         let pid = format!("(process {sleeper_pid}) was disconnected");
-        wait_told(&cluster, &["ode 1 (node1)", &pid]);
+        wait_incident(&cluster, stopped, &["ode 1 (node1)", &pid]);
         wait_metric(&cluster, 1, "corosync_client_cut_offs_total ");
     }
 }
