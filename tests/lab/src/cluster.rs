@@ -53,7 +53,8 @@ impl Cluster {
         Self { spec, network, nodes, hosts, directory }
     }
 
-    /// Creates a cluster and waits until all its daemons are ready. Those of this workspace are one ring then.
+    /// Creates a cluster and waits until all its daemons are ready. Those of this workspace are one ring then, which
+    /// has quorum.
     #[must_use]
     pub fn start(spec: Spec) -> Self {
         let mut cluster = Self::new(spec);
@@ -66,12 +67,13 @@ impl Cluster {
         if cluster.spec.flavour == Flavour::Ours && cluster.spec.build.is_none() {
             let all: Vec<NodeNumber> = (1..=cluster.spec.nodes).collect();
             cluster.wait_ring(&all);
+            cluster.wait_quorum(&all);
         }
         cluster
     }
 
-    /// Waits until our daemons on these nodes are one ring, without others. If a daemon starts much later than the
-    /// others, these are ready before that.
+    /// Waits until our daemons on these nodes are one ring, without others, and [have decided](Self::has_decided) on
+    /// quorum. If a daemon starts much later than the others, these are ready before that.
     ///
     /// # Panics
     /// If that takes longer than [`HANG`].
@@ -79,9 +81,35 @@ impl Cluster {
         let mut rings = Vec::new();
         let are_together = eventually(HANG, || {
             rings = numbers.iter().map(|&number| self.node_mut(number).ring_of(numbers.len())).collect();
-            (rings[0].is_some() && rings.iter().all(|ring| *ring == rings[0])).then_some(())
+            let is_one = rings[0].is_some() && rings.iter().all(|ring| *ring == rings[0]);
+            (is_one && numbers.iter().all(|&number| self.has_decided(number))).then_some(())
         });
-        assert!(are_together.is_some(), "nodes {numbers:?} are not one ring: {rings:?}");
+        assert!(are_together.is_some(), "nodes {numbers:?} are not one ring that has decided: {rings:?}");
+    }
+
+    /// Waits until none of our daemons on these nodes lacks quorum. Without a quorum provider, none does.
+    ///
+    /// # Panics
+    /// If that takes longer than [`HANG`].
+    pub fn wait_quorum(&self, numbers: &[NodeNumber]) {
+        for &number in numbers {
+            let has_it =
+                eventually(HANG, || (!self.metrics(number).contains("\ncorosync_quorate 0")).then_some(()));
+            assert!(has_it.is_some(), "node {number} has no quorum:\n{}", self.node(number).log());
+        }
+    }
+
+    /// Whether neither a verdict on quorum nor a change of votes is on its way to our daemon on this node. A ring exists before
+    /// that: the leases of lost nodes have to expire, and the votes of new members have to be stored.
+    #[must_use]
+    pub fn has_decided(&self, number: NodeNumber) -> bool {
+        if !self.metrics(number).contains("\ncorosync_quorate ") {
+            return true;
+        }
+        let keys = self.run_on(number, program("corosync-cmapctl"), ["runtime.quorum."]).stdout;
+        let keys = String::from_utf8_lossy(&keys);
+        let decided = ["runtime.quorum.pending (str) =", "runtime.quorum.changing (u8) = 0"];
+        decided.iter().all(|wanted| keys.lines().any(|line| line.trim_end() == *wanted))
     }
 
     /// The longest time for which a daemon did not run although it had to. The daemons log only what is longer than

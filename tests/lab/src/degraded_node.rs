@@ -77,6 +77,9 @@ pub fn endure(flavour: Flavour, degradation: Degradation, duration: Duration) ->
     for number in 1..=3 {
         cluster.start_node(number);
     }
+    if flavour == Flavour::Ours {
+        cluster.wait_ring(&[1, 2, 3]);
+    }
     // Clients on the node that is killed would end with it, so node 2 is not watched.
     let healthy: &[NodeNumber] = if degradation == Degradation::FullDisk { &[1] } else { &[1, 2] };
     let mut watches: Vec<Watch> = healthy.iter().map(|&number| cluster.watch(number, 1, false)).collect();

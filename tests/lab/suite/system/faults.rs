@@ -57,7 +57,7 @@ impl Trial {
             cluster.node(number).edit_config(|text| text + section);
             cluster.start_node(number);
         }
-        let trial = Self { cluster, faults: 0, missing: Vec::new() };
+        let mut trial = Self { cluster, faults: 0, missing: Vec::new() };
         trial.wait_whole(NODES);
         trial
     }
@@ -82,14 +82,14 @@ impl Trial {
         begin
     }
 
-    /// Waits until nodes 1 to `count` are one ring.
-    fn wait_whole(&self, count: NodeNumber) {
-        for number in 1..=count {
-            wait_metric(&self.cluster, number, &format!("corosync_ring_members {count}"));
-        }
+    /// Waits until nodes 1 to `count` are one ring with quorum.
+    fn wait_whole(&mut self, count: NodeNumber) {
+        let numbers: Vec<NodeNumber> = (1..=count).collect();
+        self.cluster.wait_ring(&numbers);
+        self.cluster.wait_quorum(&numbers);
     }
 
-    fn heal(&self, count: NodeNumber) {
+    fn heal(&mut self, count: NodeNumber) {
         self.cluster.network().heal();
         self.wait_whole(count);
     }

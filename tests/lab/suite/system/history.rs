@@ -20,8 +20,8 @@ fn cluster() -> Cluster {
         cluster.node(number).edit_config(|text| text + section);
         cluster.start_node(number);
     }
-    (1..=3).for_each(|number| cluster.node_mut(number).wait_ready());
-    wait_whole(&cluster);
+    cluster.wait_ring(&[1, 2, 3]);
+    cluster.wait_quorum(&[1, 2, 3]);
     cluster
 }
 
@@ -38,10 +38,6 @@ pub(crate) fn wait_metric(cluster: &Cluster, number: NodeNumber, line: &str) {
         text.lines().any(is_there).then_some(())
     });
     assert!(found.is_some(), "node {number} never has {line}:\n{text}");
-}
-
-fn wait_whole(cluster: &Cluster) {
-    (1..=3).for_each(|number| wait_metric(cluster, number, "corosync_ring_members 3"));
 }
 
 /// Like [`find_incident`], for an incident that must come.

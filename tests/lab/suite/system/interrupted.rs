@@ -80,7 +80,7 @@ fn a_removal_that_a_minority_has_installed_is_completed_after_the_heal() {
 fn of_two_files_with_one_version_that_of_the_quorate_side_wins() {
     let (mut cluster, (code, said)) = cut_at_the_decision(&["config", "set", "totem.token", "3200"], &[4, 5]);
     wait_config(&cluster, 5, |text| text.contains("token = 3200"));
-    wait_quorum(&cluster, 1);
+    cluster.wait_quorum(&[1]);
     succeed(&cluster, 1, &["config", "set", "totem.token", "4000"]);
     restart(&mut cluster, 5);
     cluster.network().heal();
@@ -210,13 +210,7 @@ fn start(spec: &Spec) -> Cluster {
         cluster.node(number).edit_config(|text| text + "\n[quorum]\nprovider = \"corosync_votequorum\"\n");
     }
     start_nodes(&mut cluster, &numbers);
-    wait_quorum(&cluster, 1);
     cluster
-}
-
-fn wait_quorum(cluster: &Cluster, number: NodeNumber) {
-    let is_quorate = || (ctl(cluster, number, &["status"]).0 == Some(0)).then_some(());
-    assert!(eventually(HANG, is_quorate).is_some(), "{}", cluster.node(number).log());
 }
 
 fn file(cluster: &Cluster, number: NodeNumber) -> String {

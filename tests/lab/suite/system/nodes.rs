@@ -311,6 +311,7 @@ pub(super) fn start_nodes(cluster: &mut Cluster, numbers: &[NodeNumber]) {
         cluster.node_mut(number).wait_ready();
     }
     wait_members(cluster, numbers);
+    cluster.wait_quorum(numbers);
 }
 
 /// Runs `corosyncctl node add` on node 1. Returns the invitation in the command that it prints.
@@ -344,7 +345,7 @@ pub(super) fn succeed(cluster: &Cluster, number: NodeNumber, arguments: &[&str])
     assert_eq!(code, Some(0), "{arguments:?}: {said}\n{}", cluster.node(number).log());
 }
 
-/// Waits until all these nodes are in one ring, without others.
+/// Waits until all these nodes are in one ring, without others, and have decided on quorum.
 pub(super) fn wait_members(cluster: &Cluster, numbers: &[NodeNumber]) {
     let members = |number: NodeNumber| {
         let output = cluster.run_on(number, sandbox::program("corosyncctl"), ["status", "--json"]);
@@ -355,7 +356,7 @@ pub(super) fn wait_members(cluster: &Cluster, numbers: &[NodeNumber]) {
     let wanted: Vec<u64> = numbers.iter().map(|number| u64::from(*number)).collect();
     let are_together = || {
         let all = numbers.iter().all(|&number| members(number).as_ref() == Some(&wanted));
-        all.then_some(())
+        (all && numbers.iter().all(|&number| cluster.has_decided(number))).then_some(())
     };
     let found = eventually(2 * HANG, are_together);
     assert!(found.is_some(), "{numbers:?} are not together:\n{}", cluster.node(numbers[0]).log());

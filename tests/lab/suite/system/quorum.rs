@@ -94,10 +94,8 @@ fn tracking() -> Cluster {
         cluster.node(number).edit_config(|text| text + section);
         cluster.start_node(number);
     }
-    for number in 1..=3 {
-        cluster.node_mut(number).wait_ready();
-    }
-    cluster.watch(1, 1, false).wait_quorum(0, true, &ALL);
+    cluster.wait_ring(&[1, 2, 3]);
+    cluster.wait_quorum(&[1, 2, 3]);
     cluster
 }
 
