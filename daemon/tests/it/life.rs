@@ -1,13 +1,6 @@
 //! Real daemons: start, waiting for resources, refusal to start, and shutdown.
 
-use std::{
-    fs,
-    io::Write,
-    net::UdpSocket,
-    os::unix::process::ExitStatusExt,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::{fs, io::Write, net::UdpSocket, os::unix::process::ExitStatusExt, process::Command, time::Instant};
 
 use crate::node::{Cluster, PATIENCE};
 use corosync_client::{
@@ -156,7 +149,7 @@ fn a_crash_notifier_that_is_killed_is_started_again() {
     let (start, mut killed) = (Instant::now(), None);
     for _ in 0..3 {
         let crash_notifier = loop {
-            assert!(start.elapsed() < Duration::from_secs(20), "{}", daemon.log());
+            assert!(start.elapsed() < PATIENCE, "{}", daemon.log());
             if let Some(found) = daemon.crash_notifier().filter(|found| Some(*found) != killed) {
                 break found;
             }

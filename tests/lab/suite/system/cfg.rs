@@ -113,7 +113,10 @@ fn one_bad_file_is_named_on_every_node_and_changes_none() {
     cluster.node(1).wait_log(&line);
     // The errors are also in cmap on every node.
     for number in 1..=3 {
-        let (_, said, _) = run(&cluster, number, CMAPCTL, &["config."]);
+        // The log lines may be those of the first reload, while this node still works on the second one.
+        let keys = || run(&cluster, number, CMAPCTL, &["config."]).1;
+        let said = eventually(HANG, || Some(keys()).filter(|said| !said.contains("in_progress (u8) = 1")));
+        let said = said.unwrap_or_else(keys);
         let mut lines: Vec<&str> = said.lines().collect();
         lines.sort_unstable();
         let [error, message, reloading, status, totem_reloading] = lines[..] else { panic!("{said}") };

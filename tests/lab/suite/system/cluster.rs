@@ -36,11 +36,13 @@ fn three_nodes_form_a_ring() {
     for number in 1..=3 {
         cluster.node_mut(number).wait_ready();
     }
+    clients.iter_mut().for_each(|client| client.wait_members(0, &[1, 2, 3]));
     assert_order(&settle(&mut clients));
 }
 
 fn survivors_of_a_killed_daemon_go_on_and_its_restart_merges_back() {
-    let mut cluster = Cluster::start(Spec::default());
+    // The token timeout is long, so that the load does not break the ring. The crash notice tells the survivors.
+    let mut cluster = Cluster::start(Spec { token_ms: Some(5000), ..Spec::default() });
     let mut clients = cluster.clients(&ClientOptions::default());
     for client in &mut clients {
         client.command("send 20000");
@@ -53,10 +55,7 @@ fn survivors_of_a_killed_daemon_go_on_and_its_restart_merges_back() {
     assert_eq!(orphan.process().wait(HANG), Some(Ended::Exit(3)), "its client sees that it died");
     let departures: Vec<_> = clients.iter_mut().map(|client| client.wait_departure(0, 3)).collect();
     let told_at = departures.iter().map(|departure| departure.t_ns).max().expect("a survivor");
-    println!(
-        "from kill -9 to the change at both survivors: {} ms (token 1000 ms, consensus 1200 ms)",
-        (told_at - killed_at) / 1_000_000
-    );
+    println!("from kill -9 to the change at both survivors: {} ms", (told_at - killed_at) / 1_000_000);
     assert!(departures.iter().all(|departure| departure.reason == NODE_DOWN), "{departures:?}");
     assert_eq!(departures[0].place, departures[1].place, "at the same place in the order");
     assert_order(&settle(&mut clients));
@@ -122,10 +121,9 @@ fn a_ring_is_whole_again_after_a_link_failed_in_one_direction() {
     cluster.network().cut_one_way(&[1], &[3]);
     clients[0]
         .wait_after(mark, "change of the ring", |event| matches!(event, Event::Ring { .. }).then_some(()));
-    let marks: Vec<_> = clients.iter_mut().map(Client::mark).collect();
     cluster.network().heal();
-    for (client, mark) in clients.iter_mut().zip(marks) {
-        client.wait_ring(mark, &[1, 2, 3]);
+    for client in &mut clients {
+        client.wait_for_last_ring(&[1, 2, 3]);
     }
     assert_new_group_works(&cluster);
 }

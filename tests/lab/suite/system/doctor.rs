@@ -7,8 +7,8 @@ use std::{
 };
 
 use lab::{
-    ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Spec, StateFault, eventually, sandbox,
-    system_tests,
+    ClientOptions, Cluster, Ended, Flavour, HANG, NodeNumber, Spec, StateFault, assert_in_some_trial,
+    eventually, sandbox, system_tests,
 };
 use serde_json::Value;
 
@@ -116,6 +116,11 @@ fn the_members_and_what_they_send_are_shown() {
 }
 
 fn the_round_trip_of_bench_rises_with_the_network_delay() {
+    // A busy machine can make the first measurement the slower one.
+    assert_in_some_trial(compare_round_trips);
+}
+
+fn compare_round_trips() -> Result<(), String> {
     // So short that the token stays at a single sender, which then gets its agreed messages without the network.
     const DELAY: Duration = Duration::from_millis(2);
     let cluster = Cluster::start(ours());
@@ -131,10 +136,8 @@ fn the_round_trip_of_bench_rises_with_the_network_delay() {
     cluster.network().delay(3, DELAY);
     let delayed = round_trip();
     println!("round trip: {direct:?}, and {delayed:?} with a delay of {DELAY:?} each way");
-    assert!(
-        delayed >= 2 * DELAY && delayed > direct,
-        "the round trip does not include the way to node 3 and back"
-    );
+    assert!(delayed >= 2 * DELAY, "the round trip does not include the way to node 3 and back");
+    if delayed > direct { Ok(()) } else { Err("the delay does not raise the round trip".to_owned()) }
 }
 
 fn bench_stops_when_other_clients_send() {

@@ -69,6 +69,8 @@ fn start(mtus: [u32; 3], change: impl FnOnce(&Cluster) -> [u32; 3]) -> (Cluster,
             wait_mtu(&cluster, number, peer, expected[place(number)].min(expected[place(peer)]));
         }
     }
+    // A client misses what is sent before its join.
+    clients.iter_mut().for_each(|client| client.wait_members(0, &[1, 2, 3]));
     clients.iter_mut().for_each(|client| client.command("send 300"));
     let reports = settle(&mut clients);
     assert!(reports.iter().all(|report| report.hash == reports[0].hash), "{reports:?}");
