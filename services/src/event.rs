@@ -23,7 +23,10 @@ use votes::{Obstacle, Reason};
 
 pub use self::kind::EventKind;
 use self::words::{down, gather, list, refusal, verdict};
-pub(crate) use self::{lateness::DELAY_MIN, reporter::Reporter};
+pub(crate) use self::{
+    lateness::DELAY_MIN,
+    reporter::{REFUSAL_MAX, Reporter},
+};
 
 /// Something that happened to a node.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -563,7 +563,8 @@ impl Executive {
             self.ring.leave(now);
             self.carry_out(now);
         }
-        self.reporter.on_damped(now, self.node, &self.ring.damped(now), &mut self.out.events);
+        let damped = self.ring.damped(now);
+        self.reporter.on_damped(now, self.node, self.ring.token_timeout(), &damped, &mut self.out.events);
         self.report_services();
     }
 

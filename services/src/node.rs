@@ -1,4 +1,4 @@
-//! What all services of a node share: settings, client rights, the sync barrier, and the types of their output.
+//! What all services of a node share: settings, client rights, time limits, the sync barrier, and the types of their output.
 
 pub(crate) mod counters;
 pub(crate) mod effect;
@@ -7,3 +7,4 @@ pub(crate) mod outbox;
 pub(crate) mod rights;
 pub(crate) mod settings;
 pub(crate) mod sync;
+pub(crate) mod time_limits;

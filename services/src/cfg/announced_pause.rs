@@ -11,8 +11,6 @@
 //! [`protocol::ring::Ring::expect_pause`]. The members wait only if nobody else can have quorum meanwhile
 //! ([`votes::VoteState::stands_without`]). Only the last announcement applies.
 
-use std::time::Duration;
-
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
     cfg::{Command, PAUSE_SECONDS_MAX, Reply},
@@ -24,7 +22,10 @@ use super::{message::CfgMessage, published};
 use crate::{
     cmap::Map,
     event::NodeEvent,
-    node::outbox::{ExpectedPause, Outbox},
+    node::{
+        outbox::{ExpectedPause, Outbox},
+        time_limits::ANSWER_MAX,
+    },
 };
 
 /// One member's record of announced pauses.
@@ -44,9 +45,6 @@ struct PendingPause {
     target: Member,
     until: Instant,
 }
-
-/// How long the ring may take to deliver an announcement.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 impl PauseAnnouncements {
     /// Announces the pause of a member. The reply follows.

@@ -40,7 +40,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use protocol::{Instant, NodeId, mutant};
 use tracing::{debug, info, warn};
 
-use crate::node::installed_file::{Agreement, InstalledFile};
+use crate::node::{
+    installed_file::{Agreement, InstalledFile},
+    time_limits::INSTALL_MAX,
+};
 
 /// The first byte of each frame.
 pub(crate) const KIND: u8 = 0x80;
@@ -64,12 +67,6 @@ const NEWS_QUICK: u8 = 30;
 
 /// Time between further announcements. The node cannot use the file, or has an older version of the daemon.
 const NEWS_INTERVAL_LONG: Duration = Duration::from_secs(60);
-
-/// After a change, the members of the ring have the new file, too. This is time for them to install it.
-const SETTLE: Duration = Duration::from_secs(2);
-
-/// A file that the daemon has received, but could not use, is fetched again after this time.
-const AGAIN: Duration = Duration::from_secs(50);
 
 /// What this node serves to others, and what it fetches.
 #[derive(Debug, Default)]
@@ -144,7 +141,8 @@ impl ConfigSync {
     pub(crate) fn keep(&mut self, now: Instant, file: InstalledFile) {
         if self.file != file {
             (self.file, self.coming) = (file, None);
-            self.peers.values_mut().for_each(|peer| peer.announce(now + SETTLE));
+            // The members of the ring get the file from the change itself.
+            self.peers.values_mut().for_each(|peer| peer.announce(now + INSTALL_MAX));
             self.schedule();
         }
     }
@@ -214,7 +212,10 @@ impl ConfigSync {
     pub(crate) fn handle_frame(&mut self, now: Instant, from: NodeId, frame: &[u8]) -> Result<(), NoteError> {
         match Note::decode(frame)? {
             Note::News { digest, version, agreement } => {
-                let is_taken = |(taken, at): (u64, Instant)| taken == digest && now.since(at) < AGAIN;
+                // A file that the daemon could not use is fetched again at each slow announcement, and at no quick one.
+                let is_taken = |(taken, at): (u64, Instant)| {
+                    taken == digest && now.since(at) < NEWS_INTERVAL_LONG * 3 / 4
+                };
                 if digest == self.file.digest || !self.file.yields_to(version, agreement) {
                     let edited = if self.file.agreement.is_none() { self.file.version } else { 0 };
                     self.send(from, &Note::Have { digest, edited });

@@ -3,7 +3,7 @@
 //! ```text
 //!   client       A                  B                  C
 //!     | request> | reload --------> | ---------------> |     ordered: the round starts at one position in the order
-//!     |        check              check              check   in a worker thread, at most CHECK_MAX
+//!     |        check              check              check   in a worker thread, at most ANSWER_MAX
 //!     |          | verdict -------> | ---------------> |     ordered, safe
 //!     |          | <--------------- | verdict          |
 //!     |          | <---------------------------------- | verdict
@@ -32,10 +32,7 @@
 //! that would harm its clients. The others install the new file, and apply it by a plain reload when
 //! that member has lost its vote and left.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use ipc::message::{ClientId, cfg::Command};
 use protocol::{Instant, NodeId, RingId, mutant};
@@ -49,13 +46,8 @@ use crate::node::{
     installed_file::Agreement,
     outbox::Outbox,
     settings::{CommonSettings, ExecutiveSettings},
+    time_limits::ANSWER_MAX,
 };
-
-/// Timeout for a node's check of its file. The check resolves host names, which can be slow.
-const CHECK_MAX: Duration = Duration::from_secs(10);
-
-/// Timeout for the delivery of a request, in each ring.
-const ORDER_MAX: Duration = Duration::from_secs(10);
 
 /// Why a cluster key is not replaced while nodes are absent.
 const ABSENT: &str = "it is not in the ring, and could not rejoin with the old key: start it first, remove it from the node \
@@ -229,7 +221,7 @@ impl Reload {
 
     fn attempt(&mut self, now: Instant, asked: PendingReload, out: &mut Outbox) {
         self.requests += 1;
-        let (number, progress) = (self.requests, RequestProgress::Sent { until: now + ORDER_MAX });
+        let (number, progress) = (self.requests, RequestProgress::Sent { until: now + ANSWER_MAX });
         out.messages.push_back(CfgMessage::Reload { number, proposal: asked.proposal.clone() }.send());
         self.asked = Some(PendingReload { number, progress, attempts: asked.attempts + 1, ..asked });
     }
@@ -304,7 +296,7 @@ impl Reload {
             quorate: quorate || mutant!(PostponedWithoutQuorum),
             is_interrupted: false,
             verdicts: members.iter().map(|&member| (member, None)).collect(),
-            until: Some(now + CHECK_MAX),
+            until: Some(now + ANSWER_MAX),
             settings: None,
         });
         let bad = |line: &str| Some(CheckVerdict::Bad(vec![line.to_owned()]));
@@ -329,7 +321,7 @@ impl Reload {
         });
     }
 
-    /// Sends this node's verdict after the check. A result that comes after [`CHECK_MAX`] is ignored. `obstacle`: why the
+    /// Sends this node's verdict after the check. A result that comes after [`ANSWER_MAX`] is ignored. `obstacle`: why the
     /// votes of the checked file cannot take effect in this ring.
     pub(super) fn on_checked(
         &mut self,
@@ -467,7 +459,7 @@ impl Reload {
     pub(super) fn handle_timeout(&mut self, now: Instant, me: NodeId, out: &mut Outbox) -> Option<Finished> {
         if self.round.as_ref().and_then(|round| round.until).is_some_and(|until| until <= now) {
             let line =
-                format!("this node could not check its configuration within {} s", CHECK_MAX.as_secs());
+                format!("this node could not check its configuration within {} s", ANSWER_MAX.as_secs());
             self.speak(CheckVerdict::Bad(vec![line]), out);
         }
         self.asked.as_ref()?.until().filter(|until| *until <= now)?;

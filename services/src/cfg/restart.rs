@@ -20,7 +20,7 @@ use ipc::message::{
 use protocol::{Instant, Member, NodeId};
 
 use super::message::CfgMessage;
-use crate::node::outbox::Outbox;
+use crate::node::{outbox::Outbox, time_limits::ANSWER_MAX};
 
 /// One member's record of restarts.
 #[derive(Debug, Default)]
@@ -41,9 +41,6 @@ struct PendingRestart {
     target: Member,
     until: Instant,
 }
-
-/// How long a member may take to answer. A member of an earlier release may never answer.
-const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 /// After this time, another member may restart even if the last one is not back.
 const AWAY_MAX: Duration = Duration::from_secs(60);

@@ -11,10 +11,7 @@
 //! - A file that an administrator has edited is agreed when a majority uses it. Only agreed files are handed to other
 //!   nodes ([`super::config_sync`]).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use ipc::message::{
     ClientId, CsError, Reply as AnyReply,
@@ -28,10 +25,8 @@ use crate::node::{
     effect::Proposal,
     installed_file::{Agreement, InstalledFile},
     outbox::Outbox,
+    time_limits::ANSWER_MAX,
 };
-
-/// How long a command waits for the members' reports. It covers a new ring, and config sync in it.
-const CONFIRM_MAX: Duration = Duration::from_secs(10);
 
 /// The members' reports, and the commands that wait for them.
 #[derive(Debug)]
@@ -131,7 +126,7 @@ impl Settlement {
 
     /// Lets a command wait for the reports.
     pub(super) fn expect(&mut self, now: Instant, command: Unconfirmed) {
-        self.commands.push((command, now + CONFIRM_MAX));
+        self.commands.push((command, now + ANSWER_MAX));
     }
 
     /// Removes a client that has disconnected.

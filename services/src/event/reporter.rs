@@ -39,13 +39,10 @@ pub(crate) struct Reporter {
 const REJECTED_INTERVAL: Duration = Duration::from_secs(600);
 
 /// A node whose packets are refused sends again within this time.
-const REFUSAL_MAX: Duration = Duration::from_secs(30);
+pub(crate) const REFUSAL_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum number of nodes reported as rejected in this interval. Forged packets can carry any node id.
 const REJECTED_MAX: usize = 32;
-
-/// A wait that ends this much later than reported has started again. The members' links do not come up at the same moment.
-const DAMPED_AGAIN: Duration = Duration::from_secs(1);
 
 impl Reporter {
     /// The position of an event that happens now.
@@ -130,10 +127,14 @@ impl Reporter {
     }
 
     /// Adds an event for each wait in `damped` that is new or has started again. `me`: this node.
+    ///
+    /// The members' links do not come up at the same moment. So a wait has started again only if it ends later by the time in
+    /// which the loss of a node is noticed.
     pub(crate) fn on_damped(
         &mut self,
         now: Instant,
         me: NodeId,
+        token_timeout: Duration,
         damped: &[DampedNode],
         events: &mut Vec<NodeEvent>,
     ) {
@@ -141,7 +142,7 @@ impl Reporter {
             self.damped.retain(|&node, _| damped.iter().any(|wait| wait.node == node));
         }
         for &DampedNode { node, by, until } in damped {
-            if self.damped.get(&node).is_none_or(|&reported| until >= reported + DAMPED_AGAIN) {
+            if self.damped.get(&node).is_none_or(|&reported| until >= reported + token_timeout) {
                 self.damped.insert(node, until);
                 let wait = until.since(now);
                 events.push(if node == me {

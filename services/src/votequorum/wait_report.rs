@@ -1,14 +1,9 @@
 //! Tells administrators why the votes of this node's file are not in force.
 
-use std::time::Duration;
-
 use protocol::Instant;
 use votes::Obstacle;
 
-use crate::event::NodeEvent;
-
-/// Every change passes through differing files and unfinished writes. They are reported only if they last this long.
-const CHANGE_MAX: Duration = Duration::from_secs(2);
+use crate::{event::NodeEvent, node::time_limits::INSTALL_MAX};
 
 /// The present obstacle.
 #[derive(Debug, Default)]
@@ -22,8 +17,9 @@ impl WaitReport {
     /// Records the present obstacle. Returns the event for one that is new and will not pass by itself.
     pub(super) fn update(&mut self, now: Instant, obstacle: Option<Obstacle>) -> Option<NodeEvent> {
         if obstacle != self.obstacle {
+            // Every change passes through differing files and unfinished writes.
             let may_pass = matches!(obstacle, Some(Obstacle::NotStored(_) | Obstacle::FilesDiffer(_)));
-            self.due = obstacle.as_ref().map(|_| if may_pass { now + CHANGE_MAX } else { now });
+            self.due = obstacle.as_ref().map(|_| if may_pass { now + INSTALL_MAX } else { now });
             self.obstacle = obstacle;
         }
         self.handle_timeout(now)

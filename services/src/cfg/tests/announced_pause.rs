@@ -127,8 +127,8 @@ fn a_client_is_answered_although_the_ring_does_not_deliver_its_announcement() {
         if is_lost {
             member.cfg.activate(at(1), &completion(&[1, 2]), &mut member.map, &mut out);
         } else {
-            assert_eq!(member.cfg.poll_timeout(), Some(at(5_000)));
-            member.cfg.handle_timeout(at(5_000), &mut member.map, &mut out);
+            assert_eq!(member.cfg.poll_timeout(), Some(at(10_000)));
+            member.cfg.handle_timeout(at(10_000), &mut member.map, &mut out);
         }
         assert_eq!(errors(&out), [(CLIENT.0, if is_lost { CsError::TryAgain } else { CsError::Timeout })]);
         assert_eq!(member.cfg.poll_timeout(), None);

@@ -133,8 +133,8 @@ fn a_client_is_answered_although_the_member_does_not_answer() {
         if leaves {
             cfg.activate(at(1), &completion(&[1, 2]), &mut map, &mut out);
         } else {
-            assert_eq!(cfg.poll_timeout(), Some(at(5_000)));
-            cfg.handle_timeout(at(5_000), &mut map, &mut out);
+            assert_eq!(cfg.poll_timeout(), Some(at(10_000)));
+            cfg.handle_timeout(at(10_000), &mut map, &mut out);
         }
         assert_eq!(errors(&out), [(CLIENT.0, if leaves { CsError::Ok } else { CsError::Timeout })]);
         assert_eq!(cfg.poll_timeout(), None);

@@ -13,7 +13,10 @@ use protocol::{
 };
 
 use super::super::well_known;
-use crate::{event::Reporter, node::counters::ExecutiveStats};
+use crate::{
+    event::{REFUSAL_MAX, Reporter},
+    node::counters::ExecutiveStats,
+};
 
 /// The sources of a node's statistics.
 #[derive(Clone, Copy, Debug)]
@@ -64,9 +67,6 @@ pub(super) enum Stat {
 /// The statistics by key.
 #[derive(Debug, Default)]
 pub(super) struct StatsSnapshot(BTreeMap<Key, Stat>);
-
-/// A node that was refused for its protocol version, and is still running, is refused again within this time.
-const REFUSED_MAX: Duration = Duration::from_secs(30);
 
 /// The MTU that knet reports for a node's link to itself.
 const LOOPBACK_MTU: u32 = 65_535;
@@ -144,7 +144,7 @@ impl StatsSnapshot {
         }
         for peer in links.peers().filter(|peer| peer.session.is_none()) {
             let prefix = &format!("stats.knet.node{}", peer.node);
-            if let Some((theirs, _)) = peer.refused.filter(|(_, at)| now.since(*at) < REFUSED_MAX) {
+            if let Some((theirs, _)) = peer.refused.filter(|(_, at)| now.since(*at) < REFUSAL_MAX) {
                 let ours = links.versions();
                 let text = format!("it speaks {theirs} of the protocol between nodes, and this node {ours}");
                 self.value(prefix, "refused", text.as_str());

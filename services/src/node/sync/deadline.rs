@@ -7,13 +7,11 @@
 //! waited send numbered reminders, and the delivery of the last one ends it. A member sends a number only after the one before
 //! was delivered. So however long the token is stalled, as in an announced pause, that counts as one interval.
 
-use std::time::Duration;
-
 use protocol::Instant;
 
-/// Time between two reminders. A sync usually takes milliseconds.
-const INTERVAL: Duration = Duration::from_secs(10);
-/// The number of the reminder that ends the wait.
+use crate::node::time_limits::ANSWER_MAX;
+
+/// The number of the reminder that ends the wait. They are [`ANSWER_MAX`] apart.
 const LAST: u32 = 3;
 
 /// The reminders of one wait.
@@ -29,7 +27,7 @@ pub(super) struct Deadline {
 impl Deadline {
     /// A wait for something that is overdue from `start` on.
     pub(super) fn starting(start: Instant) -> Self {
-        Self { due: Some(start + INTERVAL), ..Self::default() }
+        Self { due: Some(start + ANSWER_MAX), ..Self::default() }
     }
 
     /// When to call [`Self::handle_timeout`] next.
@@ -40,7 +38,7 @@ impl Deadline {
     /// Returns the number of the reminder to send, if one is due. `is_owed`: whether the wait is for a member now.
     pub(super) fn handle_timeout(&mut self, now: Instant, is_owed: bool) -> Option<u32> {
         self.due.filter(|due| *due <= now)?;
-        self.due = Some(now + INTERVAL);
+        self.due = Some(now + ANSWER_MAX);
         if !is_owed || self.delivered < self.sent {
             return None;
         }
@@ -64,7 +62,7 @@ mod tests {
 
     #[test]
     fn a_token_that_stands_still_counts_as_one_interval() {
-        let at = |intervals: u32| Instant::ZERO + INTERVAL * intervals;
+        let at = |intervals: u32| Instant::ZERO + ANSWER_MAX * intervals;
         let mut deadline = Deadline::starting(at(0));
         assert_eq!(deadline.handle_timeout(at(0), true), None);
         assert_eq!(deadline.handle_timeout(at(1), true), Some(1));
