@@ -10,6 +10,7 @@ pub(crate) mod fuzzing;
 mod holders;
 pub(crate) mod inquiry;
 mod lease;
+mod lease_wait;
 mod message;
 mod published;
 mod roster;
@@ -50,6 +51,7 @@ use self::{
     device::LocalDevice,
     holders::LeaseHolders,
     lease::{Notification, QuorumLease},
+    lease_wait::{INQUIRY_INTERVAL, LeaseWait},
     message::{SyncPart, VoteMessage},
     published::QuorumKeys,
     roster::Roster,
@@ -134,20 +136,6 @@ pub(crate) struct Announcement {
     pub(crate) ring: ClientRingId,
     pub(crate) members: Arc<[u32]>,
 }
-
-/// The wait for the leases of lost nodes.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum LeaseWait {
-    /// No node outside the configuration holds a lease.
-    Over,
-    /// Some may. While the members have quorum, this node checks and asks again at that time.
-    Open(Option<Instant>),
-    /// This node has told the members that the leases are over.
-    Told,
-}
-
-/// How often lost nodes are asked whether they still hold a lease.
-const INQUIRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A ring id as clients see it.
 pub(crate) fn client_ring(ring: &RingId) -> ClientRingId {
