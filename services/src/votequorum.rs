@@ -51,7 +51,7 @@ use self::{
     device::LocalDevice,
     holders::LeaseHolders,
     lease::{Notification, QuorumLease},
-    lease_wait::{INQUIRY_INTERVAL, LeaseWait},
+    lease_wait::LeaseWait,
     message::{SyncPart, VoteMessage},
     published::QuorumKeys,
     roster::Roster,
@@ -338,9 +338,7 @@ impl Votequorum {
         let mut staged = std::mem::take(&mut self.staged);
         staged.retain(|node, _| !completion.void.contains(node));
         let members: Arc<[u32]> = completion.members.iter().map(|member| member.node.get()).collect();
-        let mut holders = staged.values().flat_map(|(part, _)| &part.lease_holders);
-        let is_open = holders.any(|(holder, _)| !members.contains(&holder.node.get()));
-        self.leases = if is_open { LeaseWait::Open(None) } else { LeaseWait::Over };
+        self.leases = LeaseWait::after_sync(&members, staged.values().map(|(part, _)| part));
         self.configuration.has_view = staged.values().any(|(part, _)| part.is_informed());
         self.configuration.next = Some(Arc::clone(&members));
         self.configuration.current = true;
@@ -591,7 +589,7 @@ impl Votequorum {
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         let notification = self.lease.handle_timeout(now);
         self.notify(notification, out);
-        if matches!(self.leases, LeaseWait::Open(Some(at)) if at <= now) {
+        if self.leases.poll_timeout().is_some_and(|at| at <= now) {
             self.check_leases(now, out);
         }
         // Each member has a window, but one message is enough.
@@ -612,7 +610,7 @@ impl Votequorum {
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let inquiry = if let LeaseWait::Open(at) = self.leases { at } else { None };
+        let inquiry = self.leases.poll_timeout();
         [self.lease.poll_timeout(), inquiry, self.window, self.device.deadline(), self.wait.poll_timeout()]
             .into_iter()
             .flatten()
@@ -680,18 +678,11 @@ impl Votequorum {
 
     /// If quorum waits for the leases of lost nodes: tells the members when they are over, and asks those nodes until then.
     fn check_leases(&mut self, now: Instant, out: &mut Outbox) {
-        let (LeaseWait::Open(_), Some(ring)) = (self.leases, self.configuration.installed) else { return };
-        self.leases = match self.holders.expire_at(now).filter(|_| self.node.settings().lease) {
-            _ if !self.lease.is_delayed() => LeaseWait::Open(None),
-            Some(until) => {
-                out.frames.extend(self.holders.nodes().map(|node| (node, inquiry::question(&ring))));
-                LeaseWait::Open(Some(until.min(now + INQUIRY_INTERVAL)))
-            }
-            None => {
-                self.multicast(&VoteMessage::LeasesOver, out);
-                LeaseWait::Told
-            }
-        };
+        let Some(ring) = self.configuration.installed else { return };
+        let holders = self.node.settings().lease.then_some(&self.holders);
+        if self.leases.check(now, &ring, self.lease.is_delayed(), holders, out) {
+            self.multicast(&VoteMessage::LeasesOver, out);
+        }
     }
 
     fn notify(&mut self, notification: Option<Notification>, out: &mut Outbox) {
