@@ -12,7 +12,7 @@
 //! | `roll_call` | proofs of presence while the token is overdue |
 //! | `retransmit` | retransmission of the token and of requested frames |
 //! | `common` | the data that outlives a state |
-//! | `flow` | flow control and token hold |
+//! | `flow` | flow control, congestion control and pacing |
 //! | `membership` | reachability, cliques, flap damping |
 //! | `order` | the frames of the installed ring, and the recovery plan |
 //! | `rules` | the protocol's rules, one function each |
@@ -43,6 +43,7 @@ use self::{
     cause::Step,
     common::Common,
     order::parts::Parts,
+    retransmit::nack,
     roll_call::RollCall,
     state::{Commit, Gather, Operational, Recovery, State},
     timers::Timers,
@@ -50,6 +51,7 @@ use self::{
 pub use self::{
     cause::{GatherCause, PeerChange},
     common::Visits,
+    flow::pacing::BATCH_INTERVAL,
     membership::damping::DampedNode,
     output::{Configuration, Delivery, Guarantee, Output},
     settings::{Boot, RingSettings},
@@ -218,12 +220,6 @@ impl Ring {
         self.common.on_path(member.node, Some(frame_bytes));
     }
 
-    /// Records whether a peer can be reached over a link that is not in use. Then the token circulates sooner after a frame,
-    /// so that a failure of the link in use is found sooner.
-    pub fn handle_spare_links(&mut self, has_spare_links: bool) {
-        self.common.has_spare_links = has_spare_links;
-    }
-
     /// Applies the timeouts and the number of peers from `settings`. A new timeout takes effect when its timer is next
     /// armed, but a longer token timeout at once. The other settings stay as they are, because the members have agreed on
     /// them.
@@ -359,7 +355,7 @@ impl Ring {
     ) -> Result<(), QueueFull> {
         self.common.now = now;
         self.common.packer.push(class, client, guarantee, head, body)?;
-        self.on_sendable((class == Class::Client).then_some(client));
+        self.on_sendable();
         Ok(())
     }
 
@@ -382,7 +378,7 @@ impl Ring {
     pub fn release_clients(&mut self, now: Instant) {
         self.common.now = now;
         self.common.packer.release();
-        self.on_sendable(None);
+        self.on_sendable();
     }
 
     /// Leaves the ring: announces that to all nodes, and stops. Messages that still wait for the token are lost.
@@ -416,13 +412,13 @@ impl Ring {
 
     /// Whether several messages are queued here at once. Then more will follow soon, and they can be batched.
     pub fn is_streaming(&self) -> bool {
-        matches!(&self.state, State::Operational(operational) if operational.demand.is_streaming(self.common.now))
+        matches!(&self.state, State::Operational(operational) if operational.pacer.is_streaming(self.common.now))
     }
 
     /// Hints that more messages will soon follow the next one, so that they can be batched, as if several were queued.
     pub fn expect_messages(&mut self, now: Instant) {
         if let State::Operational(operational) = &mut self.state {
-            operational.demand.expect_more(now);
+            operational.pacer.expect_more(now);
         }
     }
 
@@ -525,6 +521,7 @@ impl Ring {
                     operational.on_hold_cancel(&mut self.common, from, notice);
                 }
             }
+            Frame::Nack(nack) => nack::serve(&mut self.common, from, nack),
             Frame::TokenAck(ack) => self.state.on_token_ack(&mut self.common, from, ack),
             Frame::RollCall(_) if matches!(self.state, State::Left) => {}
             Frame::RollCall(call) => self.roll_call.on_frame(&mut self.common, from, call),
@@ -629,9 +626,9 @@ impl Ring {
         self.step(step);
     }
 
-    fn on_sendable(&mut self, client: Option<u64>) {
+    fn on_sendable(&mut self) {
         if let State::Operational(operational) = &mut self.state {
-            operational.on_multicast(&mut self.common, client);
+            operational.on_sendable(&mut self.common);
         }
         self.pump();
     }

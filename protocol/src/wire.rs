@@ -30,7 +30,7 @@ pub use self::{
     flaps::{FlapRecord, FlapTable, FlapWait},
     join_frame::Join,
     merge_detect::MergeDetect,
-    notice::{HoldCancel, Leave, RollCall, TokenAck},
+    notice::{HoldCancel, Leave, Nack, RollCall, TokenAck},
     part::{PART_HEAD_BYTES, Part},
     reach_table::{InstalledRing, Marks, ReachRow, ReachTable, Stake},
     regular::{
@@ -94,6 +94,8 @@ pub enum FrameKind {
     Part = 8,
     /// [`RollCall`]: shows that members are in the ring while the token is away.
     RollCall = 9,
+    /// [`Nack`]: requests frames from their sender.
+    Nack = 10,
 }
 
 impl FrameKind {
@@ -102,7 +104,7 @@ impl FrameKind {
         Self::ALL.get(usize::from(number)).copied()
     }
 
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Token,
         Self::Regular,
         Self::Join,
@@ -113,6 +115,7 @@ impl FrameKind {
         Self::TokenAck,
         Self::Part,
         Self::RollCall,
+        Self::Nack,
     ];
 }
 
@@ -129,6 +132,7 @@ impl fmt::Display for FrameKind {
             Self::TokenAck => "token acknowledgement",
             Self::Part => "part",
             Self::RollCall => "roll call",
+            Self::Nack => "negative acknowledgement",
         })
     }
 }
@@ -216,6 +220,8 @@ pub enum Frame<'a> {
     Part(Part<'a>),
     /// A call to the other members, or an answer to one.
     RollCall(RollCall),
+    /// A request for frames, to their sender.
+    Nack(Nack),
 }
 
 impl<'a> Frame<'a> {
@@ -232,6 +238,7 @@ impl<'a> Frame<'a> {
             Self::TokenAck(_) => FrameKind::TokenAck,
             Self::Part(_) => FrameKind::Part,
             Self::RollCall(_) => FrameKind::RollCall,
+            Self::Nack(_) => FrameKind::Nack,
         }
     }
 
@@ -253,6 +260,7 @@ impl<'a> Frame<'a> {
             FrameKind::TokenAck => TokenAck::decode(body).map(Self::TokenAck),
             FrameKind::Part => Part::decode(body).map(Self::Part),
             FrameKind::RollCall => RollCall::decode(body).map(Self::RollCall),
+            FrameKind::Nack => Nack::decode(body).map(Self::Nack),
         }
     }
 }

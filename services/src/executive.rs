@@ -630,7 +630,6 @@ impl Executive {
     fn watch(&mut self, now: Instant) {
         self.pause_wait.watch(now, &self.ring, &mut self.services, &mut self.out);
         self.links.handle_rotation(now, self.ring.rotation());
-        self.ring.handle_spare_links(self.links.has_spares());
         let ring = RingWatch { operational: self.ring.is_operational(), visits: self.ring.visits() };
         self.services.watch(now, ring, self.ring.answers(), &mut self.out);
         self.ring.set_generation(self.services.generation());

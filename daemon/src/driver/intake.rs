@@ -6,7 +6,7 @@ use ipc::{
     message::{Request, cpg},
     server::Input,
 };
-use protocol::Instant;
+use protocol::{Instant, ring::BATCH_INTERVAL};
 
 use super::executor::Executor;
 use crate::{clients, net::Pending, readiness::Readiness};
@@ -19,10 +19,6 @@ pub(super) struct Intake {
     /// Requests that were read but not submitted yet. Usually empty between turns.
     inputs: Vec<Input>,
 }
-
-/// While clients stream, the loop reads their messages whenever a datagram arrives, and at least this often. In this time a
-/// client produces enough messages to fill a frame or two.
-const PAUSED_MAX: Duration = Duration::from_micros(250);
 
 impl Intake {
     /// Submits a bounded number of requests. Returns whether there may be more.
@@ -37,7 +33,7 @@ impl Intake {
         if inputs.is_empty() {
             left = executor.io.clients.poll(&mut inputs);
             if !inputs.is_empty() {
-                let wait = if inputs.iter().all(is_multicast) { PAUSED_MAX } else { Duration::ZERO };
+                let wait = if inputs.iter().all(is_multicast) { BATCH_INTERVAL } else { Duration::ZERO };
                 self.readiness.may_wait_until(now + wait);
                 detect_stream(now, &inputs, executor);
             }

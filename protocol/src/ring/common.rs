@@ -81,8 +81,6 @@ pub(crate) struct Common {
     pub(crate) damping: Damping,
     /// How large a frame each path carries.
     paths: Paths,
-    /// Whether a peer can be reached over a link that is not in use.
-    pub(crate) has_spare_links: bool,
     /// The token's last visits in the installed ring.
     pub(crate) visits: Visits,
     /// The sequence numbers that this node served when the token last had requests.
@@ -125,7 +123,6 @@ impl Common {
             reach: Reach::new(me, Stake::equal(settings.peers + 1)),
             damping: Damping::default(),
             paths: Paths::new(),
-            has_spare_links: false,
             visits: Visits { previous: now, last: now },
             served: BTreeSet::new(),
             repeated_at: Instant::ZERO,

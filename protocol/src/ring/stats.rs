@@ -86,7 +86,11 @@ impl FrameCounts {
             FrameKind::MergeDetect => &mut self.merge_detects,
             FrameKind::HoldCancel => &mut self.hold_cancels,
             // Fragments are not counted: the whole frame is.
-            FrameKind::Leave | FrameKind::TokenAck | FrameKind::Part | FrameKind::RollCall => return,
+            FrameKind::Leave
+            | FrameKind::Nack
+            | FrameKind::TokenAck
+            | FrameKind::Part
+            | FrameKind::RollCall => return,
         };
         *counter = counter.wrapping_add(1);
     }

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{FrameError, FrameKind, Reader, Writer, put_head};
+use super::{FrameError, FrameKind, Reader, Seq, Writer, put_head};
 use crate::ring_id::RingId;
 
 /// A request for the token, which may be held at another member.
@@ -33,6 +33,19 @@ pub struct TokenAck {
     pub ring: RingId,
     /// The highest `token_seq` that the sender has accepted.
     pub token_seq: u64,
+}
+
+/// A negative acknowledgement: a request for frames that are missing between two frames of the receiver.
+///
+/// Body: the ring's id, the first missing [`Seq`] (8 bytes), the number of frames (2 bytes).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Nack {
+    /// The ring of the frames.
+    pub ring: RingId,
+    /// The first missing sequence number.
+    pub first: Seq,
+    /// Number of sequence numbers.
+    pub count: u16,
 }
 
 /// A call to the other members of a ring, or an answer to it. Either shows that its sender is in the ring.
@@ -93,6 +106,21 @@ impl RollCall {
         let (ring, called_at, flags) = (from.ring()?, from.u64()?, from.u8()?);
         let (is_answer, awaits_caller, is_promise) = (flags & 1 != 0, flags & 2 != 0, flags & 4 != 0);
         Ok(Self { ring, called_at, generation: from.u64()?, is_answer, awaits_caller, is_promise })
+    }
+}
+
+impl Nack {
+    /// Appends the request as a frame.
+    pub fn encode(&self, out: &mut BytesMut) {
+        put_head(out, FrameKind::Nack);
+        out.put_ring(self.ring);
+        out.put_u64(self.first.0);
+        out.put_u16(self.count);
+    }
+
+    pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
+        let mut from = Reader::new(FrameKind::Nack, body);
+        Ok(Self { ring: from.ring()?, first: from.seq()?, count: from.u16()? })
     }
 }
 

@@ -64,7 +64,7 @@ fn token() {
         backlog: 4,
         complete: 5,
         rtr: vec![RetransmitRange { ring: ring(), first: Seq(0x10), count: 1 }],
-        haste: 2,
+        congestion: 2,
     };
     let numbers = [
         0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 2, 0, 0, 0, 3,
@@ -74,7 +74,14 @@ fn token() {
     let older = bytes(&[&[0, 1], &RING, &numbers, &RING, &range]);
     let by_hand = bytes(&[&older, &[2]]);
     check_extended(&Frame::Token(token.clone()), &encode(|out| token.encode(out)), &by_hand, older.len());
-    assert_eq!(Frame::decode(&older), Ok(Frame::Token(Token { haste: 0, ..token })));
+    assert_eq!(Frame::decode(&older), Ok(Frame::Token(Token { congestion: 0, ..token })));
+}
+
+#[test]
+fn nack() {
+    let nack = Nack { ring: ring(), first: Seq(9), count: 2 };
+    let by_hand = bytes(&[&[10, 1], &RING, &[0, 0, 0, 0, 0, 0, 0, 9, 0, 2]]);
+    check(&Frame::Nack(nack), &encode(|out| nack.encode(out)), &by_hand);
 }
 
 #[test]
@@ -265,11 +272,12 @@ fn what_cannot_be_is_refused() {
 
 proptest! {
     #[test]
-    fn rubbish_never_panics_and_what_decodes_survives_its_encoding(kind in 0_u8..11, body: Vec<u8>) {
+    fn rubbish_never_panics_and_what_decodes_survives_its_encoding(kind in 0_u8..12, body: Vec<u8>) {
         let bytes = bytes(&[&[kind, VERSION], &body]);
         let Ok(frame) = Frame::decode(&bytes) else { return Ok(()) };
         let mut again = BytesMut::new();
         match &frame {
+            Frame::Nack(nack) => nack.encode(&mut again),
             Frame::Token(token) => token.encode(&mut again),
             Frame::Join(join) => join.encode(&mut again),
             Frame::CommitToken(token) => token.encode(&mut again),

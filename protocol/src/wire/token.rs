@@ -23,7 +23,7 @@ pub const RTR_MAX: usize = 48;
 /// | 52..54 | complete   | consecutive visits at members that have recovered all (Recovery)     |
 /// | 54..56 | count      | of the requests, at most [`RTR_MAX`]                                 |
 /// | ..     | rtr        | 26 each: ring, first [`Seq`], number of frames                       |
-/// | last   | haste      | 1 byte; 0 if it is missing                                          |
+/// | last   | congestion | 1 byte; 0 if it is missing                                           |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Token {
     /// The ring of the token. Tokens of other rings are dropped.
@@ -44,9 +44,8 @@ pub struct Token {
     pub complete: u16,
     /// Requests for retransmission.
     pub rtr: Vec<RetransmitRange>,
-    /// The number of following members that should keep their visits short, because a client at the member behind them waits
-    /// for each of its messages. This is a hint: no guarantee depends on it.
-    pub haste: u8,
+    /// The number of following members that should shrink their congestion windows, because a member has missed many frames.
+    pub congestion: u8,
 }
 
 /// A range of sequence numbers whose frames a member lacks. `ring` is the ring that sequenced them: the token's own ring, or
@@ -74,7 +73,7 @@ impl Token {
             backlog: 0,
             complete: 0,
             rtr: Vec::new(),
-            haste: 0,
+            congestion: 0,
         }
     }
 
@@ -95,7 +94,7 @@ impl Token {
             out.put_u64(range.first.0);
             out.put_u16(range.count);
         }
-        out.put_u8(self.haste);
+        out.put_u8(self.congestion);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
@@ -111,7 +110,7 @@ impl Token {
             backlog: from.u32()?,
             complete: from.u16()?,
             rtr: Vec::new(),
-            haste: 0,
+            congestion: 0,
         };
         if token.aru > token.seq {
             return Err(FrameError::Contradiction { kind, what: "aru above seq" });
@@ -121,7 +120,7 @@ impl Token {
         for _ in 0..count {
             token.rtr.push(RetransmitRange { ring: from.ring()?, first: from.seq()?, count: from.u16()? });
         }
-        token.haste = from.u8().unwrap_or(0);
+        token.congestion = from.u8().unwrap_or(0);
         Ok(token)
     }
 }

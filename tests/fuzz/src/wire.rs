@@ -29,6 +29,7 @@ pub fn encode(frame: &Frame<'_>) -> Option<BytesMut> {
         Frame::MergeDetect(notice) => notice.encode(&mut out),
         Frame::HoldCancel(notice) => notice.encode(&mut out),
         Frame::Leave(notice) => notice.encode(&mut out),
+        Frame::Nack(nack) => nack.encode(&mut out),
         Frame::TokenAck(notice) => notice.encode(&mut out),
         Frame::Part(part) => part.encode(&mut out),
         Frame::RollCall(call) => call.encode(&mut out),

@@ -35,5 +35,6 @@ mod rings;
 mod rule_book;
 mod scale;
 mod scenarios;
+mod slow_ports;
 mod start;
 mod upgrade;

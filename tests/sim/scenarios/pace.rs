@@ -58,51 +58,40 @@ fn send_steadily(rings: &mut Rings, count: u32, interval: Duration) -> Vec<u64> 
 }
 
 #[test]
-fn a_steady_sender_keeps_the_token_for_as_long_as_an_idle_ring_does() {
+fn the_messages_of_a_fast_sender_share_their_rotations() {
     for case in cases([2, 3, 8]) {
-        // The daemon's default allowance lasts for a whole token hold.
         let case = case.tweak(|_, settings| (settings.window_size, settings.max_messages) = (512, 256));
-        for interval in [1, 10, 20].map(Duration::from_millis) {
-            let mut rings = Rings::formed(&case);
-            let (start, before) = (rings.now(), rings.monitor.visits.len());
-            rings.run_for(interval * 200);
-            let (idle, before) = (rings.monitor.visits.len() - before, rings.monitor.visits.len());
-            send_steadily(&mut rings, 200, interval);
-            let visits = rings.monitor.visits.len() - before;
-            println!("{case:?}, {interval:?}: {idle} and {visits} visits in {:?}", rings.now().since(start));
-            // The first message fetches the token, and is a single one.
-            assert!(
-                visits <= idle + 5 * case.nodes as usize,
-                "{case:?}, {interval:?}: {visits}, idle {idle}"
-            );
-            rings.finish();
-        }
+        let mut rings = Rings::formed(&case);
+        let before = rings.monitor.visits.len();
+        send_steadily(&mut rings, 200, Duration::from_millis(1));
+        let rotations = (rings.monitor.visits.len() - before) / case.nodes as usize;
+        assert!(rotations <= 200 / 5 + 2, "{case:?}: {rotations} rotations");
+        rings.finish();
     }
 }
 
 #[test]
-fn a_lost_frame_of_a_steady_sender_does_not_wait_for_the_end_of_the_rest() {
+fn a_lost_frame_of_a_steady_sender_is_repaired_when_the_next_one_arrives() {
     const COUNT: u32 = 24;
     for case in cases([2, 3, 8]) {
-        for (lost, lost_requests) in (1..=COUNT).flat_map(|lost| [(lost, 0), (lost, 1)]) {
+        for (lost, lost_requests) in (2..=COUNT).flat_map(|lost| [(lost, 0), (lost, 1)]) {
             let mut rings = Rings::formed(&case);
             let (mut frames, mut requests) = (0, 0);
             rings.fault(move |passing| {
                 let is_frame = passing.is_data() && passing.to == 1 && !passing.again;
-                let is_request = matches!(passing.frame, Frame::HoldCancel(_)) && passing.from == 1;
+                let is_request = matches!(passing.frame, Frame::Nack(_)) && passing.from == 1;
                 frames += u32::from(is_frame);
                 requests += u32::from(is_request);
                 let is_lost = is_frame && frames == lost || is_request && requests <= lost_requests;
                 if is_lost { Fate::Lose } else { Fate::Pass }
             });
-            let ids = send_steadily(&mut rings, COUNT, Duration::from_millis(10));
+            let ids = send_steadily(&mut rings, COUNT, Duration::from_millis(1));
             rings.run_until_delivered(Duration::from_secs(1));
             let longest = ids.iter().map(|&id| wait(&rings, 1, id)).max().expect("some messages");
-            // The next frame shows the gap. After the last frame, the token goes round.
-            let is_shown = lost + lost_requests < COUNT;
-            let most = if is_shown { 13 + 10 * lost_requests } else { 28 + 10 * lost_requests };
+            // Otherwise the token finds the gap at the end of its hold.
+            let most = if lost < COUNT && lost_requests == 0 { 3 } else { 7 };
             assert!(
-                longest <= Duration::from_millis(most.into()),
+                longest <= Duration::from_millis(most),
                 "{case:?}: frame {lost} and {lost_requests} requests are lost: {longest:?}"
             );
             rings.finish();
@@ -211,18 +200,16 @@ fn a_program_that_waits_for_several_messages_at_a_time_gets_them_soon() {
         }
         let each = rings.now().since(start) / rounds;
         println!("{case:?}: {each:?} for four messages");
-        // The node does not know that these are all until none has come for a moment.
-        assert!(each <= Duration::from_micros(125) + HOP_MAX * 2, "{case:?}: {each:?} for four messages");
+        assert!(each <= HOP_MAX * 2, "{case:?}: {each:?} for four messages");
         rings.finish();
     }
 }
 
 #[test]
-fn streams_of_small_messages_share_the_token_fairly_and_let_each_visit_serve_many() {
+fn streams_of_small_messages_share_the_token_fairly() {
     for case in cases([2, 3, 5]) {
         let nodes = case.nodes;
         let mut rings = Rings::formed(&case);
-        let (start, since) = (rings.now(), rings.monitor.visits.len());
         let mut ids = Vec::new();
         for _ in 0..1_000 {
             for sender in 1..=nodes {
@@ -231,16 +218,14 @@ fn streams_of_small_messages_share_the_token_fairly_and_let_each_visit_serve_man
             }
             rings.run_for(Duration::from_micros(50));
         }
-        let visits = (rings.monitor.visits.len() - since) as f64 / rings.now().since(start).as_secs_f64();
         rings.run_until_delivered(Duration::from_millis(10));
         let waits = (1..=nodes).map(|sender| {
             let own = ids.iter().filter(|(by, _)| *by == sender).map(|&(_, id)| wait(&rings, sender, id));
             own.max().expect("some messages")
         });
         let waits: Vec<Duration> = waits.collect();
-        println!("{case:?}: {visits:.0} visits a second, longest waits {waits:?}");
-        assert!(visits <= 2_100.0 * f64::from(nodes), "{case:?}: {visits:.0} visits a second");
-        let most = Duration::from_micros(500) + HOP_MAX * (nodes + 1);
+        println!("{case:?}: longest waits {waits:?}");
+        let most = HOP_MAX * (nodes + 1);
         assert!(waits.iter().all(|&wait| wait <= 2 * most), "{case:?}: {waits:?}");
         rings.finish();
     }
@@ -341,12 +326,13 @@ fn one_token_serves_two_nodes_that_request_it_at_once() {
         let before = rings.monitor.counts;
         rings.send(2, 100, Guarantee::Agreed);
         rings.send(nodes, 100, Guarantee::Agreed);
-        rings.run_until_delivered(HOP_MAX * (nodes + 2));
+        // The second node asks the first one again, which has taken the token.
+        rings.run_until_delivered(HOP_MAX * (nodes + 4));
         rings.run_for(Duration::from_millis(50));
         let after = rings.monitor.counts;
         let rotations = (after.tokens - before.tokens).div_ceil(u64::from(nodes));
         assert!(rotations <= 3, "{case:?}: {rotations} rotations");
-        assert_eq!((after.other - before.other, after.tokens_again), (2, before.tokens_again), "{case:?}");
+        assert_eq!((after.other - before.other, after.tokens_again), (3, before.tokens_again), "{case:?}");
         rings.finish();
     }
 }

@@ -7,6 +7,7 @@ mod flow;
 mod hostile;
 mod interactive;
 mod large;
+mod networks;
 mod repair;
 mod safe;
 mod stale;

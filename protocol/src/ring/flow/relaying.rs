@@ -5,7 +5,8 @@
 //! route, so the token does not overtake them. A frame that is lost on the way is missing at all members downstream. If that
 //! happens often, the sender sends directly for a while.
 
-use super::recent_frames::RecentFrames;
+use std::{collections::VecDeque, ops::Range};
+
 use crate::{
     links::Routing,
     ring_id::RingId,
@@ -17,7 +18,8 @@ use crate::{
 pub(crate) struct Relaying {
     /// The ring is large enough.
     is_possible: bool,
-    recent: RecentFrames,
+    /// The sequence numbers of the last relayed batches.
+    recent: VecDeque<Range<u64>>,
     /// Frames that were relayed in the current sample, and how many requests for them there were.
     sent: u32,
     requested: u32,
@@ -31,6 +33,8 @@ pub(crate) struct Relaying {
 const MEMBERS_MIN: usize = 5;
 /// Smaller batches are sent directly, because they arrive sooner that way.
 const BATCH_MIN: usize = 4;
+/// Batches that are remembered. Frames are requested up to two visits later; requests for older frames have other causes.
+const BATCHES: usize = 4;
 /// Relayed frames in one sample.
 const SAMPLE_FRAMES: u32 = 256;
 /// If more requests come for 1,000 relayed frames, they are sent directly for a while. One lost frame causes one request.
@@ -44,7 +48,7 @@ impl Relaying {
     pub(crate) fn new(members: usize) -> Self {
         Self {
             is_possible: members >= MEMBERS_MIN,
-            recent: RecentFrames::default(),
+            recent: VecDeque::new(),
             sent: 0,
             requested: 0,
             direct: 0,
@@ -54,7 +58,13 @@ impl Relaying {
 
     /// Counts requests for relayed frames. Call this before any request is served.
     pub(crate) fn on_requests(&mut self, ring: RingId, token: &Token) {
-        self.requested = self.requested.saturating_add(self.recent.requested(ring, token));
+        for range in token.rtr.iter().filter(|range| range.ring == ring) {
+            let end = range.first.0.saturating_add(range.count.into());
+            let common =
+                |batch: &Range<u64>| batch.end.min(end).saturating_sub(batch.start.max(range.first.0));
+            let requested = u32::try_from(self.recent.iter().map(common).sum::<u64>()).unwrap_or(u32::MAX);
+            self.requested = self.requested.saturating_add(requested);
+        }
     }
 
     /// How the frames of a batch are sent. The batch has `count` frames, and `last` is its highest sequence number.
@@ -67,7 +77,8 @@ impl Relaying {
             return Routing::Usual;
         }
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.recent.add(last, count);
+        self.recent.truncate(BATCHES - 1);
+        self.recent.push_front(last.next().0.saturating_sub(count.into())..last.next().0);
         self.sent = self.sent.saturating_add(count);
         if self.sent >= SAMPLE_FRAMES {
             let permille = u64::from(self.requested) * 1_000 / u64::from(self.sent);

@@ -55,7 +55,7 @@ impl Flow {
         let free = window_size.saturating_sub(others);
         let waiting = u64::from(token.backlog.saturating_sub(self.backlog)) + u64::from(backlog);
         let fair = if waiting > u64::from(window_size) {
-            u64::from(window_size) * u64::from(backlog) / waiting
+            (u64::from(window_size) * u64::from(backlog)).div_ceil(waiting)
         } else {
             u64::from(window_size)
         };

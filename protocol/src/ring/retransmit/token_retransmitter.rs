@@ -190,7 +190,9 @@ impl TokenRetransmitter {
                 Pace::Idle if !loses => common.settings.token_hold * 5 / 4 + RESEND_WAIT_MAX,
                 Pace::Idle => RESEND_WAIT_MAX,
                 Pace::Proof => {
-                    let slow = HOP_SLOW.saturating_mul(u32::try_from(self.members).unwrap_or(u32::MAX));
+                    // No member waits for it, so each hop gets the shortest wait.
+                    let slow =
+                        RESEND_WAIT_MIN.saturating_mul(u32::try_from(self.members).unwrap_or(u32::MAX));
                     slow.min(common.settings.token_retransmit).max(wait)
                 }
                 Pace::Busy => wait,
@@ -300,12 +302,11 @@ pub(crate) fn predecessor(members: &[Member], me: Member) -> Member {
 }
 
 impl Rotation {
-    /// A rotation that took longer than the longest wait was held up by a loss, and does not count for the mean.
+    /// A rotation that took longer than the longest wait was probably held up by a loss. It counts only as much as the current
+    /// wait, so the wait grows if all rotations are that long.
     fn measure(&mut self, took: Duration) {
         self.min = Some(self.min.map_or(took, |min| min.min(took)));
-        if took > RESEND_WAIT_MAX {
-            return;
-        }
+        let took = if took > RESEND_WAIT_MAX { self.resend_wait() } else { took };
         self.measured = Some(match self.measured {
             None => (took, took / 2),
             Some((mean, deviation)) => ((mean * 7 + took) / 8, (deviation * 3 + mean.abs_diff(took)) / 4),
@@ -319,19 +320,15 @@ impl Rotation {
 
     /// The wait before the first retransmission.
     fn resend_wait(self) -> Duration {
-        self.measured.map_or(RESEND_WAIT_FIRST, |(mean, deviation)| {
+        self.measured.map_or(RESEND_WAIT_MAX / 2, |(mean, deviation)| {
             (2 * mean).max(mean + 4 * deviation).clamp(RESEND_WAIT_MIN, RESEND_WAIT_MAX)
         })
     }
 }
 
 /// A lost token or frame is remembered for this long. Meanwhile, each idle token is acknowledged.
-pub(crate) const LOSSES_REMEMBERED: Duration = Duration::from_secs(10);
+const LOSSES_REMEMBERED: Duration = Duration::from_secs(10);
 
-/// If no member waits for the token, it is retransmitted only if each hop took this long.
-const HOP_SLOW: Duration = Duration::from_millis(1);
-/// The first wait on a new ring.
-const RESEND_WAIT_FIRST: Duration = Duration::from_millis(10);
 /// Within less time the successor may only be waiting for a CPU.
 const RESEND_WAIT_MIN: Duration = Duration::from_millis(1);
 /// A lost token must be repaired quickly, even if a rotation takes longer.
@@ -354,7 +351,7 @@ mod tests {
     #[test]
     fn the_first_wait_follows_the_rotation_within_its_bounds() {
         let mut rotation = Rotation::default();
-        assert_eq!(rotation.resend_wait(), RESEND_WAIT_FIRST);
+        assert_eq!(rotation.resend_wait(), RESEND_WAIT_MAX / 2);
         (0..100).for_each(|_| rotation.measure(ms(3)));
         assert!((ms(6)..ms(7)).contains(&rotation.resend_wait()), "{rotation:?}");
         (0..100).for_each(|_| rotation.measure(Duration::from_micros(50)));
@@ -372,10 +369,12 @@ mod tests {
     }
 
     #[test]
-    fn a_rotation_in_which_the_token_was_held_is_not_measured() {
+    fn one_long_rotation_changes_the_wait_little_and_many_raise_it() {
         let mut rotation = Rotation::default();
-        rotation.measure(ms(2));
+        (0..100).for_each(|_| rotation.measure(ms(1)));
         rotation.measure(ms(180));
-        assert_eq!(rotation.measured, Some((ms(2), ms(1))));
+        assert!(rotation.resend_wait() < ms(3), "{rotation:?}");
+        (0..15).for_each(|_| rotation.measure(ms(180)));
+        assert_eq!(rotation.resend_wait(), RESEND_WAIT_MAX);
     }
 }

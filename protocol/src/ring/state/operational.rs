@@ -7,24 +7,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::merge_detection::Merge;
+use self::{hold_cancel::Requests, merge_detection::Merge};
 use crate::{
-    identity::{Member, NodeId},
+    identity::Member,
     ring::{
         cause::{GatherCause, Step},
         common::{Common, FRAME_BYTES_USUAL, Visits, weight},
         flow::{
-            acceleration::Acceleration,
-            demand::Demand,
-            hold::{CONVERSING, Proof, STREAM_MESSAGES, Situation, Visit, batch_frames, proof_at},
+            congestion::Congestion,
+            pacing::{Pacer, Situation},
             relaying::Relaying,
             window::{Flow, FlowLimits, URGENT_MAX},
         },
         order::sort_queue::SPAN_MAX,
         output::Output,
         retransmit::{
-            request_list,
-            token_retransmitter::{LOSSES_REMEMBERED, Pace, TokenRetransmitter},
+            nack, request_list,
+            token_retransmitter::{Pace, TokenRetransmitter},
         },
         rules,
         timers::Timer,
@@ -40,9 +39,10 @@ pub(crate) struct Operational {
     pub(crate) retransmitter: TokenRetransmitter,
     /// Nodes outside the ring.
     pub(crate) merge: Merge,
-    pub(crate) demand: Demand,
+    pub(crate) pacer: Pacer,
+    requests: Requests,
     flow: Flow,
-    acceleration: Acceleration,
+    congestion: Congestion,
     relaying: Relaying,
     /// Frames that were sequenced and are not sent yet; they are sent once the token has been processed.
     batch: Vec<Bytes>,
@@ -54,38 +54,16 @@ pub(crate) struct Operational {
     stable_prev: Seq,
     /// At the last visit, this node requested its missing frames up to this sequence number.
     missed_to: Seq,
-    /// The highest sequence number known to be assigned, and the member that has sequenced it. The token is held there.
-    last: (Seq, NodeId),
-    /// When a frame of another member last followed one of a third. Then the token is not held: it may wait at either.
-    turned_at: Instant,
     /// Visits in a row in which the whole ring was idle.
     idle_visits: u32,
-    /// What other members have sent since this node forwarded the token: messages, or datagrams of larger ones.
-    heard: u32,
-    /// The current visit of the token, or the last one.
-    visit: Visit,
-    /// When this node last sequenced frames.
-    sequenced_at: Instant,
-    /// When a token last showed that a member lacked frames.
-    missed_at: Option<Instant>,
     /// When this node forwarded the token. `None` before the first time: other members may still have to install the
     /// ring.
     passed_at: Option<Instant>,
     /// The token was forwarded, and this node had sent last. So it comes back without being held, unless another member
     /// sends.
     comes_back: bool,
-    /// The token was forwarded with this node's [`Token::haste`]. So no other member keeps it.
-    has_hastened: bool,
-    /// The highest `token_seq` in the hold-cancels of other members.
-    requested: u64,
-    /// Hold-cancels that this node has sent since the last visit.
-    cancels: u32,
-    /// The first one waits until the messages are due.
-    defers_cancel: bool,
-    /// One of them was sent to all members.
-    has_asked_all: bool,
-    /// When this node last requested the token because it lacked a frame.
-    repair_requested_at: Instant,
+    /// A member had more to send than it might when the token was forwarded. So the token is not held.
+    is_saturated: bool,
     /// The token, while it is held here.
     held: Option<Token>,
 }
@@ -101,38 +79,24 @@ impl Operational {
             Some(slot) => (slot.head.seq, slot.head.sender),
             None => (Seq(0), installed.ring.rep),
         };
-        let relaying = Relaying::new(installed.members.len());
+        let members = installed.members.len();
         Self {
+            pacer: Pacer::new(now, common.me.node, last),
+            requests: Requests::default(),
+            flow: Flow::default(),
+            congestion: Congestion::new(now, members, retransmitter.rotation_min()),
+            relaying: Relaying::new(members),
             retransmitter,
             merge: Merge::new(common),
-            demand: Demand::new(now),
-            flow: Flow::default(),
-            acceleration: Acceleration::new(
-                rules::accelerates(common.installed.terms.accelerated(), common.settings.accelerated)
-                    && !alone(common),
-                common.settings.max_messages,
-            ),
-            relaying,
             batch: Vec::new(),
             aru_prev: Seq(0),
             seq_prev: Seq(0),
             stable_prev: Seq(0),
             missed_to: Seq(0),
-            last,
-            turned_at: Instant::ZERO,
             idle_visits: 0,
-            heard: 0,
-            visit: Visit::at(now),
-            sequenced_at: Instant::ZERO,
-            missed_at: None,
             passed_at: None,
             comes_back: false,
-            has_hastened: false,
-            requested: 0,
-            cancels: 0,
-            defers_cancel: false,
-            has_asked_all: false,
-            repair_requested_at: Instant::ZERO,
+            is_saturated: false,
             held: None,
         }
     }
@@ -147,18 +111,11 @@ impl Operational {
         installed.high_seen = installed.high_seen.max(token.seq);
         self.learn_stable(common, token.aru);
 
-        if !rules::lacks_nothing(&token) {
-            self.missed_at = Some(common.now);
-        }
-        self.acceleration.on_requests(token.ring, &token);
         self.relaying.on_requests(token.ring, &token);
-        (self.cancels, self.defers_cancel, self.has_asked_all, self.comes_back) = (0, false, false, false);
-        let (others_send, is_hasty) = (token.seq > self.seq_prev, token.haste > 0);
-        if is_hasty {
-            self.demand.on_haste(common.now);
-        }
-        self.visit = Visit { others_send, is_hasty, ..Visit::at(common.now) };
-        self.visit.sequences_from = self.sequences_from(common, &token);
+        self.requests.on_visit();
+        self.pacer.on_visit(common.now, token.seq);
+        self.comes_back = false;
+        self.measure_congestion(common, &mut token);
         let sent = self.send(common, &mut token);
         self.missed_to = rules::requested_up_to(self.seq_prev, token.seq);
         request_list::add(common, &mut token, self.missed_to);
@@ -176,35 +133,14 @@ impl Operational {
         self.settle(common);
     }
 
-    /// When this node sequences its queued messages. If its clients stream, it batches them while more arrive, for a bounded
-    /// time. It does not if another member is known to wait for the token.
-    fn sequences_from(&self, common: &Common, token: &Token) -> Instant {
-        let lacks = !rules::lacks_nothing(token) || common.installed.queue.aru() < token.seq;
-        let is_urgent = lacks
-            || self.waits_for_stability(common)
-            || self.flow.others_wait(token)
-            || self.is_requested()
-            || self.visit.has_more;
-        let since = if self.visit.others_send { self.passed_at } else { Some(self.sequenced_at) };
-        since.filter(|_| !is_urgent).map_or(common.now, |since| self.due(common, since, u32::MAX))
-    }
-
-    /// When the messages that wait here are due, if they are collected from `since` on, until they fill `enough` frames.
-    fn due(&self, common: &Common, since: Instant, enough: u32) -> Instant {
-        if common.packer.has_urgent() {
-            return common.now;
-        }
-        let limits = limits(common);
-        self.demand.due(common.now, since, backlog(common, limits), enough.min(limits.max_messages))
-    }
-
-    /// Maximum number of frames sequenced at once, in flow control's units.
-    fn batch_max(&self, common: &Common) -> u32 {
-        if self.demand.has_rivals(common.now) {
-            batch_frames(self.retransmitter.rotation_min())
-        } else {
-            u32::MAX
-        }
+    /// Counts the frames that this visit is the first to request, and adapts the congestion window.
+    fn measure_congestion(&mut self, common: &Common, token: &mut Token) {
+        let queue = &common.installed.queue;
+        let first = self.missed_to.max(queue.aru());
+        let overdue = (1..=self.seq_prev.since(first).min(SPAN_MAX)).map(|offset| Seq(first.0 + offset));
+        let missed = overdue.filter(|&seq| !queue.has(seq)).count() as u64;
+        self.congestion.report_loss(token, missed, self.seq_prev.since(self.missed_to));
+        self.congestion.on_visit(common.now, token, common.token_timeout(), common.settings.token_hold);
     }
 
     /// Called once the token has been processed: forwards it, or holds it until the timer expires.
@@ -216,7 +152,7 @@ impl Operational {
             self.held = Some(token);
             return self.send_alone(common);
         }
-        let until = self.situation(common, &token).passes_at();
+        let until = self.pacer.forwards_at(common.now, &self.situation(common, &token));
         if until <= common.now {
             return self.pass(common, token);
         }
@@ -227,21 +163,17 @@ impl Operational {
     }
 
     fn situation(&self, common: &Common, token: &Token) -> Situation {
-        let Visit { came_at, others_send, sequences_from, proof_at, has_more, .. } = self.visit;
-        let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
-        let is_conversing =
-            self.demand.is_interactive(common.now) && common.now.since(self.sequenced_at) < CONVERSING;
-        let is_pressing = lacks || common.packer.has_sendable() || self.is_requested();
+        let lacks = !rules::lacks_nothing(token) || common.installed.queue.aru() < token.seq;
         Situation {
-            now: common.now,
-            came_at,
-            sequences_from,
-            has_more: has_more && common.packer.has_sendable() && !self.is_requested(),
-            lingers: is_conversing && self.heard >= STREAM_MESSAGES && !is_pressing && token.backlog == 0,
-            is_needed: is_pressing || others_send,
-            is_home: self.last == (token.seq, common.me.node),
-            proof_at,
+            seq: token.seq,
+            is_wanted: lacks
+                || common.packer.has_sendable()
+                || self.waits_for_stability(common)
+                || self.flow.others_wait(token)
+                || self.is_requested(),
             is_idle: self.idle_visits >= common.settings.seqno_unchanged_const,
+            rotation: self.congestion.rotation(),
+            members: u32::try_from(self.retransmitter.members()).unwrap_or(u32::MAX),
             hold: common.settings.token_hold,
         }
     }
@@ -263,8 +195,10 @@ impl Operational {
         let backlog = backlog(common, limits);
         common.stats.on_backlog(backlog);
         let allowance = self.flow.allowance(token, common.installed.stable, backlog, limits);
-        let again_max = Flow::again_max(allowance, backlog, limits);
+        let room = u32::try_from(self.congestion.room().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX);
+        let again_max = Flow::again_max(allowance, backlog, limits).min(room);
         let again = request_list::serve(common, token, common.installed.ring, again_max);
+        self.congestion.on_sent(again as usize * FRAME_BYTES_USUAL);
         let fresh_max = Flow::fresh_max(allowance, again);
         let fresh = self.sequence(common, token, fresh_max, URGENT_MAX);
         self.flow.settle(token, again + fresh, self::backlog(common, limits));
@@ -283,55 +217,24 @@ impl Operational {
         update_aru(common, token);
     }
 
-    /// Sequences waiting messages, up to this weight. Urgent ones may use the second limit. Returns the weight.
-    ///
-    /// This may be only a batch, and the token is held for the next one. If another member has more messages than it may
-    /// send, all frames are sequenced at once, so that the token can overtake them. An interactive client takes priority
-    /// over that.
+    /// Sequences waiting messages, up to this weight and within the congestion window. Urgent ones may use the
+    /// second limit. Returns the weight.
     fn sequence(&mut self, common: &mut Common, token: &mut Token, fresh_max: u32, urgent_max: u32) -> u32 {
-        if common.now < self.visit.sequences_from {
-            return 0;
-        }
-        let is_next_batch = self.visit.has_more;
-        let batch_max = if self.flow.others_wait(token) && !self.visit.is_hasty {
-            fresh_max
-        } else {
-            fresh_max.min(self.batch_max(common))
-        };
         let mut fresh = 0;
-        while fresh < batch_max || (fresh < urgent_max && common.packer.has_urgent()) {
+        // Retransmissions never take the first frame of a visit from the clients.
+        let has_room =
+            |this: &Self| this.congestion.room() > 0 || !this.pacer.has_sent() && this.batch.is_empty();
+        while (fresh < fresh_max && has_room(self)) || (fresh < urgent_max && common.packer.has_urgent()) {
             let before = self.batch.last().map_or(0, Bytes::len);
             let Some(frame) = sequence_next(common, token, before) else { break };
             fresh += weight(&frame);
+            self.congestion.on_sent(frame.len());
             self.batch.push(frame);
         }
-        self.demand.on_sequenced(common.now, fresh);
-        self.visit.has_more = batch_max <= fresh && fresh < fresh_max;
         if fresh > 0 {
-            let now = common.now;
-            let first = *self.visit.sequenced_at.get_or_insert(now);
-            if !is_next_batch {
-                let interval = now.since(self.sequenced_at);
-                self.visit.proof_at =
-                    Some(proof_at(first, now, interval, self.proof(common, fresh < fresh_max)));
-            }
-            self.sequenced_at = now;
-            self.last = (token.seq, common.me.node);
+            self.pacer.on_sequenced(token.seq);
         }
         fresh
-    }
-
-    /// What can show that the frames of this visit have arrived. `may_send`: the allowance is not used up.
-    fn proof(&self, common: &Common, may_send: bool) -> Proof {
-        let loses = self.missed_at.is_some_and(|last| common.now.since(last) < LOSSES_REMEMBERED);
-        if loses || self.demand.is_streaming(common.now) {
-            Proof::Busy
-        } else if common.has_spare_links {
-            Proof::Rotation
-        } else {
-            let hold_end = self.visit.came_at + common.settings.token_hold;
-            Proof::NextFrame { until: if may_send { hold_end } else { common.now } }
-        }
     }
 
     /// Sends the frames of this visit and forwards the token. In an accelerated ring the last frames follow the token. All
@@ -341,31 +244,39 @@ impl Operational {
         self.seq_prev = token.seq;
         self.aru_prev = token.aru;
         self.stable_prev = common.installed.stable;
-        (self.passed_at, self.heard) = (Some(common.now), 0);
-        self.comes_back = self.last == (token.seq, common.me.node);
+        self.passed_at = Some(common.now);
+        self.comes_back = self.pacer.last() == (token.seq, common.me.node);
+        self.is_saturated = token.backlog > 0;
+        self.pacer.on_forwarded(token.seq);
+        self.congestion.on_forwarded(common.now);
         common.timers.disarm(Timer::TokenHold);
         token.token_seq = token.token_seq.saturating_add(1);
-        self.hasten(common, &mut token);
-        // Without a backlog, throughput is not the bottleneck. A safe message would wait one rotation longer.
-        let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
-        let follow = if is_busy { self.acceleration.split(token.seq, self.batch.len()) } else { 0 };
-        let precede = self.batch.len() - follow;
+        let precede = self.batch.len() - self.following(common);
         let routing = self.relaying.choose(token.seq, self.batch.len());
         let mut batch = self.batch.drain(..);
         batch.by_ref().take(precede).for_each(|frame| common.send_fresh(routing, frame));
         let frame = common.build(|out| token.encode(out));
         self.retransmitter.pass_ordered(common, pace, token.token_seq, token.seq, frame);
         batch.for_each(|frame| common.send_fresh(routing, frame));
-        if common.packer.has_sendable() && self.visit.sequenced_at.is_none() {
-            // After a visit without frames, the token may be held at another member.
-            common.timers.arm(Timer::TokenHold, common.now + self.retransmitter.patience());
+        self.want_token(common);
+    }
+
+    /// How many frames of the batch follow the token, so that the next member starts while they are in flight (Babay and Amir 2016).
+    fn following(&self, common: &Common) -> usize {
+        // Without a backlog, throughput is not the bottleneck. A safe message would wait one rotation longer.
+        let is_busy = common.packer.has_sendable() && !common.installed.awaits_stability();
+        if !is_busy || !rules::accelerates(common.installed.terms.accelerated(), common.settings.accelerated)
+        {
+            return 0;
         }
+        let frame_bytes = self.batch.last().map_or(usize::MAX, Bytes::len);
+        self.batch.len().min(self.congestion.proven().div_ceil(frame_bytes))
     }
 
     /// What the token will do now.
     fn pace(&self, common: &Common, token: &Token) -> Pace {
-        let is_home = self.last == (token.seq, common.me.node);
-        let is_wanted = is_home && (self.visit.others_send || self.is_requested());
+        let is_home = self.pacer.last() == (token.seq, common.me.node);
+        let is_wanted = is_home && (self.pacer.others_sent() || self.is_requested());
         let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
         if is_wanted || lacks || token.backlog > 0 {
             Pace::Busy
@@ -378,8 +289,6 @@ impl Operational {
 
     /// A ring of one: every sequenced frame is stable.
     fn send_alone(&mut self, common: &mut Common) {
-        // No message waits for a token here, so none has to wait for others.
-        self.demand = Demand::new(common.now);
         let Some(token) = &mut self.held else { return };
         while sequence_next(common, token, 0).is_some() {
             common.installed.stable = common.installed.queue.aru();
@@ -392,24 +301,20 @@ impl Operational {
         common.timers.disarm(Timer::TokenLoss);
     }
 
-    /// Handles a message queued by this client, or by the node itself.
-    pub(crate) fn on_multicast(&mut self, common: &mut Common, client: Option<u64>) {
-        self.demand.on_queued(common.now, client);
+    /// Messages have become sendable.
+    pub(crate) fn on_sendable(&mut self, common: &mut Common) {
         if !common.packer.has_sendable() {
             return;
         }
         if alone(common) {
             return self.send_alone(common);
         }
-        if let Some(token) = &self.held {
+        self.pacer.on_queued(common.now);
+        if self.held.is_some() {
             // More messages may follow at once. They are sent together once all pending inputs are handled.
-            self.visit.sequences_from = self.sequences_from(common, token);
-            common.timers.arm(Timer::TokenHold, self.visit.sequences_from);
-        } else if self.defers_cancel {
-            self.cancel_hold(common);
-        } else if !common.timers.is_armed(Timer::TokenHold) {
-            self.want_token(common);
+            common.timers.arm(Timer::TokenHold, common.now);
         }
+        self.want_token(common);
     }
 
     /// The token hold is over, or messages were queued, or another member requests the token.
@@ -429,10 +334,7 @@ impl Operational {
             Timer::MergeDetect => return self.merge.on_timeout(common),
             Timer::TokenRetransmit => self.retransmitter.resend(common),
             Timer::TokenHold if self.held.is_some() => self.end_hold(common),
-            // The token did not arrive after the hold-cancel.
-            Timer::TokenHold if common.packer.has_sendable() && rules::may_request_token(self.cancels) => {
-                self.cancel_hold(common);
-            }
+            Timer::TokenHold => self.repeat_request(common),
             _ => {}
         }
         Step::Stay
@@ -446,20 +348,13 @@ impl Operational {
         if was_missed && common.installed.queue.has(seq) {
             common.outputs.push_back(Output::CompareLinks(sender));
         }
-        if seq > self.last.0 && common.installed.queue.has(seq) {
-            self.heard = self.heard.saturating_add(regular.head.count.into());
-            let before = std::mem::replace(&mut self.last, (seq, sender)).1;
-            if before != sender && before != common.me.node {
-                self.turned_at = common.now;
+        let (before, sender_before) = self.pacer.last();
+        if seq > before && common.installed.queue.has(seq) {
+            if sender == sender_before && !self.is_saturated {
+                nack::request(common, sender, before, seq);
             }
-            let awaits_token = common.timers.is_armed(Timer::TokenHold) && self.held.is_none();
-            if before != sender && awaits_token && !self.has_asked_all {
-                // This node has asked another member, or none.
-                self.await_token(common);
-            }
-            if common.installed.queue.aru() < seq {
-                self.request_repair(common, sender);
-            }
+            self.pacer.on_frame(seq, sender);
+            self.want_token(common);
         }
         common.deliver_ready();
     }
@@ -515,7 +410,7 @@ impl Operational {
     /// How long the token may have been held since its last visit, or may still be held.
     pub(crate) fn hold(&self, common: &Common) -> Duration {
         // A member that has requested the token, or has sent since, may keep it while it sends steadily.
-        let is_taken = self.is_requested() || self.last.1 != common.me.node;
+        let is_taken = self.is_requested() || self.pacer.last().1 != common.me.node;
         let passed_at = self.passed_at.filter(|_| self.comes_back && !is_taken);
         passed_at.map_or(common.settings.token_hold, |passed_at| passed_at.since(common.visits.last))
     }

@@ -147,6 +147,11 @@ fn twist_once(frame: &mut Frame<'_>, known: &Known, input: &mut Input<'_>) {
             0 => notice.ring = known.some_ring(input),
             _ => notice.token_seq = known.some_seq(input),
         },
+        Frame::Nack(nack) => match input.u8() % 3 {
+            0 => nack.ring = known.some_ring(input),
+            1 => nack.first = Seq(known.some_seq(input)),
+            _ => nack.count = u16::from(input.u8()) << (input.u8() % 9),
+        },
         Frame::Leave(notice) => notice.ring = known.some_ring(input),
         Frame::TokenAck(notice) => match input.u8() % 2 {
             0 => notice.ring = known.some_ring(input),

@@ -188,28 +188,6 @@ fn a_node_without_peers_is_a_ring_of_its_own_and_hears_itself() {
 }
 
 #[test]
-fn a_node_that_streams_looks_at_its_programs_after_each_batch() {
-    let say_small = |net: &mut Net| net.send_by(1, 1, Guarantee::Agreed, Bytes::from_static(b"small"));
-    // Batches are small if the other client has sent lately. Otherwise they are a whole visit.
-    for (silence, batch) in [(Duration::from_millis(10), 44), (secs(3), 50)] {
-        let mut net = Net::new(3);
-        net.run_for(secs(1));
-        (1..=3).for_each(|node| fixtures::settings_mut(net.ring_mut(node)).max_messages = 50);
-        // The token is held here after this.
-        say_small(&mut net);
-        net.run_for(silence);
-        (0..100).for_each(|_| net.send(1, Guarantee::Agreed, Bytes::from(vec![0; 1200])));
-        net.run_for(Duration::ZERO);
-        assert_eq!(net.messages(1).len(), 1 + batch, "one batch");
-        say_small(&mut net);
-        net.run_for(Duration::from_millis(10));
-        let messages = net.messages(3);
-        let place = messages.iter().rposition(|(_, message)| message == "small");
-        assert_eq!((messages.len(), place), (102, Some(batch + 2)), "one frame of the stream goes before it");
-    }
-}
-
-#[test]
 fn messages_of_all_sizes_have_one_order_even_with_loss() {
     let mut net = Net::new(3);
     net.run_for(secs(1));
@@ -265,31 +243,6 @@ fn a_ring_is_streaming_where_several_messages_wait_for_each_visit() {
     }
     net.run_for(secs(1));
     assert_eq!(is_streaming(&net), [false; 3], "idle again");
-}
-
-#[test]
-fn a_single_message_waits_for_others_that_are_expected_and_not_for_long() {
-    let mut net = Net::new(3);
-    net.run_for(secs(1));
-    for expects in [false, true] {
-        // The token stays here after the next message.
-        net.say(2, "one of several");
-        net.run_for(Duration::from_millis(10));
-        let before = net.messages(2).len();
-        net.say(2, "one");
-        net.run_for(Duration::from_micros(1));
-        if expects {
-            net.with(2, |ring, now| ring.expect_messages(now));
-            assert!(net.ring(2).is_streaming());
-        }
-        net.say(2, "and another one");
-        net.run_for(Duration::from_micros(100));
-        assert_eq!(net.messages(2).len() - before, if expects { 1 } else { 2 });
-        net.run_for(Duration::from_micros(50));
-        assert_eq!(net.messages(2).len() - before, 2);
-        assert!(!net.ring(2).is_streaming(), "after a wait in vain, the next message leaves at once");
-        net.run_for(secs(1));
-    }
 }
 
 #[test]

@@ -68,8 +68,10 @@ fn a_rotation_never_sends_more_than_the_window_and_a_frame_for_each_member() {
         for loss in [0, 10, 100] {
             let case = like.clone().loss(loss);
             let mut rings = Rings::formed(&case);
-            let since = rings.monitor.visits.len();
             let all: Vec<u32> = (1..=nodes).collect();
+            // Until the token has shown the backlog, short gaps are repaired outside of visits.
+            saturate(&mut rings, &all, ms(10));
+            let since = rings.monitor.visits.len();
             saturate(&mut rings, &all, ms(30));
             assert_window(&rings, since, nodes, 50);
             rings.finish();
@@ -88,8 +90,10 @@ fn the_smallest_window_of_any_member_holds_for_all() {
             };
             let (nodes, case) = (like.nodes, like.clone().loss(loss).tweak(small));
             let mut rings = Rings::formed(&case);
-            let since = rings.monitor.visits.len();
             let all: Vec<u32> = (1..=nodes).collect();
+            // Until the token has shown the backlog, short gaps are repaired outside of visits.
+            saturate(&mut rings, &all, ms(10));
+            let since = rings.monitor.visits.len();
             saturate(&mut rings, &all, ms(30));
             // Each member may always send two frames.
             assert_window(&rings, since, nodes, 20.max(2 * u64::from(nodes)));

@@ -61,6 +61,7 @@ fn recorded() -> Vec<(Member, Bytes)> {
             Frame::CommitToken(token) => token.encode(&mut bytes),
             Frame::MergeDetect(notice) => notice.encode(&mut bytes),
             Frame::HoldCancel(notice) => notice.encode(&mut bytes),
+            Frame::Nack(nack) => nack.encode(&mut bytes),
             Frame::TokenAck(ack) => ack.encode(&mut bytes),
             Frame::Leave(leave) => leave.encode(&mut bytes),
             Frame::Part(part) => part.encode(&mut bytes),

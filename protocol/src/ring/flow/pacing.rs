@@ -1,0 +1,249 @@
+//! Pacing: when queued messages are sent, and when the token moves.
+//!
+//! 1. **Messages are sent as soon as the token is here.** If clients stream, they are read once in [`BATCH_INTERVAL`], so that
+//!    their messages share frames and visits.
+//! 2. **The token is held by the only member that sends**, because the next message probably comes from there. It circulates once
+//!    after [`HOLD_ROTATIONS`] rotation times, which shows whether all frames have arrived, and once in `token_hold` if they have.
+//! 3. **The token moves when another member needs it**: one that sends, lacks a frame, waits for a safe message, or has requested it.
+//!    Distant members that take turns need it all the time, because a request would take longer than the circulating token.
+
+use std::time::Duration;
+
+use crate::{identity::NodeId, time::Instant, wire::Seq};
+
+/// The time between two reads of clients that stream. A wake-up and a datagram cost far more CPU time than a small message.
+pub const BATCH_INTERVAL: Duration = Duration::from_micros(250);
+
+/// A stream has ended if its messages have come one by one for this long. In a shorter gap, its client may only wait for a CPU.
+const STREAM_GAP: Duration = Duration::from_millis(3);
+
+/// A sender holds the token for this many rotation times, so four of five messages find it there.
+const HOLD_ROTATIONS: u32 = 4;
+
+/// It may hold it this long in any case. More rotations would cost more packets than the messages do.
+const HOLD_MIN: Duration = Duration::from_millis(5);
+
+/// Members are distant if a hop takes at least this long. Then a circulating token costs little CPU time.
+const HOP_DISTANT: Duration = Duration::from_millis(1);
+
+/// Members take turns for this many rotations after the sender has changed. The number is corosync's default of
+/// `seqno_unchanged_const`.
+const TURN_ROTATIONS: u32 = 30;
+
+/// What a member knows about who sends, and how.
+#[derive(Debug)]
+pub(crate) struct Pacer {
+    me: NodeId,
+    /// When the token last arrived.
+    came_at: Instant,
+    /// Other members had sequenced frames since the visit before.
+    others_sent: bool,
+    /// This node has sequenced frames in the current visit, or in the last one.
+    has_sent: bool,
+    /// A message was queued since.
+    has_queued: bool,
+    /// Until then, the clients here do not wait for one message before they send the next.
+    streams_until: Instant,
+    /// The highest sequence number of a frame that is here, and its sender.
+    last: (Seq, NodeId),
+    /// The token's sequence number when it was forwarded.
+    forwarded: Seq,
+    /// Other members that have sent since.
+    senders: u32,
+    /// Visits that are left until members no longer count as taking turns.
+    turn_visits: u32,
+}
+
+/// What the token and the ring show at the moment of a decision.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Situation {
+    /// The token's sequence number.
+    pub(crate) seq: Seq,
+    /// A member lacks a frame, waits for a safe message, has more than it could send, or has requested the token.
+    pub(crate) is_wanted: bool,
+    /// All members are known to have all frames, and no frame was sequenced for `seqno_unchanged_const` rotations.
+    pub(crate) is_idle: bool,
+    /// The time of a rotation without load.
+    pub(crate) rotation: Duration,
+    /// Hops in a rotation.
+    pub(crate) members: u32,
+    /// The longest hold.
+    pub(crate) hold: Duration,
+}
+
+impl Pacer {
+    /// `last`: the last frame of the ring and its sender; before the first frame, the representative.
+    pub(crate) fn new(now: Instant, me: NodeId, last: (Seq, NodeId)) -> Self {
+        Self {
+            me,
+            came_at: now,
+            others_sent: false,
+            has_sent: false,
+            has_queued: false,
+            streams_until: now,
+            last,
+            forwarded: Seq(0),
+            senders: 0,
+            turn_visits: 0,
+        }
+    }
+
+    /// Whether the clients are read in batches (rule 1).
+    pub(crate) fn is_streaming(&self, now: Instant) -> bool {
+        now < self.streams_until
+    }
+
+    /// When this node forwards the token (rules 2 and 3). It has sent what it may.
+    pub(crate) fn forwards_at(&self, now: Instant, situation: &Situation) -> Instant {
+        let Situation { seq, is_wanted, is_idle, rotation, members, hold } = *situation;
+        let take_turns = self.turn_visits > 0 && rotation >= HOP_DISTANT * members;
+        let is_only_sender = self.last == (seq, self.me) && !self.others_sent && !take_turns;
+        if is_wanted || !is_only_sender {
+            now
+        } else if self.has_sent {
+            self.came_at + rotation.saturating_mul(HOLD_ROTATIONS).max(HOLD_MIN).min(hold)
+        } else if is_idle {
+            self.came_at + hold
+        } else {
+            now
+        }
+    }
+
+    /// The member that may be holding the token, which is not here. `None`: it is on its way.
+    ///
+    /// A member holds it only if no other one has sent since its previous visit. So after this node has sent, none does, and
+    /// otherwise only the last sender or the next one.
+    pub(crate) fn holder(&self) -> Option<NodeId> {
+        Some(self.last.1).filter(|&node| node != self.me && !self.has_sent && self.senders < 2)
+    }
+
+    /// The last frame that is here, and its sender.
+    pub(crate) fn last(&self) -> (Seq, NodeId) {
+        self.last
+    }
+
+    pub(crate) fn has_sent(&self) -> bool {
+        self.has_sent
+    }
+
+    pub(crate) fn others_sent(&self) -> bool {
+        self.others_sent
+    }
+
+    /// A message was queued.
+    pub(crate) fn on_queued(&mut self, now: Instant) {
+        if std::mem::replace(&mut self.has_queued, true) {
+            self.expect_more(now);
+        }
+    }
+
+    /// More messages will follow soon.
+    pub(crate) fn expect_more(&mut self, now: Instant) {
+        self.streams_until = now + STREAM_GAP;
+    }
+
+    /// The token has arrived with this sequence number.
+    pub(crate) fn on_visit(&mut self, now: Instant, seq: Seq) {
+        (self.came_at, self.others_sent, self.has_sent) = (now, seq > self.forwarded, false);
+        self.turn_visits = self.turn_visits.saturating_sub(1);
+    }
+
+    /// This node has sequenced frames up to `seq`.
+    pub(crate) fn on_sequenced(&mut self, seq: Seq) {
+        (self.has_sent, self.has_queued) = (true, false);
+        self.set_last(seq, self.me);
+    }
+
+    /// The token was forwarded with this sequence number.
+    pub(crate) fn on_forwarded(&mut self, seq: Seq) {
+        (self.forwarded, self.senders) = (seq, 0);
+    }
+
+    /// A frame has arrived that is newer than all others.
+    pub(crate) fn on_frame(&mut self, seq: Seq, sender: NodeId) {
+        if seq > self.forwarded && (self.senders == 0 || sender != self.last.1) {
+            self.senders = self.senders.saturating_add(1);
+        }
+        self.set_last(seq, sender);
+    }
+
+    fn set_last(&mut self, seq: Seq, sender: NodeId) {
+        if std::mem::replace(&mut self.last, (seq, sender)).1 != sender {
+            self.turn_visits = TURN_ROTATIONS;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(id: u32) -> NodeId {
+        NodeId::new(id).unwrap()
+    }
+
+    fn ms(ms: u64) -> Duration {
+        Duration::from_millis(ms)
+    }
+
+    const NOW: Instant = Instant::from_nanos(1_000_000_000);
+    const QUIET: Situation = Situation {
+        seq: Seq(8),
+        is_wanted: false,
+        is_idle: false,
+        rotation: Duration::from_micros(200),
+        members: 3,
+        hold: Duration::from_millis(180),
+    };
+
+    /// Node 1 has the token. The frame before was that of `before`, and node 1 has just sent this many messages in frame 8.
+    fn sender(before: u32, messages: u32) -> Pacer {
+        let mut pacer = Pacer::new(NOW, node(1), (Seq(7), node(before)));
+        pacer.on_forwarded(Seq(7));
+        pacer.on_visit(NOW, Seq(7));
+        (0..messages).for_each(|_| pacer.on_queued(NOW));
+        pacer.on_sequenced(Seq(8));
+        pacer
+    }
+
+    #[test]
+    fn clients_stream_for_a_while_after_two_messages_have_waited_together() {
+        assert!(!sender(1, 1).is_streaming(NOW));
+        assert!(sender(1, 2).is_streaming(NOW + BATCH_INTERVAL));
+        assert!(!sender(1, 2).is_streaming(NOW + STREAM_GAP));
+    }
+
+    #[test]
+    fn the_hold_of_the_only_sender_follows_the_rotation_time_within_its_bounds() {
+        let holds = [0, 3, 30, 80].map(|rotation| {
+            sender(1, 1).forwards_at(NOW, &Situation { rotation: ms(rotation), ..QUIET }).since(NOW)
+        });
+        assert_eq!(holds, [5, 12, 120, 180].map(ms));
+        assert_eq!(sender(1, 1).forwards_at(NOW, &Situation { is_wanted: true, ..QUIET }), NOW);
+    }
+
+    #[test]
+    fn the_token_circulates_after_a_change_of_sender_only_among_distant_members() {
+        let mut pacer = sender(2, 1);
+        assert!(pacer.forwards_at(NOW, &QUIET) > NOW);
+        let distant = Situation { rotation: ms(3), is_idle: true, ..QUIET };
+        for _ in 0..TURN_ROTATIONS {
+            assert_eq!(pacer.forwards_at(NOW, &distant), NOW);
+            pacer.on_forwarded(Seq(8));
+            pacer.on_visit(NOW, Seq(8));
+        }
+        assert_eq!(pacer.forwards_at(NOW, &distant), NOW + QUIET.hold);
+    }
+
+    #[test]
+    fn the_token_may_be_held_at_the_last_sender_or_at_the_next_one() {
+        let mut pacer = Pacer::new(NOW, node(1), (Seq(7), node(2)));
+        pacer.on_forwarded(Seq(7));
+        assert_eq!(pacer.holder(), Some(node(2)));
+        pacer.on_frame(Seq(8), node(3));
+        pacer.on_frame(Seq(9), node(3));
+        assert_eq!(pacer.holder(), Some(node(3)));
+        pacer.on_frame(Seq(10), node(4));
+        assert_eq!(pacer.holder(), None);
+    }
+}

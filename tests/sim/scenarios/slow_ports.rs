@@ -1,0 +1,70 @@
+//! Slow ports under full load: the delay that the ring causes costs no node its membership or its quorum.
+
+use std::time::Duration;
+
+use protocol::ring::Guarantee;
+use sim::{
+    network::Port,
+    seed,
+    world::{Options, Seed, Timing, World, matrix::NAMES},
+};
+
+fn cluster(seed: Seed, nodes: usize) -> World {
+    let quorum = Some(votes::Options::default());
+    let options = Options {
+        timing: Timing::of_daemon(nodes),
+        window_size: 512,
+        max_messages: 256,
+        quorum,
+        ..Options::default()
+    };
+    let mut world = World::started(seed, NAMES[..nodes].iter().copied(), options);
+    world.run_until_operational();
+    world.run_for(Duration::from_secs(3));
+    world
+}
+
+/// The senders queue so many bytes in all.
+fn send(world: &mut World, senders: &[&str], bytes: usize) {
+    senders
+        .iter()
+        .for_each(|name| world.sends(name, bytes / senders.len() / 10_000, 10_000, Guarantee::Agreed));
+}
+
+/// All nodes keep their ring and their quorum for this long.
+fn stays_whole(world: &mut World, seconds: u32, case: &str) {
+    let (rings, names) = (world.rings_told(), &NAMES[..world.nodes().len()]);
+    for _ in 0..seconds * 50 {
+        world.run_for(Duration::from_millis(20));
+        assert_eq!(world.most_rings_since(&rings, names.iter().copied()), 0, "{case}, {}", world.now());
+        assert!(names.iter().all(|name| world.is_quorate(name)), "{case}, {}", world.now());
+    }
+}
+
+#[test]
+fn no_node_is_evicted_behind_a_slow_port_with_a_deep_queue() {
+    for megabits in [1, 7] {
+        for (nodes, senders) in [(3, 1..3), (3, 0..3), (4, 0..1), (8, 0..1)] {
+            let mut world = cluster(seed!(), nodes);
+            world
+                .network()
+                .set_port(0, Port { bits_per_second: megabits * 1_000_000, queue_bytes: 1_500_000 });
+            let case = format!("{megabits} Mbit/s, {senders:?} of {nodes}");
+            send(&mut world, &NAMES[senders], 3_000_000);
+            stays_whole(&mut world, 20, &case);
+            world.heal();
+            world.finish();
+        }
+    }
+}
+
+#[test]
+fn a_window_from_a_faster_time_does_not_flood_a_slow_port() {
+    let mut world = cluster(seed!(), 3);
+    send(&mut world, &NAMES[1..3], 4_000_000);
+    stays_whole(&mut world, 2, "fast");
+    world.network().set_port(0, Port { bits_per_second: 1_000_000, queue_bytes: 1_500_000 });
+    send(&mut world, &NAMES[1..3], 1_000_000);
+    stays_whole(&mut world, 10, "slow");
+    world.finish();
+}
