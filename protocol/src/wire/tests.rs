@@ -261,7 +261,7 @@ fn notices_and_parts() {
 #[test]
 fn what_cannot_be_is_refused() {
     assert_eq!(Frame::decode(&[]), Err(FrameError::Empty { have: 0 }));
-    assert_eq!(Frame::decode(&[10, 1]), Err(FrameError::UnknownKind(10)));
+    assert_eq!(Frame::decode(&[11, 1]), Err(FrameError::UnknownKind(11)));
     assert_eq!(Frame::decode(&[0, 2]), Err(FrameError::Version { got: 2 }));
     // A count that exceeds the frame's length causes no allocation.
     let greedy = bytes(&[&[2, 1, 0, 0, 0, 0, 0, 0, 0, 8, 0, 0, 0, 9, 0, 128]]);

@@ -17,7 +17,8 @@ use crate::{ring::common::FRAME_BYTES_USUAL, time::Instant, wire::Token};
 /// the target of `CoDel` (RFC 8289).
 const QUEUE_DELAY: Duration = Duration::from_millis(5);
 
-/// Among distant members it may be this many of the shortest rotations, because a slow port may be idle for one of them.
+/// Among distant members it may be this many of the shortest rotations, because a slow port may be idle for one of them. If the path
+/// has become longer since, it is at least half a rotation.
 const QUEUE_ROTATIONS: u32 = 4;
 
 /// The delay is at most the token timeout divided by this.
@@ -133,7 +134,11 @@ impl Congestion {
             self.base = if is_unloaded { took } else { self.base.min(took) };
             self.on_rotation(
                 took,
-                self.base + QUEUE_DELAY.max(self.shortest * QUEUE_ROTATIONS).min(timeout / TIMEOUT_DIVISOR),
+                self.base
+                    + QUEUE_DELAY
+                        .max(self.shortest * QUEUE_ROTATIONS)
+                        .max(self.base / 2)
+                        .min(timeout / TIMEOUT_DIVISOR),
             );
             if token.congestion > 0 && self.recovery == 0 {
                 self.window = self.window.min(self.sent * 7 / 10).max(1);
@@ -260,7 +265,7 @@ mod tests {
     fn an_unused_window_returns_to_its_initial_size() {
         let mut sender = Sender::new(ms(1));
         sender.fill(10, ms(1), Duration::ZERO);
-        (0..6).for_each(|_| _ = sender.visit(0, ms(180), 0));
+        (0..7).for_each(|_| _ = sender.visit(0, ms(180), 0));
         assert_eq!(sender.frames(), 7);
     }
 }

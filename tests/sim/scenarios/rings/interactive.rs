@@ -76,7 +76,7 @@ fn two_interactive_programs_do_not_keep_the_token_from_each_other() {
 }
 
 #[test]
-fn on_a_full_network_an_interactive_program_waits_for_one_rotation_and_the_network_stays_full() {
+fn on_a_full_network_an_interactive_program_waits_for_two_rotations_and_the_network_stays_full() {
     let run = |senders: &[u32], bytes: Option<usize>| {
         let mut rings = wide(&Case::of(3));
         // 1 Gb/s
@@ -95,8 +95,8 @@ fn on_a_full_network_an_interactive_program_waits_for_one_rotation_and_the_netwo
     for (senders, bytes) in [(&[2][..], 100), (&[2, 3], 100), (&[2, 3], 4_000)] {
         let ((alone, _), (beside, longest)) = (run(senders, None), run(senders, Some(bytes)));
         println!("{alone:.0} frames a second alone, {beside:.0} beside round trips of at most {longest:?}");
-        // Congestion control keeps a rotation near 5 ms.
-        assert!(longest <= Some(ms(8)), "{longest:?}");
+        // Congestion control keeps a rotation near 5 ms, and the frames before the message may follow the token by as much.
+        assert!(longest <= Some(ms(12)), "{longest:?}");
         assert!(beside >= 0.8 * alone, "{beside:.0} frames a second instead of {alone:.0}");
     }
 }
