@@ -24,7 +24,9 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
     let before = std::mem::take(&mut common.served);
     // Each sequence number at most once. Only a faulty member sends ranges that overlap endlessly.
     let mut budget = SPAN_MAX;
-    let asked = std::mem::take(&mut token.rtr);
+    let mut asked = std::mem::take(&mut token.rtr);
+    // The oldest frames first: all others wait for them, and a small window must notice that the same one is requested again.
+    asked.sort_unstable();
     for range in asked {
         if range.ring != ring {
             if token.rtr.len() < RTR_MAX {
