@@ -125,12 +125,32 @@ impl EvsClient {
     /// # Panics
     /// If no such line arrives within [`HANG`], or the client reports a fault or exits first.
     pub fn wait_after(&mut self, mark: usize, begin: &str) -> String {
+        let found = self.try_wait_after(mark, begin);
+        found.unwrap_or_else(|| {
+            panic!("client {}: no \"{begin}..\"; lines {:#?}", self.0.pid(), self.0.last_events())
+        })
+    }
+
+    fn try_wait_after(&mut self, mark: usize, begin: &str) -> Option<String> {
         let pid = self.0.pid();
-        let found = self.0.try_wait_after(mark, HANG, |line| {
+        self.0.try_wait_after(mark, HANG, |line| {
             assert!(!line.starts_with("fault"), "client {pid}: {line}");
             line.starts_with(begin).then(|| line.clone())
-        });
-        found.unwrap_or_else(|| panic!("client {pid}: no \"{begin}..\"; lines {:#?}", self.0.last_events()))
+        })
+    }
+
+    /// Sends a command, and waits for its answer as long as messages are still delivered.
+    fn wait_progress(&mut self, command: &str, answer: &str) -> EvsReport {
+        let (mark, mut before) = (self.mark(), None);
+        self.command(command);
+        loop {
+            if let Some(line) = self.try_wait_after(mark, answer) {
+                return EvsReport::read(&line);
+            }
+            let delivered = Some(self.report().delivered);
+            assert!(delivered != before, "`{command}` is stuck: {:#?}", self.0.last_events());
+            before = delivered;
+        }
     }
 
     /// The configurations that the client was notified of since `mark`, one line each.
@@ -141,16 +161,12 @@ impl EvsClient {
 
     /// Waits until `count` messages were delivered to the client.
     pub fn wait_delivered(&mut self, count: u64) -> EvsReport {
-        let mark = self.mark();
-        self.command(&format!("expect {count}"));
-        EvsReport::read(&self.wait_after(mark, "reached"))
+        self.wait_progress(&format!("expect {count}"), "reached")
     }
 
     /// Waits until all messages that the client had to send were delivered to itself.
     pub fn drain(&mut self) -> EvsReport {
-        let mark = self.mark();
-        self.command("drain");
-        EvsReport::read(&self.wait_after(mark, "drained"))
+        self.wait_progress("drain", "drained")
     }
 
     /// Requests the counters.
