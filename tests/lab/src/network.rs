@@ -2,7 +2,7 @@
 //! bridge is one link of the cluster.
 //!
 //! Faults are nftables rules on the bridges, where every frame between two nodes passes once for each receiver. For
-//! delays, a [`Relay`] is inserted between a node and the bridge.
+//! delays, a [`Relay`] is inserted between a node and the bridge, or replaces the bridge. Rates are limited with `tc tbf`.
 
 use std::{
     fs::{self, File},
@@ -10,7 +10,7 @@ use std::{
     net::Ipv4Addr,
     os::fd::{AsFd as _, AsRawFd as _, OwnedFd},
     process::{Command, Stdio},
-    sync::Mutex,
+    sync::{Mutex, OnceLock},
     thread,
     time::Duration,
 };
@@ -76,6 +76,8 @@ pub struct Network {
     links: LinkNumber,
     faults: Mutex<Faults>,
     slow: Mutex<Option<(NodeNumber, Relay)>>,
+    /// One for each link, once they have replaced the bridges.
+    relays: OnceLock<Vec<Relay>>,
 }
 
 /// What a node has sent.
@@ -122,7 +124,14 @@ impl Network {
             }
         });
         let nodes = (1..=count).map(|number| plug(&switch, number, links)).collect();
-        Self { switch, nodes, links, faults: Mutex::default(), slow: Mutex::default() }
+        Self {
+            switch,
+            nodes,
+            links,
+            faults: Mutex::default(),
+            slow: Mutex::default(),
+            relays: OnceLock::new(),
+        }
     }
 
     /// The IP address of a node on link 0.
@@ -248,9 +257,39 @@ impl Network {
                     "link add slow0 type veth peer name slow1\nlink set slow0 up\nlink set slow1 up\n\
                      link set n{number} nomaster\nlink set slow1 master br0\n"
                 ));
-                (number, Relay::start([&format!("n{number}"), "slow0"], delay))
+                (number, Relay::start(&[port(0, number), "slow0".to_owned()], delay, 0))
             })
         });
+    }
+
+    /// Delays each frame between any two nodes for good, by replacing the bridges. Of the faults, only the present rate of
+    /// [`lose`](Self::lose) still applies. Further calls change nothing.
+    pub fn delay_all(&self, delay: Duration) {
+        let loss_percent = self.faults.lock().expect("no thread panics with this lock").loss_percent;
+        let replace = |link| {
+            let ports: Vec<_> = (1..).zip(&self.nodes).map(|(number, _)| port(link, number)).collect();
+            ip(&ports.iter().map(|port| format!("link set {port} nomaster\n")).collect::<String>());
+            // A relay that waits for a CPU adds to the delay. Without the privilege, it is only less exact.
+            let priority = libc::sched_param { sched_priority: 99 };
+            // SAFETY: the parameter outlives the call.
+            unsafe { libc::sched_setscheduler(0, libc::SCHED_FIFO, &raw const priority) };
+            Relay::start(&ports, delay, loss_percent)
+        };
+        self.relays.get_or_init(|| (0..self.links).map(|link| self.switch.enter(|| replace(link))).collect());
+    }
+
+    /// Limits the rate at which each link's switch sends to this node, for good. Frames wait in a queue of this size.
+    pub fn limit_port(&self, number: NodeNumber, mbit_per_s: f64, queue_bytes: u32) {
+        for link in 0..self.links {
+            self.switch.enter(|| limit(&port(link, number), mbit_per_s, queue_bytes));
+        }
+    }
+
+    /// Like [`limit_port`](Self::limit_port), for what the node sends.
+    pub fn limit_interface(&self, number: NodeNumber, mbit_per_s: f64, queue_bytes: u32) {
+        for link in 0..self.links {
+            self.node(number).enter(|| limit(&format!("eth{link}"), mbit_per_s, queue_bytes));
+        }
     }
 
     /// Drops IP packets of this node that are larger than `bytes`. See [`Self::split_batches`].
@@ -369,6 +408,15 @@ fn port(link: LinkNumber, number: NodeNumber) -> String {
 /// All ports of a link begin with this text, and those of other links do not.
 fn port_prefix(link: LinkNumber) -> String {
     if link == 0 { "n".to_owned() } else { format!("link{link}n") }
+}
+
+fn limit(interface: &str, mbit_per_s: f64, queue_bytes: u32) {
+    // The bucket holds two packets, and what the interface sends in 200 µs, so that a late timer does not lower the rate.
+    let (bits, bucket) = (mbit_per_s * 1e6, 3100.0 + mbit_per_s * 25.0);
+    let qdisc = format!(
+        "qdisc replace dev {interface} root tbf rate {bits:.0}bit burst {bucket:.0} limit {queue_bytes}\n"
+    );
+    feed(Command::new("tc").args(["-batch", "-"]), &qdisc);
 }
 
 fn ip(batch: &str) {

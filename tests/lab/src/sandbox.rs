@@ -202,7 +202,8 @@ macro_rules! system_tests {
     };
 }
 
-/// Enters the sandbox; see [`Place`]. Call it first in `main`, with the program's own arguments unchanged.
+/// Enters the sandbox; see [`Place`]. Call it first in `main`, with the program's own arguments unchanged. It builds the
+/// workspace, unless `COROSYNC_BIN` names the daemon.
 #[must_use]
 pub fn enter() -> Place {
     if is_inside() {
@@ -213,7 +214,9 @@ pub fn enter() -> Place {
         Ok(sandbox) => sandbox,
         Err(reason) => return Place::Refused(reason),
     };
-    build_workspace();
+    if env::var_os("COROSYNC_BIN").is_none() {
+        build_workspace();
+    }
     let (_root, mut command) = sandbox.command();
     let status = command.args(env::args_os().skip(1)).status().expect("run setpriv, a part of util-linux");
     let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
