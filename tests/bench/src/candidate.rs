@@ -1,4 +1,4 @@
-//! A cluster under measurement: its throughput, and the CPU time and memory of its daemons.
+//! A cluster under measurement: the CPU time and memory of its daemons.
 //!
 //! Several clusters are measured alternately ([`in_turn`]), so that other load on the machine affects them alike.
 
@@ -19,7 +19,6 @@ use rustix::process::Signal;
 /// One ring under measurement.
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    name: &'static str,
     cluster: Cluster,
     start_to_ring: Duration,
 }
@@ -33,60 +32,42 @@ pub(crate) struct Idle {
     pub(crate) resident_mib: f64,
 }
 
-/// The throughput of a ring.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Rate {
-    /// Messages that each node delivers.
-    pub(crate) messages_per_s: f64,
-    /// Bytes of these messages.
-    pub(crate) bytes_per_s: f64,
-    /// CPU time of all daemons per message, in microseconds.
-    pub(crate) cpu_us: f64,
-}
-
 /// The cost of messages that one node sends at a fixed rate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cost {
     /// CPU usage of all daemons, in percent of one core.
     pub(crate) cpu_percent: f64,
-    /// CPU time of all daemons per message, in microseconds.
-    pub(crate) cpu_us: f64,
     /// Datagrams of all nodes per message.
     pub(crate) datagrams: f64,
 }
 
-/// Counters of all daemons of a ring, added up.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Frames {
-    tokens: u64,
-    sent: u64,
-    resent: u64,
-    cpu: Duration,
-}
-
 impl Candidate {
-    /// Starts a ring whose interfaces have this MTU in bytes, and waits until all nodes are in it.
+    /// Starts a ring, and waits until all nodes are in it.
+    pub(crate) fn start(spec: Spec) -> Self {
+        Self::start_in(Cluster::new(spec))
+    }
+
+    /// Like [`start`](Self::start), in a cluster that is prepared.
     ///
     /// # Panics
     /// If Debian's corosync is wanted and not installed.
-    pub(crate) fn start(name: &'static str, spec: Spec, mtu: u32) -> Self {
-        let is_there = spec.flavour == Flavour::Ours || Path::new("/usr/sbin/corosync").exists();
-        assert!(is_there, "Debian's package corosync is not installed");
-        let mut cluster = Cluster::new(spec);
+    pub(crate) fn start_in(mut cluster: Cluster) -> Self {
         let numbers = 1..=cluster.spec().nodes;
-        numbers.clone().for_each(|number| cluster.network().set_mtu(number, mtu));
+        if cluster.spec().flavour == Flavour::Debian {
+            assert!(Path::new("/usr/sbin/corosync").exists(), "Debian's package corosync is not installed");
+            // Several corosync daemons with real-time priority can starve a small host.
+            let system = "system {\n  sched_rr: no\n  priority: max\n";
+            for number in numbers.clone() {
+                cluster.node(number).edit_config(|text| text.replace("system {\n", system));
+            }
+        }
         let started_at = now_ns();
         for number in numbers {
             cluster.start_node(number);
         }
         let ring_at = watch_ring(&cluster);
         thread::sleep(Duration::from_secs(1)); // let the activity of the start end
-        Self { name, cluster, start_to_ring: Duration::from_nanos(ring_at - started_at) }
-    }
-
-    /// Its name in tables.
-    pub(crate) fn name(&self) -> &'static str {
-        self.name
+        Self { cluster, start_to_ring: Duration::from_nanos(ring_at - started_at) }
     }
 
     /// The time from the start of the first daemon until each node's client has received the ring of all nodes.
@@ -114,31 +95,24 @@ impl Candidate {
         idle.collect()
     }
 
-    /// Nodes 1 to `senders` send `count` messages each, as fast as they can. The rate counts what each node delivers,
-    /// including its own messages.
-    pub(crate) fn rate(&mut self, size: usize, count: u64, senders: NodeNumber) -> Rate {
+    /// Nodes 1 to `senders` send `count` messages each, as fast as they can. Returns the messages that each node delivers
+    /// per second.
+    fn rate(&self, size: usize, count: u64, senders: NodeNumber) -> f64 {
         let options = ClientOptions { size: Some(size), verify: false, ..ClientOptions::default() };
         let mut clients = self.cluster.clients(&options);
         let total = count * u64::from(senders);
         for client in &mut clients {
             client.command(&format!("expect {total}"));
         }
-        let before = self.run_time();
         for client in clients.iter_mut().take(senders.into()) {
             client.command(&format!("send {count}"));
         }
         let reports: Vec<Report> = clients.iter_mut().map(|client| client.wait_reached(0)).collect();
-        let cpu = self.run_time().saturating_sub(before);
         let starts = reports.iter().map(|report| report.first_send_ns).filter(|&start| start > 0);
         let start = starts.min().expect("a sender");
         let end = reports.iter().map(|report| report.last_delivery_ns).max().expect("a client");
         clients.into_iter().map(Client::quit).for_each(drop);
-        let seconds = (end - start) as f64 / 1e9;
-        Rate {
-            messages_per_s: total as f64 / seconds,
-            bytes_per_s: total as f64 * size as f64 / seconds,
-            cpu_us: cpu.as_secs_f64() * 1e6 / total as f64,
-        }
+        total as f64 * 1e9 / (end - start) as f64
     }
 
     /// Node 1 sends this number of 64-byte messages per second.
@@ -156,28 +130,11 @@ impl Candidate {
         let cpu = self.run_time().saturating_sub(cpu_before).as_secs_f64();
         let (sent, seconds) = (self.datagrams() - sent_before, start.elapsed().as_secs_f64());
         clients.into_iter().map(Client::quit).for_each(drop);
-        Cost {
-            cpu_percent: 100.0 * cpu / seconds,
-            cpu_us: cpu * 1e6 / f64::from(count),
-            datagrams: sent as f64 / f64::from(count),
-        }
+        Cost { cpu_percent: 100.0 * cpu / seconds, datagrams: sent as f64 / f64::from(count) }
     }
 
     pub(crate) fn cluster(&self) -> &Cluster {
         &self.cluster
-    }
-
-    /// The counters of the daemons so far.
-    pub(crate) fn frames(&mut self) -> Frames {
-        let mut frames = Frames::default();
-        for number in 1..=self.cluster.spec().nodes {
-            let stats = self.stats(number);
-            frames.tokens += figure(&stats, TOKENS);
-            frames.sent += figure(&stats, "stats.srp.mcast_tx");
-            frames.resent += figure(&stats, "stats.srp.mcast_retx");
-            frames.cpu += self.cluster.node_mut(number).daemon().cpu_time();
-        }
-        frames
     }
 
     /// The system calls of the last node's main loop for each visit of the token, by name, the most frequent first. Meanwhile
@@ -216,17 +173,17 @@ impl Candidate {
     }
 
     /// The number of messages that each sender must send for a measurement of this duration.
-    fn count(&mut self, size: usize, senders: NodeNumber, duration: Duration) -> u64 {
+    fn count(&self, size: usize, senders: NodeNumber, duration: Duration) -> u64 {
         // The first probe may last only milliseconds and is slowed by page faults, so a second one corrects it.
         let first = (PROBE_BYTES / size as u64).clamp(20, 10_000);
         [duration / 4, duration].into_iter().fold(first, |count, duration| {
-            let each_per_s = self.rate(size, count, senders).messages_per_s / f64::from(senders);
+            let each_per_s = self.rate(size, count, senders) / f64::from(senders);
             ((each_per_s * duration.as_secs_f64()) as u64).max(20)
         })
     }
 
     /// The CPU time of all daemons so far, user and system.
-    fn run_time(&mut self) -> Duration {
+    pub(crate) fn run_time(&mut self) -> Duration {
         let numbers = 1..=self.cluster.spec().nodes;
         numbers.map(|number| self.cluster.node_mut(number).daemon().run_time()).sum()
     }
@@ -235,20 +192,6 @@ impl Candidate {
     fn datagrams(&self) -> u64 {
         let numbers = 1..=self.cluster.spec().nodes;
         numbers.map(|number| self.cluster.network().sent(number).datagrams).sum()
-    }
-}
-
-impl Frames {
-    /// Formats the difference to an earlier count.
-    pub(crate) fn since(self, before: Self) -> String {
-        let Self { tokens, sent, resent, cpu } = before;
-        let (tokens, sent, resent) = (self.tokens - tokens, self.sent - sent, self.resent - resent);
-        let share = |part: u64, whole: u64| part as f64 / whole.max(1) as f64;
-        let (visit, again) = (share(sent, tokens), share(resent * 1000, sent));
-        let cpu = (self.cpu - cpu).as_secs_f64() * 1e6 / sent.max(1) as f64;
-        format!(
-            "{sent} frames, {visit:.1} per token visit, {again:.2} of 1000 retransmitted, {cpu:.2} µs of CPU per frame"
-        )
     }
 }
 
@@ -285,35 +228,21 @@ fn calls_per_visit(summary: &str, visits: u64) -> Vec<(String, f64)> {
     calls
 }
 
-/// Measures each candidate once in each round, directly after each other. `measure` also gets the candidate's index.
-/// Returns the results of each candidate.
+/// Measures each candidate once in each round, directly after each other. Returns the results of each candidate.
 pub(crate) fn in_turn<T>(
     candidates: &mut [Candidate],
     rounds: usize,
-    mut measure: impl FnMut(usize, &mut Candidate) -> T,
+    mut measure: impl FnMut(&mut Candidate) -> T,
 ) -> Vec<Vec<T>> {
     let mut results: Vec<Vec<T>> = candidates.iter().map(|_| Vec::new()).collect();
     for round in 0..rounds {
         for offset in 0..candidates.len() {
             // A different candidate starts each round.
             let index = (round + offset) % candidates.len();
-            results[index].push(measure(index, &mut candidates[index]));
+            results[index].push(measure(&mut candidates[index]));
         }
     }
     results
-}
-
-/// Measures the throughput of each candidate `rounds` times for about `duration`, with messages of `size` bytes.
-pub(crate) fn streams(
-    candidates: &mut [Candidate],
-    size: usize,
-    senders: NodeNumber,
-    rounds: usize,
-    duration: Duration,
-) -> Vec<Vec<Rate>> {
-    let counts: Vec<_> =
-        candidates.iter_mut().map(|candidate| candidate.count(size, senders, duration)).collect();
-    in_turn(candidates, rounds, |index, candidate| candidate.rate(size, counts[index], senders))
 }
 
 /// The result whose figure is the median. There must be at least one.
@@ -321,11 +250,6 @@ pub(crate) fn median_by<T>(mut results: Vec<T>, figure: impl Fn(&T) -> f64) -> T
     results.sort_by(|one, other| figure(one).total_cmp(&figure(other)));
     let middle = results.len() / 2;
     results.swap_remove(middle)
-}
-
-/// The median of the ratios of two candidates, each of figures from the same round.
-pub(crate) fn median_ratio(ones: &[f64], others: &[f64]) -> f64 {
-    median_by(ones.iter().zip(others).map(|(one, other)| one / other).collect(), |ratio| *ratio)
 }
 
 /// The time at which the last node had all nodes in its ring.
@@ -338,8 +262,6 @@ fn watch_ring(cluster: &Cluster) -> u64 {
 
 /// The number of tokens that a node has received.
 const TOKENS: &str = "stats.srp.orf_token_rx";
-/// The MTU of Ethernet, in bytes.
-pub(crate) const ETHERNET_MTU: u32 = 1500;
 /// The amount of data in the first, short measurement of a size.
 const PROBE_BYTES: u64 = 4_000_000;
 
@@ -348,10 +270,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disturbed_round_changes_no_ratio() {
-        // In the second and the last round, other programs have used the CPUs.
-        let (ones, others) = ([11.0, 33.0, 11.0, 11.0, 40.0], [10.0, 30.0, 10.0, 10.0, 10.0]);
-        assert!((median_ratio(&ones, &others) - 1.1).abs() < 1e-9);
+    fn the_median_is_a_whole_result() {
         assert_eq!(
             median_by(vec![("low", 1.0), ("high", 9.0), ("middle", 2.0)], |result| result.1).0,
             "middle"

@@ -5,6 +5,7 @@
 //! mixes figures of different commits. The results are also saved in the target directory, so that `--only` can repeat a part.
 
 mod chart;
+mod networks;
 mod outages;
 mod pages;
 mod provenance;
@@ -26,6 +27,7 @@ use self::{
     pages::{Pages, Section},
     provenance::Provenance,
 };
+use crate::matrix::{self, Matrix};
 
 #[derive(Args, Debug)]
 pub(crate) struct FigureOptions {
@@ -35,13 +37,13 @@ pub(crate) struct FigureOptions {
     /// Repeat only these parts, and keep the other results of the last run.
     #[arg(long, value_delimiter = ',', value_enum)]
     only: Vec<FigurePart>,
-    /// Measurements of each rate; the median counts.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
+    /// Measurements of each point of the matrix; the median counts.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..))]
     rounds: u8,
     /// Approximate duration of one measurement of a rate.
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value_t = matrix::SECONDS)]
     seconds: f64,
-    /// Trials of each kind of failure; the median counts.
+    /// Trials of each kind of failure, and measurements of CPU usage; the median counts.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..))]
     trials: u8,
     /// Measure everything once and briefly, to check that the command works.
@@ -52,8 +54,7 @@ pub(crate) struct FigureOptions {
 /// A section of `performance.md`, in the order of the page.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize, ValueEnum)]
 enum FigurePart {
-    Throughput,
-    Latency,
+    Matrix,
     Membership,
     Pacemaker,
     Resources,
@@ -113,15 +114,14 @@ impl FigurePart {
         let (rounds, seconds, trials) = if options.quick {
             (1, 0.2, 1)
         } else {
-            (options.rounds.into(), options.seconds, options.trials.into())
+            (options.rounds, options.seconds, options.trials.into())
         };
         let duration = Duration::from_secs_f64(seconds);
         match self {
-            Self::Throughput => traffic::throughput(rounds, duration),
-            Self::Latency => traffic::latency(rounds),
+            Self::Matrix => networks::matrix(&Matrix::whole(rounds, seconds)),
             Self::Membership => outages::membership(trials),
             Self::Pacemaker => outages::pacemaker(trials),
-            Self::Resources => traffic::resources(rounds, duration),
+            Self::Resources => traffic::resources(trials, duration),
         }
     }
 
@@ -131,8 +131,7 @@ impl FigurePart {
 
     fn heading(self) -> &'static str {
         match self {
-            Self::Throughput => "Throughput",
-            Self::Latency => "Latency",
+            Self::Matrix => "Latency and throughput",
             Self::Membership => "Membership change after a failure",
             Self::Pacemaker => "Pacemaker resource failover",
             Self::Resources => "CPU and memory",

@@ -11,12 +11,9 @@ use corosync_client::{
     Error, Guarantee,
     cpg::{AsyncClient, Client, Event, GroupName},
 };
-use lab::{Cluster, Spec};
+use lab::{Cluster, Spec, compile_file};
 
-use crate::{
-    half_load::HalfLoad,
-    latency::{cpg_roundtrip, round_trips},
-};
+use crate::half_load::HalfLoad;
 
 #[derive(Args, Debug)]
 pub(crate) struct Libraries {
@@ -47,11 +44,12 @@ const CLIENTS: [&str; 3] = ["libcpg", "thread", "task"];
 
 pub(crate) fn run(arguments: &Libraries) {
     let cluster = Cluster::start(Spec::default());
-    let libcpg = cpg_roundtrip();
+    let source = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/c/cpg_roundtrip.c"));
+    let libcpg = compile_file(source, &["-lcpg"]);
     println!("| load | client | median | p90 | p99 | ratio to libcpg | lower quartile | upper quartile |");
     println!("|---|---|---:|---:|---:|---:|---:|---:|");
     for load in &arguments.loads {
-        let act = |name| take_turns(&cluster, libcpg, arguments, name);
+        let act = |name| take_turns(&cluster, &libcpg, arguments, name);
         let (name, mut half) = match load {
             Load::Idle => {
                 act("idle");
@@ -99,10 +97,18 @@ fn take_turns(cluster: &Cluster, libcpg: &Path, arguments: &Libraries, load: &st
 fn turn_of(kind: &str, cluster: &Cluster, libcpg: &Path, count: u32) -> Vec<u64> {
     let count = count.to_string();
     if kind == "libcpg" {
-        return round_trips(cluster, libcpg, ["self", &count]);
+        return round_trips(cluster, libcpg, &[&count]);
     }
     let own_path = std::env::current_exe().expect("own path");
-    round_trips(cluster, &own_path, ["library-client", kind, &count])
+    round_trips(cluster, &own_path, &["library-client", kind, &count])
+}
+
+/// Runs a client on node 1 that prints one time per line, in nanoseconds.
+fn round_trips(cluster: &Cluster, client: &Path, arguments: &[&str]) -> Vec<u64> {
+    let output = cluster.run_on(1, client, arguments);
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{}: {}: {errors}", client.display(), output.status);
+    String::from_utf8_lossy(&output.stdout).lines().map(|line| line.parse().expect("nanoseconds")).collect()
 }
 
 /// The value at this percentile.

@@ -3,7 +3,7 @@
 //! `tests/bench/figures` regenerates the published figures. The other subcommands print single tables:
 //!
 //! ```text
-//! cargo run --release -p bench -- throughput --with-corosync
+//! cargo run --release -p bench -- matrix --only "rtt=20 senders=1"
 //! cargo run --release -p bench -- kill --nodes 5 --trials 100
 //! ```
 
@@ -12,16 +12,15 @@ mod cpu_load;
 mod failover;
 mod figures;
 mod half_load;
-mod latency;
 mod libraries;
+mod matrix;
 mod quorum;
-mod regression;
 mod resilience;
 mod security;
-mod throughput;
+mod syscalls;
 mod units;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::process::ExitCode;
 
 use clap::Parser;
 use lab::sandbox::{self, Place};
@@ -35,15 +34,12 @@ use lab::sandbox::{self, Place};
 enum Benchmark {
     /// Regenerate all figures and charts of README.md and performance.md. Run it through tests/bench/figures.
     Figures(figures::FigureOptions),
-    #[command(flatten)]
-    Traffic(throughput::Measurement),
+    /// Measure latency and throughput on networks with delay, loss and slow ports, beside Debian's corosync.
+    Matrix(matrix::Matrix),
+    /// Count the system calls of the last node's main loop per token visit. Needs strace.
+    Syscalls(syscalls::Syscalls),
     /// Compare the latency of the Rust client library with that of libcpg.
     Libraries(libraries::Libraries),
-    /// Fail if a message costs more CPU time than with an older build.
-    Regression {
-        /// The daemon of the older build.
-        reference: PathBuf,
-    },
     #[command(flatten)]
     Failover(failover::Trial),
     /// Measure link failures, idle cost, node failures and bandwidth for several cluster sizes. Takes about two hours.
@@ -77,15 +73,15 @@ fn main() -> ExitCode {
 fn run(benchmark: &Benchmark) -> bool {
     match benchmark {
         Benchmark::Figures(options) => figures::run(options),
-        Benchmark::Traffic(measurement) => {
-            throughput::run(measurement);
+        Benchmark::Matrix(options) => matrix::run(options),
+        Benchmark::Syscalls(options) => {
+            syscalls::run(options);
             true
         }
         Benchmark::Libraries(options) => {
             libraries::run(options);
             true
         }
-        Benchmark::Regression { reference } => regression::run(reference),
         Benchmark::Failover(trial) => failover::run(trial),
         Benchmark::Resilience(options) => resilience::run(options),
         Benchmark::Quorum(trial) => quorum::run(*trial),

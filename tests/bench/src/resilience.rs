@@ -17,11 +17,7 @@ use lab::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    candidate::{Candidate, ETHERNET_MTU},
-    cpu_load::CpuLoad,
-    units::rounded,
-};
+use crate::{candidate::Candidate, cpu_load::CpuLoad, units::rounded};
 
 #[derive(Args, Debug)]
 pub(crate) struct Resilience {
@@ -257,7 +253,7 @@ fn rack(flavour: Flavour, nodes: NodeNumber) -> Vec<Row> {
         return Vec::new();
     }
     let (load, spec) = (CpuLoad::now(), Spec { flavour, nodes, token_ms: None, ..Spec::default() });
-    let started = Candidate::start("", spec.clone(), ETHERNET_MTU).start_to_ring();
+    let started = Candidate::start(spec.clone()).start_to_ring();
     let start = Measured::new(flavour, nodes, &load);
     let (load, mut trials) = (CpuLoad::now(), Trials::of(spec));
     // Each node dies once, so the ring damps none of them.

@@ -16,11 +16,17 @@ pub(crate) fn readable(value: f64) -> String {
     text
 }
 
+/// With two decimals.
+pub(crate) fn ratio(value: f64) -> String {
+    if value.is_infinite() { "∞".to_owned() } else { format!("{value:.2}") }
+}
+
 /// A time in µs, ms or s, whichever fits.
 pub(crate) fn time(microseconds: f64) -> String {
     match microseconds {
         ..1e3 => format!("{} µs", rounded(microseconds)),
         ..1e6 => format!("{} ms", rounded(microseconds / 1e3)),
+        f64::INFINITY => "∞".to_owned(),
         _ => format!("{} s", rounded(microseconds / 1e6)),
     }
 }

@@ -16,8 +16,8 @@ pub(super) struct Section {
     pub(super) rows: Vec<[String; 3]>,
     /// What a reader of these rows must know.
     pub(super) note: String,
-    /// File name and SVG text.
-    pub(super) chart: Option<(String, String)>,
+    /// File names and SVG texts.
+    pub(super) charts: Vec<(String, String)>,
 }
 
 /// Each heading, with its results if it has any.
@@ -50,7 +50,9 @@ impl Pages {
         let charts = self.root.join(Path::new(PERFORMANCE.0).with_extension(""));
         drop(fs::remove_dir_all(&charts));
         fs::create_dir_all(&charts).expect("create the directory of the charts");
-        for (name, svg) in sections.iter().filter_map(|&(_, section)| section?.chart.as_ref()) {
+        for (name, svg) in
+            sections.iter().filter_map(|&(_, section)| section).flat_map(|section| &section.charts)
+        {
             fs::write(charts.join(name), svg).expect("write a chart");
         }
     }

@@ -51,7 +51,7 @@ impl fmt::Display for Provenance {
         let Self { commit, build, corosync, machine, date } = self;
         write!(
             f,
-            "All three nodes ran on one host, without a physical network:\n{machine}.\n\
+            "All nodes ran on one host, without a physical network:\n{machine}.\n\
              Measured on {date} at commit {commit} ({build}), beside Debian's corosync {corosync}."
         )
     }
