@@ -7,6 +7,7 @@ mod changes;
 mod clients;
 mod cluster;
 mod cmap;
+mod congestion;
 mod control;
 mod damping;
 mod doctor;
@@ -36,6 +37,7 @@ pub(crate) fn tests() -> Vec<Test> {
         clients::tests(),
         cluster::tests(),
         cmap::tests(),
+        congestion::tests(),
         damping::tests(),
         doctor::tests(),
         evs::tests(),
