@@ -107,6 +107,7 @@ pub(crate) fn check(
         observe,
         key_file: absolute(directory, &totem.text("keyfile").value),
         ip_dscp: u8::try_from(totem.integer("ip_dscp").value).unwrap_or_default(),
+        udp_offload: totem.boolean("udp_offload").value,
         warnings: Vec::new(),
         at_restart: Vec::new(),
         entries: Vec::new(),

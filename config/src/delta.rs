@@ -126,6 +126,7 @@ impl Comparison {
             is.ring.seqno_unchanged_const,
         );
         self.value("totem.ip_dscp", running.ip_dscp, new.ip_dscp);
+        self.value("totem.udp_offload", running.udp_offload, new.udp_offload);
         self.text("totem.link_mode", mode(was.links.mode), mode(is.links.mode));
         let priorities = was.links.priorities.iter().zip(&is.links.priorities);
         for (link, (was, is)) in LinkId::all().zip(priorities) {

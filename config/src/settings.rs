@@ -38,6 +38,8 @@ pub struct Config {
     pub key_file: PathBuf,
     /// `totem.ip_dscp`: the differentiated services code point of all packets, 0 to 63. With 0, they are not marked.
     pub ip_dscp: u8,
+    /// `totem.udp_offload`: whether the sockets use segmentation offload and generic receive offload.
+    pub udp_offload: bool,
     /// Warnings and notes, sorted by position in the file.
     pub warnings: Vec<Diagnostic>,
     /// Differences between the file and the values in use, since a reload: they take effect when the node restarts.

@@ -18,6 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use nix::sys::socket::{setsockopt, sockopt::UdpGroSegment};
 use protocol::links::{LinkAddress, Recipient, Transmit};
 use quinn_udp::{UdpSockRef, UdpSocketState};
 use rustix::{event::PollFlags, net::sockopt};
@@ -45,6 +46,15 @@ const BUFFER_BYTES_WANTED: usize = 1 << 20;
 /// or an interface that has changed since.
 const GSO_RETRY: Duration = Duration::from_secs(30);
 
+/// What the configuration decides about a socket.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct SocketOptions {
+    /// The differentiated services code point of all datagrams, 0 to 63 (RFC 2474); 0 means unmarked.
+    pub(crate) dscp: u8,
+    /// Whether the kernel may segment and coalesce datagrams.
+    pub(crate) offload: bool,
+}
+
 /// The node's socket on one link.
 #[derive(Debug)]
 pub(crate) struct Socket {
@@ -52,6 +62,8 @@ pub(crate) struct Socket {
     bound: LinkAddress,
     io: UdpSocket,
     state: UdpSocketState,
+    /// See [`SocketOptions::offload`].
+    may_offload: bool,
     /// When the kernel last refused segmentation offload.
     gso_failed_at: Option<Instant>,
     /// What the last poll found: datagrams, errors, or nothing.
@@ -76,6 +88,7 @@ impl Socket {
             bound: to,
             io,
             state,
+            may_offload: true,
             gso_failed_at: None,
             ready: PollFlags::empty(),
             errors: ErrorQueue::default(),
@@ -87,9 +100,12 @@ impl Socket {
         Ok(socket)
     }
 
-    /// Marks all datagrams with this differentiated services code point, 0 to 63 (RFC 2474); 0 means unmarked. An error is
-    /// only logged, because the cluster works without it.
-    pub(crate) fn mark(&self, dscp: u8) {
+    /// Applies these options. An error is only logged, because the cluster works without them.
+    pub(crate) fn configure(&mut self, SocketOptions { dscp, offload }: SocketOptions) {
+        self.may_offload = offload;
+        if let Err(error) = setsockopt(&self.io, UdpGroSegment, &offload) {
+            debug!(%error, "the kernel has no generic receive offload for UDP");
+        }
         // The field has two more bits, for congestion notification.
         let (class, socket) = (u32::from(dscp << 2), SockRef::from(&self.io));
         let set = match self.bound.address {
@@ -188,7 +204,7 @@ impl Socket {
     /// Maximum number of datagrams in one GSO message.
     fn segments_max(&self) -> usize {
         let is_refused = self.gso_failed_at.is_some_and(|since| since.elapsed() < GSO_RETRY);
-        if is_refused { 1 } else { self.state.max_gso_segments() }
+        if is_refused || !self.may_offload { 1 } else { self.state.max_gso_segments() }
     }
 
     /// The kernel refused to segment a message.
@@ -282,7 +298,7 @@ mod mark_tests {
         let to = Recipients::One(peer.local_addr().expect("bound").into());
         let run = [0, 2, 4].map(|start| Transmit { to, start, len: 2, probe: false });
         for (dscp, expected) in [(46, 46 << 2), (0, 0)] {
-            sender[0].mark(dscp);
+            sender[0].configure(SocketOptions { dscp, offload: true });
             send_all(&mut sender, b"aabbcc", &run, &[], &[]);
             send_all(&mut sender, b"aa", &run[..1], &[], &[]);
             assert_eq!([(); 4].map(|()| class(&peer)), [Some(expected); 4], "{dscp}");

@@ -190,6 +190,10 @@ pub(super) static TOTEM: Section = Section {
              priority: a number, or one of the names \"cs0\" to \"cs7\", \"af11\" to \"af43\" and \"ef\". With 0, packets \
              are not marked.",
         ),
+        boolean("udp_offload").or("true").reloads().doc(
+            "Whether the kernel sends and receives packets in batches (UDP segmentation offload and generic receive \
+             offload). Switch it off if a network driver loses such batches. Large messages then take more CPU time.",
+        ),
         boolean("clear_node_high_bit").or("false").reloads_for_others().doc(
             "Whether the highest bit of a nodeid that is computed from an IPv4 address is cleared. No effect on nodes \
              that have a nodeid.",
@@ -204,7 +208,7 @@ pub(super) static TOTEM: Section = Section {
         no_effect("token_warning", "the warning is always on, at half of the token timeout").map(MapType::U32),
         no_effect("send_join", "joins are sent without a delay").map(MapType::U32),
         no_effect("downcheck", "the daemon always waits until the node's address is available").map(MapType::U32),
-        no_effect("fail_recv_const", "heartbeats detect a node that does not receive; see heartbeat").map(MapType::U32),
+        no_effect("fail_recv_const", "a node that does not receive is excluded after the token timeout").map(MapType::U32),
         no_effect("miss_count_const", "missing frames are requested after one rotation of the token")
             .map(MapType::U32),
         no_effect("heartbeat_failures_allowed", HEARTBEAT).map(MapType::U32),

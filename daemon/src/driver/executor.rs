@@ -193,7 +193,7 @@ impl<'a> Executor<'a> {
     fn apply(&mut self, now: Instant, check: CheckId) {
         let Some((config, delta)) = self.io.reload.apply(check) else { return };
         self.change_log(config.logging.clone());
-        self.io.network.mark(config.ip_dscp);
+        self.io.network.configure(&config);
         self.io.observer.configure(&config);
         // Until the move, the other nodes use the old addresses.
         let until = self.node.next_move().unwrap_or(now);

@@ -9,15 +9,14 @@ use tracing::warn;
 use super::sockets::Sockets;
 use crate::{
     cluster_key,
-    net::{Endpoint, Pending},
+    net::{Endpoint, Pending, SocketOptions},
 };
 
 /// The open sockets, and those that are still to be bound.
 pub(crate) struct Network {
     pub(super) endpoint: Endpoint,
     pub(super) sockets: Sockets,
-    /// The differentiated services code point of all packets.
-    dscp: u8,
+    options: SocketOptions,
     /// The cluster's tag in all packets.
     cluster_tag: u16,
     receive_errors: Throttle<std::time::Instant>,
@@ -29,7 +28,7 @@ impl Network {
         Self {
             endpoint: Endpoint::new(),
             sockets: Sockets::new(config.cluster.local.bound.clone()),
-            dscp: config.ip_dscp,
+            options: options(config),
             cluster_tag: cluster_key::cluster_tag(config),
             receive_errors: Throttle::default(),
         }
@@ -38,16 +37,16 @@ impl Network {
     /// Binds the missing sockets where possible, and closes obsolete ones.
     pub(super) fn bind(&mut self, now: Instant) {
         self.sockets.open(now, &mut self.endpoint, |socket| {
-            socket.mark(self.dscp);
+            socket.configure(self.options);
             socket.filter(self.cluster_tag);
         });
     }
 
-    /// Sets the differentiated services code point of current and future sockets.
-    pub(super) fn mark(&mut self, dscp: u8) {
-        if self.dscp != dscp {
-            self.dscp = dscp;
-            self.endpoint.mark(dscp);
+    /// Sets the options of current and future sockets.
+    pub(super) fn configure(&mut self, config: &Config) {
+        if self.options != options(config) {
+            self.options = options(config);
+            self.endpoint.configure(self.options);
         }
     }
 
@@ -65,4 +64,8 @@ impl Network {
     pub(super) fn figures(&self) -> SocketStats {
         SocketStats { links: self.sockets.links(), unsent: self.endpoint.unsent() }
     }
+}
+
+fn options(config: &Config) -> SocketOptions {
+    SocketOptions { dscp: config.ip_dscp, offload: config.udp_offload }
 }

@@ -9,7 +9,7 @@ use protocol::links::{LinkAddress, TransmitBatch};
 use rustix::event::PollFlags;
 use services::executive::Received;
 
-use super::{Pending, Receiver, Socket, errors::Report, send_all};
+use super::{Pending, Receiver, Socket, SocketOptions, errors::Report, send_all};
 
 /// Without a socket, nothing arrives and all datagrams are lost.
 pub(crate) struct Endpoint {
@@ -38,9 +38,9 @@ impl Endpoint {
         self.sockets.iter().any(|socket| socket.bound == address)
     }
 
-    /// Marks all datagrams with this differentiated services code point from now on; see [`Socket::mark`].
-    pub(crate) fn mark(&self, dscp: u8) {
-        self.sockets.iter().for_each(|socket| socket.mark(dscp));
+    /// Applies these options to all sockets.
+    pub(crate) fn configure(&mut self, options: SocketOptions) {
+        self.sockets.iter_mut().for_each(|socket| socket.configure(options));
     }
 
     /// The descriptors to wait on, for input.
