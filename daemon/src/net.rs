@@ -296,7 +296,7 @@ mod mark_tests {
         peer.set_read_timeout(Some(Duration::from_secs(10))).expect("a socket option");
         SockRef::from(&peer).set_recv_tos_v4(true).expect("a socket option");
         let to = Recipients::One(peer.local_addr().expect("bound").into());
-        let run = [0, 2, 4].map(|start| Transmit { to, start, len: 2, probe: false });
+        let run = [0, 2, 4].map(|start| Transmit { to, start, len: 2, alone: false, probe: false });
         for (dscp, expected) in [(46, 46 << 2), (0, 0)] {
             sender[0].configure(SocketOptions { dscp, offload: true });
             send_all(&mut sender, b"aabbcc", &run, &[], &[]);

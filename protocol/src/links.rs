@@ -86,11 +86,14 @@ pub enum Destination {
     Node(NodeId),
 }
 
-/// Over which links a frame goes to its recipients.
+/// Over which links a frame goes to its recipients. Only the bulk of the frames, which is [`Usual`](Self::Usual) or
+/// relayed, may use segmentation offload: some drivers lose such datagrams without an error.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Routing {
     /// Over the links in use.
     Usual,
+    /// Over the links in use, without segmentation offload.
+    Alone,
     /// Over all connected links, because the frame is important.
     Redundant,
     /// Over all connected links, because an earlier copy was probably lost. If there is one recipient, the links to it are
@@ -319,6 +322,7 @@ impl Links {
         if self.refused || self.batch.peers().is_empty() {
             return self.stats.unreachable += 1;
         }
+        let first = self.batch.transmits().len();
         match index {
             None if routing == Routing::Relayed && self.send_relayed(frame) => {}
             None => {
@@ -333,6 +337,9 @@ impl Links {
                 let range = self.lay_out(Class::Frame, Some(self.peers[index].node), frame);
                 self.queue_for(index, routing, &range);
             }
+        }
+        if matches!(routing, Routing::Alone | Routing::Redundant | Routing::Retransmitted) {
+            self.batch.mark_alone(first);
         }
         if let (Routing::Retransmitted, Some(index)) = (routing, index) {
             self.start_path_probe(now, index);
@@ -472,6 +479,7 @@ impl Links {
         let range = self.lay_out(class, node, frame);
         self.stats.sent.count(self.copies(to), range.len());
         self.batch.push(to, range.clone());
+        self.batch.mark_alone(self.batch.transmits().len() - 1);
         range.len()
     }
 
@@ -498,7 +506,9 @@ impl Links {
         let used = peer.links.iter().filter(|link| link.in_use).count();
         let mut carried = 0_u8;
         for (link, carries) in peer.links.iter().zip(selection::carriers(peer, mode, turn, used)) {
-            if link.contact.is_some() && (carries || routing != Routing::Usual) {
+            if link.contact.is_some()
+                && (carries || matches!(routing, Routing::Redundant | Routing::Retransmitted))
+            {
                 carried |= link.id.bit();
             }
         }

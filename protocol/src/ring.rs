@@ -12,7 +12,7 @@
 //! | `roll_call` | proofs of presence while the token is overdue |
 //! | `retransmit` | retransmission of the token and of requested frames |
 //! | `common` | the data that outlives a state |
-//! | `flow` | flow control, congestion control and pacing |
+//! | `flow` | flow control, congestion control, pacing and progress |
 //! | `membership` | reachability, cliques, flap damping |
 //! | `order` | the frames of the installed ring, and the recovery plan |
 //! | `rules` | the protocol's rules, one function each |
@@ -43,7 +43,7 @@ use self::{
     cause::Step,
     common::Common,
     order::parts::Parts,
-    retransmit::nack,
+    retransmit::{nack, request_list},
     roll_call::RollCall,
     state::{Commit, Gather, Operational, Recovery, State},
     timers::Timers,
@@ -572,11 +572,14 @@ impl Ring {
 
     /// Handles the token that came with the last batch.
     fn visit_pending(&mut self) {
-        let Some(token) = self.pending.take() else { return };
+        let Some(mut token) = self.pending.take() else { return };
         let common = &mut self.common;
         let is_new = self.state.regular_token().is_some_and(|retransmitter| {
             retransmitter.ring() == token.ring && retransmitter.accept(common, token.token_seq)
         });
+        if is_new && let step @ Step::Gather { .. } = request_list::watch(common, &mut token) {
+            return self.step(step);
+        }
         let step = match &mut self.state {
             State::Operational(operational) if is_new => {
                 self.roll_call.on_visit(common);

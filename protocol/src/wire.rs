@@ -20,6 +20,7 @@ mod notice;
 mod part;
 mod reach_table;
 mod regular;
+mod repair;
 mod token;
 
 use std::fmt;
@@ -37,6 +38,7 @@ pub use self::{
         Entries, Entry, FRAGMENT_HEAD_BYTES, Fragment, Lane, REGULAR_HEAD_BYTES, Regular, RegularHead,
         WHOLE_HEAD_BYTES,
     },
+    repair::{MissingFrame, Remedy, Way},
     token::{RTR_MAX, RetransmitRange, Token},
 };
 

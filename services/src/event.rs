@@ -17,6 +17,7 @@ use protocol::{
     crypto::Fingerprint,
     links::{DatagramError, DownCause, LinkId},
     ring::GatherCause,
+    wire::{Remedy, Seq},
 };
 use tracing::Level;
 use votes::{Obstacle, Reason};
@@ -136,6 +137,17 @@ pub enum NodeEvent {
     },
     /// A link to that peer is good again.
     PeerGood(NodeId),
+    /// Frames from or to this node arrive only in a certain way, which is used from now on.
+    Remedied(Remedy),
+    /// A frame has not reached a member in any way, so the ring ends.
+    Stalled {
+        /// The frame.
+        seq: Seq,
+        /// The members that lack it.
+        lacking: Vec<NodeId>,
+        /// The members that hold it.
+        holders: Vec<NodeId>,
+    },
     /// Flap damping keeps a reachable node out of this node's ring.
     Damped {
         /// The node.
@@ -539,6 +551,8 @@ impl NodeEvent {
             Self::PeerGood(node) => {
                 EventFacts::new(Kind::PEER_GOOD, format!("the connection to node {node} is good again")).about(&[*node])
             }
+            Self::Remedied(remedy) => remedied(*remedy),
+            Self::Stalled { seq, lacking, holders } => stalled(*seq, lacking, holders),
             Self::Damped { node, wait } => damped(&format!("node {node}"), "the ring", *wait)
                 .about(&[*node])
                 .note(format!("check its network and its log; `corosyncctl node admit {node}` ends the wait")),
@@ -709,6 +723,29 @@ fn damped(node: &str, ring: &str, wait: Duration) -> EventFacts {
     let facts = EventFacts { lasted: Some(wait), ..EventFacts::new(EventKind::DAMPED, text) };
     let facts = facts.because("flapping").warns();
     facts.note("the wait starts again if a link fails, and ends if quorum needs the node")
+}
+
+fn remedied(Remedy { sender, receiver, way }: Remedy) -> EventFacts {
+    let (word, clause, advice) = words::way(way);
+    let text = format!(
+        "frames from node {sender} reach node {receiver} only {clause}, so they are now sent that way"
+    );
+    EventFacts::new(EventKind::SELECTIVE_LOSS, text)
+        .about(&[sender, receiver])
+        .because(word)
+        .warns()
+        .note(advice)
+}
+
+fn stalled(seq: Seq, lacking: &[NodeId], holders: &[NodeId]) -> EventFacts {
+    let text =
+        format!("frame {seq} does not get from {} to {}, however it is sent", list(holders), list(lacking));
+    EventFacts::new(EventKind::STALLED, text)
+        .about(&[lacking, holders].concat())
+        .because("stalled")
+        .warns()
+        .note("the next ring separates the nodes that lack it from those that have it")
+        .note("check network drivers, firewalls and packet inspection between them, and try totem.udp_offload = false")
 }
 
 fn slow_token(rotation: Duration, limit: Duration, slowest: Option<NodeId>) -> EventFacts {

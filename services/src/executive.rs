@@ -664,6 +664,10 @@ impl Executive {
                 self.links.compare(now, node);
                 self.announce_transmits();
             }
+            Output::Remedied(remedy) => self.report(NodeEvent::Remedied(remedy)),
+            Output::Stalled { seq, lacking, holders } => {
+                self.report(NodeEvent::Stalled { seq, lacking, holders })
+            }
             Output::Deliver(delivery) => self.on_delivery(now, delivery),
             Output::Configure(configuration) => self.on_configuration(now, configuration),
             Output::Left => self.out.effects.push_back(Effect::Left),

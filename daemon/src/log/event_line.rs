@@ -45,7 +45,7 @@ pub(crate) fn log_event(facts: &EventFacts, ring: Option<RingId>, suppressed: u6
         | Kind::DEVICE_LOST
         | Kind::DEVICE_VOTES => log!("services::votequorum::event"),
         Kind::RELOADED | Kind::RELOAD_REFUSED | Kind::KEY_CHANGED => log!("services::cfg::event"),
-        Kind::RING => log!("protocol::ring::event"),
+        Kind::RING | Kind::SELECTIVE_LOSS | Kind::STALLED => log!("protocol::ring::event"),
         Kind::CLIENT_CUT_OFF => log!("ipc::event"),
         _ => log!("corosync::event"),
     }

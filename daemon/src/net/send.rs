@@ -64,6 +64,8 @@ struct Run {
     segment: usize,
     /// Number of datagrams.
     count: usize,
+    /// The run is a single datagram that must stay single.
+    alone: bool,
     /// The run is a single datagram that probes the path MTU.
     probe: bool,
 }
@@ -78,6 +80,8 @@ pub(super) struct Parcel<'a> {
     pub(super) bytes: &'a [u8],
     /// Length of each datagram, except perhaps the last, in bytes.
     pub(super) segment: usize,
+    /// It is a single datagram that must stay single.
+    pub(super) alone: bool,
     /// It is a single datagram that probes the path MTU.
     pub(super) probe: bool,
 }
@@ -110,7 +114,8 @@ pub(super) fn parcels<'a>(
                 continue;
             }
             let start = run.start + run.len - reaching.len();
-            let parcel = Parcel { to, start, bytes: reaching, segment: run.segment, probe: run.probe };
+            let Run { segment, alone, probe, .. } = run;
+            let parcel = Parcel { to, start, bytes: reaching, segment, alone, probe };
             match parcels.last_mut().filter(|last| last.takes(&parcel, segments_max)) {
                 Some(last) => last.bytes = &bytes[last.start..start + reaching.len()],
                 None => parcels.push(parcel),
@@ -130,7 +135,7 @@ impl<'a> Parcel<'a> {
     /// Whether the next parcel can be the last datagram of this one.
     fn takes(&self, next: &Self, segments_max: usize) -> bool {
         let len = self.bytes.len();
-        let follows = next.to == self.to && next.start == self.start + len && !self.probe && !next.probe;
+        let follows = next.to == self.to && next.start == self.start + len && !self.alone && !next.alone;
         let fits = next.count() == 1
             && next.bytes.len() <= self.segment
             && len.is_multiple_of(self.segment)
@@ -149,10 +154,10 @@ impl Run {
     /// The longest run at the beginning of `transmits`.
     fn first(transmits: &[Transmit], count_max: usize) -> Option<Self> {
         let (first, rest) = transmits.split_first()?;
-        let Transmit { start, len, probe, .. } = *first;
-        let mut run = Self { start, len, segment: len, count: 1, probe };
+        let Transmit { start, len, alone, probe, .. } = *first;
+        let mut run = Self { start, len, segment: len, count: 1, alone, probe };
         for next in rest {
-            let follows = next.to == first.to && next.start == run.start + run.len && !probe && !next.probe;
+            let follows = next.to == first.to && next.start == run.start + run.len && !alone && !next.alone;
             let fits =
                 next.len <= run.segment && run.len + next.len <= RUN_BYTES_MAX && run.count < count_max;
             if !follows || !fits {
@@ -258,7 +263,7 @@ mod tests {
         lens.iter()
             .map(|&len| {
                 start += len;
-                Transmit { to: Recipients::All, start: start - len, len, probe: false }
+                Transmit { to: Recipients::All, start: start - len, len, alone: false, probe: false }
             })
             .collect()
     }
@@ -301,11 +306,15 @@ mod tests {
     }
 
     #[test]
-    fn a_probe_travels_alone() {
+    fn a_datagram_that_must_travel_alone_does() {
         let mut batch = transmits(&[1400; 6]);
-        batch[2].probe = true;
-        batch[3].probe = true;
+        batch[2].alone = true;
+        batch[3].alone = true;
         assert_eq!(runs(&batch, 64), [2, 1, 1, 2]);
+        let to: SocketAddr = "127.0.0.1:1".parse().expect("an address");
+        let (bytes, peers) = (vec![0; 8400], [Recipient { to: to.into(), datagram_bytes: 1400 }]);
+        let parcels = parcels(&bytes, &batch, 64, &peers, &[]);
+        assert_eq!(parcels.iter().map(Parcel::count).collect::<Vec<_>>(), [2, 1, 1, 2]);
     }
 
     #[test]

@@ -41,7 +41,7 @@ fn pieces(lens: &[usize], to: Recipients) -> (Vec<u8>, Vec<Transmit>) {
     let mut bytes = Vec::new();
     let mut transmits = Vec::new();
     for (number, &len) in lens.iter().enumerate() {
-        transmits.push(Transmit { to, start: bytes.len(), len, probe: false });
+        transmits.push(Transmit { to, start: bytes.len(), len, alone: false, probe: false });
         bytes.resize(bytes.len() + len, u8::try_from(number).expect("few datagrams"));
     }
     (bytes, transmits)

@@ -173,6 +173,12 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::LossesOver(node, link),
         NodeEvent::PeerPoor { node, percent: [80, 0], rtt: time },
         NodeEvent::PeerGood(node),
+        NodeEvent::Remedied(protocol::wire::Remedy {
+            sender: node,
+            receiver: node,
+            way: protocol::wire::Way::Alone,
+        }),
+        NodeEvent::Stalled { seq: protocol::wire::Seq(7), lacking: vec![node], holders: vec![node] },
         NodeEvent::Damped { node, wait: time },
         NodeEvent::Admitted { node, by: node },
         NodeEvent::Paused { late: time },

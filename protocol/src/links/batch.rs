@@ -25,8 +25,9 @@ pub struct Transmit {
     pub start: usize,
     /// Its length in bytes.
     pub len: usize,
-    /// The datagram probes the path MTU. It must not be sent together with others as one message, and an error that says it
-    /// is too large is expected.
+    /// The datagram must not be sent together with others as one message.
+    pub alone: bool,
+    /// The datagram probes the path MTU, so an error that says it is too large is expected. It is also `alone`.
     pub probe: bool,
 }
 
@@ -101,7 +102,18 @@ impl TransmitBatch {
 
     /// Queues the datagram at `range`.
     pub(super) fn push(&mut self, to: Recipients, range: Range<usize>) {
-        self.transmits.push(Transmit { to, start: range.start, len: range.len(), probe: false });
+        self.transmits.push(Transmit {
+            to,
+            start: range.start,
+            len: range.len(),
+            alone: false,
+            probe: false,
+        });
+    }
+
+    /// Excludes the datagrams from index `first` on from segmentation offload.
+    pub(super) fn mark_alone(&mut self, first: usize) {
+        self.transmits.iter_mut().skip(first).for_each(|transmit| transmit.alone = true);
     }
 
     /// Marks the last datagram as a probe of the path MTU.

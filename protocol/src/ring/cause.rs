@@ -28,8 +28,8 @@ pub enum GatherCause {
     RecoveryTokenLost,
     /// This node was paused for so long that the others must have continued without it.
     Paused,
-    /// Missing messages did not arrive although the token kept circulating.
-    RecoveryStalled,
+    /// A missing frame did not arrive although the token kept circulating.
+    Stalled,
     /// An administrator or a client has requested it.
     Asked,
     /// The link to a member is poor, and the others have quorum without it.

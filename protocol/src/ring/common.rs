@@ -1,15 +1,12 @@
 //! What all states of the ring share.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tracing::trace;
 
 use super::{
-    flow::frame_size::Paths,
+    flow::{frame_size::Paths, progress::Progress},
     membership::{
         damping::{DampedNode, Damping},
         reach::Reach,
@@ -32,7 +29,7 @@ use crate::{
     time::Instant,
     wire::{
         CommitToken, Entries, FlapTable, PART_HEAD_BYTES, Part, REGULAR_HEAD_BYTES, Regular, RegularHead,
-        Seq, Stake, Token,
+        Seq, Stake, Token, Way,
     },
 };
 
@@ -83,8 +80,8 @@ pub(crate) struct Common {
     paths: Paths,
     /// The token's last visits in the installed ring.
     pub(crate) visits: Visits,
-    /// The sequence numbers that this node served when the token last had requests.
-    pub(crate) served: BTreeSet<Seq>,
+    /// Frames that did not arrive, and what helped.
+    pub(crate) progress: Progress,
     /// The last time at which this node retransmitted a frame twice in a row.
     pub(crate) repeated_at: Instant,
     /// A member whose pause was announced is away. Meanwhile no other node is admitted: the larger ring would lack the
@@ -124,7 +121,7 @@ impl Common {
             damping: Damping::default(),
             paths: Paths::new(),
             visits: Visits { previous: now, last: now },
-            served: BTreeSet::new(),
+            progress: Progress::default(),
             repeated_at: Instant::ZERO,
             is_waiting: false,
             tried: Vec::new(),
@@ -215,6 +212,9 @@ impl Common {
 
     /// Frames of up to this size reach a peer. `None`: it is down.
     pub(crate) fn on_path(&mut self, node: NodeId, frame_bytes: Option<usize>) {
+        if frame_bytes.is_none() {
+            self.progress.forget(node);
+        }
         self.paths.set(node, frame_bytes);
         self.measure_paths();
     }
@@ -226,7 +226,12 @@ impl Common {
 
     /// The largest frame that reaches all members of the installed ring.
     pub(crate) fn frame_bytes(&self) -> usize {
-        self.paths.ring().min(self.settings.frame_bytes_max)
+        self.paths.ring().min(self.settings.frame_bytes_max).min(frame_bytes_in(self.way()))
+    }
+
+    /// The way of sending that the members of the installed ring need.
+    fn way(&self) -> Way {
+        self.progress.way(self.now, self.me.node, |node| self.installed.has_node(node))
     }
 
     /// Builds a frame in pooled memory.
@@ -284,6 +289,10 @@ impl Common {
 
     /// Sends a frame that is not larger than the paths carry.
     pub(crate) fn send_over(&mut self, routing: Routing, to: Destination, frame: Bytes) {
+        self.output(routing_in(self.way(), routing), to, frame);
+    }
+
+    fn output(&mut self, routing: Routing, to: Destination, frame: Bytes) {
         if to == Destination::Node(self.me.node) {
             self.loopback.push_back(frame);
         } else {
@@ -299,7 +308,8 @@ impl Common {
 
     /// Sends a frame of any size, in fragments if it is larger than the path carries.
     pub(crate) fn send_large(&mut self, routing: Routing, to: Destination, frame: Bytes) {
-        self.send_within(routing, to, frame, self.paths.to(to));
+        let way = self.way();
+        self.send_within(routing_in(way, routing), to, frame, self.paths.to(to).min(frame_bytes_in(way)));
     }
 
     /// Retransmits a control frame that did not arrive, perhaps because of its size: it goes in fragments that every
@@ -311,16 +321,20 @@ impl Common {
     /// Retransmits a sequenced frame. It may be larger than the paths carry now: they have
     /// changed, or a node with other paths has sequenced it. Then it goes in fragments, because those of several
     /// attempts add up. Returns its weight.
-    pub(crate) fn send_ordered_again(&mut self, routing: Routing, frame: Bytes) -> u32 {
+    ///
+    /// A remedy that this node keeps does not apply: the receiver concludes from the way that it has asked for.
+    pub(crate) fn send_ordered_again(&mut self, way: Way, frame: Bytes) -> u32 {
+        let half = if way >= Way::Small { frame.len().div_ceil(2) + PART_HEAD_BYTES } else { usize::MAX };
+        let frame_bytes = self.paths.ring().min(frame_bytes_in(way)).min(half);
         let weight = weight(&frame);
-        weight.max(self.send_within(routing, Destination::All, frame, self.paths.ring()))
+        weight.max(self.send_within(routing_in(way, Routing::Usual), Destination::All, frame, frame_bytes))
     }
 
     /// Sends a frame in datagrams of at most this size. Returns their number.
     fn send_within(&mut self, routing: Routing, to: Destination, frame: Bytes, frame_bytes: usize) -> u32 {
         let frame_bytes = frame_bytes.min(self.settings.frame_bytes_max);
         if to == Destination::Node(self.me.node) || frame.len() <= frame_bytes {
-            self.send_over(routing, to, frame);
+            self.output(routing, to, frame);
             return 1;
         }
         self.stats.sent.count_sent(&frame);
@@ -334,7 +348,7 @@ impl Common {
         }
         for (index, bytes) in (0..total).zip(frame.chunks(room)) {
             let part = self.build(|out| Part { id, index, count: total, bytes }.encode(out));
-            self.send_over(routing, to, part);
+            self.output(routing, to, part);
         }
         u32::from(total)
     }
@@ -410,6 +424,20 @@ pub struct Visits {
     pub previous: Instant,
     /// The last one.
     pub last: Instant,
+}
+
+/// The routing of a frame that is sent in this way, and otherwise with `routing`.
+fn routing_in(way: Way, routing: Routing) -> Routing {
+    match (way, routing) {
+        (Way::Usual, _) | (_, Routing::Redundant | Routing::Retransmitted) => routing,
+        (Way::Alone, _) => Routing::Alone,
+        _ => Routing::Redundant,
+    }
+}
+
+/// The largest frame that is sent in this way.
+fn frame_bytes_in(way: Way) -> usize {
+    if way >= Way::Small { FRAME_BYTES_LEAST } else { usize::MAX }
 }
 
 /// The flow-control weight of a frame: the number of standard Ethernet packets that its bytes would fill. So a full window

@@ -3,5 +3,6 @@
 pub(super) mod congestion;
 pub(super) mod frame_size;
 pub(super) mod pacing;
+pub(super) mod progress;
 pub(super) mod relaying;
 pub(super) mod window;

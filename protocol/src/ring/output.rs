@@ -8,6 +8,7 @@ use crate::{
     identity::{Member, NodeId},
     links::{Destination, Routing},
     ring_id::{RingId, RingSeq},
+    wire::{Remedy, Seq},
 };
 
 /// One whole message, in its position in the total order.
@@ -71,6 +72,17 @@ pub enum Output {
     },
     /// Compare the links to this member: a frame that it had sent was lost on its way here.
     CompareLinks(NodeId),
+    /// Report that frames from or to this node arrive only in a certain way, which is used from now on.
+    Remedied(Remedy),
+    /// Report that a frame has not reached a member in any way. The ring ends.
+    Stalled {
+        /// The frame.
+        seq: Seq,
+        /// The members that lack it, ascending.
+        lacking: Vec<NodeId>,
+        /// The members that hold it, ascending.
+        holders: Vec<NodeId>,
+    },
     /// Deliver a message.
     Deliver(Delivery),
     /// Deliver a configuration; it has its position among the messages.

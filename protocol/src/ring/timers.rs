@@ -19,15 +19,13 @@ pub enum Timer {
     MergeDetect,
     /// A node that has started has listened for peers long enough.
     Listen,
-    /// Missing messages of the old ring have not arrived.
-    RecoveryStall,
     /// The disk has not answered in time.
     Storage,
     /// The next call to the other members is due.
     RollCall,
 }
 
-const TIMERS: [Timer; 10] = [
+const TIMERS: [Timer; 9] = [
     Timer::TokenLoss,
     Timer::TokenRetransmit,
     Timer::TokenHold,
@@ -35,7 +33,6 @@ const TIMERS: [Timer; 10] = [
     Timer::Consensus,
     Timer::MergeDetect,
     Timer::Listen,
-    Timer::RecoveryStall,
     Timer::Storage,
     Timer::RollCall,
 ];
@@ -62,7 +59,6 @@ impl Timers {
             consensus,
             merge_detect,
             listen,
-            recovery_stall,
             storage,
             roll_call,
         ] = &mut self.due;
@@ -74,7 +70,6 @@ impl Timers {
             Timer::Consensus => consensus,
             Timer::MergeDetect => merge_detect,
             Timer::Listen => listen,
-            Timer::RecoveryStall => recovery_stall,
             Timer::Storage => storage,
             Timer::RollCall => roll_call,
         }

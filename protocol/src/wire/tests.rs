@@ -64,6 +64,8 @@ fn token() {
         backlog: 4,
         complete: 5,
         rtr: vec![RetransmitRange { ring: ring(), first: Seq(0x10), count: 1 }],
+        missing: None,
+        remedy: None,
         congestion: 2,
     };
     let numbers = [
@@ -71,7 +73,7 @@ fn token() {
         0, 0, 0, 4, 0, 5, 0, 1,
     ];
     let range = [0, 0, 0, 0, 0, 0, 0, 0x10, 0, 1];
-    let older = bytes(&[&[0, 1], &RING, &numbers, &RING, &range]);
+    let older = bytes(&[&[0, 1], &RING, &numbers, &RING, &range, &[0]]);
     let by_hand = bytes(&[&older, &[2]]);
     check_extended(&Frame::Token(token.clone()), &encode(|out| token.encode(out)), &by_hand, older.len());
     assert_eq!(Frame::decode(&older), Ok(Frame::Token(Token { congestion: 0, ..token })));
@@ -82,6 +84,28 @@ fn nack() {
     let nack = Nack { ring: ring(), first: Seq(9), count: 2 };
     let by_hand = bytes(&[&[10, 1], &RING, &[0, 0, 0, 0, 0, 0, 0, 9, 0, 2]]);
     check(&Frame::Nack(nack), &encode(|out| nack.encode(out)), &by_hand);
+}
+
+#[test]
+fn token_with_a_missing_frame_and_a_remedy() {
+    let (way, holders, lacking) = (Way::AllHolders, Marks(1 << 127 | 5), Marks(2));
+    let missing = MissingFrame {
+        node: node(2),
+        ring: ring(),
+        seq: Seq(9),
+        way,
+        tries: 16,
+        is_final: true,
+        holders,
+        lacking,
+    };
+    let remedy = Remedy { sender: node(1), receiver: node(3), way: Way::Alone };
+    let token = Token { missing: Some(missing), remedy: Some(remedy), ..Token::first(ring()) };
+    let encoded = encode(|out| token.encode(out));
+    let missing = bytes(&[&[0, 0, 0, 2], &RING, &[0, 0, 0, 0, 0, 0, 0, 9, 4, 16, 1, 0x80], &[0; 14], &[5]]);
+    let by_hand = bytes(&[&[3], &missing, &[0; 15], &[2], &[0, 0, 0, 1, 0, 0, 0, 3, 1]]);
+    assert!(encoded.windows(by_hand.len()).any(|part| part == by_hand), "{encoded:?}");
+    assert_eq!(Frame::decode(&encoded), Ok(Frame::Token(token)));
 }
 
 #[test]

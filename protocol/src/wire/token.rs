@@ -2,10 +2,10 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::{FrameError, FrameKind, Reader, Seq, Writer, put_head};
+use super::{FrameError, FrameKind, MissingFrame, Reader, Remedy, Seq, Writer, put_head};
 use crate::{identity::NodeId, ring_id::RingId};
 
-/// Maximum number of ranges in a token's retransmission request list. With a full list a token has 1,327 bytes and
+/// Maximum number of ranges in a token's retransmission request list. With a full list a token has at most 1,400 bytes and
 /// still fits a datagram of the usual size.
 pub const RTR_MAX: usize = 48;
 
@@ -23,6 +23,9 @@ pub const RTR_MAX: usize = 48;
 /// | 52..54 | complete   | consecutive visits at members that have recovered all (Recovery)     |
 /// | 54..56 | count      | of the requests, at most [`RTR_MAX`]                                 |
 /// | ..     | rtr        | 26 each: ring, first [`Seq`], number of frames                       |
+/// | ..     | present    | 1 byte: 1 if `missing` follows, 2 if `remedy` follows                |
+/// | ..     | missing    | [`MissingFrame`]                                                     |
+/// | ..     | remedy     | [`Remedy`]                                                           |
 /// | last   | congestion | 1 byte; 0 if it is missing                                           |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Token {
@@ -44,6 +47,10 @@ pub struct Token {
     pub complete: u16,
     /// Requests for retransmission.
     pub rtr: Vec<RetransmitRange>,
+    /// The frame that was requested most often, while a member lacks one.
+    pub missing: Option<MissingFrame>,
+    /// What has helped a member, on its way to the sender of the frames.
+    pub remedy: Option<Remedy>,
     /// The number of following members that should shrink their congestion windows, because a member has missed many frames.
     pub congestion: u8,
 }
@@ -73,6 +80,8 @@ impl Token {
             backlog: 0,
             complete: 0,
             rtr: Vec::new(),
+            missing: None,
+            remedy: None,
             congestion: 0,
         }
     }
@@ -94,6 +103,9 @@ impl Token {
             out.put_u64(range.first.0);
             out.put_u16(range.count);
         }
+        out.put_u8(u8::from(self.missing.is_some()) | u8::from(self.remedy.is_some()) << 1);
+        self.missing.iter().for_each(|missing| missing.encode(out));
+        self.remedy.iter().for_each(|remedy| remedy.encode(out));
         out.put_u8(self.congestion);
     }
 
@@ -110,6 +122,8 @@ impl Token {
             backlog: from.u32()?,
             complete: from.u16()?,
             rtr: Vec::new(),
+            missing: None,
+            remedy: None,
             congestion: 0,
         };
         if token.aru > token.seq {
@@ -120,6 +134,9 @@ impl Token {
         for _ in 0..count {
             token.rtr.push(RetransmitRange { ring: from.ring()?, first: from.seq()?, count: from.u16()? });
         }
+        let present = from.u8()?;
+        token.missing = (present & 1 != 0).then(|| MissingFrame::decode(&mut from)).transpose()?;
+        token.remedy = (present & 2 != 0).then(|| Remedy::decode(&mut from)).transpose()?;
         token.congestion = from.u8().unwrap_or(0);
         Ok(token)
     }

@@ -42,6 +42,8 @@ kinds! {
     LOSSES_OVER "losses_over" "bdb5b782291c4b1d8f2fed90b7080b65"
     PEER_POOR "peer_poor" "5a4bb1a2cf624dd18395e263c3b27d8e"
     PEER_GOOD "peer_good" "bc99e9506c884f6ca86822701f5a4a2b"
+    SELECTIVE_LOSS "selective_loss" "3f9a6c0e71d24b58b6e2a94d07c1f5e3"
+    STALLED "stalled" "a81d47f2c6e04935872b5fd3e90c6a14"
     DAMPED "damped" "6e0d5c93b1f74a28a4c7f2185be93d06"
     ADMITTED "admitted" "92f8a4176cd04be3b5092e7ac61f84d5"
     PAUSED "paused" "7ab40720fca14942b494d7ebbaa63227"

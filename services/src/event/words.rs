@@ -4,6 +4,7 @@ use protocol::{
     NodeId,
     links::{DatagramError, DownCause},
     ring::GatherCause,
+    wire::Way,
 };
 use votes::Reason;
 
@@ -97,11 +98,29 @@ pub(super) fn gather(cause: GatherCause) -> (&'static str, String) {
             ("recovery_token_lost", "the token was lost during recovery".to_owned())
         }
         GatherCause::Paused => ("paused", "this node was paused for too long".to_owned()),
-        GatherCause::RecoveryStalled => {
-            ("recovery_stalled", "recovery of missing messages stalled".to_owned())
-        }
+        GatherCause::Stalled => ("stalled", "a missing frame did not arrive".to_owned()),
         GatherCause::Asked => ("asked", "a client requested it".to_owned()),
         GatherCause::PoorLink(node) => ("poor_link", format!("the link to node {node} is poor")),
+    }
+}
+
+/// Also returns what to check.
+pub(super) const fn way(way: Way) -> (&'static str, &'static str, &'static str) {
+    match way {
+        Way::Usual | Way::Alone => (
+            "offload",
+            "without UDP segmentation offload",
+            "check the network drivers of both nodes; totem.udp_offload = false switches the offload off",
+        ),
+        Way::AllLinks => {
+            ("all_links", "over all links at once", "check the link that is in use between them")
+        }
+        Way::Small => (
+            "small_packets",
+            "in small packets",
+            "check the MTU, and firewalls that filter by size or content, on the path between them",
+        ),
+        Way::AllHolders => ("other_members", "through other members", "check the path between the two nodes"),
     }
 }
 

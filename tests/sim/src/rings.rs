@@ -230,6 +230,8 @@ pub struct Rings {
     paces: BTreeMap<u32, (Duration, usize)>,
     /// Nodes that crash after they have sent this many more frames.
     dying: BTreeMap<u32, usize>,
+    /// The frame whose fragments are being sent.
+    fragments: Vec<u8>,
     interrupt: Option<Interrupt>,
     /// Pairs of nodes that do not reach each other in both directions, and since when.
     silent: BTreeMap<(u32, u32), Instant>,
@@ -256,6 +258,7 @@ impl Rings {
             fault: Box::new(|_| Fate::Pass),
             paces: BTreeMap::new(),
             dying: BTreeMap::new(),
+            fragments: Vec::new(),
             interrupt: None,
             silent: BTreeMap::new(),
             parted: BTreeSet::new(),
@@ -691,7 +694,7 @@ impl Rings {
                     self.monitor.configured(member, configuration);
                 }
                 Output::CompareLinks(peer) => self.monitor.compares(member, peer.get()),
-                Output::Left => {}
+                Output::Remedied(_) | Output::Stalled { .. } | Output::Left => {}
                 Output::Send { to, frame, .. } => {
                     if let Some(left) = self.dying.get_mut(&id) {
                         let Some(less) = left.checked_sub(1) else { return self.crash(id) };
@@ -732,6 +735,20 @@ impl Rings {
 
     fn transmit(&mut self, from: Member, to: Destination, bytes: &Bytes) {
         let frame = Frame::decode(bytes).expect("what a node encodes is well formed");
+        // Faults and checks concern whole data frames, so one that is retransmitted in fragments travels in one piece.
+        if let Frame::Part(part) = frame {
+            if part.index == 0 {
+                self.fragments.clear();
+            }
+            self.fragments.extend_from_slice(part.bytes);
+            if self.fragments.first() == Some(&(protocol::wire::FrameKind::Regular as u8)) {
+                if part.index + 1 == part.count {
+                    let whole = std::mem::take(&mut self.fragments).into();
+                    self.transmit(from, to, &whole);
+                }
+                return;
+            }
+        }
         let again = self.monitor.sent(self.now, from, &frame, bytes, &self.case);
         let datagram: Rc<[u8]> = bytes.as_ref().into();
         let me = from.node.get();

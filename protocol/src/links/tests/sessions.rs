@@ -95,9 +95,9 @@ fn a_frame_for_all_is_sealed_once() {
     assert!(batch.peers().iter().map(|peer| peer.to.address).eq([home(2), home(3), home(4)]));
     let len = 100 + 36 + 16;
     let expected = [
-        Transmit { to: Recipients::All, start: 0, len, probe: false },
-        Transmit { to: Recipients::All, start: len, len, probe: false },
-        Transmit { to: Recipients::One(home(3).into()), start: 2 * len, len, probe: false },
+        Transmit { to: Recipients::All, start: 0, len, alone: false, probe: false },
+        Transmit { to: Recipients::All, start: len, len, alone: false, probe: false },
+        Transmit { to: Recipients::One(home(3).into()), start: 2 * len, len, alone: false, probe: false },
     ];
     assert_eq!(batch.transmits(), expected);
     assert_eq!(batch.bytes().len(), 3 * len);

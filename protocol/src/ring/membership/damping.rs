@@ -5,6 +5,10 @@
 //! The wait counts from when the node's link came up, or from the loss if the link stayed up: a link that does not stay up
 //! that long causes no further membership changes. A node that has announced its departure was not lost.
 //!
+//! A node that is lost because frames did not pass soon waits much longer. Its links stay up, so only the next stall of the
+//! whole ring can show that the fault is still there. The two sides of a stall also stay apart for a short time if neither has
+//! quorum: together they would only have it until the next stall.
+//!
 //! The counts belong to the ring. One member of the last ring with quorum writes them into the commit token, and all
 //! members of the new ring adopt them. So a member that has just restarted knows them, and the node that flapped brings no
 //! counts of its own, although for that node it was the others that came and went.
@@ -30,12 +34,14 @@ const FREE: u8 = 2;
 const FREE_CRASHES: u8 = 12;
 /// Number of further losses at which the wait reaches its maximum. Later ones are not counted.
 const COSTLY_MAX: u8 = 7;
+/// A loss by a stall counts as this many. Three of them in a row lead to a wait of [`FORGOTTEN`].
+const STALL_LOSSES: u8 = 4;
 /// The wait after the first penalised loss; it doubles with each further one.
 const WAIT_FIRST: Duration = Duration::from_millis(600);
-/// The longest wait.
+/// The longest wait without stalls.
 const WAIT_MAX: Duration = Duration::from_secs(30);
-/// A node that was lost this long ago does not wait.
-const FORGOTTEN: Duration = Duration::from_secs(300);
+/// A fault this long ago has no effect any more: a node that was lost does not wait.
+pub(crate) const FORGOTTEN: Duration = Duration::from_secs(300);
 /// A node that has just started may install its first ring this long before all its links are up.
 const LINKS_START: Duration = Duration::from_secs(1);
 
@@ -58,6 +64,10 @@ pub(crate) struct Damping {
     adopted: Instant,
     /// A link that came up later has interrupted the wait of its node.
     linked: Instant,
+    /// The ring has ended because a frame did not reach a member.
+    has_stalled: bool,
+    /// The members on the other side of the last stall, and until when this node does not merge with them.
+    apart: Option<(Vec<Member>, Instant)>,
     /// The waits in the last merge-detect of each peer, if it had any. They are only reported, and decide nothing.
     announced: BTreeMap<NodeId, Vec<DampedNode>>,
 }
@@ -80,12 +90,12 @@ impl Damping {
             record.age_ms = millis(self.age(record, now));
         }
         for &member in old.iter().filter(|member| !new.contains(member)) {
-            lose(records.entry(member.node).or_insert(first_record(member)));
+            lose(records.entry(member.node).or_insert(first_record(member)), self.has_stalled);
         }
         for member in missed {
             let record = records.entry(member.node).or_insert(first_record(member));
             join(record, member);
-            lose(record);
+            lose(record, false);
         }
         for &member in new.iter().filter(|member| !old.contains(member)) {
             records.entry(member.node).and_modify(|record| join(record, member));
@@ -100,7 +110,7 @@ impl Damping {
     /// A ring with these records is installed. `is_first`: it is the first one of this incarnation.
     pub(crate) fn adopt(&mut self, now: Instant, records: &[FlapRecord], is_first: bool) {
         self.records = records.iter().map(|record| (record.member.node, *record)).collect();
-        self.adopted = now;
+        (self.adopted, self.has_stalled) = (now, false);
         self.linked = if is_first { now + LINKS_START } else { now };
     }
 
@@ -109,9 +119,22 @@ impl Damping {
         self.records.entry(member.node).or_insert(first_record(member)).has_left = true;
     }
 
+    /// Records that the ring ends because a frame did not pass between `others` and this node's side.
+    pub(crate) fn on_stalled(&mut self, now: Instant, others: Vec<Member>) {
+        let is_repeated = self.apart.as_ref().is_some_and(|(_, until)| now.since(*until) < FORGOTTEN);
+        self.apart = Some((others, now + if is_repeated { WAIT_MAX } else { WAIT_MAX / 4 }));
+        self.has_stalled = true;
+    }
+
+    /// Whether `peer` was on the other side of a recent stall.
+    pub(crate) fn stays_apart(&self, peer: Member, now: Instant) -> bool {
+        self.apart.as_ref().is_some_and(|(others, until)| now < *until && others.contains(&peer))
+    }
+
     /// Forgets all losses of `node`.
     pub(crate) fn forgive(&mut self, node: NodeId) {
         self.records.remove(&node);
+        self.apart.iter_mut().for_each(|(others, _)| others.retain(|other| other.node != node));
     }
 
     /// When the wait of `peer` ends. `None` if it has none, or is not up.
@@ -130,7 +153,8 @@ impl Damping {
             true => losses.checked_sub(FREE + 1)?,
             false => crashes.checked_sub(FREE_CRASHES + 1)?,
         };
-        let wait = (WAIT_FIRST * (1 << costly.min(COSTLY_MAX))).min(WAIT_MAX);
+        // Only stalls raise the count so high.
+        let wait = if costly >= COSTLY_MAX { FORGOTTEN } else { (WAIT_FIRST * (1 << costly)).min(WAIT_MAX) };
         let from = up.max(self.adopted);
         Some(from + wait.saturating_sub(self.waited(record, up, from)))
     }
@@ -140,7 +164,7 @@ impl Damping {
         let damped = |wait: &FlapWait| DampedNode {
             node: wait.node,
             by,
-            until: now + duration(wait.left_ms).min(WAIT_MAX),
+            until: now + duration(wait.left_ms).min(FORGOTTEN),
         };
         self.announced.retain(|&peer, waits| peer != by && waits.iter().any(|wait| wait.until > now));
         if !waits.is_empty() {
@@ -184,9 +208,10 @@ fn counts(record: &FlapRecord, age: Duration) -> (u8, u8) {
     (halved(record.losses, STAYED), halved(record.crashes, STAYED_CRASHES))
 }
 
-fn lose(record: &mut FlapRecord) {
+fn lose(record: &mut FlapRecord, by_stall: bool) {
     let (losses, crashes) = counts(record, duration(record.age_ms));
-    let losses = losses.saturating_add((!record.has_left).into()).min(FREE + COSTLY_MAX);
+    let (more, most) = if by_stall { (STALL_LOSSES, 3 * STALL_LOSSES) } else { (1, FREE + COSTLY_MAX) };
+    let losses = losses.saturating_add(if record.has_left { 0 } else { more }).min(most);
     *record = FlapRecord { losses, crashes, is_lost: true, age_ms: 0, waited_ms: 0, ..*record };
 }
 
@@ -279,6 +304,18 @@ mod tests {
         let waits: Vec<_> = (0..=5).map(|times| wait_after(times, 2_000)).collect();
         assert_eq!(waits, [ms(0), ms(0), ms(0), ms(600), ms(1_200), ms(2_400)]);
         assert_eq!(wait_after(100, 2_000), WAIT_MAX);
+    }
+
+    #[test]
+    fn a_peer_that_stalls_the_ring_soon_waits_for_minutes() {
+        let mut one = Watcher::new();
+        let waits = [1_000, 2_000, 3_000, 4_000].map(|now| {
+            one.install(now - 500, Some(member(2)));
+            one.damping.on_stalled(at(now), Vec::new());
+            one.install(now, None);
+            one.wait(now, member(2))
+        });
+        assert_eq!(waits, [ms(1_200), ms(19_200), FORGOTTEN, FORGOTTEN]);
     }
 
     #[test]

@@ -142,7 +142,7 @@ impl Reach {
         self.renew();
     }
 
-    /// `peer` is up and does not participate in forming a ring.
+    /// `peer` is up and does not participate in forming a ring, or its frames do not arrive.
     pub(crate) fn set_unresponsive(&mut self, peer: Member) {
         let is_up = self.peers.contains_key(&peer);
         if is_up && rules::leaves_out_unresponsive() && self.unresponsive.insert(peer) {

@@ -53,12 +53,6 @@ impl Plan {
         self.reports.iter().any(|report| report.holds(seq))
     }
 
-    /// The members that hold the frame at `seq`.
-    pub(crate) fn holders(&self, seq: Seq) -> impl Iterator<Item = Member> {
-        let holds = move |(_, report): &(&Member, &CommitReport)| report.holds(seq);
-        self.transitional.iter().zip(&self.reports).filter(holds).map(|(&member, _)| member)
-    }
-
     /// The sequence numbers of frames that this node lacks and another member holds, ascending.
     pub(crate) fn needs<'a>(&'a self, installed: &'a Installed) -> impl Iterator<Item = Seq> + 'a {
         let queue = &installed.queue;

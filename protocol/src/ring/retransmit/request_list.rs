@@ -1,27 +1,80 @@
-//! The token's retransmission request list.
+//! The token's retransmission request list, and its record of the frame that is missing longest.
 
 use crate::{
-    links::{Destination, Routing},
+    links::Destination,
     ring::{
+        cause::{GatherCause, Step},
         common::{Common, FRAME_BYTES_LEAST},
+        flow::progress::Action,
         order::sort_queue::SPAN_MAX,
+        output::Output,
         rules,
     },
     ring_id::RingId,
-    wire::{RTR_MAX, RetransmitRange, Seq, Token},
+    wire::{Marks, MissingFrame, RTR_MAX, Remedy, RetransmitRange, Seq, Token, Way},
 };
+
+/// Handles what a new token says about frames that do not arrive. Call this before the visit, which takes place only if
+/// the ring stays.
+pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
+    let me = common.me.node;
+    if let Some(remedy) = token.remedy.take_if(|remedy| remedy.sender == me || remedy.receiver == me)
+        && common.installed.has_node(remedy.receiver)
+    {
+        keep(common, remedy);
+    }
+    let installed = &common.installed;
+    let is_ours = |missing: &MissingFrame| missing.ring == installed.ring && installed.has_node(missing.node);
+    // No member would ever remove it.
+    token.missing.take_if(|missing| token.ring == installed.ring && !is_ours(missing));
+    match token.missing.as_mut().filter(|missing| is_ours(missing)) {
+        Some(missing) if missing.is_final && missing.node == me => return Step::gather(GatherCause::Stalled),
+        Some(missing) if missing.is_final => give_up(common, missing),
+        Some(missing) if installed.queue.has(missing.seq) => missing.holders.insert(position(common)),
+        Some(missing) => missing.lacking.insert(position(common)),
+        None => {}
+    }
+    Step::Stay
+}
+
+fn keep(common: &mut Common, remedy: Remedy) {
+    if common.progress.keep(common.now, remedy) {
+        common.outputs.push_back(Output::Remedied(remedy));
+    }
+}
+
+/// The members that lack the frame and those that hold it deny their links to each other. So the choice of the next ring
+/// leaves out the end that is at fault: the sender if all others lack the frame, and the receiver if only it does.
+fn give_up(common: &mut Common, missing: &MissingFrame) {
+    let members =
+        |marks: Marks| marks.indices().filter_map(|index| common.installed.members.get(index).copied());
+    let [holders, lacking] =
+        [missing.holders, missing.lacking].map(|marks| members(marks).collect::<Vec<_>>());
+    let others = if holders.contains(&common.me) { &lacking } else { &holders };
+    others.iter().for_each(|&other| common.reach.set_unresponsive(other));
+    common.damping.on_stalled(common.now, others.clone());
+    let [holders, lacking] =
+        [holders, lacking].map(|members| members.iter().map(|member| member.node).collect());
+    common.outputs.push_back(Output::Stalled { seq: missing.seq, lacking, holders });
+}
+
+/// This node's position in the installed ring.
+fn position(common: &Common) -> usize {
+    common.installed.members.partition_point(|member| member.node < common.me.node)
+}
 
 /// Retransmits the requested frames of `ring` that are held here, until their weight reaches `most`, and removes them from
 /// the list. The other requests stay for the next member. Returns the weight of the frames.
 ///
-/// A frame that was requested again goes over all links. With many nodes and links, that takes hundreds of datagrams, so the
-/// first time it takes the links in use.
+/// With [`Way::AllHolders`], the requests stay until they are back at the member that has chosen that way.
 pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: u32) -> u32 {
     if token.rtr.is_empty() {
         return 0;
     }
     let mut served = 0;
-    let before = std::mem::take(&mut common.served);
+    let missing = token.missing;
+    let way = missing.map_or(Way::Usual, |missing| missing.way);
+    let is_back = way == Way::AllHolders && missing.is_some_and(|missing| missing.node == common.me.node);
     // Each sequence number at most once. Only a faulty member sends ranges that overlap endlessly.
     let mut budget = SPAN_MAX;
     let mut asked = std::mem::take(&mut token.rtr);
@@ -39,27 +92,28 @@ pub(crate) fn serve(common: &mut Common, token: &mut Token, ring: RingId, most: 
                 return served;
             }
             budget -= 1;
-            let frame = match common.installed.queue.get(seq) {
-                Some(slot) if served < most => Some(slot.frame.clone()),
-                _ => None,
-            };
-            match frame {
-                Some(frame) => {
-                    common.stats.resent += 1;
-                    common.served.insert(seq);
-                    let is_repeated = before.contains(&seq);
-                    if is_repeated && frame.len() > FRAME_BYTES_LEAST {
-                        common.repeated_at = common.now;
-                    }
-                    if rules::splits_large_frames() {
-                        let routing = if is_repeated { Routing::Redundant } else { Routing::Usual };
-                        served += common.send_ordered_again(routing, frame);
-                    } else {
-                        common.send(Destination::All, frame);
-                        served += 1;
-                    }
+            let Some(frame) = common.installed.queue.get(seq).map(|slot| slot.frame.clone()) else {
+                if !is_back {
+                    ask(token, ring, seq);
                 }
-                None => ask(token, ring, seq),
+                continue;
+            };
+            // The ring may end over this frame, so flow control must not hold it back.
+            let is_served = served < most || missing.is_some_and(|missing| missing.seq == seq);
+            if is_served {
+                common.stats.resent += 1;
+                if way > Way::Usual && frame.len() > FRAME_BYTES_LEAST {
+                    common.repeated_at = common.now;
+                }
+                if rules::splits_large_frames() {
+                    served += common.send_ordered_again(way, frame);
+                } else {
+                    common.send(Destination::All, frame);
+                    served += 1;
+                }
+            }
+            if !is_served || way == Way::AllHolders && !is_back {
+                ask(token, ring, seq);
             }
         }
     }
@@ -76,29 +130,60 @@ fn clipped(common: &Common, range: RetransmitRange) -> impl Iterator<Item = Seq>
 }
 
 /// Requests the frames that are missing here, up to the sequence number `limit`.
-pub(crate) fn add(common: &Common, token: &mut Token, limit: Seq) {
+pub(crate) fn add(common: &mut Common, token: &mut Token, limit: Seq) {
     let queue = &common.installed.queue;
     let last = limit.min(token.seq).0.min(queue.released().0.saturating_add(SPAN_MAX));
-    let missing = (queue.aru().0 + 1..=last).map(Seq).filter(|&seq| queue.get(seq).is_none());
-    add_all(token, common.installed.ring, missing);
+    let lacking: Vec<_> = (queue.aru().0 + 1..=last).map(Seq).filter(|&seq| !queue.has(seq)).collect();
+    request(common, token, &lacking);
+}
+
+/// Requests frames of the installed ring, unless the requests back off. Call this at every visit, with all frames that
+/// this node lacks, ascending.
+pub(crate) fn request(common: &mut Common, token: &mut Token, lacking: &[Seq]) {
+    let (me, ring, time) = (common.me.node, common.installed.ring, (common.now, common.token_timeout()));
+    if let Some(wait) = common.progress.on_lacking(lacking.first().copied())
+        && let Some(sender) = common.installed.queue.get(wait.seq).map(|slot| slot.head.sender)
+        && common.progress.on_repaired(time, sender, wait)
+    {
+        keep(common, *token.remedy.insert(Remedy { sender, receiver: me, way: wait.way }));
+    }
+    let own = token.missing.take_if(|missing| missing.node == me);
+    let Some(&seq) = lacking.first() else { return };
+    let is_lossy = common.patience > 1
+        || common.installed.members.iter().any(|member| common.reach.is_doubtful(member.node));
+    let (action, wait) = common.progress.decide(time, (me, seq), is_asked(&token.rtr, ring, seq), is_lossy);
+    // Only an entry that has been round the ring names who holds the frame and who lacks it.
+    if let Some(own) = own.filter(|own| own.seq == seq && action == Action::GiveUp) {
+        return give_up(common, token.missing.insert(MissingFrame { is_final: true, ..own }));
+    }
+    let (way, tries) = (wait.way, wait.tries);
+    if token.missing.is_none_or(|other| !other.is_final && (other.way, other.tries) < (way, tries)) {
+        let (holders, lacking) = (Marks::default(), Marks::default());
+        token.missing =
+            Some(MissingFrame { node: me, ring, seq, way, tries, is_final: false, holders, lacking });
+    }
+    if action != Action::BackOff {
+        add_all(token, ring, lacking.iter().copied());
+    }
 }
 
 /// Requests all of `missing`, which are ascending, as far as the list has room.
-pub(crate) fn add_all(token: &mut Token, ring: RingId, missing: impl Iterator<Item = Seq>) {
+fn add_all(token: &mut Token, ring: RingId, missing: impl Iterator<Item = Seq>) {
     let others = token.rtr.clone();
-    let asked = |seq: Seq| {
-        others.iter().any(|range| {
-            range.ring == ring && seq >= range.first && seq.since(range.first) < u64::from(range.count)
-        })
-    };
     for seq in missing {
         if token.rtr.len() == RTR_MAX && !extends_last(token, ring, seq) {
             return;
         }
-        if others.is_empty() || !asked(seq) {
+        if !is_asked(&others, ring, seq) {
             ask(token, ring, seq);
         }
     }
+}
+
+fn is_asked(ranges: &[RetransmitRange], ring: RingId, seq: Seq) -> bool {
+    let covers =
+        |range: &RetransmitRange| seq >= range.first && seq.since(range.first) < u64::from(range.count);
+    ranges.iter().any(|range| range.ring == ring && covers(range))
 }
 
 fn extends_last(token: &Token, ring: RingId, seq: Seq) -> bool {

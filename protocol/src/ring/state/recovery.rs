@@ -18,9 +18,6 @@ use crate::{
     wire::{CommitToken, FlapRecord, Join, MergeDetect, Regular, Seq, Terms, Token},
 };
 
-/// Number of token timeouts that a node waits for missing messages while the token circulates.
-const STALL_TOKENS: u32 = 4;
-
 /// From the second visit of the commit token to the installation (Amir et al. 1995, section 4.4).
 ///
 /// Old frames are retransmitted unchanged, with the id and the sequence numbers of the ring that ordered them. The new
@@ -38,8 +35,6 @@ pub(crate) struct Recovery {
     early: SortQueue,
     /// The representative has started the regular token.
     started: bool,
-    /// How many frames this node lacked at the last visit.
-    lacking: usize,
 }
 
 impl Recovery {
@@ -51,6 +46,8 @@ impl Recovery {
         common.timers.disarm(Timer::Join);
         common.timers.disarm(Timer::Consensus);
         common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
+        // Requests in the old ring may have failed for the reason that has ended it.
+        common.progress.on_lacking(None);
         let plan = Plan::new(&common.installed, &token);
         let members = token.members().collect();
         let terms = token.terms().unwrap_or(common.settings.terms());
@@ -66,7 +63,7 @@ impl Recovery {
         }
         commit::pass(common, &mut retransmitter, &mut token);
         let (flaps, early) = (token.flaps.records, SortQueue::default());
-        Self { retransmitter, members, plan, terms, flaps, early, started: false, lacking: 0 }
+        Self { retransmitter, members, plan, terms, flaps, early, started: false }
     }
 
     /// The commit token has come back to the representative after its second rotation: all members are in Recovery, and
@@ -86,9 +83,10 @@ impl Recovery {
         common.timers.arm(Timer::TokenLoss, common.now + common.token_timeout());
         let old_ring = common.installed.ring;
         request_list::serve(common, &mut token, old_ring, common.settings.max_messages);
-        self.watch_progress(common);
+        let lacking: Vec<_> = self.plan.needs(&common.installed).collect();
+        request_list::request(common, &mut token, &lacking);
         let members = u16::try_from(self.members.len()).unwrap_or(u16::MAX);
-        if self.plan.needs(&common.installed).next().is_none() {
+        if lacking.is_empty() {
             // From here on another member may install the ring, and deliver, because this one has everything.
             if rules::takes_on_obligations() {
                 common.installed.oblige(self.plan.nodes());
@@ -96,7 +94,6 @@ impl Recovery {
             token.complete = token.complete.saturating_add(1).min(members);
         } else if token.complete < members {
             token.complete = rules::complete_after_gap(token.complete);
-            request_list::add_all(&mut token, old_ring, self.plan.needs(&common.installed));
         }
         if token.complete >= members {
             return Step::Operational(token);
@@ -105,18 +102,6 @@ impl Recovery {
         let frame = common.build(|out| token.encode(out));
         self.retransmitter.pass(common, token.token_seq, frame);
         Step::Stay
-    }
-
-    /// The stall timer restarts whenever a missing frame arrives.
-    fn watch_progress(&mut self, common: &mut Common) {
-        let lacking = self.plan.needs(&common.installed).count();
-        if lacking == 0 {
-            common.timers.disarm(Timer::RecoveryStall);
-        } else if lacking != self.lacking {
-            let stall = common.token_timeout() * STALL_TOKENS;
-            common.timers.arm(Timer::RecoveryStall, common.now + stall);
-        }
-        self.lacking = lacking;
     }
 
     pub(crate) fn on_regular(&mut self, common: &mut Common, regular: &Regular<'_>) {
@@ -146,7 +131,6 @@ impl Recovery {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::RecoveryTokenLost),
             Timer::TokenRetransmit => self.retransmitter.resend(common),
-            Timer::RecoveryStall => return self.on_stall(common),
             _ => {}
         }
         Step::Stay
@@ -162,14 +146,6 @@ impl Recovery {
 
     pub(crate) fn has(&self, member: Member) -> bool {
         self.members.contains(&member)
-    }
-
-    /// The token circulates, and a missing frame does not arrive. This node excludes the members that hold it. They merge
-    /// again later, with nothing to recover.
-    fn on_stall(&self, common: &mut Common) -> Step {
-        let Some(lacking) = self.plan.needs(&common.installed).next() else { return Step::Stay };
-        self.plan.holders(lacking).for_each(|holder| common.reach.set_unresponsive(holder));
-        Step::gather(GatherCause::RecoveryStalled)
     }
 
     /// Ends the old configuration and installs the new one. The plan alone decides what is delivered in the old regular
@@ -212,7 +188,6 @@ impl Recovery {
         }
         common.packer.hold();
         common.formed = true;
-        common.served.clear();
         common.installed = Installed { queue: early, ..Installed::new(ring, members.clone(), terms) };
         common.refresh_standing();
         common.configure(Configuration::Regular { ring, members });

@@ -30,7 +30,9 @@ pub(super) fn add(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut 
         let nodes = match row.kind.as_str() {
             "rejected" if is_duplicate(row, rows) => continue,
             "address_taken" if row.nodes.iter().any(|node| is_lost(*node)) => continue,
-            "address_taken" | "rejected" | "duplicate_node" | "reload_refused" => row.nodes.clone(),
+            "address_taken" | "rejected" | "duplicate_node" | "reload_refused" | "selective_loss" => {
+                row.nodes.clone()
+            }
             "clock_set" | "copied" | "client_cut_off" | "device_lost" | "disk_failed" | "no_socket"
             | "slow" => {
                 vec![row.on]

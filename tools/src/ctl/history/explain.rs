@@ -108,7 +108,12 @@ impl Loss {
             let text = row.map(|row| names.complete(&row.text)).unwrap_or_default();
             ("poor_link", format!("the link to {node} was degraded: {text}."))
         };
-        if is_down("base_size_lost") {
+        // A stall leaves the links up.
+        let is_up = !about().chain(own()).any(|row| row.kind == "peer_down");
+        if let Some(row) = near().find(|row| row.kind == "stalled" && is_up) {
+            let text = names.complete(&row.text);
+            ("stalled", format!("{node} was separated from {others} because a message did not pass: {text}."))
+        } else if is_down("base_size_lost") {
             ("base_size_lost", format!("only small packets passed to and from {node}: check the path MTU."))
         } else if is_down("restarted") {
             ("restarted", format!("corosync on {node} was restarted."))

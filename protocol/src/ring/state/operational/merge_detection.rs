@@ -192,7 +192,9 @@ impl Merge {
         let old = common.now - common.settings.merge * NOTICE_INTERVALS;
         self.notices.retain(|_, notice| notice.at >= old);
         let damped = common.reach.damped_by(common.me);
-        let is_candidate = |m: &Member| self.notices.contains_key(m) && !damped.contains(m);
+        let is_candidate = |m: &Member| {
+            self.notices.contains_key(m) && !damped.contains(m) && !common.damping.stays_apart(*m, common.now)
+        };
         let heard: Vec<_> = self.foreign_nodes(common).filter(is_candidate).collect();
         let poor = common.reach.has_poor_links(ring);
         if heard.is_empty() && !poor || common.is_waiting {

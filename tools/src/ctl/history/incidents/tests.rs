@@ -129,6 +129,17 @@ fn faults_without_a_loss_are_named_once() {
 }
 
 #[test]
+fn a_stall_and_a_remedy_are_named() {
+    let stall = || (1..=3).map(|on| row(on, 9_900, "stalled", &[1, 3], "stalled"));
+    let mut rows: Vec<_> = stall().collect();
+    rows.extend([ring(1, 10_000, &[1, 2], &[3], "stalled"), ring(2, 10_000, &[1, 2], &[3], "join")]);
+    assert_eq!(told(rows), one(3, "stalled"));
+    assert_eq!(told(stall().chain(lost_by_two("silent")).collect()), one(3, "silent"));
+    let remedy = |on| row(on, 1_000, "selective_loss", &[1, 3], "offload");
+    assert_eq!(told(vec![remedy(1), remedy(3)]), [(vec![1, 3], "offload".to_owned())]);
+}
+
+#[test]
 fn the_wait_of_a_damped_node_is_told_once_with_its_loss() {
     let mut rows = lost_by_two("silent");
     let damped =
