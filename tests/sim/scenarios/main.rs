@@ -28,6 +28,7 @@ mod pace;
 mod partition;
 mod patience;
 mod pause;
+mod progress;
 mod quorum;
 mod recovery;
 mod restart;

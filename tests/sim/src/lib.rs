@@ -24,6 +24,7 @@ pub mod ring_history;
 pub mod rings;
 pub mod rng;
 pub mod schedule;
+pub mod selective;
 pub mod shrink;
 pub mod workload;
 pub mod world;

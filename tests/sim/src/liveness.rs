@@ -113,7 +113,11 @@ impl World {
 
     /// The longest time for which a ring keeps out a member that it has lost repeatedly
     /// (`protocol/src/ring/membership/damping.rs`): 600 ms after the third loss, twice as long after each further one, up to 30 s.
+    /// After stalls it is up to five minutes.
     pub(crate) fn held_off_max(&self) -> Duration {
+        if self.repairs.iter().any(|(_, event)| matches!(event, services::event::NodeEvent::Stalled { .. })) {
+            return HELD_OFF_MOST * 10;
+        }
         // The counts outlive the incarnations that saw the losses.
         let watchers = self.history.clients.values().filter(|client| client.watcher);
         let losses = losses_most(watchers.map(|client| &client.seen[..]));

@@ -9,7 +9,7 @@ use std::{
 
 use protocol::Instant;
 
-use crate::{rng::Rng, schedule::Trouble};
+use crate::{rng::Rng, schedule::Trouble, selective::SelectiveLoss};
 
 /// The quality of one direction of a path. Rates are per 1,000 datagrams.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +34,8 @@ pub struct Quality {
     pub size_max: Option<usize>,
     /// Datagrams larger than this many bytes are delayed by this much more. Smaller ones may overtake them.
     pub late_above: Option<(usize, Duration)>,
+    /// Datagrams that are always lost.
+    pub selective: Option<SelectiveLoss>,
 }
 
 impl Default for Quality {
@@ -49,6 +51,7 @@ impl Default for Quality {
             truncate: 0,
             size_max: None,
             late_above: None,
+            selective: None,
         }
     }
 }
@@ -64,6 +67,7 @@ impl Quality {
             truncate: self.truncate.max(trouble.truncate),
             delay: self.delay + trouble.delay,
             size_max: trouble.size_max.or(self.size_max),
+            selective: trouble.selective.or(self.selective),
             ..self
         }
     }

@@ -40,6 +40,14 @@ pub fn is_payload(client: ClientId, number: u64, bytes: &[u8]) -> bool {
     }
 }
 
+/// A byte sequence that is in every payload of [`MARKED_BYTES`] or more, and in some shorter ones.
+pub fn marker() -> &'static [u8] {
+    &pool()[1 << 16..][..6]
+}
+
+/// See [`marker`].
+pub const MARKED_BYTES: usize = (1 << 16) + 100;
+
 /// The part of the pool that a message uses. It differs between messages, so that wrongly assembled fragments are
 /// detected.
 fn pool_start(client: ClientId, number: u64) -> usize {

@@ -17,7 +17,8 @@ use crate::{
     network::{NetworkCounts, Quality},
     points::Points,
     rng::Rng,
-    schedule::{self, Action, DEGRADATIONS, Degradation, Scope, Timed},
+    schedule::{self, Action, DEGRADATIONS, Degradation, Scope, Timed, Trouble},
+    selective::SelectiveLoss,
     workload::{Sizes, Workload},
     world::{Options, QueueLimits, Seed, Timing, World},
 };
@@ -261,6 +262,7 @@ fn options(rng: &mut Rng) -> Options {
         truncate: if sealed { rate(rng, 20) } else { 0 },
         size_max: None,
         late_above: None,
+        selective: None,
     };
     let pace = *rng.pick(&[200, 1000, 1000, 4000]);
     let workload = Workload {
@@ -340,9 +342,29 @@ fn ailment(seed: u64, nodes: usize, busy: Duration, alone: Duration) -> (usize, 
     let mut rng = Rng::new(seed ^ 0x7369_636b_0000);
     let (_, degradation): &(&str, Degradation) = rng.pick(&DEGRADATIONS);
     let node = rng.index(nodes);
-    let mut actions = degradation.draw(&mut rng, node, nodes, busy + alone);
+    let mut actions = match seed % 3 {
+        0 => vec![Timed {
+            at: rng.duration(Duration::ZERO..busy),
+            action: selective_loss(&mut rng, node, nodes),
+        }],
+        _ => degradation.draw(&mut rng, node, nodes, busy + alone),
+    };
     actions.push(Timed { at: busy, action: Action::Heal });
     (node, actions)
+}
+
+/// Draws a loss that always hits the same frames of a node: those that it sends, receives, or exchanges with the next
+/// node. The sizes spare most tokens and joins.
+fn selective_loss(rng: &mut Rng, node: usize, nodes: usize) -> Action {
+    let least = *rng.pick(&[450, 600, 1000]);
+    let sized = SelectiveLoss::Sized(least, usize::MAX);
+    let loss = *rng.pick(&[SelectiveLoss::Offloaded, sized, sized, SelectiveLoss::Content]);
+    let (trouble, none) = (Trouble { selective: Some(loss), ..Trouble::default() }, Trouble::default());
+    match rng.below(3) {
+        0 => Action::Degraded { node, sends: trouble, receives: none },
+        1 => Action::Degraded { node, sends: none, receives: trouble },
+        _ => Action::DegradedPair { one: node, other: (node + 1) % nodes, trouble },
+    }
 }
 
 /// Draws directions to cut. Between two nodes, one direction or both may be cut.

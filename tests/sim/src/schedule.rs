@@ -7,7 +7,7 @@ use std::{fmt, time::Duration};
 
 use protocol::ring::Phase;
 
-use crate::rng::Rng;
+use crate::{rng::Rng, selective::SelectiveLoss};
 
 mod degradation;
 mod kinds;
@@ -34,6 +34,8 @@ pub struct Trouble {
     pub delay: Duration,
     /// The largest datagram in bytes that passes.
     pub size_max: Option<usize>,
+    /// Datagrams that are always lost.
+    pub selective: Option<SelectiveLoss>,
 }
 
 /// The moment of a crash around a write.

@@ -16,7 +16,10 @@ use protocol::{
     links::{LinkAddress, LinkId, LinkMode, LinkSettings},
     ring::{Boot, TraceEvent},
 };
-use services::executive::{Done, Executive};
+use services::{
+    event::NodeEvent,
+    executive::{Done, Executive},
+};
 
 use crate::{
     client::Client,
@@ -37,6 +40,7 @@ mod links;
 mod machines;
 mod manual_mode;
 pub mod matrix;
+mod progress;
 mod queries;
 mod script;
 mod settings;
@@ -276,6 +280,10 @@ pub struct World {
     records: Vec<TraceEvent>,
     /// Frames delivered by the rings of all nodes together.
     pub(crate) frames_delivered: u64,
+    /// What each node has reported about frames that did not arrive, with its index.
+    pub repairs: Vec<(usize, NodeEvent)>,
+    /// By the index of the node.
+    progress: BTreeMap<usize, progress::NodeProgress>,
     traps: Vec<Action>,
     /// Which nodes had quorum until a merge.
     merges: Merges,
@@ -328,6 +336,8 @@ impl World {
             buffers: Vec::new(),
             records: Vec::new(),
             frames_delivered: 0,
+            repairs: Vec::new(),
+            progress: BTreeMap::new(),
             traps: Vec::new(),
             merges: Merges::default(),
             operators_answer: None,

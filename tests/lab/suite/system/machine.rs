@@ -18,6 +18,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] an_emptied_or_replaced_dev_shm_fails_no_connection,
         [] a_node_whose_source_port_is_rewritten_joins_and_one_whose_address_is_gets_advice,
         [CCompiler] the_daemon_takes_the_configured_priority_or_the_nearest_that_is_granted,
+        [Libcpg] messages_arrive_although_a_driver_loses_offloaded_sends,
+        [Libcpg] without_offload_such_a_driver_loses_nothing,
     ]
 }
 
@@ -64,6 +66,45 @@ fn messages_are_intact_with_pages_of_16_and_64_kib() {
             }
         });
     }
+}
+
+/// Three nodes with this line in the section `totem`, and their clients. The driver of node 1 loses offloaded sends.
+fn with_faulty_driver(setting: &str) -> (Cluster, Vec<Client>) {
+    let library = format!("LD_PRELOAD={}", compile("lost_offload", &["-shared", "-fPIC"]).display());
+    let mut cluster = Cluster::new(ours(3));
+    cluster.node_mut(1).start_through(["env", &library]);
+    for number in 1..=3 {
+        cluster.node(number).edit_config(|text| text.replace("[totem]\n", &format!("[totem]\n{setting}\n")));
+        cluster.start_node(number);
+    }
+    (1..=3).for_each(|number| cluster.node_mut(number).wait_ready());
+    cluster.wait_ring(&[1, 2, 3]);
+    let clients = cluster.clients(&ClientOptions { size: Some(4_000), ..ClientOptions::default() });
+    (cluster, clients)
+}
+
+fn messages_arrive_although_a_driver_loses_offloaded_sends() {
+    let (cluster, mut clients) = with_faulty_driver("");
+    let mut sent = 0;
+    let is_logged = eventually(HANG, || {
+        // Each round sends one message from node 1, and waits for it on all nodes.
+        sent += 1;
+        assert!(lab::settle(&mut clients).iter().all(|report| report.delivered == sent));
+        cluster.node(1).log().contains("only without UDP segmentation offload").then_some(())
+    });
+    assert!(is_logged.is_some(), "{}", cluster.node(1).log());
+}
+
+fn without_offload_such_a_driver_loses_nothing() {
+    let (cluster, mut clients) = with_faulty_driver("udp_offload = false");
+    let resent = || {
+        cluster.run_on(1, sandbox::program("corosync-cmapctl"), ["-m", "stats", "-g", "stats.srp.mcast_retx"])
+    };
+    (0..50).for_each(|_| drop(lab::settle(&mut clients)));
+    let output = String::from_utf8_lossy(&resent().stdout).into_owned();
+    // With offload, each of the 50 messages needs six retransmissions.
+    let count = output.split_whitespace().last().and_then(|count| count.parse::<u64>().ok());
+    assert!(count.is_some_and(|count| count < 50), "{output}");
 }
 
 fn an_emptied_or_replaced_dev_shm_fails_no_connection() {

@@ -133,6 +133,7 @@ impl World {
             watched.life = node.life;
         }
         self.check_accepted();
+        self.check_progress(health.last_fault);
         self.health = Some(health);
     }
 
@@ -212,12 +213,13 @@ impl World {
         let delay_max = self.options.quality.delay + Duration::from_millis(1);
         let network = &self.networks[link];
         [(a, b), (b, a)].into_iter().all(|(from, to)| {
-            let Quality { loss, reorder, flip, truncate, size_max, late_above, delay, .. } =
+            let Quality { loss, reorder, flip, truncate, size_max, late_above, selective, delay, .. } =
                 network.quality(from, to);
             network.passes(from, to)
                 && [loss, reorder, flip, truncate].iter().all(|rate| *rate <= RATE_MAX)
                 && size_max.is_none()
                 && late_above.is_none()
+                && selective.is_none()
                 && delay <= delay_max
         })
     }
@@ -332,7 +334,7 @@ impl World {
 
     /// The longest change of membership that a quorum lease must outlast. Further faults while a ring forms may exceed
     /// it.
-    fn change_max(&self) -> Duration {
+    pub(super) fn change_max(&self) -> Duration {
         let timing = &self.options.timing;
         timing.token_timeout.max(timing.peer_timeout) + timing.consensus + 2 * timing.join
     }

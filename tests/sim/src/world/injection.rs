@@ -230,6 +230,7 @@ impl World {
                 self.schedule(self.now + after, Event::Apply { action: then });
             }
             self.frames_delivered += u64::from(matches!(record, TraceEvent::Delivered { .. }));
+            self.progress.entry(index).or_default().note(&record);
             self.nodes[index].visits += u64::from(matches!(record, TraceEvent::TokenVisited { .. }));
             if self.verbose {
                 eprintln!("{} {:>3} notes {record:?}", self.now, self.nodes[index].identity.name);

@@ -9,6 +9,7 @@ use ipc::message::{
     votequorum,
 };
 use protocol::{Instant, crypto::Salt, links::LinkAddress};
+use services::event::NodeEvent;
 use services::executive::{
     Checked, ClientChange, ClientProcess, Done, Effect, Executive, ExecutiveSettings, FlowControl,
     InstalledFile, KeyProposal, Received,
@@ -249,6 +250,9 @@ impl World {
             // What a node reports changes nothing, so it does not count as an effect between two crashes.
             if let Effect::Event(_, event) = &effect {
                 self.log(index, || event.facts().text);
+                if matches!(**event, NodeEvent::Remedied(_) | NodeEvent::Stalled { .. }) {
+                    self.repairs.push((index, (**event).clone()));
+                }
                 continue;
             }
             match &effect {
@@ -401,18 +405,25 @@ impl World {
         let mut outgoing = std::mem::take(&mut self.outgoing);
         // All packet numbers differ, so the salt may be the same. It must not make two runs differ.
         let batch = executive.transmits(Salt::default());
+        let mut alone = Vec::new();
         for transmit in batch.transmits() {
             let datagram: Rc<[u8]> = batch.bytes()[transmit.start..transmit.start + transmit.len].into();
             let copies = batch.addresses(transmit.to);
             outgoing.extend(copies.map(|to| Outgoing { to, datagram: Rc::clone(&datagram) }));
+            alone.resize(outgoing.len(), transmit.alone);
         }
         batch.clear();
-        for Outgoing { to: LinkAddress { link, address }, datagram } in outgoing.drain(..) {
+        for (at, Outgoing { to: LinkAddress { link, address }, datagram }) in outgoing.iter().enumerate() {
+            let (link, address) = (*link, *address);
             // Datagrams to an unused address are lost, and so are those over a link that the node does not have.
             let Some(&to) = self.by_address.get(&(link, address)) else { continue };
             let Some(own) = self.nodes[index].addresses.on(link) else { continue };
-            self.carry(index, LinkAddress { link, address: own }, to, &datagram);
+            let selective = self.networks[usize::from(link.get())].quality(index, to).selective;
+            if !selective.is_some_and(|loss| loss.hits(datagram, || is_offloaded(&outgoing, &alone, at))) {
+                self.carry(index, LinkAddress { link, address: own }, to, datagram);
+            }
         }
+        outgoing.clear();
         self.outgoing = outgoing;
     }
 
@@ -529,6 +540,17 @@ impl World {
             _ => node.spins = 0,
         }
     }
+}
+
+/// Whether the daemon could send the datagram at `at` in one message with the one before or after it to the same address.
+/// It can if the later one is not longer.
+fn is_offloaded(outgoing: &[Outgoing], alone: &[bool], at: usize) -> bool {
+    let is_same = |other: &usize| outgoing[*other].to == outgoing[at].to;
+    let join = |first: usize, second: usize| {
+        !alone[first] && !alone[second] && outgoing[second].datagram.len() <= outgoing[first].datagram.len()
+    };
+    (0..at).rfind(is_same).is_some_and(|before| join(before, at))
+        || (at + 1..outgoing.len()).find(is_same).is_some_and(|after| join(at, after))
 }
 
 /// The service that an operator's request is for.

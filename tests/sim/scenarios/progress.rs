@@ -1,0 +1,271 @@
+//! Losses that always hit the same frames, while all link probes pass.
+
+use std::time::Duration;
+
+use protocol::{
+    crypto::{ClusterKey, Protection},
+    ring::Guarantee,
+    wire::Way,
+};
+use services::event::NodeEvent;
+use sim::{
+    network::Quality,
+    payload::MARKED_BYTES,
+    schedule::Trouble,
+    seed,
+    selective::SelectiveLoss::{self, Content, Offloaded, Sized},
+    world::{
+        Options, World,
+        matrix::{Case, Matrix},
+    },
+};
+
+/// Even the fragments of a full frame are lost. Tokens, joins and short messages pass.
+const HOPELESS: SelectiveLoss = Sized(450, usize::MAX);
+
+/// The paths that have a fault.
+#[derive(Clone, Copy, Debug)]
+enum Paths {
+    From(usize),
+    To(usize),
+    Pair(usize, usize),
+}
+
+/// Daemons with quorum, whose progress and health are checked all the time.
+fn cluster(case: &Case, options: Options) -> World {
+    let options = Options { quorum: Some(votes::Options::default()), ..options };
+    let mut world = case.daemons_at_rest(options, Duration::from_secs(2));
+    world.watch_health(None);
+    world
+}
+
+fn impair(world: &mut World, link: usize, paths: Paths, loss: SelectiveLoss) {
+    let nodes = world.nodes().len();
+    for (from, to) in (0..nodes).flat_map(|from| (0..nodes).map(move |to| (from, to))) {
+        let is_hit = match paths {
+            Paths::From(node) => from == node,
+            Paths::To(node) => to == node,
+            Paths::Pair(one, other) => (from, to) == (one, other),
+        };
+        if is_hit {
+            world.link(link).degrade(from, to, Trouble { selective: Some(loss), ..Trouble::default() });
+        }
+    }
+}
+
+/// Node a sends 20 messages of `len` bytes a second.
+fn send_for(world: &mut World, len: usize, duration: Duration) {
+    let end = world.now() + duration;
+    while world.now() < end {
+        world.sends("a", 1, len, Guarantee::Agreed);
+        world.run_for(Duration::from_millis(50));
+    }
+}
+
+/// The ways that a node has reported as remedies.
+fn remedies(world: &World, node: usize) -> Vec<Way> {
+    let way = |(index, event): &(usize, NodeEvent)| match event {
+        NodeEvent::Remedied(remedy) if *index == node => Some(remedy.way),
+        _ => None,
+    };
+    world.repairs.iter().filter_map(way).collect()
+}
+
+fn resent(world: &World) -> u64 {
+    world.nodes().iter().flat_map(|node| &node.executive).map(|node| node.ring().stats().resent).sum()
+}
+
+fn failure_timeout(world: &World) -> Duration {
+    world.options.timing.token_timeout.max(world.options.timing.peer_timeout)
+}
+
+/// Node a sends through the fault. The ring stays, no client waits long, and a reports `way`. Returns how many frames
+/// are still retransmitted after that.
+fn is_remedied(world: &mut World, case: &Case, len: usize, way: Way) -> u64 {
+    let (start, before) = (world.now(), world.rings_told());
+    send_for(world, len, Duration::from_secs(5));
+    let so_far = resent(world);
+    send_for(world, len, Duration::from_secs(2));
+    let (gap, later) = (world.longest_gap_since(start), resent(world) - so_far);
+    assert!(gap.length < Duration::from_millis(300), "{gap:?}");
+    assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 0);
+    let reported = remedies(world, 0);
+    assert!(!reported.is_empty() && reported.len() < case.nodes, "once for a receiver: {reported:?}");
+    assert!(reported.iter().all(|reported| *reported == way), "{reported:?}");
+    world.finish();
+    later
+}
+
+fn matrix(seed: sim::world::Seed, nodes: &[usize], scenario: impl Fn(&Case)) {
+    for &nodes in nodes {
+        Matrix::new(seed.clone()).nodes([nodes]).losses([0]).rounds(3).play(&scenario);
+    }
+}
+
+#[test]
+fn a_driver_that_loses_offloaded_batches_is_avoided() {
+    for paths in [Paths::From(0), Paths::To(1)] {
+        matrix(seed!(), &[2, 3, 5], |case| {
+            let mut world = cluster(case, Options::default());
+            impair(&mut world, 0, paths, Offloaded);
+            assert_eq!(is_remedied(&mut world, case, 4_000, Way::Alone), 0, "{paths:?}");
+        });
+    }
+}
+
+#[test]
+fn frames_of_a_size_that_is_lost_become_smaller() {
+    for paths in [Paths::From(0), Paths::To(1)] {
+        matrix(seed!(), &[2, 3], |case| {
+            let mut world = cluster(case, Options::default());
+            impair(&mut world, 0, paths, Sized(1_000, usize::MAX));
+            assert_eq!(is_remedied(&mut world, case, 4_000, Way::Small), 0, "{paths:?}");
+        });
+    }
+}
+
+#[test]
+fn a_small_frame_whose_size_is_lost_is_split() {
+    matrix(seed!(), &[3], |case| {
+        let mut world = cluster(case, Options::default());
+        impair(&mut world, 0, Paths::From(0), Sized(400, 540));
+        is_remedied(&mut world, case, 350, Way::Small);
+    });
+}
+
+#[test]
+fn frames_that_one_link_loses_take_the_other_one() {
+    matrix(seed!(), &[2, 3], |case| {
+        let mut world = cluster(case, Options { links: 2, ..Options::default() });
+        let link = world.links_in_use("a", "b")[0];
+        impair(&mut world, link.into(), Paths::From(0), HOPELESS);
+        assert_eq!(is_remedied(&mut world, case, 4_000, Way::AllLinks), 0);
+    });
+}
+
+#[test]
+fn frames_that_one_pair_loses_come_from_another_member() {
+    matrix(seed!(), &[3, 5], |case| {
+        let mut world = cluster(case, Options::default());
+        // The token goes from the last node to a, so a is the first to see the requests.
+        impair(&mut world, 0, Paths::Pair(0, case.nodes - 1), HOPELESS);
+        is_remedied(&mut world, case, 4_000, Way::AllHolders);
+    });
+}
+
+/// Node a sends a message that never arrives. The others must deliver again within twice the failure timeout.
+fn is_excluded(world: &mut World, case: &Case, len: usize, faulty: &str) {
+    let healthy: Vec<_> = case.names().iter().copied().filter(|name| *name != faulty).collect();
+    let (start, before, bound) = (world.now(), world.rings_told(), failure_timeout(world) * 2);
+    world.sends("a", 1, len, Guarantee::Agreed);
+    let took = world.run_until_rings(&[&healthy, &[faulty]], bound);
+    assert!(took >= world.options.timing.token_timeout, "excluded after {took:?}");
+    assert_eq!(world.most_rings_since(&before, healthy.iter().copied()), 1);
+    let deliveries = |world: &World| {
+        let seen = world.history.clients.values().flat_map(|client| &client.seen);
+        seen.filter(|seen| matches!(seen.what, sim::history::What::Delivered { .. })).count()
+    };
+    let expected = deliveries(world) + healthy.len();
+    world.sends(healthy[0], 1, 100, Guarantee::Safe);
+    let left = bound.saturating_sub(world.now().since(start));
+    world.run_until_that("deliveries resume", left, |world| deliveries(world) >= expected);
+    let stalls = world.repairs.iter().filter(|(_, event)| matches!(event, NodeEvent::Stalled { .. }));
+    assert_eq!(stalls.count(), case.nodes, "each node reports it once");
+}
+
+#[test]
+fn if_nothing_helps_the_ring_continues_without_the_end_at_fault() {
+    for (paths, faulty) in [(Paths::From(0), "a"), (Paths::To(1), "b")] {
+        for delay_us in [100, 10_000] {
+            matrix(seed!(), &[2, 3, 5], |case| {
+                let quality = Quality { delay: Duration::from_micros(delay_us), ..Quality::default() };
+                let mut world = cluster(case, Options { quality, ..Options::default() });
+                impair(&mut world, 0, paths, HOPELESS);
+                is_excluded(&mut world, case, 1_000, faulty);
+                assert!(resent(&world) < 100 * case.nodes as u64, "{} retransmissions", resent(&world));
+                world.end_faults();
+                world.finish();
+            });
+        }
+    }
+}
+
+#[test]
+fn the_sender_of_a_message_that_no_path_carries_is_excluded_and_returns() {
+    matrix(seed!(), &[3, 5], |case| {
+        let protection = Protection::HmacSha256(ClusterKey(vec![7; 128].into()));
+        let mut world = cluster(case, Options { protection, ..Options::default() });
+        (0..case.nodes).for_each(|node| impair(&mut world, 0, Paths::From(node), Content));
+        // Splitting the frame may cut the pattern, but hardly in both messages.
+        world.sends("a", 2, MARKED_BYTES, Guarantee::Agreed);
+        let others = &case.names()[1..];
+        world.run_until_rings(&[others, &["a"]], failure_timeout(&world) * 2);
+        world.run_until_rings(&[case.names()], Duration::from_secs(10));
+        world.finish();
+    });
+}
+
+#[test]
+fn a_stall_during_recovery_excludes_the_end_at_fault() {
+    for (paths, faulty, healthy) in
+        [(Paths::From(0), "a", ["b", "c", "d"]), (Paths::To(1), "b", ["a", "c", "d"])]
+    {
+        matrix(seed!(), &[5], |case| {
+            let mut world = cluster(case, Options::default());
+            impair(&mut world, 0, paths, HOPELESS);
+            world.sends("a", 1, 1_000, Guarantee::Agreed);
+            world.run_for(Duration::from_millis(300));
+            world.leave("e");
+            world.run_until_rings(&[&healthy, &[faulty]], failure_timeout(&world) * 2);
+            world.end_faults();
+            world.finish();
+        });
+    }
+}
+
+#[test]
+fn a_node_that_stalls_the_ring_each_time_it_returns_stays_out_for_minutes() {
+    for (paths, healthy) in [(Paths::From(0), ["b", "c"]), (Paths::To(1), ["a", "c"])] {
+        matrix(seed!(), &[3], |case| {
+            let mut world = cluster(case, Options::default());
+            impair(&mut world, 0, paths, HOPELESS);
+            let before = world.rings_told();
+            for _ in 0..200 {
+                world.sends("a", 1, 1_000, Guarantee::Agreed);
+                world.run_for(Duration::from_secs(1));
+                assert!(healthy.iter().all(|name| world.is_quorate(name)), "{:?}", world.rings());
+            }
+            assert_eq!(world.most_rings_since(&before, healthy), 5, "three exclusions, two returns");
+            world.check_invariants();
+        });
+    }
+}
+
+#[test]
+fn two_nodes_between_which_a_message_cannot_pass_stay_apart_most_of_the_time() {
+    matrix(seed!(), &[2], |case| {
+        let mut world = cluster(case, Options::default());
+        impair(&mut world, 0, Paths::From(0), HOPELESS);
+        let before = world.rings_told();
+        send_for(&mut world, 1_000, Duration::from_secs(60));
+        assert_eq!(world.most_rings_since(&before, ["a", "b"]), 5, "three splits, two merges");
+        world.end_faults();
+        world.finish();
+    });
+}
+
+#[test]
+fn random_loss_and_slow_paths_lead_to_no_remedy_and_no_exclusion() {
+    for (loss, delay_ms) in [(300, 1), (100, 60)] {
+        matrix(seed!(), &[2, 3], |case| {
+            let mut world = cluster(case, Options::default());
+            let slow = Quality { loss, delay: Duration::from_millis(delay_ms), ..Quality::default() };
+            (0..case.nodes).for_each(|from| world.network().set_path(from, 1, slow));
+            let before = world.rings_told();
+            send_for(&mut world, 4_000, Duration::from_secs(20));
+            assert_eq!(world.repairs, []);
+            assert_eq!(world.most_rings_since(&before, case.names().iter().copied()), 0);
+            case.finish(&mut world);
+        });
+    }
+}
