@@ -269,10 +269,6 @@ impl Network {
         let replace = |link| {
             let ports: Vec<_> = (1..).zip(&self.nodes).map(|(number, _)| port(link, number)).collect();
             ip(&ports.iter().map(|port| format!("link set {port} nomaster\n")).collect::<String>());
-            // A relay that waits for a CPU adds to the delay. Without the privilege, it is only less exact.
-            let priority = libc::sched_param { sched_priority: 99 };
-            // SAFETY: the parameter outlives the call.
-            unsafe { libc::sched_setscheduler(0, libc::SCHED_FIFO, &raw const priority) };
             Relay::start(&ports, delay, loss_percent)
         };
         self.relays.get_or_init(|| (0..self.links).map(|link| self.switch.enter(|| replace(link))).collect());

@@ -28,7 +28,7 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    /// Starts a relay between interfaces of the calling thread's network namespace. It has that thread's priority.
+    /// Starts a relay between interfaces of the calling thread's network namespace.
     pub(crate) fn start(interfaces: &[String], delay: Duration, loss_percent: u8) -> Self {
         let open = |name: &String| packet_socket(name).unwrap_or_else(|error| panic!("{name}: {error}"));
         let ports = interfaces.iter().map(|name| Port { socket: open(name), last_due: Instant::now() });
@@ -81,6 +81,10 @@ struct Frame {
 
 impl Switch {
     fn run(&mut self, ends: &AtomicBool) {
+        // A relay that waits for a CPU adds to the delay, and daemons evict the node behind it. This needs a privilege.
+        let priority = libc::sched_param { sched_priority: 99 };
+        // SAFETY: the parameter outlives the call.
+        unsafe { libc::sched_setscheduler(0, libc::SCHED_FIFO, &raw const priority) };
         let mut buffer = vec![0; FRAME_MAX];
         while !ends.load(Ordering::Relaxed) {
             for from in self.wait() {
