@@ -325,25 +325,7 @@ impl Snapshot {
         text.counter("sent_packets", "Total packets sent.", stats.sent.datagrams);
         text.counter("received_packets", "Total packets received.", stats.received.datagrams);
         text.counter("unreachable_frames", "Frames addressed to unreachable nodes.", stats.unreachable);
-        let drops = &stats.dropped;
-        let dropped = [
-            ("too_short", drops.too_short),
-            ("other_version", drops.header),
-            ("other_cluster", drops.other_cluster),
-            ("other_cipher", drops.other_suite),
-            ("other_key", drops.other_key),
-            ("unknown_sender", drops.unknown_sender),
-            ("other_address", drops.unlisted_source),
-            ("reflected", drops.reflected),
-            ("unproven", drops.unproven),
-            ("limited", drops.limited),
-            ("replayed", drops.replayed),
-            ("too_old", drops.too_old),
-            ("far_ahead", drops.far_ahead),
-            ("forged", drops.forged),
-            ("malformed", drops.link_frame),
-            ("stale", drops.stale),
-        ];
+        let dropped = stats.dropped.by_reason();
         let dropped = dropped.map(|(reason, count)| (vec![("reason", reason.to_owned())], count));
         text.counters("dropped_packets", "Received packets dropped, by reason.", dropped);
     }

@@ -118,46 +118,31 @@ impl Drops {
         *counter = counter.wrapping_add(1);
     }
 
+    /// All counters, with the names of their reasons in the metrics.
+    pub const fn by_reason(&self) -> [(&'static str, u64); 16] {
+        [
+            ("too_short", self.too_short),
+            ("other_version", self.header),
+            ("other_cluster", self.other_cluster),
+            ("other_cipher", self.other_suite),
+            ("other_key", self.other_key),
+            ("unknown_sender", self.unknown_sender),
+            ("other_address", self.unlisted_source),
+            ("reflected", self.reflected),
+            ("unproven", self.unproven),
+            ("limited", self.limited),
+            ("replayed", self.replayed),
+            ("too_old", self.too_old),
+            ("far_ahead", self.far_ahead),
+            ("forged", self.forged),
+            ("malformed", self.link_frame),
+            ("stale", self.stale),
+        ]
+    }
+
     /// Sum of all counters.
     pub fn total(&self) -> u64 {
-        let Self {
-            too_short,
-            header,
-            other_cluster,
-            other_suite,
-            other_key,
-            unknown_sender,
-            unlisted_source,
-            reflected,
-            unproven,
-            limited,
-            replayed,
-            too_old,
-            far_ahead,
-            forged,
-            link_frame,
-            stale,
-        } = *self;
-        [
-            too_short,
-            header,
-            other_cluster,
-            other_suite,
-            other_key,
-            unknown_sender,
-            unlisted_source,
-            reflected,
-            unproven,
-            limited,
-            replayed,
-            too_old,
-            far_ahead,
-            forged,
-            link_frame,
-            stale,
-        ]
-        .into_iter()
-        .fold(0, u64::wrapping_add)
+        self.by_reason().into_iter().fold(0, |sum, (_, count)| sum.wrapping_add(count))
     }
 }
 
