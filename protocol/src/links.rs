@@ -25,57 +25,70 @@
 //! Challenges contain their own time of issue, so an unproven sender costs no memory. Expensive work for unproven
 //! senders is rate-limited for each peer. Unauthenticated datagrams get no answer, and no answer is larger than its
 //! request.
+//!
+//! | type                 | one for each | decides                                                  |
+//! |----------------------|--------------|----------------------------------------------------------|
+//! | `Endpoint`           | node         | nothing: it holds keys, challenges, the batch and events |
+//! | `Session`            | peer         | which incarnation has the session                        |
+//! | `Selection`          | peer         | which links carry the frames                             |
+//! | `Prober`             | link         | when the next hello or ping is sent                      |
+//! | `Health`             | link         | when the link counts as disconnected                     |
+//! | `QualityEstimator`   | link         | whether it loses or delays too many packets              |
+//! | `PathMtu`            | link         | how large its packets may be                             |
+//!
+//! `Peer` and `Link` own these, and pass events between them.
 
+mod backoff;
 mod batch;
 mod bucket;
-mod clones;
+mod challenges;
 mod crash_notice;
+mod endpoint;
 mod error;
 pub mod frame;
-mod handshake;
-mod heartbeat;
-mod icmp;
+mod health;
 mod keyring;
 mod link;
 mod path;
 mod peer;
+mod prober;
 mod quality;
-mod reconfigure;
-mod relay;
+mod rotation;
 mod selection;
+mod session;
 mod settings;
 mod stats;
-mod suppression;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::VecDeque, net::SocketAddr, ops::Range, time::Duration};
+use std::net::SocketAddr;
 
 pub use batch::{Recipient, Recipients, Transmit, TransmitBatch};
 pub use crash_notice::CrashNotice;
 pub use error::DatagramError;
 pub use frame::LinkFrameError;
-pub use peer::DownCause;
 pub use quality::{Quality, Tally};
+pub use rotation::TokenVisit;
+pub use session::DownCause;
 pub use settings::{
     Addresses, FailureDetection, LinkAddress, LinkId, LinkMode, LinkSettings, LinkSettingsError, PeerSettings,
 };
 pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic};
-pub use suppression::TokenVisit;
 
 use crate::{
-    crypto::{Class, Header, Sealed, Sealer},
+    crypto::{Class, Fingerprint, Header, Salt, Sealed},
     identity::{BootId, Member, NodeId},
     time::Instant,
     version::Versions,
 };
-use bucket::Bucket;
-use frame::{Challenge, Kind, LinkFrame};
-use heartbeat::{Challenges, Jitter};
-use keyring::Keyring;
-use link::PeerTimeouts;
+use endpoint::Endpoint;
+use health::Timeouts;
+use keyring::Role;
+use link::Link;
 use peer::Peer;
-use suppression::Rotation;
+use prober::Pace;
+use selection::Policy;
+use session::Claim;
 
 /// The recipients of a frame.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -174,8 +187,7 @@ pub enum LinkEvent {
         /// The peer.
         node: NodeId,
     },
-    /// Another running node uses the node id of `incumbent` and is refused. Reported at most every ten seconds for each
-    /// peer.
+    /// Another running node uses the node id of `incumbent` and is refused. Reports about one node are throttled.
     DuplicateNode {
         /// The member that keeps the node id. It may be this node itself.
         incumbent: Member,
@@ -203,38 +215,12 @@ pub enum LinkEvent {
 /// [`poll_timeout`](Self::poll_timeout). `now` never goes backwards.
 #[derive(Debug)]
 pub struct Links {
-    me: Member,
-    versions: Versions,
-    keyring: Keyring,
-    sealer: Sealer,
+    local: Endpoint,
     /// Ascending by node.
     peers: Vec<Peer>,
-    mode: LinkMode,
-    priorities: [u8; LinkId::COUNT],
-    /// With [`LinkMode::RoundRobin`]: the number of the current batch.
-    turn: usize,
-    heartbeat: Duration,
-    limits: PeerTimeouts,
-    rotation: Rotation,
-    /// Not later than the earliest deadline of any peer. A received frame moves its peer's deadline away; recomputing
-    /// the minimum over all peers for each frame would cost too much.
-    due: Instant,
-    /// The largest IP packet that this node sends, in bytes.
-    netmtu: usize,
     frame_bytes_max: usize,
-    challenges: Challenges,
-    jitter: Jitter,
-    batch: TransmitBatch,
-    events: VecDeque<LinkEvent>,
-    /// Rate limit for datagrams from unconfigured addresses and for datagrams with this node's own id.
-    unknown_senders: Bucket,
-    /// Time of the last report about a duplicate of this node.
-    duplicate_reported: Option<Instant>,
-    /// This node is a duplicate and sends nothing.
-    refused: bool,
-    /// A new crash notice is needed.
-    notice_due: bool,
-    stats: LinkStats,
+    /// The key of the last crash notice; `None` if there is none for the present peers.
+    notice_key: Option<Fingerprint>,
 }
 
 impl Links {
@@ -243,48 +229,11 @@ impl Links {
     /// `settings` should have passed [`LinkSettings::check`]. `boot` must be random and never used before with the same
     /// key, because packet numbers start at zero. `seed` affects only timing.
     pub fn new(settings: LinkSettings, boot: BootId, seed: u64, now: Instant) -> Self {
-        let me = Member { node: settings.node, boot };
-        let cluster = settings.cluster_secret();
-        let mut peers: Vec<Peer> = settings
-            .peers
-            .iter()
-            .filter(|peer| peer.node != me.node)
-            .map(|peer| Peer::new(peer, Challenge(0), now))
-            .collect();
-        peers.sort_by_key(|peer| peer.node);
-        peers.dedup_by_key(|peer| peer.node);
-        let limits = PeerTimeouts::new(&settings);
-        let due = heartbeat::first_deadline(&peers, &limits, false);
-        Self {
-            me,
-            versions: settings.versions,
-            sealer: Sealer::new(&cluster, me),
-            keyring: Keyring::new(cluster),
-            peers,
-            mode: settings.mode,
-            priorities: settings.priorities,
-            turn: 0,
-            heartbeat: settings.heartbeat,
-            limits,
-            rotation: Rotation::none(),
-            due,
-            netmtu: usize::from(settings.netmtu),
-            frame_bytes_max: settings.frame_bytes_max(),
-            challenges: Challenges::default(),
-            jitter: Jitter::new(seed),
-            batch: TransmitBatch::default(),
-            events: VecDeque::new(),
-            unknown_senders: Bucket::new(UNKNOWN_REFILL, UNKNOWN_BURST, now),
-            duplicate_reported: None,
-            refused: false,
-            notice_due: true,
-            stats: LinkStats::default(),
-        }
-    }
-
-    /// The largest frame that [`send`](Self::send) accepts, in bytes.
-    pub const fn frame_bytes_max(&self) -> usize {
-        self.frame_bytes_max
+        let local = Endpoint::new(&settings, Member { node: settings.node, boot }, seed, now);
+        let frame_bytes_max = settings.frame_bytes_max();
+        let mut links = Self { local, peers: Vec::new(), frame_bytes_max, notice_key: None };
+        settings.peers.into_iter().for_each(|peer| links.add_peer(now, &peer));
+        links
     }
 
     /// Opens a datagram in place. `None` means that the datagram was link traffic and is already handled; an answer may be
@@ -298,8 +247,89 @@ impl Links {
         source: LinkAddress,
         datagram: &'d mut [u8],
     ) -> Result<Option<Opened<'d>>, DatagramError> {
-        self.stats.received.count(1, datagram.len());
-        self.open(now, source, datagram).inspect_err(|error| self.stats.dropped.count(*error))
+        self.local.now = now;
+        self.local.stats.received.count(1, datagram.len());
+        self.open(source, datagram).inspect_err(|error| self.local.stats.dropped.count(*error))
+    }
+
+    /// Runs the cheap checks first, then those that need the key.
+    fn open<'d>(
+        &mut self,
+        source: LinkAddress,
+        datagram: &'d mut [u8],
+    ) -> Result<Option<Opened<'d>>, DatagramError> {
+        let sealed = Sealed::parse(datagram)?;
+        let Header { sender: node, session: boot, relayed, .. } = sealed.header;
+        self.local.keyring.filter(&sealed.header)?;
+        if node == self.local.me.node {
+            if boot == self.local.me.boot {
+                return Err(DatagramError::Reflected);
+            }
+            let claim = Claim::open_unlisted(&mut self.local, source, sealed)?;
+            return claim.on_own_id(&mut self.local, self.peers.iter().any(Peer::is_up)).map(|()| None);
+        }
+        let index = self.index(node).ok_or(DatagramError::UnknownSender { node })?;
+        if relayed {
+            return self.open_relayed(source, index, sealed).map(Some);
+        }
+        let (local, peer) = (&mut self.local, &mut self.peers[index]);
+        let before = peer.session.boot();
+        let result = match peer.link_from(source) {
+            _ if CrashNotice::is_likely(&local.keyring, &sealed) => {
+                peer.session.accept_crash_notice(local, source, sealed)?;
+                peer.end_session(local, DownCause::Crashed);
+                Ok(None)
+            }
+            Some(at) if before == Some(boot) => match peer.on_proven(local, at, sealed) {
+                Ok(Some(opened)) => return Ok(Some(opened)),
+                result => result,
+            },
+            Some(at) => peer.on_unproven(local, at, sealed).map(|()| None),
+            None => {
+                peer.on_unlisted(local, source, sealed);
+                Err(DatagramError::UnlistedSource { node, source_address: source.address })
+            }
+        };
+        if before.is_none() && peer.is_up() {
+            self.hurry_hellos();
+        }
+        self.hasten(index);
+        result
+    }
+
+    /// Opens a datagram of peer `index` that each member of the ring forwards to the next one, and forwards it unchanged,
+    /// with the sender's seal.
+    ///
+    /// Only a datagram that has been opened is forwarded, and each node opens it once. So a datagram cannot loop, and a sender
+    /// without the key causes no traffic.
+    fn open_relayed<'d>(
+        &mut self,
+        source: LinkAddress,
+        index: usize,
+        sealed: Sealed<'d>,
+    ) -> Result<Opened<'d>, DatagramError> {
+        let (Header { sender: node, session: boot, class, .. }, bytes) =
+            (sealed.header, sealed.datagram_bytes());
+        // The header does not name the forwarding peer. If several share the address and NAT has changed the port, the
+        // first one counts, which only affects statistics.
+        let by = self.find_connected(|link| link.is_at(source));
+        let Some((by, at)) = by.or_else(|| self.find_connected(|link| link.is_from(source))) else {
+            return Err(DatagramError::UnlistedSource { node, source_address: source.address });
+        };
+        if class != Class::Frame {
+            return Err(DatagramError::Unproven { node });
+        }
+        let next = self.next_member().filter(|next| *next != index);
+        let copy = next.map(|next| (next, self.local.batch.buffer().copy(&sealed)));
+        let frame = self.peers[index].session.open(&self.local, sealed);
+        match copy {
+            Some((next, range)) if frame.is_ok() => self.peers[next].queue(&mut self.local, &range, false),
+            Some((_, range)) => self.local.batch.buffer().take_back(&range),
+            None => {}
+        }
+        let opened = Opened { from: Member { node, boot }, frame: frame? };
+        self.peers[by].links[at].traffic.received_frames.count(1, bytes);
+        Ok(opened)
     }
 
     /// Adds `frame` to the batch, in which it is sealed once.
@@ -308,62 +338,289 @@ impl Links {
     /// [`frame_bytes_max`](Self::frame_bytes_max).
     pub fn send(&mut self, now: Instant, to: Destination, routing: Routing, frame: &[u8]) {
         if frame.len() > self.frame_bytes_max {
-            self.stats.too_large += 1;
-            return;
+            return self.local.stats.too_large += 1;
         }
-        self.take_turn();
+        if self.local.batch.is_empty() && self.local.policy.take_turn() {
+            self.local.are_recipients_stale = true;
+            self.refresh_recipients();
+        }
         let index = match to {
             Destination::All => None,
-            Destination::Node(node) => match self.peer_index(node) {
-                Some(index) if self.peers[index].session.is_some() => Some(index),
-                _ => return self.stats.unreachable += 1,
+            Destination::Node(node) => match self.index(node) {
+                Some(index) if self.peers[index].is_up() => Some(index),
+                _ => return self.local.stats.unreachable += 1,
             },
         };
-        if self.refused || self.batch.peers().is_empty() {
-            return self.stats.unreachable += 1;
+        if self.local.is_stopped || self.local.batch.peers().is_empty() {
+            return self.local.stats.unreachable += 1;
         }
-        let first = self.batch.transmits().len();
-        match index {
-            None if routing == Routing::Relayed && self.send_relayed(frame) => {}
-            None => {
-                let range = self.lay_out(Class::Frame, None, frame);
-                self.queue(Recipients::All, &range);
-                let is_redundant = matches!(routing, Routing::Redundant | Routing::Retransmitted);
-                if is_redundant && self.has_spares() {
-                    self.queue(Recipients::Spares, &range);
-                }
+        let first = self.local.batch.transmits().len();
+        let is_redundant = matches!(routing, Routing::Redundant | Routing::Retransmitted);
+        if let Some(index) = index {
+            let peer = &mut self.peers[index];
+            let range = self.local.batch.buffer().lay_out(Class::Frame, Some(peer.node), frame);
+            peer.queue(&mut self.local, &range, is_redundant);
+            if routing == Routing::Retransmitted {
+                self.compare(now, self.peers[index].node);
             }
-            Some(index) => {
-                let range = self.lay_out(Class::Frame, Some(self.peers[index].node), frame);
-                self.queue_for(index, routing, &range);
+        } else if let Some(next) = (routing == Routing::Relayed).then(|| self.next_member()).flatten() {
+            let range = self.local.batch.buffer().lay_out_relayed(frame);
+            self.peers[next].queue(&mut self.local, &range, false);
+        } else {
+            self.send_to_all(frame, is_redundant);
+        }
+        if is_redundant || routing == Routing::Alone {
+            self.local.batch.mark_alone(first);
+        }
+    }
+
+    fn send_to_all(&mut self, frame: &[u8], is_redundant: bool) {
+        let range = self.local.batch.buffer().lay_out(Class::Frame, None, frame);
+        self.local.queue(Recipients::All, &range);
+        if is_redundant && self.has_spares() {
+            self.local.queue(Recipients::Spares, &range);
+        }
+        for Peer { links, selection, .. } in &mut self.peers {
+            let carries = |link: &&mut Link| link.is_connected() && (is_redundant || selection.uses(link));
+            links.iter_mut().filter(carries).for_each(|link| link.traffic.sent_frames.count(1, range.len()));
+        }
+    }
+
+    /// Compares the links to a peer, because a frame from it was lost.
+    pub fn compare(&mut self, now: Instant, node: NodeId) {
+        self.local.now = now;
+        if let Some(index) = self.index(node) {
+            self.peers[index].compare_links(&self.local);
+            self.hasten(index);
+        }
+    }
+
+    /// Runs everything that is due at `now`.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        self.local.now = now;
+        if self.local.is_stopped {
+            return;
+        }
+        if self.local.keyring.settle(now, &mut self.peers) {
+            self.local.events.push_back(LinkEvent::KeyAdopted);
+        }
+        if self.poll_timeout().is_none_or(|due| due > now) {
+            // Most calls are for a timer of the ring. With hundreds of links, checking each one would cost more than the
+            // rest of such a call.
+            return;
+        }
+        self.local.rotation.handle_timeout(now);
+        let is_vouched = |peer: &Peer| peer.in_ring && self.local.rotation.is_suppressed();
+        let unvouched = self.peers.iter().filter(|peer| peer.is_up() && !is_vouched(peer)).count();
+        let links = self.peers.iter().flat_map(Peer::connected).count();
+        let (pace, mut hellos) = (Pace::new(self.local.timeouts.heartbeat, links, unvouched), Vec::new());
+        self.peers.iter_mut().for_each(|peer| peer.handle_timeout(&mut self.local, pace, &mut hellos));
+        self.schedule();
+    }
+
+    /// The latest time at which to call [`handle_timeout`](Self::handle_timeout).
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        // Each visit of the token moves the time at which it is overdue.
+        (!self.local.is_stopped && !self.peers.is_empty())
+            .then(|| self.local.due.min(self.local.rotation.overdue()))
+    }
+
+    /// This node was paused, for example by its hypervisor. Datagrams missed during the pause do not count against any
+    /// peer.
+    ///
+    /// The caller first passes in the datagrams that wait in the socket. After that, all peers have a few heartbeat
+    /// intervals to show that they are alive.
+    pub fn handle_pause(&mut self, now: Instant) {
+        self.local.timeouts.resumed = now;
+        self.local.rotation.end_suppression();
+        for link in self.peers.iter_mut().flat_map(|peer| &mut peer.links) {
+            link.prober.resume(now);
+            link.estimator.resume();
+        }
+        self.schedule();
+    }
+
+    /// Informs the links about the token. `None`: no ring is installed, or another one is being formed. Call this after
+    /// each event; it costs little if nothing has changed.
+    pub fn handle_rotation(&mut self, now: Instant, visit: Option<TokenVisit<'_>>) {
+        self.local.now = now;
+        let (local, visit) = (&mut self.local, visit.as_ref());
+        let differs = local.rotation.differs(visit);
+        if differs {
+            self.peers.iter_mut().for_each(|peer| peer.on_ring(local, visit));
+            local.are_recipients_stale = true;
+        }
+        let is_overdue = local.rotation.update(now, local.me.node, visit);
+        let tests_sizes = visit.is_some_and(|visit| local.rotation.take_size_test(now, visit));
+        if tests_sizes {
+            for Peer { links, selection, .. } in self.peers.iter_mut().filter(|peer| peer.in_ring) {
+                links
+                    .iter_mut()
+                    .filter(|link| selection.uses(link))
+                    .for_each(|link| _ = link.path.check(now));
             }
         }
-        if matches!(routing, Routing::Alone | Routing::Redundant | Routing::Retransmitted) {
-            self.batch.mark_alone(first);
+        if differs || is_overdue || tests_sizes {
+            self.schedule();
         }
-        if let (Routing::Retransmitted, Some(index)) = (routing, index) {
-            self.start_path_probe(now, index);
+    }
+
+    /// Handles a "port unreachable" message for `address`. `quoted` is the beginning of the datagram that caused it, as
+    /// far as it was returned.
+    ///
+    /// The message is ignored unless it quotes a datagram that this incarnation sent recently. Both cases are
+    /// counted in [`stats`](Self::stats).
+    pub fn handle_unreachable(&mut self, now: Instant, address: LinkAddress, quoted: &[u8]) {
+        let is_genuine = self.local.keyring.has_sealed(quoted) && !self.local.is_stopped;
+        let Some((index, _)) = self.find_connected(|link| is_genuine && link.is_at(address)) else {
+            return self.local.stats.hints_ignored += 1;
+        };
+        self.local.stats.hints += 1;
+        self.peers[index].session.on_port_closed(now);
+    }
+
+    /// Handles an MTU report from the local interface: it sends no packet above `mtu` bytes to this address.
+    pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
+        let Some((index, at)) = self.find_connected(|link| link.is_at(address)) else { return };
+        let peer = &mut self.peers[index];
+        peer.links[at].path.on_report(now, mtu);
+        peer.links[at].report_path(&mut self.local);
+        peer.report_frame_bytes(&mut self.local);
+        self.hasten(index);
+    }
+
+    /// Handles a report of a router: it drops packets above `mtu` bytes to this address. `quoted` is the beginning of
+    /// the datagram that caused the report, as far as it was returned.
+    ///
+    /// The report is ignored unless it quotes a datagram that this incarnation sent recently.
+    pub fn handle_packet_too_big(&mut self, now: Instant, address: LinkAddress, mtu: usize, quoted: &[u8]) {
+        if self.local.keyring.has_sealed(quoted) {
+            self.handle_interface_mtu(now, address, mtu);
+        } else {
+            self.local.stats.hints_ignored += 1;
         }
+    }
+
+    /// Applies the peers with their links, the mode, the priorities, the heartbeat interval, the peer timeout and the
+    /// cluster key of `settings`. All other settings must be unchanged. All peers must accept a new cluster key first; see
+    /// [`accept_key`](Self::accept_key).
+    ///
+    /// The session of a peer ends here if the peer was removed, or all its connected links. A link that gets another
+    /// address stays connected: both nodes must change at about the same time. New peers and links get a hello at once.
+    /// Challenges that were issued before this call do not prove the sessions of new peers.
+    pub fn reconfigure(&mut self, now: Instant, settings: &LinkSettings) {
+        debug_assert_eq!(
+            self.frame_bytes_max,
+            settings.frame_bytes_max(),
+            "frames have the size that they had"
+        );
+        self.local.keyring.change(now, settings.cluster_secret(), &mut self.peers);
+        self.local.policy = Policy::new(settings);
+        self.local.timeouts = Timeouts::new(settings, self.local.timeouts.resumed);
+        let known: Vec<_> = self.peers.iter().map(|peer| peer.node).collect();
+        for node in known.into_iter().filter(|node| settings.peers.iter().all(|peer| peer.node != *node)) {
+            self.remove_peer(now, node);
+        }
+        self.change_addresses(now, &settings.peers);
+        settings.peers.iter().for_each(|peer| self.add_peer(now, peer));
+    }
+
+    /// Adds a peer, as [`reconfigure`](Self::reconfigure) does. A known one stays as it is.
+    pub fn add_peer(&mut self, now: Instant, peer: &PeerSettings) {
+        self.local.now = now;
+        let position = self.peers.binary_search_by_key(&peer.node, |known| known.node).err();
+        if let Some(position) = position.filter(|_| peer.node != self.local.me.node) {
+            self.peers.insert(position, Peer::new(&self.local, peer));
+            self.on_peers_changed();
+        }
+    }
+
+    /// Removes a peer, as [`reconfigure`](Self::reconfigure) does.
+    pub fn remove_peer(&mut self, now: Instant, node: NodeId) {
+        self.local.now = now;
+        let Some(index) = self.index(node) else { return };
+        let mut peer = self.peers.remove(index);
+        peer.end_session(&mut self.local, DownCause::Reconfigured);
+        // If the node is added again, its links begin as good ones.
+        if peer.selection.quality != Quality::Good {
+            self.local.events.push_back(LinkEvent::QualityChanged { node, quality: Quality::Good });
+        }
+        self.on_peers_changed();
+    }
+
+    /// Gives these peers other links, as [`reconfigure`](Self::reconfigure) does, and changes nothing else. Unknown peers
+    /// are ignored.
+    pub fn change_addresses(&mut self, now: Instant, peers: &[PeerSettings]) {
+        self.local.now = now;
+        for peer in peers {
+            if let Some(index) = self.index(peer.node) {
+                self.peers[index].change_links(&mut self.local, &peer.addresses);
+            }
+        }
+        self.on_peers_changed();
+    }
+
+    /// Accepts the cluster key of `settings` in addition to the current one.
+    ///
+    /// Call this when a reload has validated the settings, and before the other nodes learn of that. After all nodes have
+    /// done so, [`reconfigure`](Self::reconfigure) changes the key without a lost datagram.
+    pub fn accept_key(&mut self, now: Instant, settings: &LinkSettings) {
+        self.local.keyring.expect(now, settings.cluster_secret(), Role::Next, &mut self.peers);
+    }
+
+    /// The same for a key that another node has distributed, and that this node has stored. This node also changes to it
+    /// if a peer uses it, and then reports [`LinkEvent::KeyAdopted`].
+    pub fn propose_key(&mut self, now: Instant, settings: &LinkSettings) {
+        self.local.keyring.expect(now, settings.cluster_secret(), Role::Proposed, &mut self.peers);
+    }
+
+    /// Whether the last [crash notice](Self::crash_notice) must be replaced, because peers, addresses or the cluster key
+    /// have changed. At first there is none.
+    pub fn wants_crash_notice(&self) -> bool {
+        self.notice_key != Some(self.cluster_key()) && !self.local.is_stopped
+    }
+
+    /// Seals a crash notice. Nothing may send it while this node is running. `salt`: as for [`seal`](Self::seal).
+    pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
+        self.notice_key = Some(self.cluster_key());
+        let to = self.peers.iter().flat_map(|peer| &peer.links).map(|link| link.to).collect();
+        CrashNotice::seal(&mut self.local, salt, to)
+    }
+
+    /// Seals all datagrams that wait. `salt` must be random, and drawn from the kernel after the last call that may have
+    /// added a datagram: see [`Sealer::seal`](crate::crypto::Sealer::seal).
+    pub fn seal(&mut self, salt: Salt) {
+        self.local.keyring.sealer.seal(salt, self.local.batch.buffer());
     }
 
     /// Datagrams waiting to be sent. The caller [seals](Self::seal) them first, and clears the batch after sending it.
     pub const fn transmits(&mut self) -> &mut TransmitBatch {
-        &mut self.batch
+        &mut self.local.batch
     }
 
     /// The next event, in the order in which they occurred.
     pub fn poll_event(&mut self) -> Option<LinkEvent> {
-        self.events.pop_front()
+        self.local.events.pop_front()
+    }
+
+    /// The largest frame that [`send`](Self::send) accepts, in bytes.
+    pub const fn frame_bytes_max(&self) -> usize {
+        self.frame_bytes_max
+    }
+
+    /// The cluster key with which this node seals.
+    pub const fn cluster_key(&self) -> Fingerprint {
+        self.local.keyring.present().fingerprint()
     }
 
     /// Counters since the node started.
     pub const fn stats(&self) -> &LinkStats {
-        &self.stats
+        &self.local.stats
     }
 
     /// The versions of the protocol that this node speaks.
     pub const fn versions(&self) -> Versions {
-        self.versions
+        self.local.versions
     }
 
     /// The current status of all configured peers, ascending by node.
@@ -373,168 +630,76 @@ impl Links {
 
     /// The current status of all configured links, ascending by node and link.
     pub fn links(&self) -> impl Iterator<Item = LinkStatus> {
-        self.peers.iter().flat_map(|peer| peer.links.iter().map(|link| link.status(peer.node)))
+        self.peers
+            .iter()
+            .flat_map(|peer| peer.links.iter().map(|link| link.status(peer.selection.uses(link))))
     }
 
     /// Whether a peer with a proven session has a connected link that is not in use.
     pub fn has_spares(&self) -> bool {
-        !self.batch.spares().is_empty()
+        !self.local.batch.spares().is_empty()
     }
 
     /// Whether datagrams are encrypted or at least authenticated.
     pub const fn is_protected(&self) -> bool {
-        !matches!(self.keyring.present().suite(), crate::crypto::Suite::Cleartext)
+        self.local.is_protected()
     }
 
-    /// Runs the cheap checks first, then those that need the key. Datagrams of unproven sessions are handled
-    /// separately.
-    fn open<'d>(
-        &mut self,
-        now: Instant,
-        source: LinkAddress,
-        datagram: &'d mut [u8],
-    ) -> Result<Option<Opened<'d>>, DatagramError> {
-        let datagram_bytes = datagram.len();
-        let sealed = Sealed::parse(datagram)?;
-        let Header { sender: node, session: boot, class, .. } = sealed.header;
-        self.filter(&sealed.header)?;
-        if node == self.me.node {
-            return self.on_own_node_id(now, source, sealed).map(|()| None);
-        }
-        let index = self.peer_index(node).ok_or(DatagramError::UnknownSender { node })?;
-        if sealed.header.relayed {
-            return self.on_relayed(source, index, sealed);
-        }
-        if self.is_crash_notice(&sealed) {
-            return self.on_crash_notice(now, index, sealed).map(|()| None);
-        }
-        let peer = &mut self.peers[index];
-        let Some(at) = peer.link_from(source) else {
-            let error = self.on_unlisted_source(now, source, index, sealed);
-            self.hasten(index);
-            return Err(error);
-        };
-        let Some(session) = peer.session.as_mut().filter(|session| session.member().boot == boot) else {
-            let result = self.on_unproven(now, index, at, sealed);
-            // Other peers may get a hello now.
-            self.schedule();
-            return result.map(|()| None);
-        };
-        let from = session.member();
-        let frame: &'d [u8] =
-            session.open(sealed, self.me.node).map_err(|cause| DatagramError::Open { node, cause })?;
-        let link = &mut peer.links[at];
-        if let Some(contact) = &mut link.contact {
-            contact.hear(now);
-        }
-        match class {
-            Class::Frame => {
-                link.traffic.received_frames.count(1, datagram_bytes);
-                Ok(Some(Opened { from, frame }))
-            }
-            Class::Link => {
-                let bytes = frame.len();
-                let frame =
-                    LinkFrame::decode(frame).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
-                let base = path::base_frame_bytes(link.address, self.netmtu);
-                let traffic = &mut link.traffic;
-                let counter = match frame.kind {
-                    Kind::Pong(_) => &mut traffic.received_pongs,
-                    _ if bytes > base => &mut traffic.received_size_tests,
-                    _ => &mut traffic.received_pings,
-                };
-                counter.count(1, datagram_bytes);
-                let result = self.on_proven(now, index, at, frame, bytes);
-                self.hasten(index);
-                result.map(|()| None)
-            }
-        }
-    }
-
-    /// Checks that a header belongs to this cluster and uses its protection.
-    fn filter(&self, header: &Header) -> Result<(), DatagramError> {
-        let present = self.keyring.present();
-        let (ours, theirs) = (present.tag(), header.cluster_tag);
-        if ours != theirs {
-            return Err(DatagramError::OtherCluster { ours, theirs });
-        }
-        let node = header.sender;
-        let (ours, theirs) = (present.suite(), header.suite);
-        if ours != theirs {
-            return Err(DatagramError::OtherSuite { node, ours, theirs });
-        }
-        if self.keyring.of_epoch(header.epoch).is_none() {
-            return Err(self.keyring.unknown_key(header));
-        }
-        Ok(())
-    }
-
-    fn peer_index(&self, node: NodeId) -> Option<usize> {
+    fn index(&self, node: NodeId) -> Option<usize> {
         self.peers.binary_search_by_key(&node, |peer| peer.node).ok()
     }
 
-    /// Adds a link frame to the batch and queues it. If `node` is given, only that node can open it. Returns its length
-    /// when sealed, in bytes.
-    fn post(&mut self, class: Class, node: Option<NodeId>, to: Recipients, frame: &[u8]) -> usize {
-        let range = self.lay_out(class, node, frame);
-        self.stats.sent.count(self.copies(to), range.len());
-        self.batch.push(to, range.clone());
-        self.batch.mark_alone(self.batch.transmits().len() - 1);
-        range.len()
+    /// The index of the next member of the ring, if it is up.
+    fn next_member(&self) -> Option<usize> {
+        self.index(self.local.rotation.successor()?).filter(|index| self.peers[*index].is_up())
     }
 
-    /// Adds a frame to the batch, where it must still be queued.
-    fn lay_out(&mut self, class: Class, node: Option<NodeId>, frame: &[u8]) -> Range<usize> {
-        self.batch.buffer().lay_out(class, node, frame)
+    /// The first connected link that matches, as the indices of its peer and of the link.
+    fn find_connected(&self, matches: impl Fn(&Link) -> bool) -> Option<(usize, usize)> {
+        let find = |peer: &Peer| peer.links.iter().position(|link| link.is_connected() && matches(link));
+        self.peers.iter().enumerate().find_map(|(index, peer)| Some((index, find(peer)?)))
     }
 
-    /// Queues a frame of the ring for all peers.
-    fn queue(&mut self, to: Recipients, range: &Range<usize>) {
-        self.stats.sent.count(self.copies(to), range.len());
-        self.batch.push(to, range.clone());
-        for link in self.peers.iter_mut().flat_map(|peer| &mut peer.links) {
-            if link.contact.is_some() && link.in_use == (to == Recipients::All) {
-                link.traffic.sent_frames.count(1, range.len());
-            }
-        }
+    /// A peer has come up, so the others may be reachable, too.
+    fn hurry_hellos(&mut self) {
+        let down = self.peers.iter_mut().filter(|peer| !peer.is_up());
+        down.flat_map(|peer| &mut peer.links).for_each(|link| link.hurry(&self.local));
+        self.schedule();
     }
 
-    /// Queues a sealed frame of the ring for one peer.
-    fn queue_for(&mut self, index: usize, routing: Routing, range: &Range<usize>) {
-        let (mode, turn) = (self.mode, self.turn);
-        let peer = &mut self.peers[index];
-        let used = peer.links.iter().filter(|link| link.in_use).count();
-        let mut carried = 0_u8;
-        for (link, carries) in peer.links.iter().zip(selection::carriers(peer, mode, turn, used)) {
-            if link.contact.is_some()
-                && (carries || matches!(routing, Routing::Redundant | Routing::Retransmitted))
-            {
-                carried |= link.id.bit();
-            }
-        }
-        for link in peer.links.iter_mut().filter(|link| carried & link.id.bit() != 0) {
-            self.stats.sent.count(1, range.len());
-            link.traffic.sent_frames.count(1, range.len());
-            self.batch.push(Recipients::One(link.to()), range.clone());
-        }
+    fn on_peers_changed(&mut self) {
+        (self.notice_key, self.local.are_recipients_stale) = (None, true);
+        self.schedule();
     }
 
-    /// Number of datagrams for these recipients.
-    fn copies(&self, to: Recipients) -> usize {
-        match to {
-            Recipients::All => self.batch.peers().len(),
-            Recipients::Spares => self.batch.spares().len(),
-            Recipients::One(_) => 1,
+    /// Brings the next deadline and the recipients up to date, after any peer may have changed.
+    fn schedule(&mut self) {
+        self.local.due = Instant::NEVER;
+        (0..self.peers.len()).for_each(|index| self.hasten(index));
+        self.refresh_recipients();
+    }
+
+    /// The same, when only this peer has changed.
+    fn hasten(&mut self, index: usize) {
+        self.local.due = self.local.due.min(self.peers[index].deadline(&self.local));
+        self.refresh_recipients();
+    }
+
+    /// Rebuilds the batch's lists of recipients if they are stale. The next member of the ring comes last: the token follows
+    /// at once, so both can go out in one send.
+    fn refresh_recipients(&mut self) {
+        if !std::mem::take(&mut self.local.are_recipients_stale) {
+            return;
         }
+        let (successor, policy) = (self.local.rotation.successor(), &self.local.policy);
+        let (to_successor, others) =
+            self.peers.split_at(self.peers.partition_point(|peer| Some(peer.node) <= successor));
+        self.local.batch.set_peers(others.iter().chain(to_successor).flat_map(|peer| {
+            let carriers = peer.selection.carriers(policy);
+            peer.connected().map(move |link| {
+                let datagram_bytes = path::datagram_bytes(link.path.mtu(), link.to.address);
+                (Recipient { to: link.to, datagram_bytes }, carriers & link.id().bit() != 0)
+            })
+        }));
     }
 }
-
-/// Limit on attempts to open datagrams that claim to be from an unproven session of one peer on one link: this many at
-/// once, and one more every millisecond. An attempt costs a few microseconds. So a flood of recorded datagrams from a peer's
-/// address costs less than a hundredth of a core. Forged ones cost no attempt.
-const ATTEMPT_BURST: u32 = 1_000;
-const ATTEMPT_REFILL: Duration = Duration::from_millis(1);
-
-/// The same limit for datagrams from all other addresses together. Their only use is to detect a duplicate node id.
-const UNKNOWN_BURST: u32 = 100;
-const UNKNOWN_REFILL: Duration = Duration::from_millis(20);

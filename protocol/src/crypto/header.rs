@@ -84,7 +84,7 @@ pub struct Salt(pub u64);
 /// | 2..4    | cluster tag | derived from the cluster's name; a filter, not a secret    |
 /// | 4       | epoch       | derived from the cluster key; selects it during a change   |
 /// | 5       | flags       | 0x01: for one node only; the tag covers its number, too    |
-/// |         |             | 0x02: to be forwarded along the ring, see `links/relay.rs` |
+/// |         |             | 0x02: to be forwarded along the ring                       |
 /// | 6..8    | header MAC       | of a link frame: see `crypto/header_mac.rs`; otherwise zero       |
 /// | 8..12   | sender      | [`NodeId`], not zero                                       |
 /// | 12..20  | session     | the sender's [`BootId`]                                    |

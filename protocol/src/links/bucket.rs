@@ -22,8 +22,13 @@ pub(super) struct Bucket {
 
 impl Bucket {
     /// A full bucket.
-    pub(super) const fn new(refill: Duration, burst: u32, now: Instant) -> Self {
+    const fn new(refill: Duration, burst: u32, now: Instant) -> Self {
         Self { refill, burst, left: burst, counted: now }
+    }
+
+    /// The limit for datagrams from all addresses that are not configured.
+    pub(super) const fn for_unknown_senders(now: Instant) -> Self {
+        Self::new(UNKNOWN_REFILL, UNKNOWN_BURST, now)
     }
 
     /// Takes one token. `false` if none is left.
@@ -78,15 +83,26 @@ struct Opened {
 /// Number of groups of sessions.
 const GROUPS: usize = 8;
 
+/// Limit on attempts to open datagrams that claim to be from an unproven session of one peer on one link: this many at
+/// once, and one more every millisecond. An attempt costs a few microseconds. So a flood of recorded datagrams from a peer's
+/// address costs less than a hundredth of a core. Forged ones cost no attempt.
+const ATTEMPT_BURST: u32 = 1_000;
+const ATTEMPT_REFILL: Duration = Duration::from_millis(1);
+
+/// The same limit for datagrams from all other addresses together. Their only use is to detect a duplicate node id.
+const UNKNOWN_BURST: u32 = 100;
+const UNKNOWN_REFILL: Duration = Duration::from_millis(20);
+
 /// Limit for [`Attempts::repeats`].
 const REPEAT_BURST: u32 = 4;
 const REPEAT_REFILL: Duration = Duration::from_millis(100);
 
 impl Attempts {
-    /// As many attempts for all groups together as a [`Bucket`] with these limits.
-    pub(super) fn new(refill: Duration, burst: u32, now: Instant) -> Self {
+    /// As many attempts for all groups together as [`ATTEMPT_BURST`] allows.
+    pub(super) fn new(now: Instant) -> Self {
         let parts = GROUPS as u32;
-        let group = Group { bucket: Bucket::new(refill * parts, burst / parts, now), opened: None };
+        let group =
+            Group { bucket: Bucket::new(ATTEMPT_REFILL * parts, ATTEMPT_BURST / parts, now), opened: None };
         let repeats = Bucket::new(REPEAT_REFILL, REPEAT_BURST, now);
         Self { groups: [group; GROUPS], past: None, repeats }
     }

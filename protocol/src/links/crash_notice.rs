@@ -18,14 +18,12 @@
 //! not matter. It is sealed long before it is sent, so its packet number is not compared with the replay window.
 
 use super::{
-    DatagramError, DownCause, LinkAddress, Links, Tally,
+    LinkAddress,
+    endpoint::Endpoint,
     frame::{Challenge, Kind, LinkFrame},
-    link::Link,
+    keyring::Keyring,
 };
-use crate::{
-    crypto::{Class, Header, Salt, SealBuffer, Sealed, replay::ReplayError},
-    time::Instant,
-};
+use crate::crypto::{Class, Salt, SealBuffer, Sealed};
 
 /// A sealed crash notice of this incarnation.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -39,62 +37,19 @@ pub struct CrashNotice {
 /// Length of the frame in bytes. No other frame to all peers is as long, so recorded ones cost no attempt to open them.
 const NOTICE_BYTES: usize = LinkFrame::BYTES + 8;
 
-impl Links {
-    /// Whether the last [crash notice](Self::crash_notice) must be replaced, because peers, addresses or the cluster key
-    /// have changed. At first there is none.
-    pub fn wants_crash_notice(&self) -> bool {
-        self.notice_due && !self.refused
-    }
-
-    /// Seals a crash notice. Nothing may send it while this node is running. `salt`: as for [`seal`](Self::seal).
-    pub fn crash_notice(&mut self, salt: Salt) -> CrashNotice {
-        self.notice_due = false;
-        let (versions, challenge, tally) = (self.versions, Challenge::default(), Tally::default());
-        let frame = LinkFrame { kind: Kind::Crashed, avoided: 0, versions, challenge, tally };
+impl CrashNotice {
+    pub(super) fn seal(local: &mut Endpoint, salt: Salt, to: Vec<LinkAddress>) -> Self {
+        let frame = local.frame(Kind::Crashed, Challenge::default());
         let mut alone = SealBuffer::default();
         alone.lay_out(Class::Link, None, &frame.encode_padded(NOTICE_BYTES));
-        self.sealer.seal(salt, &mut alone);
-        let to = self.peers.iter().flat_map(|peer| peer.links.iter().map(Link::to)).collect();
-        CrashNotice { datagram: alone.bytes().to_vec(), to }
+        local.keyring.sealer.seal(salt, &mut alone);
+        Self { datagram: alone.bytes().to_vec(), to }
     }
 
     /// Whether a datagram is probably a crash notice. This check is cheap.
-    pub(super) fn is_crash_notice(&self, sealed: &Sealed<'_>) -> bool {
-        sealed.header.class == Class::Link
-            && !sealed.header.addressed
+    pub(super) fn is_likely(keyring: &Keyring, sealed: &Sealed<'_>) -> bool {
+        !sealed.header.addressed
             && sealed.frame_bytes() == NOTICE_BYTES
-            && self.keyring.check_header_mac(sealed).is_ok()
-    }
-
-    /// Handles a crash notice of peer `index`.
-    pub(super) fn on_crash_notice(
-        &mut self,
-        now: Instant,
-        index: usize,
-        sealed: Sealed<'_>,
-    ) -> Result<(), DatagramError> {
-        let Header { sender: node, session: boot, number, epoch, .. } = sealed.header;
-        let peer = &self.peers[index];
-        if peer.crash_notice.is_some_and(|(known, last)| known == boot && number <= last) {
-            return Err(DatagramError::Open { node, cause: ReplayError::Seen { number }.into() });
-        }
-        if peer.session.as_ref().is_none_or(|session| session.member().boot != boot) {
-            return Err(DatagramError::Unproven { node });
-        }
-        // Any machine can send a recorded header with a different payload, and opening it takes some microseconds.
-        if !self.unknown_senders.take(now) {
-            return Err(DatagramError::Limited { node });
-        }
-        let secret = self.keyring.of_epoch(epoch).ok_or(DatagramError::OtherKey { node })?;
-        let frame =
-            sealed.open_once(secret, self.me.node).map_err(|cause| DatagramError::Open { node, cause })?;
-        let frame = LinkFrame::decode(frame).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
-        if frame.kind != Kind::Crashed {
-            return Err(DatagramError::Stale { node });
-        }
-        self.peers[index].crash_notice = Some((boot, number));
-        self.end_session(now, index, DownCause::Crashed);
-        self.schedule();
-        Ok(())
+            && keyring.check_link_frame(sealed).is_ok()
     }
 }

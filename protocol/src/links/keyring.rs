@@ -26,9 +26,9 @@
 
 use std::time::Duration;
 
-use super::{DatagramError, LinkEvent, LinkSettings, Links, peer::Claim};
+use super::{DatagramError, LinkFrameError, frame::LinkFrame, peer::Peer};
 use crate::{
-    crypto::{Class, ClusterSecret, Fingerprint, Header, KeySign, OpenError, Opener, Salt, Sealed},
+    crypto::{Class, ClusterSecret, Fingerprint, Header, KeySign, OpenError, Opener, Sealed, Sealer},
     identity::Member,
     mutant,
     time::Instant,
@@ -39,6 +39,7 @@ use crate::{
 pub(super) struct Keyring {
     /// This node seals with it.
     present: ClusterSecret,
+    pub(super) sealer: Sealer,
     second: Option<SecondKey>,
     /// The proposed key, while the second key is one from the key file. An absent node may use it.
     displaced: Option<ClusterSecret>,
@@ -56,7 +57,7 @@ struct SecondKey {
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Role {
+pub(super) enum Role {
     /// The key file has it, but the reload is not applied yet.
     Next,
     /// Another node has distributed it, and the reload is not applied yet, as far as this node knows.
@@ -75,15 +76,41 @@ const CHANGE_MAX: Duration = Duration::from_secs(5);
 /// Number of replaced keys that are recognised.
 const SIGNS_MAX: usize = 4;
 
+/// An ICMP message must quote one of the last 65,536 datagrams sent.
+const QUOTED_MAX: u64 = 1 << 16;
+
 impl Keyring {
     /// Accepts one key.
-    pub(super) const fn new(present: ClusterSecret) -> Self {
-        Self { present, second: None, displaced: None, former: Vec::new() }
+    pub(super) fn new(present: ClusterSecret, me: Member) -> Self {
+        Self { sealer: Sealer::new(&present, me), present, second: None, displaced: None, former: Vec::new() }
     }
 
-    /// Checks cheaply that a link frame was made with an accepted key.
-    pub(super) fn check_header_mac(&self, sealed: &Sealed<'_>) -> Result<(), DatagramError> {
-        let Header { sender: node, epoch, .. } = sealed.header;
+    /// Checks that a header belongs to this cluster, and uses its protection and an accepted key.
+    pub(super) fn filter(&self, header: &Header) -> Result<(), DatagramError> {
+        let (ours, theirs) = (self.present.tag(), header.cluster_tag);
+        if ours != theirs {
+            return Err(DatagramError::OtherCluster { ours, theirs });
+        }
+        let (node, ours, theirs) = (header.sender, self.present.suite(), header.suite);
+        if ours != theirs {
+            return Err(DatagramError::OtherSuite { node, ours, theirs });
+        }
+        if self.of_epoch(header.epoch).is_some() {
+            return Ok(());
+        }
+        let is_former = header.class == Class::Link && self.former.iter().any(|sign| sign.is_on(header));
+        Err(if is_former { DatagramError::FormerKey { node } } else { DatagramError::OtherKey { node } })
+    }
+
+    /// Checks cheaply that a datagram can be a link frame that was made with an accepted key, before keys are derived for it.
+    pub(super) fn check_link_frame(&self, sealed: &Sealed<'_>) -> Result<(), DatagramError> {
+        let (Header { sender: node, epoch, class, .. }, have) = (sealed.header, sealed.frame_bytes());
+        if class != Class::Link {
+            return Err(DatagramError::Unproven { node });
+        }
+        if have < LinkFrame::BYTES {
+            return Err(DatagramError::LinkFrame { node, cause: LinkFrameError::Length { have } });
+        }
         let secret = self.of_epoch(epoch).ok_or(DatagramError::OtherKey { node })?;
         if sealed.has_header_mac(secret) {
             Ok(())
@@ -92,11 +119,10 @@ impl Keyring {
         }
     }
 
-    /// Why a datagram was dropped whose key is not accepted.
-    pub(super) fn unknown_key(&self, header: &Header) -> DatagramError {
-        let node = header.sender;
-        let is_former = header.class == Class::Link && self.former.iter().any(|sign| sign.is_on(header));
-        if is_former { DatagramError::FormerKey { node } } else { DatagramError::OtherKey { node } }
+    /// Whether `quoted` is the beginning of a datagram that this incarnation sent recently.
+    pub(super) fn has_sealed(&self, quoted: &[u8]) -> bool {
+        let header = quoted.first_chunk::<{ Header::BYTES }>().and_then(|head| Header::decode(head).ok());
+        header.is_some_and(|header| self.sealer.has_sealed(&header, QUOTED_MAX))
     }
 
     /// The key with which this node seals.
@@ -127,24 +153,69 @@ impl Keyring {
         opener
     }
 
-    /// Accepts `next` in place of any other second key. Returns whether that is a change.
-    fn accept(&mut self, now: Instant, next: ClusterSecret, role: Role) -> bool {
+    /// Accepts `next` in place of any other second key, in the sessions of `peers`, too.
+    pub(super) fn expect(&mut self, now: Instant, next: ClusterSecret, role: Role, peers: &mut [Peer]) {
         let (present, key) = (&self.present, next.fingerprint());
         // A reload cannot change the other parameters.
         let same_cluster = present.suite() == next.suite() && present.tag() == next.tag();
         if present.fingerprint() == key || !same_cluster {
-            return false;
+            return;
         }
         let known = self.second.as_ref().filter(|second| second.is_next(key)).map(|second| second.role);
         // The check of a reload accepts a proposed key again. It stays a proposed one.
         let role = known.filter(|known| *known == Role::Proposed).unwrap_or(role);
+        if known.is_none() {
+            openers(peers).for_each(|opener| opener.expect_change(present, &next));
+        }
         let before = self.second.replace(SecondKey { secret: next, role, since: now });
         if role == Role::Proposed {
             self.displaced = None;
         } else if let Some(SecondKey { secret, role: Role::Proposed, .. }) = before {
             self.displaced = Some(secret);
         }
-        known.is_none()
+    }
+
+    /// Seals with this key from now on.
+    pub(super) fn change(&mut self, now: Instant, secret: ClusterSecret, peers: &mut [Peer]) {
+        let key = secret.fingerprint();
+        self.expect(now, secret, Role::Next, peers);
+        self.change_to(now, key);
+    }
+
+    /// A peer uses this key. Changes to it if it is the proposed one, and returns whether it is.
+    pub(super) fn adopt(&mut self, now: Instant, used: Fingerprint) -> bool {
+        let is_proposed = self.second.as_ref().is_some_and(|second| second.role == Role::Proposed);
+        is_proposed && !mutant!(StoredKeyNotAdopted) && self.change_to(now, used)
+    }
+
+    /// Whether a peer that uses this key has missed the last change. It was offline, or not in the ring. It cannot open this
+    /// node's answers, so it gets no session.
+    pub(super) fn is_outdated(&self, now: Instant, used: Fingerprint) -> bool {
+        let Some(SecondKey { secret, role: Role::Former, since }) = &self.second else { return false };
+        secret.fingerprint() == used && now.since(*since) >= CHANGE_MAX
+    }
+
+    /// Drops the second key if it is not needed any more. If peers have changed to a proposed key without this node, it
+    /// changes, too, and returns `true`.
+    pub(super) fn settle(&mut self, now: Instant, peers: &mut [Peer]) -> bool {
+        let Some(second) = &self.second else { return false };
+        let (age, key) = (now.since(second.since), second.secret.fingerprint());
+        let keys = || peers.iter().map(|peer| peer.session.opener.as_ref().map(Opener::cluster_key));
+        let is_used = keys().any(|used| used == Some(key));
+        let all_have_changed = keys().all(|used| used == Some(self.present.fingerprint()));
+        let is_over = match second.role {
+            Role::Proposed => return is_used && self.adopt(now, key),
+            Role::Next => age >= SECOND_KEY_TIME,
+            Role::Former => age >= SECOND_KEY_TIME || age >= CHANGE_MAX && all_have_changed,
+        };
+        if is_over && !is_used {
+            openers(peers).for_each(Opener::end_change);
+            self.second = None;
+            if let Some(proposed) = self.displaced.take() {
+                self.expect(now, proposed, Role::Proposed, peers);
+            }
+        }
+        false
     }
 
     /// Makes the next key the current one. Returns `false` if `key` is not the next key.
@@ -157,6 +228,7 @@ impl Keyring {
         std::mem::swap(&mut self.present, &mut second.secret);
         (second.role, second.since) = (Role::Former, now);
         self.displaced = None;
+        self.sealer.change_key(&self.present);
         true
     }
 }
@@ -167,117 +239,6 @@ impl SecondKey {
     }
 }
 
-impl Links {
-    /// Seals all datagrams that wait. `salt` must be random, and drawn from the kernel after the last call that may have
-    /// added a datagram: see [`Sealer::seal`](crate::crypto::Sealer::seal).
-    pub fn seal(&mut self, salt: Salt) {
-        self.sealer.seal(salt, self.batch.buffer());
-    }
-
-    /// The cluster key with which this node seals.
-    pub const fn cluster_key(&self) -> Fingerprint {
-        self.keyring.present().fingerprint()
-    }
-
-    /// Accepts the cluster key of `settings` in addition to the current one.
-    ///
-    /// Call this when a reload has validated the settings, and before the other nodes learn of that. After all nodes have
-    /// done so, [`reconfigure`](Self::reconfigure) changes the key without a lost datagram.
-    pub fn accept_key(&mut self, now: Instant, settings: &LinkSettings) {
-        self.expect_key(now, settings.cluster_secret(), Role::Next);
-    }
-
-    /// The same for a key that another node has distributed, and that this node has stored. This node also changes to it
-    /// if a peer uses it, and then reports [`LinkEvent::KeyAdopted`].
-    pub fn propose_key(&mut self, now: Instant, settings: &LinkSettings) {
-        self.expect_key(now, settings.cluster_secret(), Role::Proposed);
-    }
-
-    fn expect_key(&mut self, now: Instant, next: ClusterSecret, role: Role) {
-        if !self.keyring.accept(now, next, role) {
-            return;
-        }
-        let Keyring { present, second: Some(next), .. } = &self.keyring else { return };
-        for session in self.peers.iter_mut().filter_map(|peer| peer.session.as_mut()) {
-            session.expect_change(present, &next.secret);
-        }
-    }
-
-    /// Seals with the cluster key of `settings` from now on.
-    pub(super) fn change_key(&mut self, now: Instant, settings: &LinkSettings) {
-        let secret = settings.cluster_secret();
-        let key = secret.fingerprint();
-        self.expect_key(now, secret, Role::Next);
-        self.seal_with(now, key);
-    }
-
-    /// Changes to the second key, if this is the next one. Returns whether it is.
-    fn seal_with(&mut self, now: Instant, key: Fingerprint) -> bool {
-        let is_next = self.keyring.change_to(now, key);
-        if is_next {
-            self.sealer.change_key(self.keyring.present());
-            self.notice_due = true;
-        }
-        is_next
-    }
-
-    /// Changes to a proposed key if a peer uses it.
-    fn adopt_key(&mut self, now: Instant, used: Fingerprint) {
-        let proposed = self
-            .keyring
-            .second
-            .as_ref()
-            .filter(|second| second.role == Role::Proposed && !mutant!(StoredKeyNotAdopted));
-        if proposed.is_some_and(|second| second.secret.fingerprint() == used) && self.seal_with(now, used) {
-            self.events.push_back(LinkEvent::KeyAdopted);
-        }
-    }
-
-    /// Drops the second key if it is not needed any more, or changes to it if peers have done so without this node.
-    pub(super) fn end_key_change(&mut self, now: Instant) {
-        let Some(second) = &self.keyring.second else { return };
-        let (age, key) = (now.since(second.since), second.secret.fingerprint());
-        let keys = || self.peers.iter().map(|peer| Some(peer.session.as_ref()?.cluster_key()));
-        let is_used = keys().any(|used| used == Some(key));
-        let all_have_changed = || keys().all(|used| used == Some(self.cluster_key()));
-        let is_over = match second.role {
-            Role::Proposed => {
-                if is_used {
-                    self.adopt_key(now, key);
-                }
-                return;
-            }
-            Role::Next => age >= SECOND_KEY_TIME && !is_used,
-            Role::Former => !is_used && (age >= SECOND_KEY_TIME || age >= CHANGE_MAX && all_have_changed()),
-        };
-        if !is_over {
-            return;
-        }
-        for session in self.peers.iter_mut().filter_map(|peer| peer.session.as_mut()) {
-            session.end_change();
-        }
-        self.keyring.second = None;
-        if let Some(proposed) = self.keyring.displaced.take() {
-            self.expect_key(now, proposed, Role::Proposed);
-        }
-    }
-
-    /// Reports a peer that still seals with the former key, once after each change. It was offline during the change, or not
-    /// in the ring. It cannot open this node's answers, so it gets no session. If it is this node that has missed the change
-    /// and the peer uses the proposed key, this node changes to it.
-    pub(super) fn note_former_key(&mut self, now: Instant, index: usize, claim: &Claim) {
-        self.adopt_key(now, claim.cluster_key);
-        let Some(SecondKey { secret, role: Role::Former, since }) = &self.keyring.second else { return };
-        let peer = &mut self.peers[index];
-        let told = peer.key_reported >= Some(*since);
-        if secret.fingerprint() != claim.cluster_key || now.since(*since) < CHANGE_MAX || told {
-            return;
-        }
-        peer.key_reported = Some(now);
-        tracing::warn!(
-            node = %peer.node, address = %peer.address(),
-            "node uses the former cluster key: if it was a member when the rotation began, it switches by itself; if not, \
-             copy the key file to it, and reload the configuration there"
-        );
-    }
+fn openers(peers: &mut [Peer]) -> impl Iterator<Item = &mut Opener> {
+    peers.iter_mut().filter_map(|peer| peer.session.opener.as_mut())
 }

@@ -1,85 +1,97 @@
-//! The link to one peer over one network: its address, and whether datagrams pass there.
+//! The link to one peer over one network. It sends the probes, and hands what arrives to the types that judge it.
 
 use std::{net::SocketAddr, time::Duration};
 
 use super::{
-    ATTEMPT_BURST, ATTEMPT_REFILL, DownCause, FailureDetection, LinkAddress, LinkId, LinkSettings,
+    DownCause, LinkAddress, LinkEvent, LinkId, Quality,
+    backoff::Backoff,
     bucket::Attempts,
-    frame::Challenge,
-    path::{self, Path},
+    endpoint::{Endpoint, Fault, Hellos},
+    frame::{Challenge, Echo, Kind, LinkFrame},
+    health::Health,
+    path::{self, PathMtu},
+    prober::{Confidence, Pace, Prober},
     quality::QualityEstimator,
-    selection::Stability,
     stats::{LinkStatus, LinkTraffic},
 };
-use crate::{identity::NodeId, time::Instant};
+use crate::{
+    identity::{BootId, NodeId},
+    time::Instant,
+};
 
 /// A configured link to a peer, connected or not.
 #[derive(Debug)]
 pub(super) struct Link {
-    pub(super) id: LinkId,
-    pub(super) address: SocketAddr,
+    node: NodeId,
+    pub(super) to: LinkAddress,
     /// `None` while the link is not connected.
-    pub(super) contact: Option<Contact>,
-    /// Time of the next hello or ping.
-    pub(super) beat: Instant,
-    /// Time of the next ping while heartbeats to the peer are suppressed.
-    pub(super) suppressed_beat: Instant,
-    /// Wait after the next hello.
-    pub(super) hello_wait: Duration,
-    /// Number of hellos sent; it selects the small ones.
-    pub(super) hellos: u32,
-    /// While the link is not connected: how often the peer proved that it is alive, without proof that the path carries
-    /// the base size.
-    pub(super) narrow: u32,
-    /// Time of the last report about the narrow path.
-    pub(super) narrow_reported: Option<Instant>,
-    /// The path MTU that was logged last.
-    pub(super) mtu_told: Option<usize>,
+    pub(super) health: Option<Health>,
+    pub(super) path: PathMtu,
+    pub(super) prober: Prober,
+    pub(super) estimator: QualityEstimator,
+    /// How long the link must be good before it replaces another one.
+    pub(super) stability: Backoff,
     /// Rate limit for datagrams of unproven sessions. A first datagram comes over all links, and counts on each.
     pub(super) attempts: Attempts,
-    pub(super) estimator: QualityEstimator,
     pub(super) traffic: LinkTraffic,
-    /// Whether frames to the peer take this link.
-    pub(super) in_use: bool,
-    /// The peer receives nothing over this link, or avoids it for another reason.
-    pub(super) is_avoided: bool,
-    pub(super) stability: Stability,
+    /// While the link is not connected: how often the peer proved that it is alive, without proof that the path carries
+    /// the base size.
+    narrow: u32,
+    /// The result of the last path MTU discovery.
+    mtu_found: Option<usize>,
     /// Time at which the link was last connected or disconnected.
-    pub(super) since: Instant,
+    since: Instant,
 }
+
+/// What a link must know about its peer.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Remote {
+    /// The incarnation that has the session.
+    pub(super) boot: Option<BootId>,
+    /// The links that it should avoid, as [`LinkFrame::avoided`].
+    pub(super) avoided: u8,
+    /// Until this time, the token is a sign that the peer is alive.
+    pub(super) vouched: Instant,
+    /// The token circulates, and the peer belongs to its ring.
+    pub(super) is_suppressed: bool,
+    /// The peer may be silent, because its pause was announced, or that of this node.
+    pub(super) is_awaited: bool,
+}
+
+/// After this many proofs without one of the base size, the narrow path is reported. On a path that loses datagrams, a
+/// small one sometimes gets through first.
+const NARROW_MIN: u32 = 8;
 
 impl Link {
     /// A link that is not connected; its first hello is due now.
-    pub(super) fn new(to: LinkAddress, now: Instant) -> Self {
+    pub(super) fn new(now: Instant, node: NodeId, to: LinkAddress) -> Self {
         Self {
-            id: to.link,
-            address: to.address,
-            contact: None,
-            beat: now,
-            suppressed_beat: now,
-            hello_wait: HELLO_WAIT_FIRST,
-            hellos: 0,
-            narrow: 0,
-            narrow_reported: None,
-            mtu_told: None,
-            attempts: Attempts::new(ATTEMPT_REFILL, ATTEMPT_BURST, now),
+            node,
+            to,
+            health: None,
+            path: PathMtu::default(),
+            prober: Prober::new(now),
             estimator: QualityEstimator::new(),
+            stability: Backoff::default(),
+            attempts: Attempts::new(now),
             traffic: LinkTraffic::default(),
-            in_use: false,
-            is_avoided: false,
-            stability: Stability::default(),
+            narrow: 0,
+            mtu_found: None,
             since: now,
         }
     }
 
-    /// The destination address.
-    pub(super) const fn to(&self) -> LinkAddress {
-        LinkAddress { link: self.id, address: self.address }
+    pub(super) const fn id(&self) -> LinkId {
+        self.to.link
+    }
+
+    pub(super) const fn is_connected(&self) -> bool {
+        self.health.is_some()
     }
 
     /// Whether this link sends to `to`. IPv6 flow labels and zones are ignored.
     pub(super) fn is_at(&self, to: LinkAddress) -> bool {
-        self.is_from(to) && self.address.port() == to.address.port()
+        self.is_from(to) && self.to.address.port() == to.address.port()
     }
 
     /// Whether the peer's datagrams from `source` belong to this link. NAT may have changed the port, and the header
@@ -88,385 +100,292 @@ impl Link {
     /// Answers still go to the configured port. The source port is not authenticated, so any host that could repeat a
     /// datagram could otherwise redirect them. And an echo must prove the path that all other frames take.
     pub(super) fn is_from(&self, source: LinkAddress) -> bool {
-        self.id == source.link && self.address.ip() == source.address.ip()
-    }
-
-    /// Time of the next hello or ping. `suppressed`: the token shows that the peer is alive.
-    pub(super) fn next_beat(&self, suppressed: bool) -> Instant {
-        let is_quiet = self.contact.as_ref().is_some_and(Contact::is_quiet);
-        if suppressed && is_quiet { self.suppressed_beat } else { self.beat }
-    }
-
-    /// There is evidence against the link: it is pinged soon, and more often for a while.
-    pub(super) fn watch(&mut self, now: Instant) {
-        let Some(contact) = &mut self.contact else { return };
-        if contact.watched_until <= now {
-            self.suppressed_beat = self.suppressed_beat.min(self.beat.max(now + WATCH_BEGINS));
-        }
-        contact.watched_until = contact.watched_until.max(now + WATCHED);
-    }
-
-    /// Whether there is any reason to watch the link closely.
-    pub(super) fn is_watched(&self, now: Instant) -> bool {
-        let young = self.contact.as_ref().is_some_and(|contact| now < contact.watched_until);
-        young || self.estimator.is_suspicious()
+        self.id() == source.link && self.to.address.ip() == source.address.ip()
     }
 
     /// The largest frame that the path carries, in bytes; 0 while the link is not connected.
     pub(super) fn frame_bytes(&self) -> usize {
-        self.contact.as_ref().map_or(0, |contact| path::frame_bytes(contact.path.mtu(), self.address))
+        if self.is_connected() { path::frame_bytes(self.path.mtu(), self.to.address) } else { 0 }
+    }
+
+    /// The peer has echoed `proof` in a datagram of the base size. `challenge` is the peer's latest one.
+    pub(super) fn connect(&mut self, local: &mut Endpoint, proof: Challenge, challenge: Challenge) {
+        self.health = Some(Health::new(local.now, proof, challenge));
+        self.path.restart(local.now, self.to.address, local.netmtu);
+        self.prober = Prober::new(local.now + local.jitter.around(local.timeouts.heartbeat));
+        self.prober.watch(local.now);
+        self.estimator.begin();
+        self.traffic.ups = self.traffic.ups.saturating_add(1);
+        (self.narrow, self.since) = (0, local.now);
+        self.report(local);
     }
 
     /// The link is not connected any more. The next hello is due now.
-    pub(super) fn end(&mut self, now: Instant) {
-        if self.contact.take().is_some() {
+    pub(super) fn disconnect(&mut self, local: &mut Endpoint) {
+        self.prober = Prober::new(local.now);
+        if self.health.take().is_some() {
             self.traffic.downs = self.traffic.downs.saturating_add(1);
-            self.since = now;
+            self.since = local.now;
+            self.report(local);
         }
-        (self.in_use, self.is_avoided, self.hellos) = (false, false, 0);
-        (self.hello_wait, self.beat) = (HELLO_WAIT_FIRST, now);
     }
 
-    /// The peer is reachable, or the network has just come back: the next hellos follow each other quickly. Peers that come
-    /// up at the same time can then form a ring in one step.
-    pub(super) fn hurry(&mut self, now: Instant, heartbeat: Duration) {
-        if self.hello_wait >= heartbeat {
-            self.hello_wait = HELLO_WAIT_FIRST;
-            self.beat = self.beat.min(now + HELLO_WAIT_FIRST);
+    /// Gives the link another address. A connected link stays connected, because the session still authenticates the peer.
+    /// If the peer does not answer there, the link goes down like any other.
+    pub(super) fn move_to(&mut self, local: &mut Endpoint, address: SocketAddr) {
+        self.to.address = address;
+        if self.is_connected() {
+            self.path.restart(local.now, address, local.netmtu);
+            self.prober.plan(local.now);
+            self.prober.watch(local.now);
+            self.report(local);
+        } else {
+            *self = Self::new(local.now, self.node, self.to);
         }
-        self.hellos %= SMALL_HELLO_EVERY;
     }
 
-    /// Counts a hello. Returns whether it is a small one.
-    pub(super) fn next_hello_is_small(&mut self) -> bool {
-        self.hellos = self.hellos.wrapping_add(1);
-        self.hellos.is_multiple_of(SMALL_HELLO_EVERY)
+    /// The earliest time at which a probe is due, or the link expires.
+    pub(super) fn deadline(&self, local: &Endpoint, remote: Remote) -> Instant {
+        let due = self.probe_due(remote).min(self.expiry(local, remote).0).min(self.path_due());
+        self.prober.check_due().map_or(due, |check| due.min(check))
     }
 
-    /// Doubles the wait between hellos, up to the heartbeat interval. After a long time it grows further.
-    pub(super) fn slow_down(&mut self, heartbeat: Duration) {
-        let most = if self.hellos > HELLOS_QUICK { heartbeat * HELLO_WAIT_LONG } else { heartbeat };
-        self.hello_wait = (self.hello_wait * 2).min(most);
+    /// When the link counts as disconnected if no further datagram arrives, and why.
+    pub(super) fn expiry(&self, local: &Endpoint, remote: Remote) -> (Instant, DownCause) {
+        match &self.health {
+            Some(health) if !remote.is_awaited => health.expiry(&local.timeouts, self.estimator.poor_since()),
+            _ => (Instant::NEVER, DownCause::Silent),
+        }
     }
 
-    pub(super) fn status(&self, node: NodeId) -> LinkStatus {
+    /// When the next hello or heartbeat is due.
+    pub(super) fn probe_due(&self, remote: Remote) -> Instant {
+        let is_vouched = remote.is_suppressed && self.health.as_ref().is_some_and(Health::is_answered);
+        self.prober.next(match is_vouched {
+            false => Confidence::Low,
+            true if self.estimator.is_suspicious() => Confidence::Doubted,
+            true => Confidence::High,
+        })
+    }
+
+    /// Path MTU discovery waits for a silent peer, which proves nothing about sizes.
+    fn path_due(&self) -> Instant {
+        if self.is_connected() && !self.prober.is_silent() { self.path.due() } else { Instant::NEVER }
+    }
+
+    /// Sends a hello over a link that is not connected. If the peer has a session over another link, it is a ping.
+    pub(super) fn greet(&mut self, local: &mut Endpoint, remote: Remote, hellos: &mut Hellos) {
+        let is_small = self.prober.on_hello(local.now, local.timeouts.heartbeat, &mut local.jitter);
+        let bytes = if is_small { LinkFrame::BYTES } else { local.base_bytes(self.to.address) };
+        if remote.boot.is_some() {
+            self.ping(local, remote, bytes);
+        } else {
+            self.traffic.sent_pings.count(1, local.greet(self.to, bytes, hellos));
+        }
+    }
+
+    /// Sends a heartbeat. Every fifth one is as large as the path carries. While answers of the base size are missing, a
+    /// second ping of that size is sent each time.
+    pub(super) fn beat(&mut self, local: &mut Endpoint, remote: Remote, pace: Pace) {
+        let Some(health) = &self.health else { return };
+        // On a link that loses many packets, silence is often chance, and more pings end it sooner.
+        let silent_for = if self.estimator.loses_many() { Duration::ZERO } else { health.silence(local.now) };
+        let silence = [silent_for, self.expiry(local, remote).0.since(local.now)];
+        let interval = self.prober.on_heartbeat(local.now, pace, silence, &mut local.jitter);
+        let timeouts = &local.timeouts;
+        let (missing, lacks_base) =
+            (health.unanswered(local.now, timeouts), health.lacks_base(local.now, timeouts));
+        if !remote.is_awaited {
+            self.estimator.on_beat(timeouts.is_late(missing), timeouts.beats(interval));
+        }
+        if missing > Duration::ZERO {
+            self.prober.watch(local.now);
+        }
+        let tests_sizes = !self.prober.is_silent();
+        let is_wide = tests_sizes && self.prober.is_wide();
+        let is_tested = is_wide && self.path.check(local.now);
+        if tests_sizes && lacks_base || is_wide && !is_tested {
+            self.ping(local, remote, local.base_bytes(self.to.address));
+        }
+        if !is_wide {
+            self.ping(local, remote, LinkFrame::BYTES);
+        }
+    }
+
+    /// Sends the next ping of a check, if that is due.
+    pub(super) fn check(&mut self, local: &mut Endpoint, remote: Remote) {
+        if self.health.as_ref().is_some_and(|health| self.prober.poll_check(local.now, health.echoed())) {
+            self.ping(local, remote, LinkFrame::BYTES);
+        }
+    }
+
+    /// Sends the next pings of path MTU discovery, if that is due.
+    pub(super) fn probe_path(&mut self, local: &mut Endpoint, remote: Remote) {
+        let Some(health) = self.health.as_ref().filter(|_| self.path_due() <= local.now) else { return };
+        let (sizes, is_repeated) = self.path.step(local.now, health.echoed(), health.patience());
+        for size in sizes {
+            self.ping(local, remote, path::frame_bytes(size, self.to.address));
+            self.path.on_sent(size, local.challenges.latest());
+            if size > self.path.mtu() {
+                local.batch.mark_probe();
+            }
+        }
+        if is_repeated {
+            // If only this small ping is answered, the others were lost because of their size.
+            self.ping(local, remote, LinkFrame::BYTES);
+        }
+        self.report_path(local);
+    }
+
+    /// Sends a ping in a frame of `bytes` bytes, if the peer has a session.
+    pub(super) fn ping(&mut self, local: &mut Endpoint, remote: Remote, bytes: usize) {
+        let Some(session) = remote.boot else { return };
+        let challenge = self.health.as_ref().map(Health::challenge).unwrap_or_default();
+        self.say(local, remote, Kind::Ping(Echo { session, challenge }), bytes);
+    }
+
+    /// Sends a link frame with a new challenge, padded to `bytes` bytes. Only pings may exceed the base size.
+    pub(super) fn say(&mut self, local: &mut Endpoint, remote: Remote, kind: Kind, bytes: usize) {
+        if local.is_stopped {
+            return;
+        }
+        let (base, is_ping) = (local.base_bytes(self.to.address), matches!(kind, Kind::Ping(_)));
+        let bytes = if is_ping { bytes } else { bytes.min(base) };
+        let challenge = local.challenges.issue(local.now, bytes >= base);
+        let mut frame = LinkFrame { avoided: remote.avoided, ..local.frame(kind, challenge) };
+        // Frames above the base size are probes of the path MTU. If one is lost, that is no evidence of a bad link.
+        if bytes <= base {
+            frame.tally = self.estimator.number();
+        }
+        // Nor is an answer expected for a packet above the known path MTU.
+        let expects_answer = is_ping && bytes <= self.frame_bytes();
+        if let Some(health) = self.health.as_mut().filter(|_| expects_answer) {
+            health.on_ping(challenge, remote.vouched, &local.timeouts);
+        }
+        let counter = match kind {
+            Kind::Pong(_) => &mut self.traffic.sent_pongs,
+            _ if bytes > base => &mut self.traffic.sent_size_tests,
+            _ => &mut self.traffic.sent_pings,
+        };
+        counter.count(1, local.post(self.node, self.to, &frame, bytes));
+    }
+
+    /// Records an authentic datagram of the proven session.
+    pub(super) fn hear(&mut self, local: &mut Endpoint) {
+        let Some(health) = &mut self.health else { return };
+        health.hear(local.now);
+        if self.prober.end_silence() {
+            local.due = local.due.min(local.now);
+        }
+    }
+
+    /// Records a link frame that has arrived over the connected link. `proof`: its fresh echo. `is_base`: it has at least
+    /// the base size.
+    pub(super) fn on_frame(
+        &mut self,
+        now: Instant,
+        frame: &LinkFrame,
+        proof: Option<Challenge>,
+        is_base: bool,
+    ) {
+        let Some(health) = &mut self.health else { return };
+        health.on_frame(frame.challenge, proof, is_base);
+        if let (Kind::Pong(_), Some(proof)) = (frame.kind, proof) {
+            let latency = now.since(proof.issued());
+            health.on_round_trip(latency);
+            self.path.on_echo(now, proof);
+            self.traffic.measured(latency);
+        }
+    }
+
+    /// The peer is alive, but there is no proof that datagrams of the base size pass over this link.
+    pub(super) fn on_narrow(&mut self, local: &mut Endpoint) {
+        self.narrow = self.narrow.saturating_add(1);
+        self.hurry(local);
+        if self.narrow >= NARROW_MIN && local.may_report(self.node, Fault::NarrowPath(self.id())) {
+            let address = self.to.address;
+            tracing::warn!(
+                node = %self.node, link = %self.id(), %address, size = path::base(address, local.netmtu),
+                "peer responds, but packets of this size are dropped; check the MTU of all interfaces and firewalls on \
+                 the path"
+            );
+        }
+    }
+
+    /// Speeds up the hellos, if the link is not connected.
+    pub(super) fn hurry(&mut self, local: &Endpoint) {
+        if !self.is_connected() {
+            self.prober.hurry_hellos(local.now, local.timeouts.heartbeat);
+        }
+    }
+
+    /// Updates the quality, and reports changes. Returns whether there was one. `has_others`: other links to the peer are
+    /// connected. The quality of a peer's only link is reported as that of the peer.
+    pub(super) fn evaluate(&mut self, local: &mut Endpoint, has_others: bool) -> bool {
+        let was_poor = self.estimator.poor_since().is_some();
+        let (changed, losses) =
+            (self.estimator.evaluate(local.now), self.estimator.evaluate_losses(local.now));
+        if changed.is_none() && losses.is_none() {
+            return false;
+        }
+        self.prober.watch(local.now);
+        let (node, link) = (self.node, self.id());
+        let (lost_from, lost_to) = (self.estimator.lost_from(), self.estimator.lost_to());
+        let rtt_ms = self.health.as_ref().and_then(Health::rtt).unwrap_or_default().as_millis();
+        match changed {
+            Some(Quality::Poor) if has_others => tracing::warn!(
+                %node, %link, lost_from, lost_to, rtt_ms,
+                "link {link} to node {node} is degraded: packet loss {lost_from} % inbound and {lost_to} % outbound, \
+                 round-trip time {rtt_ms} ms; using another link; check interfaces, cables and switch ports"
+            ),
+            Some(Quality::Good) if was_poor && has_others => {
+                tracing::info!(%node, %link, lost_from, lost_to, rtt_ms, "link has recovered");
+            }
+            _ => {}
+        }
+        if let Some(is_lossy) = losses {
+            let percent = is_lossy.then_some([lost_from, lost_to]);
+            local.events.push_back(LinkEvent::Losses { node, link, percent });
+        }
+        true
+    }
+
+    /// Reports a changed path MTU to the ring at once, and to the administrator when the search is finished.
+    pub(super) fn report_path(&mut self, local: &mut Endpoint) {
+        let (node, link, address, mtu) = (self.node, self.id(), self.to.address, self.path.mtu());
+        if self.path.is_found() {
+            match self.mtu_found.replace(mtu) {
+                None => tracing::info!(%node, %link, %address, mtu, "path MTU discovered"),
+                Some(before) if before == mtu => {}
+                Some(before) => local.events.push_back(LinkEvent::PathMtu { node, link, mtu, before }),
+            }
+        }
+        if self.path.take_changed() {
+            self.report(local);
+        }
+    }
+
+    fn report(&self, local: &mut Endpoint) {
+        let frame_bytes = self.is_connected().then(|| self.frame_bytes());
+        local.events.push_back(LinkEvent::Link { node: self.node, link: self.id(), frame_bytes });
+        local.are_recipients_stale = true;
+    }
+
+    pub(super) fn status(&self, is_in_use: bool) -> LinkStatus {
         LinkStatus {
-            node,
-            link: self.id,
-            address: self.address,
-            is_connected: self.contact.is_some(),
-            is_in_use: self.in_use,
+            node: self.node,
+            link: self.id(),
+            address: self.to.address,
+            is_connected: self.is_connected(),
+            is_in_use,
             since: self.since,
-            srtt: self.contact.as_ref().and_then(|contact| contact.rtt).map(|rtt| rtt.smoothed),
+            srtt: self.health.as_ref().and_then(Health::rtt),
             quality: self.estimator.quality(),
             lost_from_percent: self.estimator.lost_from(),
             lost_to_percent: self.estimator.lost_to(),
-            path_mtu: self.contact.as_ref().map(|contact| contact.path.mtu()),
+            path_mtu: self.is_connected().then(|| self.path.mtu()),
             frame_bytes: self.frame_bytes(),
             traffic: self.traffic,
         }
-    }
-}
-
-/// Wait after the first hello; it doubles up to the heartbeat interval. It is short so that a lost hello delays a start
-/// only a little.
-pub(super) const HELLO_WAIT_FIRST: Duration = Duration::from_millis(20);
-
-/// After this many hellos without an answer, the wait grows to [`HELLO_WAIT_LONG`] heartbeats. A node that starts sends
-/// hellos itself, so this delays only networks that come back after a long time.
-const HELLOS_QUICK: u32 = 100;
-const HELLO_WAIT_LONG: u32 = 5;
-
-/// Every fourth hello is small. See `Links::greet`.
-const SMALL_HELLO_EVERY: u32 = 4;
-
-/// What shows that a connected link works.
-#[derive(Debug)]
-pub(super) struct Contact {
-    /// Time of the last authentic datagram.
-    pub(super) heard: Instant,
-    /// The latest of this node's challenges that the peer echoed. The peer received a datagram of this node at that
-    /// time or later.
-    pub(super) echoed: Challenge,
-    /// The latest challenge that was sent and echoed in datagrams of the base size.
-    pub(super) echoed_base: Challenge,
-    /// The challenge of the last ping that the peer must answer, and that of the last one of the base size.
-    asked: Challenge,
-    asked_base: Challenge,
-    /// Outstanding answers, and since when. No answer is expected on a link that was not pinged.
-    waits: Waits,
-    /// The peer's latest challenge, to be echoed.
-    pub(super) challenge: Challenge,
-    /// Number of heartbeats sent.
-    pub(super) beats: u32,
-    /// Number of heartbeats that still follow at the faster pace after a pause.
-    pub(super) beats_urgent: u32,
-    /// Until then, the link is watched: pings follow each other more closely, even if heartbeats to the peer are
-    /// suppressed.
-    pub(super) watched_until: Instant,
-    /// Round-trip time; `None` before the first measurement.
-    pub(super) rtt: Option<Rtt>,
-    /// State of the path MTU search.
-    pub(super) path: Path,
-}
-
-/// For each kind of answer, when it was last seen before the first unanswered ping. `None`: no answer is outstanding.
-#[derive(Clone, Copy, Debug, Default)]
-struct Waits {
-    /// Any authentic datagram.
-    sign: Option<Instant>,
-    /// An echo.
-    echo: Option<Instant>,
-    /// An echo in datagrams of the base size.
-    base: Option<Instant>,
-}
-
-impl Contact {
-    /// A link over which the peer has echoed `proof` in a datagram of the base size.
-    pub(super) fn new(now: Instant, proof: Challenge, challenge: Challenge, path: Path) -> Self {
-        Self {
-            heard: now,
-            echoed: proof,
-            echoed_base: proof,
-            asked: proof,
-            asked_base: proof,
-            waits: Waits::default(),
-            challenge,
-            beats: 0,
-            beats_urgent: 0,
-            watched_until: now + WATCHED_FIRST,
-            rtt: None,
-            path,
-        }
-    }
-
-    /// Records a ping. `vouched`: until this time, the rotation of the token has shown that the peer is alive.
-    pub(super) fn ask(&mut self, challenge: Challenge, vouched: Instant, limits: &PeerTimeouts) {
-        // If the last sign is old because this node has not asked, the peer has most of the timeout to answer.
-        let asked = challenge.issued();
-        let earliest = vouched.min(asked).max(asked - limits.silence / ASKED_SHARE);
-        self.asked = challenge;
-        self.waits.sign.get_or_insert(self.heard.max(earliest));
-        self.waits.echo.get_or_insert(self.echoed.issued().max(earliest));
-        if challenge.is_base() {
-            self.asked_base = challenge;
-            self.waits.base.get_or_insert(self.echoed_base.issued().max(earliest));
-        }
-    }
-
-    /// Records an authentic datagram from the peer.
-    pub(super) fn hear(&mut self, now: Instant) {
-        self.heard = now;
-        self.waits.sign = None;
-    }
-
-    /// Records an echo. `base`: it came in a datagram of the base size.
-    pub(super) fn on_echo(&mut self, echo: Challenge, base: bool) {
-        if echo > self.echoed {
-            self.echoed = echo;
-            self.waits.echo = still_waits(self.waits.echo, echo, self.asked);
-        }
-        if base && echo.is_base() && echo > self.echoed_base {
-            self.echoed_base = echo;
-            self.waits.base = still_waits(self.waits.base, echo, self.asked_base);
-        }
-    }
-
-    /// The peer's silence was expected. Once it is back, it gets the usual timeout for outstanding answers. `is_in_ring`: the
-    /// ring continues. The peer may then be back although nothing has come over this link yet.
-    pub(super) fn forgive(&mut self, now: Instant, limits: &PeerTimeouts, is_in_ring: bool) {
-        if is_in_ring {
-            self.waits.sign = self.waits.sign.map(|since| since.max(now + limits.grace - limits.silence));
-        }
-        if is_in_ring || now.since(self.heard) < limits.silence {
-            self.waits.echo = self.waits.echo.map(|since| since.max(now));
-            self.waits.base = self.waits.base.map(|since| since.max(now));
-        }
-    }
-
-    /// How long an answer has been missing.
-    pub(super) fn unanswered(&self, now: Instant, limits: &PeerTimeouts) -> Duration {
-        self.waits.echo.map_or(Duration::ZERO, |since| now.since(since.max(limits.resumed)))
-    }
-
-    /// The same for datagrams of the base size.
-    pub(super) fn unanswered_base(&self, now: Instant) -> Duration {
-        self.waits.base.map_or(Duration::ZERO, |since| now.since(since))
-    }
-
-    /// Whether no answer is missing and no ping is urgent.
-    fn is_quiet(&self) -> bool {
-        self.waits.echo.is_none() && self.waits.base.is_none() && self.beats_urgent == 0
-    }
-
-    /// Whether an echo of `challenge` or of a later one has arrived.
-    pub(super) fn has_echoed(&self, challenge: Challenge) -> bool {
-        self.echoed >= challenge
-    }
-
-    /// The time at which the link counts as disconnected if no further datagram arrives.
-    pub(super) fn end(&self, limits: &PeerTimeouts, poor_since: Option<Instant>) -> Instant {
-        self.ends(limits, poor_since).into_iter().min().unwrap_or(Instant::NEVER)
-    }
-
-    /// The cause that will be reported at [`end`](Self::end).
-    pub(super) fn cause(&self, limits: &PeerTimeouts, poor_since: Option<Instant>) -> DownCause {
-        let first = self.ends(limits, poor_since).into_iter().zip(CAUSES).min_by_key(|&(at, _)| at);
-        first.map_or(DownCause::Silent, |(_, cause)| cause)
-    }
-
-    /// For each of [`CAUSES`], the time at which it ends the contact.
-    ///
-    /// Datagrams that this node missed during a pause do not count against the peer.
-    fn ends(&self, limits: &PeerTimeouts, poor_since: Option<Instant>) -> [Instant; CAUSES.len()] {
-        let PeerTimeouts { silence, echo, base, grace, resumed, detection } = *limits;
-        let after = |last: Option<Instant>, limit: Duration| {
-            let Some(last) = last else { return Instant::NEVER };
-            let lives_on = detection == FailureDetection::Fast && poor_since.is_some_and(|poor| last > poor);
-            last + if lives_on { limit * PATIENCE_POOR } else { limit }
-        };
-        let heard = after(self.waits.sign, silence).max(resumed + grace);
-        let echoed = after(self.waits.echo.map(|since| since.max(resumed)), echo);
-        let echoed_base = after(self.waits.base.map(|since| since.max(resumed)), base);
-        [heard, echoed, echoed_base]
-    }
-
-    /// Usual upper limit of the time to answer a ping; zero before the first measurement.
-    pub(super) fn answer_max(&self) -> Duration {
-        self.rtt.map_or(Duration::ZERO, |rtt| rtt.smoothed * 2 + rtt.variation * 4)
-    }
-}
-
-/// Since when an answer has been missing, after `echo` has arrived. Pings up to `asked` were sent, and the last ones may
-/// still be without an answer. The echo may be older than `since`, because frames without a request carry echoes, too.
-fn still_waits(since: Option<Instant>, echo: Challenge, asked: Challenge) -> Option<Instant> {
-    since.filter(|_| echo < asked).map(|since| since.max(echo.issued()))
-}
-
-/// The causes that this node detects by timeout. If several apply at once, the first one is reported.
-const CAUSES: [DownCause; 3] = [DownCause::Silent, DownCause::OneWay, DownCause::BaseSizeLost];
-
-/// A new contact is watched closely for this long: its losses, latency and path MTU are not known yet.
-const WATCHED_FIRST: Duration = Duration::from_secs(3);
-
-/// After evidence against a link, it is watched closely for this long. In this time the losses can be measured.
-const WATCHED: Duration = Duration::from_secs(5);
-
-/// Time until the first ping over a link that is watched from now on.
-const WATCH_BEGINS: Duration = Duration::from_millis(100);
-
-/// Time limits after which a link counts as disconnected.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct PeerTimeouts {
-    /// Maximum time without any datagram from the peer.
-    silence: Duration,
-    /// Maximum time without an echo. It is longer, because an echo needs both directions of the path.
-    echo: Duration,
-    /// Maximum time without an echo in a datagram of the base size.
-    base: Duration,
-    /// After a pause of this node, no contact ends before this time has passed.
-    grace: Duration,
-    /// End of the last pause of this node.
-    pub(super) resumed: Instant,
-    detection: FailureDetection,
-}
-
-impl PeerTimeouts {
-    pub(super) fn new(settings: &LinkSettings) -> Self {
-        let (silence, heartbeat) = (settings.peer_timeout, settings.heartbeat);
-        // With a long timeout, there are enough heartbeats anyway, and twice the timeout would double the failover time.
-        let echo = (silence * 2).min(heartbeat * ECHO_HEARTBEATS).max(silence + heartbeat * 2);
-        Self {
-            silence,
-            echo,
-            base: BASE_TIMEOUT_MIN
-                .max(heartbeat * BASE_TIMEOUT_HEARTBEATS)
-                .max(echo + heartbeat * BASE_LATER_HEARTBEATS),
-            detection: settings.detection,
-            grace: settings.heartbeat * GRACE_HEARTBEATS,
-            resumed: Instant::ZERO,
-        }
-    }
-
-    /// How long the links to a peer must have been poor before that counts against the peer.
-    pub(super) fn poor_min(&self) -> Option<Duration> {
-        (self.detection == FailureDetection::Compatible).then_some(self.silence)
-    }
-
-    /// The limits for a peer that may be silent. Its crash notice counts nevertheless.
-    pub(super) fn without_silence(&self) -> Self {
-        Self { silence: FOREVER, echo: FOREVER, base: FOREVER, ..*self }
-    }
-
-    /// An answer that takes longer than this counts as late.
-    pub(super) fn answer_max(&self) -> Duration {
-        self.silence / LATE_SHARE
-    }
-
-    /// Number of heartbeats in a peer timeout.
-    pub(super) fn beats(&self, heartbeat: Duration) -> u32 {
-        u32::try_from(self.silence.as_nanos() / heartbeat.as_nanos().max(1)).unwrap_or(u32::MAX)
-    }
-}
-
-/// Longer than any expected pause.
-const FOREVER: Duration = Duration::from_secs(365 * 86_400);
-
-/// The time before the first ping that counts as silence is at most this fraction of the peer timeout (1/3). It covers
-/// the time until a missing token is noticed.
-const ASKED_SHARE: u32 = 3;
-
-/// Factor by which the timeouts of a poor link are extended, if any datagram arrived since the link became poor. The
-/// ring uses a poor link only if the cluster needs it for quorum; then its session must last.
-const PATIENCE_POOR: u32 = 4;
-
-/// Answers are expected within this fraction of the peer timeout (1/4). A slower peer would make one rotation of the
-/// token take a large part of the token timeout.
-const LATE_SHARE: u32 = 4;
-
-/// Minimum time, absolute and in heartbeats, after which a path that carries no datagram of the base size ends the
-/// contact. At the default heartbeat there are about forty attempts in this time. So even a path that loses every third
-/// datagram stays connected.
-const BASE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
-const BASE_TIMEOUT_HEARTBEATS: u32 = 50;
-/// Only every fifth heartbeat has the base size, so the last such echo is older than the last sign of a peer that falls silent.
-const BASE_LATER_HEARTBEATS: u32 = 10;
-
-/// A path that loses many datagrams gets at least this many attempts for an echo, within twice the peer timeout.
-const ECHO_HEARTBEATS: u32 = 20;
-
-/// After a pause of this node, peers have this many heartbeat intervals to show that they are alive.
-const GRACE_HEARTBEATS: u32 = 5;
-
-/// A round-trip time, smoothed as in RFC 6298.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) struct Rtt {
-    pub(super) smoothed: Duration,
-    pub(super) variation: Duration,
-}
-
-impl Rtt {
-    /// The round-trip time after one more measurement.
-    pub(super) fn update(before: Option<Self>, sample: Duration) -> Self {
-        match before {
-            None => Self { smoothed: sample, variation: sample / 2 },
-            Some(Self { smoothed, variation }) => Self {
-                smoothed: (smoothed * 7 + sample) / 8,
-                variation: (variation * 3 + smoothed.abs_diff(sample)) / 4,
-            },
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn round_trips_are_smoothed() {
-        let ms = Duration::from_millis;
-        let first = Rtt::update(None, ms(8));
-        assert_eq!(first, Rtt { smoothed: ms(8), variation: ms(4) });
-        assert_eq!(Rtt::update(Some(first), ms(16)), Rtt { smoothed: ms(9), variation: ms(5) });
     }
 }

@@ -10,10 +10,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use super::{
-    LinkAddress, LinkEvent, Links,
-    frame::{Challenge, LinkFrame},
-};
+use super::frame::Challenge;
 use crate::{crypto::OVERHEAD_BYTES, time::Instant};
 
 /// The packet size that every IPv4 host must accept (RFC 791), and that every IPv6 link must carry (RFC 8200).
@@ -41,20 +38,19 @@ const LOSSES_SEARCH: u32 = 3;
 /// every tenth datagram, seven losses in a row happen by chance once in days.
 const LOSSES_IN_USE: u32 = 7;
 
-/// Minimum time to wait for an answer.
-const ANSWER_MIN: Duration = Duration::from_millis(40);
-
 /// Time between two attempts to raise the size in use.
 const RAISE_EVERY: Duration = Duration::from_secs(10);
 
 /// State of the search on the path to one peer. Sizes are bytes of IP packets.
-#[derive(Debug)]
-pub(super) struct Path {
+#[derive(Debug, Default)]
+pub(super) struct PathMtu {
     base: usize,
     /// `netmtu`: the largest size to probe.
     most: usize,
     /// The size in use; packets of this size pass.
     mtu: usize,
+    /// The size in use that the ring knows.
+    reported: usize,
     /// The smallest size that is known not to pass; above `most` while none is known.
     limit: usize,
     /// Sizes with a pending ping.
@@ -73,20 +69,21 @@ struct Asked {
     losses: u32,
 }
 
-impl Path {
-    /// A path that is only known to carry the base size. The search starts at once.
-    pub(super) fn new(address: SocketAddr, netmtu: usize, now: Instant) -> Self {
+impl PathMtu {
+    /// The path is only known to carry the base size. The search starts at once.
+    pub(super) fn restart(&mut self, now: Instant, address: SocketAddr, netmtu: usize) {
         let base = base(address, netmtu);
         let due = if netmtu > base { now } else { Instant::NEVER };
-        Self {
+        *self = Self {
             base,
+            reported: base,
             most: netmtu,
             mtu: base,
             limit: netmtu + 1,
             asked: Vec::new(),
             due,
             raise_at: now + RAISE_EVERY,
-        }
+        };
     }
 
     /// The largest packet size that is known to pass, in bytes.
@@ -94,12 +91,12 @@ impl Path {
         self.mtu
     }
 
-    /// Whether the size in use is larger than what every path carries.
-    pub(super) fn exceeds_base(&self) -> bool {
-        self.mtu > self.base
+    /// Whether the size in use has changed since the last call.
+    pub(super) fn take_changed(&mut self) -> bool {
+        std::mem::replace(&mut self.reported, self.mtu) != self.mtu
     }
 
-    /// The next time at which [`Links::settle_path`] has work to do.
+    /// The next time at which [`step`](Self::step) has work to do.
     pub(super) fn due(&self) -> Instant {
         self.due
     }
@@ -108,7 +105,7 @@ impl Path {
     ///
     /// Returns `false` if no ping of the size in use is needed from here: a search is already running, or the base size
     /// is in use.
-    fn check(&mut self, now: Instant) -> bool {
+    pub(super) fn check(&mut self, now: Instant) -> bool {
         if !self.asked.is_empty() {
             return false;
         }
@@ -126,6 +123,23 @@ impl Path {
             self.due = now;
         }
         in_use
+    }
+
+    /// Evaluates the pending pings. Returns the sizes to send now, and whether one of them was sent before. `echoed` is the
+    /// latest challenge that the peer has echoed, and `wait` the time that it has to answer.
+    pub(super) fn step(&mut self, now: Instant, echoed: Challenge, wait: Duration) -> (Vec<usize>, bool) {
+        self.evaluate(echoed);
+        self.search();
+        self.due = if self.asked.is_empty() { Instant::NEVER } else { now + wait };
+        let is_repeated = self.asked.iter().any(|asked| asked.challenge.is_some());
+        (self.asked.iter().map(|asked| asked.size).collect(), is_repeated)
+    }
+
+    /// Records the ping of this size.
+    pub(super) fn on_sent(&mut self, size: usize, challenge: Challenge) {
+        if let Some(asked) = self.asked.iter_mut().find(|asked| asked.size == size) {
+            asked.challenge = Some(challenge);
+        }
     }
 
     fn ask(&mut self, size: usize) {
@@ -175,7 +189,7 @@ impl Path {
     }
 
     /// Whether the search is finished: no ping is pending, and no size is left to try.
-    fn is_found(&self) -> bool {
+    pub(super) fn is_found(&self) -> bool {
         self.asked.is_empty() && self.between(self.mtu, self.limit).is_empty()
     }
 
@@ -205,7 +219,7 @@ impl Path {
     }
 
     /// Handles a report that no packet above `mtu` passes. A forged report can lower the size at most to the base size.
-    fn on_report(&mut self, now: Instant, mtu: usize) {
+    pub(super) fn on_report(&mut self, now: Instant, mtu: usize) {
         let mtu = mtu.max(self.base);
         self.limit = self.limit.min(mtu + 1);
         self.asked.retain(|asked| asked.size <= mtu);
@@ -218,108 +232,9 @@ impl Path {
     }
 }
 
-impl Links {
-    /// Handles an MTU report from the local interface: it sends no packet above `mtu` bytes to this address.
-    pub fn handle_interface_mtu(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
-        self.on_mtu_report(now, address, mtu);
-    }
-
-    /// Handles a report of a router: it drops packets above `mtu` bytes to this address. `quoted` is the beginning of
-    /// the datagram that caused the report, as far as it was returned.
-    ///
-    /// The report is ignored unless it quotes a datagram that this incarnation sent recently.
-    pub fn handle_packet_too_big(&mut self, now: Instant, address: LinkAddress, mtu: usize, quoted: &[u8]) {
-        if self.is_ours(quoted) {
-            self.on_mtu_report(now, address, mtu);
-        } else {
-            self.stats.hints_ignored = self.stats.hints_ignored.wrapping_add(1);
-        }
-    }
-
-    fn on_mtu_report(&mut self, now: Instant, address: LinkAddress, mtu: usize) {
-        let Some((index, at)) = self.connected_at(address) else { return };
-        let Some(contact) = &mut self.peers[index].links[at].contact else { return };
-        let before = contact.path.mtu;
-        contact.path.on_report(now, mtu);
-        self.note_path(index, at, before);
-        self.schedule();
-    }
-
-    /// Starts a test of the size in use. If none is needed, sends a ping of the base size instead.
-    pub(super) fn check_path(&mut self, now: Instant, index: usize, at: usize) {
-        let link = &mut self.peers[index].links[at];
-        let Some(contact) = &mut link.contact else { return };
-        if !contact.path.check(now) {
-            let bytes = frame_bytes(contact.path.base, link.address);
-            self.ping(now, index, at, bytes);
-        }
-        self.settle_path(now, index, at);
-    }
-
-    /// Evaluates pending pings and sends the next ones, if that is due.
-    pub(super) fn settle_path(&mut self, now: Instant, index: usize, at: usize) {
-        let link = &mut self.peers[index].links[at];
-        let address = link.address;
-        let Some(contact) = link.contact.as_mut().filter(|contact| contact.path.due <= now) else { return };
-        let wait = contact.answer_max().max(ANSWER_MIN);
-        let before = contact.path.mtu;
-        contact.path.evaluate(contact.echoed);
-        contact.path.search();
-        let again = contact.path.asked.iter().any(|asked| asked.challenge.is_some());
-        contact.path.due = if contact.path.asked.is_empty() { Instant::NEVER } else { now + wait };
-        let in_use = contact.path.mtu;
-        let sizes: Vec<_> = contact.path.asked.iter().map(|asked| asked.size).collect();
-        for size in sizes {
-            self.ping(now, index, at, frame_bytes(size, address));
-            if size > in_use {
-                self.batch.mark_probe();
-            }
-            let contact = self.peers[index].links[at].contact.as_mut();
-            let asked =
-                contact.and_then(|contact| contact.path.asked.iter_mut().find(|asked| asked.size == size));
-            if let Some(asked) = asked {
-                asked.challenge = Some(self.challenges.latest());
-            }
-        }
-        if again {
-            // If only this small ping is answered, the others were lost because of their size.
-            self.ping(now, index, at, LinkFrame::BYTES);
-        }
-        self.note_path(index, at, before);
-    }
-
-    /// Reports a changed path MTU to the ring, and logs it when the search is finished.
-    pub(super) fn note_path(&mut self, index: usize, at: usize, before: usize) {
-        let peer = &mut self.peers[index];
-        let node = peer.node;
-        let link = &mut peer.links[at];
-        let (id, address, bytes) = (link.id, link.address, link.frame_bytes());
-        let Some(contact) = &link.contact else { return };
-        let mtu = contact.path.mtu;
-        if link.mtu_told != Some(mtu) && contact.path.is_found() {
-            match link.mtu_told.replace(mtu) {
-                None => tracing::info!(%node, link = %id, %address, mtu, "path MTU discovered"),
-                Some(before) => {
-                    self.events.push_back(LinkEvent::PathMtu { node, link: id, mtu, before });
-                }
-            }
-        }
-        if mtu != before {
-            self.events.push_back(LinkEvent::Link { node, link: id, frame_bytes: Some(bytes) });
-            self.report_path(index);
-            self.refresh_batch();
-        }
-    }
-}
-
 /// The base size for this address family, in bytes of the IP packet.
 pub(super) fn base(address: SocketAddr, netmtu: usize) -> usize {
     netmtu.min(if address.is_ipv6() { IPV6_BASE } else { IPV4_BASE })
-}
-
-/// The frame size in bytes whose sealed datagram fills an IP packet of the base size.
-pub(super) fn base_frame_bytes(address: SocketAddr, netmtu: usize) -> usize {
-    frame_bytes(base(address, netmtu), address)
 }
 
 /// The frame size in bytes whose sealed datagram fills an IP packet of `mtu` bytes.

@@ -1,19 +1,24 @@
-//! The state of one peer: its session, the links to it, and contests between two incarnations.
+//! One peer: its session, the links to it, and the choice among them.
 
-use std::{net::SocketAddr, time::Duration};
+use std::{ops::Range, time::Duration};
 
 use super::{
-    LinkAddress, PeerSettings, Quality,
-    frame::{Challenge, LinkFrame},
-    link::{Link, PeerTimeouts},
-    selection::PathProbe,
+    Addresses, DatagramError, DownCause, LinkAddress, LinkEvent, Opened, PeerSettings, Quality, Recipients,
+    TokenVisit,
+    challenges::NEVER,
+    endpoint::{Endpoint, Fault, Hellos},
+    frame::{Challenge, Echo, Kind, LinkFrame},
+    health::Health,
+    link::{Link, Remote},
+    prober::{Check, Pace},
+    selection::{Selection, set_of},
+    session::{Claim, Contest, Session},
     stats::PeerStatus,
 };
 use crate::{
-    crypto::{Fingerprint, Opener},
-    identity::{BootId, NodeId},
+    crypto::{Class, Sealed, replay::ReplayError},
+    identity::NodeId,
     time::Instant,
-    version::Versions,
 };
 
 /// A configured peer, up or down.
@@ -22,70 +27,35 @@ pub(super) struct Peer {
     pub(super) node: NodeId,
     /// Ascending by number; never empty.
     pub(super) links: Vec<Link>,
-    /// The proven session; `None` while the peer is down. While there is one, at least one link is connected.
-    pub(super) session: Option<Opener>,
-    /// A second incarnation that has proven that it is alive while there is a `session`.
-    pub(super) contest: Option<Contest>,
-    /// Only challenges from this one on can prove a session. It is raised whenever a session ends, so that recorded
-    /// datagrams of that session cannot prove it again.
-    pub(super) floor: Challenge,
-    /// The incarnation that was last reported as unreachable, and when, unless it has echoed a later challenge.
-    pub(super) unreachable: Option<(BootId, Instant)>,
+    pub(super) session: Session,
+    pub(super) selection: Selection,
     /// The peer belongs to the ring whose token circulates.
     pub(super) in_ring: bool,
     /// Until then, the token of a ring that has ended was a sign that the peer is alive.
-    pub(super) vouched: Instant,
+    vouched: Instant,
     /// The peer may be silent, because its pause was announced, or that of this node.
-    pub(super) is_awaited: bool,
-    /// Set while the links to the peer are compared.
-    pub(super) path_probe: Option<PathProbe>,
-    /// Earliest time of the next such comparison.
-    pub(super) path_probe_after: Instant,
-    /// The quality that was reported last.
-    pub(super) quality: Quality,
-    /// Since when all connected links to the peer have been poor.
-    pub(super) all_poor_since: Option<Instant>,
-    /// The frame size that was reported last, in bytes.
-    pub(super) frame_bytes: usize,
-    /// The last crash notice that ended a session: its incarnation and its packet number.
-    pub(super) crash_notice: Option<(BootId, u64)>,
-    /// The peer was last refused because it speaks only these versions, at this time.
-    pub(super) refused: Option<(Versions, Instant)>,
-    /// Time of the last report about a duplicate of this peer.
-    pub(super) reported: Option<Instant>,
-    /// Time of the last report that the peer uses a former cluster key.
-    pub(super) key_reported: Option<Instant>,
+    is_awaited: bool,
 }
 
 impl Peer {
-    /// A peer that is down; its first hellos are due now. Challenges issued before `floor` do not prove a session.
-    pub(super) fn new(settings: &PeerSettings, floor: Challenge, now: Instant) -> Self {
-        let links = settings.addresses.iter();
-        Self {
-            node: settings.node,
-            links: links.map(|(link, address)| Link::new(LinkAddress { link, address }, now)).collect(),
-            session: None,
-            contest: None,
-            floor,
-            unreachable: None,
-            in_ring: false,
-            vouched: Instant::ZERO,
-            is_awaited: false,
-            path_probe: None,
-            path_probe_after: now,
-            quality: Quality::Good,
-            all_poor_since: None,
-            frame_bytes: 0,
-            crash_notice: None,
-            refused: None,
-            reported: None,
-            key_reported: None,
-        }
+    /// A peer that is down; its first hellos are due now. Challenges that were issued before do not prove its session.
+    pub(super) fn new(local: &Endpoint, settings: &PeerSettings) -> Self {
+        let (node, addresses) = (settings.node, settings.addresses.iter());
+        let links = addresses
+            .map(|(link, address)| Link::new(local.now, node, LinkAddress { link, address }))
+            .collect();
+        let mut session = Session::default();
+        session.floor = local.challenges.next();
+        let selection = Selection::new(node);
+        Self { node, links, session, selection, in_ring: false, vouched: Instant::ZERO, is_awaited: false }
     }
 
-    /// The link that sends to this address.
-    pub(super) fn link_at(&self, to: LinkAddress) -> Option<usize> {
-        self.links.iter().position(|link| link.is_at(to))
+    pub(super) const fn is_up(&self) -> bool {
+        self.session.opener.is_some()
+    }
+
+    pub(super) fn connected(&self) -> impl Iterator<Item = &Link> {
+        self.links.iter().filter(|link| link.is_connected())
     }
 
     /// The link to which this peer's datagrams from `source` belong.
@@ -93,125 +63,435 @@ impl Peer {
         self.links.iter().position(|link| link.is_from(source))
     }
 
-    /// The address on the lowest link, for log lines.
-    pub(super) fn address(&self) -> SocketAddr {
-        self.links[0].address
+    pub(super) fn remote(&self, local: &Endpoint) -> Remote {
+        // The peer should avoid the links that are not connected or are poor, while another one works.
+        let works = |link: &Link| link.is_connected() && link.estimator.quality() != Quality::Poor;
+        Remote {
+            boot: self.session.boot(),
+            avoided: if self.links.iter().any(works) { set_of(&self.links, |link| !works(link)) } else { 0 },
+            vouched: if self.in_ring { local.rotation.vouches_until() } else { self.vouched },
+            is_suppressed: self.in_ring && local.rotation.is_suppressed(),
+            is_awaited: self.is_awaited,
+        }
     }
 
-    /// Whether the peer's machine has reported "port unreachable" since the peer last answered.
-    pub(super) fn is_port_closed(&self) -> bool {
-        let session = self.session.as_ref().map(|session| session.member().boot);
-        self.unreachable.is_some_and(|(boot, _)| Some(boot) == session)
+    /// The earliest time at which this peer needs a call of [`handle_timeout`](Self::handle_timeout).
+    pub(super) fn deadline(&self, local: &Endpoint) -> Instant {
+        let remote = self.remote(local);
+        self.links.iter().map(|link| link.deadline(local, remote)).min().unwrap_or(Instant::NEVER)
     }
 
-    /// Whether any link is connected.
-    pub(super) fn is_connected(&self) -> bool {
-        self.links.iter().any(|link| link.contact.is_some())
+    /// Ends checks and links that are over, and sends the probes that are due.
+    pub(super) fn handle_timeout(&mut self, local: &mut Endpoint, pace: Pace, hellos: &mut Hellos) {
+        let remote = self.remote(local);
+        self.links.iter_mut().for_each(|link| link.check(local, remote));
+        if !self.is_checking() {
+            self.end_contest(local);
+            self.end_comparison(local, pace);
+        }
+        for at in 0..self.links.len() {
+            match self.links[at].expiry(local, remote) {
+                (expiry, _) if expiry > local.now => {}
+                (_, DownCause::Silent) if self.session.is_port_closed() => {
+                    self.disconnect(local, at, DownCause::Unreachable);
+                }
+                (_, cause) => self.disconnect(local, at, cause),
+            }
+        }
+        for at in 0..self.links.len() {
+            let (remote, link) = (self.remote(local), &mut self.links[at]);
+            link.probe_path(local, remote);
+            if link.probe_due(remote) > local.now {
+                continue;
+            }
+            if link.is_connected() {
+                link.beat(local, remote, pace);
+                link.probe_path(local, remote);
+                self.evaluate(local, at);
+                // A link may have been good, or poor, for long enough now.
+                self.select(local);
+            } else {
+                link.greet(local, remote, hellos);
+            }
+        }
+        self.report_frame_bytes(local);
     }
 
-    /// Number of connected links.
-    pub(super) fn connected(&self) -> usize {
-        self.links.iter().filter(|link| link.contact.is_some()).count()
+    /// Opens a datagram of the proven session that has come over link `at`. `None`: it was a link frame, and is handled.
+    pub(super) fn on_proven<'d>(
+        &mut self,
+        local: &mut Endpoint,
+        at: usize,
+        sealed: Sealed<'d>,
+    ) -> Result<Option<Opened<'d>>, DatagramError> {
+        let (node, class, datagram_bytes) = (self.node, sealed.header.class, sealed.datagram_bytes());
+        let from = self.session.member().ok_or(DatagramError::Unproven { node })?;
+        let frame = self.session.open(local, sealed)?;
+        let link = &mut self.links[at];
+        link.hear(local);
+        if class == Class::Frame {
+            link.traffic.received_frames.count(1, datagram_bytes);
+            return Ok(Some(Opened { from, frame }));
+        }
+        let (bytes, base) = (frame.len(), local.base_bytes(link.to.address));
+        let frame = LinkFrame::decode(frame).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
+        let counter = match frame.kind {
+            Kind::Pong(_) => &mut link.traffic.received_pongs,
+            _ if bytes > base => &mut link.traffic.received_size_tests,
+            _ => &mut link.traffic.received_pings,
+        };
+        counter.count(1, datagram_bytes);
+        local.detect_clone(&frame);
+        let proof = local.proof(&frame, Challenge(0));
+        self.on_link_frame(local, at, &frame, proof, bytes >= base);
+        match (frame.kind, proof) {
+            (Kind::Hello | Kind::Ping(_) | Kind::Probe(_), _) => {
+                self.say(
+                    local,
+                    at,
+                    Kind::Pong(Echo { session: from.boot, challenge: frame.challenge }),
+                    bytes,
+                );
+            }
+            (Kind::Pong(_), Some(_)) => {}
+            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: from }),
+            // A crash notice never comes over a link.
+            (Kind::Crashed, _) | (Kind::Pong(_) | Kind::Refused(_), None) => {
+                return Err(DatagramError::Stale { node });
+            }
+        }
+        Ok(None)
     }
 
-    /// The earliest time at which this peer needs a call of [`Links::handle_timeout`](super::Links::handle_timeout).
-    /// `suppressed`: the token circulates.
-    pub(super) fn deadline(&self, limits: &PeerTimeouts, suppressed: bool) -> Instant {
-        let (suppressed, limits) = (suppressed && self.in_ring, self.limits(limits));
-        let links = self.links.iter().map(|link| {
-            let Some(contact) = &link.contact else { return link.beat };
-            let end = contact.end(&limits, link.estimator.poor_since());
-            link.next_beat(suppressed).min(end).min(contact.path.due())
-        });
-        let contest = self.contest.as_ref().map_or(Instant::NEVER, |contest| contest.due);
-        let path_probe = self.path_probe.as_ref().map_or(Instant::NEVER, |path_probe| path_probe.due);
-        links.min().unwrap_or(Instant::NEVER).min(contest).min(path_probe)
+    /// Learns from a link frame of the proven session. `proof`: its fresh echo. `is_base`: it has at least the base size.
+    fn on_link_frame(
+        &mut self,
+        local: &mut Endpoint,
+        at: usize,
+        frame: &LinkFrame,
+        proof: Option<Challenge>,
+        is_base: bool,
+    ) {
+        self.links[at].estimator.on_frame(frame.tally);
+        let has_changed = self.evaluate(local, at);
+        if self.selection.set_avoided(frame.avoided) || has_changed {
+            self.select(local);
+        }
+        let link = &mut self.links[at];
+        link.on_frame(local.now, frame, proof, is_base);
+        let Some(proof) = proof else { return };
+        if link.is_connected() {
+            link.report_path(local);
+            self.report_frame_bytes(local);
+            if let Some((claim, incumbent)) = self.session.on_echo(proof).zip(self.session.member()) {
+                claim.refuse(local, incumbent);
+            }
+        } else if is_base && proof.is_base() {
+            self.connect(local, at, proof, frame.challenge);
+            if let Kind::Pong(_) = frame.kind {
+                self.prove(local, at);
+            }
+        } else {
+            link.on_narrow(local);
+        }
     }
 
-    /// The timeouts that currently apply to this peer.
-    pub(super) fn limits(&self, usual: &PeerTimeouts) -> PeerTimeouts {
-        if self.is_awaited { usual.without_silence() } else { *usual }
+    /// Handles a datagram that has come over link `at`, but belongs to a session that is not proven.
+    pub(super) fn on_unproven(
+        &mut self,
+        local: &mut Endpoint,
+        at: usize,
+        sealed: Sealed<'_>,
+    ) -> Result<(), DatagramError> {
+        let (node, link) = (self.node, &mut self.links[at]);
+        local.keyring.check_link_frame(&sealed)?;
+        link.attempts.admit(local.now, &sealed.header)?;
+        let claim = Claim::open(local, link.to, sealed)?;
+        if local.keyring.adopt(local.now, claim.cluster_key) {
+            local.events.push_back(LinkEvent::KeyAdopted);
+        }
+        if local.keyring.is_outdated(local.now, claim.cluster_key) && local.may_report(node, Fault::FormerKey)
+        {
+            tracing::warn!(
+                %node, address = %link.to.address,
+                "node uses the former cluster key: if it was a member when the rotation began, it switches by itself; if not, \
+                 copy the key file to it, and reload the configuration there"
+            );
+        }
+        if self.session.refused.is_none() {
+            link.hurry(local);
+        }
+        let proof = local.proof(&claim.frame, self.session.floor);
+        self.check_numbers(local, at, &claim, proof.is_some())?;
+        if proof.is_some() {
+            self.session.check_versions(local.now, local.versions, &claim)?;
+        } else if self.session.is_address_taken(local.now, claim.member.boot) {
+            local.events.push_back(LinkEvent::AddressTaken { node });
+        }
+        let (echo, bytes) = (claim.echo(), claim.bytes);
+        match (claim.frame.kind, proof) {
+            (Kind::Crashed, _) | (Kind::Pong(_) | Kind::Probe(_) | Kind::Refused(_), None) => {
+                return Err(DatagramError::Stale { node });
+            }
+            (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: claim.member }),
+            (Kind::Probe(_), Some(_)) => self.say(local, at, Kind::Pong(echo), bytes),
+            (_, Some(_)) if self.is_up() => self.contend(local, claim),
+            (_, None) if self.is_up() => self.say(local, at, Kind::Probe(echo), bytes),
+            (_, None) => self.say(local, at, Kind::Pong(echo), bytes),
+            (kind, Some(proof)) => {
+                if !self.accept(local, at, &claim, proof) {
+                    self.links[at].on_narrow(local);
+                    if !matches!(kind, Kind::Pong(_)) {
+                        self.say(local, at, Kind::Pong(echo), bytes);
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that a claim does not use the packet numbers of a session that has ended. If its sender is alive, it learns
+    /// that it is a clone.
+    fn check_numbers(
+        &mut self,
+        local: &mut Endpoint,
+        at: usize,
+        claim: &Claim,
+        is_alive: bool,
+    ) -> Result<(), DatagramError> {
+        local.detect_clone(&claim.frame);
+        let (node, session, number) = (self.node, claim.member.boot, claim.number);
+        let attempts = &mut self.links[at].attempts;
+        if !attempts.has_used(session, number) {
+            attempts.on_opened(session, number);
+            return Ok(());
+        }
+        if !is_alive || !local.is_protected() {
+            // The usual answer follows. Only a sender that is alive can echo it.
+            return Ok(());
+        }
+        if local.may_report(node, Fault::Cloned) {
+            tracing::warn!(%node, %session, "the node's VM was restored from a snapshot or cloned: its daemon must restart");
+        }
+        self.say(local, at, Kind::Pong(Echo { session, challenge: NEVER }), claim.bytes);
+        Err(DatagramError::Open { node, cause: ReplayError::Seen { number }.into() })
+    }
+
+    /// Handles a datagram that claims to be from this peer, but comes from another address. It is always dropped. But a
+    /// second incarnation of a peer that is up may receive a refusal, so that its administrator learns the cause.
+    pub(super) fn on_unlisted(&mut self, local: &mut Endpoint, source: LinkAddress, sealed: Sealed<'_>) {
+        if self.session.boot().is_none_or(|boot| boot == sealed.header.session) {
+            return;
+        }
+        let Ok(claim) = Claim::open_unlisted(local, source, sealed) else { return };
+        match (claim.frame.kind, local.proof(&claim.frame, self.session.floor)) {
+            (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) => self.contend(local, claim),
+            (Kind::Hello | Kind::Ping(_), None) => claim.answer(local, Kind::Probe(claim.echo())),
+            _ => {}
+        }
+    }
+
+    /// A second incarnation has proven that it is alive. Checks whether the incumbent is alive, too.
+    fn contend(&mut self, local: &Endpoint, claim: Claim) {
+        if self.session.contend(local, claim) {
+            self.begin_check(Check::quick(local.now, local.challenges.next(), self.patience()));
+        }
+    }
+
+    /// The incumbent has not answered. The new incarnation replaces it, provided that it sends from a configured address.
+    fn end_contest(&mut self, local: &mut Endpoint) {
+        let Some(Contest { claim, after }) = self.session.contest.take() else { return };
+        if let Some(at) = self.link_from(claim.source) {
+            self.end_session(local, DownCause::Replaced);
+            self.accept(local, at, &claim, after);
+        }
+    }
+
+    /// A frame to or from the peer was probably lost: watches its links, and compares them if there are several.
+    pub(super) fn compare_links(&mut self, local: &Endpoint) {
+        self.links.iter_mut().for_each(|link| link.prober.watch(local.now));
+        let first = local.challenges.next();
+        let may_differ =
+            self.connected().count() > 1 && !self.connected().all(|link| link.prober.is_silent());
+        if may_differ && !self.is_checking() && self.selection.begin_comparison(local.now, first) {
+            self.begin_check(Check::thorough(local.now, first, self.patience()));
+        }
+    }
+
+    fn end_comparison(&mut self, local: &mut Endpoint, pace: Pace) {
+        let Some(answered) = self.selection.end_comparison(local.now, &mut self.links, pace) else { return };
+        self.select(local);
+        // The peer may get nothing over the other links either. These pings name them.
+        let remote = self.remote(local);
+        for link in self.links.iter_mut().filter(|link| answered & link.id().bit() != 0) {
+            link.ping(local, remote, LinkFrame::BYTES);
+        }
+    }
+
+    fn begin_check(&mut self, check: Check) {
+        self.links
+            .iter_mut()
+            .filter(|link| link.is_connected())
+            .for_each(|link| link.prober.begin_check(check));
+    }
+
+    fn is_checking(&self) -> bool {
+        self.links.iter().any(|link| link.prober.check_due().is_some())
+    }
+
+    /// How long an answer over the slowest link may take.
+    fn patience(&self) -> Duration {
+        self.links
+            .iter()
+            .filter_map(|link| link.health.as_ref())
+            .map(Health::patience)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// Starts the session of a claim, if the echo of `proof` shows that datagrams of the base size pass in both directions.
+    fn accept(&mut self, local: &mut Endpoint, at: usize, claim: &Claim, proof: Challenge) -> bool {
+        if !proof.is_base() || claim.bytes < local.base_bytes(claim.source.address) {
+            return false;
+        }
+        self.session.begin(local, claim);
+        // The ring must know the size of frames before it sends any.
+        self.connect(local, at, proof, claim.frame.challenge);
+        local.events.push_back(LinkEvent::PeerUp(claim.member));
+        // A ping and a pong both prove this node to the peer. A ping also measures the round trip.
+        match claim.frame.kind {
+            Kind::Ping(_) => self.say(local, at, Kind::Pong(claim.echo()), claim.bytes),
+            _ => self.prove(local, at),
+        }
+        true
+    }
+
+    fn connect(&mut self, local: &mut Endpoint, at: usize, proof: Challenge, challenge: Challenge) {
+        self.links[at].connect(local, proof, challenge);
+        // The new link has missed the pings.
+        self.selection.cancel_comparison();
+        self.select(local);
+    }
+
+    /// Sends the ping that proves a link to the peer.
+    fn prove(&mut self, local: &mut Endpoint, at: usize) {
+        let (remote, bytes) = (self.remote(local), local.base_bytes(self.links[at].to.address));
+        self.links[at].ping(local, remote, bytes);
+    }
+
+    fn say(&mut self, local: &mut Endpoint, at: usize, kind: Kind, bytes: usize) {
+        let remote = self.remote(local);
+        self.links[at].say(local, remote, kind, bytes);
+    }
+
+    /// Disconnects a link. If it was the last one, the session ends.
+    fn disconnect(&mut self, local: &mut Endpoint, at: usize, cause: DownCause) {
+        if !self.links[at].is_connected() {
+            return;
+        }
+        if self.connected().count() == 1 {
+            return self.end_session(local, cause);
+        }
+        tracing::debug!(node = %self.node, link = %self.links[at].id(), ?cause, "link contact ended");
+        self.links[at].disconnect(local);
+        self.select(local);
+    }
+
+    pub(super) fn end_session(&mut self, local: &mut Endpoint, cause: DownCause) {
+        let Some(opener) = self.session.end(local) else { return };
+        self.selection.end_session();
+        (self.in_ring, self.is_awaited) = (false, false);
+        for link in &mut self.links {
+            link.attempts.end_session(&opener);
+            link.disconnect(local);
+        }
+        local.events.push_back(LinkEvent::PeerDown { member: opener.member(), cause });
+    }
+
+    fn evaluate(&mut self, local: &mut Endpoint, at: usize) -> bool {
+        let has_others = self.connected().count() > 1;
+        self.links[at].evaluate(local, has_others)
+    }
+
+    fn select(&mut self, local: &mut Endpoint) {
+        self.selection.select(local, &mut self.links);
+        self.report_frame_bytes(local);
+        self.selection.report_quality(local, &self.links);
+    }
+
+    /// Reports the size of frames that all links in use carry, if it has changed.
+    pub(super) fn report_frame_bytes(&mut self, local: &mut Endpoint) {
+        if let Some((member, frame_bytes)) =
+            self.session.member().zip(self.selection.take_frame_bytes(&self.links))
+        {
+            local.events.push_back(LinkEvent::Path { member, frame_bytes });
+        }
+    }
+
+    /// Queues the frame of the ring at `range` of the batch: over the links in use, or over all connected ones.
+    pub(super) fn queue(&mut self, local: &mut Endpoint, range: &Range<usize>, is_redundant: bool) {
+        let carriers = if is_redundant { u8::MAX } else { self.selection.carriers(&local.policy) };
+        for link in
+            self.links.iter_mut().filter(|link| link.is_connected() && carriers & link.id().bit() != 0)
+        {
+            link.traffic.sent_frames.count(1, range.len());
+            local.queue(Recipients::One(link.to), range);
+        }
+    }
+
+    /// The ring or its awaited member changes. Call this before the rotation is updated.
+    pub(super) fn on_ring(&mut self, local: &Endpoint, visit: Option<&TokenVisit<'_>>) {
+        match visit {
+            None => (self.vouched, self.in_ring) = (self.remote(local).vouched, false),
+            Some(visit) if local.rotation.is_of(visit.ring) => {}
+            Some(visit) => {
+                self.in_ring = self.session.member().is_some_and(|peer| visit.members.contains(&peer))
+            }
+        }
+        let awaited = visit.and_then(|visit| visit.awaited);
+        let is_awaited =
+            self.in_ring && awaited.is_some_and(|node| node == self.node || node == local.me.node);
+        if std::mem::replace(&mut self.is_awaited, is_awaited) && !is_awaited {
+            for link in &mut self.links {
+                let Some(health) = &mut link.health else { continue };
+                health.forgive(local.now, &local.timeouts, self.in_ring);
+                link.prober.end_silence();
+            }
+        }
+    }
+
+    /// Gives the peer these links. Those with the same number and address stay as they are.
+    pub(super) fn change_links(&mut self, local: &mut Endpoint, addresses: &Addresses) {
+        for at in 0..self.links.len() {
+            let link = &mut self.links[at];
+            match addresses.on(link.id()) {
+                None => self.disconnect(local, at, DownCause::Reconfigured),
+                Some(address) if address != link.to.address => link.move_to(local, address),
+                Some(_) => {}
+            }
+        }
+        self.links.retain(|link| addresses.on(link.id()).is_some());
+        for (link, address) in addresses.iter() {
+            if let Err(position) = self.links.binary_search_by_key(&link, Link::id) {
+                self.links.insert(position, Link::new(local.now, self.node, LinkAddress { link, address }));
+            }
+        }
+        // Their pings may have gone to former addresses. The next hello begins another contest.
+        self.session.contest = None;
+        self.selection.cancel_comparison();
+        if !self.is_up() {
+            self.session.floor = local.challenges.next();
+        }
+        self.select(local);
     }
 
     pub(super) fn status(&self) -> PeerStatus {
         PeerStatus {
             node: self.node,
-            session: self.session.as_ref().map(|opener| opener.member().boot),
-            quality: self.quality,
-            frame_bytes: self.frame_bytes,
-            refused: self.refused,
+            session: self.session.boot(),
+            quality: self.selection.quality,
+            frame_bytes: self.selection.frame_bytes(),
+            refused: self.session.refused,
         }
     }
-
-    /// Time that the peer has to answer a ping while another incarnation waits to replace it.
-    pub(super) fn patience(&self) -> Duration {
-        let answers = self.links.iter().filter_map(|link| link.contact.as_ref());
-        answers.map(|contact| contact.answer_max()).max().unwrap_or_default().max(PATIENCE_MIN)
-    }
-}
-
-/// Minimum for [`Peer::patience`]. It is long enough for a busy machine to schedule the daemon, and short compared with
-/// the time in which a ring forms.
-const PATIENCE_MIN: Duration = Duration::from_millis(30);
-
-/// Why a link, or the session of a peer, has ended.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum DownCause {
-    /// No datagram arrived from the peer for [`LinkSettings::peer_timeout`](super::LinkSettings::peer_timeout).
-    Silent,
-    /// Datagrams arrive from the peer, but for longer than the peer timeout none echoed a challenge of this node. Only one
-    /// direction of the path works.
-    OneWay,
-    /// The same as [`Silent`](Self::Silent), and the peer's machine reported "port unreachable" meanwhile.
-    Unreachable,
-    /// The peer's daemon has exited without leaving the ring: see [`CrashNotice`](super::CrashNotice).
-    Crashed,
-    /// Smaller datagrams pass in both directions, but for seconds none of the base size did. The cause is an MTU or a
-    /// firewall on the path.
-    BaseSizeLost,
-    /// A newer incarnation of the same node replaced it.
-    Replaced,
-    /// The peer was removed from the configuration, or its address was changed.
-    Reconfigured,
-}
-
-/// Two incarnations of one node that may both be alive.
-///
-/// After a restart the old incarnation is silent, and at the end of the contest the new one replaces it. If the old one
-/// answers a ping in the meantime, both are alive: two nodes use the same node id. Then the old one stays and the new
-/// one is refused.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Contest {
-    /// The latest claim of the new incarnation.
-    pub(super) claim: Claim,
-    /// An echo of this challenge or of a later one proves that the old incarnation is alive.
-    pub(super) after: Challenge,
-    /// Time of the next ping to the old incarnation, or of the end of the contest.
-    pub(super) due: Instant,
-    /// Time between two pings.
-    pub(super) wait: Duration,
-    /// Number of pings left.
-    pub(super) asks_left: u32,
-}
-
-impl Contest {
-    /// Number of pings to the old incarnation. A single ping could get lost.
-    pub(super) const ASKS: u32 = 3;
-}
-
-/// An authentic link frame of a session that is not proven. The sender may be a second node with the same node id.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Claim {
-    pub(super) boot: BootId,
-    /// The address from which it was sent.
-    pub(super) source: LinkAddress,
-    /// The peer's link with this address; `None` if the address is not configured. Only over a link can it replace a
-    /// session.
-    pub(super) link: Option<usize>,
-    pub(super) number: u64,
-    /// The cluster key with which it was sealed.
-    pub(super) cluster_key: Fingerprint,
-    pub(super) frame: LinkFrame,
-    /// Length of the frame in bytes, including its padding.
-    pub(super) bytes: usize,
 }

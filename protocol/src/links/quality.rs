@@ -13,9 +13,7 @@
 //! minutes. By then, a second test must have decided for "every fourth frame is lost" against "two of five". Otherwise
 //! a link between these shares would change its quality repeatedly, and its node would enter and leave the ring.
 
-use std::time::Duration;
-
-use super::{LinkEvent, Links};
+use super::{backoff::Backoff, prober::WATCHED};
 use crate::{mutant, time::Instant};
 
 /// The counters in a link frame.
@@ -68,9 +66,7 @@ pub(super) struct QualityEstimator {
     /// Since when a poor link has been without evidence against it.
     clean: Option<Instant>,
     /// Time without evidence after which a poor link is good again.
-    probation: Duration,
-    /// Time at which the link last became good again.
-    good_since: Option<Instant>,
+    probation: Backoff,
     /// Since when losses have been above [`LOSSY`], or below [`LOSSY_OVER`] after they were reported.
     lossy: Option<Instant>,
     reported_lossy: bool,
@@ -121,19 +117,12 @@ const DOUBTFUL_LOST: u32 = WHOLE / 6;
 const DOUBTFUL_BEATS: u32 = 3;
 /// A poor link that loses a larger share than this cannot become good.
 const CLEAN_LOST: u32 = WHOLE / 5 * 2;
-const PROBATION_FIRST: Duration = Duration::from_secs(2);
-const PROBATION_MAX: Duration = Duration::from_secs(300);
 /// A link is also good after this many probations if there are too few frames for the test of its recovery.
 const PROBATIONS_UNSURE: u32 = 5;
-/// A link that was good for this many probation periods, and at least for a minute, starts again with the first
-/// probation.
-const FORGIVEN_PROBATIONS: u32 = 4;
-const FORGIVEN_MIN: Duration = Duration::from_secs(60);
 
-/// Losses at which a warning is logged, and those below which they count as over. Either must last for [`LOSSY_FOR`].
+/// Losses at which a warning is logged, and those below which they count as over. Either must last for [`WATCHED`].
 const LOSSY: u32 = WHOLE / 20;
 const LOSSY_OVER: u32 = WHOLE / 50;
-const LOSSY_FOR: Duration = Duration::from_secs(5);
 
 impl Evidence {
     fn add(&mut self, weight: u32, limit: u32) {
@@ -197,8 +186,7 @@ impl QualityEstimator {
             is_on_probation: false,
             poor_since: Instant::ZERO,
             clean: None,
-            probation: PROBATION_FIRST,
-            good_since: None,
+            probation: Backoff::default(),
             lossy: None,
             reported_lossy: false,
         }
@@ -274,8 +262,7 @@ impl QualityEstimator {
         let found = self.from.evidence.quality(LOSS_LIMIT).max(self.to.evidence.quality(LOSS_LIMIT));
         let found = found.max(self.late.quality(LATE_LIMIT));
         // The evidence is noisy while it is small.
-        let lossy = self.from.lost.max(self.to.lost) >= DOUBTFUL_LOST;
-        let doubtful = lossy || self.silent_beats >= DOUBTFUL_BEATS;
+        let doubtful = self.loses_many() || self.silent_beats >= DOUBTFUL_BEATS;
         let found = if doubtful { found.max(Quality::Doubtful) } else { found };
         let found = if mutant!(PoorLinksIgnored) { Quality::Good } else { found };
         let next = if self.is_on_probation {
@@ -290,12 +277,7 @@ impl QualityEstimator {
     }
 
     fn begin_probation(&mut self, now: Instant) {
-        let memory = (self.probation * FORGIVEN_PROBATIONS).max(FORGIVEN_MIN);
-        let relapse = |good: &Instant| now.since(*good) < memory;
-        self.probation = match self.good_since.filter(relapse) {
-            Some(_) => (self.probation * 2).min(PROBATION_MAX),
-            None => PROBATION_FIRST,
-        };
+        self.probation.fail(now);
         (self.is_on_probation, self.poor_since, self.clean) = (true, now, None);
         (self.from.recovery, self.to.recovery) = Default::default();
     }
@@ -316,16 +298,17 @@ impl QualityEstimator {
         }
         let has_recovered = self.from.recovery.0.min(self.to.recovery.0) >= RECOVERY_LIMIT;
         // With many nodes and links, few frames go over each of them.
-        let unsure = (self.probation * PROBATIONS_UNSURE).min(PROBATION_MAX);
-        let probation = if has_recovered { self.probation } else { unsure };
+        let unsure = (self.probation.wait() * PROBATIONS_UNSURE).min(Backoff::MAX);
+        let probation = if has_recovered { self.probation.wait() } else { unsure };
         if now.since(*self.clean.get_or_insert(now)) < probation {
             return Quality::Suspect;
         }
-        (self.is_on_probation, self.good_since) = (false, Some(now));
+        self.is_on_probation = false;
+        self.probation.record(now, true);
         Quality::Good
     }
 
-    /// `Some(true)` when losses have been high for [`LOSSY_FOR`], `Some(false)` when they have been over for that long.
+    /// `Some(true)` when losses have been high for [`WATCHED`], `Some(false)` when they have been over for that long.
     pub(super) fn evaluate_losses(&mut self, now: Instant) -> Option<bool> {
         let most = self.from.lost.max(self.to.lost);
         let turns = if self.reported_lossy { most < LOSSY_OVER } else { most >= LOSSY };
@@ -333,7 +316,7 @@ impl QualityEstimator {
             self.lossy = None;
             return None;
         }
-        if now.since(*self.lossy.get_or_insert(now)) < LOSSY_FOR {
+        if now.since(*self.lossy.get_or_insert(now)) < WATCHED {
             return None;
         }
         self.lossy = None;
@@ -343,6 +326,11 @@ impl QualityEstimator {
 
     pub(super) fn quality(&self) -> Quality {
         self.quality
+    }
+
+    /// Whether many of the recent frames were lost.
+    pub(super) fn loses_many(&self) -> bool {
+        self.from.lost.max(self.to.lost) >= DOUBTFUL_LOST
     }
 
     /// Whether losses have been high for some seconds.
@@ -357,13 +345,13 @@ impl QualityEstimator {
     }
 
     /// The link has lost several frames in a row while another link to the peer has lost none: it is poor.
-    pub(super) fn mark_poor(&mut self, now: Instant) -> Option<Quality> {
+    pub(super) fn mark_poor(&mut self, now: Instant) {
         if !self.is_on_probation {
             self.begin_probation(now);
         }
         self.clean = None;
         (self.from.recovery, self.to.recovery) = Default::default();
-        (std::mem::replace(&mut self.quality, Quality::Poor) != Quality::Poor).then_some(Quality::Poor)
+        self.quality = Quality::Poor;
     }
 
     /// The time at which the link became poor; `None` if it has been good since.
@@ -382,45 +370,10 @@ impl QualityEstimator {
     }
 }
 
-impl Links {
-    /// Updates the quality of a link, and logs and reports changes.
-    pub(super) fn evaluate_link(&mut self, now: Instant, index: usize, at: usize) {
-        let peer = &mut self.peers[index];
-        let (node, has_others) = (peer.node, peer.connected() > 1);
-        let link = &mut peer.links[at];
-        let estimator = &mut link.estimator;
-        let was_poor = estimator.is_on_probation;
-        let (changed, losses) = (estimator.evaluate(now), estimator.evaluate_losses(now));
-        if changed.is_none() && losses.is_none() {
-            return;
-        }
-        let (lost_from, lost_to) = (estimator.lost_from(), estimator.lost_to());
-        let rtt = link.contact.as_ref().and_then(|contact| contact.rtt);
-        let rtt_ms = rtt.map_or(0, |rtt| rtt.smoothed.as_millis());
-        let id = link.id;
-        link.watch(now);
-        // The quality of a peer's only link is reported as an event.
-        match changed {
-            Some(Quality::Poor) if has_others => tracing::warn!(
-                %node, link = %id, lost_from, lost_to, rtt_ms,
-                "link {id} to node {node} is degraded: packet loss {lost_from} % inbound and {lost_to} % outbound, \
-                 round-trip time {rtt_ms} ms; using another link; check interfaces, cables and switch ports"
-            ),
-            Some(Quality::Good) if was_poor && has_others => {
-                tracing::info!(%node, link = %id, lost_from, lost_to, rtt_ms, "link has recovered");
-            }
-            _ => {}
-        }
-        if let Some(is_lossy) = losses {
-            let percent = is_lossy.then_some([lost_from, lost_to]);
-            self.events.push_back(LinkEvent::Losses { node, link: id, percent });
-        }
-        self.select_links(now, index);
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     const STEP: Duration = Duration::from_millis(50);

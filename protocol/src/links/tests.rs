@@ -1,11 +1,16 @@
 //! Links through an in-memory network, in virtual time.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use zeroize::Zeroizing;
 
-use super::*;
-use crate::crypto::{ClusterKey, Protection, Salt};
+use super::{
+    endpoint::Fault,
+    frame::{Challenge, LinkFrame},
+    prober::Jitter,
+    *,
+};
+use crate::crypto::{ClusterKey, Protection, Sealer};
 
 mod awaited;
 mod clones;
@@ -115,6 +120,20 @@ impl Host {
                 event => self.events.push((now, event)),
             }
         }
+    }
+
+    /// Sends a ping over link 0 to the peer with this index.
+    fn ping(&mut self, now: Instant, index: usize) {
+        let (local, peer) = (&mut self.links.local, &mut self.links.peers[index]);
+        local.now = now;
+        let remote = peer.remote(local);
+        peer.links[0].ping(local, remote, LinkFrame::BYTES);
+    }
+
+    /// Whether it has logged this fault of a node. The log suppresses a line that is not later than the last one.
+    fn has_logged(&mut self, node: NodeId, fault: Fault) -> bool {
+        self.links.local.now = Instant::ZERO;
+        !self.links.local.may_report(node, fault)
     }
 
     /// The events since the last call.

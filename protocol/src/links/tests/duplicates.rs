@@ -40,7 +40,7 @@ fn a_refused_node_keeps_silent() {
     assert_eq!(world.host(33).links.stats().sent, sent);
 
     // This also holds for a node that has peers, for example after a partition in which each side had one of the two.
-    world.host(1).links.refused = true;
+    world.host(1).links.local.is_stopped = true;
     world.send(1, Destination::All, b"business as usual");
     assert!(world.host(1).links.transmits().is_empty());
     assert_eq!(world.host(1).links.stats().unreachable, 1);
@@ -112,14 +112,14 @@ fn a_clone_at_another_address_waits_outside_until_the_real_node_is_there() {
 }
 
 #[test]
-fn a_duplicate_is_reported_at_most_every_ten_seconds() {
+fn a_duplicate_that_keeps_starting_is_reported_less_and_less_often() {
     let mut world = World::together(3);
-    for life in 0..20 {
+    for life in 0..80 {
         world.start_with(settings(3, 3), 100 + life, ELSEWHERE);
-        world.run(ms(1_000));
+        world.run(ms(250));
         world.kill(100 + life);
     }
-    assert_eq!(world.host(1).take_events().len(), 2);
+    assert_eq!(world.host(1).take_events().len(), 5, "after 0, 1, 3, 7 and 15 s");
     assert_eq!(world.host(3).take_events(), []);
 }
 
@@ -158,11 +158,11 @@ fn the_last_words_of_a_former_life_make_no_duplicate() {
     // The last ping of the old incarnation arrives when the new one already waits to replace it.
     let mut world = World::together(3);
     let now = world.now;
-    world.host(3).links.ping(now, 0, 0, LinkFrame::BYTES);
+    world.host(3).ping(now, 0);
     let [late] = &outgoing(&mut world.host(3).links, home(3))[..] else { panic!("one ping") };
     world.kill(3);
     world.start(3, 3, 33);
-    while world.host(1).links.peers[1].contest.is_none() {
+    while world.host(1).links.peers[1].session.contest.is_none() {
         world.run(LATENCY);
     }
     let now = world.now;

@@ -124,7 +124,7 @@ fn a_node_with_the_former_key_is_recognised_for_a_minute_and_gets_no_session() {
     world.run(ms(30_000));
     let other_key = |id| DatagramError::OtherKey { node: node(id) };
     let host = world.host(1);
-    assert!(host.links.peers[0].key_reported.is_some());
+    assert!(host.has_logged(host.links.peers[0].node, Fault::FormerKey));
     assert!(!host.errors.contains(&other_key(2)), "its datagrams can be opened");
     world.run(ms(40_000));
     let host = world.host(1);
@@ -284,7 +284,7 @@ fn the_former_key_is_dropped_when_all_peers_have_changed() {
     world.change(8);
     let former = with_key(1, 3, FIRST).cluster_secret().epoch();
     let accepting = |world: &World| {
-        world.hosts.iter().filter(|host| host.links.keyring.of_epoch(former).is_some()).count()
+        world.hosts.iter().filter(|host| host.links.local.keyring.of_epoch(former).is_some()).count()
     };
     world.run(ms(4_900));
     assert_eq!(accepting(&world), 3);

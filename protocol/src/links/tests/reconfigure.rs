@@ -90,7 +90,7 @@ fn a_peer_with_poor_links_that_is_removed_begins_anew_when_it_is_added_again() {
     let mut world = World::together(3);
     let now = world.now;
     let links = &mut world.host(1).links;
-    links.peers[1].quality = Quality::Poor;
+    links.peers[1].selection.quality = Quality::Poor;
     links.reconfigure(now, &with_peers(1, &[(2, home(2))]));
     let events: Vec<LinkEvent> = std::iter::from_fn(|| links.poll_event()).collect();
     assert!(

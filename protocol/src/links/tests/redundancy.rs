@@ -276,7 +276,7 @@ fn pings_that_cross_after_a_suppression_end_no_session() {
         world.visit(None);
         for host in &mut world.hosts {
             if visit % 15 == 0 {
-                (0..7).for_each(|peer| host.links.ping(at, peer, 0, LinkFrame::BYTES));
+                (0..7).for_each(|peer| host.ping(at, peer));
             }
         }
         world.run(ms(180));
@@ -293,7 +293,7 @@ fn a_link_may_be_removed_while_a_restarted_peer_waits_to_replace_its_old_incarna
     // The new incarnation is heard over link 1 only.
     world.cut_paths.push((home(2), home(1)));
     world.start_with(linked(2, 2, 2), 22, home(2));
-    while world.host(1).links.peers[0].contest.is_none() {
+    while world.host(1).links.peers[0].session.contest.is_none() {
         world.run(LATENCY);
     }
     let mut settings = linked(1, 2, 2);
@@ -303,4 +303,29 @@ fn a_link_may_be_removed_while_a_restarted_peer_waits_to_replace_its_old_incarna
     world.host(1).links.reconfigure(now, &settings);
     world.run(ms(2_000));
     assert_eq!(world.host(1).session_of(2), Some(BootId(22)));
+}
+
+#[test]
+fn a_silent_peer_gets_few_pings_and_is_heard_again_just_before_its_timeout() {
+    for outage in (29_000..29_800).step_by(70) {
+        let mut world = doubled(2, |settings| settings.peer_timeout = ms(30_000));
+        (world.link_loss[0], world.link_loss[1]) = (1_000, 1_000);
+        world.run(ms(5_000));
+        world.captured.clear();
+        for _ in 0..200 {
+            // The ring retransmits its token.
+            let now = world.now;
+            world.host(1).links.compare(now, node(2));
+            world.run(ms(100));
+        }
+        let pings = world.captured.iter().filter(|packet| packet.from == home(1)).count();
+        assert!((36..=44).contains(&pings), "{pings} pings over one link in 20 s");
+        world.run(ms(outage - 25_000));
+        world.link_loss = [0; 8];
+        world.run(ms(10_000));
+        for host in &mut world.hosts {
+            assert_eq!(host.take_events(), [], "after {outage} ms");
+            assert!(host.links.links().all(|link| link.traffic.downs == 0), "after {outage} ms");
+        }
+    }
 }

@@ -177,7 +177,7 @@ fn an_old_echo_proves_nothing() {
     let pong = world.captured.iter().rfind(|packet| packet.from == home(2)).unwrap().clone();
     world.kill(2);
     world.flying.clear();
-    world.run(heartbeat::CHALLENGE_AGE_MAX + ms(1));
+    world.run(challenges::CHALLENGE_AGE_MAX + ms(1));
     let now = world.now;
     world.host(1).handle(now, pong.from, &pong.bytes);
     assert_eq!(world.host(1).errors, [DatagramError::Stale { node: node(2) }]);

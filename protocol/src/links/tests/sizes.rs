@@ -12,7 +12,11 @@ fn a_path_that_loses_datagrams_of_the_base_size_makes_no_session() {
     world.run(ms(20_000));
     for boot in [1, 2] {
         assert_eq!(world.host(boot).take_events(), []);
-        assert!(world.host(boot).links.peers[0].links[0].narrow_reported.is_some(), "a warning was logged");
+        let peer = world.host(boot).links.peers[0].node;
+        assert!(
+            world.host(boot).has_logged(peer, Fault::NarrowPath(LinkId::new(0).unwrap())),
+            "a warning was logged"
+        );
     }
     world.weather = Weather::default();
     world.run(ms(150));

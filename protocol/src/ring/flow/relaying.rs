@@ -1,7 +1,7 @@
 //! Decides whether the frames of a visit are relayed from member to member.
 //!
 //! A sender that sends each frame to every member uploads it once for each of them. In a larger ring, it sends the frames of
-//! a large batch to the next member only, and each member forwards them (`links/relay.rs`). Frames and token take the same
+//! a large batch to the next member only, and each member forwards them (`Links::open_relayed`). Frames and token take the same
 //! route, so the token does not overtake them. A frame that is lost on the way is missing at all members downstream. If that
 //! happens often, the sender sends directly for a while.
 

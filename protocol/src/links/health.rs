@@ -1,0 +1,281 @@
+//! The health of a connected link: which answers are missing, and when the link therefore counts as disconnected.
+//!
+//! A silent link is disconnected only after a ping without an answer. The time counts from the last proof of liveness
+//! before that ping. So a dead member is detected as early with suppressed heartbeats as with frequent ones.
+
+use std::time::Duration;
+
+use super::{DownCause, FailureDetection, LinkSettings, frame::Challenge};
+use crate::time::Instant;
+
+/// What shows that a connected link works.
+#[derive(Debug)]
+pub(super) struct Health {
+    /// Time of the last authentic datagram.
+    heard: Instant,
+    /// The latest of this node's challenges that the peer echoed. The peer received a datagram of this node at that
+    /// time or later.
+    echoed: Challenge,
+    /// The latest challenge that was sent and echoed in datagrams of the base size.
+    echoed_base: Challenge,
+    /// The challenge of the last ping that the peer must answer, and that of the last one of the base size.
+    asked: Challenge,
+    asked_base: Challenge,
+    /// Outstanding answers, and since when. No answer is expected on a link that was not pinged.
+    waits: Waits,
+    /// The peer's latest challenge, to be echoed.
+    challenge: Challenge,
+    /// Round-trip time; `None` before the first measurement.
+    rtt: Option<Rtt>,
+}
+
+/// For each kind of answer, when it was last seen before the first unanswered ping. `None`: no answer is outstanding.
+#[derive(Clone, Copy, Debug, Default)]
+struct Waits {
+    /// Any authentic datagram.
+    sign: Option<Instant>,
+    /// An echo.
+    echo: Option<Instant>,
+    /// An echo in datagrams of the base size.
+    base: Option<Instant>,
+}
+
+impl Health {
+    /// A link over which the peer has echoed `proof` in a datagram of the base size.
+    pub(super) fn new(now: Instant, proof: Challenge, challenge: Challenge) -> Self {
+        Self {
+            heard: now,
+            echoed: proof,
+            echoed_base: proof,
+            asked: proof,
+            asked_base: proof,
+            waits: Waits::default(),
+            challenge,
+            rtt: None,
+        }
+    }
+
+    /// Records a ping. `vouched`: until this time, the rotation of the token has shown that the peer is alive.
+    pub(super) fn on_ping(&mut self, challenge: Challenge, vouched: Instant, limits: &Timeouts) {
+        // If the last sign is old because this node has not asked, the peer has most of the timeout to answer.
+        let asked = challenge.issued();
+        let earliest = vouched.min(asked).max(asked - limits.silence / ASKED_SHARE);
+        self.asked = challenge;
+        self.waits.sign.get_or_insert(self.heard.max(earliest));
+        self.waits.echo.get_or_insert(self.echoed.issued().max(earliest));
+        if challenge.is_base() {
+            self.asked_base = challenge;
+            self.waits.base.get_or_insert(self.echoed_base.issued().max(earliest));
+        }
+    }
+
+    /// Records an authentic datagram from the peer.
+    pub(super) fn hear(&mut self, now: Instant) {
+        self.heard = now;
+        self.waits.sign = None;
+    }
+
+    /// Records a link frame with the peer's `challenge`, and its `echo` if that is fresh. `base`: it has the base size.
+    pub(super) fn on_frame(&mut self, challenge: Challenge, echo: Option<Challenge>, base: bool) {
+        self.challenge = self.challenge.max(challenge);
+        let Some(echo) = echo else { return };
+        if echo > self.echoed {
+            self.echoed = echo;
+            self.waits.echo = still_waits(self.waits.echo, echo, self.asked);
+        }
+        if base && echo.is_base() && echo > self.echoed_base {
+            self.echoed_base = echo;
+            self.waits.base = still_waits(self.waits.base, echo, self.asked_base);
+        }
+    }
+
+    pub(super) fn on_round_trip(&mut self, time: Duration) {
+        self.rtt = Some(Rtt::update(self.rtt, time));
+    }
+
+    /// The peer's silence was expected. Once it is back, it gets the usual timeout for outstanding answers. `is_in_ring`: the
+    /// ring continues. The peer may then be back although nothing has come over this link yet.
+    pub(super) fn forgive(&mut self, now: Instant, limits: &Timeouts, is_in_ring: bool) {
+        if is_in_ring {
+            self.waits.sign = self.waits.sign.map(|since| since.max(now + limits.grace - limits.silence));
+        }
+        if is_in_ring || now.since(self.heard) < limits.silence {
+            self.waits.echo = self.waits.echo.map(|since| since.max(now));
+            self.waits.base = self.waits.base.map(|since| since.max(now));
+        }
+    }
+
+    /// For how long nothing has arrived although it was expected.
+    pub(super) fn silence(&self, now: Instant) -> Duration {
+        self.waits.sign.map_or(Duration::ZERO, |since| now.since(since))
+    }
+
+    /// How long an answer has been missing. The time before a pause of this node does not count.
+    pub(super) fn unanswered(&self, now: Instant, limits: &Timeouts) -> Duration {
+        self.waits.echo.map_or(Duration::ZERO, |since| now.since(since.max(limits.resumed)))
+    }
+
+    /// Whether answers of the base size have been missing for so long that each heartbeat should ask for one.
+    pub(super) fn lacks_base(&self, now: Instant, limits: &Timeouts) -> bool {
+        self.waits.base.is_some_and(|since| now.since(since) >= limits.heartbeat * BASE_LATER_HEARTBEATS)
+    }
+
+    /// Whether no answer is missing.
+    pub(super) const fn is_answered(&self) -> bool {
+        self.waits.echo.is_none() && self.waits.base.is_none()
+    }
+
+    pub(super) const fn echoed(&self) -> Challenge {
+        self.echoed
+    }
+
+    pub(super) const fn challenge(&self) -> Challenge {
+        self.challenge
+    }
+
+    /// When the link counts as disconnected if no further datagram arrives, and why. If several causes apply at once,
+    /// silence is reported. Datagrams that this node missed during a pause do not count against the peer.
+    pub(super) fn expiry(&self, limits: &Timeouts, poor_since: Option<Instant>) -> (Instant, DownCause) {
+        let Timeouts { silence, echo, base, grace, resumed, detection, .. } = *limits;
+        let after = |last: Option<Instant>, limit: Duration| {
+            let Some(last) = last else { return Instant::NEVER };
+            let lives_on = detection == FailureDetection::Fast && poor_since.is_some_and(|poor| last > poor);
+            last + if lives_on { limit * PATIENCE_POOR } else { limit }
+        };
+        let heard = after(self.waits.sign, silence).max(resumed + grace);
+        let echoed = after(self.waits.echo.map(|since| since.max(resumed)), echo);
+        let echoed_base = after(self.waits.base.map(|since| since.max(resumed)), base);
+        (heard, DownCause::Silent)
+            .min((echoed, DownCause::OneWay))
+            .min((echoed_base, DownCause::BaseSizeLost))
+    }
+
+    /// The smoothed round-trip time; `None` before the first measurement.
+    pub(super) fn rtt(&self) -> Option<Duration> {
+        self.rtt.map(|rtt| rtt.smoothed)
+    }
+
+    /// How long to wait for the answer to a ping.
+    pub(super) fn patience(&self) -> Duration {
+        self.rtt.map_or(Duration::ZERO, |rtt| rtt.smoothed * 2 + rtt.variation * 4).max(SCHEDULING)
+    }
+}
+
+/// Since when an answer has been missing, after `echo` has arrived. Pings up to `asked` were sent, and the last ones may
+/// still be without an answer. The echo may be older than `since`, because frames without a request carry echoes, too.
+fn still_waits(since: Option<Instant>, echo: Challenge, asked: Challenge) -> Option<Instant> {
+    since.filter(|_| echo < asked).map(|since| since.max(echo.issued()))
+}
+
+/// The time that a busy machine may need to schedule the daemon. It is short compared with the time in which a ring forms.
+pub(super) const SCHEDULING: Duration = Duration::from_millis(30);
+
+/// Time limits after which a link counts as disconnected.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Timeouts {
+    pub(super) heartbeat: Duration,
+    /// Maximum time without any datagram from the peer.
+    silence: Duration,
+    /// Maximum time without an echo. It is longer, because an echo needs both directions of the path.
+    echo: Duration,
+    /// Maximum time without an echo in a datagram of the base size.
+    base: Duration,
+    /// After a pause of this node, no contact ends before this time has passed.
+    grace: Duration,
+    /// End of the last pause of this node.
+    pub(super) resumed: Instant,
+    detection: FailureDetection,
+}
+
+impl Timeouts {
+    pub(super) fn new(settings: &LinkSettings, resumed: Instant) -> Self {
+        let (silence, heartbeat) = (settings.peer_timeout, settings.heartbeat);
+        // With a long timeout, there are enough heartbeats anyway, and twice the timeout would double the failover time.
+        let echo = (silence * 2).min(heartbeat * ECHO_HEARTBEATS).max(silence + heartbeat * 2);
+        Self {
+            heartbeat,
+            silence,
+            echo,
+            base: BASE_TIMEOUT_MIN
+                .max(heartbeat * BASE_TIMEOUT_HEARTBEATS)
+                .max(echo + heartbeat * BASE_LATER_HEARTBEATS),
+            detection: settings.detection,
+            grace: settings.heartbeat * GRACE_HEARTBEATS,
+            resumed,
+        }
+    }
+
+    /// How long the links to a peer must have been poor before that counts against the peer.
+    pub(super) fn poor_min(&self) -> Option<Duration> {
+        (self.detection == FailureDetection::Compatible).then_some(self.silence)
+    }
+
+    /// Whether an answer that has been missing for this long is late.
+    pub(super) fn is_late(&self, missing: Duration) -> bool {
+        missing > self.heartbeat * 2 + self.silence / LATE_SHARE
+    }
+
+    /// Number of heartbeats in a peer timeout.
+    pub(super) fn beats(&self, heartbeat: Duration) -> u32 {
+        u32::try_from(self.silence.as_nanos() / heartbeat.as_nanos().max(1)).unwrap_or(u32::MAX)
+    }
+}
+
+/// The time before the first ping that counts as silence is at most this fraction of the peer timeout (1/3). It covers
+/// the time until a missing token is noticed.
+const ASKED_SHARE: u32 = 3;
+
+/// Factor by which the timeouts of a poor link are extended, if any datagram arrived since the link became poor. The
+/// ring uses a poor link only if the cluster needs it for quorum; then its session must last.
+const PATIENCE_POOR: u32 = 4;
+
+/// Answers are expected within this fraction of the peer timeout (1/4). A slower peer would make one rotation of the
+/// token take a large part of the token timeout.
+const LATE_SHARE: u32 = 4;
+
+/// Minimum time, absolute and in heartbeats, after which a path that carries no datagram of the base size ends the
+/// contact. At the default heartbeat there are about forty attempts in this time. So even a path that loses every third
+/// datagram stays connected.
+const BASE_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+const BASE_TIMEOUT_HEARTBEATS: u32 = 50;
+/// Only every fifth heartbeat has the base size, so the last such echo is older than the last sign of a peer that falls silent.
+const BASE_LATER_HEARTBEATS: u32 = 10;
+
+/// A path that loses many datagrams gets at least this many attempts for an echo, within twice the peer timeout.
+const ECHO_HEARTBEATS: u32 = 20;
+
+/// After a pause of this node, peers have this many heartbeat intervals to show that they are alive.
+const GRACE_HEARTBEATS: u32 = 5;
+
+/// A round-trip time, smoothed as in RFC 6298.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+struct Rtt {
+    smoothed: Duration,
+    variation: Duration,
+}
+
+impl Rtt {
+    /// The round-trip time after one more measurement.
+    fn update(before: Option<Self>, sample: Duration) -> Self {
+        match before {
+            None => Self { smoothed: sample, variation: sample / 2 },
+            Some(Self { smoothed, variation }) => Self {
+                smoothed: (smoothed * 7 + sample) / 8,
+                variation: (variation * 3 + smoothed.abs_diff(sample)) / 4,
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn round_trips_are_smoothed() {
+        let ms = Duration::from_millis;
+        let first = Rtt::update(None, ms(8));
+        assert_eq!(first, Rtt { smoothed: ms(8), variation: ms(4) });
+        assert_eq!(Rtt::update(Some(first), ms(16)), Rtt { smoothed: ms(9), variation: ms(5) });
+    }
+}

@@ -1,0 +1,135 @@
+//! The rotation of the token, as the links see it. While the token circulates, heartbeats are suppressed.
+//!
+//! Each visit of the token shows that all members of the ring are alive. So a node pings the links to them only
+//! occasionally, about twice a second in total, to measure loss, latency and path MTU. This cost does not grow with the
+//! number of nodes. Pings resume at the normal rate
+//!
+//! - to all members, when the token is overdue;
+//! - over a link with an unanswered ping;
+//! - to all peers outside the ring.
+//!
+//! Nothing comes from the members of an idle ring while the token is held. A member may be paused when the token is
+//! forwarded, and must have as much time as in a busy ring. So its silence counts from the end of the hold, and a dead
+//! member may be detected later by the length of a hold.
+
+use std::time::Duration;
+
+use super::{health::SCHEDULING, prober::RECHECK};
+use crate::{
+    identity::{Member, NodeId},
+    ring_id::RingId,
+    time::Instant,
+};
+
+/// The last visit of the token.
+#[derive(Clone, Copy, Debug)]
+pub struct TokenVisit<'a> {
+    /// The ring of the token.
+    pub ring: RingId,
+    /// Its members.
+    pub members: &'a [Member],
+    /// The time of the visit.
+    pub at: Instant,
+    /// How long the token may have been held since, or may still be held, at this node or at another one.
+    pub hold: Duration,
+    /// The member whose pause was announced, if there is one. Its silence ends no session. If it is this node, the silence of the
+    /// others ends none: after the pause, the network may be late.
+    pub awaited: Option<NodeId>,
+    /// The last time at which this node retransmitted a frame twice in a row. A path may carry less than before.
+    pub repeated_at: Instant,
+}
+
+/// What the token has shown.
+#[derive(Debug, Default)]
+pub(super) struct Rotation {
+    /// The installed ring, and the member whose pause was announced.
+    ring: Option<(RingId, Option<NodeId>)>,
+    /// The member that gets the token from this node.
+    successor: Option<NodeId>,
+    /// The last time at which all members were alive.
+    last_visit: Instant,
+    /// How long the token may have been held since, or may still be held.
+    hold: Duration,
+    /// The time between the last two visits.
+    interval: Duration,
+    /// The token is not overdue.
+    is_suppressed: bool,
+    /// The last test of the path MTU to all members because of repeated frames.
+    sizes_tested_at: Instant,
+}
+
+/// The token is overdue if it takes a quarter longer than the last rotation, within these limits. An idle ring holds it for
+/// 180 ms.
+const OVERDUE_MIN: Duration = Duration::from_millis(250);
+const OVERDUE_MAX: Duration = Duration::from_millis(400);
+
+impl Rotation {
+    /// Whether a visit has another ring or another awaited member than the last one.
+    pub(super) fn differs(&self, visit: Option<&TokenVisit<'_>>) -> bool {
+        self.ring != visit.map(|visit| (visit.ring, visit.awaited))
+    }
+
+    pub(super) fn is_of(&self, ring: RingId) -> bool {
+        self.ring.is_some_and(|(known, _)| known == ring)
+    }
+
+    /// Records the last visit of the token to node `me`. Returns whether heartbeats are no longer suppressed.
+    pub(super) fn update(&mut self, now: Instant, me: NodeId, visit: Option<&TokenVisit<'_>>) -> bool {
+        if self.differs(visit) {
+            self.ring = visit.map(|visit| (visit.ring, visit.awaited));
+            let members = visit.map_or(&[][..], |visit| visit.members);
+            let after = members.iter().find(|member| member.node > me);
+            self.successor = after.or(members.first()).map(|member| member.node);
+        }
+        if let Some(visit) = visit {
+            if self.last_visit != visit.at {
+                (self.interval, self.last_visit) = (visit.at.since(self.last_visit), visit.at);
+            }
+            self.hold = visit.hold;
+        }
+        let is_suppressed = visit.is_some() && now < self.last_visit + self.patience();
+        std::mem::replace(&mut self.is_suppressed, is_suppressed) && !is_suppressed
+    }
+
+    /// Whether to test the path MTU to all members now. A frame was lost twice in a row, by chance or because of its size.
+    /// The next regular test of a link may be seconds away, and meanwhile the ring would wait for the frame.
+    pub(super) fn take_size_test(&mut self, now: Instant, visit: &TokenVisit<'_>) -> bool {
+        let is_due = visit.repeated_at > self.sizes_tested_at && now.since(self.sizes_tested_at) >= RECHECK;
+        if is_due {
+            self.sizes_tested_at = now;
+        }
+        is_due
+    }
+
+    /// If the token is overdue, all members must show that they are alive.
+    pub(super) fn handle_timeout(&mut self, now: Instant) {
+        self.is_suppressed &= now < self.overdue();
+    }
+
+    pub(super) fn end_suppression(&mut self) {
+        self.is_suppressed = false;
+    }
+
+    pub(super) const fn is_suppressed(&self) -> bool {
+        self.is_suppressed
+    }
+
+    pub(super) const fn successor(&self) -> Option<NodeId> {
+        self.successor
+    }
+
+    /// Until this time, the token is a sign that the members are alive: they have forwarded it, or it may be held.
+    pub(super) fn vouches_until(&self) -> Instant {
+        self.last_visit + self.hold
+    }
+
+    /// The time at which the token is overdue.
+    pub(super) fn overdue(&self) -> Instant {
+        if self.is_suppressed { self.last_visit + self.patience() } else { Instant::NEVER }
+    }
+
+    /// How long the token may be absent.
+    fn patience(&self) -> Duration {
+        (self.interval * 5 / 4 + SCHEDULING).clamp(OVERDUE_MIN, OVERDUE_MAX)
+    }
+}

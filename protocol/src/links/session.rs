@@ -1,0 +1,283 @@
+//! The session with one peer: which incarnation has it, and what another one gets.
+//!
+//! A datagram may come from another incarnation of a node than the one with the proven session. Three questions decide
+//! what happens:
+//!
+//! 1. *Is the new incarnation alive?* It is if it echoes a fresh challenge. Until then nothing is stored about it.
+//! 2. *Does it send from the configured address of its node?* Otherwise it is never accepted.
+//! 3. *Is the proven incarnation alive, too?* It is if it echoes a challenge that was issued after the new one
+//!    appeared. Then two nodes use the same node id. The proven one stays; the new one receives a refusal and stops.
+//!
+//! An attacker without the key can delay or repeat datagrams, but cannot produce an echo. So it can neither replace a
+//! node nor cause a node to be refused.
+//!
+//! "Port unreachable" messages (RFC 792, RFC 4443) never end a session, and shorten no timeout. A machine sends them when no
+//! daemon runs, but so does a firewall that rejects packets for a moment, and any machine on the path can forge them. They
+//! only name the cause when the peer timeout has expired. The proof that a daemon has died is its
+//! [crash notice](super::CrashNotice).
+
+use std::time::Duration;
+
+use super::{
+    DatagramError, LinkAddress, LinkEvent,
+    endpoint::{Endpoint, Fault},
+    frame::{Challenge, Echo, Kind, LinkFrame},
+};
+use crate::{
+    crypto::{Fingerprint, Header, Opener, Sealed, replay::ReplayError},
+    identity::{BootId, Member},
+    time::Instant,
+    version::Versions,
+};
+
+/// The session with one peer, proven or not.
+#[derive(Debug, Default)]
+pub(super) struct Session {
+    /// `None` while the peer is down. Otherwise at least one link is connected.
+    pub(super) opener: Option<Opener>,
+    pub(super) contest: Option<Contest>,
+    /// Only challenges from this one on can prove a session. It is raised whenever a session ends, so that recorded
+    /// datagrams of that session cannot prove it again.
+    pub(super) floor: Challenge,
+    /// The peer was last refused because it speaks only these versions, at this time.
+    pub(super) refused: Option<(Versions, Instant)>,
+    /// The incarnation that was last reported as unreachable, and when, unless it has echoed a later challenge.
+    unreachable: Option<(BootId, Instant)>,
+    /// The last crash notice that ended a session: its incarnation and its packet number.
+    crash_notice: Option<(BootId, u64)>,
+}
+
+/// Two incarnations of one node that may both be alive. The links to the old one are checked. After a restart it is silent,
+/// and the new one replaces it. If it answers, the new one is refused.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Contest {
+    /// The latest claim of the new incarnation.
+    pub(super) claim: Claim,
+    /// An echo of this challenge or of a later one proves that the old incarnation is alive.
+    pub(super) after: Challenge,
+}
+
+/// An authentic link frame of a session that is not proven. The sender may be a second node with the same node id.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Claim {
+    pub(super) member: Member,
+    /// The address to which answers go. Only over a configured link can it replace a session.
+    pub(super) source: LinkAddress,
+    pub(super) number: u64,
+    /// The cluster key with which it was sealed.
+    pub(super) cluster_key: Fingerprint,
+    pub(super) frame: LinkFrame,
+    /// Length of the frame in bytes, including its padding.
+    pub(super) bytes: usize,
+}
+
+/// Why a link, or the session of a peer, has ended.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum DownCause {
+    /// No datagram arrived from the peer for [`LinkSettings::peer_timeout`](super::LinkSettings::peer_timeout).
+    Silent,
+    /// Datagrams arrive from the peer, but for longer than the peer timeout none echoed a challenge of this node. Only one
+    /// direction of the path works.
+    OneWay,
+    /// The same as [`Silent`](Self::Silent), and the peer's machine reported "port unreachable" meanwhile.
+    Unreachable,
+    /// The peer's daemon has exited without leaving the ring: see [`CrashNotice`](super::CrashNotice).
+    Crashed,
+    /// Smaller datagrams pass in both directions, but for seconds none of the base size did. The cause is an MTU or a
+    /// firewall on the path.
+    BaseSizeLost,
+    /// A newer incarnation of the same node replaced it.
+    Replaced,
+    /// The peer was removed from the configuration, or its address was changed.
+    Reconfigured,
+}
+
+/// Datagrams of a daemon that has exited arrive within this time.
+const LAST_MAX: Duration = Duration::from_secs(1);
+
+impl Session {
+    /// The incarnation that has the session.
+    pub(super) fn member(&self) -> Option<Member> {
+        self.opener.as_ref().map(Opener::member)
+    }
+
+    pub(super) fn boot(&self) -> Option<BootId> {
+        self.member().map(|member| member.boot)
+    }
+
+    /// Opens a datagram of the proven session.
+    pub(super) fn open<'d>(
+        &mut self,
+        local: &Endpoint,
+        sealed: Sealed<'d>,
+    ) -> Result<&'d [u8], DatagramError> {
+        let Header { sender: node, session: boot, .. } = sealed.header;
+        let opener = self.opener.as_mut().filter(|opener| opener.member().boot == boot);
+        let frame = opener.ok_or(DatagramError::Unproven { node })?.open(sealed, local.me.node);
+        Ok(frame.map_err(|cause| DatagramError::Open { node, cause })?)
+    }
+
+    /// Starts the session of the claim's sender.
+    pub(super) fn begin(&mut self, local: &Endpoint, claim: &Claim) {
+        self.opener = Some(local.keyring.opener(claim.cluster_key, claim.member, claim.number));
+        self.contest = None;
+        tracing::debug!(node = %claim.member.node, session = %claim.member.boot, "session accepted");
+    }
+
+    /// Ends the session. Challenges that were issued before now no longer prove anything.
+    pub(super) fn end(&mut self, local: &Endpoint) -> Option<Opener> {
+        let opener = self.opener.take()?;
+        (self.contest, self.floor) = (None, local.challenges.next());
+        Some(opener)
+    }
+
+    /// A second incarnation has proven that it is alive. Returns whether a contest begins.
+    pub(super) fn contend(&mut self, local: &Endpoint, claim: Claim) -> bool {
+        let Some(Contest { claim: last, .. }) = &mut self.contest else {
+            self.contest = Some(Contest { claim, after: local.challenges.next() });
+            return true;
+        };
+        // One contest at a time is enough, because a third incarnation soon tries again.
+        if last.member == claim.member && last.number < claim.number {
+            *last = claim;
+        }
+        false
+    }
+
+    /// The proven incarnation has echoed `proof`. Returns the claim that must be refused therefore, if there is one.
+    pub(super) fn on_echo(&mut self, proof: Challenge) -> Option<Claim> {
+        // An answer to an older ping proves nothing: it was in flight when "port unreachable" arrived.
+        self.unreachable.take_if(|(_, since)| proof.issued() >= *since);
+        self.contest.take_if(|contest| proof >= contest.after).map(|contest| contest.claim)
+    }
+
+    /// Checks that this node speaks a version of a peer that has proven that it is alive.
+    pub(super) fn check_versions(
+        &mut self,
+        now: Instant,
+        ours: Versions,
+        claim: &Claim,
+    ) -> Result<(), DatagramError> {
+        let theirs = claim.frame.versions;
+        self.refused = (!ours.meet(theirs)).then_some((theirs, now));
+        self.refused
+            .map_or(Ok(()), |_| Err(DatagramError::OtherVersion { node: claim.member.node, ours, theirs }))
+    }
+
+    /// The peer's machine has reported "port unreachable".
+    pub(super) fn on_port_closed(&mut self, now: Instant) {
+        if !self.is_port_closed() {
+            self.unreachable = self.boot().map(|boot| (boot, now));
+        }
+    }
+
+    /// Whether it has done so since the peer last answered.
+    pub(super) fn is_port_closed(&self) -> bool {
+        self.unreachable.is_some_and(|(boot, _)| Some(boot) == self.boot())
+    }
+
+    /// This incarnation still sends. Returns whether the machine at its address has reported long ago that no daemon runs
+    /// there: then it is another machine.
+    pub(super) fn is_address_taken(&mut self, now: Instant, boot: BootId) -> bool {
+        self.unreachable.take_if(|(dead, at)| *dead == boot && now.since(*at) > LAST_MAX).is_some()
+    }
+
+    /// Checks that a datagram is a new crash notice of the proven incarnation.
+    pub(super) fn accept_crash_notice(
+        &mut self,
+        local: &mut Endpoint,
+        source: LinkAddress,
+        sealed: Sealed<'_>,
+    ) -> Result<(), DatagramError> {
+        let Header { sender: node, session: boot, number, .. } = sealed.header;
+        if self.crash_notice.is_some_and(|(known, last)| known == boot && number <= last) {
+            return Err(DatagramError::Open { node, cause: ReplayError::Seen { number }.into() });
+        }
+        if self.boot() != Some(boot) {
+            return Err(DatagramError::Unproven { node });
+        }
+        // Any machine can send a recorded header with a different payload, and opening it takes some microseconds.
+        if Claim::open_unlisted(local, source, sealed)?.frame.kind != Kind::Crashed {
+            return Err(DatagramError::Stale { node });
+        }
+        self.crash_notice = Some((boot, number));
+        Ok(())
+    }
+}
+
+impl Claim {
+    /// Opens a datagram of an unproven session.
+    pub(super) fn open(
+        local: &Endpoint,
+        source: LinkAddress,
+        sealed: Sealed<'_>,
+    ) -> Result<Self, DatagramError> {
+        let Header { sender: node, session: boot, number, epoch, .. } = sealed.header;
+        let secret = local.keyring.of_epoch(epoch).ok_or(DatagramError::OtherKey { node })?;
+        let frame =
+            sealed.open_once(secret, local.me.node).map_err(|cause| DatagramError::Open { node, cause })?;
+        let bytes = frame.len();
+        let frame = LinkFrame::decode(frame).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
+        Ok(Self {
+            member: Member { node, boot },
+            source,
+            number,
+            cluster_key: secret.fingerprint(),
+            frame,
+            bytes,
+        })
+    }
+
+    /// The same for a datagram that comes over no configured link. All of these share one rate limit.
+    pub(super) fn open_unlisted(
+        local: &mut Endpoint,
+        source: LinkAddress,
+        sealed: Sealed<'_>,
+    ) -> Result<Self, DatagramError> {
+        local.keyring.check_link_frame(&sealed)?;
+        if !local.unknown_senders.take(local.now) {
+            return Err(DatagramError::Limited { node: sealed.header.sender });
+        }
+        Self::open(local, source, sealed)
+    }
+
+    /// The echo of its challenge.
+    pub(super) const fn echo(&self) -> Echo {
+        Echo { session: self.member.boot, challenge: self.frame.challenge }
+    }
+
+    /// Answers a claim that has come over no configured link. The answer is not larger than the claim.
+    pub(super) fn answer(&self, local: &mut Endpoint, kind: Kind) {
+        if !local.is_stopped {
+            let base = local.base_bytes(self.source.address);
+            let challenge = local.challenges.issue(local.now, self.bytes >= base);
+            let frame = local.frame(kind, challenge);
+            local.post(self.member.node, self.source, &frame, self.bytes.min(base));
+        }
+    }
+
+    /// Its sender and `incumbent` are both alive: refuses the sender.
+    pub(super) fn refuse(&self, local: &mut Endpoint, incumbent: Member) {
+        Self { bytes: LinkFrame::BYTES, ..*self }.answer(local, Kind::Refused(self.echo()));
+        if local.may_report(incumbent.node, Fault::Duplicate) {
+            let (refused, source) = (self.member.boot, self.source.address);
+            local.events.push_back(LinkEvent::DuplicateNode { incumbent, refused, source });
+        }
+    }
+
+    /// Handles a claim to this node's own id. Of two nodes with one id, the one that has peers stays.
+    pub(super) fn on_own_id(&self, local: &mut Endpoint, has_peers: bool) -> Result<(), DatagramError> {
+        let me = local.me;
+        match (self.frame.kind, local.proof(&self.frame, Challenge(0))) {
+            (Kind::Refused(_), Some(_)) if !has_peers => local.stop(LinkEvent::Refused { by: self.member }),
+            (Kind::Probe(_), Some(_)) => self.answer(local, Kind::Pong(self.echo())),
+            (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) if has_peers => self.refuse(local, me),
+            (Kind::Hello | Kind::Ping(_), None) if has_peers => self.answer(local, Kind::Probe(self.echo())),
+            (_, Some(_)) | (Kind::Hello | Kind::Ping(_), None) => {
+                return Err(DatagramError::Unproven { node: me.node });
+            }
+            (_, None) => return Err(DatagramError::Stale { node: me.node }),
+        }
+        Ok(())
+    }
+}
