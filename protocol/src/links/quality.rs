@@ -9,6 +9,9 @@
 //! log-likelihood ratio, never below zero (Page 1954, "Continuous inspection schemes"). A path that loses most of its
 //! frames is detected within seconds, and one that loses three of ten almost never.
 //!
+//! The *share* of lost frames is what administrators see. An outage is not packet loss: a long gap on a link that was losing
+//! nothing does not count, and losses are reported only after several separate gaps.
+//!
 //! A poor link is good again after a period without evidence: two seconds, doubled after each relapse, up to five
 //! minutes. By then, a second test must have decided for "every fourth frame is lost" against "two of five". Otherwise
 //! a link between these shares would change its quality repeatedly, and its node would enter and leave the ring.
@@ -80,6 +83,8 @@ struct Direction {
     recovery: Evidence,
     /// Smoothed share of lost frames, in parts of [`WHOLE`].
     lost: u32,
+    /// Gaps in the numbers since the share became high.
+    gaps: u32,
 }
 
 /// A sum of log-likelihood ratios, in thousandths; never below zero.
@@ -123,6 +128,8 @@ const PROBATIONS_UNSURE: u32 = 5;
 /// Losses at which a warning is logged, and those below which they count as over. Either must last for [`WATCHED`].
 const LOSSY: u32 = WHOLE / 20;
 const LOSSY_OVER: u32 = WHOLE / 50;
+/// The warning needs more gaps than this in one direction. The share from a single one lasts while few frames arrive.
+const LOSSY_GAPS: u32 = 4;
 
 impl Evidence {
     fn add(&mut self, weight: u32, limit: u32) {
@@ -145,11 +152,14 @@ impl Evidence {
 
 impl Direction {
     fn count(&mut self, lost: u32, came: u32) {
+        let is_outage = lost > LOST_MAX && self.evidence.0 == 0 && self.lost < DOUBTFUL_LOST;
         let lost = lost.min(LOST_MAX);
         self.evidence.add(LOSS_WEIGHT * lost, LOSS_LIMIT);
         self.evidence.take(LOSS_WEIGHT * came.min(LOST_MAX));
         self.recovery.take(LOST_RELAPSES * lost);
         self.recovery.add(CAME_RECOVERS * came.min(LOST_MAX), RECOVERY_LIMIT);
+        let lost = if is_outage { 0 } else { lost };
+        self.gaps = self.gaps.saturating_add(lost.min(1));
         for _ in 0..lost {
             self.lost += (WHOLE - self.lost) / SHARE_FRAMES;
         }
@@ -313,10 +323,11 @@ impl QualityEstimator {
         let most = self.from.lost.max(self.to.lost);
         let turns = if self.reported_lossy { most < LOSSY_OVER } else { most >= LOSSY };
         if !turns {
-            self.lossy = None;
+            (self.lossy, self.from.gaps, self.to.gaps) = (None, 0, 0);
             return None;
         }
-        if now.since(*self.lossy.get_or_insert(now)) < WATCHED {
+        let is_proven = self.reported_lossy || self.from.gaps.max(self.to.gaps) > LOSSY_GAPS;
+        if now.since(*self.lossy.get_or_insert(now)) < WATCHED || !is_proven {
             return None;
         }
         self.lossy = None;
@@ -341,7 +352,8 @@ impl QualityEstimator {
     /// Whether there is evidence against the link.
     pub(super) fn is_suspicious(&self) -> bool {
         let evidence = self.from.evidence.0.max(self.to.evidence.0).max(self.late.0);
-        evidence > 0 || self.quality != Quality::Good || self.is_on_probation || self.reported_lossy
+        let is_lossy = self.reported_lossy || self.lossy.is_some();
+        evidence > 0 || self.quality != Quality::Good || self.is_on_probation || is_lossy
     }
 
     /// The link has lost several frames in a row while another link to the peer has lost none: it is poor.
@@ -483,6 +495,24 @@ mod tests {
             }
         }
         assert_eq!(lines, [true, false]);
+    }
+
+    #[test]
+    fn an_outage_of_any_length_is_not_reported_as_packet_loss_even_if_few_frames_follow() {
+        for frames in 1..40 {
+            let mut pair = Pair::new(3);
+            pair.run(0, 0, seconds(1));
+            pair.run(100, 100, STEP * frames);
+            for _ in 0..30 {
+                pair.run(0, 0, STEP);
+                pair.now += seconds(2);
+                assert_eq!(pair.one.evaluate_losses(pair.now), None, "{frames} frames");
+                assert!(
+                    frames <= LOST_MAX || pair.one.lost_from() + pair.one.lost_to() == 0,
+                    "{frames} frames"
+                );
+            }
+        }
     }
 
     #[test]

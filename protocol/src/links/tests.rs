@@ -92,6 +92,8 @@ struct Host {
     events: Vec<(Instant, LinkEvent)>,
     /// The [`LinkEvent::Path`] events it received.
     paths: Vec<(Member, usize)>,
+    /// The number of [`LinkEvent::Losses`].
+    loss_reports: usize,
     frames: Vec<(Member, Vec<u8>)>,
     errors: Vec<DatagramError>,
     /// All datagrams that it sends are lost.
@@ -113,10 +115,8 @@ impl Host {
         while let Some(event) = self.links.poll_event() {
             match event {
                 LinkEvent::Path { member, frame_bytes } => self.paths.push((member, frame_bytes)),
-                LinkEvent::QualityChanged { .. }
-                | LinkEvent::Link { .. }
-                | LinkEvent::Losses { .. }
-                | LinkEvent::PathMtu { .. } => {}
+                LinkEvent::Losses { .. } => self.loss_reports += 1,
+                LinkEvent::QualityChanged { .. } | LinkEvent::Link { .. } | LinkEvent::PathMtu { .. } => {}
                 event => self.events.push((now, event)),
             }
         }
@@ -250,6 +250,7 @@ impl World {
             member,
             events: Vec::new(),
             paths: Vec::new(),
+            loss_reports: 0,
             frames: Vec::new(),
             errors: Vec::new(),
             mute: false,

@@ -306,6 +306,20 @@ fn a_link_may_be_removed_while_a_restarted_peer_waits_to_replace_its_old_incarna
 }
 
 #[test]
+fn outages_in_a_row_are_not_packet_loss() {
+    let mut world = doubled(2, |_| {});
+    for outage in [1_500, 2_500, 600, 1_500, 3_000, 600, 2_500, 1_500] {
+        world.host(2).mute = true;
+        world.run(ms(outage));
+        world.host(2).mute = false;
+        world.run(ms(700));
+    }
+    for host in &world.hosts {
+        assert_eq!(host.loss_reports, 0, "node {}", host.member.node);
+    }
+}
+
+#[test]
 fn a_silent_peer_gets_few_pings_and_is_heard_again_just_before_its_timeout() {
     for outage in (29_000..29_800).step_by(70) {
         let mut world = doubled(2, |settings| settings.peer_timeout = ms(30_000));
