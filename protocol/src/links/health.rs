@@ -120,6 +120,11 @@ impl Health {
         self.waits.base.is_some_and(|since| now.since(since) >= limits.heartbeat * BASE_LATER_HEARTBEATS)
     }
 
+    /// Whether a ping was answered that is later than the last one of the base size.
+    pub(super) fn is_base_overtaken(&self) -> bool {
+        self.echoed > self.asked_base
+    }
+
     /// Whether no answer is missing.
     pub(super) const fn is_answered(&self) -> bool {
         self.waits.echo.is_none() && self.waits.base.is_none()

@@ -193,8 +193,10 @@ impl Link {
         let silence = [silent_for, self.expiry(local, remote).0.since(local.now)];
         let interval = self.prober.on_heartbeat(local.now, pace, silence, &mut local.jitter);
         let timeouts = &local.timeouts;
-        let (missing, lacks_base) =
-            (health.unanswered(local.now, timeouts), health.lacks_base(local.now, timeouts));
+        let missing = health.unanswered(local.now, timeouts);
+        // A ping that is only late is not repeated.
+        let is_lost = health.is_base_overtaken() || self.estimator.loses_many();
+        let lacks_base = is_lost && health.lacks_base(local.now, timeouts);
         if !remote.is_awaited {
             self.estimator.on_beat(timeouts.is_late(missing), timeouts.beats(interval));
         }
@@ -202,7 +204,7 @@ impl Link {
             self.prober.watch(local.now);
         }
         let tests_sizes = !self.prober.is_silent();
-        let is_wide = tests_sizes && self.prober.is_wide();
+        let is_wide = tests_sizes && self.prober.take_wide(health.patience());
         let is_tested = is_wide && self.path.check(local.now);
         if tests_sizes && lacks_base || is_wide && !is_tested {
             self.ping(local, remote, local.base_bytes(self.to.address));
@@ -222,7 +224,7 @@ impl Link {
     /// Sends the next pings of path MTU discovery, if that is due.
     pub(super) fn probe_path(&mut self, local: &mut Endpoint, remote: Remote) {
         let Some(health) = self.health.as_ref().filter(|_| self.path_due() <= local.now) else { return };
-        let (sizes, is_repeated) = self.path.step(local.now, health.echoed(), health.patience());
+        let (sizes, must_follow) = self.path.step(local.now, health.echoed(), health.patience());
         for size in sizes {
             self.ping(local, remote, path::frame_bytes(size, self.to.address));
             self.path.on_sent(size, local.challenges.latest());
@@ -230,7 +232,7 @@ impl Link {
                 local.batch.mark_probe();
             }
         }
-        if is_repeated {
+        if must_follow {
             // If only this small ping is answered, the others were lost because of their size.
             self.ping(local, remote, LinkFrame::BYTES);
         }

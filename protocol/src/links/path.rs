@@ -3,7 +3,8 @@
 //! A session is proven with packets of the base size, which every path must carry. From then on this node searches for
 //! larger sizes as in RFC 8899. It sends pings that are padded to several sizes at once; an answer proves that a packet
 //! of that size arrived. Each sender searches its own direction of the path. A ping counts as lost only if a later one
-//! was answered, because a silent peer proves nothing about sizes.
+//! was answered, because a silent peer proves nothing about sizes. Only then is it repeated: if it waits in the queue of a
+//! slow port, more large pings would lengthen that queue.
 //!
 //! The size in use is tested twice a second, so a path that shrinks is detected within a second. A larger size is tried
 //! every ten seconds. MTU reports from the local interface or a router shorten the search.
@@ -55,6 +56,8 @@ pub(super) struct PathMtu {
     limit: usize,
     /// Sizes with a pending ping.
     asked: Vec<Asked>,
+    /// A small ping has followed all of them.
+    is_followed: bool,
     /// Time at which to evaluate `asked` and to send the next pings.
     due: Instant,
     raise_at: Instant,
@@ -81,6 +84,7 @@ impl PathMtu {
             mtu: base,
             limit: netmtu + 1,
             asked: Vec::new(),
+            is_followed: false,
             due,
             raise_at: now + RAISE_EVERY,
         };
@@ -125,14 +129,18 @@ impl PathMtu {
         in_use
     }
 
-    /// Evaluates the pending pings. Returns the sizes to send now, and whether one of them was sent before. `echoed` is the
+    /// Evaluates the pending pings. Returns the sizes to send now, and whether a small ping must follow. `echoed` is the
     /// latest challenge that the peer has echoed, and `wait` the time that it has to answer.
     pub(super) fn step(&mut self, now: Instant, echoed: Challenge, wait: Duration) -> (Vec<usize>, bool) {
         self.evaluate(echoed);
         self.search();
         self.due = if self.asked.is_empty() { Instant::NEVER } else { now + wait };
-        let is_repeated = self.asked.iter().any(|asked| asked.challenge.is_some());
-        (self.asked.iter().map(|asked| asked.size).collect(), is_repeated)
+        let is_due = |asked: &&Asked| asked.challenge.is_none_or(|challenge| challenge < echoed);
+        let sizes: Vec<_> = self.asked.iter().filter(is_due).map(|asked| asked.size).collect();
+        self.is_followed &= sizes.is_empty();
+        let must_follow = !self.is_followed && self.asked.iter().any(|asked| asked.challenge.is_some());
+        self.is_followed |= must_follow;
+        (sizes, must_follow)
     }
 
     /// Records the ping of this size.

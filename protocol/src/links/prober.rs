@@ -52,8 +52,9 @@ pub(super) struct Prober {
     suppressed: Instant,
     /// The same while the link is silent.
     silent: Option<Instant>,
-    /// Time of the last probe.
+    /// Time of the last heartbeat, and of the last one that has tested the packet size.
     last: Instant,
+    last_wide: Instant,
     watched_until: Instant,
     /// Probes since the link was connected or disconnected.
     count: u32,
@@ -130,6 +131,7 @@ impl Prober {
             suppressed: at,
             silent: None,
             last: at,
+            last_wide: Instant::ZERO,
             watched_until: Instant::ZERO,
             count: 0,
             hello_wait: RETRY,
@@ -181,9 +183,15 @@ impl Prober {
         if is_silent { slow } else { pace.usual }
     }
 
-    /// Whether the last heartbeat is one that tests the packet size in use.
-    pub(super) const fn is_wide(&self) -> bool {
-        self.count.is_multiple_of(WIDE_EVERY)
+    /// Whether the last heartbeat tests the packet size in use. `patience`: how long an answer may take. If that is long, the
+    /// path may be a slow one with a queue, and large pings become rare.
+    pub(super) fn take_wide(&mut self, patience: Duration) -> bool {
+        let is_wide =
+            self.count.is_multiple_of(WIDE_EVERY) && self.last.since(self.last_wide) >= patience * WIDE_EVERY;
+        if is_wide {
+            self.last_wide = self.last;
+        }
+        is_wide
     }
 
     /// Whether nothing has arrived for a long time. Then one small ping at a time is enough.

@@ -44,7 +44,7 @@ fn stays_whole(world: &mut World, seconds: u32, case: &str) {
 #[test]
 fn no_node_is_evicted_behind_a_slow_port_with_a_deep_queue() {
     for megabits in [1, 7] {
-        for (nodes, senders) in [(3, 1..3), (3, 0..3), (4, 0..1), (8, 0..1)] {
+        for (nodes, senders) in [(3, 1..3), (3, 0..3), (4, 0..1), (8, 0..1), (8, 0..8)] {
             let mut world = cluster(seed!(), nodes);
             world
                 .network()
