@@ -286,8 +286,8 @@ fn a_member_that_gets_a_missing_frame_from_another_one_compares_its_links_to_the
 fn a_safe_message_waits_for_the_last_member_and_an_agreed_one_only_behind_it() {
     let mut net = Net::new(3);
     net.run_for(secs(1));
-    // The token goes from 1 to 2 to 3. Node 3 receives no frames from node 1.
-    net.cut(|a, b| a == 1 && b == 3);
+    // Node 3 receives the token, and no frames from any member.
+    net.fault(|passing| if passing.is_data() && passing.to == 3 { Fate::Lose } else { Fate::Pass });
     net.say(1, "before");
     net.send(1, Guarantee::Safe, Bytes::from_static(b"safe"));
     net.say(1, "behind");
@@ -295,7 +295,7 @@ fn a_safe_message_waits_for_the_last_member_and_an_agreed_one_only_behind_it() {
     for node in 1..=2 {
         assert_eq!(net.messages(node), [(1, Bytes::from_static(b"before"))], "at {node}");
     }
-    net.cut(|_, _| false);
+    net.fault(|_| Fate::Pass);
     net.run_for(Duration::from_millis(20));
     for node in 1..=3 {
         assert_eq!(net.messages(node).len(), 3, "at {node}");
