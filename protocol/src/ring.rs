@@ -662,6 +662,9 @@ impl Ring {
         let common = &mut self.common;
         match (step, std::mem::replace(&mut self.state, State::Left)) {
             (Step::Gather { cause, without }, state) => {
+                // The other members learn of the end of a stalled ring from a join.
+                let is_stalled = common.damping.has_stalled && matches!(cause, GatherCause::Join(_));
+                let cause = if is_stalled { GatherCause::Stalled } else { cause };
                 if !rules::keeps_old_ring()
                     && let State::Recovery(recovery) = &state
                 {

@@ -718,8 +718,9 @@ fn ring(members: &[NodeId], joined: &[NodeId], lost: &[NodeId], cause: Option<Ga
 
 fn damped(node: &str, ring: &str, wait: Duration) -> EventFacts {
     let seconds = wait.as_secs_f64();
-    let text =
-        format!("{node} was lost repeatedly, so flap damping keeps it out of {ring} for {seconds:.1} s");
+    let text = format!(
+        "{node} was lost repeatedly or in a stall, so flap damping keeps it out of {ring} for {seconds:.1} s"
+    );
     let facts = EventFacts { lasted: Some(wait), ..EventFacts::new(EventKind::DAMPED, text) };
     let facts = facts.because("flapping").warns();
     facts.note("the wait starts again if a link fails, and ends if quorum needs the node")

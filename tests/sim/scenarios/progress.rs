@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::{
     crypto::{ClusterKey, Protection},
-    ring::Guarantee,
+    ring::{GatherCause, Guarantee},
     wire::Way,
 };
 use services::event::NodeEvent;
@@ -171,6 +171,8 @@ fn is_excluded(world: &mut World, case: &Case, len: usize, faulty: &str) {
     world.run_until_that("deliveries resume", left, |world| deliveries(world) >= expected);
     let stalls = world.repairs.iter().filter(|(_, event)| matches!(event, NodeEvent::Stalled { .. }));
     assert_eq!(stalls.count(), case.nodes, "each node reports it once");
+    let mut executives = world.nodes().iter().flat_map(|node| &node.executive);
+    assert!(executives.all(|node| node.ring().stats().given_up == Some(GatherCause::Stalled)));
 }
 
 #[test]
@@ -200,7 +202,7 @@ fn the_sender_of_a_message_that_no_path_carries_is_excluded_and_returns() {
         world.sends("a", 2, MARKED_BYTES, Guarantee::Agreed);
         let others = &case.names()[1..];
         world.run_until_rings(&[others, &["a"]], failure_timeout(&world) * 2);
-        world.run_until_rings(&[case.names()], Duration::from_secs(10));
+        world.run_until_rings(&[case.names()], Duration::from_secs(3));
         world.finish();
     });
 }

@@ -49,7 +49,7 @@ pub(crate) fn status(snapshot: &Snapshot) -> String {
             let place = if is_local { format!(" on {}", snapshot.label(by)) } else { String::new() };
             let _ = writeln!(
                 out,
-                "    flap damping: lost repeatedly, waits {seconds} s more; to end that{place}: corosyncctl node admit {number}"
+                "    flap damping: lost repeatedly or in a stall, waits {seconds} s more; to end that{place}: corosyncctl node admit {number}"
             );
         }
         if let Some(refused) = &node.refused {

@@ -65,7 +65,7 @@ pub(crate) struct Damping {
     /// A link that came up later has interrupted the wait of its node.
     linked: Instant,
     /// The ring has ended because a frame did not reach a member.
-    has_stalled: bool,
+    pub(crate) has_stalled: bool,
     /// The members on the other side of the last stall, and until when this node does not merge with them.
     apart: Option<(Vec<Member>, Instant)>,
     /// The waits in the last merge-detect of each peer, if it had any. They are only reported, and decide nothing.
@@ -131,10 +131,16 @@ impl Damping {
         self.apart.as_ref().is_some_and(|(others, until)| now < *until && others.contains(&peer))
     }
 
+    /// One side of the last stall has quorum. Its records decide when the other one returns, and an administrator can end
+    /// that wait.
+    pub(crate) fn on_quorate_side(&mut self) {
+        // Until the next ring is installed, the quorum is that of both sides together.
+        self.apart.take_if(|_| !self.has_stalled);
+    }
+
     /// Forgets all losses of `node`.
     pub(crate) fn forgive(&mut self, node: NodeId) {
         self.records.remove(&node);
-        self.apart.iter_mut().for_each(|(others, _)| others.retain(|other| other.node != node));
     }
 
     /// When the wait of `peer` ends. `None` if it has none, or is not up.

@@ -29,18 +29,21 @@ fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
         let seen = eventually(HANG, || {
             let asked = Instant::now();
             let status = ctl(&cluster, 1, &["status"]);
-            let seconds =
-                status.split_once("lost repeatedly, waits ").and_then(|(_, rest)| rest.split_once(' '));
+            let seconds = status
+                .split_once("lost repeatedly or in a stall, waits ")
+                .and_then(|(_, rest)| rest.split_once(' '));
             let seconds = seconds.map(|(seconds, _)| seconds.parse::<u64>().expect("seconds"));
             seconds.or((!status.contains("not in the ring")).then_some(0)).map(|seconds| (asked, seconds))
         });
         let (asked, seconds) = seen.expect("node 3 neither joins nor is damped");
         wait = seconds;
         if wait >= 4 && is_shown_and_admitted(&cluster, asked + Duration::from_secs(wait - 1)) {
+            cluster.node(2).wait_log(
+                "node 3 was lost repeatedly or in a stall, so flap damping keeps it out of the ring for",
+            );
             cluster
-                .node(2)
-                .wait_log("node 3 was lost repeatedly, so flap damping keeps it out of the ring for");
-            cluster.node(3).wait_log("this node was lost repeatedly, so flap damping keeps it out");
+                .node(3)
+                .wait_log("this node was lost repeatedly or in a stall, so flap damping keeps it out");
             cluster.node(1).wait_log("an administrator on node 2 ended flap damping for node 3");
             let is_told =
                 || ctl(&cluster, 1, &["history"]).contains("flap damping set a wait of").then_some(());

@@ -176,8 +176,9 @@ fn add_damping(rows: &[Row], names: &Names, incidents: &mut [Incident]) {
             continue;
         };
         let (label, wait) = (capital(&names.label(node)), duration(row.lasted_ms.unwrap_or_default()));
-        let effect =
-            format!("{label} was lost repeatedly, so flap damping set a wait of {wait} on its return.");
+        let effect = format!(
+            "{label} was lost repeatedly or in a stall, so flap damping set a wait of {wait} on its return."
+        );
         incidents[index].effects.push(effect);
     }
 }

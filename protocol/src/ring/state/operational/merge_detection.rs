@@ -191,6 +191,11 @@ impl Merge {
         let ring = &common.installed.members;
         let old = common.now - common.settings.merge * NOTICE_INTERVALS;
         self.notices.retain(|_, notice| notice.at >= old);
+        let others =
+            self.notices.values().map(|notice| &notice.members).filter(|other| !other.contains(&common.me));
+        if others.chain([ring]).any(|members| common.reach.has_own_quorum(members)) {
+            common.damping.on_quorate_side();
+        }
         let damped = common.reach.damped_by(common.me);
         let is_candidate = |m: &Member| {
             self.notices.contains_key(m) && !damped.contains(m) && !common.damping.stays_apart(*m, common.now)

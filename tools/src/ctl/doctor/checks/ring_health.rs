@@ -121,7 +121,9 @@ fn rejected_remedy(cause: Option<&str>) -> &'static str {
 fn damped(cluster: &Cluster) -> Vec<Finding> {
     let waits = cluster.nodes.iter().filter_map(|(&node, state)| Some((node, state.damped?)));
     let finding = |(node, FlapWait { seconds, by })| {
-        let text = format!("lost repeatedly, so flap damping keeps it out of the ring for {seconds} s more");
+        let text = format!(
+            "lost repeatedly or in a stall, so flap damping keeps it out of the ring for {seconds} s more"
+        );
         let place = if node == cluster.own { format!(" on {}", cluster.label(by)) } else { String::new() };
         let remedy = format!(
             "corosyncctl history shows the losses; to end the wait{place}: corosyncctl node admit {node}"

@@ -147,7 +147,7 @@ fn the_wait_of_a_damped_node_is_told_once_with_its_loss() {
     rows.extend([damped(1, &[3]), damped(2, &[3]), damped(3, &[])]);
     let incidents = incidents(&rows, &Names::default());
     let effects: Vec<_> = incidents.iter().flat_map(|incident| &incident.effects).collect();
-    let wait = "Node 3 was lost repeatedly, so flap damping set a wait of 30 s on its return.";
+    let wait = "Node 3 was lost repeatedly or in a stall, so flap damping set a wait of 30 s on its return.";
     assert_eq!(effects, ["Node 3 has not rejoined yet.", wait]);
 }
 
