@@ -67,16 +67,16 @@ fn token() {
         missing: None,
         remedy: None,
         congestion: 2,
+        shortest: std::time::Duration::from_micros(6),
+        unloaded: std::time::Duration::from_micros(8),
     };
     let numbers = [
         0, 0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0, 0x10, 0, 0, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 2, 0, 0, 0, 3,
         0, 0, 0, 4, 0, 5, 0, 1,
     ];
     let range = [0, 0, 0, 0, 0, 0, 0, 0x10, 0, 1];
-    let older = bytes(&[&[0, 1], &RING, &numbers, &RING, &range, &[0]]);
-    let by_hand = bytes(&[&older, &[2]]);
-    check_extended(&Frame::Token(token.clone()), &encode(|out| token.encode(out)), &by_hand, older.len());
-    assert_eq!(Frame::decode(&older), Ok(Frame::Token(Token { congestion: 0, ..token })));
+    let by_hand = bytes(&[&[0, 1], &RING, &numbers, &RING, &range, &[0, 2, 0, 0, 0, 6, 0, 0, 0, 8]]);
+    check(&Frame::Token(token.clone()), &encode(|out| token.encode(out)), &by_hand);
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! The regular token.
 
+use std::time::Duration;
+
 use bytes::{BufMut, BytesMut};
 
 use super::{FrameError, FrameKind, MissingFrame, Reader, Remedy, Seq, Writer, put_head};
@@ -26,7 +28,9 @@ pub const RTR_MAX: usize = 48;
 /// | ..     | present    | 1 byte: 1 if `missing` follows, 2 if `remedy` follows                |
 /// | ..     | missing    | [`MissingFrame`]                                                     |
 /// | ..     | remedy     | [`Remedy`]                                                           |
-/// | last   | congestion | 1 byte; 0 if it is missing                                           |
+/// | ..     | congestion | 1 byte                                                               |
+/// | ..     | shortest   | 4 bytes, in microseconds                                             |
+/// | ..     | unloaded   | 4 bytes, in microseconds                                             |
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Token {
     /// The ring of the token. Tokens of other rings are dropped.
@@ -53,6 +57,10 @@ pub struct Token {
     pub remedy: Option<Remedy>,
     /// The number of following members that should shrink their congestion windows, because a member has missed many frames.
     pub congestion: u8,
+    /// The shortest rotation of this ring. Zero before the first measurement.
+    pub shortest: Duration,
+    /// The time of a rotation without load, from which all members derive the same target. Zero before the first measurement.
+    pub unloaded: Duration,
 }
 
 /// A range of sequence numbers whose frames a member lacks. `ring` is the ring that sequenced them: the token's own ring, or
@@ -83,6 +91,8 @@ impl Token {
             missing: None,
             remedy: None,
             congestion: 0,
+            shortest: Duration::ZERO,
+            unloaded: Duration::ZERO,
         }
     }
 
@@ -107,6 +117,9 @@ impl Token {
         self.missing.iter().for_each(|missing| missing.encode(out));
         self.remedy.iter().for_each(|remedy| remedy.encode(out));
         out.put_u8(self.congestion);
+        for time in [self.shortest, self.unloaded] {
+            out.put_u32(u32::try_from(time.as_micros()).unwrap_or(u32::MAX));
+        }
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
@@ -125,6 +138,8 @@ impl Token {
             missing: None,
             remedy: None,
             congestion: 0,
+            shortest: Duration::ZERO,
+            unloaded: Duration::ZERO,
         };
         if token.aru > token.seq {
             return Err(FrameError::Contradiction { kind, what: "aru above seq" });
@@ -137,7 +152,9 @@ impl Token {
         let present = from.u8()?;
         token.missing = (present & 1 != 0).then(|| MissingFrame::decode(&mut from)).transpose()?;
         token.remedy = (present & 2 != 0).then(|| Remedy::decode(&mut from)).transpose()?;
-        token.congestion = from.u8().unwrap_or(0);
+        token.congestion = from.u8()?;
+        token.shortest = Duration::from_micros(from.u32()?.into());
+        token.unloaded = Duration::from_micros(from.u32()?.into());
         Ok(token)
     }
 }

@@ -4,18 +4,19 @@ use std::time::Duration;
 
 use protocol::ring::Guarantee;
 use sim::{
-    network::Port,
+    network::{Port, Quality},
     seed,
     world::{Options, Seed, Timing, World, matrix::NAMES},
 };
 
-fn cluster(seed: Seed, nodes: usize) -> World {
+fn cluster(seed: Seed, nodes: usize, links: usize) -> World {
     let quorum = Some(votes::Options::default());
     let options = Options {
         timing: Timing::of_daemon(nodes),
         window_size: 512,
         max_messages: 256,
         quorum,
+        links,
         ..Options::default()
     };
     let mut world = World::started(seed, NAMES[..nodes].iter().copied(), options);
@@ -45,7 +46,7 @@ fn stays_whole(world: &mut World, seconds: u32, case: &str) {
 fn no_node_is_evicted_behind_a_slow_port_with_a_deep_queue() {
     for megabits in [1, 7] {
         for (nodes, senders) in [(3, 1..3), (3, 0..3), (4, 0..1), (8, 0..1), (8, 0..8)] {
-            let mut world = cluster(seed!(), nodes);
+            let mut world = cluster(seed!(), nodes, 1);
             world
                 .network()
                 .set_port(0, Port { bits_per_second: megabits * 1_000_000, queue_bytes: 1_500_000 });
@@ -60,11 +61,29 @@ fn no_node_is_evicted_behind_a_slow_port_with_a_deep_queue() {
 
 #[test]
 fn a_window_from_a_faster_time_does_not_flood_a_slow_port() {
-    let mut world = cluster(seed!(), 3);
+    let mut world = cluster(seed!(), 3, 1);
     send(&mut world, &NAMES[1..3], 4_000_000);
     stays_whole(&mut world, 2, "fast");
     world.network().set_port(0, Port { bits_per_second: 1_000_000, queue_bytes: 1_500_000 });
     send(&mut world, &NAMES[1..3], 1_000_000);
     stays_whole(&mut world, 10, "slow");
     world.finish();
+}
+
+#[test]
+fn a_second_link_does_not_hide_the_queue_of_the_first() {
+    for (megabits, delay) in [(10, 10), (5, 0), (2, 0), (1, 0)] {
+        let mut world = cluster(seed!(), 3, 2);
+        world.quality(Quality { delay: Duration::from_millis(delay), ..Quality::default() });
+        let port = Port { bits_per_second: megabits * 1_000_000, queue_bytes: 1_500_000 };
+        (0..2).for_each(|link| world.link(link).set_port(0, port));
+        send(&mut world, &NAMES[1..3], 4_000_000);
+        for second in 0..15 {
+            stays_whole(&mut world, 1, "two links");
+            let queued = world.link(0).drained_at().max(world.link(1).drained_at()).since(world.now());
+            assert!(queued <= Duration::from_millis(400), "{megabits} Mbit/s, second {second}: {queued:?}");
+        }
+        world.heal();
+        world.finish();
+    }
 }

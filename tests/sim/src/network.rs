@@ -200,6 +200,11 @@ impl Network {
         self.ports.insert(node, (port, [Instant::ZERO; 2]));
     }
 
+    /// When the queues of all ports are empty.
+    pub fn drained_at(&self) -> Instant {
+        self.ports.values().flat_map(|(_, free)| *free).max().unwrap_or(Instant::ZERO)
+    }
+
     /// Changes [`Self::base`].
     pub fn set_base(&mut self, quality: Quality) {
         self.base = quality;

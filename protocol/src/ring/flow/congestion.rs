@@ -3,8 +3,9 @@
 //! The token passes through the same queues as the frames. So the time of a rotation is the time without load plus the queueing
 //! delay that the ring has caused, wherever the slowest port is. Each sender keeps that delay near [`QUEUE_DELAY`]:
 //!
-//! - After each rotation, the window is scaled by the ratio of the target time to the measured time. If it grows, one frame
-//!   is added, so that the shares of several senders converge, and it at most doubles. The rule follows FAST TCP (Wei, Jin, Low and Hegde 2006).
+//! - After each rotation, the window is increased by an amount that is equal for all senders, so that their shares converge, and
+//!   scaled by the ratio of the target time to the measured time. It at most doubles. The rule follows FAST TCP (Wei, Jin, Low and
+//!   Hegde 2006). The token carries the time without load: senders with different targets would starve each other.
 //! - A queue that is too short to cause that delay drops frames instead. A member that misses many marks the token, and the
 //!   senders shrink their windows, and then let them grow by one frame in a rotation (RFC 9002, section 7.3).
 //! - A window that is not used shrinks, because the path may have changed (RFC 7661).
@@ -24,8 +25,14 @@ const QUEUE_ROTATIONS: u32 = 4;
 /// The delay is at most the token timeout divided by this.
 const TIMEOUT_DIVISOR: u32 = 8;
 
+/// The increase of all windows together is the frames of a rotation divided by this.
+const INCREASE_DIVISOR: usize = 8;
+
 /// The initial windows of all members together, in bytes. They take a third of a second at 1 Mbit/s.
 const INITIAL_BYTES: usize = 40_000;
+
+/// The smallest window: one full frame, or several short ones.
+const WINDOW_MIN: usize = 1_200;
 
 /// Loss means congestion if a member misses more than one in this many frames of a rotation, and at least [`MISSED_MIN`].
 const MISSED_ONE_IN: u64 = 8;
@@ -33,6 +40,15 @@ const MISSED_MIN: u64 = 3;
 
 /// A loss is noticed up to two rotations after the frame was sent. So marks say nothing about a smaller window for this many visits.
 const RECOVERY_VISITS: u32 = 3;
+
+/// The properties of the ring that may change while it is installed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Conditions {
+    pub(crate) token_timeout: Duration,
+    pub(crate) token_hold: Duration,
+    /// The largest frame.
+    pub(crate) frame_bytes: usize,
+}
 
 /// The congestion window of one member of one ring.
 #[derive(Debug)]
@@ -49,9 +65,7 @@ pub(crate) struct Congestion {
     forwarded_at: Instant,
     /// When at least half of the window was last used, or when it last shrank for that reason.
     validated_at: Instant,
-    /// The shortest rotation of this ring.
-    shortest: Duration,
-    /// The time of a rotation without load: the shortest one since the members last sent only single frames.
+    /// [`Token::unloaded`] as of the last visit.
     base: Duration,
     /// The time of the last rotation that followed a frame of this node.
     latest: Duration,
@@ -71,7 +85,6 @@ impl Congestion {
             sent_before: 0,
             forwarded_at: now,
             validated_at: now,
-            shortest: base,
             base,
             latest: base,
             recovery: 0,
@@ -114,61 +127,69 @@ impl Congestion {
         }
     }
 
-    /// The token has arrived: adapts the window, and counts the token's mark down. `timeout`: the token timeout. An unused window
-    /// is halved after each `idle`.
-    pub(crate) fn on_visit(&mut self, now: Instant, token: &mut Token, timeout: Duration, idle: Duration) {
+    /// The token has arrived: adapts the window, and counts the token's mark down. An unused window is halved after each token hold.
+    pub(crate) fn on_visit(&mut self, now: Instant, token: &mut Token, conditions: Conditions) {
+        if token.shortest.is_zero() {
+            (token.shortest, token.unloaded) = (self.base, self.base);
+        }
         if self.sent >= self.window / 2 {
             self.validated_at = now;
-        } else if now.since(self.validated_at) >= idle {
+        } else if now.since(self.validated_at) >= conditions.token_hold {
             self.window = self.window.min(initial(self.members).max(self.window / 2));
             (self.threshold, self.validated_at) = (usize::MAX, now);
         }
         self.recovery = self.recovery.saturating_sub(1);
         // No member holds the token after another one has sent, so only then is the time that of a rotation.
         if self.sent > 0 {
-            let took = now.since(self.forwarded_at);
-            (self.latest, self.shortest) = (took, self.shortest.min(took));
-            // The path may have become longer. That shows when all windows have shrunk to their minimum.
-            let is_unloaded =
-                self.sent.max(self.sent_before) <= FRAME_BYTES_USUAL && token.fcc <= u32::from(self.members);
-            self.base = if is_unloaded { took } else { self.base.min(took) };
-            self.on_rotation(
-                took,
-                self.base
-                    + QUEUE_DELAY
-                        .max(self.shortest * QUEUE_ROTATIONS)
-                        .max(self.base / 2)
-                        .min(timeout / TIMEOUT_DIVISOR),
+            self.latest = now.since(self.forwarded_at);
+            let target = self.update_target(token, conditions);
+            self.adapt(
+                target,
+                token.fcc as usize * FRAME_BYTES_USUAL / INCREASE_DIVISOR / usize::from(self.members.max(1)),
             );
             if token.congestion > 0 && self.recovery == 0 {
-                self.window = self.window.min(self.sent * 7 / 10).max(1);
+                self.window = self.window.min(self.sent * 7 / 10).max(WINDOW_MIN);
                 (self.threshold, self.recovery) = (self.window, RECOVERY_VISITS);
             }
         }
         token.congestion = token.congestion.min(self.members).saturating_sub(1);
-        self.sent_before = std::mem::take(&mut self.sent);
+        (self.base, self.sent_before) = (token.unloaded, std::mem::take(&mut self.sent));
     }
 
-    fn on_rotation(&mut self, took: Duration, target: Duration) {
+    /// Enters the latest rotation into the token. Returns the time that a rotation should take.
+    fn update_target(&self, token: &mut Token, conditions: Conditions) -> Duration {
+        // The path may have become longer. That shows when all windows have shrunk to one frame.
+        let is_unloaded = self.sent.max(self.sent_before) <= conditions.frame_bytes.max(FRAME_BYTES_USUAL)
+            && token.fcc as usize
+                <= usize::from(self.members) * conditions.frame_bytes.div_ceil(FRAME_BYTES_USUAL);
+        token.shortest = token.shortest.min(self.latest);
+        token.unloaded = if is_unloaded { self.latest } else { token.unloaded.min(self.latest) };
+        let delay = QUEUE_DELAY.max(token.shortest * QUEUE_ROTATIONS).max(token.unloaded / 2);
+        token.unloaded + delay.min(conditions.token_timeout / TIMEOUT_DIVISOR)
+    }
+
+    /// Adapts the window to the latest rotation. `increase`: in bytes.
+    fn adapt(&mut self, target: Duration, increase: usize) {
         let used = self.sent.min(self.window);
         let scale = |bytes: usize| {
-            usize::try_from(bytes as u128 * target.as_nanos() / took.as_nanos().max(1)).unwrap_or(usize::MAX)
+            let scaled =
+                bytes.saturating_add(increase) as u128 * target.as_nanos() / self.latest.as_nanos().max(1);
+            usize::try_from(scaled).unwrap_or(usize::MAX)
         };
-        if took > target {
+        let wanted = if self.latest > target {
             // A member that sends little keeps room for that: the delay is caused by others.
-            self.window = scale(self.window.min(2 * used)).max(1);
-        } else if self.window >= self.threshold {
-            self.window = self.window.max(used + FRAME_BYTES_USUAL);
+            scale(self.window.min(2 * used))
         } else {
             // Only half of the way, because other senders grow at the same time.
-            self.window =
-                self.window.max((scale(used).midpoint(used) + FRAME_BYTES_USUAL).min(2 * self.sent));
-        }
+            self.window.max(scale(used).midpoint(used) + FRAME_BYTES_USUAL)
+        };
+        let most = if self.window >= self.threshold { used + FRAME_BYTES_USUAL } else { 2 * self.sent };
+        self.window = wanted.min(most.max(self.window)).max(WINDOW_MIN);
     }
 }
 
 fn initial(members: u8) -> usize {
-    INITIAL_BYTES / usize::from(members.max(1))
+    (INITIAL_BYTES / usize::from(members.max(1))).max(WINDOW_MIN)
 }
 
 #[cfg(test)]
@@ -185,25 +206,34 @@ mod tests {
     struct Sender {
         congestion: Congestion,
         now: Instant,
+        token: Token,
+        frame_bytes: usize,
     }
 
     impl Sender {
         fn new(base: Duration) -> Self {
-            Self { congestion: Congestion::new(Instant::ZERO, 4, base), now: Instant::ZERO }
+            Self {
+                congestion: Congestion::new(Instant::ZERO, 4, base),
+                now: Instant::ZERO,
+                token: token(),
+                frame_bytes: FRAME,
+            }
         }
 
         /// Sends so many frames, and gets the token back after `took`, with this mark. Returns the mark that it leaves with.
         fn visit(&mut self, frames: usize, took: Duration, mark: u8) -> u8 {
-            self.congestion.on_sent(frames * FRAME);
+            self.congestion.on_sent(frames * self.frame_bytes);
             self.congestion.on_forwarded(self.now);
             self.now += took;
-            let mut token = Token { fcc: frames as u32, congestion: mark, ..token() };
-            self.congestion.on_visit(self.now, &mut token, ms(1_000), ms(180));
-            token.congestion
+            (self.token.fcc, self.token.congestion) = ((frames * self.frame_bytes / FRAME) as u32, mark);
+            let conditions =
+                Conditions { token_timeout: ms(1_000), token_hold: ms(180), frame_bytes: self.frame_bytes };
+            self.congestion.on_visit(self.now, &mut self.token, conditions);
+            self.token.congestion
         }
 
         fn frames(&self) -> usize {
-            self.congestion.room().div_ceil(FRAME)
+            self.congestion.room().div_ceil(self.frame_bytes)
         }
 
         /// Fills the window in so many visits. Each frame adds this time to the rotation.
@@ -229,15 +259,17 @@ mod tests {
         sender.fill(3, ms(1), Duration::ZERO);
         assert_eq!(sender.frames(), 56, "it doubles on a free path");
         sender.fill(20, ms(1), ms(1) / 5);
-        assert!((24..=28).contains(&sender.frames()), "{}", sender.frames());
+        assert!((24..=29).contains(&sender.frames()), "{}", sender.frames());
     }
 
     #[test]
     fn a_path_that_has_become_longer_is_filled_again() {
-        let mut sender = Sender::new(ms(1));
-        sender.fill(10, ms(1), Duration::ZERO);
-        sender.fill(40, ms(100), Duration::ZERO);
-        assert!(sender.frames() >= 256, "{}", sender.frames());
+        for frame_bytes in [FRAME, 6 * FRAME] {
+            let mut sender = Sender { frame_bytes, ..Sender::new(ms(1)) };
+            sender.fill(10, ms(1), Duration::ZERO);
+            sender.fill(40, ms(100), Duration::ZERO);
+            assert!(sender.frames() >= 256, "{} of {frame_bytes} bytes", sender.frames());
+        }
     }
 
     #[test]

@@ -36,6 +36,8 @@ pub(crate) struct TokenRetransmitter {
     /// When the token was forwarded, if it comes back without being held.
     passed_at: Option<Instant>,
     rotation: Rotation,
+    /// The times of the last two rotations, the latest first.
+    took: [Duration; 2],
     /// The last token was retransmitted somewhere along the ring.
     is_late: bool,
     /// The last time at which a token was probably lost.
@@ -54,6 +56,8 @@ struct Retained {
     seq: Seq,
     frame: Bytes,
     pace: Pace,
+    /// Its copies take only the links in use until then.
+    detour_at: Instant,
     /// When it was sent last.
     sent_at: Instant,
     wait: Duration,
@@ -68,10 +72,25 @@ struct Retained {
 pub(crate) enum Pace {
     /// It comes back without being held, and members wait for it.
     Busy,
+    /// The same, and it may be queued behind many frames, none of which is known to be lost. Congestion control must see that delay, so its copies take other links
+    /// only if it is much later than the one before.
+    Saturated,
     /// It comes back without being held, and only shows whether frames have arrived.
     Proof,
     /// It may be held at another member.
     Idle,
+}
+
+impl Pace {
+    fn is_needed(self) -> bool {
+        matches!(self, Self::Busy | Self::Saturated)
+    }
+}
+
+/// How long a token may be queued behind frames, after a rotation that took this long. The least is the time of the initial
+/// windows at 2 Mbit/s.
+fn queued_max(took: Duration) -> Duration {
+    (took * 2).max(BACKOFF_MAX / 2)
 }
 
 /// How long the token takes to come back if it is not held.
@@ -95,6 +114,7 @@ impl TokenRetransmitter {
             accepted: 0,
             passed_at: None,
             rotation: Rotation::default(),
+            took: [Duration::ZERO; 2],
             is_late: false,
             lost_at: None,
             retained: None,
@@ -141,6 +161,7 @@ impl TokenRetransmitter {
             let took = common.now.since(passed_at);
             self.is_late = self.rotation.is_late(took);
             self.rotation.measure(took);
+            self.took = [took, self.took[0]];
         }
         self.accepted = hop;
         common.stats.on_token(common.now);
@@ -164,7 +185,8 @@ impl TokenRetransmitter {
         // An idle token is retransmitted late. So it goes over all links, and one that fails does not stop the ring. If a
         // network has failed for all members, each of them would lose the token. So one that arrives late is forwarded over
         // all links, too.
-        let is_redundant = pace == Pace::Idle || self.is_late;
+        let is_queued = pace == Pace::Saturated && self.took[0] < queued_max(self.took[1]);
+        let is_redundant = pace == Pace::Idle || self.is_late && !is_queued;
         let routing = if is_redundant { Routing::Redundant } else { Routing::Usual };
         self.pass_over(routing, pace, common, hop, seq, frame);
     }
@@ -195,7 +217,7 @@ impl TokenRetransmitter {
                         RESEND_WAIT_MIN.saturating_mul(u32::try_from(self.members).unwrap_or(u32::MAX));
                     slow.min(common.settings.token_retransmit).max(wait)
                 }
-                Pace::Busy => wait,
+                Pace::Busy | Pace::Saturated => wait,
             };
             common.timers.arm(Timer::TokenRetransmit, common.now + first);
             self.retained = Some(Retained {
@@ -203,6 +225,11 @@ impl TokenRetransmitter {
                 seq,
                 frame,
                 pace,
+                detour_at: if pace == Pace::Saturated {
+                    common.now + queued_max(self.took[0])
+                } else {
+                    common.now
+                },
                 sent_at: common.now,
                 wait,
                 copies: 1,
@@ -256,7 +283,7 @@ impl TokenRetransmitter {
     pub(crate) fn on_missed(&mut self, common: &mut Common) {
         // The token may still be in flight.
         let is_doubtful = |retained: &Retained| {
-            retained.pace != Pace::Busy && common.now.since(retained.sent_at) >= retained.wait / 2
+            !retained.pace.is_needed() && common.now.since(retained.sent_at) >= retained.wait / 2
         };
         if let Some(retained) = self.retained.as_mut().filter(|retained| is_doubtful(retained)) {
             retained.pace = Pace::Busy;
@@ -271,7 +298,7 @@ impl TokenRetransmitter {
     pub(crate) fn resend(&mut self, common: &mut Common) {
         let Some(retained) = &mut self.retained else { return };
         common.trace.meet(Point::TokenResent);
-        let is_needed = retained.pace == Pace::Busy;
+        let is_needed = retained.pace.is_needed();
         retained.sent_at = common.now;
         retained.copies = retained.copies.saturating_add(1);
         self.sent_twice = (retained.copies == 2).then_some((retained.hop, retained.lost_before));
@@ -286,7 +313,9 @@ impl TokenRetransmitter {
         if !is_question {
             self.lost_at = Some(common.now);
         }
-        if retained.copies > 2 {
+        if common.now < retained.detour_at {
+            common.send_large(Routing::Usual, to, frame);
+        } else if retained.copies > 2 {
             common.send_again(to, frame);
         } else {
             let routing = if is_question { Routing::Redundant } else { Routing::Retransmitted };

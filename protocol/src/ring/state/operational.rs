@@ -14,7 +14,7 @@ use crate::{
         cause::{GatherCause, Step},
         common::{Common, FRAME_BYTES_USUAL, Visits, weight},
         flow::{
-            congestion::Congestion,
+            congestion::{Conditions, Congestion},
             pacing::{Pacer, Situation},
             relaying::Relaying,
             window::{Flow, FlowLimits, URGENT_MAX},
@@ -140,7 +140,12 @@ impl Operational {
         let overdue = (1..=self.seq_prev.since(first).min(SPAN_MAX)).map(|offset| Seq(first.0 + offset));
         let missed = overdue.filter(|&seq| !queue.has(seq)).count() as u64;
         self.congestion.report_loss(token, missed, self.seq_prev.since(self.missed_to));
-        self.congestion.on_visit(common.now, token, common.token_timeout(), common.settings.token_hold);
+        let conditions = Conditions {
+            token_timeout: common.token_timeout(),
+            token_hold: common.settings.token_hold,
+            frame_bytes: common.frame_bytes(),
+        };
+        self.congestion.on_visit(common.now, token, conditions);
     }
 
     /// Called once the token has been processed: forwards it, or holds it until the timer expires.
@@ -196,7 +201,8 @@ impl Operational {
         common.stats.on_backlog(backlog);
         let allowance = self.flow.allowance(token, common.installed.stable, backlog, limits);
         let room = u32::try_from(self.congestion.room().div_ceil(FRAME_BYTES_USUAL)).unwrap_or(u32::MAX);
-        let again_max = Flow::again_max(allowance, backlog, limits).min(room);
+        // With two frames, a retransmission is a batch like the original, so that a loss of batches can be found.
+        let again_max = Flow::again_max(allowance, backlog, limits).min(room.max(2));
         let again = request_list::serve(common, token, common.installed.ring, again_max);
         self.congestion.on_sent(again as usize * FRAME_BYTES_USUAL);
         let fresh_max = Flow::fresh_max(allowance, again);
@@ -278,7 +284,9 @@ impl Operational {
         let is_home = self.pacer.last() == (token.seq, common.me.node);
         let is_wanted = is_home && (self.pacer.others_sent() || self.is_requested());
         let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
-        if is_wanted || lacks || token.backlog > 0 {
+        if token.backlog > 0 && token.rtr.is_empty() {
+            Pace::Saturated
+        } else if is_wanted || lacks || token.backlog > 0 {
             Pace::Busy
         } else if is_home && common.installed.stable < token.seq {
             Pace::Proof

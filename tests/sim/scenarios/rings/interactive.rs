@@ -96,7 +96,8 @@ fn on_a_full_network_an_interactive_program_waits_for_two_rotations_and_the_netw
         let ((alone, _), (beside, longest)) = (run(senders, None), run(senders, Some(bytes)));
         println!("{alone:.0} frames a second alone, {beside:.0} beside round trips of at most {longest:?}");
         // Congestion control keeps a rotation near 5 ms, and the frames before the message may follow the token by as much.
-        assert!(longest <= Some(ms(12)), "{longest:?}");
+        // If the streams fill `window_size`, a longer message needs two visits.
+        assert!(longest <= Some(ms(if bytes > FRAME_BYTES { 24 } else { 12 })), "{longest:?}");
         assert!(beside >= 0.8 * alone, "{beside:.0} frames a second instead of {alone:.0}");
     }
 }

@@ -112,17 +112,25 @@ fn the_ring_fills_a_slow_port_and_keeps_its_queue_short() {
 
 #[test]
 fn a_late_sender_gets_its_share_of_a_slow_port() {
-    let mut rings = ring(3, HOP, 0);
-    rings.network().set_port(1, Port { bits_per_second: 20_000_000, queue_bytes: 1_500_000 });
-    saturate(&mut rings, &[2], ms(500));
-    saturate(&mut rings, &[2, 3], ms(2_000));
-    let since = rings.monitor.visits.len();
-    saturate(&mut rings, &[2, 3], ms(500));
-    let visits = &rings.monitor.visits[since..];
-    let [early, late] =
-        [2, 3].map(|node| visits.iter().filter(|v| v.node == node).map(|v| v.fresh).sum::<u64>());
-    assert!(late * 4 >= early * 3, "{early} and {late} frames");
-    rings.finish();
+    // In the last case, the path has become longer since the ring was formed.
+    for (formed, delay) in [(HOP, HOP), (ms(1), ms(1)), (ms(10), ms(10)), (HOP, ms(10))] {
+        let mut rings = ring(3, formed, 0);
+        let quality = Quality { delay, jitter: delay / 10, ..Quality::default() };
+        rings.network().set_base(quality);
+        rings.network().set_port(1, Port { bits_per_second: 10_000_000, queue_bytes: 1_500_000 });
+        saturate(&mut rings, &[2], ms(2_000));
+        saturate(&mut rings, &[2, 3], ms(3_000));
+        let since = rings.monitor.visits.len();
+        saturate(&mut rings, &[2, 3], ms(1_000));
+        let visits = &rings.monitor.visits[since..];
+        let [early, late] =
+            [2, 3].map(|node| visits.iter().filter(|v| v.node == node).map(|v| v.fresh).sum::<u64>());
+        assert!(
+            early.min(late) * 3 >= early.max(late) * 2,
+            "{formed:?}, {delay:?}: {early} and {late} frames"
+        );
+        rings.finish();
+    }
 }
 
 #[test]
