@@ -488,6 +488,7 @@ impl Ring {
             hold: operational.hold(&self.common),
             awaited: self.awaited().map(|(node, _)| node),
             repeated_at: self.common.repeated_at,
+            is_saturated: operational.is_saturated,
         })
     }
 

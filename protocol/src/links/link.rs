@@ -198,7 +198,8 @@ impl Link {
         let is_lost = health.is_base_overtaken() || self.estimator.loses_many();
         let lacks_base = is_lost && health.lacks_base(local.now, timeouts);
         if !remote.is_awaited {
-            self.estimator.on_beat(timeouts.is_late(missing), timeouts.beats(interval));
+            let is_late = timeouts.is_late(missing.saturating_sub(local.rotation.queue_delay()));
+            self.estimator.on_beat(is_late, timeouts.beats(interval));
         }
         if missing > Duration::ZERO {
             self.prober.watch(local.now);

@@ -6,7 +6,7 @@
 //! was answered, because a silent peer proves nothing about sizes. Only then is it repeated: if it waits in the queue of a
 //! slow port, more large pings would lengthen that queue.
 //!
-//! The size in use is tested twice a second, so a path that shrinks is detected within a second. A larger size is tried
+//! The size in use is tested with every fifth heartbeat, and at once if the ring loses a frame repeatedly. A larger size is tried
 //! every ten seconds. MTU reports from the local interface or a router shorten the search.
 
 use std::{net::SocketAddr, time::Duration};

@@ -37,6 +37,8 @@ pub struct TokenVisit<'a> {
     pub awaited: Option<NodeId>,
     /// The last time at which this node retransmitted a frame twice in a row. A path may carry less than before.
     pub repeated_at: Instant,
+    /// A member has more to send than it may.
+    pub is_saturated: bool,
 }
 
 /// What the token has shown.
@@ -52,6 +54,8 @@ pub(super) struct Rotation {
     hold: Duration,
     /// The time between the last two visits.
     interval: Duration,
+    /// See [`TokenVisit::is_saturated`].
+    is_saturated: bool,
     /// The token is not overdue.
     is_suppressed: bool,
     /// The last test of the path MTU to all members because of repeated frames.
@@ -87,6 +91,7 @@ impl Rotation {
             }
             self.hold = visit.hold;
         }
+        self.is_saturated = visit.is_some_and(|visit| visit.is_saturated);
         let is_suppressed = visit.is_some() && now < self.last_visit + self.patience();
         std::mem::replace(&mut self.is_suppressed, is_suppressed) && !is_suppressed
     }
@@ -112,6 +117,11 @@ impl Rotation {
 
     pub(super) const fn is_suppressed(&self) -> bool {
         self.is_suppressed
+    }
+
+    /// How long the ring's own frames may delay an answer. Those of two rotations can be queued.
+    pub(super) fn queue_delay(&self) -> Duration {
+        if self.is_saturated { self.interval * 2 } else { Duration::ZERO }
     }
 
     pub(super) const fn successor(&self) -> Option<NodeId> {

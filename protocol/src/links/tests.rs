@@ -199,7 +199,15 @@ impl World {
         let (at, members) = (self.now, self.hosts.iter().map(|host| host.member).collect::<Vec<_>>());
         let ring = crate::RingId { seq: crate::RingSeq(4), rep: node(1), nonce: 1 };
         let repeated_at = Instant::ZERO;
-        let visit = TokenVisit { ring, members: &members, at, hold: ms(180), awaited, repeated_at };
+        let visit = TokenVisit {
+            ring,
+            members: &members,
+            at,
+            hold: ms(180),
+            awaited,
+            repeated_at,
+            is_saturated: false,
+        };
         self.hosts.iter_mut().for_each(|host| host.links.handle_rotation(at, Some(visit)));
     }
 

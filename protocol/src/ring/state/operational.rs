@@ -63,7 +63,7 @@ pub(crate) struct Operational {
     /// sends.
     comes_back: bool,
     /// A member had more to send than it might when the token was forwarded. So the token is not held.
-    is_saturated: bool,
+    pub(crate) is_saturated: bool,
     /// The token, while it is held here.
     held: Option<Token>,
 }
