@@ -20,6 +20,7 @@ pub(crate) fn watch(common: &mut Common, token: &mut Token) -> Step {
     let me = common.me.node;
     if let Some(remedy) = token.remedy.take_if(|remedy| remedy.sender == me || remedy.receiver == me)
         && common.installed.has_node(remedy.receiver)
+        && common.installed.has_node(remedy.sender)
     {
         keep(common, remedy);
     }
