@@ -33,6 +33,9 @@ use crate::{
     wire::{FrameKind, Join, MergeDetect, Regular, Seq, Token},
 };
 
+/// After a loss, a late token may mean a failed link and not a queue, until so many visits have shown no other loss.
+const LOSSLESS_VISITS: u32 = 16;
+
 /// An installed ring (Amir et al. 1995, section 3).
 #[derive(Debug)]
 pub(crate) struct Operational {
@@ -54,6 +57,8 @@ pub(crate) struct Operational {
     stable_prev: Seq,
     /// At the last visit, this node requested its missing frames up to this sequence number.
     missed_to: Seq,
+    /// Visits in a row in which no member lacked a frame.
+    lossless_visits: u32,
     /// Visits in a row in which the whole ring was idle.
     idle_visits: u32,
     /// When this node forwarded the token. `None` before the first time: other members may still have to install the
@@ -93,6 +98,7 @@ impl Operational {
             seq_prev: Seq(0),
             stable_prev: Seq(0),
             missed_to: Seq(0),
+            lossless_visits: LOSSLESS_VISITS,
             idle_visits: 0,
             passed_at: None,
             comes_back: false,
@@ -139,6 +145,8 @@ impl Operational {
         let first = self.missed_to.max(queue.aru());
         let overdue = (1..=self.seq_prev.since(first).min(SPAN_MAX)).map(|offset| Seq(first.0 + offset));
         let missed = overdue.filter(|&seq| !queue.has(seq)).count() as u64;
+        let is_lossless = missed == 0 && token.rtr.is_empty() && token.missing.is_none();
+        self.lossless_visits = if is_lossless { self.lossless_visits.saturating_add(1) } else { 0 };
         self.congestion.report_loss(token, missed, self.seq_prev.since(self.missed_to));
         let conditions = Conditions {
             token_timeout: common.token_timeout(),
@@ -284,7 +292,7 @@ impl Operational {
         let is_home = self.pacer.last() == (token.seq, common.me.node);
         let is_wanted = is_home && (self.pacer.others_sent() || self.is_requested());
         let lacks = !rules::lacks_nothing(token) || self.waits_for_stability(common);
-        if token.backlog > 0 && token.rtr.is_empty() {
+        if token.backlog > 0 && self.lossless_visits >= LOSSLESS_VISITS {
             Pace::Saturated
         } else if is_wanted || lacks || token.backlog > 0 {
             Pace::Busy
