@@ -313,9 +313,10 @@ impl Common {
     }
 
     /// Retransmits a control frame that did not arrive, perhaps because of its size: it goes in fragments that every
-    /// path carries.
-    pub(crate) fn send_again(&mut self, to: Destination, frame: Bytes) {
-        self.send_within(Routing::Retransmitted, to, frame, FRAME_BYTES_LEAST);
+    /// path carries. From the fifth copy on, every second one has still smaller fragments, in case a path loses just that size.
+    pub(crate) fn send_again(&mut self, to: Destination, frame: Bytes, copy: u32) {
+        let divisor = if copy >= 5 && copy % 2 == 1 { 3 } else { 1 };
+        self.send_within(Routing::Retransmitted, to, frame, FRAME_BYTES_LEAST / divisor);
     }
 
     /// Retransmits a sequenced frame. It may be larger than the paths carry now: they have

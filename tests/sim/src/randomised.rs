@@ -354,9 +354,9 @@ fn ailment(seed: u64, nodes: usize, busy: Duration, alone: Duration) -> (usize, 
 }
 
 /// Draws a loss that always hits the same frames of a node: those that it sends, receives, or exchanges with the next
-/// node. The sizes spare the fragments of a commit token: a ring cannot form without them (`docs/guide/limitations.md`).
+/// node. The sizes spare most tokens and joins.
 fn selective_loss(rng: &mut Rng, node: usize, nodes: usize) -> Action {
-    let least = *rng.pick(&[560, 600, 1000]);
+    let least = *rng.pick(&[450, 600, 1000]);
     let sized = SelectiveLoss::Sized(least, usize::MAX);
     let loss = *rng.pick(&[SelectiveLoss::Offloaded, sized, sized, SelectiveLoss::Content]);
     let (trouble, none) = (Trouble { selective: Some(loss), ..Trouble::default() }, Trouble::default());

@@ -316,7 +316,7 @@ impl TokenRetransmitter {
         if common.now < retained.detour_at {
             common.send_large(Routing::Usual, to, frame);
         } else if retained.copies > 2 {
-            common.send_again(to, frame);
+            common.send_again(to, frame, retained.copies);
         } else {
             let routing = if is_question { Routing::Redundant } else { Routing::Retransmitted };
             common.send_large(routing, to, frame);
