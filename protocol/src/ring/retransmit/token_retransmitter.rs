@@ -88,9 +88,9 @@ impl Pace {
 }
 
 /// How long a token may be queued behind frames, after a rotation that took this long. The least is the time of the initial
-/// windows at 2 Mbit/s.
+/// windows at 3 Mbit/s; more would delay a failover.
 fn queued_max(took: Duration) -> Duration {
-    (took * 2).max(BACKOFF_MAX / 2)
+    (took * 2).max(BACKOFF_MAX / 3)
 }
 
 /// How long the token takes to come back if it is not held.
@@ -160,7 +160,11 @@ impl TokenRetransmitter {
         if let Some(passed_at) = passed_at.filter(|_| hop == self.accepted.saturating_add(self.members)) {
             let took = common.now.since(passed_at);
             self.is_late = self.rotation.is_late(took);
-            self.rotation.measure(took);
+            // Karn's rule: otherwise each lost token would lengthen the wait for the next one.
+            let was_lost = |retained: &Retained| retained.copies > 1 && retained.pace != Pace::Saturated;
+            if !self.retained.as_ref().is_some_and(was_lost) {
+                self.rotation.measure(took);
+            }
             self.took = [took, self.took[0]];
         }
         self.accepted = hop;
@@ -308,6 +312,9 @@ impl TokenRetransmitter {
         let wait =
             if retained.pace == Pace::Idle { retained.wait.max(RESEND_WAIT_MAX) } else { retained.wait };
         common.timers.arm(Timer::TokenRetransmit, common.now + wait);
+        if common.now < retained.detour_at {
+            common.timers.arm_earlier(Timer::TokenRetransmit, retained.detour_at);
+        }
         let (to, frame) = (Destination::Node(self.successor), retained.frame.clone());
         let is_question = retained.copies == 2 && !is_needed;
         if !is_question {

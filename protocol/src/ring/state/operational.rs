@@ -145,7 +145,9 @@ impl Operational {
         let first = self.missed_to.max(queue.aru());
         let overdue = (1..=self.seq_prev.since(first).min(SPAN_MAX)).map(|offset| Seq(first.0 + offset));
         let missed = overdue.filter(|&seq| !queue.has(seq)).count() as u64;
-        let is_lossless = missed == 0 && token.rtr.is_empty() && token.missing.is_none();
+        // Frames follow the token only in a ring that was saturated before.
+        let is_behind = !self.is_saturated && token.aru.min(queue.aru()) < token.seq;
+        let is_lossless = missed == 0 && !is_behind && token.rtr.is_empty() && token.missing.is_none();
         self.lossless_visits = if is_lossless { self.lossless_visits.saturating_add(1) } else { 0 };
         self.congestion.report_loss(token, missed, self.seq_prev.since(self.missed_to));
         let conditions = Conditions {
