@@ -666,7 +666,7 @@ impl Executive {
             }
             Output::Remedied(remedy) => self.report(NodeEvent::Remedied(remedy)),
             Output::Stalled { seq, lacking, holders } => {
-                self.report(NodeEvent::Stalled { seq, lacking, holders })
+                self.report(NodeEvent::Stalled { seq, lacking, holders });
             }
             Output::Deliver(delivery) => self.on_delivery(now, delivery),
             Output::Configure(configuration) => self.on_configuration(now, configuration),

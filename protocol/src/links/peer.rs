@@ -445,7 +445,7 @@ impl Peer {
             None => (self.vouched, self.in_ring) = (self.remote(local).vouched, false),
             Some(visit) if local.rotation.is_of(visit.ring) => {}
             Some(visit) => {
-                self.in_ring = self.session.member().is_some_and(|peer| visit.members.contains(&peer))
+                self.in_ring = self.session.member().is_some_and(|peer| visit.members.contains(&peer));
             }
         }
         let awaited = visit.and_then(|visit| visit.awaited);
