@@ -61,7 +61,10 @@ impl World {
             Some(_) => self.quorate_in(index).is_some(),
             None => ring.is_operational(),
         };
-        let bound = ring.token_timeout().max(self.options.timing.peer_timeout) * 2 + self.change_max();
+        // The commit token waits for the disk of one member after the other, at each for a quarter of the token timeout at most.
+        let disks = self.options.disk.end.min(ring.token_timeout() / 4) * self.nodes.len() as u32;
+        let bound =
+            ring.token_timeout().max(self.options.timing.peer_timeout) * 2 + self.change_max() + disks;
         (is_in_service && ring.awaited().is_none()).then_some((ring.queued_bytes() > 0, bound))
     }
 }
