@@ -77,8 +77,9 @@ static void on_deliver(cpg_handle_t from, const struct cpg_name *group, uint32_t
 static void on_change(cpg_handle_t from, const struct cpg_name *group, const struct cpg_address *members, size_t count,
 		      const struct cpg_address *left, size_t left_count, const struct cpg_address *came, size_t came_count)
 {
-	(void)from, (void)group, (void)members, (void)left, (void)came, (void)came_count;
-	departures += left_count > 0;
+	(void)from, (void)group, (void)members, (void)came, (void)came_count;
+	/* The clients of the previous measurement may still be leaving. */
+	departures += left_count > 0 && left[0].reason == CPG_REASON_NODEDOWN;
 	if (count == members_wanted)
 		say("ready");
 }
