@@ -63,7 +63,7 @@ pub struct Passing<'a> {
     pub to: u32,
     /// The decoded frame.
     pub frame: &'a Frame<'a>,
-    /// The frame's length in bytes.
+    /// The frame's length in bytes, or that of its longest fragment.
     pub len: usize,
     /// The same token, or a frame with the same sequence number, was sent before by any node.
     pub again: bool,
@@ -232,6 +232,8 @@ pub struct Rings {
     dying: BTreeMap<u32, usize>,
     /// The frame whose fragments are being sent.
     fragments: Vec<u8>,
+    /// The length of its first fragment, which is the longest.
+    fragment_len: usize,
     interrupt: Option<Interrupt>,
     /// Pairs of nodes that do not reach each other in both directions, and since when.
     silent: BTreeMap<(u32, u32), Instant>,
@@ -259,6 +261,7 @@ impl Rings {
             paces: BTreeMap::new(),
             dying: BTreeMap::new(),
             fragments: Vec::new(),
+            fragment_len: 0,
             interrupt: None,
             silent: BTreeMap::new(),
             parted: BTreeSet::new(),
@@ -700,7 +703,7 @@ impl Rings {
                         let Some(less) = left.checked_sub(1) else { return self.crash(id) };
                         *left = less;
                     }
-                    self.transmit(member, to, &frame);
+                    self.transmit(member, to, &frame, frame.len());
                     self.interrupted(id);
                 }
             }
@@ -733,18 +736,19 @@ impl Rings {
         }
     }
 
-    fn transmit(&mut self, from: Member, to: Destination, bytes: &Bytes) {
+    fn transmit(&mut self, from: Member, to: Destination, bytes: &Bytes, len: usize) {
         let frame = Frame::decode(bytes).expect("what a node encodes is well formed");
         // Faults and checks concern whole data frames, so one that is retransmitted in fragments travels in one piece.
         if let Frame::Part(part) = frame {
             if part.index == 0 {
                 self.fragments.clear();
+                self.fragment_len = bytes.len();
             }
             self.fragments.extend_from_slice(part.bytes);
             if self.fragments.first() == Some(&(protocol::wire::FrameKind::Regular as u8)) {
                 if part.index + 1 == part.count {
                     let whole = std::mem::take(&mut self.fragments).into();
-                    self.transmit(from, to, &whole);
+                    self.transmit(from, to, &whole, self.fragment_len);
                 }
                 return;
             }
@@ -757,7 +761,7 @@ impl Rings {
             Destination::Node(node) => [node.get()].into(),
         };
         for to in all {
-            let passing = Passing { now: self.now, from: me, to, frame: &frame, len: bytes.len(), again };
+            let passing = Passing { now: self.now, from: me, to, frame: &frame, len, again };
             let more = match (self.fault)(&passing) {
                 Fate::Lose => continue,
                 Fate::Pass => vec![Duration::ZERO],
