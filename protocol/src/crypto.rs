@@ -17,6 +17,7 @@
 //! addresses or freshness; [`crate::links`] does.
 
 pub mod header;
+pub mod noise;
 pub mod replay;
 pub mod secret;
 
