@@ -32,6 +32,7 @@ use protocol::{
 use throttle::Throttle;
 use tracing::{info, trace};
 
+pub use access::right_to_set;
 pub(crate) use map::Map;
 pub(crate) use stats::NodeStats;
 pub use stats::SocketStats;

@@ -53,7 +53,7 @@ use crate::{
     votequorum::{RingWatch, Votequorum, inquiry},
 };
 pub use crate::{
-    cmap::{ConfigureReason, SocketStats},
+    cmap::{ConfigureReason, SocketStats, right_to_set},
     node::{
         counters::{DroppedMessages, ExecutiveStats},
         effect::{

@@ -5,6 +5,8 @@
 
 use ipc::message::CsError;
 
+use crate::node::rights::Right;
+
 /// Prefixes of keys that mean something to the node. All others belong to clients.
 const RESERVED: [&str; 10] = [
     "cfg.",
@@ -19,25 +21,22 @@ const RESERVED: [&str; 10] = [
     "uidgid.",
 ];
 
-/// Keys that clients may set nevertheless. An entry with a dot at its end is a prefix.
-const SETTABLE: [&str; 11] = [
-    "cfg.shutdown_timeout",
+/// Keys that clients may set nevertheless, but not delete. The node acts on each.
+const COMMANDS: [&str; 5] = [
     "logging.debug",
-    "logging.logger_subsys.QDEVICE.",
     "quorum.cancel_wait_for_all",
-    "quorum.device.heuristics.",
-    "quorum.device.net.",
     "quorum.expected_votes",
     "quorum.force",
     "runtime.force_gather",
-    "uidgid.gid.",
-    "uidgid.uid.",
 ];
 
-/// The subset that clients may delete, too: the default applies then.
-const DELETABLE: [&str; 6] = [
-    "cfg.shutdown_timeout",
-    // corosync-qdevice reads these keys, and tracks their changes.
+/// A key that clients may delete, too: the default applies then.
+const SHUTDOWN_TIMEOUT: &str = "cfg.shutdown_timeout";
+
+/// Prefixes of local settings, which only root may set and delete. The table of configuration keys says which settings are
+/// local, and a test there compares the two.
+const LOCAL: [&str; 5] = [
+    // corosync-qdevice tracks these keys, and runs the heuristics as root.
     "logging.logger_subsys.QDEVICE.",
     "quorum.device.heuristics.",
     "quorum.device.net.",
@@ -48,33 +47,35 @@ const DELETABLE: [&str; 6] = [
 /// Keys of parts of corosync that do not exist here: its flight recorder, resource monitor, watchdog and load test.
 const ABSENT: [&str; 4] = ["pload.", "resources.system.", "resources.watchdog_", "runtime.blackbox."];
 
-/// Checks that a client may set this key.
+/// The right that a client needs to set this key. `None`: no client can.
+pub fn right_to_set(key: &str) -> Option<Right> {
+    check_set(key).ok().map(|()| if is_under(key, &LOCAL) { Right::Own } else { Right::Manage })
+}
+
+/// Checks that a client with [that right](right_to_set) may set this key.
 ///
 /// # Errors
 /// `Access`: only the node writes the key. `NotSupported`: it belongs to a part that does not exist here.
 pub(super) fn check_set(key: &str) -> Result<(), CsError> {
-    check(key, &SETTABLE)
+    if COMMANDS.contains(&key) { Ok(()) } else { check_delete(key) }
 }
 
-/// Checks that a client may delete this key.
+/// Checks that a client with the same right may delete this key.
 ///
 /// # Errors
 /// As [`check_set`].
 pub(super) fn check_delete(key: &str) -> Result<(), CsError> {
-    check(key, &DELETABLE)
-}
-
-fn check(key: &str, allowed: &[&str]) -> Result<(), CsError> {
-    let is_among = |names: &[&str]| {
-        names.iter().any(|name| if name.ends_with('.') { key.starts_with(name) } else { key == *name })
-    };
-    if ABSENT.iter().any(|prefix| key.starts_with(prefix)) {
+    if is_under(key, &ABSENT) {
         Err(CsError::NotSupported)
-    } else if is_among(&RESERVED) && !is_among(allowed) {
+    } else if is_under(key, &RESERVED) && !is_under(key, &LOCAL) && key != SHUTDOWN_TIMEOUT {
         Err(CsError::Access)
     } else {
         Ok(())
     }
+}
+
+fn is_under(key: &str, prefixes: &[&str]) -> bool {
+    prefixes.iter().any(|prefix| key.starts_with(prefix))
 }
 
 #[cfg(test)]

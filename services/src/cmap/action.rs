@@ -93,7 +93,7 @@ pub(super) fn is_ordered(key: &[u8]) -> bool {
 
 /// Reads the allowed users and groups from cmap. Their keys end in the id. The value is the name of a right, or
 /// corosync's `u8` value 1, which stands for [`Right::Use`]. Keys under `uidgid.config.` come from the configuration
-/// file; clients that manage may add others. If an id has two keys, the higher right counts.
+/// file; root may add others. If an id has two keys, the higher right counts.
 pub(super) fn access(map: &Map) -> Access {
     let rights = |prefixes: [&str; 2]| {
         let mut rights = BTreeMap::new();

@@ -9,6 +9,8 @@ use ipc::message::{ClientId, Request, cfg, cmap, cpg, evs, quorum, votequorum};
 use protocol::Instant;
 use throttle::Throttle;
 
+use crate::cmap::right_to_set;
+
 /// What the clients of a user or group may do. Each right includes those before it.
 ///
 /// A section of the configuration can grant all but the last one.
@@ -20,7 +22,7 @@ pub enum Right {
     Use,
     /// Also stop nodes, reload, change votes, vote as a quorum device, and write to cmap.
     Manage,
-    /// Also replace the configuration files of all nodes, and let machines join, which get the cluster key. Only root
+    /// Also write local settings in cmap, replace the configuration files of all nodes, and let machines join. Only root
     /// and the daemon's own user have this right: it is a right on the machines themselves.
     Own,
 }
@@ -244,6 +246,8 @@ pub(crate) fn raise(rights: &mut BTreeMap<u32, Right>, id: u32, right: Right) {
 /// buffers of `cpg_zcb_alloc` and `cpg_zcb_free` itself: they are the client's own files.
 pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
     use Right::{Manage, Own, Read, Use};
+    // cmap itself refuses a key that no client can write.
+    let to_write = |key: &cmap::Name| key.as_str().and_then(right_to_set).unwrap_or(Manage);
     match request {
         Request::Cfg(request) => match request {
             cfg::Request::RingStatusGet => (Read, "corosync_cfg_ring_status_get"),
@@ -275,9 +279,9 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             cmap::Request::TrackAdd { .. } => (Read, "cmap_track_add"),
             cmap::Request::TrackDelete { .. } => (Read, "cmap_track_delete"),
             cmap::Request::SetCurrentMap { .. } => (Read, "cmap_initialize_map"),
-            cmap::Request::Set { .. } => (Manage, "cmap_set"),
-            cmap::Request::Delete { .. } => (Manage, "cmap_delete"),
-            cmap::Request::AdjustInt { .. } => (Manage, "cmap_inc"),
+            cmap::Request::Set { key, .. } => (to_write(key), "cmap_set"),
+            cmap::Request::Delete { key, .. } => (to_write(key), "cmap_delete"),
+            cmap::Request::AdjustInt { key, .. } => (to_write(key), "cmap_inc"),
         },
         Request::Cpg(request) => match request {
             cpg::Request::MembershipGet { .. } => (Read, "cpg_membership_get"),

@@ -103,6 +103,31 @@ fn every_request_of_every_service_needs_its_right() {
 }
 
 #[test]
+fn only_root_writes_keys_that_run_commands_or_grant_access() {
+    for (name, is_local) in [
+        ("quorum.device.heuristics.exec_x", true),
+        ("quorum.device.heuristics.mode", true),
+        ("quorum.device.net.host", true),
+        ("logging.logger_subsys.QDEVICE.logfile", true),
+        ("uidgid.uid.7", true),
+        ("uidgid.gid.7", true),
+        ("logging.debug", false),
+        ("my.key", false),
+    ] {
+        let key = || name.into();
+        for request in [
+            ipc::message::cmap::Request::Set { key: key(), value: Ok(Value::U8(1)) },
+            ipc::message::cmap::Request::Delete { key: key() },
+            ipc::message::cmap::Request::AdjustInt { key: key(), step: 1 },
+        ] {
+            let request = Request::Cmap(request);
+            assert_eq!(is_refused(Service::Cmap, &request, 1003, 0), is_local, "{request:?}");
+            assert!(!is_refused(Service::Cmap, &request, 0, 0), "{request:?}");
+        }
+    }
+}
+
+#[test]
 fn pacemakers_daemons_get_what_they_need_without_a_section_for_them() {
     // All that pacemaker 2 and 3 call in the daemons that run as hacluster: pacemaker-based, -attrd and -controld.
     // pacemakerd and pacemaker-fenced run as root; only pacemakerd uses cfg, and writes to cmap.
