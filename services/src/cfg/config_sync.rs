@@ -76,11 +76,22 @@ pub(crate) struct ConfigSync {
     peers: BTreeMap<NodeId, SyncPeer>,
     /// The earliest announcement of all peers.
     due: Option<Instant>,
-    /// The newer file that this node is fetching: digest, agreement, and the text so far.
-    coming: Option<(u64, Agreement, BytesMut)>,
+    coming: Option<Fetch>,
     /// The digest of the last file that was complete, and when.
     taken: Option<(u64, Instant)>,
     outputs: VecDeque<Output>,
+}
+
+/// A newer file that this node is fetching. All of it comes from the node that has announced it: other nodes have other
+/// local settings, and so other texts, under the same digest.
+#[derive(Debug)]
+struct Fetch {
+    from: NodeId,
+    digest: u64,
+    agreement: Agreement,
+    /// The text so far, and when it last grew.
+    text: BytesMut,
+    progress: Instant,
 }
 
 #[derive(Debug)]
@@ -138,7 +149,11 @@ impl From<TryGetError> for NoteError {
 
 impl ConfigSync {
     /// Records that this node now has this file.
-    pub(crate) fn keep(&mut self, now: Instant, file: InstalledFile) {
+    pub(crate) fn keep(&mut self, now: Instant, mut file: InstalledFile) {
+        if file.digest == self.file.digest {
+            // Another node may have fetched a part of it.
+            file.text = self.file.text.clone();
+        }
         if self.file != file {
             (self.file, self.coming) = (file, None);
             // The members of the ring get the file from the change itself.
@@ -172,6 +187,7 @@ impl ConfigSync {
     /// A session with a node has ended.
     pub(crate) fn handle_down(&mut self, node: NodeId) {
         self.peers.remove(&node);
+        self.coming.take_if(|coming| coming.from == node);
         self.schedule();
     }
 
@@ -220,9 +236,14 @@ impl ConfigSync {
                     let edited = if self.file.agreement.is_none() { self.file.version } else { 0 };
                     self.send(from, &Note::Have { digest, edited });
                 } else if !self.taken.is_some_and(is_taken) {
-                    if self.coming.as_ref().is_none_or(|(coming, ..)| *coming != digest) {
+                    let goes_on = |coming: &Fetch| {
+                        coming.digest == digest
+                            && (coming.from == from || now.since(coming.progress) < NEWS_INTERVAL)
+                    };
+                    if !self.coming.as_ref().is_some_and(goes_on) {
                         info!(node = %from, version, "node has a newer configuration file: fetching it");
-                        self.coming = Some((digest, agreement, BytesMut::new()));
+                        self.coming =
+                            Some(Fetch { from, digest, agreement, text: BytesMut::new(), progress: now });
                     }
                     self.fetch(from);
                 }
@@ -249,9 +270,9 @@ impl ConfigSync {
         Ok(())
     }
 
-    /// Asks for the next part of the newer text.
+    /// Asks for the next part of the newer text, if it comes from this node.
     fn fetch(&mut self, from: NodeId) {
-        if let Some((digest, _, text)) = &self.coming {
+        if let Some(Fetch { digest, text, .. }) = self.coming.as_ref().filter(|coming| coming.from == from) {
             let note = Note::Ask(*digest, bytes_u32(text.len()));
             self.send(from, &note);
         }
@@ -276,9 +297,8 @@ impl ConfigSync {
         (offset, total, bytes): (u32, u32, &[u8]),
     ) {
         let total = usize::try_from(total).unwrap_or(usize::MAX);
-        let Some((_, agreement, text)) = self.coming.as_mut().filter(|(coming, ..)| *coming == digest) else {
-            return;
-        };
+        let coming = self.coming.as_mut().filter(|coming| (coming.from, coming.digest) == (from, digest));
+        let Some(Fetch { agreement, text, progress, .. }) = coming else { return };
         let is_next = bytes_u32(text.len()) == offset && !bytes.is_empty();
         if !is_next || total > TEXT_BYTES_MAX || text.len() + bytes.len() > total {
             // A late duplicate, or a fault of the sender. The next announcement starts again here.
@@ -286,6 +306,7 @@ impl ConfigSync {
             return;
         }
         text.extend_from_slice(bytes);
+        *progress = now;
         if text.len() < total {
             return self.fetch(from);
         }
@@ -506,7 +527,30 @@ mod tests {
         }
         let outputs: Vec<Output> = std::iter::from_fn(|| config_sync.poll_output()).collect();
         assert_eq!(outputs, [Output::Send(node(1), Note::Ask(3, 0).encode())]);
-        assert_eq!(config_sync.coming.map(|(.., text)| text.len()), Some(0));
+        assert_eq!(config_sync.coming.map(|coming| coming.text.len()), Some(0));
+    }
+
+    #[test]
+    fn all_of_a_text_comes_from_the_node_that_has_announced_it() {
+        let news = Note::News { digest: 3, version: 1, agreement: Agreement::default() };
+        let piece =
+            |offset, bytes| Note::Piece { digest: 3, offset, total: 4, bytes: Bytes::from_static(bytes) };
+        let mut config_sync = ConfigSync::default();
+        let mut taken = |notes: &[(u64, u32, Note)]| {
+            for (second, from, note) in notes {
+                config_sync.handle_frame(at(*second), node(*from), &note.encode()).expect("a frame");
+            }
+            std::iter::from_fn(|| config_sync.poll_output()).find_map(|output| match output {
+                Output::Take(text, _) => Some(text),
+                Output::Send(..) => None,
+            })
+        };
+        let mixed =
+            [(0, 1, news.clone()), (0, 1, piece(0, b"aa")), (0, 2, news.clone()), (0, 2, piece(2, b"bb"))];
+        assert_eq!(taken(&mixed), None);
+        // Node 1 has stopped answering.
+        let again = [(1, 2, news), (1, 2, piece(0, b"bb")), (1, 1, piece(2, b"aa")), (1, 2, piece(2, b"bb"))];
+        assert_eq!(taken(&again), Some(Bytes::from_static(b"bbbb")));
     }
 
     #[test]
