@@ -296,6 +296,6 @@ pub(crate) fn toml_name(name: &str) -> String {
 }
 
 /// A TOML basic string. Values of a configuration contain no control characters, so only two characters need escapes.
-fn quoted_toml(text: &str) -> String {
+pub(crate) fn quoted_toml(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }

@@ -4,6 +4,7 @@
 //! text. If it finds any other difference, the change is refused. So an unusual layout leads to an error, and never to a
 //! wrong file.
 
+mod local;
 mod outline;
 #[cfg(test)]
 mod tests;
@@ -76,6 +77,12 @@ pub enum EditError {
     /// The text has a layout that makes the edit ambiguous.
     #[error("the file has {0} in a form that only `corosyncctl config edit` can change")]
     Layout(String),
+    /// These local settings of a text from another machine cannot be replaced.
+    #[error(
+        "the file differs from this machine's in {0}, which only root on each machine can change, and its layout does not \
+         allow replacing that: write each key on a line of its own, below the header of its section"
+    )]
+    Local(String),
 }
 
 /// A key with its value: the full name, the index of its section among those of the same name, and the value as text.
@@ -149,11 +156,6 @@ impl ConfigText {
     pub fn raise_version(&mut self, last: u64) -> Result<(), EditError> {
         let next = self.version().max(last).saturating_add(1);
         self.set(VERSION, &next.to_string())
-    }
-
-    /// `system.local_nodeid`, the one key that belongs to a single node.
-    pub fn local_nodeid(&self) -> Option<String> {
-        self.get(LOCAL_NODEID)
     }
 
     /// Sets `system.local_nodeid`, or removes it.
@@ -339,7 +341,7 @@ impl ConfigText {
 
     /// Puts `name = written` into the section at this index, or removes the key.
     fn put(&mut self, path: &str, index: usize, name: &str, written: Option<&str>) -> Result<(), EditError> {
-        let full_name = if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
+        let full_name = full_name(path, name);
         let unclear = || EditError::Layout(full_name.clone());
         let parts = self.parts();
         let of_path = || parts.iter().filter(move |part| part.path == path);
@@ -400,19 +402,19 @@ impl ConfigText {
 
     /// All statements in a text, in parser order.
     fn statements(&self, text: &str) -> Result<Vec<Statement>, Diagnostics> {
-        let mut report = Report::default();
         let mut statements = Vec::new();
+        self.with_tree(text, |tree| flatten(tree, ("", 0), &mut BTreeMap::new(), &mut statements))?;
+        Ok(statements)
+    }
+
+    /// Parses a text, and lets `read` look at it.
+    fn with_tree(&self, text: &str, read: impl FnOnce(&Table<'_>)) -> Result<(), Diagnostics> {
+        let mut report = Report::default();
         match self.dialect {
-            Dialect::Toml => {
-                let parsed = toml_syntax::Parsed::new(text, &self.file_name, &mut report);
-                flatten(&parsed.tree(), ("", 0), &mut BTreeMap::new(), &mut statements);
-            }
-            Dialect::Conf => {
-                let parsed = conf_syntax::parse(text, &self.file_name, &mut report);
-                flatten(&parsed.tree, ("", 0), &mut BTreeMap::new(), &mut statements);
-            }
+            Dialect::Toml => read(&toml_syntax::Parsed::new(text, &self.file_name, &mut report).tree()),
+            Dialect::Conf => read(&conf_syntax::parse(text, &self.file_name, &mut report).tree),
         }
-        if report.has_errors() { Err(Diagnostics::from(report)) } else { Ok(statements) }
+        if report.has_errors() { Err(Diagnostics::from(report)) } else { Ok(()) }
     }
 
     fn parts(&self) -> Vec<Part> {
@@ -458,11 +460,11 @@ impl ConfigText {
 }
 
 /// The section and the name of a key that the table of keys has, or that other programs read.
-fn home(full_name: &str) -> Result<(&'static Section, &str), EditError> {
-    let (path, name) = full_name.rsplit_once('.').unwrap_or(("", full_name));
+fn home(key: &str) -> Result<(&'static Section, &str), EditError> {
+    let (path, name) = key.rsplit_once('.').unwrap_or(("", key));
     let sections = keys::ROOT.all();
     let unknown = |hint: Option<String>| EditError::Unknown {
-        key: quoted(full_name),
+        key: quoted(key),
         hint: hint.map(|hint| format!("; did you mean {hint}?")).unwrap_or_default(),
     };
     let Some(section) = sections.iter().copied().find(|section| section.path == path) else {
@@ -470,10 +472,7 @@ fn home(full_name: &str) -> Result<(&'static Section, &str), EditError> {
     };
     let is_for_others = section.others.is_some_and(|prefix| !name.is_empty() && name.starts_with(prefix));
     if section.key(name).is_none() && !is_for_others {
-        let full = |section: &Section, name: &str| match section.path {
-            "" => name.to_owned(),
-            path => format!("{path}.{name}"),
-        };
+        let full = |section: &Section, name: &str| full_name(section.path, name);
         let elsewhere = || {
             let home = sections.iter().find(|section| section.key(name).is_some());
             home.map(|section| full(section, name))
@@ -484,6 +483,10 @@ fn home(full_name: &str) -> Result<(&'static Section, &str), EditError> {
         return Err(EditError::Repeated(section.header()));
     }
     Ok((section, name))
+}
+
+fn full_name(path: &str, name: &str) -> String {
+    if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") }
 }
 
 fn section(path: &str) -> &'static Section {
@@ -531,12 +534,7 @@ fn flatten(
     statements: &mut Vec<Statement>,
 ) {
     for item in &table.items {
-        let name = if path.is_empty() { item.name.to_string() } else { format!("{path}.{}", item.name) };
-        let sections: Vec<&Table<'_>> = match &item.content {
-            Content::Table(inner) => vec![inner],
-            Content::List(_, _, elements) => elements.iter().flatten().collect(),
-            Content::Scalar(..) | Content::Broken => Vec::new(),
-        };
+        let (name, sections) = (full_name(path, &item.name), item.content.sections());
         for inner in &sections {
             let count = counts.entry(name.clone()).or_default();
             let index = if is_repeated(&name) { *count } else { 0 };

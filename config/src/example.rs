@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use crate::keys::{Fallback, Key, Kind, ROOT, Section, Shape, Support};
+use crate::keys::{ChangedBy, Fallback, Key, Kind, ROOT, Section, Shape, Support};
 
 /// Line width of comments, in columns.
 const WIDTH: usize = 100;
@@ -87,7 +87,11 @@ pub(crate) fn facts(key: &Key) -> String {
         Fallback::Derived(how, _) => format!("Default: {how}."),
         Fallback::Absent(meaning, _) => format!("If unset: {meaning}."),
     };
-    format!("{values} {fallback}")
+    let local = match key.changed_by {
+        ChangedBy::Member => "",
+        ChangedBy::Root => " Local: only root on this machine can change it.",
+    };
+    format!("{values} {fallback}{local}")
 }
 
 /// Appends `text` as comment lines.

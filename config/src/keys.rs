@@ -35,6 +35,8 @@ pub struct Section {
     pub others: Option<&'static str>,
     /// Whether it has an effect.
     pub support: Support,
+    /// With [`ChangedBy::Root`], all that it contains is local. Otherwise, each key says so itself.
+    pub changed_by: ChangedBy,
 }
 
 impl Section {
@@ -53,8 +55,17 @@ impl Section {
 
     /// An empty section that can occur once.
     const fn once(path: &'static str) -> Self {
-        let (keys, sections) = (&[], &[]);
-        Self { path, shape: Shape::Once, doc: "", keys, sections, others: None, support: Support::Now }
+        let (keys, sections, changed_by) = (&[], &[], ChangedBy::Member);
+        Self {
+            path,
+            shape: Shape::Once,
+            doc: "",
+            keys,
+            sections,
+            others: None,
+            support: Support::Now,
+            changed_by,
+        }
     }
 
     /// An empty section that can occur more than once.
@@ -112,6 +123,8 @@ pub struct Key {
     pub support: Support,
     /// Whether a reload can change it.
     pub reload: Reloadable,
+    /// Who may change it.
+    pub changed_by: ChangedBy,
     /// Whether all nodes must have the same value. A reload compares these values, and is refused if they differ.
     pub common: bool,
     /// Whether corosync accepts any number: 0 then stands for the default, and a number above the maximum is reduced.
@@ -170,6 +183,16 @@ impl Key {
         Self { common: true, ..self }
     }
 
+    /// Only root of a machine may change it there, although its kind is harmless.
+    const fn local(self) -> Self {
+        Self { changed_by: ChangedBy::Root, ..self }
+    }
+
+    /// Any member may change it, although it is free text.
+    const fn shared(self) -> Self {
+        Self { changed_by: ChangedBy::Member, ..self }
+    }
+
     /// corosync accepts any number; see [`Key::any_number`].
     const fn any_number(self) -> Self {
         Self { any_number: true, ..self }
@@ -188,6 +211,16 @@ impl Key {
             | Fallback::Absent(_, value) => value,
         }
     }
+}
+
+/// Who may change a key or a section. Names that the table does not have count as [`Root`](Self::Root).
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ChangedBy {
+    /// Any member of the cluster, by distributing a file: the setting is *shared*.
+    Member,
+    /// Only root of the machine: the setting is *local*. It names a file or a command, grants access, or is carried out by
+    /// another program. Neither a file from another machine nor a user who may `manage` changes it.
+    Root,
 }
 
 /// Whether a reload can change a key.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::{
     example::facts,
-    keys::{Key, Origin, ROOT, Reloadable, Section, Support},
+    keys::{ChangedBy, Key, Origin, ROOT, Reloadable, Section, Support},
 };
 
 /// The page in man(7) macros.
@@ -34,6 +34,9 @@ pub fn manual() -> String {
         matches!(key.reload, Reloadable::Never(_))
     });
     page.keys("Must be the same on all nodes", |key| key.common);
+    page.raw(".SH LOCAL SETTINGS");
+    page.text(LOCAL);
+    page.keys("Only root on this machine can change", |key| key.changed_by == ChangedBy::Root);
     page.without_effect();
     page.raw(".SH EXAMPLE");
     page.raw(".nf");
@@ -64,6 +67,12 @@ const RELOAD: &str = "corosync-cfgtool -R, corosyncctl reload or SIGHUP make all
                       a changed key change with it. Some keys take effect only when a node restarts. A reload applies \
                       all other changes, and the node continues with the old values of these keys. It logs a warning, \
                       and `corosyncctl status` lists the keys until the restart.";
+
+const LOCAL: &str = "Settings that name a file or a command, grant access, or are carried out by another program are \
+                     local, and so are all keys and sections that this page does not know. When a node receives a \
+                     file from another node, it keeps its own local settings, and a machine that joins takes none. \
+                     To change one, edit the file on each node and reload. In cmap, only root can write them. Any \
+                     member of the cluster can change the other settings on all nodes.";
 
 const EXAMPLE: &str = "[totem]
 cluster_name = \"example\"

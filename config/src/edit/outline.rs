@@ -1,12 +1,13 @@
 //! The byte offsets of sections, keys and values in a text. The text has no syntax errors.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use toml::{
     Spanned,
     de::{DeTable, DeValue},
 };
 
+use super::full_name;
 use crate::parser::{conf_syntax, tree::Dialect};
 
 /// One occurrence of a section.
@@ -65,6 +66,22 @@ impl Part {
         }
     }
 
+    /// Inserts these lines at the end of the section.
+    pub(super) fn append(&self, text: &mut String, dialect: Dialect, lines: &str) {
+        let (at, prefix) = match (dialect, self.end, self.entries.last()) {
+            (Dialect::Conf, ..) => (self.close, self.indent.as_str()),
+            (Dialect::Toml, Some(end), _) => (end, self.indent.as_str()),
+            // Only dotted keys create the section: write another one like the last.
+            (Dialect::Toml, None, last) => {
+                let Some(last) = last else { return };
+                let name = &text[last.lines.start..last.value.start];
+                (last.lines.end, name.rfind('.').map_or("", |dot| &name[..=dot]))
+            }
+        };
+        let lines = indented(lines, prefix);
+        text.insert_str(at, &lines);
+    }
+
     /// Adds a key. Later ones follow it.
     fn add(&mut self, text: &str, name: &str, value: Range<usize>) {
         let lines = lines_of(text, &value);
@@ -98,7 +115,7 @@ fn toml_part(text: &str, table: &DeTable<'_>, path: &str, header: &Range<usize>,
     let mut entries: Vec<(&str, Range<usize>)> = Vec::new();
     for (name, value) in table {
         let name: &str = name.get_ref();
-        let inner = if path.is_empty() { name.to_owned() } else { format!("{path}.{name}") };
+        let inner = full_name(path, name);
         match value.get_ref() {
             DeValue::Table(table) => toml_part(text, table, &inner, &value.span(), parts),
             DeValue::Array(list) if list.iter().any(is_table) => {
@@ -146,9 +163,7 @@ pub(super) fn of_conf(text: &str) -> Vec<Part> {
         let Some(at) = trimmed.find([':', '{']) else { continue };
         let (name, rest) = (trimmed[..at].trim_end(), trimmed[at + 1..].trim());
         if trimmed[at..].starts_with('{') || rest == "{" {
-            let path =
-                if section.path.is_empty() { name.to_owned() } else { format!("{}.{name}", section.path) };
-            let mut inner = Part::new(&path, lines, text);
+            let mut inner = Part::new(&full_name(&section.path, name), lines, text);
             inner.indent.push_str("  ");
             open.push(inner);
         } else {
@@ -162,11 +177,39 @@ pub(super) fn of_conf(text: &str) -> Vec<Part> {
     parts
 }
 
-/// Adds a section that the text does not have, with one line. In corosync.conf it goes into the section that contains
+/// The text without the keys and sections that have these full names.
+pub(super) fn without(text: &str, parts: &[Part], names: &BTreeSet<String>) -> String {
+    let mut ranges = Vec::new();
+    for part in parts {
+        let mut ends = part.path.match_indices('.').map(|(at, _)| at).chain([part.path.len()]);
+        let is_inside = ends.any(|end| names.contains(&part.path[..end]));
+        if is_inside && part.end.is_some() {
+            // With the empty line above it.
+            let start = part.lines.start - usize::from(text[..part.lines.start].ends_with("\n\n"));
+            ranges.push(start..part.lines.end);
+        }
+        let is_named = |entry: &&Entry| is_inside || names.contains(&full_name(&part.path, &entry.name));
+        ranges.extend(part.entries.iter().filter(is_named).map(|entry| entry.lines.clone()));
+    }
+    ranges.sort_by_key(|range| range.start);
+    let (mut rest, mut at) = (String::new(), 0);
+    for range in ranges {
+        rest += &text[at..range.start.max(at)];
+        at = range.end.max(at);
+    }
+    rest + &text[at..]
+}
+
+/// These lines, each with a prefix.
+pub(super) fn indented(lines: &str, prefix: &str) -> String {
+    lines.lines().map(|line| format!("{prefix}{line}\n")).collect()
+}
+
+/// Adds a section that the text does not have, with these lines. In corosync.conf it goes into the section that contains
 /// it.
-pub(super) fn add_section(text: &mut String, dialect: Dialect, parts: &[Part], path: &str, line: &str) {
+pub(super) fn add_section(text: &mut String, dialect: Dialect, parts: &[Part], path: &str, lines: &str) {
     if dialect == Dialect::Toml {
-        text.push_str(&format!("\n[{path}]\n{line}\n"));
+        text.push_str(&format!("\n[{path}]\n{lines}\n"));
         return;
     }
     let names: Vec<&str> = path.split('.').collect();
@@ -180,7 +223,7 @@ pub(super) fn add_section(text: &mut String, dialect: Dialect, parts: &[Part], p
     for (depth, name) in names.iter().enumerate().skip(depth) {
         block += &format!("{}{name} {{\n", spaces(depth));
     }
-    block += &format!("{}{line}\n", spaces(names.len()));
+    block += &indented(lines, &spaces(names.len()));
     for depth in (depth..names.len()).rev() {
         block += &format!("{}}}\n", spaces(depth));
     }
@@ -196,5 +239,7 @@ fn lines_of(text: &str, range: &Range<usize>) -> Range<usize> {
 
 /// The indentation of these lines.
 fn indent(text: &str, lines: &Range<usize>) -> String {
-    text[lines.clone()].chars().take_while(|letter| [' ', '\t'].contains(letter)).collect()
+    // Each section of a line keeps a copy.
+    const BYTES_MAX: usize = 64;
+    text[lines.clone()].chars().take(BYTES_MAX).take_while(|letter| [' ', '\t'].contains(letter)).collect()
 }

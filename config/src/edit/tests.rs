@@ -230,9 +230,9 @@ fn versions_grow_and_a_file_is_given_the_number_of_its_node() {
     file.raise_version(7).expect("a version");
     assert_eq!(file.version(), 8);
     file.set_local_nodeid(Some("2")).expect("a number");
-    assert_eq!(file.local_nodeid().as_deref(), Some("2"));
+    assert_eq!(file.get("system.local_nodeid").as_deref(), Some("2"));
     file.set_local_nodeid(None).expect("no number");
-    assert_eq!(file.local_nodeid(), None);
+    assert_eq!(file.get("system.local_nodeid"), None);
 }
 
 #[test]

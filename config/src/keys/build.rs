@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Fallback, Key, Kind, MapType, Origin, Reloadable, Section, Support, Unit};
+use super::{ChangedBy, Fallback, Key, Kind, MapType, Origin, Reloadable, Section, Support, Unit};
 
 pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
     Key {
@@ -18,6 +18,10 @@ pub(super) const fn key(name: &'static str, kind: Kind) -> Key {
         elsewhere: None,
         support: Support::Now,
         reload: Reloadable::AtRestart,
+        changed_by: match kind {
+            Kind::Path | Kind::Account | Kind::Text { .. } | Kind::Any => ChangedBy::Root,
+            _ => ChangedBy::Member,
+        },
         common: false,
         any_number: false,
     }
@@ -87,9 +91,9 @@ pub(super) const fn tie_breaker(name: &'static str) -> Key {
     key(name, Kind::TieBreaker)
 }
 
-/// A corosync key that this daemon does not need.
+/// A corosync key that this daemon does not need, and that no other program reads.
 pub(super) const fn no_effect(name: &'static str, reason: &'static str) -> Key {
-    Key { support: Support::Moot(reason), ..key(name, Kind::Any) }
+    Key { support: Support::Moot(reason), ..key(name, Kind::Any).shared() }
 }
 
 /// A corosync key that this daemon does not need, but another program does.
@@ -104,5 +108,5 @@ pub(super) const fn refused(name: &'static str, reason: &'static str) -> Key {
 
 /// A section without effect. Its content is not checked.
 pub(super) const fn moot(path: &'static str, support: Support) -> Section {
-    Section { support, ..Section::once(path) }
+    Section { support, changed_by: ChangedBy::Root, ..Section::once(path) }
 }

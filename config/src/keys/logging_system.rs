@@ -30,7 +30,7 @@ pub(super) static LOGGING: Section = Section {
             "The time at the beginning of each line on standard error and in the log file: none, in seconds or in \
              milliseconds.",
         ),
-        boolean("to_logfile").or("false").reloads().doc(
+        boolean("to_logfile").local().or("false").reloads().doc(
             "Whether log lines are written to the file that logfile names."
         ),
         path("logfile").absent("no file", "\"/var/log/corosync/corosync.log\"").reloads().doc(
@@ -66,6 +66,7 @@ static LOGGER_SUBSYS: Section = Section {
           debug of the subsystem QDEVICE.",
     keys: &[
         text("subsys", 64)
+            .shared()
             .required("\"TOTEM\"")
             .reloads()
             .doc("The subsystem: MAIN, TOTEM, KNET, SERV, SYNC, IPC, CPG, CFG, CMAP, EVS, QUORUM or VOTEQ."),
@@ -75,13 +76,13 @@ static LOGGER_SUBSYS: Section = Section {
             .ours()
             .reloads()
             .doc("The log level of the subsystem; see logging.level."),
-        no_effect("to_stderr", SAME_DESTINATIONS),
-        no_effect("to_syslog", SAME_DESTINATIONS),
-        no_effect("to_logfile", SAME_DESTINATIONS),
-        no_effect("logfile", SAME_DESTINATIONS),
-        no_effect("logfile_priority", SAME_DESTINATIONS),
-        no_effect("syslog_priority", SAME_DESTINATIONS),
-        no_effect("syslog_facility", SAME_DESTINATIONS),
+        no_effect("to_stderr", SAME_DESTINATIONS).local(),
+        no_effect("to_syslog", SAME_DESTINATIONS).local(),
+        no_effect("to_logfile", SAME_DESTINATIONS).local(),
+        no_effect("logfile", SAME_DESTINATIONS).local(),
+        no_effect("logfile_priority", SAME_DESTINATIONS).local(),
+        no_effect("syslog_priority", SAME_DESTINATIONS).local(),
+        no_effect("syslog_facility", SAME_DESTINATIONS).local(),
         no_effect("tags", "corosync removed trace tags in version 2"),
     ],
     ..Section::repeated("logging.logger_subsys")
@@ -120,7 +121,7 @@ pub(super) static SYSTEM: Section = Section {
             "The real-time priority, if sched_rr is on. The default is the highest, as in corosync, so that no real-time \
              program can keep the daemon from running. If RLIMIT_RTPRIO allows less, the daemon takes that.",
         ),
-        key("priority", Kind::Any).absent("the nice value is not changed", "0").doc(
+        key("priority", Kind::Any).shared().absent("the nice value is not changed", "0").doc(
             "The nice value, if sched_rr is off: a number as for nice(1), \"max\" for the highest priority (-20), or \
              \"min\" for the lowest (19).",
         ),
@@ -136,7 +137,7 @@ pub(super) static SYSTEM: Section = Section {
                 "A prefix for the names of the IPC sockets, to run several daemons on one machine. Standard clients \
                  cannot connect to a daemon that has a prefix. It consists of letters, digits, \"_\" and \".\".",
             ),
-        integer("local_nodeid", 1, 4_294_967_295, Unit::None)
+        integer("local_nodeid", 1, 4_294_967_295, Unit::None).local()
             .absent(
                 "the node that has an address of this machine; if there is none or more than one, the \
                  one whose name is the host name of this machine",

@@ -1,7 +1,7 @@
 //! Keys of the sections `nodelist` and `uidgid`: the nodes, and the local users that may connect.
 
 use super::{
-    Section, Unit,
+    ChangedBy, Section, Unit,
     build::{account, address, choice, integer, link_address, local_address, text},
 };
 
@@ -18,7 +18,7 @@ static NODE: Section = Section {
             .common()
             .any_number()
             .doc("The number of the node, unique in the cluster."),
-        text("name", 255).absent("the address of the node", "\"alpha\"").reloads().doc(
+        text("name", 255).shared().absent("the address of the node", "\"alpha\"").reloads().doc(
             "The name of the node, unique in the cluster. Usually its host name: a node can use it to identify \
              itself in the list (see system.local_nodeid).",
         ),
@@ -80,12 +80,13 @@ pub(super) static UIDGID: Section = Section {
             .absent("no group", "\"haclient\"")
             .reloads()
             .doc("The name or number of the group. Only the primary group of a process counts."),
-        choice("may", &["read", "use", "manage"]).or("\"use\"").ours().reloads().doc(
+        choice("may", &["read", "use", "manage"]).local().or("\"use\"").ours().reloads().doc(
             "The access level. \"read\": query members, links, quorum, keys and statistics, for monitoring. \
              \"use\": also join groups, and send and receive messages. \"manage\": also stop nodes, reload, change \
-             votes, act as a quorum device, and write keys. If several sections match, the highest level applies. If a \
+             votes, act as a quorum device, and write cmap keys other than local settings. If several sections match, the highest level applies. If a \
              reload lowers the level, the affected clients are disconnected.",
         ),
     ],
+    changed_by: ChangedBy::Root,
     ..Section::repeated("uidgid")
 };

@@ -1,7 +1,7 @@
 //! Keys of the section `quorum`, with the quorum device.
 
 use super::{
-    MapType, STOP_ALL, Section, Unit,
+    ChangedBy, MapType, STOP_ALL, Section, Unit,
     build::{boolean, choice, integer, milliseconds, no_effect, passed_on, text, tie_breaker},
     nodelist::VOTES_MAX,
 };
@@ -99,6 +99,7 @@ static DEVICE: Section = Section {
           be combined with two_node, auto_tie_breaker, last_man_standing and allow_downscale.",
     keys: &[
         text("model", 255)
+            .shared()
             .required("\"net\"")
             .reloads()
             .doc("The model of the device, as corosync-qdevice(8) defines it."),
@@ -142,6 +143,7 @@ static NET: Section = Section {
         passed_on("force_ip_version").absent("0, which prefers IPv6", "0").doc("0, 4 or 6."),
         passed_on("keep_active_partition_tie_breaker").absent("on", "\"on\"").doc("`on` or `off`."),
     ],
+    changed_by: ChangedBy::Root,
     others: Some(""),
     ..Section::once("quorum.device.net")
 };
@@ -161,6 +163,7 @@ static HEURISTICS: Section = Section {
             .absent("3 * quorum.device.timeout", "30000")
             .doc("Interval between two regular runs of the commands, in milliseconds."),
     ],
+    changed_by: ChangedBy::Root,
     others: Some("exec_"),
     ..Section::once("quorum.device.heuristics")
 };

@@ -15,7 +15,7 @@ pub(super) static TOTEM: Section = Section {
         integer("version", 2, 2, Unit::None)
             .or("2")
             .doc("The version of the configuration format."),
-        text("cluster_name", 255)
+        text("cluster_name", 255).shared()
             .absent("the cluster has no name", "\"example\"")
             .common()
             .never_reloads(STOP_ALL)
@@ -181,7 +181,7 @@ pub(super) static TOTEM: Section = Section {
             "The version of this file. Each change by corosyncctl(8) raises it. A node that rejoins with a lower version \
              receives the newer file from the cluster.",
         ),
-        text("cluster_uuid", 255)
+        text("cluster_uuid", 255).shared()
             .absent("no identifier", "\"4d6ad5fb14e24b0a8e5c1d3f7a9b2c6e\"")
             .reloads()
             .doc("An identifier that pcs(8) writes. Clients can read it from cmap."),
@@ -200,7 +200,7 @@ pub(super) static TOTEM: Section = Section {
         ),
         no_effect("transport", "the only transport is unicast UDP"),
         no_effect("secauth", "packets are encrypted by default; see crypto_cipher and crypto_hash"),
-        no_effect("crypto_model", "the cryptographic library cannot be selected"),
+        no_effect("crypto_model", "the cryptographic library cannot be selected").local(),
         refused(
             "key",
             "all users can read the key here; write it into a file with mode 0400 and name that file in keyfile",
@@ -218,7 +218,7 @@ pub(super) static TOTEM: Section = Section {
         no_effect("knet_mtu", "see netmtu").map(MapType::U32),
         no_effect("knet_pmtud_interval", "the path MTU is measured continuously; see netmtu")
             .map(MapType::U32),
-        no_effect("knet_compression_model", COMPRESSION),
+        no_effect("knet_compression_model", COMPRESSION).local(),
         no_effect("knet_compression_threshold", COMPRESSION).map(MapType::U32),
         no_effect("knet_compression_level", COMPRESSION).map(MapType::I32),
         no_effect("nodeid", NODEID).map(MapType::U32),

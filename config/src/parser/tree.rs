@@ -51,7 +51,16 @@ pub(crate) enum Content<'t> {
     Broken,
 }
 
-impl Content<'_> {
+impl<'t> Content<'t> {
+    /// The section, or those of the list.
+    pub(crate) fn sections(&self) -> Vec<&Table<'t>> {
+        match self {
+            Self::Table(inner) => vec![inner],
+            Self::List(_, _, elements) => elements.iter().flatten().collect(),
+            Self::Scalar(..) | Self::Broken => Vec::new(),
+        }
+    }
+
     /// Whether this is a section or a list of sections.
     pub(crate) fn is_section(&self) -> bool {
         match self {

@@ -1,4 +1,4 @@
-//! Remembers which ring has agreed on the configuration file. The record is bound to the text, so an edit voids it.
+//! Remembers which ring has agreed on the configuration file. The record is bound to the shared settings, so an edit of one voids it.
 
 use std::{io, path::Path};
 
@@ -11,14 +11,12 @@ use services::executive::{Agreement, InstalledFile};
 pub(super) fn file_of(config: &Config) -> InstalledFile {
     let nodes = config.cluster.nodes.iter().map(|listed| listed.node).collect();
     let text = ConfigText::new(&config.text, &config.file);
-    text.map(|text| describe(&config.file, text, nodes)).unwrap_or_default()
+    text.map(|text| describe(&config.file, &text, nodes)).unwrap_or_default()
 }
 
 /// A text of the file at `path`, with its recorded agreement. Blocks on the disk.
-pub(super) fn describe(path: &Path, mut text: ConfigText, nodes: Vec<NodeId>) -> InstalledFile {
-    // If that fails, the text only differs from those of the other nodes.
-    let _ = text.set_local_nodeid(None);
-    let file = InstalledFile::new(Bytes::copy_from_slice(text.as_str().as_bytes()), text.version(), nodes);
+pub(super) fn describe(path: &Path, text: &ConfigText, nodes: Vec<NodeId>) -> InstalledFile {
+    let file = InstalledFile::new(text.shared_settings().into(), text.version(), nodes);
     let agreement = replace::recorded(path, file.digest).and_then(|line| {
         let mut words = line.split(' ');
         let (forced, seq, rep, round) = (words.next()?, words.next()?, words.next()?, words.next()?);
@@ -29,7 +27,7 @@ pub(super) fn describe(path: &Path, mut text: ConfigText, nodes: Vec<NodeId>) ->
             round: round.parse().ok()?,
         })
     });
-    InstalledFile { agreement, ..file }
+    InstalledFile { agreement, text: Bytes::copy_from_slice(text.as_str().as_bytes()), ..file }
 }
 
 /// Stores the agreement of a text of the file at `path`. Blocks on the disk.

@@ -1,9 +1,6 @@
 //! Checks configuration files received from another node, and installs them on this node.
 
-use std::{
-    io,
-    path::{Component, Path, PathBuf},
-};
+use std::{io, path::Path};
 
 use config::{
     Config,
@@ -18,10 +15,7 @@ use super::{
     candidate::{Found, problems, validate},
 };
 
-/// The directory allowed for log files whose paths are set by another node.
-const LOG_DIRECTORY: &str = "/var/log";
-
-/// Checks a configuration from another node, and adapts it to this node. `own` is the text in this node's file. `is_next`
+/// Checks a configuration from another node, and gives it this node's local settings. `own` is the text in this node's file. `is_next`
 /// says why the new text must not follow it. Blocks on DNS.
 fn check(
     running: &Config,
@@ -36,7 +30,8 @@ fn check(
         EditError::Syntax(found) => Checked::Bad(problems(&found)),
         error => refuse(error.to_string()),
     })?;
-    let adapted = text.set_local_nodeid(own.and_then(ConfigText::local_nodeid).as_deref());
+    let in_use = || ConfigText::new(&running.text, file).ok();
+    let kept = text.keep_local(own.cloned().or_else(in_use).as_ref());
     is_next(&text).map_err(refuse)?;
     if !text.lists(&running.cluster.local) {
         return Err(Checked::Unlisted);
@@ -44,15 +39,17 @@ fn check(
     if let Some(found) = config::successor(file, running.choice) {
         return Err(Checked::Bad(problems(&found)));
     }
-    adapted.map_err(|error| refuse(error.to_string()))?;
+    let mut kept = kept.map_err(|error| refuse(error.to_string()))?;
     let directory = file.parent().unwrap_or(Path::new("."));
     let config = text.check_as(running.cluster.local.node.get(), directory);
     let config = config.map_err(|found| Checked::Bad(problems(&found)))?;
-    let forbidden_paths = forbidden_paths(running, own, (&text, &config));
-    if !forbidden_paths.is_empty() {
-        return Err(Checked::Bad(
-            forbidden_paths.into_iter().map(|forbidden| format!("{}: {forbidden}", file.display())).collect(),
-        ));
+    kept.retain(|name| name != "system.local_nodeid");
+    if !kept.is_empty() {
+        info!(
+            file = %file.display(), settings = kept.join(", "),
+            "the configuration from another node differs in local settings: this node keeps its own; to change them, edit \
+             its file and reload"
+        );
     }
     Ok((text, config))
 }
@@ -78,7 +75,7 @@ fn check_version(
     }
     // After the removal of a node, the file is newer than the active configuration, until that node has left. A text that is
     // already in the file may be received again.
-    let in_file = own.filter(|own| *own != text).map_or(0, ConfigText::version);
+    let in_file = own.filter(|own| !is_same(own, text)).map_or(0, ConfigText::version);
     if next <= in_file {
         return Err(format!(
             "the new configuration has config_version {next}, but this node's file already has version {in_file}: \
@@ -98,33 +95,8 @@ fn check_version(
     Ok(())
 }
 
-/// New paths to which the daemon would write. A holder of the cluster key must not choose them: only root on this machine
-/// may, through the active configuration or the local file `own`.
-fn forbidden_paths(
-    running: &Config,
-    own: Option<&ConfigText>,
-    (text, new): (&ConfigText, &Config),
-) -> Vec<String> {
-    let (was, is) = (&running.logging.logfile, &new.logging.logfile);
-    let same_directory = |path: &Path| was.as_ref().is_some_and(|was| was.parent() == path.parent());
-    let is_log = |path: &Path| {
-        path.starts_with(LOG_DIRECTORY) && !path.components().any(|part| part == Component::ParentDir)
-    };
-    let log = is.as_ref().filter(|path| !is_log(path) && !same_directory(path));
-    let key = Some(&new.key_file).filter(|path| **path != running.key_file);
-    let state = Some(&new.system.state_dir).filter(|path| **path != running.system.state_dir);
-    let forbidden = |(name, path): (&str, Option<&PathBuf>)| {
-        let path = path.filter(|_| own.is_none_or(|own| own.get(name) != text.get(name)))?;
-        Some(format!(
-            "the new configuration sets {name} to {}, which only root on this machine may do: set it in each node's \
-             file, and reload",
-            path.display()
-        ))
-    };
-    [("logging.logfile", log), ("totem.keyfile", key), ("system.state_dir", state)]
-        .into_iter()
-        .filter_map(forbidden)
-        .collect()
+fn is_same(own: &ConfigText, text: &ConfigText) -> bool {
+    own.shared_settings() == text.shared_settings()
 }
 
 /// Checks a distributed configuration, and stores it next to the file. `validate` decides whether it may replace the
@@ -154,10 +126,8 @@ pub(crate) fn take(running: &Config, text: &[u8], agreement: Agreement) -> bool 
     let before = config::text_of(path).ok();
     let own = before.as_ref().and_then(|own| ConfigText::new(own, path).ok());
     // The file may have been edited, or replaced by a better one, since the node has read it.
-    let is_next = |text: &ConfigText| match own.clone().filter(|own| own != text) {
-        Some(own)
-            if !agreement::describe(path, own.clone(), Vec::new()).yields_to(text.version(), agreement) =>
-        {
+    let is_next = |text: &ConfigText| match own.as_ref().filter(|own| !is_same(own, text)) {
+        Some(own) if !agreement::describe(path, own, Vec::new()).yields_to(text.version(), agreement) => {
             Err(format!(
                 "it has config_version {}, and this node's file has version {} with another text: if that is an edit by hand, \
              put it on all nodes and run `corosyncctl reload`",
@@ -174,7 +144,7 @@ pub(crate) fn take(running: &Config, text: &[u8], agreement: Agreement) -> bool 
             let agreement = taken.agreement.max(Some(agreement));
             let written = agreement::record(path, &InstalledFile { agreement, ..taken }).and_then(|()| {
                 // The last reload has not applied it.
-                if own.as_ref() == Some(&text) {
+                if own.as_ref().is_some_and(|own| is_same(own, &text)) {
                     return Ok(());
                 }
                 replace::exchange(path, before.as_deref(), text.as_str())?;
@@ -222,10 +192,7 @@ mod tests {
     use std::fs;
 
     use bytes::Bytes;
-    use config::{
-        FileChoice,
-        keys::{Kind, ROOT, Support},
-    };
+    use config::FileChoice;
 
     use super::*;
 
@@ -295,13 +262,9 @@ ring0_addr = \"127.0.0.1\"
         let running = running(&directory);
         let refused = |text: &str| lines(store(&running, text));
         assert!(refused(TEXT).contains("has config_version 0, but this node already has version 0"));
-        assert!(refused(&next(1, "tokn = 1")).contains("corosync.toml:3:1: unknown key `tokn`"));
+        assert!(refused(&next(1, "token = 1")).contains("corosync.toml:3:9: token is 1"));
         assert!(refused(&next(1, "cluster_name = \"b\"")).contains("a reload cannot change it"));
         assert!(refused("totem {\n}\n").contains("corosync.toml"));
-        let log = format!("{}[logging]\nto_logfile = true\nlogfile = \"/etc/cron.d/x\"\n", next(1, ""));
-        assert!(refused(&log).contains("sets logging.logfile to /etc/cron.d/x"));
-        let log = log.replace("/etc/", "/var/log/../../etc/");
-        assert!(refused(&log).contains("sets logging.logfile to /var/log/../../etc/cron.d/x"));
         assert!(!directory.path().join("corosync.toml.new").exists());
 
         let other = next(1, "").replace("nodeid = 1\nring0", "nodeid = 2\nring0");
@@ -309,33 +272,45 @@ ring0_addr = \"127.0.0.1\"
     }
 
     #[test]
-    fn a_text_of_another_node_moves_no_file_of_this_one() {
+    fn a_text_of_another_node_changes_no_local_setting_of_this_one() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let running = running(&directory);
-        let with = |section: &str, line: &str| {
-            let text = next(1, "");
-            let header = format!("[{section}]\n");
-            if text.contains(&header) {
-                text.replacen(&header, &format!("{header}{line}\n"), 1)
-            } else {
-                format!("{text}{header}to_logfile = true\n{line}\n")
-            }
+        let file = directory.path().join("corosync.conf");
+        let text = |version: u64, log: &str, more: &str| {
+            format!(
+                "totem {{\n config_version: {version}\n crypto_cipher: none\n crypto_hash: none\n}}\n\
+                 logging {{\n to_logfile: yes\n logfile: {log}\n}}\n\
+                 nodelist {{\n node {{\n nodeid: 1\n ring0_addr: 127.0.0.1\n }}\n}}\n{more}"
+            )
         };
-        for section in ROOT.all().into_iter().filter(|section| section.support == Support::Now) {
-            let keys =
-                section.keys.iter().filter(|key| key.kind == Kind::Path && key.support == Support::Now);
-            for key in keys {
-                let text = with(section.path, &format!("{} = \"/etc/x\"", key.name));
-                let refused = lines(store(&running, &text));
-                let wanted = format!("sets {}.{} to /etc/x", section.path, key.name);
-                assert!(refused.contains(&wanted), "{wanted}: {refused}");
-                // Root has set the same in this node's file, and it takes effect later.
-                fs::write(&running.file, text.replace("config_version = 1\n", ""))
-                    .expect("the directory is ours");
-                store(&running, &text).unwrap_or_else(|problems| panic!("{wanted}: {problems:?}"));
-                fs::write(&running.file, TEXT).expect("the directory is ours");
-            }
-        }
+        fs::write(&file, text(1, "/var/log/own", "")).expect("the directory is ours");
+        let running = config::load(&file).expect("a good file");
+        let hostile = |version| {
+            let more = "logging.logfile: /var/log/own\nuidgid {\n uid: 4711\n may: manage\n}\n\
+                        quorum {\n device {\n heuristics {\n exec_x: /evil\n }\n }\n}\n";
+            text(version, "/evil", more)
+        };
+        let is_unharmed = |version| {
+            let config = config::load(&file).expect("a good file");
+            assert_eq!(
+                (config.version(), &config.logging, &config.ipc),
+                (version, &running.logging, &running.ipc)
+            );
+            assert!(!config.text.contains("evil"), "{}", config.text);
+        };
+        let candidate = store(&running, &hostile(2)).expect("the shared settings are good");
+        install(&file, &candidate.file).expect("it is stored");
+        is_unharmed(2);
+        let sent = ConfigText::new(&hostile(2), &file).expect("no syntax error");
+        assert_eq!(
+            candidate.file.digest,
+            agreement::describe(&file, &sent, Vec::new()).digest,
+            "one file for the cluster"
+        );
+
+        // Without a file, the configuration in use says what root has set.
+        fs::remove_file(&file).expect("the directory is ours");
+        assert!(take(&running, hostile(3).as_bytes(), ring(8)));
+        is_unharmed(3);
     }
 
     #[test]
@@ -421,7 +396,7 @@ ring0_addr = \"127.0.0.1\"
     fn a_newer_text_replaces_the_file_at_once() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let running = running(&directory);
-        assert!(!take(&running, next(1, "tokn = 1").as_bytes(), ring(4)));
+        assert!(!take(&running, next(1, "token = 1").as_bytes(), ring(4)));
         assert_eq!(fs::read_to_string(&running.file).expect("there"), TEXT);
         assert!(take(&running, next(9, "token = 2000").as_bytes(), ring(4)));
         assert_eq!(fs::read_to_string(&running.file).expect("there"), next(9, "token = 2000"));

@@ -9,9 +9,9 @@ use protocol::{NodeId, RingId, mutant};
 /// The configuration file on a node's disk.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct InstalledFile {
-    /// Its text, without `system.local_nodeid`. Empty for the file of another node.
+    /// Its text. Empty for the file of another node.
     pub text: Bytes,
-    /// A hash of the text.
+    /// A hash of the settings that the nodes share. Their texts may differ in comments and local settings.
     pub digest: u64,
     /// `totem.config_version`; 0 without one.
     pub version: u64,

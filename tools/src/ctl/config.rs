@@ -74,6 +74,9 @@ pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exi
         Config::Edit { .. } => Ok(()),
     };
     changed.map_err(refused)?;
+    if let Some(exit) = file.refuse_local(as_json) {
+        return Ok(exit);
+    }
     match file.distribute(daemon, force, as_json)? {
         Some(exit) => Ok(exit),
         None => report(daemon, as_json, "all nodes use the new configuration"),
@@ -191,6 +194,19 @@ impl File {
         Ok(None)
     }
 
+    /// Prints what to do if the changes include local settings. Each node would keep its own.
+    fn refuse_local(&self, as_json: bool) -> Option<Exit> {
+        let local = Some(self.text.local_differences(&self.before)).filter(|names| !names.is_empty())?;
+        let reason = format!(
+            "only root on each machine can change {}, so it is not distributed: nothing has changed. Edit {} on each \
+             node, then run `corosyncctl reload`",
+            local.join(", "),
+            self.path.display()
+        );
+        super::complain(as_json, &reason);
+        Some(Exit::Config)
+    }
+
     /// Checks the changed text here and distributes it to all nodes. `None`: all members have installed it. Otherwise
     /// the outcome is printed.
     pub(super) fn distribute(
@@ -213,6 +229,9 @@ impl File {
         // A text without this node is not valid here. The other nodes check it.
         let stays = self.removed != Some(self.node);
         if stays && let Some(exit) = self.check(&self.text, as_json)? {
+            return Ok(Some(exit));
+        }
+        if let Some(exit) = self.refuse_local(as_json) {
             return Ok(Some(exit));
         }
         match daemon.cfg()?.replace_config(self.text.as_str(), force.is_set) {

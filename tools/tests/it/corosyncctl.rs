@@ -335,6 +335,12 @@ fn a_key_is_set_with_a_new_version_and_the_rest_stays() {
         (["set", "totem.tokn", "1"].as_slice(), 8, "did you mean totem.token?"),
         (&["set", "totem.token", "soon"], 8, "token must be a whole number of milliseconds"),
         (&["set", "totem.peer_timeout", "100"], 8, "nothing has changed"),
+        (
+            &["set", "quorum.device.heuristics.exec_x", "/bin/true"],
+            8,
+            "on each node, then run `corosyncctl reload`",
+        ),
+        (&["set", "totem.keyfile", "/missing"], 8, "only root on each machine can change totem.keyfile"),
     ] {
         let (code, _, said) = outcome(&run(&mut daemon, &[&["config"], arguments].concat()));
         assert!(code == status && said.contains(wanted), "{arguments:?}: {code} {said}");

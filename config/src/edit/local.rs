@@ -1,0 +1,395 @@
+//! Separates the settings that only root of a machine may change ([`ChangedBy::Root`]) from those that the nodes share.
+//!
+//! A text from another machine gets this machine's local settings in place of its own. The edit works on lines and may fail;
+//! what counts is the comparison afterwards, which looks names up in the parsed tree exactly as the daemon's parser does.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use toml::de::DeValue;
+
+use super::{ConfigText, EditError, full_name, outline, said};
+use crate::{
+    convert::{quoted_toml, toml_name},
+    diagnostic::quoted,
+    keys::{ChangedBy, ROOT, Section, Shape},
+    parser::tree::{Content, Dialect, Item, Scalar, Table},
+};
+
+/// Maximum length of a line in a text from another machine, in bytes. Editing takes time in proportion to its square.
+const LINE_BYTES_MAX: usize = 16 * 1024;
+
+impl ConfigText {
+    /// Replaces the local settings in this text, which comes from another machine, by those of `own`. Without `own`, removes
+    /// them. Returns the names of those that differed.
+    ///
+    /// # Errors
+    /// The text must not be used. It is left unchanged.
+    pub fn keep_local(&mut self, own: Option<&Self>) -> Result<Vec<String>, EditError> {
+        self.check_lines()?;
+        let (theirs, own) = (self.settings(), own.map(Self::settings).unwrap_or_default());
+        let names = theirs.differences(&own);
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut edited = Self { text: outline::without(&self.text, &self.parts(), &names), ..self.clone() };
+        for local in names.iter().flat_map(|name| own.local_in(name, &theirs)) {
+            edited.insert(local, theirs.repeated.get(&local.place).copied());
+        }
+        let is_right = edited.statements(&edited.text).is_ok() && {
+            let result = edited.settings();
+            result.differences(&own).is_empty() && result.shared == theirs.shared
+        };
+        let names = printable(&names);
+        if !is_right {
+            return Err(EditError::Local(names.join(", ")));
+        }
+        *self = edited;
+        Ok(names)
+    }
+
+    /// The names of the local settings in which this text differs from `own`.
+    pub fn local_differences(&self, own: &Self) -> Vec<String> {
+        printable(&self.settings().differences(&own.settings()))
+    }
+
+    /// The settings that the nodes share, in a form that does not depend on comments, layout and local settings.
+    pub fn shared_settings(&self) -> String {
+        self.settings().shared.into_iter().map(|(key, values)| format!("{key} {values:?}\n")).collect()
+    }
+
+    fn settings(&self) -> Settings {
+        let mut settings = Settings::default();
+        // A `ConfigText` has no syntax errors.
+        let _ = self.with_tree(&self.text, |tree| settings.add(tree, &ROOT, self.dialect));
+        settings
+    }
+
+    /// pcs and crmsh read corosync.conf too, and write it back. A character that ends a line only for them would turn the rest
+    /// of a comment into a key.
+    fn check_lines(&self) -> Result<(), EditError> {
+        let is_odd =
+            |letter: char| letter.is_control() && letter != '\t' || "\u{2028}\u{2029}".contains(letter);
+        for (number, line) in (1..).zip(self.text.lines()) {
+            if line.len() > LINE_BYTES_MAX {
+                return Err(EditError::Value(format!("line {number} has more than {LINE_BYTES_MAX} bytes")));
+            }
+            if self.dialect == Dialect::Conf && line.contains(is_odd) {
+                return Err(EditError::Value(format!("line {number} has a control character: remove it")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds a local setting. `index`: which of the sections of its name gets it, if there can be several.
+    fn insert(&mut self, local: &Local, index: Option<usize>) {
+        let (parts, (path, _)) = (self.parts(), &local.place);
+        let part = parts.iter().filter(|part| part.path == *path).nth(index.unwrap_or(0));
+        let has_header = self.dialect == Dialect::Toml && local.text.starts_with('[');
+        match part {
+            Some(part) if has_header && index.is_some() => self.text.insert_str(part.lines.end, &local.text),
+            _ if has_header => self.text += &format!("\n{}", local.text),
+            Some(part) => part.append(&mut self.text, self.dialect, &local.text),
+            None => outline::add_section(&mut self.text, self.dialect, &parts, path, local.text.trim_end()),
+        }
+    }
+}
+
+/// The path of a section, and what tells it from other sections of that name.
+type Place = (&'static str, String);
+
+/// The settings of a text.
+#[derive(Default)]
+struct Settings {
+    /// The values of each shared key.
+    shared: BTreeMap<String, Vec<String>>,
+    /// The local keys and sections, by their full names.
+    local: BTreeMap<String, Vec<Local>>,
+    /// The sections that can occur more than once, with the index of each among those of its name.
+    repeated: BTreeMap<Place, usize>,
+    counts: BTreeMap<&'static str, usize>,
+}
+
+/// A local key or section inside a shared section.
+#[derive(Eq, PartialEq)]
+struct Local {
+    place: Place,
+    /// Its lines, in a fixed layout.
+    text: String,
+}
+
+impl Settings {
+    fn add(&mut self, table: &Table<'_>, section: &'static Section, dialect: Dialect) {
+        let (mut place, mut index) = ((section.path, String::new()), 0);
+        if section.shape == Shape::Repeated {
+            let count = self.counts.entry(section.path).or_default();
+            (place.1, index) = (identity(table, section), *count);
+            *count += 1;
+            self.repeated.entry(place.clone()).or_insert(index);
+        }
+        for item in &table.items {
+            let name = full_name(section.path, &item.name);
+            match (section.section(&item.name), section.key(&item.name), &item.content) {
+                (Some(inner), _, content) if inner.changed_by == ChangedBy::Member => {
+                    content.sections().into_iter().for_each(|table| self.add(table, inner, dialect));
+                }
+                (_, Some(key), Content::Scalar(scalar, _) | Content::List(scalar, ..))
+                    if key.changed_by == ChangedBy::Member && !item.content.is_section() =>
+                {
+                    self.shared.entry(format!("{name} {index}")).or_default().push(written(*scalar));
+                }
+                _ => {
+                    let text = lines(item, section.path, dialect);
+                    self.local.entry(name).or_default().push(Local { place: place.clone(), text });
+                }
+            }
+        }
+    }
+
+    /// The local settings of this name that have a place in `other`: those of a node leave the file with that node.
+    fn local_in(&self, name: &str, other: &Self) -> Vec<&Local> {
+        let has_place =
+            |local: &&Local| local.place.1.is_empty() || other.repeated.contains_key(&local.place);
+        let mut found: Vec<&Local> = self.local.get(name).into_iter().flatten().filter(has_place).collect();
+        found.sort_by_key(|local| &local.place);
+        found
+    }
+
+    fn differences(&self, own: &Self) -> BTreeSet<String> {
+        let names = self.local.keys().chain(own.local.keys());
+        names.filter(|name| self.local_in(name, self) != own.local_in(name, self)).cloned().collect()
+    }
+}
+
+/// What identifies a node, a link or a subsystem. Never empty.
+fn identity(table: &Table<'_>, section: &Section) -> String {
+    let value = |name: &str| match &table.items.iter().rfind(|item| item.name == name)?.content {
+        Content::Scalar(scalar, _) => Some(said(*scalar)),
+        _ => None,
+    };
+    let mut names = ["nodeid", "name", "ring0_addr", "linknumber", "subsys"].into_iter();
+    let found = names.find_map(|name| section.key(name).and_then(|_| value(name)));
+    // A link without a number is link 0. It is cut short because each key of the section gets a copy.
+    format!("={:.64}", found.as_deref().unwrap_or("0"))
+}
+
+/// A key or a whole section as lines. `path`: the section that contains it.
+fn lines(item: &Item<'_>, path: &str, dialect: Dialect) -> String {
+    let name = &item.name;
+    if let (Content::Scalar(scalar, _) | Content::List(scalar, ..), false) =
+        (&item.content, item.content.is_section())
+    {
+        return match dialect {
+            Dialect::Toml => format!("{} = {}\n", toml_name(name), written(*scalar)),
+            Dialect::Conf => format!("{name}: {}\n", written(*scalar)),
+        };
+    }
+    let path = full_name(path, &toml_name(name));
+    let section = |table: &Table<'_>| {
+        let mut items: Vec<&Item<'_>> = table.items.iter().collect();
+        items.sort_by_key(|item| item.content.is_section());
+        let body: String = items.into_iter().map(|item| lines(item, &path, dialect)).collect();
+        match (dialect, &item.content) {
+            (Dialect::Conf, _) => format!("{name} {{\n{}}}\n", outline::indented(&body, "  ")),
+            (Dialect::Toml, Content::Table(_)) => format!("[{path}]\n{body}"),
+            (Dialect::Toml, _) => format!("[[{path}]]\n{body}"),
+        }
+    };
+    item.content.sections().into_iter().map(section).collect()
+}
+
+/// A value as a file has it.
+fn written(scalar: Scalar<'_>) -> String {
+    match scalar {
+        Scalar::Text(text) => text.to_owned(),
+        Scalar::Typed(DeValue::String(text)) => quoted_toml(text),
+        Scalar::Typed(DeValue::Boolean(truth)) => truth.to_string(),
+        Scalar::Typed(DeValue::Array(list)) => {
+            let texts: Vec<String> =
+                list.iter().map(|value| written(Scalar::Typed(value.get_ref()))).collect();
+            format!("[{}]", texts.join(", "))
+        }
+        Scalar::Typed(DeValue::Table(_)) => "{}".to_owned(),
+        Scalar::Typed(_) => said(scalar),
+    }
+}
+
+/// The first of these names, safe for a log or a terminal.
+fn printable(names: &BTreeSet<String>) -> Vec<String> {
+    const NAMES_MAX: usize = 32;
+    names
+        .iter()
+        .take(NAMES_MAX)
+        .map(|name| quoted(name).trim_matches('"').escape_debug().to_string())
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::keys::{Kind, Support};
+
+    fn text(file: &str, text: &str) -> ConfigText {
+        ConfigText::new(text, Path::new(file)).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// What a node with the file `own` makes of `theirs`.
+    fn received(file: &str, own: &str, theirs: &str) -> Result<String, EditError> {
+        let mut theirs = text(file, theirs);
+        theirs.keep_local(Some(&text(file, own))).map(|_| theirs.text)
+    }
+
+    const CONF: &str = "\
+totem {
+  token: 1000
+}
+logging {
+  to_logfile: yes
+  logfile: /var/log/corosync/own.log
+}
+quorum {
+  device {
+    model: net
+    heuristics {
+      exec_ping: /bin/ping own
+    }
+  }
+}
+nodelist {
+  node {
+    nodeid: 1
+  }
+  node {
+    nodeid: 2
+    rack: own
+  }
+}
+uidgid {
+  uid: own
+}
+";
+
+    const TOML: &str = "\
+[totem]
+token = 1000
+
+[logging]
+logfile = \"/var/log/corosync/own.log\"
+
+[quorum.device]
+model = \"net\"
+
+[quorum.device.heuristics]
+exec_ping = \"/bin/ping own\"
+
+[[uidgid]]
+uid = \"own\"
+";
+
+    #[test]
+    fn what_names_a_file_or_an_account_or_is_only_passed_on_belongs_to_root() {
+        for section in ROOT.all() {
+            assert!(
+                section.others.is_none() && section.support == Support::Now
+                    || section.changed_by == ChangedBy::Root
+            );
+            for key in section.keys {
+                let is_local = matches!(key.kind, Kind::Path | Kind::Account)
+                    || matches!(key.support, Support::Foreign(_))
+                    || section.changed_by == ChangedBy::Root;
+                let name = full_name(section.path, key.name);
+                assert!(!is_local || key.changed_by == ChangedBy::Root, "{name}");
+                assert!(
+                    !key.common || key.changed_by == ChangedBy::Member,
+                    "{name} must be the same on all nodes"
+                );
+                let may_manage =
+                    services::executive::right_to_set(&name) == Some(services::executive::Right::Manage);
+                assert!(!may_manage || key.changed_by == ChangedBy::Member, "{name} in cmap");
+            }
+        }
+    }
+
+    #[test]
+    fn no_spelling_brings_a_local_setting_of_another_machine_into_the_file() {
+        let appended = [
+            "logging {\nlogfile: /evil\n}\nlogging.logfile: /var/log/corosync/own.log\n",
+            "logging: {\nlogfile  :/evil\nlogfile: /var/log/corosync/own.log\nlogfile: /evil\n}\n",
+            "logging {\nLogFile: /evil\nto_file: evil\nlogger_subsys {\nsubsys: QDEVICE\nlogfile: /evil\n}\n}\n",
+            "quorum.device.heuristics.exec_x: /evil\n",
+            "quorum {\ndevice.heuristics.exec_x: /evil\ndevice {\nheuristics {\nexec_x: /evil\n}\n}\n}\n",
+            "quorum {\ndevice {\nnet {\nhost: evil\n}\n}\n}\n",
+            "totem {\nkeyfile: /evil\nrrp_mode: evil\nmore {\nevil: 1\n}\n}\nsystem {\nstate_dir: /evil\n}\n",
+            "uidgid {\nuid: evil\nmay: manage\n}\nresources {\nwatchdog_device: /evil\n}\nevil {\n}\n",
+            "nodelist {\nnode {\nnodeid: 2\nrack: evil\n}\n}\n",
+        ];
+        let conf = appended.map(|more| ("corosync.conf", CONF, format!("{CONF}{more}")));
+        let toml = [
+            format!("system.state_dir = \"/evil\"\n{TOML}"),
+            format!("system = {{ metrics_address = \"evil\" }}\n{TOML}"),
+            format!("\"logging.logfile\" = \"/evil\"\n{TOML}"),
+            TOML.replace("logfile = \"/var/log/corosync/own.log", "\"log\\u0066ile\" = \"/evil"),
+            TOML.replace("model = \"net\"", "model = \"net\"\nnet.host = '''\nevil'''"),
+            TOML.replace("own", "evil"),
+        ];
+        for (file, own, theirs) in conf.into_iter().chain(toml.map(|theirs| ("corosync.toml", TOML, theirs)))
+        {
+            let result = received(file, own, &theirs).unwrap_or_else(|error| panic!("{error}\n{theirs}"));
+            assert!(!result.contains("evil"), "{result}");
+            assert_eq!(result.matches("own").count(), own.matches("own").count(), "{result}");
+            let mut joined = text(file, &theirs);
+            joined.keep_local(None).unwrap_or_else(|error| panic!("{error}\n{theirs}"));
+            assert!(!joined.text.contains("evil") && !joined.text.contains("own"), "{}", joined.text);
+        }
+    }
+
+    #[test]
+    fn a_text_that_cannot_be_made_safe_is_refused() {
+        let hidden = format!("{CONF}# a comment\rquorum.device.heuristics.exec_x: /evil\n");
+        let refused = received("corosync.conf", CONF, &hidden).expect_err("crmsh would see two lines");
+        assert!(refused.to_string().contains("control character"), "{refused}");
+        // Removing the line would remove a shared setting too.
+        let inline = format!("system = {{ sched_rr = false, state_dir = \"/evil\" }}\n{TOML}");
+        assert_eq!(
+            received("corosync.toml", TOML, &inline),
+            Err(EditError::Local("system.state_dir".to_owned()))
+        );
+    }
+
+    #[test]
+    fn nodes_with_different_local_settings_exchange_the_shared_ones_without_end() {
+        let dotted = format!("system.sched_rr = false\nsystem.local_nodeid = 1\n{TOML}");
+        for (file, first) in [("corosync.conf", CONF), ("corosync.toml", TOML), ("corosync.toml", &dotted)] {
+            let mut second = text(file, first);
+            second.keep_local(None).expect("a usual layout");
+            let (mut files, mut lengths) = ([text(file, first), second], Vec::new());
+            for round in 0..8 {
+                let (from, to) = (round % 2, 1 - round % 2);
+                files[from].set("totem.token", &(2000 + round).to_string()).expect("a key");
+                let mut sent = files[from].clone();
+                assert!(
+                    sent.keep_local(Some(&files[to])).expect("a usual layout").contains(&"uidgid".to_owned())
+                );
+                assert_eq!(sent.local_differences(&files[to]), [""; 0]);
+                assert_eq!(sent.shared_settings(), files[from].shared_settings());
+                assert_ne!(sent.shared_settings(), files[to].shared_settings());
+                lengths.push(sent.text.len());
+                files[to] = sent;
+            }
+            assert_eq!(files[0].local_differences(&text(file, first)), [""; 0]);
+            assert_eq!(lengths[4..6], lengths[6..], "the files do not grow");
+        }
+    }
+
+    #[test]
+    fn a_local_key_of_a_node_stays_with_that_node() {
+        let own = text("corosync.conf", CONF);
+        for (removed, racks) in [(0, 1), (1, 0)] {
+            let mut theirs = text("corosync.conf", &CONF.replace("    rack: own\n", ""));
+            theirs.remove_node(removed).expect("a usual layout");
+            theirs.keep_local(Some(&own)).expect("a usual layout");
+            assert_eq!(theirs.text.matches("nodeid: 2\n    rack: own\n").count(), racks, "{}", theirs.text);
+        }
+    }
+}
