@@ -9,7 +9,7 @@
 //! ```
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     io::{self, Write},
     net::SocketAddr,
     os::{
@@ -29,21 +29,20 @@ use protocol::NodeId;
 use rustix::{
     net::{SendFlags, send},
     process::geteuid,
-    time::{ClockId, clock_gettime},
 };
 use services::executive::{Access, HistoryStep};
-use throttle::Share;
 use tokio::{
     io::Interest,
     net::{TcpListener, TcpStream, UnixListener, UnixStream},
     runtime,
     sync::{Mutex as TaskMutex, mpsc},
-    task::{AbortHandle, spawn_blocking},
+    task::spawn_blocking,
     time::{sleep, timeout},
 };
 use tracing::warn;
 
 use super::{Call, history_writer::HistoryWriter};
+use crate::net::{Connections, CpuBudget};
 
 /// The state shared by all connections.
 #[derive(Clone)]
@@ -316,63 +315,6 @@ enum Requester {
     Unauthorised,
 }
 
-/// The open connections, oldest first. `K` is the user or the source address.
-struct Connections<K> {
-    open: VecDeque<(K, AbortHandle)>,
-    max: usize,
-}
-
-impl<K: PartialEq> Connections<K> {
-    fn new(max: usize) -> Self {
-        Self { open: VecDeque::new(), max }
-    }
-
-    /// Serves one more connection. If there are too many, the source with the most connections loses its oldest one.
-    fn admit(&mut self, from: K, answer: impl Future<Output = ()> + Send + 'static) {
-        self.open.retain(|(_, task)| !task.is_finished());
-        if self.open.len() >= self.max {
-            let count = |index: &usize| {
-                let source = self.open.get(*index).map(|(source, _)| source);
-                self.open.iter().filter(|(other, _)| Some(other) == source).count()
-            };
-            // Of several maxima, the last one is returned.
-            let surplus = (0..self.open.len()).rev().max_by_key(count);
-            if let Some((_, task)) = surplus.and_then(|index| self.open.remove(index)) {
-                task.abort();
-            }
-        }
-        self.open.push_back((from, tokio::spawn(answer).abort_handle()));
-    }
-}
-
-/// Limits the CPU time of a thread that anyone can keep busy by connecting repeatedly.
-struct CpuBudget {
-    share: Share<Instant>,
-    /// The CPU time that is already accounted for.
-    counted: Duration,
-}
-
-impl CpuBudget {
-    fn new() -> Self {
-        Self { share: Share::new(Instant::now()), counted: cpu_time() }
-    }
-
-    /// Excludes the CPU time that the thread has used so far.
-    fn skip(&mut self) {
-        self.counted = cpu_time();
-    }
-
-    /// Waits if the thread has used more than its share.
-    async fn limit(&mut self) {
-        let total = cpu_time();
-        let rest = self.share.spend(Instant::now(), total.saturating_sub(self.counted));
-        self.counted = total;
-        if !rest.is_zero() {
-            sleep(rest).await;
-        }
-    }
-}
-
 const FORBIDDEN: &str = "to permit it, add a uidgid section for this user with may = \"read\", and reload\n";
 
 /// Refuses a client without reading its request.
@@ -480,11 +422,6 @@ fn bind<S, T>(
     }
 }
 
-/// The CPU time that this thread has used.
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-}
-
 /// Runs a server on a dedicated thread.
 fn spawn(name: &str, server: impl Future<Output = ()> + Send + 'static) {
     let serve = move || match runtime::Builder::new_current_thread().enable_all().build() {
@@ -498,13 +435,10 @@ fn spawn(name: &str, server: impl Future<Output = ()> + Send + 'static) {
 
 #[cfg(test)]
 mod tests {
-    use std::{future::pending, io::IoSlice, mem::MaybeUninit, net};
+    use std::{io::IoSlice, mem::MaybeUninit, net};
 
     use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, sendmsg, sockopt};
-    use tokio::{
-        io::{AsyncReadExt, AsyncWriteExt},
-        sync::oneshot,
-    };
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     use super::*;
     use crate::observe::history_files::HistoryFiles;
@@ -573,25 +507,6 @@ mod tests {
             elapsed < REQUEST_MAX * u32::try_from(NETWORK_MAX).expect("few"),
             "it waited for {elapsed:?}"
         );
-    }
-
-    #[tokio::test]
-    async fn the_user_with_the_most_connections_makes_room() {
-        let mut connections = Connections::new(4);
-        let mut admit = |user: char| {
-            let (closes, closed) = oneshot::channel::<()>();
-            connections.admit(user, async move {
-                let _closes = closes;
-                pending::<()>().await;
-            });
-            (connections.open.iter().map(|(user, _)| *user).collect::<String>(), closed)
-        };
-        admit('a');
-        let (_, closed) = admit('b');
-        admit('b');
-        assert_eq!(admit('b').0, "abbb");
-        assert_eq!(admit('c').0, "abbc");
-        closed.await.expect_err("the oldest connection of this user is closed");
     }
 
     #[tokio::test]
