@@ -2,7 +2,7 @@
 //! single-use secret.
 //!
 //! `corosyncctl node add` prints it, and `corosync join` reads it. It consists of lower-case letters and digits, 5 bits
-//! each, so that it can be pasted into a shell or chat, or read over the phone:
+//! each, so that it can be pasted, or read over the phone:
 //!
 //! | bytes | field     | note                                                         |
 //! |--------|-----------|--------------------------------------------------------------|
@@ -48,6 +48,9 @@ pub enum InvitationError {
 const FORMAT: u8 = 1;
 
 impl InvitationLine {
+    /// The limit for the text, with white space around it.
+    pub const TEXT_BYTES_MAX: usize = 512;
+
     /// The text to type.
     pub fn to_text(&self) -> String {
         let mut bytes = Zeroizing::new(vec![FORMAT]);
@@ -69,9 +72,8 @@ impl InvitationLine {
     /// # Errors
     /// See [`InvitationError`].
     pub fn from_text(text: &str) -> Result<Self, InvitationError> {
-        const TEXT_BYTES_MAX: usize = 512;
         let damaged = InvitationError::Damaged;
-        if text.len() > TEXT_BYTES_MAX {
+        if text.len() > Self::TEXT_BYTES_MAX {
             return Err(damaged);
         }
         let (base32, text) = (base32(), text.trim().as_bytes());

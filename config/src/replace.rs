@@ -65,6 +65,20 @@ pub fn replace(path: &Path, text: &str) -> io::Result<()> {
     write(&path, text.as_bytes(), mode(&path))
 }
 
+/// Writes the file of a new node. Files of both syntaxes in its directory become backups. A symlink is renamed, not followed.
+///
+/// # Errors
+/// If a file cannot be renamed or written.
+pub fn create(path: &Path, text: &str) -> io::Result<()> {
+    for other in [NATIVE, crate::CONF].map(|name| path.with_file_name(name)) {
+        match fs::rename(&other, old(&other)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    write(path, text.as_bytes(), MODE)
+}
+
 /// The same as [`replace`], if the file still has the text `expected`. `None`: it cannot be read.
 ///
 /// # Errors

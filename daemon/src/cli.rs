@@ -69,13 +69,15 @@ pub(crate) enum Command {
     },
     /// Join this machine to an existing cluster.
     ///
-    /// Run `corosyncctl node add` on a cluster node to get the full command. This machine downloads the configuration and
-    /// the cluster key from that node, and starts the daemon if systemd is running.
+    /// Run `corosyncctl node add` on a cluster node to get an invitation. This command asks for it, or reads it from
+    /// standard input. It then downloads the configuration and the cluster key from that node, and starts the daemon if
+    /// systemd is running.
     Join {
-        /// The single-use invitation that `corosyncctl node add` printed.
-        invitation: String,
+        /// Refused, with advice: it is probably an invitation.
+        #[arg(hide = true)]
+        arguments: Vec<String>,
 
-        /// The directory for the configuration file. The key is written to the path set in the configuration.
+        /// The directory for the configuration file and the cluster key.
         #[arg(long, value_name = "DIRECTORY", default_value = CONFIG_DIR)]
         directory: PathBuf,
 

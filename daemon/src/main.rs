@@ -60,8 +60,8 @@ fn main() -> ExitCode {
     let (config_file, choice) = cli.config_file();
     match cli.command {
         Some(cli::Command::Demo { nodes }) => demo::run(nodes).into(),
-        Some(cli::Command::Join { invitation, directory, force }) => {
-            join::run(&invitation, &directory, force).into()
+        Some(cli::Command::Join { arguments, directory, force }) => {
+            join::run(&arguments, &directory, force).into()
         }
         None if cli.test => validate::check(&config_file).into(),
         None => start(cli, config_file, choice),

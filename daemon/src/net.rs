@@ -29,7 +29,7 @@ use tracing::{debug, warn};
 pub(crate) use self::endpoint::Endpoint;
 pub(crate) use self::errors::Reason;
 pub(crate) use self::limits::{Connections, CpuBudget};
-pub(crate) use self::open::{bind_udp, bind_udp_for, connect_tcp, listen_tcp};
+pub(crate) use self::open::{bind_udp, bind_udp_for, listen_tcp};
 pub(crate) use self::receive::{Pending, Receiver};
 use self::{
     errors::{ErrorQueue, Report},

@@ -114,7 +114,7 @@ groups:
 
       - alert: CorosyncFault
         expr: >-
-          time() - corosync_last_event_timestamp_seconds{kind=~"address_taken|client_cut_off|clock_set|copied|duplicate_node|path_mtu|reload_refused|selective_loss|stalled"} < 300
+          time() - corosync_last_event_timestamp_seconds{kind=~"address_taken|client_cut_off|clock_set|copied|duplicate_node|invitation_reused|path_mtu|reload_refused|selective_loss|stalled"} < 300
         labels: {severity: warning}
         annotations:
           summary: "node {{ $labels.node }}: {{ $labels.kind }}, reported by {{ $labels.instance }}"

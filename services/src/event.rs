@@ -10,7 +10,12 @@ mod lateness;
 mod reporter;
 mod words;
 
-use std::{fmt::Display, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    fmt::Display,
+    net::{IpAddr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
 
 use protocol::{
     NodeId, RingId,
@@ -263,6 +268,17 @@ pub enum NodeEvent {
     },
     /// A peer sends packets, but packets to its address reach a machine without a daemon.
     AddressTaken(NodeId),
+    /// A machine has proved that it has an invitation that was already used.
+    InvitationReused {
+        /// The name of the invited node.
+        name: String,
+        /// The address of the machine that has received the cluster key.
+        first: IpAddr,
+        /// When that was, as in the log.
+        time: String,
+        /// The address of the machine that was refused.
+        second: IpAddr,
+    },
     /// This machine was restored from a memory snapshot, or cloned.
     Cloned,
     /// Part of the state directory cannot be written.
@@ -641,6 +657,14 @@ impl NodeEvent {
                      packets to it"
                 );
                 EventFacts::new(Kind::ADDRESS_TAKEN, text).about(&[*node]).because("address_taken").warns()
+            }
+            Self::InvitationReused { name, first, time, second } => {
+                let text = format!(
+                    "the invitation for {name} was used from {first} at {time}, and now again from {second}. Unless you ran \
+                     both joins yourself, consider the cluster key known: run `corosyncctl node remove {name}`, copy a new key \
+                     from corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
+                );
+                EventFacts::new(Kind::INVITATION_REUSED, text).because("invitation").warns().logged_at(Level::ERROR)
             }
             Self::Cloned => {
                 let text = "this machine was restored from a memory snapshot, or cloned";

@@ -150,7 +150,8 @@ calls! {
     ///
     /// # Errors
     /// [`CsError::FailedOperation`]: the daemon cannot listen for the machine; the log says why. [`CsError::NotExist`]:
-    /// there is no invitation to revoke. [`CsError::Busy`]: too many invitations are open.
+    /// there is no invitation to revoke. [`CsError::Exist`]: it was already used.
+    /// [`CsError::Busy`]: too many invitations are open.
     fn invite(invitation: &Invitation) -> ()
         = Ask::new(Request::Invite(invitation.clone()), |reply| command(reply, Command::Invite));
 

@@ -26,7 +26,7 @@ use crate::{
     clock, cluster_key, cmap_keys,
     crash_notifier::CrashNotifier,
     inspector::Inspector,
-    join::Invitations,
+    join::{InvitationOutcome, Invitations},
     log::{self, Log},
     observe::{Call, HostStats, Observer},
     reload::Reload,
@@ -62,7 +62,7 @@ pub(super) struct Executor<'a> {
 
 impl<'a> Executor<'a> {
     pub(super) fn new(node: Executive, io: Handles<'a>, service: ServiceStatus) -> Self {
-        let invitations = Invitations::new(io.reload.running());
+        let invitations = Invitations::new();
         Self { node, io, service, shutdown: Shutdown::default(), invitations, done: VecDeque::new() }
     }
 
@@ -142,7 +142,9 @@ impl<'a> Executor<'a> {
                 );
                 self.io.reload.retire();
             }
-            Effect::Invite(client, invitation) => self.invitations.ask(client, invitation),
+            Effect::Invite(client, invitation) => {
+                self.invitations.ask(client, invitation, self.io.reload.running());
+            }
             Effect::DrawKey { client, force } => {
                 self.done.push_back(Done::KeyDrawn(client, self.io.reload.draw_key(force)));
             }
@@ -317,10 +319,15 @@ impl<'a> Executor<'a> {
         true
     }
 
-    /// The reply to a client's invitation request is ready.
+    /// The reply to a client's invitation request is ready, or an invitation was used twice.
     fn take_invitation(&mut self, cx: &mut Context<'_>) -> bool {
-        let Some((client, code)) = self.invitations.poll_answer(cx) else { return false };
-        self.io.clients.reply(client, &Reply::Cfg(cfg::Reply::Command(Command::Invite, code)));
+        let Poll::Ready(Some(outcome)) = self.invitations.poll_outcome(cx) else { return false };
+        match outcome {
+            InvitationOutcome::Reply(client, code) => {
+                self.io.clients.reply(client, &Reply::Cfg(cfg::Reply::Command(Command::Invite, code)));
+            }
+            InvitationOutcome::Alarm(event) => self.io.observer.note_own(&event),
+        }
         true
     }
 }

@@ -1,40 +1,61 @@
 //! The cluster's side of a join: tracks invitations, and admits machines.
 //!
-//! A thread waits for requests from the loop and, while an invitation is open, for connections. It handles one connection
-//! at a time, so a flood of unauthorised connections can delay a join, but nothing else.
+//! One normal-priority thread serves the loop's requests, and each connection as a task. A connection competes with those of
+//! strangers only until its hello has arrived. Admissions block, so they run on a second thread, one at a time.
+//!
+//! An invitation is checked before the node list changes, and again when the key is released. A used one is remembered until
+//! it expires, and the port stays open for that long: if a thief was first, the rightful user must find out.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
+    future::poll_fn,
     io,
-    net::{IpAddr, SocketAddr, TcpListener, TcpStream},
-    path::PathBuf,
-    sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TrySendError},
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
     thread,
     time::{Duration, Instant},
 };
 
-use config::{
-    Config,
-    edit::{ConfigText, ListedNode},
-};
-use corosync_client::{Error, cfg, cmap};
+use config::Config;
 use ipc::message::{ClientId, CsError, cfg::Invitation};
+use services::event::NodeEvent;
 use throttle::Throttle;
-use tokio::sync::mpsc as answers;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+    runtime,
+    sync::{Mutex as TaskMutex, mpsc},
+    task::{spawn_blocking, yield_now},
+    time::{sleep, sleep_until, timeout},
+};
 use tracing::{error, info, warn};
-use zeroize::Zeroizing;
+use tracing_subscriber::fmt::{
+    format::Writer,
+    time::{FormatTime, SystemTime},
+};
 
 use super::{
-    Welcome, decode_addresses, encode_answer,
-    secure_channel::{Channel, Secret, SecretId, id_of},
+    ephemeral,
+    node_list::{Applicant, NodeList},
+    wire::{Addresses, Answer, Credential, HELLO_BYTES, InvitationId, Node, REQUEST_BYTES},
 };
+use crate::net::{self, Connections, CpuBudget};
 
-/// The maximum number of open invitations. An administrator adds few machines at a time.
+/// The maximum number of unused invitations. An administrator adds few machines at a time.
 const OPEN_MAX: usize = 16;
 
-/// Interval for checking connections and expired invitations, while there are any.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum number of connections that have not sent a valid hello.
+const STRANGERS_MAX: usize = 64;
+
+/// How many hellos of one invitation are remembered. Only its holder can make new ones.
+const HELLOS_MAX: usize = 64;
+
+/// The time in which a machine must send its hello, and then its request.
+const MESSAGE_MAX: Duration = Duration::from_secs(5);
+
+/// The time in which a machine must read the answer.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
 
 /// The maximum number of client requests queued for the thread.
 const REQUESTS_MAX: usize = 16;
@@ -45,391 +66,315 @@ const NAME_BYTES_MAX: usize = 255;
 /// The invitations, as the loop sees them.
 #[derive(Debug)]
 pub(crate) struct Invitations {
-    file: PathBuf,
-    instance: Option<String>,
     /// `None` until the first request.
-    requests: Option<SyncSender<(ClientId, Invitation)>>,
-    done: answers::Sender<(ClientId, CsError)>,
-    answers: answers::Receiver<(ClientId, CsError)>,
+    requests: Option<mpsc::Sender<InvitationRequest>>,
+    done: mpsc::Sender<InvitationOutcome>,
+    outcomes: mpsc::Receiver<InvitationOutcome>,
+}
+
+/// A client's request, and the addresses of this node.
+type InvitationRequest = (ClientId, Invitation, Vec<SocketAddr>);
+
+/// What the thread reports to the loop.
+#[derive(Debug)]
+pub(crate) enum InvitationOutcome {
+    /// The result of a client's request.
+    Reply(ClientId, CsError),
+    /// An invitation was used a second time.
+    Alarm(NodeEvent),
 }
 
 impl Invitations {
-    /// Starts with no invitations. `running`: the active configuration.
-    pub(crate) fn new(running: &Config) -> Self {
-        let (done, answers) = answers::channel(REQUESTS_MAX + 1);
-        let (file, instance) = (running.file.clone(), running.ipc.instance.clone());
-        Self { file, instance, requests: None, done, answers }
+    pub(crate) fn new() -> Self {
+        let (done, outcomes) = mpsc::channel(REQUESTS_MAX + 1);
+        Self { requests: None, done, outcomes }
     }
 
-    /// Opens or revokes an invitation for a client. [`Self::poll_answer`] has the result.
-    pub(crate) fn ask(&mut self, client: ClientId, invitation: Invitation) {
-        let sent = match self.requests() {
-            Some(requests) => requests.try_send((client, invitation)),
-            None => Err(TrySendError::Disconnected((client, invitation))),
-        };
-        let code = match sent {
-            Ok(()) => return,
-            Err(TrySendError::Full(_)) => CsError::Busy,
-            Err(TrySendError::Disconnected(_)) => {
-                self.requests = None;
-                CsError::FailedOperation
-            }
+    /// Opens or revokes an invitation for a client. [`Self::poll_outcome`] has the result.
+    pub(crate) fn ask(&mut self, client: ClientId, invitation: Invitation, running: &Config) {
+        if self.requests.as_ref().is_none_or(mpsc::Sender::is_closed) {
+            let started = self.start(running);
+            self.requests = started.inspect_err(|error| error!(%error, "cannot start the join thread")).ok();
+        }
+        let own = running.cluster.local.bound.iter().map(|(_, address)| address).collect();
+        let code = match &self.requests {
+            Some(requests) if requests.try_send((client, invitation, own)).is_ok() => return,
+            Some(_) => CsError::Busy,
+            None => CsError::FailedOperation,
         };
         // A client has one request at a time, and gets another answer to the next one.
-        let _ = self.done.try_send((client, code));
+        let _ = self.done.try_send(InvitationOutcome::Reply(client, code));
     }
 
-    /// The next answer to a client.
-    pub(crate) fn poll_answer(&mut self, cx: &mut Context<'_>) -> Option<(ClientId, CsError)> {
-        match self.answers.poll_recv(cx) {
-            Poll::Ready(answer) => answer,
-            Poll::Pending => None,
-        }
+    pub(crate) fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<Option<InvitationOutcome>> {
+        self.outcomes.poll_recv(cx)
     }
 
-    /// The thread's request queue. Starts the thread if it is not running.
-    fn requests(&mut self) -> Option<&SyncSender<(ClientId, Invitation)>> {
-        if self.requests.is_none() {
-            let (sender, requests) = mpsc::sync_channel(REQUESTS_MAX);
-            let host = Inviter::new(self.file.clone(), self.instance.clone());
-            let done = self.done.clone();
-            match thread::Builder::new().name("join".to_owned()).spawn(move || host.run(&requests, &done)) {
-                Ok(_) => self.requests = Some(sender),
-                Err(error) => error!(%error, "cannot start the join thread"),
-            }
-        }
-        self.requests.as_ref()
+    fn start(&self, running: &Config) -> io::Result<mpsc::Sender<InvitationRequest>> {
+        let list = NodeList { file: running.file.clone(), instance: running.ipc.instance.clone() };
+        let inviter = Inviter::new(Box::new(move |applicant| list.add(applicant)), self.done.clone());
+        let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+        let runtime = runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build()?;
+        thread::Builder::new()
+            .name("join".to_owned())
+            .spawn(move || runtime.block_on(inviter.run(requests)))?;
+        Ok(sender)
     }
 }
 
-/// The thread's state.
+/// Changes the node list, and blocks until that is done.
+type Enlist = Box<dyn Fn(&Applicant) -> Answer + Send>;
+
+/// What the thread's tasks share.
+#[derive(Clone)]
 struct Inviter {
-    file: PathBuf,
-    instance: Option<String>,
-    /// Invitations by the name of the node.
-    open: BTreeMap<String, Open>,
-    listeners: Vec<TcpListener>,
-    /// Anyone can connect repeatedly, so refusals are rate-limited in the log.
-    refusals: Throttle<Instant>,
-}
-
-/// An open invitation.
-struct Open {
-    secret: Secret,
-    /// The addresses of the machine starting with link 0. Empty: the machine reports them.
-    addresses: Vec<String>,
-    until: Instant,
+    /// Never held while anything waits.
+    ledger: Arc<Mutex<Ledger>>,
+    /// Held for the whole of an admission.
+    enlist: Arc<TaskMutex<Enlist>>,
+    done: mpsc::Sender<InvitationOutcome>,
 }
 
 impl Inviter {
-    fn new(file: PathBuf, instance: Option<String>) -> Self {
-        let refusals = Throttle::default();
-        Self { file, instance, open: BTreeMap::new(), listeners: Vec::new(), refusals }
+    fn new(enlist: Enlist, done: mpsc::Sender<InvitationOutcome>) -> Self {
+        let (invited, refusals) = (Connections::new(OPEN_MAX), Throttle::default());
+        let ledger = Ledger { issued: BTreeMap::new(), invited, refusals };
+        Self { ledger: Arc::new(Mutex::new(ledger)), enlist: Arc::new(TaskMutex::new(enlist)), done }
     }
 
-    fn run(
-        mut self,
-        requests: &Receiver<(ClientId, Invitation)>,
-        done: &answers::Sender<(ClientId, CsError)>,
-    ) {
+    /// The invitations that have not expired.
+    fn ledger(&self) -> MutexGuard<'_, Ledger> {
+        let mut ledger = self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
+        ledger.expire(Instant::now());
+        ledger
+    }
+
+    async fn run(self, mut requests: mpsc::Receiver<InvitationRequest>) {
+        let (mut strangers, mut budget) = (Connections::new(STRANGERS_MAX), CpuBudget::new());
+        let mut listeners = Vec::new();
         loop {
-            let request = if self.open.is_empty() {
-                requests.recv().map_err(|_| RecvTimeoutError::Disconnected)
-            } else {
-                requests.recv_timeout(POLL_INTERVAL)
-            };
-            match request {
-                Ok((client, invitation)) => {
-                    let code = self.on_request(invitation);
-                    self.expire(Instant::now());
-                    if done.blocking_send((client, code)).is_err() {
-                        return;
-                    }
-                }
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
+            let expiry = self.ledger().issued.values().map(|issued| issued.until).min();
+            if expiry.is_none() {
+                listeners.clear();
             }
-            self.accept();
-            self.expire(Instant::now());
+            tokio::select! {
+                biased;
+                request = requests.recv() => {
+                    let Some((client, invitation, own)) = request else { return };
+                    let code = self.ledger().on_request(invitation, || listen(&mut listeners, &own));
+                    let _ = self.done.send(InvitationOutcome::Reply(client, code)).await;
+                }
+                () = sleep_until(expiry.unwrap_or_else(Instant::now).into()), if expiry.is_some() => {}
+                (stream, from) = accept(&mut listeners, &mut budget) => {
+                    strangers.admit(from, self.clone().greet(stream, from));
+                    // The task reads a hello that has already arrived before later connections can displace it.
+                    yield_now().await;
+                }
+            }
         }
     }
 
-    fn on_request(&mut self, Invitation { seconds, secret, name, addresses }: Invitation) -> CsError {
+    /// Waits for a hello. A stranger gets no reply.
+    async fn greet(self, mut stream: TcpStream, from: IpAddr) {
+        let hello = receive(&mut stream).await;
+        let mut ledger = self.ledger();
+        match hello.and_then(|hello| ledger.reply(&hello)) {
+            Ok((id, node, reply)) => {
+                let inviter = self.clone();
+                ledger.invited.admit(id, async move {
+                    if let Err(error) = inviter.serve((stream, from), id, node, reply).await {
+                        inviter.ledger().log_failure(from, &error);
+                    }
+                });
+            }
+            Err(error) => ledger.log_failure(from, &error),
+        }
+    }
+
+    async fn serve(
+        &self,
+        (mut stream, from): (TcpStream, IpAddr),
+        id: InvitationId,
+        mut node: Node,
+        reply: Vec<u8>,
+    ) -> io::Result<()> {
+        timeout(MESSAGE_MAX, stream.write_all(&reply)).await??;
+        let request = receive::<REQUEST_BYTES>(&mut stream).await?;
+        let told = node.read_request(&request).map_err(io::Error::other)?;
+        let (enlist, inviter) = (Arc::clone(&self.enlist).lock_owned().await, self.clone());
+        let answer = spawn_blocking(move || inviter.admit(&enlist, id, told, from)).await?;
+        timeout(ANSWER_MAX, stream.write_all(&node.answer(&answer))).await?
+    }
+
+    /// Decides about a machine that has proved that it has an invitation.
+    fn admit(&self, enlist: &Enlist, id: InvitationId, told: Addresses, from: IpAddr) -> Answer {
+        const ENDED: &str = "the invitation has expired, or was revoked or replaced";
+        let mut ledger = self.ledger();
+        let issued = ledger.issued.get_mut(&id).ok_or(ENDED)?;
+        let name = issued.name.clone();
+        if let Some((first, time)) = issued.used.clone() {
+            let is_due = issued.alarms.admit(Instant::now(), ()).is_some();
+            drop(ledger);
+            let alarm = NodeEvent::InvitationReused { name, first, time, second: from };
+            let text = alarm.facts().text;
+            if is_due {
+                let _ = self.done.blocking_send(InvitationOutcome::Alarm(alarm));
+            }
+            return Err(text);
+        }
+        let applicant = Applicant { name, given: issued.addresses.clone(), told, from };
+        drop(ledger);
+        let node = &applicant.name;
+        let answer = enlist(&applicant).and_then(|welcome| {
+            let mut ledger = self.ledger();
+            let issued = ledger.issued.get_mut(&id).ok_or_else(|| {
+                format!(
+                    "{ENDED} while the node list was being changed. The list has {node}, but the machine did not get the \
+                     cluster key: run `corosyncctl node add {node}` again, or `corosyncctl node remove {node}`"
+                )
+            })?;
+            // It counts as used even if the machine does not get the answer.
+            issued.used = Some((from, utc()));
+            Ok(welcome)
+        });
+        match &answer {
+            Ok(_) => {
+                info!(node, address = %from, "invitation used: sending the configuration and the cluster key")
+            }
+            Err(reason) => warn!(node, address = %from, reason, "the new node cannot join"),
+        }
+        answer
+    }
+}
+
+/// The invitations and their connections.
+struct Ledger {
+    issued: BTreeMap<InvitationId, Issued>,
+    /// The connections that have sent a valid hello. The holder of one invitation cannot displace those of another.
+    invited: Connections<InvitationId>,
+    /// Anyone can connect repeatedly, so failures are rate-limited in the log.
+    refusals: Throttle<Instant>,
+}
+
+struct Issued {
+    name: String,
+    /// Boxed, because the map would leave copies behind when it moves its entries.
+    credential: Box<Credential>,
+    /// The addresses of the machine in the order of the links. Empty: the machine reports them.
+    addresses: Vec<String>,
+    until: Instant,
+    /// The source address and the time of its use.
+    used: Option<(IpAddr, String)>,
+    /// The latest hellos. A replayed one is treated like a stranger's.
+    hellos: VecDeque<[u8; HELLO_BYTES]>,
+    alarms: Throttle<Instant>,
+}
+
+impl Ledger {
+    /// `listen` opens the port, and returns whether that has worked.
+    fn on_request(&mut self, invitation: Invitation, listen: impl FnOnce() -> bool) -> CsError {
+        let Invitation { seconds, secret, name, addresses } = invitation;
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
             return CsError::InvalidParam;
         }
-        if seconds == 0 {
-            let revoked = self.open.remove(&name).is_some();
-            if revoked {
-                info!(node = name, "invitation revoked");
-            }
-            return if revoked { CsError::Ok } else { CsError::NotExist };
+        let open = || self.issued.iter().filter(|(_, issued)| issued.used.is_none());
+        let earlier = open().find(|(_, issued)| issued.name == name).map(|(id, _)| *id);
+        match (seconds, earlier) {
+            (0, Some(_)) => info!(node = name, "invitation revoked"),
+            (0, None) if self.issued.values().any(|issued| issued.name == name) => return CsError::Exist,
+            (0, None) => return CsError::NotExist,
+            (_, None) if open().count() >= OPEN_MAX => return CsError::Busy,
+            _ if !listen() => return CsError::FailedOperation,
+            _ => info!(node = name, seconds, "created a single-use invitation for a new node"),
         }
-        if self.open.len() >= OPEN_MAX && !self.open.contains_key(&name) {
-            return CsError::Busy;
+        self.issued.retain(|id, _| Some(*id) != earlier);
+        if seconds > 0 {
+            let issued = Issued {
+                name,
+                credential: Box::new(Credential::new(&secret.0)),
+                addresses: addresses.split_whitespace().map(str::to_owned).collect(),
+                until: Instant::now() + Duration::from_secs(seconds.into()),
+                used: None,
+                hellos: VecDeque::new(),
+                alarms: Throttle::default(),
+            };
+            self.issued.insert(issued.credential.id, issued);
         }
-        if self.listeners.is_empty()
-            && let Err(why) = self.listen()
-        {
-            error!("cannot accept new nodes: {why}");
-            return CsError::FailedOperation;
-        }
-        info!(node = name, seconds, "created a single-use invitation for a new node");
-        let addresses = addresses.split_whitespace().map(str::to_owned).collect();
-        let until = Instant::now() + Duration::from_secs(seconds.into());
-        self.open.insert(name, Open { secret: secret.0.into(), addresses, until });
         CsError::Ok
     }
 
-    /// Listens on the node's address on each link, on the TCP port with the same number as the link's UDP port.
-    fn listen(&mut self) -> Result<(), String> {
-        let config = config::load(&self.file).map_err(|problems| problems.to_string())?;
-        let mut faults = Vec::new();
-        for (_, address) in config.cluster.local.bound.iter() {
-            match crate::net::listen_tcp(address) {
-                Ok(listener) => self.listeners.push(listener),
-                Err(error) => faults.push(format!("TCP address {address}: {error}")),
-            }
-        }
-        if self.listeners.is_empty() { Err(faults.join("; ")) } else { Ok(()) }
-    }
-
     fn expire(&mut self, now: Instant) {
-        self.open.retain(|node, open| {
-            let is_valid = open.until > now;
-            if !is_valid {
-                info!(node, "invitation expired");
+        self.issued.retain(|_, issued| {
+            if issued.until <= now && issued.used.is_none() {
+                info!(node = issued.name, "invitation expired");
             }
-            is_valid
+            issued.until > now
         });
-        if self.open.is_empty() {
-            self.listeners.clear();
-        }
     }
 
-    /// Handles one waiting connection of each link.
-    fn accept(&mut self) {
-        let accepted: Vec<(TcpStream, SocketAddr)> =
-            self.listeners.iter().filter_map(|listener| listener.accept().ok()).collect();
-        for (stream, address) in accepted {
-            self.expire(Instant::now());
-            if let Err(error) = self.greet(stream, address.ip().to_canonical())
-                && let Some(suppressed) = self.refusals.admit(Instant::now(), ())
-            {
-                warn!(%address, %error, suppressed, "refused a join attempt");
-            }
-        }
+    /// Continues the handshake if the hello is new, and was made with an invitation.
+    fn reply(&mut self, hello: &[u8; HELLO_BYTES]) -> io::Result<(InvitationId, Node, Vec<u8>)> {
+        let uninvited = || io::Error::other("it has no valid invitation");
+        let issued = hello.first_chunk().and_then(|id: &InvitationId| self.issued.get_mut(id));
+        let issued = issued.filter(|issued| !issued.hellos.contains(hello)).ok_or_else(uninvited)?;
+        let (node, reply) = issued.credential.reply(hello, &ephemeral()?).map_err(|_| uninvited())?;
+        issued.hellos.truncate(HELLOS_MAX - 1);
+        issued.hellos.push_front(*hello);
+        Ok((issued.credential.id, node, reply))
     }
 
-    /// Admits a machine if it has an invitation.
-    fn greet(&mut self, stream: TcpStream, from: IpAddr) -> io::Result<()> {
-        // On some systems, accepted connections inherit the non-blocking mode.
-        stream.set_nonblocking(false)?;
-        let (mut channel, id) = Channel::accept(stream, |id| Some(self.with(id)?.1.secret.clone()))?;
-        let told = decode_addresses(&channel.receive()?).map_err(io::Error::other)?;
-        let Some((name, open)) = self.with(id) else { return Ok(()) };
-        let name = name.clone();
-        info!(node = name, address = %from, "a new node is joining with an invitation");
-        let links = self.links(&name, open.addresses.len());
-        let answer = choose((&open.addresses, &links), &told, from)
-            .and_then(|addresses| self.admit(&name, &addresses));
-        match &answer {
-            // An invitation is consumed even if the machine does not get the reply.
-            Ok(_) => drop(self.open.remove(&name)),
-            Err(reason) => warn!(node = name, reason, "the new node cannot join"),
-        }
-        channel.send(&Zeroizing::new(encode_answer(&answer)))
-    }
-
-    fn with(&self, id: SecretId) -> Option<(&String, &Open)> {
-        self.open.iter().find(|(_, open)| id_of(&open.secret) == id)
-    }
-
-    /// The links of the addresses that the administrator has given.
-    fn links(&self, name: &str, count: usize) -> Vec<u8> {
-        let text = config::text_of(&self.file).ok().and_then(|text| ConfigText::new(&text, &self.file).ok());
-        text.map_or_else(Vec::new, |text| {
-            let index = text.nodes().iter().position(|node| node.name.as_deref() == Some(name));
-            text.links(index, count)
-        })
-    }
-
-    /// Adds the machine to the node list of all nodes.
-    fn admit(&self, name: &str, addresses: &[(u8, String)]) -> Result<Welcome, String> {
-        let present = config::text_of(&self.file).map_err(|error| error.to_string())?;
-        let mut text = ConfigText::new(&present, &self.file).map_err(|error| error.to_string())?;
-        let nodeid = enlist(&mut text, name, addresses).map_err(|error| error.to_string())?;
-        // Also if the list stays as it is: only a quorate ring may replace a node.
-        text.raise_version(0).map_err(|error| error.to_string())?;
-        self.distribute(text.as_str())?;
-        let config = config::load(&self.file).map_err(|problems| problems.to_string())?;
-        text.set_local_nodeid(None).map_err(|error| error.to_string())?;
-        let file_name = self.file.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        Ok(Welcome {
-            nodeid,
-            file_name,
-            text: text.as_str().to_owned(),
-            key: config.executive.links.protection.key().cloned(),
-            pending_key: config::keyfile::stored(&config.key_file).unwrap_or_default(),
-        })
-    }
-
-    /// Replaces the configuration of all nodes, as a client of this daemon.
-    fn distribute(&self, text: &str) -> Result<(), String> {
-        const BUSY_MAX: Duration = Duration::from_secs(10);
-        let instance = self.instance.as_deref();
-        let told = |error: Error| error.to_string();
-        let client = cfg::Client::connect(instance).map_err(told)?;
-        match client.with_busy_timeout(BUSY_MAX).replace_config(text, false) {
-            Ok(()) => Ok(()),
-            Err(Error::Service(CsError::FailedOperation)) => {
-                Err("the cluster has no quorum for this change; run `corosyncctl quorum explain` there"
-                    .to_owned())
-            }
-            Err(Error::Service(CsError::Interrupt)) => {
-                Err("not all nodes have confirmed the new node list, so it may or \
-                may not have this machine: run this command again when the nodes are connected"
-                    .to_owned())
-            }
-            Err(Error::Service(CsError::InvalidParam)) => {
-                let reasons = cmap::Client::connect(instance)
-                    .and_then(|map| map.get("config.reload_error_message"))
-                    .ok()
-                    .and_then(|value| value.as_str().map(str::to_owned));
-                Err(reasons
-                    .unwrap_or_else(|| "the nodes refused the new node list; see their logs".to_owned()))
-            }
-            Err(error) => Err(format!("the node list cannot be changed: {error}")),
+    fn log_failure(&mut self, address: IpAddr, error: &io::Error) {
+        if let Some(suppressed) = self.refusals.admit(Instant::now(), ()) {
+            warn!(%address, %error, suppressed, "closed a connection to the join port");
         }
     }
 }
 
-/// The addresses of a new machine with their links: those that the administrator has given, or else those that it reports. One of
-/// these must be the one from which it has connected.
-fn choose(
-    (given, links): (&[String], &[u8]),
-    told: &[(u8, IpAddr)],
-    from: IpAddr,
-) -> Result<Vec<(u8, String)>, String> {
-    if !given.is_empty() {
-        return Ok(links.iter().copied().zip(given.iter().cloned()).collect());
+/// Listens on these addresses and no others: TCP, with the port numbers of the links. Returns whether any of them works.
+fn listen(listeners: &mut Vec<(SocketAddr, TcpListener)>, own: &[SocketAddr]) -> bool {
+    listeners.retain(|(address, _)| own.contains(address));
+    for &address in own {
+        if listeners.iter().all(|(known, _)| *known != address) {
+            match net::listen_tcp(address).and_then(TcpListener::from_std) {
+                Ok(listener) => listeners.push((address, listener)),
+                Err(error) => warn!(%address, %error, "cannot accept new nodes on this TCP address"),
+            }
+        }
     }
-    if !told.iter().any(|(_, address)| *address == from) {
-        let own: Vec<String> = told.iter().map(|(_, address)| address.to_string()).collect();
-        return Err(format!(
-            "the machine has the address {}, but its packets come from {from}, probably through NAT: pass the address \
-             at which the nodes reach it to `corosyncctl node add`",
-            own.join(" and ")
-        ));
-    }
-    Ok(told.iter().map(|(link, address)| (*link, address.to_string())).collect())
+    !listeners.is_empty()
 }
 
-/// Adds a node to the list, or sets the addresses of the node with this name. Returns its id.
-fn enlist(
-    text: &mut ConfigText,
-    name: &str,
-    addresses: &[(u8, String)],
-) -> Result<u32, config::edit::EditError> {
-    let nodes = text.nodes();
-    let known = nodes.iter().position(|node| node.name.as_deref() == Some(name));
-    // An id that was used before may still appear in the logs and votes of other nodes.
-    let next = nodes.iter().filter_map(|node| node.nodeid).max().unwrap_or(0).saturating_add(1);
-    let nodeid = known.and_then(|index| nodes.get(index)?.nodeid).unwrap_or(next);
-    if let Some(index) = known {
-        text.change_node(index, "nodeid", Some(&nodeid.to_string()))?;
-        for (link, address) in addresses {
-            text.change_node(index, &format!("ring{link}_addr"), Some(address))?;
+/// The next connection. The links take turns.
+async fn accept(listeners: &mut [(SocketAddr, TcpListener)], budget: &mut CpuBudget) -> (TcpStream, IpAddr) {
+    const RETRY: Duration = Duration::from_millis(100);
+    budget.limit().await;
+    listeners.rotate_left(usize::from(!listeners.is_empty()));
+    loop {
+        let accepted = poll_fn(|cx| {
+            let mut polls = listeners.iter().map(|(_, listener)| listener.poll_accept(cx));
+            polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+        });
+        match accepted.await {
+            Ok((stream, from)) => return (stream, from.ip().to_canonical()),
+            // The process is out of file descriptors.
+            Err(_) => sleep(RETRY).await,
         }
-        return Ok(nodeid);
     }
-    text.add_node(&ListedNode {
-        nodeid: Some(nodeid),
-        name: Some(name.to_owned()),
-        addresses: addresses.iter().cloned().collect(),
-        votes: 1,
-    })?;
-    Ok(nodeid)
+}
+
+async fn receive<const BYTES: usize>(stream: &mut TcpStream) -> io::Result<[u8; BYTES]> {
+    let mut message = [0; BYTES];
+    timeout(MESSAGE_MAX, stream.read_exact(&mut message)).await??;
+    Ok(message)
+}
+
+/// The time as in the log, to the second.
+fn utc() -> String {
+    let mut time = String::new();
+    let _ = SystemTime.format_time(&mut Writer::new(&mut time));
+    time.truncate("2026-11-20T12:03:18".len());
+    time + "Z"
 }
 
 #[cfg(test)]
-mod tests {
-    use std::path::Path;
-
-    use ipc::message::cfg::InvitationSecret;
-
-    use super::*;
-
-    const TEXT: &str = "\
-[[nodelist.node]]
-nodeid = 1
-name = \"alpha\"
-ring0_addr = \"127.0.0.1\"
-[[nodelist.node]]
-nodeid = 5
-name = \"beta\"
-ring0_addr = \"127.0.0.2\"
-";
-
-    fn ip(text: &str) -> IpAddr {
-        text.parse().expect("an address")
-    }
-
-    #[test]
-    fn a_new_node_gets_the_next_number_and_one_that_is_replaced_keeps_its_own() {
-        let mut text = ConfigText::new(TEXT, Path::new("corosync.toml")).expect("TOML");
-        let address = |last| vec![(0, format!("127.0.0.{last}"))];
-        assert_eq!(enlist(&mut text, "gamma", &address(3)), Ok(6));
-        assert_eq!(enlist(&mut text, "beta", &address(4)), Ok(5));
-        let listed: Vec<_> =
-            text.nodes().into_iter().map(|node| (node.nodeid, node.addresses[&0].clone())).collect();
-        let wanted = [(1, "127.0.0.1"), (5, "127.0.0.4"), (6, "127.0.0.3")];
-        assert_eq!(listed, wanted.map(|(nodeid, address)| (Some(nodeid), address.to_owned())));
-    }
-
-    #[test]
-    fn the_administrator_knows_the_address_better_than_the_machine() {
-        let told = vec![(0, ip("10.0.0.4")), (1, ip("10.1.0.4"))];
-        let both = vec![(0, "10.0.0.4".to_owned()), (1, "10.1.0.4".to_owned())];
-        assert_eq!(choose((&[], &[]), &told, ip("10.1.0.4")), Ok(both));
-        let given = ["192.0.2.4".to_owned()];
-        assert_eq!(choose((&given, &[1]), &told, ip("192.0.2.4")), Ok(vec![(1, "192.0.2.4".to_owned())]));
-        let refused = choose((&[], &[]), &told, ip("192.0.2.4")).expect_err("behind a router");
-        assert!(refused.starts_with("the machine has the address 10.0.0.4 and 10.1.0.4, but"), "{refused}");
-    }
-
-    #[test]
-    fn an_invitation_is_renewed_revoked_and_expires() {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let file = directory.path().join("corosync.toml");
-        let port =
-            TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("loopback").port();
-        std::fs::write(&file, format!("[totem]\nmcastport = {port}\n[system]\nlocal_nodeid = 1\n{TEXT}"))
-            .expect("the directory is ours");
-        let mut host = Inviter::new(file, None);
-        let invite = |seconds, byte, name: &str| Invitation {
-            seconds,
-            secret: InvitationSecret([byte; 16]),
-            name: name.to_owned(),
-            addresses: String::new(),
-        };
-        assert_eq!(host.on_request(invite(0, 0, "gamma")), CsError::NotExist);
-        assert_eq!(host.on_request(invite(60, 1, "gamma")), CsError::Ok);
-        assert_eq!(host.listeners.len(), 1);
-        assert_eq!(host.on_request(invite(60, 2, "gamma")), CsError::Ok);
-        let valid = |host: &Inviter, byte| host.with(id_of(&[byte; 16].into())).is_some();
-        assert_eq!([valid(&host, 1), valid(&host, 2)], [false, true], "the new one replaces it");
-        assert_eq!(host.on_request(invite(0, 0, "gamma")), CsError::Ok);
-        host.expire(Instant::now());
-        assert!(host.listeners.is_empty(), "no port is open without an invitation");
-
-        assert_eq!(host.on_request(invite(1, 3, "delta")), CsError::Ok);
-        host.expire(Instant::now() + Duration::from_secs(2));
-        assert!(host.open.is_empty() && host.listeners.is_empty());
-        for number in 0..OPEN_MAX {
-            assert_eq!(host.on_request(invite(60, 4, &number.to_string())), CsError::Ok);
-        }
-        assert_eq!(host.on_request(invite(60, 4, "one more")), CsError::Busy);
-        assert_eq!(host.on_request(invite(60, 4, "two\nlines")), CsError::InvalidParam);
-    }
-}
+mod tests;

@@ -2,7 +2,9 @@
 
 use std::{
     collections::BTreeSet,
-    fs, io,
+    fmt::Display,
+    fs::{self, File},
+    io::{self, Write as _},
     net::SocketAddr,
     path::{Path, PathBuf},
     process::Command,
@@ -12,7 +14,7 @@ use std::{
 
 use config::{
     Config,
-    edit::ConfigText,
+    edit::{ConfigText, EditError},
     invitation::{InvitationError, InvitationLine},
     keyfile, replace,
 };
@@ -20,20 +22,36 @@ use corosync_client::{
     cmap,
     quorum::{self, TrackFlags},
 };
-use protocol::crypto::ClusterKey;
-use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+use rustix::{
+    process::{DumpableBehavior, set_dumpable_behavior},
+    termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr},
+};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::timeout,
+};
 use votes::{DiskId, StoredVotes};
+use zeroize::Zeroizing;
 
-use super::{Addresses, OtherVersion, Welcome, decode_answer, encode_addresses, secure_channel::Channel};
+use super::{
+    ephemeral,
+    wire::{ANSWER_BYTES_MAX, Addresses, Answer, Credential, REPLY_BYTES, Welcome},
+};
 use crate::{
-    cli::{CONFIG_DIR, Exit, tell},
+    cli::{self, CONFIG_DIR, Exit},
     net,
     state_dir::StateDir,
-    validate,
 };
 
-/// The connect timeout for each address of the cluster.
-const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// The time for the connection and the handshake, for each address of the node.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+/// The time for the node's answer. The nodes of a cluster may need several seconds to agree.
+const ADMISSION_MAX: Duration = Duration::from_secs(60);
+
+/// How often to try an address that closes the connection: a flood can displace it before its hello has arrived.
+const ATTEMPTS: usize = 3;
 
 /// How long the daemon may take to start, join the ring and get its vote.
 const START_MAX: Duration = Duration::from_secs(30);
@@ -44,15 +62,23 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// How often to ask the daemon.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The key file, unless the configuration names another.
-const KEY_FILE: &str = "/etc/corosync/authkey";
+/// The key file in the configuration directory.
+const KEY_FILE: &str = "authkey";
 
-/// The names of configuration files.
-const FILES: [&str; 2] = ["corosync.toml", "corosync.conf"];
+/// A temporary file in the configuration directory.
+const SCRATCH_FILE: &str = ".join";
 
 /// Why a machine cannot join.
 #[derive(Debug, thiserror::Error)]
 enum JoinError {
+    #[error(
+        "join takes no arguments, because all users can read a command line, and shells and sudo record it. If that was an \
+         invitation, revoke it now with `corosyncctl node revoke NAME` on the node that issued it, and create a new one. \
+         Then run `corosync join` and paste it, or pass it on standard input"
+    )]
+    Argument,
+    #[error("cannot read the invitation from standard input: {0}")]
+    Input(io::Error),
     #[error(transparent)]
     Invitation(#[from] InvitationError),
     #[error(
@@ -62,19 +88,15 @@ enum JoinError {
     )]
     Occupied(PathBuf),
     #[error(
-        "no node answers:{0}\nEither the invitation is no longer valid (create a new one with `corosyncctl node add`), \
-         or a firewall blocks the TCP port"
+        "no node answers or accepts this invitation:{0}\nEither it has expired, or was revoked or replaced, or the daemon was \
+         restarted, or a firewall blocks the TCP port. Make sure that the node's log has no \"invitation used\" that you do not \
+         expect, and create a new one with `corosyncctl node add`"
     )]
     Unreachable(String),
     #[error(
-        "the node at {0} does not know this invitation: it was used, revoked or has expired. Create a new one with \
-         `corosyncctl node add`"
+        "the connection to {0} failed: {1}. The invitation may be used up: create a new one with `corosyncctl node add`"
     )]
-    Unknown(SocketAddr),
-    #[error("the connection to {0} failed: {1}")]
     Broken(SocketAddr, io::Error),
-    #[error(transparent)]
-    OtherVersion(#[from] OtherVersion),
     #[error("the cluster refused this machine: {0}")]
     Refused(String),
     #[error("cannot write {path}: {why}", path = .0.display(), why = .1)]
@@ -85,29 +107,25 @@ enum JoinError {
         why = .1
     )]
     Directory(PathBuf, io::Error),
-    #[error("the cluster's configuration cannot be used on this machine: {0}")]
+    #[error(
+        "the cluster's configuration cannot be used on this machine:\n{0}\nThis machine is in the node list, but its files are \
+         unchanged. Fix the cause, and join with a new invitation from `corosyncctl node add`"
+    )]
     Text(String),
 }
 
 /// Makes this machine a node. With `force`, even if it belongs to another cluster.
-pub(crate) fn run(line: &str, directory: &Path, force: bool) -> Exit {
+pub(crate) fn run(arguments: &[String], directory: &Path, force: bool) -> Exit {
     // As in the daemon: the key must not end up in a core dump.
     let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
-    let joined = join(line, directory, force);
-    let (file, config) = match joined {
-        Ok(joined) => joined,
+    let joined =
+        if arguments.is_empty() { join(read_invitation, directory, force) } else { Err(JoinError::Argument) };
+    let Installed { file, config, left_out } = match joined {
+        Ok(installed) => installed,
         Err(failed) => {
             tell(format_args!("corosync: {failed}"));
-            return Exit::Failed;
+            return if matches!(failed, JoinError::Text(_)) { Exit::Config } else { Exit::Failed };
         }
-    };
-    let Some(config) = config else {
-        validate::check(&file);
-        tell(format_args!(
-            "corosync: this machine is in the node list, but cannot use the configuration yet: fix {} and start the daemon",
-            file.display()
-        ));
-        return Exit::Config;
     };
     tell(format_args!(
         "This machine is node {} {:?} of the cluster {:?}. Its configuration is {}.",
@@ -116,20 +134,67 @@ pub(crate) fn run(line: &str, directory: &Path, force: bool) -> Exit {
         config.cluster.name,
         file.display()
     ));
+    if !left_out.is_empty() {
+        tell(format_args!(
+            "These local settings of the other node were not copied, because only root on this machine may set them: {}. If this \
+             node needs them, add them to its file.",
+            left_out.join(", ")
+        ));
+    }
     start(directory, &file, &config)
 }
 
-/// Fetches and writes the files. The configuration is `None` if it has errors on this machine.
-fn join(line: &str, directory: &Path, force: bool) -> Result<(PathBuf, Option<Config>), JoinError> {
-    let line = InvitationLine::from_text(line)?;
+/// Prints a message. Parts of it come from the other side, which must not be able to control the terminal.
+fn tell(message: impl Display) {
+    cli::tell(printable(&message.to_string()));
+}
+
+fn printable(text: &str) -> String {
+    let escape = |letter: char| match letter {
+        '\n' | '"' | '\'' | '\\' => letter.to_string(),
+        _ => letter.escape_debug().to_string(),
+    };
+    text.chars().map(escape).collect()
+}
+
+/// Reads one line from standard input. A terminal gets a prompt, and does not echo it.
+fn read_invitation() -> Result<InvitationLine, JoinError> {
+    let (input, failed) = (rustix::stdio::stdin(), |error: rustix::io::Errno| JoinError::Input(error.into()));
+    let terminal = tcgetattr(input).ok();
+    if let Some(mut silent) = terminal.clone() {
+        silent.local_modes = silent.local_modes.difference(LocalModes::ECHO) | LocalModes::ECHONL;
+        tcsetattr(input, OptionalActions::Now, &silent).map_err(failed)?;
+        let _ = write!(io::stderr(), "Invitation (input is hidden): ");
+    }
+    // Without the buffer of `io::stdin`, which would keep a copy.
+    let (mut line, mut byte) = (Zeroizing::new(Vec::with_capacity(InvitationLine::TEXT_BYTES_MAX)), [0]);
+    let read = loop {
+        match rustix::io::read(input, &mut byte) {
+            Ok(1) if byte != *b"\n" && line.len() < InvitationLine::TEXT_BYTES_MAX => line.extend(byte),
+            end => break end,
+        }
+    };
+    if let Some(terminal) = terminal {
+        let _ = tcsetattr(input, OptionalActions::Flush, &terminal);
+    }
+    read.map_err(failed)?;
+    Ok(InvitationLine::from_text(str::from_utf8(&line).unwrap_or_default())?)
+}
+
+/// Fetches and writes the files.
+fn join(
+    invitation: impl FnOnce() -> Result<InvitationLine, JoinError>,
+    directory: &Path,
+    force: bool,
+) -> Result<Installed, JoinError> {
     if !force && !replace::is_vacant(directory) {
         return Err(JoinError::Occupied(directory.to_owned()));
     }
     try_to_write(directory).map_err(|error| JoinError::Directory(directory.to_owned(), error))?;
-    let Welcome { nodeid, file_name, text, key, pending_key } = ask(&line)?;
-    // The node may use another name, but here the daemon must find the file.
-    let file_name = FILES[usize::from(file_name.ends_with(".conf"))];
-    write(directory, file_name, (nodeid, &text), (key, &pending_key))
+    let line = invitation()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| JoinError::Unreachable(format!(" {error}")))?;
+    install(directory, runtime.block_on(ask(&line))?)
 }
 
 /// Writes and removes a small file. The invitation is single-use, so it must not be spent on files that cannot be
@@ -137,35 +202,63 @@ fn join(line: &str, directory: &Path, force: bool) -> Result<(PathBuf, Option<Co
 fn try_to_write(directory: &Path) -> io::Result<()> {
     const PROBE_BYTES: usize = 4096;
     fs::create_dir_all(directory)?;
-    let probe = directory.join(".join");
-    let written = fs::write(&probe, [0_u8; PROBE_BYTES]);
+    let probe = directory.join(SCRATCH_FILE);
+    let _ = fs::remove_file(&probe);
+    let written = File::create_new(&probe).and_then(|mut file| file.write_all(&[0; PROBE_BYTES]));
     // On a full disk, the empty file may exist although the write failed.
     let removed = fs::remove_file(&probe);
     written.and(removed)
 }
 
-/// Tries the node's addresses in turn.
-fn ask(line: &InvitationLine) -> Result<Welcome, JoinError> {
-    let own = own_addresses(&line.addresses);
+/// Tries the node's addresses in turn, until one of them proves that it knows the invitation.
+async fn ask(line: &InvitationLine) -> Result<Welcome, JoinError> {
+    let (credential, own) = (Credential::new(&line.secret), own_addresses(&line.addresses));
     let mut faults = String::new();
-    for (_, address) in &line.addresses {
-        let stream = match net::connect_tcp(*address, CONNECT_MAX) {
-            Ok(stream) => stream,
-            Err(error) => {
+    for &(_, address) in &line.addresses {
+        for attempt in 1..=ATTEMPTS {
+            let error = match exchange(address, &credential, &own).await {
+                Ok(Ok(answer)) => {
+                    // Indented, so that no line of it looks like one of this program.
+                    return answer.map_err(|reason| JoinError::Refused(reason.replace('\n', "\n  ")));
+                }
+                Ok(Err(error)) => return Err(JoinError::Broken(address, error)),
+                Err(error) => error,
+            };
+            if !matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) {
                 faults += &format!("\n  {address}: {error}");
-                continue;
+                break;
+            } else if attempt == ATTEMPTS {
+                faults += &format!("\n  {address}: the connection was closed without a reply");
             }
-        };
-        let broken = |error: io::Error| JoinError::Broken(*address, error);
-        let mut channel = Channel::connect(stream, &line.secret).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => JoinError::Unknown(*address),
-            _ => broken(error),
-        })?;
-        channel.send(&encode_addresses(&own)).map_err(broken)?;
-        let answer = channel.receive().map_err(broken)?;
-        return decode_answer(&answer)?.map_err(JoinError::Refused);
+        }
     }
     Err(JoinError::Unreachable(faults))
+}
+
+/// One connection. The outer error is one of the handshake, which leaves the invitation unused.
+async fn exchange(
+    address: SocketAddr,
+    credential: &Credential,
+    own: &Addresses,
+) -> io::Result<io::Result<Answer>> {
+    let (greeting, hello) = credential.hello(&ephemeral()?);
+    let mut reply = [0; REPLY_BYTES];
+    let handshake = async {
+        let mut stream = TcpStream::connect(address).await?;
+        stream.write_all(&hello).await?;
+        stream.read_exact(&mut reply).await.map(|_| stream)
+    };
+    let mut stream = timeout(HANDSHAKE_MAX, handshake).await??;
+    let (machine, request) = greeting.request(&reply, own).map_err(io::Error::other)?;
+    let admission = async {
+        stream.write_all(&request).await?;
+        let mut answer = Vec::new();
+        stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
+        machine
+            .read_answer(&answer)
+            .map_err(|_| io::Error::other("the answer is incomplete or not authentic"))
+    };
+    Ok(timeout(ADMISSION_MAX, admission).await.unwrap_or_else(|elapsed| Err(elapsed.into())))
 }
 
 /// The addresses from which this machine reaches those of the cluster, by link. A link without its own network is
@@ -187,32 +280,52 @@ fn own_addresses(cluster: &[(u8, SocketAddr)]) -> Addresses {
     own
 }
 
-fn write(
-    directory: &Path,
-    file_name: &str,
-    (nodeid, text): (u32, &str),
-    (key, pending_key): (Option<ClusterKey>, &[u8]),
-) -> Result<(PathBuf, Option<Config>), JoinError> {
+/// The result of a join.
+struct Installed {
+    file: PathBuf,
+    config: Config,
+    /// The names of the local settings in the node's file.
+    left_out: Vec<String>,
+}
+
+/// Checks what the node has sent, and only then writes it. No path depends on it.
+fn install(directory: &Path, welcome: Welcome) -> Result<Installed, JoinError> {
+    let Welcome { nodeid, is_conf, text, key, pending_key } = welcome;
     let failed = |path: &Path| {
         let path = path.to_owned();
         move |error| JoinError::File(path, error)
     };
-    fs::create_dir_all(directory).map_err(failed(directory))?;
-    // With both files present, it would be unclear which one is in effect.
-    for other in FILES.into_iter().filter(|other| *other != file_name).map(|other| directory.join(other)) {
-        if other.exists() {
-            fs::rename(&other, replace::old(&other)).map_err(failed(&other))?;
+    let unusable = |error: EditError| JoinError::Text(error.to_string());
+    let file = directory.join(if is_conf { "corosync.conf" } else { "corosync.toml" });
+    let mut text = ConfigText::new(&text, &file).map_err(unusable)?;
+    let left_out = text.keep_local(None).map_err(unusable)?;
+    if directory != Path::new(CONFIG_DIR) {
+        // A daemon with its own directory shares no files with the service.
+        text.set("system.state_dir", "state").map_err(unusable)?;
+        if key.is_some() {
+            text.set("totem.keyfile", KEY_FILE).map_err(unusable)?;
         }
     }
-    let file = directory.join(file_name);
-    let unusable = |error: config::edit::EditError| JoinError::Text(error.to_string());
-    let mut text = ConfigText::new(text, &file).map_err(unusable)?;
-    if let Some(key) = key {
-        let path = directory.join(text.get("totem.keyfile").unwrap_or_else(|| KEY_FILE.to_owned()));
-        keyfile::create(&path, &key, pending_key).map_err(failed(&path))?;
+
+    // The check reads the key from a file, which must not be the real one yet.
+    let (mut trial, scratch) = (text.clone(), directory.join(SCRATCH_FILE));
+    if let Some(key) = &key {
+        trial.set("totem.keyfile", SCRATCH_FILE).map_err(unusable)?;
+        keyfile::create(&scratch, key, &[]).map_err(failed(&scratch))?;
     }
-    let config = text.check_as(nodeid, directory).ok();
-    if let Some(config) = config.as_ref().filter(|config| config.quorum.is_some()) {
+    let checked = trial.check_as(nodeid, directory);
+    let _ = fs::remove_file(&scratch);
+    let config = checked.map_err(|problems| JoinError::Text(problems.to_string()))?;
+    if config.cluster.local.node.get() != nodeid {
+        return Err(JoinError::Text(format!("this machine cannot be its node {nodeid}")));
+    }
+    text.set_local_nodeid(trial.get("system.local_nodeid").as_deref()).map_err(unusable)?;
+
+    if let Some(key) = &key {
+        let path = directory.join(KEY_FILE);
+        keyfile::create(&path, key, &pending_key).map_err(failed(&path))?;
+    }
+    if config.quorum.is_some() {
         // Without a record, several new machines could found a second cluster.
         let state = StateDir::new(&config.system.state_dir, config.cluster.local.node);
         let record = |disk| StoredVotes::joining(config.executive.cluster_id(), DiskId(disk));
@@ -220,8 +333,8 @@ fn write(
             getrandom::u64().map_err(io::Error::other).and_then(|disk| state.store_votes(&record(disk)));
         stored.map_err(failed(&state.votes_file()))?;
     }
-    replace::replace(&file, text.as_str()).map_err(failed(&file))?;
-    Ok((file, config))
+    replace::create(&file, text.as_str()).map_err(failed(&file))?;
+    Ok(Installed { file, config, left_out })
 }
 
 /// Starts the daemon through the service manager, and waits until its node is a member of the cluster with its vote.
@@ -237,7 +350,7 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
         );
         return Exit::Done;
     }
-    let failed = |why: &dyn std::fmt::Display| {
+    let failed = |why: &dyn Display| {
         tell(format_args!(
             "corosync: `systemctl restart corosync` failed: {why}; see `journalctl -u corosync`"
         ));
@@ -271,7 +384,7 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
          `systemctl stop corosync` here, and `corosyncctl node remove {}` on a member.",
         START_MAX.as_secs(),
         lack.explain(config),
-        config.cluster.local.name
+        config.cluster.local.node
     ));
     Exit::Failed
 }
@@ -334,6 +447,10 @@ impl Lack {
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
+    use protocol::crypto::ClusterKey;
+
     use super::*;
 
     const TEXT: &str = "\
@@ -350,22 +467,96 @@ name = \"delta\"
 ring0_addr = \"127.0.0.4\"
 ";
 
+    fn welcome(text: &str) -> Welcome {
+        let (is_conf, key) = (text.starts_with("totem {"), Some(ClusterKey(vec![7; 256].into())));
+        Welcome { nodeid: 4, is_conf, text: text.to_owned(), key, pending_key: b"pending".to_vec() }
+    }
+
+    fn names(directory: &Path) -> BTreeSet<String> {
+        fs::read_dir(directory)
+            .unwrap()
+            .map(|file| file.unwrap().file_name().into_string().unwrap())
+            .collect()
+    }
+
     #[test]
     fn a_machine_gets_its_files_and_knows_which_node_it_is() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let key = ClusterKey(vec![7; 64].into());
         for (name, text) in [("corosync.conf", "totem {\n}\n"), ("authkey", "of another cluster")] {
             fs::write(directory.path().join(name), text).expect("the directory is ours");
         }
-        let written =
-            write(directory.path(), "corosync.toml", (4, TEXT), (Some(key), b"pending")).expect("written");
+        let installed = install(directory.path(), welcome(TEXT)).expect("written");
         assert_eq!(keyfile::stored(&directory.path().join("authkey")), Some(b"pending".to_vec()));
         // Both addresses are on this machine, so the node id must select one.
-        let config = written.1.expect("a good configuration");
+        let config = config::load(&installed.file).expect("a good configuration");
         assert_eq!((config.cluster.local.node.get(), config.version()), (4, 0));
-        assert_eq!(config.executive.links.protection.key().map(|key| key.0.len()), Some(64));
-        let has = |name: &str| directory.path().join(name).exists();
-        assert!(!has("corosync.conf") && has("corosync.conf.old") && has("authkey.old"));
+        assert_eq!(config.executive.links.protection.key().map(|key| key.0.len()), Some(256));
+        let wanted = ["authkey", "authkey.new", "authkey.old", "corosync.conf.old", "corosync.toml"];
+        assert_eq!(names(directory.path()), wanted.map(str::to_owned).into());
+    }
+
+    #[test]
+    fn the_node_chooses_no_path_no_command_and_no_user() {
+        let (directory, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let there = outside.path().display();
+        let conf = format!(
+            "totem {{\nversion: 2\ncluster_name: test\ncrypto_cipher: aes256\ncrypto_hash: sha256\nkeyfile: {there}/key\n}}\n\
+             logging {{\nto_logfile: yes\nlogfile: {there}/log\n}}\nsystem {{\nstate_dir: {there}\n}}\nuidgid {{\nuid: 4711\n}}\n\
+             quorum {{\nprovider: corosync_votequorum\ndevice {{\nmodel: net\nvotes: 1\nnet {{\nhost: arbiter\n}}\n\
+             heuristics {{\nexec_a: {there}/run\n}}\n}}\n}}\n\
+             nodelist {{\nnode {{\nnodeid: 1\nring0_addr: 127.0.0.1\n}}\nnode {{\nnodeid: 4\nring0_addr: 127.0.0.4\n}}\n}}\n"
+        );
+        let toml = TEXT.replace("\"authkey\"", &format!("\"{there}/key\""));
+        for text in [toml, format!("{conf}system.state_dir: state\ntotem.keyfile: authkey\n"), conf] {
+            let installed = install(directory.path(), welcome(&text)).unwrap();
+            assert!(installed.left_out.iter().any(|name| name == "totem.keyfile"), "{text}");
+            let config = config::load(&installed.file).unwrap();
+            assert!(
+                !config.text.contains(&there.to_string()) && !config.text.contains("4711"),
+                "{}",
+                config.text
+            );
+            assert_eq!(config.key_file, directory.path().join(KEY_FILE));
+            assert_eq!(names(outside.path()), BTreeSet::new());
+        }
+    }
+
+    #[test]
+    fn a_symlink_in_the_directory_is_not_followed() {
+        let (directory, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let victim = outside.path().join("victim");
+        fs::write(&victim, "# of root\n").unwrap();
+        for name in [SCRATCH_FILE, KEY_FILE, "authkey.new", "corosync.toml", "corosync.conf"] {
+            for ending in ["", ".old", ".tmp"] {
+                symlink(&victim, directory.path().join(format!("{name}{ending}"))).unwrap();
+            }
+        }
+        try_to_write(directory.path()).unwrap();
+        install(directory.path(), welcome(TEXT)).unwrap();
+        assert_eq!(fs::read_to_string(&victim).unwrap(), "# of root\n");
+        assert_eq!(names(outside.path()).len(), 1);
+    }
+
+    #[test]
+    fn nothing_is_written_if_the_text_or_the_key_cannot_be_used() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join(KEY_FILE), "of another cluster").unwrap();
+        for unusable in [
+            welcome("[totem"),
+            welcome(&TEXT.replace("cluster_name", "token")),
+            Welcome { nodeid: 9, ..welcome(TEXT) },
+            Welcome { key: Some(ClusterKey(b"chosen\n".to_vec().into())), ..welcome(TEXT) },
+        ] {
+            let refused = install(directory.path(), unusable).map(drop).unwrap_err();
+            assert!(matches!(refused, JoinError::Text(_)), "{refused}");
+            assert_eq!(names(directory.path()), [KEY_FILE.to_owned()].into());
+            assert_eq!(fs::read(directory.path().join(KEY_FILE)).unwrap(), b"of another cluster");
+        }
+    }
+
+    #[test]
+    fn text_from_the_node_cannot_control_the_terminal() {
+        assert_eq!(printable("\"ü\"\n\x1b[2J\r\u{9b}\u{202e}"), "\"ü\"\n\\u{1b}[2J\\r\\u{9b}\\u{202e}");
     }
 
     fn line() -> InvitationLine {
@@ -380,24 +571,20 @@ ring0_addr = \"127.0.0.4\"
         // Not even root can make a directory where there is a file.
         let file = directory.path().join("file");
         fs::write(&file, "").expect("the directory is ours");
-        let refused = join(&line().to_text(), &file, true).map(drop).expect_err("it is no directory");
+        let refused = join(|| Ok(line()), &file, true).map(drop).expect_err("it is no directory");
         assert!(matches!(refused, JoinError::Directory(..)), "{refused}");
 
         try_to_write(directory.path()).expect("the directory is ours");
-        let left = fs::read_dir(directory.path()).expect("the directory is ours").count();
-        assert_eq!(left, 1, "nothing but the file");
+        assert_eq!(names(directory.path()).len(), 1, "nothing but the file");
     }
 
     #[test]
-    fn a_node_of_a_cluster_stays_one_and_a_wrong_line_is_named() {
+    fn a_node_of_a_cluster_stays_one() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let wrong = join("abc", directory.path(), false).map(drop).expect_err("no invitation");
-        assert!(matches!(wrong, JoinError::Invitation(InvitationError::Damaged)));
-        let line = line();
-        let gone = join(&line.to_text(), directory.path(), false).map(drop).expect_err("nothing answers");
+        let gone = join(|| Ok(line()), directory.path(), false).map(drop).expect_err("nothing answers");
         assert!(matches!(gone, JoinError::Unreachable(_)), "{gone}");
         fs::write(directory.path().join("corosync.toml"), TEXT).expect("the directory is ours");
-        let occupied = join(&line.to_text(), directory.path(), false).map(drop).expect_err("a node");
+        let occupied = join(|| Ok(line()), directory.path(), false).map(drop).expect_err("a node");
         assert!(matches!(occupied, JoinError::Occupied(_)), "{occupied}");
     }
 }

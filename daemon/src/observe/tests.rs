@@ -202,6 +202,12 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::Rejected { node, source: address, cause: DatagramError::UnknownSender { node } },
         NodeEvent::DuplicateNode { node, source: address },
         NodeEvent::AddressTaken(node),
+        NodeEvent::InvitationReused {
+            name: "delta".to_owned(),
+            first: address.ip(),
+            time: "2026-11-20T12:03:18Z".to_owned(),
+            second: address.ip(),
+        },
         NodeEvent::Cloned,
         NodeEvent::DiskFailed { files, directory: "/state".into(), error: "full".to_owned() },
         NodeEvent::DiskWorks(files),

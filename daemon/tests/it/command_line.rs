@@ -1,11 +1,18 @@
 //! Output and exit status of the binary when it does not run a node.
 
 use std::{
-    fs,
-    os::unix::fs::PermissionsExt,
+    fs::{self, File},
+    io::{Read as _, Write as _},
+    os::{
+        fd::{FromRawFd as _, OwnedFd},
+        unix::fs::PermissionsExt,
+    },
     path::{Path, PathBuf},
-    process::{Command, Output},
+    process::{Command, Output, Stdio},
+    ptr,
 };
+
+use rustix::termios::{LocalModes, tcgetattr};
 
 fn corosync(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_corosync"));
@@ -67,6 +74,38 @@ fn the_environment_names_the_configuration_unless_the_command_line_does() {
     };
     assert!(run(&["-t"]).starts_with("/nonexistent/one.toml:1:1: "));
     assert!(run(&["-t", "-c", "/nonexistent/two.toml"]).starts_with("/nonexistent/two.toml:1:1: "));
+}
+
+#[test]
+fn an_invitation_on_the_command_line_is_refused_and_not_repeated() {
+    let refused = corosync(&["join", "--directory", "/proc/nonexistent", "afpfwyu4"]);
+    let said = text(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(1));
+    assert!(said.contains("corosyncctl node revoke") && !said.contains("afpfwyu4"), "{said}");
+}
+
+#[test]
+fn a_terminal_does_not_show_the_invitation() {
+    const PROMPT: &[u8] = b"Invitation (input is hidden): ";
+    let (mut master, mut slave) = (0, 0);
+    // SAFETY: both pointers are valid, and the other three may be null.
+    let opened = unsafe { libc::openpty(&mut master, &mut slave, ptr::null_mut(), ptr::null(), ptr::null()) };
+    assert_eq!(opened, 0);
+    // SAFETY: the descriptors are new, and nothing else owns them.
+    let (mut keyboard, terminal) = unsafe { (File::from_raw_fd(master), OwnedFd::from_raw_fd(slave)) };
+    let echoes = || tcgetattr(&terminal).expect("a terminal").local_modes.contains(LocalModes::ECHO);
+
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_corosync"));
+    command.args(["join", "--directory"]).arg(directory.path()).stderr(Stdio::piped());
+    let mut join = command.stdin(terminal.try_clone().expect("a descriptor")).spawn().expect("it runs");
+    let mut prompt = [0; PROMPT.len()];
+    join.stderr.as_mut().expect("piped").read_exact(&mut prompt).expect("a prompt");
+    let echoes_input = echoes();
+    keyboard.write_all(b"mistyped\n").expect("typed");
+    let said = text(&join.wait_with_output().expect("it ends").stderr);
+    assert_eq!((&prompt[..], echoes_input, echoes()), (PROMPT, false, true));
+    assert!(said.contains("incomplete or has a mistake") && !said.contains("mistyped"), "{said}");
 }
 
 #[test]

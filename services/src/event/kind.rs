@@ -61,6 +61,7 @@ kinds! {
     REJECTED "rejected" "71ccc82f5b4f4eb9b62141bfd8e945de"
     DUPLICATE_NODE "duplicate_node" "46fcca7996714236ae2c7cf911f301a6"
     ADDRESS_TAKEN "address_taken" "3034619ce7e148f9a7512410a15eed5b"
+    INVITATION_REUSED "invitation_reused" "5d1c7be04f8a4e6b93a2c60d7e41f8b5"
     COPIED "copied" "06ce07f2595a49dd99dd64d643e11e23"
     DISK_FAILED "disk_failed" "eea8c13cf41646368324b3ed2a970841"
     DISK_WORKS "disk_works" "8f3cb1640a4e4db083cf1e5ae339c6ab"

@@ -25,18 +25,20 @@ use crate::{Failure, local_daemon::Daemon, node_list, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
-    /// Add a node: print a one-time join command to run on the new machine.
+    /// Add a node: print a single-use invitation for `corosync join` on the new machine.
     ///
     /// The new machine fetches the configuration and the cluster key from this node over TCP, on the same port number as the
     /// cluster's UDP port. The cluster does not change until then. If NAME is a configured node that is absent, the new
     /// machine replaces it. Repeat the command to renew an invitation.
+    ///
+    /// The invitation is a secret. Over SSH: `corosyncctl node add NAME | ssh root@NAME corosync join`.
     Add {
         /// The name of the new node, usually its host name.
         name: String,
         /// Its addresses, one for each link. Default: those from which the machine reaches this node.
         #[arg(value_name = "ADDRESS")]
         addresses: Vec<String>,
-        /// How long the command is valid, for example 90s, 10m or 2h.
+        /// How long the invitation is valid, for example 90s, 10m or 2h.
         #[arg(long, value_name = "TIME", default_value = "1h", value_parser = seconds)]
         valid: u32,
     },
@@ -148,24 +150,24 @@ fn add(
         addresses: addresses.join(" "),
     };
     invite(daemon, &invitation)?;
-    let command = format!("corosync join {}", line.to_text());
+    let text = line.to_text();
     let ports: BTreeSet<u16> = line.addresses.iter().map(|(_, address)| address.port()).collect();
     let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
     let json = json!({
-        "command": command,
+        "invitation": text,
         "valid_seconds": seconds,
         "addresses": line.addresses.iter().map(|(_, address)| address.to_string()).collect::<Vec<_>>(),
     });
-    // Scripts and `ssh` need the command alone.
+    // Scripts and `ssh` need the invitation alone.
     if !as_json {
         say(&format!(
-            "Run this command as root on {name}, where corosync is installed. It can be used once, expires in {}, and \
-             connects to TCP port {} on this node:",
-            words(seconds),
-            ports.join(" or ")
+            "Run `corosync join` as root on {name}, and paste this invitation when it asks. It connects to TCP port {} on this \
+             node.\nThe invitation gives access to the cluster key, can be used once, and expires in {}:",
+            ports.join(" or "),
+            words(seconds)
         ));
     }
-    print(as_json, &json, &format!("{command}\n"))?;
+    print(as_json, &json, &format!("{text}\n"))?;
     Ok(Exit::Done)
 }
 
@@ -210,7 +212,12 @@ fn invite(daemon: &Daemon, invitation: &Invitation) -> Result<(), Failure> {
     let name = &invitation.name;
     daemon.cfg()?.invite(invitation).map_err(|error| match error {
         Error::Service(CsError::NotExist) => Failure::new(format_args!(
-            "this node has no open invitation for {name}: it was used, has expired, or was issued by another node"
+            "this node has no open invitation for {name}: it has expired, whether used or not, or was issued by another node"
+        )),
+        Error::Service(CsError::Exist) => Failure::new(format_args!(
+            "the invitation for {name} was already used; \"invitation used\" in this node's log shows when and from where. If that \
+             was not you, consider the cluster key known: run `corosyncctl node remove {name}`, copy a new key from \
+             corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
         )),
         Error::Service(CsError::InvalidParam) => Failure::new(format_args!("{name:?} is not a valid node name")),
         Error::Service(CsError::Busy) => Failure::new("too many invitations are open: revoke one"),

@@ -378,7 +378,10 @@ fn a_new_machine_gets_one_line_and_scripts_get_nothing_else() {
     let (mut daemon, _directory, _file) = with_file("ctl_node");
     let (code, line, said) = outcome(&run(&mut daemon, &["node", "add", "delta", "--valid", "10m"]));
     assert_eq!(code, 0, "{said}");
-    assert!(line.starts_with("corosync join ") && line.lines().count() == 1, "{line}");
+    assert!(
+        config::invitation::InvitationLine::from_text(&line).is_ok() && line.lines().count() == 1,
+        "{line}"
+    );
     assert!(said.contains("expires in 10 minutes") && said.contains("TCP port 5405"), "{said}");
     let Some(Request::Cfg(cfg::Request::Invite(invitation))) = daemon.commands.last() else {
         panic!("{line}")

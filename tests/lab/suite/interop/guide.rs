@@ -2,8 +2,8 @@
 //!
 //! A block that begins with `console` has commands as they are typed, after the name of the machine, and their answers:
 //! `alpha# corosyncctl status`. After `each#`, a command runs on all machines. In an answer, numbers are examples, `...` at the end
-//! of a word or of a line stands for the rest, and alone for any lines. In a command, a word with `...` comes from the last
-//! answer. Comments such as `<!-- gamma# COMMAND -->` are what happens between the commands, and `<!-- EDITOR=COMMAND -->`
+//! of a word or of a line stands for the rest, and alone for any lines. `corosync join` gets the last line of the last
+//! answer as its input. Comments such as `<!-- gamma# COMMAND -->` are what happens between the commands, and `<!-- EDITOR=COMMAND -->`
 //! types instead of the reader.
 
 use std::{
@@ -94,7 +94,10 @@ fn items(guide: &str) -> Vec<Item> {
                     command += "\nEND";
                 }
                 items.push(Item::Typed { place: place.to_owned(), command, answer: Vec::new() });
-            } else if let Some(Item::Typed { answer, .. }) = items.last_mut() {
+            } else if let Some(Item::Typed { answer, .. }) = items.last_mut()
+                // Only a terminal gets this prompt.
+                && line != "Invitation (input is hidden):"
+            {
                 answer.push(line.to_owned());
                 // A busy machine can add an incident at any moment.
                 answer.extend(line.ends_with("newest first:").then(|| "...".to_owned()));
@@ -124,11 +127,12 @@ fn number(place: &str) -> Option<NodeNumber> {
     place.strip_prefix("node")?.parse().ok()
 }
 
-/// The command, with its last word from the answer that has the same beginning.
+/// The command, with the invitation that the reader pastes.
 fn complete(command: &str, said: &str) -> String {
-    let beginning = command.strip_suffix("...").and_then(|command| Some(command.rsplit_once(' ')?.0));
-    let line = beginning.and_then(|beginning| said.lines().find(|line| line.starts_with(beginning)));
-    line.unwrap_or(command).to_owned()
+    match said.lines().next_back() {
+        Some(invitation) if command == "corosync join" => format!("echo {invitation} | {command}"),
+        _ => command.to_owned(),
+    }
 }
 
 /// Types the commands.
@@ -233,5 +237,5 @@ fn an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out() 
     ));
     assert!(!is_shown(&lines("all nodes"), "no nodes") && !is_shown(&[], "a line"));
     assert!(is_same("changed 1 second ago: it ...", "changed 20 seconds ago: it was so"));
-    assert_eq!(complete("corosync join ahn...", "Run:\ncorosync join secret\n"), "corosync join secret");
+    assert_eq!(complete("corosync join", "Run:\nsecret\n"), "echo secret | corosync join");
 }

@@ -516,11 +516,11 @@ fn a_join_behind_a_firewall_fails_and_costs_no_quorum() {
     let answer = join_as_a_service(&mut story, 2);
     story.expect([Ring::quorate(&[1]), Ring::inquorate(&[2])]);
     let text = answer.failed();
-    for part in ["firewall", &format!("UDP port {PORT}"), "corosyncctl node remove node2"] {
+    for part in ["firewall", &format!("UDP port {PORT}"), "corosyncctl node remove 2`"] {
         assert!(text.contains(part), "{text}");
     }
     story.stop(&[2]);
-    story.run(1, "corosyncctl node remove node2").succeeded();
+    story.run(1, "corosyncctl node remove 2").succeeded();
     story.expect_whole(&[1]);
     assert!(!story.cluster.node(1).log().contains("event=quorum_lost"));
 }
@@ -540,7 +540,8 @@ fn join_as_a_service(story: &mut Story, machine: u8) -> Answer {
     fs::create_dir_all("/run/systemd/system").expect("make a directory");
     // `systemctl restart corosync` creates files with the names of its arguments.
     symlink("/usr/bin/touch", directory.join("systemctl")).expect("make a link");
-    let mut command = story.command(machine, &story.invite(1, &format!("node{machine}")));
+    let mut command = story.command(machine, "corosync join");
+    command.stdin(story.invite(1, &format!("node{machine}")));
     let path = format!("{}:/usr/bin", directory.display());
     let tool = command.env("PATH", path).current_dir(&directory).spawn().expect("run a tool");
     let is_asked = eventually(HANG, || directory.join("restart").exists().then_some(()));

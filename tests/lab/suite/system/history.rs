@@ -98,8 +98,7 @@ fn a_history_is_there_without_its_daemon_and_a_page_shows_it() {
     assert!(!text.contains("src=") && !text.contains("href="), "it needs no other file");
     let key = fs::read(cluster.node(1).directory().join("authkey")).expect("read a key");
     let key: String = key[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-    let secret = invitation.strip_prefix("corosync join ").expect("an invitation");
-    assert!(!text.contains(&key) && !text.contains(secret), "it has no secrets");
+    assert!(!text.contains(&key) && !text.contains(&invitation), "it has no secrets");
 
     cluster.node_mut(1).kill();
     let state = cluster.node(1).directory().join("state");

@@ -1,9 +1,25 @@
 //! Nodes come, move, get other names and go while real daemons run, each by one command. A node that was away gets the
 //! newer configuration, and an invitation works once.
 
-use std::{fs, process::Stdio, time::Instant};
+use std::{
+    fs,
+    io::{self, PipeReader, Write as _},
+    net::{Ipv4Addr, SocketAddr},
+    process::Stdio,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    thread,
+    time::Instant,
+};
 
-use lab::{Cluster, Ended, Flavour, HANG, NodeNumber, Spec, eventually, sandbox, system_tests};
+use lab::{Cluster, Ended, Flavour, HANG, Network, NodeNumber, Spec, eventually, sandbox, system_tests};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpSocket,
+    sync::oneshot,
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
@@ -11,6 +27,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_corosync_conf_is_changed_in_the_same_way,
         [] a_machine_joins_before_the_previous_one_has_started,
         [] an_invitation_works_once_and_not_for_ever,
+        [] a_second_use_of_an_invitation_raises_an_alarm_on_both_sides,
+        [] a_machine_joins_while_hundreds_of_strangers_keep_connecting,
         [] a_node_moves_and_is_renamed_and_removed_while_the_others_go_on,
         [] a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes,
         [] running_nodes_are_removed_down_to_one_that_has_quorum,
@@ -40,8 +58,12 @@ fn a_new_machine_is_a_member_after_two_commands() {
 fn a_corosync_conf_is_changed_in_the_same_way() {
     let spec = Spec { flavour: Flavour::Ours, nodes: 4, hosts: true, ..Spec::default() };
     let mut cluster = three_and_a_machine(&spec);
+    // As in the files of pcs.
+    let logging = "logging {\n  to_logfile: yes\n  logfile: /var/log/corosync/corosync.log\n";
+    (1..=3).for_each(|number| cluster.node(number).edit_config(|text| text.replace("logging {\n", logging)));
     let line = invite(&cluster, &["node", "add", "node4"]);
-    join(&cluster, &line).expect("the invitation is valid");
+    let said = join(&cluster, &line).expect("the invitation is valid");
+    assert!(said.contains("were not copied") && said.contains("logging.logfile"), "{said}");
     cluster.start_node(4);
     wait_members(&cluster, &[1, 2, 3, 4]);
     succeed(&cluster, 4, &["config", "set", "totem.token", "1500"]);
@@ -49,6 +71,7 @@ fn a_corosync_conf_is_changed_in_the_same_way() {
     assert_eq!(cluster.node_mut(4).wait_end(), Ended::Exit(0));
     wait_members(&cluster, &[1, 2, 3]);
     wait_config(&cluster, 2, |text| text.contains("  token: 1500\n") && !text.contains("node4"));
+    wait_config(&cluster, 2, |text| text.contains("logfile: /var/log/corosync/corosync.log"));
 }
 
 fn a_machine_joins_before_the_previous_one_has_started() {
@@ -66,7 +89,7 @@ fn a_machine_joins_before_the_previous_one_has_started() {
     let [mut second, mut third] = [2, 3].map(|number| {
         let line = invite(&cluster, &["node", "add", &format!("node{number}")]);
         let mut command = cluster.command(number, sandbox::program("corosync"));
-        command.args(["join", &line, "--directory"]).arg(cluster.node(number).directory());
+        command.args(["join", "--directory"]).arg(cluster.node(number).directory()).stdin(input(&line));
         command
     });
     assert!(second.status().expect("run the daemon's program").success());
@@ -98,7 +121,7 @@ fn an_invitation_works_once_and_not_for_ever() {
 
     // The second line renews the invitation. So the node listens, but does not know the first one.
     let second = invite(&cluster, &["node", "add", "node4"]);
-    refused(&first, "it was used, revoked or has expired");
+    refused(&first, "closed without a reply");
     succeed(&cluster, 1, &["node", "revoke", "node4"]);
     refused(&second, "no node answers");
 
@@ -107,12 +130,85 @@ fn an_invitation_works_once_and_not_for_ever() {
     refused(&short, "no node answers");
 
     let last = invite(&cluster, &["node", "add", "node4"]);
-    let _other = invite(&cluster, &["node", "add", "node5"]);
     join(&cluster, &last).expect("the invitation is valid");
     for file in ["corosync.toml", "authkey"] {
         fs::remove_file(cluster.node(4).directory().join(file)).expect("remove a file");
     }
-    refused(&last, "it was used, revoked or has expired");
+    refused(&last, "was used from 10.77.0.4");
+}
+
+fn a_second_use_of_an_invitation_raises_an_alarm_on_both_sides() {
+    let cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let line = invite(&cluster, &["node", "add", "node4"]);
+    join(&cluster, &line).expect("the thief is first");
+    let directory = sandbox::root().join("second");
+    let mut command = cluster.command(3, sandbox::program("corosync"));
+    let second = command.args(["join", "--directory"]).arg(&directory).stdin(input(&line)).output();
+    let said = String::from_utf8_lossy(&second.expect("run the daemon's program").stderr).into_owned();
+    let alarm = "invitation for node4 was used from 10.77.0.4 at 20";
+    for part in [alarm, "again from 10.77.0.3", "consider the cluster key known"] {
+        assert!(said.contains(part), "{said}");
+    }
+    assert_eq!(fs::read_dir(&directory).expect("a directory").count(), 0);
+
+    cluster.node(1).wait_log(alarm);
+    let history =
+        eventually(HANG, || Some(ctl(&cluster, 2, &["history"]).1).filter(|said| said.contains(alarm)));
+    let history = history.expect("the history of the cluster has the alarm");
+    let (code, said) = ctl(&cluster, 1, &["node", "revoke", "node4"]);
+    assert!(code == Some(1) && said.contains("was already used"), "{said}");
+    let map = cluster.run_on(1, sandbox::program("corosync-cmapctl"), ["-m", "icmap"]).stdout;
+    for text in [history, cluster.node(1).log(), String::from_utf8_lossy(&map).into_owned()] {
+        assert!(!text.is_empty() && !text.contains(&line[..24]), "{text}");
+    }
+}
+
+fn a_machine_joins_while_hundreds_of_strangers_keep_connecting() {
+    const STRANGERS: u8 = 200;
+    // Each of the strangers' addresses has a silent connection, and one that sends a byte. The first has many more.
+    let sources = (0..STRANGERS).flat_map(|number| [(number, 0), (number, 1), (0, 0)]);
+    let source = |number: u8| Ipv4Addr::new(10, 77, 0, 20 + number);
+    let mut cluster = three_and_a_machine(&Spec { flavour: Flavour::Ours, nodes: 4, ..Spec::default() });
+    let script: String = (0..STRANGERS).map(|it| format!("addr add {}/24 dev eth0\n", source(it))).collect();
+    sandbox::run(cluster.command(3, "ip").args(["-batch", "-"]).stdin(input(script.trim_end())));
+    let line = invite(&cluster, &["node", "add", "node4"]);
+    let table = format!("/proc/{}/fd", cluster.node_mut(1).daemon().pid());
+    let descriptors = || fs::read_dir(&table).map(Iterator::count);
+    let before = descriptors();
+
+    let (connected, port) = (Arc::new(AtomicUsize::new(0)), SocketAddr::from((Network::address(1), 5405)));
+    let stranger = |(number, bytes): (u8, usize)| {
+        let connected = Arc::clone(&connected);
+        async move {
+            loop {
+                let socket = TcpSocket::new_v4().expect("a socket");
+                let Ok(()) = socket.bind((source(number), 0).into()) else { return };
+                let Ok(mut stream) = socket.connect(port).await else { return };
+                connected.fetch_add(1, Ordering::Relaxed);
+                let _ = stream.write_all(&[0][..bytes]).await;
+                assert!(!matches!(stream.read(&mut [0]).await, Ok(1)), "a stranger gets no reply");
+            }
+        }
+    };
+    thread::scope(|scope| {
+        let ((_running, stopped), namespace) = (oneshot::channel::<()>(), cluster.network().node(3));
+        scope.spawn(move || {
+            namespace.enter(|| {
+                let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+                runtime.expect("a runtime").block_on(async {
+                    sources.map(stranger).for_each(|task| drop(tokio::spawn(task)));
+                    let _ = stopped.await;
+                });
+            });
+        });
+        let are_back = || (connected.load(Ordering::Relaxed) > 4 * usize::from(STRANGERS)).then_some(());
+        assert!(eventually(HANG, are_back).is_some(), "the strangers are not displaced");
+        // Only root can see the descriptors of a process that has disabled core dumps.
+        if let (Ok(before), Ok(now)) = (before, descriptors()) {
+            assert!(now < before + 100, "{before} descriptors before, and now {now}");
+        }
+        join(&cluster, &line).expect("the invitation is valid");
+    });
 }
 
 fn a_node_moves_and_is_renamed_and_removed_while_the_others_go_on() {
@@ -314,19 +410,26 @@ pub(super) fn start_nodes(cluster: &mut Cluster, numbers: &[NodeNumber]) {
     cluster.wait_quorum(numbers);
 }
 
-/// Runs `corosyncctl node add` on node 1. Returns the invitation in the command that it prints.
+/// Runs `corosyncctl node add` on node 1. Returns the invitation.
 fn invite(cluster: &Cluster, arguments: &[&str]) -> String {
     let output = cluster.run_on(1, sandbox::program("corosyncctl"), arguments);
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    let line = said.strip_prefix("corosync join ").map(|line| line.trim_end().to_owned());
-    line.unwrap_or_else(|| panic!("{said}{errors}\n{}", cluster.node(1).log()))
+    assert!(output.status.success(), "{said}{errors}\n{}", cluster.node(1).log());
+    said.trim_end().to_owned()
+}
+
+/// A standard input that has this line.
+pub(super) fn input(line: &str) -> PipeReader {
+    let (reader, mut writer) = io::pipe().expect("a pipe");
+    writeln!(writer, "{line}").expect("the pipe has room");
+    reader
 }
 
 /// Runs `corosync join` on machine 4. Returns what it says.
 fn join(cluster: &Cluster, invitation: &str) -> Result<String, String> {
     let mut command = cluster.command(4, sandbox::program("corosync"));
-    command.args(["join", invitation, "--directory"]).arg(cluster.node(4).directory());
+    command.args(["join", "--directory"]).arg(cluster.node(4).directory()).stdin(input(invitation));
     let output = command.output().expect("run the daemon's program");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     if output.status.success() { Ok(said) } else { Err(said) }

@@ -33,8 +33,8 @@ pub(super) fn add(rows: &[Row], names: &Names, losses: &[Loss], incidents: &mut 
             "address_taken" | "rejected" | "duplicate_node" | "reload_refused" | "selective_loss" => {
                 row.nodes.clone()
             }
-            "clock_set" | "copied" | "client_cut_off" | "device_lost" | "disk_failed" | "no_socket"
-            | "slow" => {
+            "clock_set" | "copied" | "client_cut_off" | "device_lost" | "disk_failed"
+            | "invitation_reused" | "no_socket" | "slow" => {
                 vec![row.on]
             }
             "slow_token" if row.nodes.is_empty() => vec![row.on],

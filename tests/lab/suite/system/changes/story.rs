@@ -5,6 +5,7 @@
 use std::{
     collections::BTreeSet,
     fs,
+    io::PipeReader,
     path::PathBuf,
     process::{Child, Command, Stdio},
 };
@@ -15,6 +16,7 @@ use super::{
     device::Device,
     view::{self, Ring, View},
 };
+use crate::system::nodes::input;
 
 /// Machines, their daemons, and the stand-ins of a quorum device.
 pub(super) struct Story {
@@ -178,17 +180,16 @@ impl Story {
         answer
     }
 
-    /// Runs `corosyncctl node add` on a member, and returns the `corosync join` command that it prints.
-    pub(super) fn invite(&self, member: NodeNumber, name: &str) -> String {
+    /// Runs `corosyncctl node add` on a member, and returns a standard input that has the invitation.
+    pub(super) fn invite(&self, member: NodeNumber, name: &str) -> PipeReader {
         let text = self.run(member, &format!("corosyncctl node add {name}")).succeeded();
-        let line = text.lines().find(|line| line.starts_with("corosync join "));
-        line.unwrap_or_else(|| panic!("no invitation: {text}")).to_owned()
+        input(text.lines().next().expect("an invitation"))
     }
 
     /// Invites a machine and fetches its files. This does not start its daemon.
     pub(super) fn join(&self, machine: NodeNumber, name: &str, member: NodeNumber) -> Answer {
-        let directory = self.cluster.node(machine).directory().display();
-        self.run(machine, &format!("{} --directory {directory}", self.invite(member, name)))
+        let line = format!("corosync join --directory {}", self.cluster.node(machine).directory().display());
+        self.answer(machine, self.command(machine, &line).stdin(self.invite(member, name)))
     }
 
     /// Runs a command line with a program of this workspace.
