@@ -8,6 +8,7 @@
 //! | [`config_text`] | `corosync.toml` |
 //! | [`conf_text`] | `corosync.conf` in corosync's own syntax, and its conversion |
 //! | [`keyfile`] | the cluster's key |
+//! | [`join`] | the messages of `corosync join`, both sides |
 //! | [`ipc_setup`] | the set-up of a client's connection, both sides |
 //! | [`ipc_message`] | requests, replies and events of all services |
 //! | [`state_record`] | the file with the ring sequence |
@@ -27,6 +28,7 @@ pub mod hostile_member;
 pub mod input;
 pub mod ipc_message;
 pub mod ipc_setup;
+pub mod join;
 pub mod keyfile;
 pub mod memory;
 pub mod mutation;
@@ -41,7 +43,7 @@ pub mod wire;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 13] = [
+pub const TARGETS: [(&str, Target); 14] = [
     ("assembly", assembly::run),
     ("conf_text", conf_text::run),
     ("config_text", config_text::run),
@@ -49,6 +51,7 @@ pub const TARGETS: [(&str, Target); 13] = [
     ("hostile_member", hostile_member::run),
     ("ipc_message", ipc_message::run),
     ("ipc_setup", ipc_setup::run),
+    ("join", join::run),
     ("keyfile", keyfile::run),
     ("ordered", ordered::run),
     ("session", session::run),
