@@ -43,7 +43,7 @@ pub(crate) struct Reload {
     wanted: Option<CheckId>,
     /// A valid configuration that the cluster has not decided on yet.
     candidate: Option<(CheckId, Box<Candidate>)>,
-    /// The last cluster key that another node has distributed, and that is stored here.
+    /// The last cluster key that another node has distributed, and that is stored here, until the key changes.
     proposed: Option<ClusterKey>,
     installations: Installations,
     /// This node was removed from the cluster.
@@ -221,6 +221,9 @@ impl Reload {
     pub(crate) fn apply(&mut self, check: CheckId) -> Option<(Arc<Config>, Delta)> {
         let (_, candidate) = self.candidate.take_if(|(found, _)| *found == check)?;
         let Candidate { config, delta, proposed, file, has_new_file } = *candidate;
+        if config.executive.links.cluster_key() != self.running.executive.links.cluster_key() {
+            self.proposed = None;
+        }
         self.running = Arc::new(config);
         if proposed.is_some() {
             self.installations.key = Some(Arc::new(Installation::new()));
@@ -368,7 +371,7 @@ impl Reload {
 
     /// Uses the distributed cluster key from now on, without a reload. `None` if there is none.
     pub(crate) fn adopt_key(&mut self) -> Option<Arc<Config>> {
-        let key = self.proposed.clone()?;
+        let key = self.proposed.take()?;
         let mut config = Config::clone(&self.running);
         config.set_key(key);
         self.running = Arc::new(config);
