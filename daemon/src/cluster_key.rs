@@ -1,4 +1,4 @@
-//! Packet salts, and new cluster keys: generated on one node, encrypted for the others, and stored there.
+//! Packet salts, entropy for keys, and new cluster keys: generated on one node, encrypted for the others, and stored there.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use config::{
     Config,
     keyfile::{self, KEY_BYTES_MAX, KEY_BYTES_MIN},
 };
-use protocol::crypto::{ClusterKey, ClusterSecret, Fingerprint, Protection, Salt};
+use protocol::crypto::{ClusterKey, ClusterSecret, Fingerprint, Protection, Salt, noise::Key};
 use services::executive::KEY_LASTING_BYTES;
 use tracing::{error, info};
 
@@ -25,27 +25,24 @@ pub(crate) fn salt() -> Salt {
     Salt(getrandom::u64().unwrap_or_default() ^ sys::ticks().unwrap_or_default())
 }
 
+/// Random bytes for a sender key or an ephemeral key. The time-stamp counter is mixed in as for a salt.
+pub(crate) fn entropy() -> Key {
+    let mut key = Key::default();
+    getrandom::fill(&mut *key).expect("the kernel has given random numbers before, for the boot id");
+    key.iter_mut().zip(sys::ticks().unwrap_or_default().to_le_bytes()).for_each(|(byte, tick)| *byte ^= tick);
+    key
+}
+
 /// Generates a new key and encrypts it with the current one. `None` if the cluster has no key.
 pub(crate) fn draw(running: &Config) -> Option<Bytes> {
     let present = running.executive.links.protection.key()?;
     let mut key = ClusterKey(vec![0; KEY_BYTES].into());
     key.0.iter_mut().zip(present.0.iter()).take(KEY_LASTING_BYTES).for_each(|(new, old)| *new = *old);
-    let wrapped = fill(running, &mut key).and_then(|()| wrap(running, &key));
+    let wrapped = getrandom::fill(&mut key.0[KEY_LASTING_BYTES..]).and_then(|()| wrap(running, &key));
     wrapped
         .inspect_err(|error| error!(%error, "cannot get random numbers for a new cluster key"))
         .ok()
         .map(Bytes::from)
-}
-
-/// Generates a key whose epoch differs from the current key's, so that a node that missed the change can tell them apart.
-fn fill(running: &Config, key: &mut ClusterKey) -> Result<(), getrandom::Error> {
-    let epoch = present(running).epoch();
-    loop {
-        getrandom::fill(&mut key.0[KEY_LASTING_BYTES..])?;
-        if secret(running, key.clone()).epoch() != epoch {
-            return Ok(());
-        }
-    }
 }
 
 /// Encrypts a new key with the current one.
@@ -143,17 +140,6 @@ mod tests {
         fs::set_permissions(&key_file, fs::Permissions::from_mode(0o400)).expect("the file is ours");
         let config = config::load(&file).expect("a good file");
         (directory, config)
-    }
-
-    #[test]
-    fn a_drawn_key_has_another_epoch_than_the_present_one() {
-        let (_directory, here) = node(1);
-        let epoch = |key: Fingerprint| key.0.to_be_bytes()[0];
-        for _ in 0..1_000 {
-            let wrapped = draw(&here).expect("the cluster has a key");
-            let key = Fingerprint::of_wrapped(&wrapped).expect("it begins with the fingerprint");
-            assert_ne!(epoch(key), epoch(present(&here).fingerprint()));
-        }
     }
 
     #[test]

@@ -22,7 +22,7 @@ use crate::{
     cli::{Exit, tell},
     clients::Clients,
     clock::Clock,
-    cmap_keys,
+    cluster_key, cmap_keys,
     crash_notifier::CrashNotifier,
     driver::{Driver, Handles, Network, Signals, Startup, Wakeup},
     inspector::Inspector,
@@ -161,7 +161,12 @@ fn start(
     let inspector = Inspector::new(state.clone());
     let (network, startup) = (Network::new(&config), Startup::new(&config, state));
     // The stored ring sequence replaces this one.
-    let boot = Boot { id: BootId(random()?), seed: random()?, ring_seq: RingSeq::default() };
+    let boot = Boot {
+        id: BootId(random()?),
+        seed: random()?,
+        entropy: cluster_key::entropy,
+        ring_seq: RingSeq::default(),
+    };
     let entries = cmap_keys::of(&config);
     let mut clock = Clock::new();
     let now = clock.now();

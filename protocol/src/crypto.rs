@@ -1,17 +1,18 @@
-//! Encryption and authentication of datagrams (*seal* and *open*): sessions, keys, replay windows.
+//! Encryption and authentication of datagrams (*seal* and *open*). `docs/internals/cryptography.md` is the specification.
 //!
-//! Each incarnation of a node (its [`BootId`](crate::identity::BootId)) seals with keys of its own, derived from the
-//! cluster's key, and numbers its datagrams. So two senders, or two incarnations of one sender, never use the same key
-//! and nonce. A datagram for all nodes is sealed once. A datagram for one node opens only there, so an attacker cannot
-//! redirect one node's token to another.
+//! | class of datagram        | carries                                  | key                                   |
+//! |--------------------------|------------------------------------------|---------------------------------------|
+//! | [`Class::Frame`]         | the ring's frames, and so all messages   | the random [`SenderKeys`] of its sender |
+//! | [`Class::Link`]          | heartbeats, and the [`noise`] handshakes that hand over sender keys | derived from the cluster key |
+//!
+//! Each incarnation of a node (its [`BootId`](crate::identity::BootId)) numbers all its datagrams in one sequence. A datagram
+//! for all nodes is sealed once. A datagram for one node opens only there, so an attacker cannot redirect one node's token to
+//! another.
 //!
 //! The memory of a virtual machine can be rolled back to a snapshot, or cloned. Then packet numbers repeat, with different
 //! frames. So the nonce contains a random [`Salt`], too. Datagrams are laid out in a [`SealBuffer`], and sealed with one
 //! salt when the batch is complete. The salt is drawn after that: a copy of the memory that contains the salt contains the
 //! same batch, and can only seal the same bytes again.
-//!
-//! The cluster's key can change while sessions stay up. Each session then has new keys, and its packet numbers continue. So
-//! no pair of key and nonce is used twice, and the replay window is kept.
 //!
 //! A datagram is a [`Header`] in clear, the frame, and a tag of [`TAG_BYTES`]. This module does not handle peers,
 //! addresses or freshness; [`crate::links`] does.
@@ -23,26 +24,24 @@ pub mod secret;
 
 mod aes_gcm;
 mod buffer;
-mod header_mac;
 mod hmac;
+mod sender_keys;
 #[cfg(test)]
 mod tests;
 
 use zeroize::Zeroizing;
 
 pub use buffer::SealBuffer;
-pub use header::{Class, Header, HeaderError, Salt, Suite};
-pub(crate) use secret::KeySign;
-pub use secret::{ClusterSecret, Fingerprint};
+pub use header::{Class, Header, HeaderError, KeyId, Salt, Suite};
+pub use secret::{ClusterSecret, Entropy, Fingerprint};
+pub use sender_keys::SenderKeys;
 
 use crate::{
     identity::{Member, NodeId},
     mutant,
 };
 use buffer::Draft;
-use header_mac::HeaderMac;
 use replay::{ReplayError, ReplayWindow};
-use secret::SessionSecret;
 
 /// Length in bytes of the authentication tag after a sealed frame, for every suite.
 pub const TAG_BYTES: usize = 16;
@@ -101,50 +100,9 @@ pub enum OpenError {
         "authentication failed: the key or cluster_name differs (compare the key files), or the packet was modified"
     )]
     Forged,
-}
-
-/// The cipher of one generation of one session. This is the interface that each suite implements.
-#[derive(Debug)]
-enum Cipher {
-    Aes256Gcm(Box<aes_gcm::AesGcmCipher>),
-    HmacSha256(Box<hmac::HmacCipher>),
-    Cleartext,
-}
-
-impl Cipher {
-    /// Encrypts `text` in place, if the suite does, and returns the tag.
-    fn seal(&self, number: u64, salt: Salt, associated: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
-        match self {
-            Self::Aes256Gcm(cipher) => cipher.seal(number, salt, associated, text),
-            Self::HmacSha256(cipher) => cipher.seal(associated, text),
-            Self::Cleartext => [0; TAG_BYTES],
-        }
-    }
-
-    /// Checks `tag` and decrypts `text` in place. If the tag is wrong, the buffer's contents are destroyed.
-    fn open(
-        &self,
-        header: &Header,
-        associated: &[u8],
-        text: &mut [u8],
-        tag: &[u8; TAG_BYTES],
-    ) -> Result<(), OpenError> {
-        let genuine = match self {
-            Self::Aes256Gcm(cipher) => cipher.open(header.number, header.salt, associated, text, tag),
-            Self::HmacSha256(cipher) => cipher.open(associated, text, tag),
-            Self::Cleartext => *tag == [0; TAG_BYTES],
-        };
-        if genuine { Ok(()) } else { Err(OpenError::Forged) }
-    }
-}
-
-/// One key serves 2^26 packet numbers.
-///
-/// Datagrams are shorter than 64 KiB. So a key protects at most 2^38 blocks, far below the limits of GCM.
-const GENERATION_SHIFT: u32 = 26;
-
-const fn generation_of(number: u64) -> u64 {
-    number >> GENERATION_SHIFT
+    /// The header names a sender key that was not handed over yet, or is retired.
+    #[error("the sender's key is not known here")]
+    UnknownKey,
 }
 
 /// The associated data: the header's bytes and the recipient, which the tag covers in addition to the frame.
@@ -161,100 +119,85 @@ fn associated(header: &[u8; Header::BYTES], to: Option<NodeId>) -> [u8; Header::
 /// Seals the datagrams of this node's incarnation.
 #[derive(Debug)]
 pub struct Sealer {
-    secret: SessionSecret,
-    cipher: Cipher,
-    /// The generation that `cipher` belongs to.
-    generation: u64,
-    header_mac: HeaderMac,
+    /// The current one seals the ring's frames. Packet numbers continue when it changes.
+    pub keys: SenderKeys,
     /// Template for the header of the next datagram.
     header: Header,
 }
 
 impl Sealer {
     /// A sealer for one incarnation. Create only one for each: it counts the packet numbers.
-    pub fn new(cluster: &ClusterSecret, me: Member) -> Self {
-        let secret = cluster.session(me);
-        let cipher = secret.generation(0);
+    pub const fn new(cluster: &ClusterSecret, me: Member, keys: SenderKeys) -> Self {
         let header = Header {
             suite: cluster.suite(),
             class: Class::Link,
             cluster_tag: cluster.tag(),
-            epoch: cluster.epoch(),
             addressed: false,
             relayed: false,
-            mac: 0,
+            key: cluster.id(),
             sender: me.node,
             session: me.boot,
             number: 0,
-            salt: Salt::default(),
+            salt: Salt(0),
         };
-        Self { secret, cipher, generation: 0, header_mac: cluster.header_mac().clone(), header }
+        Self { keys, header }
     }
 
-    /// Seals the datagrams of `batch` that are not sealed yet, in order.
+    /// Seals the datagrams of `batch` that are not sealed yet, in order. `cluster` returns the key for link frames to a
+    /// recipient, or to all.
     ///
     /// `salt` must come from the kernel's random number generator, and must be drawn after the last datagram was added to
-    /// the batch. Allocates once every 2^26 datagrams.
-    pub fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
+    /// the batch. Allocates once for each sender key, and every 2^26 datagrams.
+    pub fn seal<'k>(
+        &mut self,
+        salt: Salt,
+        batch: &mut SealBuffer,
+        cluster: impl Fn(Option<NodeId>) -> &'k ClusterSecret,
+    ) {
         let SealBuffer { bytes, drafts } = batch;
         let mut previous = None;
         for draft in drafts.drain(..) {
-            if crate::mutant!(NonceSharedByLinks)
+            if mutant!(NonceSharedByLinks)
                 && previous.replace((draft.class, draft.to)) == Some((Class::Link, draft.to))
                 && draft.class == Class::Link
             {
                 self.header.number -= 1;
             }
-            self.seal_one(salt, draft, &mut bytes[draft.start..draft.start + draft.len]);
+            let cluster = (draft.class == Class::Link).then(|| cluster(draft.to));
+            self.seal_one(salt, draft, cluster, &mut bytes[draft.start..draft.start + draft.len]);
         }
     }
 
-    fn seal_one(&mut self, salt: Salt, draft: Draft, datagram: &mut [u8]) {
+    fn seal_one(&mut self, salt: Salt, draft: Draft, cluster: Option<&ClusterSecret>, datagram: &mut [u8]) {
         const LAID_OUT: &str = "a datagram is laid out with room for header and tag";
         let Draft { class, to, relayed, .. } = draft;
-        let mut header = Header { class, addressed: to.is_some(), relayed, salt, ..self.header };
+        let key = cluster.map_or(self.keys.id(), ClusterSecret::id);
+        let header = Header { class, addressed: to.is_some(), relayed, key, salt, ..self.header };
         self.header.number += 1;
-        if class == Class::Link {
-            header.mac = self.header_mac.mac(&header.encode());
-        }
         let (head, rest) = datagram.split_first_chunk_mut::<{ Header::BYTES }>().expect(LAID_OUT);
         let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>().expect(LAID_OUT);
         *head = header.encode();
-        *tag = self.cipher_for(header.number).seal(header.number, salt, &associated(head, to), text);
+        let associated = associated(head, to);
+        *tag = if let Some(cluster) = cluster {
+            cluster.seal_link(&header, &associated, text)
+        } else {
+            let cipher = self.keys.cipher(&header).expect("the header names the current key");
+            cipher.seal(header.number, salt, &associated, text)
+        };
     }
 
-    /// Seals with the keys of another cluster key from now on. Packet numbers continue, so that receivers keep their
-    /// replay windows, and so that a return to an earlier key repeats no nonce.
-    pub fn change_key(&mut self, cluster: &ClusterSecret) {
-        self.secret = cluster.session(Member { node: self.header.sender, boot: self.header.session });
-        self.generation = generation_of(self.header.number);
-        self.cipher = self.secret.generation(self.generation);
-        self.header_mac = cluster.header_mac().clone();
-        self.header.epoch = cluster.epoch();
-    }
-
-    /// Whether `header` belongs to one of the `last` datagrams sealed here. Class, recipient, cluster key and salt are
-    /// not compared.
+    /// Whether `header` belongs to one of the `last` datagrams sealed here. Class, recipient, key and salt are not compared.
     pub fn has_sealed(&self, header: &Header, last: u64) -> bool {
         let next = self.header.number;
-        let Header { class, addressed, relayed, mac, number, epoch, salt, .. } = *header;
-        *header == Header { class, addressed, relayed, mac, number, epoch, salt, ..self.header }
+        let Header { class, addressed, relayed, key, number, salt, .. } = *header;
+        *header == Header { class, addressed, relayed, key, number, salt, ..self.header }
             && number < next
             && next - number <= last
     }
 
-    fn cipher_for(&mut self, number: u64) -> &Cipher {
-        let generation = generation_of(number);
-        if generation != self.generation {
-            self.cipher = self.secret.generation(generation);
-            self.generation = generation;
-        }
-        &self.cipher
-    }
-
     /// Continues at `number`, which must not be lower than the next number.
-    #[cfg(test)]
-    fn skip_to(&mut self, number: u64) {
+    #[cfg(any(test, fuzzing))]
+    pub fn skip_to(&mut self, number: u64) {
         assert!(number >= self.header.number);
         self.header.number = number;
     }
@@ -263,6 +206,7 @@ impl Sealer {
     #[cfg(test)]
     pub(crate) fn seal_alone(
         &mut self,
+        cluster: &ClusterSecret,
         salt: Salt,
         class: Class,
         to: Option<NodeId>,
@@ -270,7 +214,7 @@ impl Sealer {
     ) -> Vec<u8> {
         let mut batch = SealBuffer::default();
         batch.lay_out(class, to, frame);
-        self.seal(salt, &mut batch);
+        self.seal(salt, &mut batch, |_| cluster);
         batch.bytes().to_vec()
     }
 }
@@ -302,106 +246,33 @@ impl<'d> Sealed<'d> {
         OVERHEAD_BYTES + self.text.len()
     }
 
-    /// Length in bytes of the frame inside.
-    pub fn frame_bytes(&self) -> usize {
-        self.text.len()
-    }
-
-    /// Whether the header was probably made with this cluster key. Only link frames have a header MAC. Without a key,
-    /// it has no meaning.
-    pub fn has_header_mac(&self, cluster: &ClusterSecret) -> bool {
-        cluster.suite() == Suite::Cleartext || cluster.header_mac().mac(&self.head) == self.header.mac
-    }
-
-    /// Opens a datagram of a session that is not known (yet), without any state.
-    ///
-    /// This derives two keys, which costs a few microseconds. There is no replay window, so a replay opens again.
+    /// Opens a link frame in place. This needs no state, so a replay opens again.
     ///
     /// # Errors
     /// [`OpenError::Forged`].
-    pub fn open_once(mut self, cluster: &ClusterSecret, me: NodeId) -> Result<&'d mut [u8], OpenError> {
-        let sender = Member { node: self.header.sender, boot: self.header.session };
-        let cipher = cluster.session(sender).generation(generation_of(self.header.number));
-        self.open(&cipher, me)?;
-        Ok(self.text)
+    pub fn open_link(self, cluster: &ClusterSecret, me: NodeId) -> Result<&'d mut [u8], OpenError> {
+        let is_genuine = cluster.open_link(&self.header, &self.associated(me), self.text, &self.tag);
+        if is_genuine { Ok(self.text) } else { Err(OpenError::Forged) }
     }
 
-    /// Decrypts in place. On error, the buffer's contents are destroyed.
-    fn open(&mut self, cipher: &Cipher, me: NodeId) -> Result<(), OpenError> {
-        let to = self.header.addressed.then_some(me);
-        cipher.open(&self.header, &associated(&self.head, to), self.text, &self.tag)
+    fn associated(&self, me: NodeId) -> [u8; Header::BYTES + 4] {
+        associated(&self.head, self.header.addressed.then_some(me))
     }
 }
 
-/// The keys of one session that come from one cluster key.
-#[derive(Debug)]
-struct SessionKeys {
-    cluster_key: Fingerprint,
-    epoch: u8,
-    secret: SessionSecret,
-    /// The ciphers of two consecutive generations; the lowest bit of the generation selects the slot. A packet number from a
-    /// third generation is accepted only soon after a generation has begun. Then a cipher is derived again.
-    ciphers: [Option<(u64, Cipher)>; 2],
-}
-
-impl SessionKeys {
-    fn new(cluster: &ClusterSecret, member: Member) -> Self {
-        Self {
-            cluster_key: cluster.fingerprint(),
-            epoch: cluster.epoch(),
-            secret: cluster.session(member),
-            ciphers: [None, None],
-        }
-    }
-
-    fn open(&mut self, sealed: &mut Sealed<'_>, me: NodeId) -> Result<(), OpenError> {
-        if sealed.header.epoch != self.epoch {
-            return Err(OpenError::Forged);
-        }
-        let generation = generation_of(sealed.header.number);
-        let slot = usize::from(generation & 1 == 1);
-        let cipher = match &mut self.ciphers[slot] {
-            Some((have, cipher)) if *have == generation => &*cipher,
-            other => &other.insert((generation, self.secret.generation(generation))).1,
-        };
-        sealed.open(cipher, me)
-    }
-}
-
-/// Opens the datagrams of one incarnation of another node, each only once.
+/// Accepts the datagrams of one incarnation of another node, each only once.
 #[derive(Debug)]
 pub struct Opener {
     member: Member,
-    /// The keys with which the sender seals.
-    keys: SessionKeys,
-    /// While the cluster key changes: the keys from after the sender's change, or from before it.
-    others: Option<OtherKeys>,
+    /// `None` until the sender has handed them over.
+    pub keys: Option<SenderKeys>,
     window: ReplayWindow,
 }
 
-/// The second keys of an [`Opener`].
-#[derive(Debug)]
-struct OtherKeys {
-    keys: SessionKeys,
-    /// These keys are valid only for packet numbers below this. [`UNUSED`](Self::UNUSED) until the sender has changed to
-    /// them.
-    below: u64,
-}
-
-impl OtherKeys {
-    /// No sender reaches this packet number.
-    const UNUSED: u64 = u64::MAX;
-}
-
 impl Opener {
-    /// Opens datagrams of `member` with numbers above `number`. That number and all below it count as received.
-    pub fn after(cluster: &ClusterSecret, member: Member, number: u64) -> Self {
-        Self {
-            member,
-            keys: SessionKeys::new(cluster, member),
-            others: None,
-            window: ReplayWindow::after(number),
-        }
+    /// Accepts datagrams of `member` with numbers above `number`. That number and all below it count as received.
+    pub fn after(member: Member, number: u64, keys: Option<SenderKeys>) -> Self {
+        Self { member, keys, window: ReplayWindow::after(number) }
     }
 
     /// The sender of this session's datagrams.
@@ -414,66 +285,35 @@ impl Opener {
         self.window.highest()
     }
 
-    /// The cluster key with which the sender seals, as far as its datagrams have shown.
-    pub const fn cluster_key(&self) -> Fingerprint {
-        self.keys.cluster_key
+    /// Records the number of an authentic link frame.
+    ///
+    /// # Errors
+    /// If the window rejects it.
+    pub fn accept(&mut self, number: u64) -> Result<(), OpenError> {
+        self.window.check(number)?;
+        self.window.mark(number);
+        Ok(())
     }
 
-    /// The sender seals with `present` and may change to `next`. Keys from any other cluster key are dropped.
-    pub fn expect_change(&mut self, present: &ClusterSecret, next: &ClusterSecret) {
-        if self.keys.cluster_key != present.fingerprint() {
-            self.keys = SessionKeys::new(present, self.member);
-        }
-        let keys = SessionKeys::new(next, self.member);
-        self.others = Some(OtherKeys { keys, below: OtherKeys::UNUSED });
-    }
-
-    /// Ends a change: keeps only the keys with which the sender seals.
-    pub fn end_change(&mut self) {
-        self.others = None;
-    }
-
-    /// Opens a datagram of this session in place.
+    /// Opens a frame of the ring in place.
     ///
     /// The window is checked first, which limits the generations for which keys are derived. The window moves last,
     /// after the tag was verified.
     ///
     /// # Errors
     /// The session is unchanged if the datagram is rejected. The text of a forged datagram is lost.
-    pub fn open<'d>(&mut self, mut sealed: Sealed<'d>, me: NodeId) -> Result<&'d mut [u8], OpenError> {
+    pub fn open<'d>(&mut self, sealed: Sealed<'d>, me: NodeId) -> Result<&'d mut [u8], OpenError> {
         let number = sealed.header.number;
         self.window.check(number)?;
         if mutant!(WindowMovedUnopened) {
             self.window.mark(number);
         }
-        let spare = self.epochs_are_equal().then(|| sealed.text.to_vec());
-        if self.keys.open(&mut sealed, me).is_err() {
-            if let Some(spare) = spare {
-                sealed.text.copy_from_slice(&spare);
-            }
-            self.try_others(&mut sealed, me)?;
+        let cipher = self.keys.as_mut().and_then(|keys| keys.cipher(&sealed.header));
+        let associated = sealed.associated(me);
+        if !cipher.ok_or(OpenError::UnknownKey)?.open(&sealed.header, &associated, sealed.text, &sealed.tag) {
+            return Err(OpenError::Forged);
         }
         self.window.mark(number);
         Ok(sealed.text)
-    }
-
-    /// Whether both keys have the same epoch, so that the header does not identify the key. The ciphertext must then survive
-    /// the first attempt.
-    fn epochs_are_equal(&self) -> bool {
-        self.others.as_ref().is_some_and(|others| others.keys.epoch == self.keys.epoch)
-    }
-
-    /// Tries the second keys. The first datagram that they open shows that the sender has changed to them. The former
-    /// keys then open only what was sealed before that and arrives late. So an attacker with the former cluster key
-    /// cannot continue the session.
-    fn try_others(&mut self, sealed: &mut Sealed<'_>, me: NodeId) -> Result<(), OpenError> {
-        let number = sealed.header.number;
-        let others = self.others.as_mut().filter(|others| number < others.below).ok_or(OpenError::Forged)?;
-        others.keys.open(sealed, me)?;
-        if others.below == OtherKeys::UNUSED {
-            std::mem::swap(&mut self.keys, &mut others.keys);
-            others.below = number;
-        }
-        Ok(())
     }
 }

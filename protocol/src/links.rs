@@ -14,6 +14,9 @@
 //!     | <----- pong(b', echo of A and a')|     round trip measured
 //! ```
 //!
+//! Then each side asks for the other's sender keys with a Noise handshake (`key_exchange.rs`). The ring learns of the peer when
+//! they have arrived.
+//!
 //! All frames of this exchange have the base size: 576 bytes as an IPv4 packet, 1,280 as an IPv6 packet. A session is proven
 //! only over a path that carries packets of this size in both directions. It ends when the path no longer does. Larger sizes
 //! are probed afterwards (`path.rs`) and reported to the ring. The ring's frames are as large as all paths allow.
@@ -22,14 +25,15 @@
 //! begins with the first link that is proven, and lasts while one is connected. `selection.rs` decides which links carry
 //! the frames.
 //!
-//! Challenges contain their own time of issue, so an unproven sender costs no memory. Expensive work for unproven
-//! senders is rate-limited for each peer. Unauthenticated datagrams get no answer, and no answer is larger than its
+//! Challenges contain their own time of issue, so an unproven sender costs no memory. Answers to unproven senders are
+//! rate-limited, and they get no handshake. Unauthenticated datagrams get no answer, and no answer is larger than its
 //! request.
 //!
 //! | type                 | one for each | decides                                                  |
 //! |----------------------|--------------|----------------------------------------------------------|
 //! | `Endpoint`           | node         | nothing: it holds keys, challenges, the batch and events |
 //! | `Session`            | peer         | which incarnation has the session                        |
+//! | `KeyExchange`        | session      | when the peer is asked for its sender keys               |
 //! | `Selection`          | peer         | which links carry the frames                             |
 //! | `Prober`             | link         | when the next hello or ping is sent                      |
 //! | `Health`             | link         | when the link counts as disconnected                     |
@@ -47,6 +51,7 @@ mod endpoint;
 mod error;
 pub mod frame;
 mod health;
+mod key_exchange;
 mod keyring;
 mod link;
 mod path;
@@ -76,14 +81,14 @@ pub use settings::{
 pub use stats::{Drops, LinkStats, LinkStatus, LinkTraffic, PeerStatus, Traffic};
 
 use crate::{
-    crypto::{Class, Fingerprint, Header, Salt, Sealed},
+    crypto::{Class, Entropy, Fingerprint, Header, Salt, Sealed},
     identity::{BootId, Member, NodeId},
     time::Instant,
     version::Versions,
 };
 use endpoint::Endpoint;
 use health::Timeouts;
-use keyring::Role;
+use keyring::Origin;
 use link::Link;
 use peer::Peer;
 use prober::Pace;
@@ -128,7 +133,7 @@ pub struct Opened<'a> {
 /// A change in the state of a peer or of its link.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LinkEvent {
-    /// The peer's session is proven. Frames can be sent in both directions.
+    /// The peer's session is proven, and its sender keys are here. Frames can be sent in both directions.
     PeerUp(Member),
     /// The session has ended.
     PeerDown {
@@ -227,9 +232,9 @@ impl Links {
     /// The links of a node that has just started. All peers are down, and the first hello to each is due now.
     ///
     /// `settings` should have passed [`LinkSettings::check`]. `boot` must be random and never used before with the same
-    /// key, because packet numbers start at zero. `seed` affects only timing.
-    pub fn new(settings: LinkSettings, boot: BootId, seed: u64, now: Instant) -> Self {
-        let local = Endpoint::new(&settings, Member { node: settings.node, boot }, seed, now);
+    /// key, because packet numbers start at zero. `seed` affects only timing. All keys are drawn from `entropy`.
+    pub fn new(settings: LinkSettings, boot: BootId, seed: u64, entropy: Entropy, now: Instant) -> Self {
+        let local = Endpoint::new(&settings, Member { node: settings.node, boot }, seed, entropy, now);
         let frame_bytes_max = settings.frame_bytes_max();
         let mut links = Self { local, peers: Vec::new(), frame_bytes_max, notice_key: None };
         settings.peers.into_iter().for_each(|peer| links.add_peer(now, &peer));
@@ -259,13 +264,22 @@ impl Links {
         datagram: &'d mut [u8],
     ) -> Result<Option<Opened<'d>>, DatagramError> {
         let sealed = Sealed::parse(datagram)?;
-        let Header { sender: node, session: boot, relayed, .. } = sealed.header;
-        self.local.keyring.filter(&sealed.header)?;
-        if node == self.local.me.node {
-            if boot == self.local.me.boot {
-                return Err(DatagramError::Reflected);
+        let Header { sender: node, session: boot, class, relayed, .. } = sealed.header;
+        match self.local.keyring.filter(&sealed.header) {
+            // It was on its way during the change. If the peer stays with that key, its session ends.
+            Err(DatagramError::FormerKey { .. }) if self.session_of(node) == Some(boot) => {
+                return Err(DatagramError::Unproven { node });
             }
-            let claim = Claim::open_unlisted(&mut self.local, source, sealed)?;
+            result => result?,
+        }
+        if (Member { node, boot }) == self.local.me {
+            return Err(DatagramError::Reflected);
+        }
+        if node == self.local.me.node {
+            if class == Class::Frame {
+                return Err(DatagramError::Unproven { node });
+            }
+            let (claim, _) = Claim::open(&self.local, source, sealed)?;
             return claim.on_own_id(&mut self.local, self.peers.iter().any(Peer::is_up)).map(|()| None);
         }
         let index = self.index(node).ok_or(DatagramError::UnknownSender { node })?;
@@ -273,28 +287,20 @@ impl Links {
             return self.open_relayed(source, index, sealed).map(Some);
         }
         let (local, peer) = (&mut self.local, &mut self.peers[index]);
-        let before = peer.session.boot();
-        let result = match peer.link_from(source) {
-            _ if CrashNotice::is_likely(&local.keyring, &sealed) => {
-                peer.session.accept_crash_notice(local, source, sealed)?;
-                peer.end_session(local, DownCause::Crashed);
-                Ok(None)
-            }
-            Some(at) if before == Some(boot) => match peer.on_proven(local, at, sealed) {
-                Ok(Some(opened)) => return Ok(Some(opened)),
-                result => result,
-            },
-            Some(at) => peer.on_unproven(local, at, sealed).map(|()| None),
-            None => {
-                peer.on_unlisted(local, source, sealed);
-                Err(DatagramError::UnlistedSource { node, source_address: source.address })
-            }
-        };
-        if before.is_none() && peer.is_up() {
+        let unlisted = DatagramError::UnlistedSource { node, source_address: source.address };
+        let at = peer.link_from(source).ok_or(unlisted);
+        if class == Class::Frame {
+            return peer.on_frame(local, at?, sealed).map(Some);
+        }
+        let (claim, rest) = Claim::open(local, source, sealed).map_err(|error| at.err().unwrap_or(error))?;
+        let was_up = peer.is_up();
+        let result = peer.on_claim(local, claim, rest);
+        if !was_up && peer.is_up() {
             self.hurry_hellos();
         }
+        self.adopt_key();
         self.hasten(index);
-        result
+        result.map(|()| None)
     }
 
     /// Opens a datagram of peer `index` that each member of the ring forwards to the next one, and forwards it unchanged,
@@ -401,9 +407,8 @@ impl Links {
         if self.local.is_stopped {
             return;
         }
-        if self.local.keyring.settle(now, &mut self.peers) {
-            self.local.events.push_back(LinkEvent::KeyAdopted);
-        }
+        self.local.keyring.expire(now, |node| has_session(&self.peers, node));
+        self.adopt_key();
         if self.poll_timeout().is_none_or(|due| due > now) {
             // Most calls are for a timer of the ring. With hundreds of links, checking each one would cost more than the
             // rest of such a call.
@@ -514,7 +519,10 @@ impl Links {
             settings.frame_bytes_max(),
             "frames have the size that they had"
         );
-        self.local.keyring.change(now, settings.cluster_secret(), &mut self.peers);
+        self.local.now = now;
+        if self.local.keyring.change(now, settings.cluster_secret()) {
+            self.on_cluster_key();
+        }
         self.local.policy = Policy::new(settings);
         self.local.timeouts = Timeouts::new(settings, self.local.timeouts.resumed);
         let known: Vec<_> = self.peers.iter().map(|peer| peer.node).collect();
@@ -535,12 +543,14 @@ impl Links {
         }
     }
 
-    /// Removes a peer, as [`reconfigure`](Self::reconfigure) does.
+    /// Removes a peer, as [`reconfigure`](Self::reconfigure) does. It cannot open any frame that is sealed from now on.
     pub fn remove_peer(&mut self, now: Instant, node: NodeId) {
         self.local.now = now;
         let Some(index) = self.index(node) else { return };
         let mut peer = self.peers.remove(index);
         peer.end_session(&mut self.local, DownCause::Reconfigured);
+        self.local.keyring.replace_sender_keys(now);
+        self.peers.iter_mut().for_each(|peer| peer.announce_keys(&self.local));
         // If the node is added again, its links begin as good ones.
         if peer.selection.quality != Quality::Good {
             self.local.events.push_back(LinkEvent::QualityChanged { node, quality: Quality::Good });
@@ -563,15 +573,15 @@ impl Links {
     /// Accepts the cluster key of `settings` in addition to the current one.
     ///
     /// Call this when a reload has validated the settings, and before the other nodes learn of that. After all nodes have
-    /// done so, [`reconfigure`](Self::reconfigure) changes the key without a lost datagram.
+    /// done so, [`reconfigure`](Self::reconfigure) changes the key without a lost session.
     pub fn accept_key(&mut self, now: Instant, settings: &LinkSettings) {
-        self.local.keyring.expect(now, settings.cluster_secret(), Role::Next, &mut self.peers);
+        self.local.keyring.expect(now, settings.cluster_secret(), Origin::File);
     }
 
     /// The same for a key that another node has distributed, and that this node has stored. This node also changes to it
     /// if a peer uses it, and then reports [`LinkEvent::KeyAdopted`].
     pub fn propose_key(&mut self, now: Instant, settings: &LinkSettings) {
-        self.local.keyring.expect(now, settings.cluster_secret(), Role::Proposed, &mut self.peers);
+        self.local.keyring.expect(now, settings.cluster_secret(), Origin::Proposed);
     }
 
     /// Whether the last [crash notice](Self::crash_notice) must be replaced, because peers, addresses or the cluster key
@@ -590,7 +600,7 @@ impl Links {
     /// Seals all datagrams that wait. `salt` must be random, and drawn from the kernel after the last call that may have
     /// added a datagram: see [`Sealer::seal`](crate::crypto::Sealer::seal).
     pub fn seal(&mut self, salt: Salt) {
-        self.local.keyring.sealer.seal(salt, self.local.batch.buffer());
+        self.local.keyring.seal(salt, self.local.batch.buffer());
     }
 
     /// Datagrams waiting to be sent. The caller [seals](Self::seal) them first, and clears the batch after sending it.
@@ -649,6 +659,23 @@ impl Links {
         self.peers.binary_search_by_key(&node, |peer| peer.node).ok()
     }
 
+    fn session_of(&self, node: NodeId) -> Option<BootId> {
+        self.peers[self.index(node)?].session.boot()
+    }
+
+    /// Changes to a proposed cluster key that a peer uses.
+    fn adopt_key(&mut self) {
+        if self.local.keyring.adopt(self.local.now, |node| has_session(&self.peers, node)) {
+            self.local.events.push_back(LinkEvent::KeyAdopted);
+            self.on_cluster_key();
+        }
+    }
+
+    fn on_cluster_key(&mut self) {
+        self.peers.iter_mut().for_each(|peer| peer.on_cluster_key(&self.local));
+        self.schedule();
+    }
+
     /// The index of the next member of the ring, if it is up.
     fn next_member(&self) -> Option<usize> {
         self.index(self.local.rotation.successor()?).filter(|index| self.peers[*index].is_up())
@@ -702,4 +729,8 @@ impl Links {
             })
         }));
     }
+}
+
+fn has_session(peers: &[Peer], node: NodeId) -> bool {
+    peers.iter().any(|peer| peer.node == node && peer.is_up())
 }

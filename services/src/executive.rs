@@ -137,7 +137,7 @@ impl Executive {
         let mut executive = Self {
             node,
             nodes_configured: settings.links.peers.len() + 1,
-            links: Links::new(links, boot.id, boot.seed, now),
+            links: Links::new(links, boot.id, boot.seed, boot.entropy, now),
             addresses: AddressBook::new(node, addresses),
             config_sync: ConfigSync::default(),
             send_queue: SendQueue::new(&settings.ring),

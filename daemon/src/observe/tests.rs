@@ -38,7 +38,7 @@ fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let config = configure(directory.path(), nodes);
     let mut observer = Observer::start(&config).expect("a thread");
-    let boot = Boot { id: BootId(7), seed: 7, ring_seq: RingSeq::default() };
+    let boot = Boot { id: BootId(7), seed: 7, entropy: Default::default, ring_seq: RingSeq::default() };
     let mut node = Executive::new(config.executive.clone(), boot, Instant::ZERO);
     while let Some(effect) = node.poll_effect() {
         match effect {

@@ -74,6 +74,18 @@ impl Class {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Salt(pub u64);
 
+/// The name of a key in headers, 24 bits: the beginning of a cluster key's fingerprint, or the end of a sender key's number.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct KeyId(pub [u8; 3]);
+
+impl KeyId {
+    /// The name of the sender key with this number.
+    pub(super) const fn of(number: u32) -> Self {
+        let [_, id @ ..] = number.to_be_bytes();
+        Self(id)
+    }
+}
+
 /// The first bytes of every datagram, in clear and covered by its tag. Numbers are big-endian.
 ///
 /// | bytes   | field       | note                                                       |
@@ -82,10 +94,9 @@ pub struct Salt(pub u64);
 /// | 0       | suite       | lower four bits, [`Suite`]                                 |
 /// | 1       | class       | [`Class`]                                                  |
 /// | 2..4    | cluster tag | derived from the cluster's name; a filter, not a secret    |
-/// | 4       | epoch       | derived from the cluster key; selects it during a change   |
-/// | 5       | flags       | 0x01: for one node only; the tag covers its number, too    |
+/// | 4       | flags       | 0x01: for one node only; the tag covers its number, too    |
 /// |         |             | 0x02: to be forwarded along the ring                       |
-/// | 6..8    | header MAC       | of a link frame: see `crypto/header_mac.rs`; otherwise zero       |
+/// | 5..8    | key         | [`KeyId`]                                                  |
 /// | 8..12   | sender      | [`NodeId`], not zero                                       |
 /// | 12..20  | session     | the sender's [`BootId`]                                    |
 /// | 20..28  | number      | counts the sender's datagrams                              |
@@ -98,14 +109,12 @@ pub struct Header {
     pub class: Class,
     /// Tag of the cluster's name.
     pub cluster_tag: u16,
-    /// Selects the cluster key ([`ClusterSecret::epoch`](super::ClusterSecret::epoch)).
-    pub epoch: u8,
     /// Whether only one node can open the datagram.
     pub addressed: bool,
     /// Whether each member of the ring forwards the datagram to the next one.
     pub relayed: bool,
-    /// Shows that a holder of the cluster key has made this header. Only link frames have one.
-    pub mac: u16,
+    /// The cluster key of a link frame, or the sender key of a frame of the ring.
+    pub key: KeyId,
     /// The sending node, as claimed until the datagram is opened.
     pub sender: NodeId,
     /// The sender's incarnation.
@@ -166,10 +175,9 @@ impl Header {
         bytes[0] = Self::VERSION << 4 | self.suite.code();
         bytes[1] = self.class.code();
         bytes[2..4].copy_from_slice(&self.cluster_tag.to_be_bytes());
-        bytes[4] = self.epoch;
-        bytes[5] = if self.addressed { Self::FLAG_ADDRESSED } else { 0 };
-        bytes[5] |= if self.relayed { Self::FLAG_RELAYED } else { 0 };
-        bytes[6..8].copy_from_slice(&self.mac.to_be_bytes());
+        bytes[4] = if self.addressed { Self::FLAG_ADDRESSED } else { 0 };
+        bytes[4] |= if self.relayed { Self::FLAG_RELAYED } else { 0 };
+        bytes[5..8].copy_from_slice(&self.key.0);
         bytes[8..12].copy_from_slice(&self.sender.get().to_be_bytes());
         bytes[12..20].copy_from_slice(&self.session.0.to_be_bytes());
         bytes[20..28].copy_from_slice(&self.number.to_be_bytes());
@@ -182,7 +190,7 @@ impl Header {
     /// # Errors
     /// If it is not a valid header of this version.
     pub fn decode(bytes: &[u8; Self::BYTES]) -> Result<Self, HeaderError> {
-        let [version, class, tag0, tag1, epoch, flags, mac0, mac1, a0, a1, a2, a3, rest @ ..] = bytes;
+        let [version, class, tag0, tag1, flags, key0, key1, key2, a0, a1, a2, a3, rest @ ..] = bytes;
         let (session, rest) = rest.split_at(8);
         let (number, salt) = rest.split_at(8);
         if version >> 4 != Self::VERSION {
@@ -196,10 +204,9 @@ impl Header {
             suite: Suite::from_code(suite).ok_or(HeaderError::Suite { code: suite })?,
             class: Class::from_code(*class).ok_or(HeaderError::Class { code: *class })?,
             cluster_tag: u16::from_be_bytes([*tag0, *tag1]),
-            epoch: *epoch,
             addressed: flags & Self::FLAG_ADDRESSED != 0,
             relayed: flags & Self::FLAG_RELAYED != 0,
-            mac: u16::from_be_bytes([*mac0, *mac1]),
+            key: KeyId([*key0, *key1, *key2]),
             sender: NodeId::new(u32::from_be_bytes([*a0, *a1, *a2, *a3])).ok_or(HeaderError::NoSender)?,
             session: BootId(be_u64(session)),
             number: be_u64(number),
@@ -218,8 +225,7 @@ mod tests {
     use super::*;
 
     const BYTES: [u8; 36] = [
-        0x21, 0x01, 0xab, 0xcd, 0x00, 0x01, 0x07,
-        0x08, // version 2 suite 1, class, tag, epoch, flags, stamp
+        0x21, 0x01, 0xab, 0xcd, 0x01, 0x06, 0x07, 0x08, // version 2 suite 1, class, tag, flags, key
         0x00, 0x00, 0x01, 0x02, // sender 258
         0x01, 0x23, 0x45, 0x67, 0x89, 0xab, 0xcd, 0xef, // session
         0x00, 0x00, 0x00, 0x00, 0x04, 0x00, 0x00, 0x07, // number 2^26 + 7
@@ -231,10 +237,9 @@ mod tests {
             suite: Suite::Aes256Gcm,
             class: Class::Frame,
             cluster_tag: 0xabcd,
-            epoch: 0,
             addressed: true,
             relayed: false,
-            mac: 0x0708,
+            key: KeyId([6, 7, 8]),
             sender: NodeId::new(258).unwrap(),
             session: BootId(0x0123_4567_89ab_cdef),
             number: (1 << 26) + 7,
@@ -258,7 +263,7 @@ mod tests {
         assert_eq!(with(0, 0x11), Err(HeaderError::Version { version: 1 }));
         assert_eq!(with(0, 0x2f), Err(HeaderError::Suite { code: 15 }));
         assert_eq!(with(1, 2), Err(HeaderError::Class { code: 2 }));
-        assert_eq!(with(5, 0x03), Err(HeaderError::Reserved));
+        assert_eq!(with(4, 0x03), Err(HeaderError::Reserved));
         let mut nobody = BYTES;
         nobody[8..12].fill(0);
         assert_eq!(Header::decode(&nobody), Err(HeaderError::NoSender));
@@ -269,7 +274,7 @@ mod tests {
         for suite in [Suite::Cleartext, Suite::Aes256Gcm, Suite::HmacSha256] {
             for class in [Class::Link, Class::Frame] {
                 for (addressed, relayed) in [(false, false), (true, false), (false, true)] {
-                    let header = Header { suite, class, addressed, relayed, epoch: 7, ..header() };
+                    let header = Header { suite, class, addressed, relayed, ..header() };
                     assert_eq!(Header::decode(&header.encode()), Ok(header));
                 }
             }

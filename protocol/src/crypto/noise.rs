@@ -13,6 +13,7 @@
 
 use std::hint::black_box;
 
+use curve25519_dalek::MontgomeryPoint;
 use snow::{
     Builder, HandshakeState, TransportState,
     params::{CipherChoice, DHChoice, HashChoice},
@@ -153,8 +154,8 @@ impl CryptoResolver for Resolver {
         Some(Box::new(Self(self.0.clone())))
     }
 
-    fn resolve_dh(&self, choice: &DHChoice) -> Option<Box<dyn Dh>> {
-        Some(Box::new(WipedDh(DefaultResolver.resolve_dh(choice)?)))
+    fn resolve_dh(&self, _: &DHChoice) -> Option<Box<dyn Dh>> {
+        Some(Box::new(X25519::default()))
     }
 
     fn resolve_hash(&self, choice: &HashChoice) -> Option<Box<dyn Hash>> {
@@ -173,49 +174,48 @@ impl Random for Resolver {
     }
 }
 
-struct WipedDh(Box<dyn Dh>);
+/// What `snow` does with the same crate, but the private key is wiped.
+#[derive(Default)]
+struct X25519 {
+    private: Key,
+    public: [u8; 32],
+}
 
-impl Dh for WipedDh {
+impl Dh for X25519 {
     fn name(&self) -> &'static str {
-        self.0.name()
+        "25519"
     }
 
     fn pub_len(&self) -> usize {
-        self.0.pub_len()
+        32
     }
 
     fn priv_len(&self) -> usize {
-        self.0.priv_len()
+        32
     }
 
     fn set(&mut self, key: &[u8]) {
-        self.0.set(key);
+        self.private.copy_from_slice(key);
+        self.public = MontgomeryPoint::mul_base_clamped(*self.private).0;
     }
 
     fn generate(&mut self, random: &mut dyn Random) -> Result<(), snow::Error> {
-        self.0.generate(random)
+        let mut key = Key::default();
+        random.try_fill_bytes(&mut *key).map(|()| self.set(&*key))
     }
 
     fn pubkey(&self) -> &[u8] {
-        self.0.pubkey()
+        &self.public
     }
 
     fn privkey(&self) -> &[u8] {
-        self.0.privkey()
+        &*self.private
     }
 
     fn dh(&self, public: &[u8], out: &mut [u8]) -> Result<(), snow::Error> {
-        self.0.dh(public, out)
-    }
-}
-
-impl Drop for WipedDh {
-    fn drop(&mut self) {
-        // Setting a key costs a scalar multiplication, and most of these objects never have one.
-        if self.0.privkey().iter().fold(0, |all, byte| all | byte) != 0 {
-            self.0.set(&[0; 32]);
-            black_box(&self.0);
-        }
+        let (public, out) = public.first_chunk().zip(out.first_chunk_mut()).ok_or(snow::Error::Dh)?;
+        *out = MontgomeryPoint(*public).mul_clamped(*self.private).0;
+        Ok(())
     }
 }
 

@@ -1,29 +1,31 @@
-//! Derivation of the key of each generation of a session from the cluster's key, with HKDF-SHA256 (RFC 5869).
+//! What is derived from the cluster key, with HKDF-SHA256 (RFC 5869), and how random keys are drawn.
 //!
 //! ```text
-//! root        = Extract(salt = cluster name, key)
-//! session     = Expand(root,    "totem session 1"    | suite u8 | sender u32 | boot u64, 32)
-//! generation  = Expand(session, "totem generation 1" | number >> 26 as u64, 44) = key 32 | iv 12
-//! fingerprint = Expand(root,    "totem fingerprint 1", 8)
-//! epoch       = first byte of the fingerprint
-//! stamp key   = Expand(root,    "totem stamp 1", 16)
-//! tag         = first two bytes of Expand(Extract(salt = "totem cluster tag 1", cluster name), "", 2)
+//! root           = Extract(salt = cluster name, key)
+//! link key       = Expand(root, "totem link 1", 32)
+//! pre-shared key = Expand(root, "totem noise 1", 32)
+//! wrapping key   = Expand(root, "totem wrap 1", 32)
+//! fingerprint    = Expand(root, "totem fingerprint 1", 8)
+//! tag            = Expand(Extract(salt = "totem cluster tag 1", cluster name), "", 2)
+//! link frames    = HMAC(link key, sender u32 | incarnation u64 | packet number >> 26 as u64)
 //! ```
 //!
-//! Numbers are big-endian. The suite is part of the derivation, so no key is used with two algorithms. Keys are wiped
-//! from memory when they are dropped.
+//! Keys are wiped from memory when they are dropped. They live on the heap, so that moving them leaves no copies.
 
 use hkdf::Hkdf;
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
-use zeroize::{Zeroize, Zeroizing};
+use zeroize::Zeroizing;
 
 use super::{
-    Cipher, ClusterKey, Header, Protection, Suite, TAG_BYTES,
+    ClusterKey, Header, KeyId, Protection, Suite, TAG_BYTES,
     aes_gcm::{Aead, AesGcmCipher, portable::Aes256Gcm},
-    header_mac::HeaderMac,
-    hmac::HmacCipher,
+    noise::Key,
+    sender_keys::GENERATION_SHIFT,
 };
-use crate::identity::Member;
+
+/// Returns random bytes from the kernel. A simulation may return a constant: the keys then differ, but are not secret.
+pub type Entropy = fn() -> Key;
 
 /// Identifies a cluster key without revealing it. Equal keys have equal fingerprints in one cluster, and different ones in
 /// clusters with other names.
@@ -48,28 +50,40 @@ pub struct ClusterSecret {
     suite: Suite,
     tag: u16,
     fingerprint: Fingerprint,
-    root: Zeroizing<[u8; 32]>,
-    header_mac: HeaderMac,
+    keys: Box<DerivedKeys>,
+}
+
+struct DerivedKeys {
+    /// With its inner hashes computed.
+    link: Hmac<Sha256>,
+    pre_shared: Key,
+    wrapping: Key,
 }
 
 impl ClusterSecret {
-    /// Derives the root from the key and the cluster's name. Cleartext has no key, and does not use the root.
+    /// Derives the keys from the cluster's key and name. Cleartext has no key, and does not use them.
     pub fn new(protection: &Protection, cluster_name: &str) -> Self {
+        let secret = Self::derive(protection, cluster_name);
+        wipe_stack();
+        secret
+    }
+
+    #[inline(never)]
+    fn derive(protection: &Protection, cluster_name: &str) -> Self {
         let key = protection.key().map_or(&[][..], |key| key.0.as_slice());
-        let (mut extracted, _) = Hkdf::<Sha256>::extract(Some(cluster_name.as_bytes()), key);
-        let mut root = Zeroizing::new([0; 32]);
-        root.copy_from_slice(&extracted);
-        extracted.as_mut_slice().zeroize();
+        let root = Key::new(Hkdf::<Sha256>::extract(Some(cluster_name.as_bytes()), key).0.into());
         let fingerprint = match protection {
             Protection::Cleartext => 0,
             _ => u64::from_be_bytes(*expand::<8>(&root, &[b"totem fingerprint 1"])),
         };
+        let [link, pre_shared, wrapping] =
+            ["totem link 1", "totem noise 1", "totem wrap 1"].map(|label| expand(&root, &[label.as_bytes()]));
+        let link = Hmac::new_from_slice(&*link).expect("HMAC takes keys of any length");
         Self {
             suite: protection.suite(),
             tag: cluster_tag(cluster_name),
             fingerprint: Fingerprint(fingerprint),
-            header_mac: HeaderMac::new(&expand(&root, &[b"totem stamp 1"])),
-            root,
+            keys: Box::new(DerivedKeys { link, pre_shared, wrapping }),
         }
     }
 
@@ -88,38 +102,68 @@ impl ClusterSecret {
         self.fingerprint
     }
 
-    /// The byte in headers that selects the key. Two keys have the same byte once in 256 times.
-    pub const fn epoch(&self) -> u8 {
-        self.fingerprint.0.to_be_bytes()[0]
+    /// The name of the key in headers.
+    pub const fn id(&self) -> KeyId {
+        let [a, b, c, ..] = self.fingerprint.0.to_be_bytes();
+        KeyId([a, b, c])
     }
 
-    /// Makes header MACs with this key.
-    pub(super) const fn header_mac(&self) -> &HeaderMac {
-        &self.header_mac
+    /// The pre-shared key of the handshakes between nodes.
+    pub fn pre_shared_key(&self) -> &Key {
+        &self.keys.pre_shared
     }
 
-    /// A verifier for the headers of link frames made with this key. It cannot open them.
-    pub(crate) fn sign(&self) -> KeySign {
-        KeySign { epoch: self.epoch(), header_mac: self.header_mac.clone() }
+    /// Encrypts a link frame in place, and returns its tag.
+    pub(super) fn seal_link(&self, header: &Header, associated: &[u8], text: &mut [u8]) -> [u8; TAG_BYTES] {
+        self.link_cipher(header)
+            .map_or([0; TAG_BYTES], |cipher| cipher.seal(header.number, header.salt, associated, text))
+    }
+
+    /// Decrypts a link frame in place. Returns whether it is authentic.
+    pub(super) fn open_link(
+        &self,
+        header: &Header,
+        associated: &[u8],
+        text: &mut [u8],
+        tag: &[u8; TAG_BYTES],
+    ) -> bool {
+        self.link_cipher(header).map_or(*tag == [0; TAG_BYTES], |cipher| {
+            cipher.open(header.number, header.salt, associated, text, tag)
+        })
+    }
+
+    /// Two blocks of SHA-256 and a key schedule. That is cheap enough to do for each link frame, and to keep nothing.
+    fn link_cipher(&self, header: &Header) -> Option<AesGcmCipher> {
+        (self.suite != Suite::Cleartext).then(|| {
+            let key = (self.keys.link.clone())
+                .chain_update(header.sender.get().to_be_bytes())
+                .chain_update(header.session.0.to_be_bytes())
+                .chain_update((header.number >> GENERATION_SHIFT).to_be_bytes());
+            let mut material = [0; 44];
+            material[..32].copy_from_slice(&key.finalize().into_bytes());
+            AesGcmCipher::new(&material)
+        })
     }
 
     /// Encrypts another cluster key with this one. `nonce` must be random.
     ///
-    /// A key needs protection of its own on its way to the other nodes: with the suite HMAC-SHA256 frames are not
-    /// encrypted, and frames stay in memory for a while. Anyone with the current key can decrypt it.
+    /// The frames that carry it are encrypted with sender keys. But they stay in memory for a while, the key is stored in this
+    /// form until it is used, and the suite HMAC-SHA256 does not encrypt frames.
     ///
     /// | bytes | field       | note                                                             |
     /// |--------|-------------|------------------------------------------------------------------|
     /// | 0..8   | fingerprint | of the new key; a node that has it already need not open the rest |
     /// | 8..20  | nonce       | random                                                           |
-    /// | 20..   | key         | AES-256-GCM with `Expand(root, "totem wrap 1", 32)`              |
+    /// | 20..   | key         | AES-256-GCM with the wrapping key                                |
     /// | last 16 | tag        | covers the fingerprint, too                                      |
     pub fn wrap_key(&self, key: &ClusterKey, fingerprint: Fingerprint, nonce: [u8; 12]) -> Vec<u8> {
-        let mut wrapped = fingerprint.0.to_be_bytes().to_vec();
+        let mut wrapped = Vec::with_capacity(WRAP_HEAD_BYTES + key.0.len() + TAG_BYTES);
+        wrapped.extend_from_slice(&fingerprint.0.to_be_bytes());
         wrapped.extend_from_slice(&nonce);
         wrapped.extend_from_slice(&key.0);
         let (head, text) = wrapped.split_at_mut(WRAP_HEAD_BYTES);
-        let tag = Aes256Gcm::new(&self.wrapping_key()).seal(nonce, &head[..8], text);
+        let tag = Aes256Gcm::new(&self.keys.wrapping).seal(nonce, &head[..8], text);
+        wipe_stack();
         wrapped.extend_from_slice(&tag);
         wrapped
     }
@@ -131,22 +175,9 @@ impl ClusterSecret {
         let (fingerprint, nonce) = head.split_first_chunk::<8>()?;
         let nonce: [u8; 12] = nonce.try_into().ok()?;
         let mut key = Zeroizing::new(text.to_vec());
-        let genuine = Aes256Gcm::new(&self.wrapping_key()).open(nonce, fingerprint, &mut key, tag);
+        let genuine = Aes256Gcm::new(&self.keys.wrapping).open(nonce, fingerprint, &mut key, tag);
+        wipe_stack();
         genuine.then_some(ClusterKey(key))
-    }
-
-    /// The key that encrypts another cluster key.
-    fn wrapping_key(&self) -> Zeroizing<[u8; 32]> {
-        expand(&self.root, &[b"totem wrap 1"])
-    }
-
-    /// The secret of one incarnation of one node.
-    pub(super) fn session(&self, member: Member) -> SessionSecret {
-        let mut info = [0; 13];
-        info[0] = self.suite.code();
-        info[1..5].copy_from_slice(&member.node.get().to_be_bytes());
-        info[5..].copy_from_slice(&member.boot.0.to_be_bytes());
-        SessionSecret { suite: self.suite, secret: expand(&self.root, &[b"totem session 1", &info]) }
     }
 }
 
@@ -156,47 +187,14 @@ impl std::fmt::Debug for ClusterSecret {
     }
 }
 
-/// Recognises a cluster key that is not accepted any more. No other key can be derived from it.
-#[derive(Clone, Debug)]
-pub(crate) struct KeySign {
-    epoch: u8,
-    header_mac: HeaderMac,
+/// A random key that also depends on `context`.
+pub(crate) fn draw(entropy: Entropy, context: &[&[u8]]) -> Key {
+    expand(&entropy(), context)
 }
 
-impl KeySign {
-    /// Whether the header of this link frame was made with the key. One forged header in 2^24 matches by chance.
-    pub(crate) fn is_on(&self, header: &Header) -> bool {
-        header.epoch == self.epoch && self.header_mac.mac(&header.encode()) == header.mac
-    }
-}
-
-/// The secret from which one incarnation's ciphers are derived.
-pub(super) struct SessionSecret {
-    suite: Suite,
-    secret: Zeroizing<[u8; 32]>,
-}
-
-impl SessionSecret {
-    /// The cipher of one generation.
-    pub(super) fn generation(&self, generation: u64) -> Cipher {
-        let material = || self.material(generation);
-        match self.suite {
-            Suite::Aes256Gcm => Cipher::Aes256Gcm(Box::new(AesGcmCipher::new(&material()))),
-            Suite::HmacSha256 => Cipher::HmacSha256(Box::new(HmacCipher::new(&material()))),
-            Suite::Cleartext => Cipher::Cleartext,
-        }
-    }
-
-    /// Key and IV of one generation.
-    pub(super) fn material(&self, generation: u64) -> Zeroizing<[u8; 44]> {
-        expand(&self.secret, &[b"totem generation 1", &generation.to_be_bytes()])
-    }
-}
-
-impl std::fmt::Debug for SessionSecret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("SessionSecret(..)")
-    }
+/// Overwrites the stack below the caller, where ciphers and hashes leave copies of their keys.
+pub(crate) fn wipe_stack() {
+    zeroize::zeroize_stack::<{ 32 * 1024 }>();
 }
 
 /// Bytes before the encrypted key in a wrapped key.
@@ -210,7 +208,7 @@ fn cluster_tag(cluster_name: &str) -> u16 {
     u16::from_be_bytes(tag)
 }
 
-fn expand<const N: usize>(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; N]> {
+pub(super) fn expand<const N: usize>(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; N]> {
     let mut derived = Zeroizing::new([0; N]);
     Hkdf::<Sha256>::from_prk(secret)
         .expect("32 bytes are a key for SHA-256")
@@ -222,7 +220,6 @@ fn expand<const N: usize>(secret: &[u8; 32], info: &[&[u8]]) -> Zeroizing<[u8; N
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::{BootId, NodeId};
 
     #[test]
     fn other_names_give_other_tags() {
@@ -231,26 +228,13 @@ mod tests {
 
     #[test]
     fn every_part_of_the_derivation_matters() {
-        let derive = |suite: fn(ClusterKey) -> Protection, key: u8, name: &str, node, boot, generation| {
-            let protection = suite(ClusterKey(Zeroizing::new(vec![key; 32])));
-            let member = Member { node: NodeId::new(node).unwrap(), boot: BootId(boot) };
-            *ClusterSecret::new(&protection, name).session(member).material(generation)
+        let derive = |key: u8, name: &str| {
+            let keys =
+                ClusterSecret::new(&Protection::Aes256Gcm(ClusterKey(vec![key; 32].into())), name).keys;
+            [keys.link.finalize().into_bytes().into(), *keys.pre_shared, *keys.wrapping]
         };
-        let all = [
-            derive(Protection::Aes256Gcm, 1, "a", 1, 1, 0),
-            derive(Protection::HmacSha256, 1, "a", 1, 1, 0),
-            derive(Protection::Aes256Gcm, 2, "a", 1, 1, 0),
-            derive(Protection::Aes256Gcm, 1, "b", 1, 1, 0),
-            derive(Protection::Aes256Gcm, 1, "a", 2, 1, 0),
-            derive(Protection::Aes256Gcm, 1, "a", 1, 2, 0),
-            derive(Protection::Aes256Gcm, 1, "a", 1, 1, 1),
-        ];
-        for (i, one) in all.iter().enumerate() {
-            for other in &all[i + 1..] {
-                assert_ne!(one[..32], other[..32]);
-                assert_ne!(one[32..], other[32..]);
-            }
-        }
+        let all = [derive(1, "a"), derive(2, "a"), derive(1, "b")];
+        assert_eq!(all.as_flattened().iter().collect::<std::collections::BTreeSet<_>>().len(), 9);
     }
 
     #[test]
@@ -260,7 +244,7 @@ mod tests {
         };
         // Computed with an HMAC-SHA256 of another implementation.
         assert_eq!(secret(7, "alpha").fingerprint().to_string(), "aab80f2f6d4bc0e7");
-        assert_eq!(secret(7, "alpha").epoch(), 0xaa);
+        assert_eq!(secret(7, "alpha").id(), KeyId([0xaa, 0xb8, 0x0f]));
         assert_ne!(secret(7, "alpha").fingerprint(), secret(8, "alpha").fingerprint());
         assert_ne!(secret(7, "alpha").fingerprint(), secret(7, "beta").fingerprint());
         assert_eq!(ClusterSecret::new(&Protection::Cleartext, "alpha").fingerprint(), Fingerprint(0));
@@ -270,9 +254,10 @@ mod tests {
     fn secrets_are_not_printed() {
         let protection = Protection::Aes256Gcm(ClusterKey(Zeroizing::new(vec![0x5a; 32])));
         let secret = ClusterSecret::new(&protection, "a");
-        let member = Member { node: NodeId::new(1).unwrap(), boot: BootId(1) };
         assert_eq!(format!("{secret:?}"), "ClusterSecret { suite: Aes256Gcm, .. }");
-        assert_eq!(format!("{:?}", secret.session(member)), "SessionSecret(..)");
+        let keys =
+            crate::crypto::SenderKeys::new(Suite::Aes256Gcm, 1, [0x5a; 2].map(|byte| Key::new([byte; 32])));
+        assert!(format!("{keys:?}").ends_with("keys: [SenderKey(..), SenderKey(..)] }"));
         assert_eq!(format!("{protection:?}"), "Aes256Gcm(ClusterKey(..))");
     }
 

@@ -1,15 +1,15 @@
 //! Token buckets: rate limits that allow short bursts.
 
-use std::time::Duration;
+use std::{collections::VecDeque, time::Duration};
 
 use super::DatagramError;
 use crate::{
-    crypto::{Header, Opener, replay::ReplayError},
-    identity::BootId,
+    crypto::{Opener, replay::ReplayError},
+    identity::{BootId, Member},
     time::Instant,
 };
 
-/// Limits expensive work for senders that are not authenticated.
+/// Limits the answers to senders that have not proven that they are alive.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bucket {
     /// Time in which one token is added.
@@ -50,24 +50,18 @@ impl Bucket {
     }
 }
 
-/// Limits the attempts to open datagrams of one peer's unproven sessions on one link. Each attempt costs a key derivation.
+/// Limits the answers to link frames of one peer's unproven sessions on one link.
 ///
-/// Forged datagrams get no attempt, because they lack a header MAC. But an attacker can replay recorded ones. So sessions
-/// are divided into groups with a bucket each: recordings of earlier sessions almost never use up the attempts of a new one.
-/// A replay of a datagram that was already opened costs nothing.
-#[derive(Clone, Copy, Debug)]
+/// These frames are authentic, but an attacker can replay recorded ones. So each session has a limit of its own, which no
+/// recording of another session uses up, and each frame is answered only once.
+#[derive(Clone, Debug)]
 pub(super) struct Attempts {
-    groups: [Group; GROUPS],
+    /// The oldest one is forgotten first. That refuses nothing: it gets a new limit with its next frame.
+    sessions: VecDeque<(Opened, Bucket)>,
     /// The last proven session that has ended, and the highest packet number that it has used.
     past: Option<(BootId, u64)>,
     /// For numbers that `past` has used. They are repeated by an attacker, or by a clone of that incarnation.
     repeats: Bucket,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Group {
-    bucket: Bucket,
-    opened: Option<Opened>,
 }
 
 /// The last authentic datagrams of one session.
@@ -80,14 +74,12 @@ struct Opened {
     seen: u64,
 }
 
-/// Number of groups of sessions.
-const GROUPS: usize = 8;
+/// Number of sessions that are remembered.
+const SESSIONS_MAX: usize = 64;
 
-/// Limit on attempts to open datagrams that claim to be from an unproven session of one peer on one link: this many at
-/// once, and one more every millisecond. An attempt costs a few microseconds. So a flood of recorded datagrams from a peer's
-/// address costs less than a hundredth of a core. Forged ones cost no attempt.
-const ATTEMPT_BURST: u32 = 1_000;
-const ATTEMPT_REFILL: Duration = Duration::from_millis(1);
+/// Limit on the answers to one unproven session: this many at once, and one more after each refill time.
+const ATTEMPT_BURST: u32 = 125;
+const ATTEMPT_REFILL: Duration = Duration::from_millis(8);
 
 /// The same limit for datagrams from all other addresses together. Their only use is to detect a duplicate node id.
 const UNKNOWN_BURST: u32 = 100;
@@ -98,36 +90,46 @@ const REPEAT_BURST: u32 = 4;
 const REPEAT_REFILL: Duration = Duration::from_millis(100);
 
 impl Attempts {
-    /// As many attempts for all groups together as [`ATTEMPT_BURST`] allows.
-    pub(super) fn new(now: Instant) -> Self {
-        let parts = GROUPS as u32;
-        let group =
-            Group { bucket: Bucket::new(ATTEMPT_REFILL * parts, ATTEMPT_BURST / parts, now), opened: None };
-        let repeats = Bucket::new(REPEAT_REFILL, REPEAT_BURST, now);
-        Self { groups: [group; GROUPS], past: None, repeats }
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { sessions: VecDeque::new(), past: None, repeats: Bucket::new(REPEAT_REFILL, REPEAT_BURST, now) }
     }
 
-    /// Decides whether to open a datagram with this header.
+    /// Decides whether to handle an authentic link frame. `is_limited`: it asks for an answer, and does not prove that its
+    /// sender is alive.
     ///
     /// # Errors
     /// If it is a replay, or the rate limit is exceeded.
-    pub(super) fn admit(&mut self, now: Instant, header: &Header) -> Result<(), DatagramError> {
-        let Header { sender: node, session, number, .. } = *header;
-        let is_past = self.has_used(session, number);
-        let group = &mut self.groups[group_of(session)];
-        let error = group.opened.and_then(|opened| opened.objection(session, number));
-        if let Some(error) = error.filter(|_| !is_past) {
-            return Err(DatagramError::Open { node, cause: error.into() });
-        }
-        let bucket = if is_past { &mut self.repeats } else { &mut group.bucket };
-        if bucket.take(now) { Ok(()) } else { Err(DatagramError::Limited { node }) }
+    pub(super) fn admit(
+        &mut self,
+        now: Instant,
+        Member { node, boot: session }: Member,
+        number: u64,
+        is_limited: bool,
+    ) -> Result<(), DatagramError> {
+        let is_allowed = if self.has_used(session, number) {
+            self.repeats.take(now)
+        } else {
+            let (opened, bucket) = self.entry(now, session, number);
+            if let Some(error) = opened.objection(number) {
+                return Err(DatagramError::Open { node, cause: error.into() });
+            }
+            *opened = opened.with(number);
+            !is_limited || bucket.take(now)
+        };
+        if is_allowed { Ok(()) } else { Err(DatagramError::Limited { node }) }
     }
 
-    /// Records that a datagram of an unproven session was authentic.
-    pub(super) fn on_opened(&mut self, session: BootId, number: u64) {
-        let group = &mut self.groups[group_of(session)];
-        let opened = group.opened.filter(|opened| opened.session == session);
-        group.opened = Some(opened.unwrap_or(Opened { session, highest: number, seen: 0 }).with(number));
+    fn entry(&mut self, now: Instant, session: BootId, number: u64) -> &mut (Opened, Bucket) {
+        let at =
+            self.sessions.iter().position(|(opened, _)| opened.session == session).unwrap_or_else(|| {
+                if self.sessions.len() == SESSIONS_MAX {
+                    self.sessions.pop_front();
+                }
+                let bucket = Bucket::new(ATTEMPT_REFILL, ATTEMPT_BURST, now);
+                self.sessions.push_back((Opened { session, highest: number, seen: 0 }, bucket));
+                self.sessions.len() - 1
+            });
+        &mut self.sessions[at]
     }
 
     /// Records the end of a proven session.
@@ -143,9 +145,9 @@ impl Attempts {
 
 impl Opened {
     /// Whether this datagram was opened before, or is so old that this is not known.
-    fn objection(&self, session: BootId, number: u64) -> Option<ReplayError> {
+    fn objection(&self, number: u64) -> Option<ReplayError> {
         let highest = self.highest;
-        match highest.checked_sub(number).filter(|_| session == self.session)? {
+        match highest.checked_sub(number)? {
             64.. => Some(ReplayError::TooOld { number, highest }),
             age => (self.seen >> age & 1 == 1).then_some(ReplayError::Seen { number }),
         }
@@ -160,11 +162,6 @@ impl Opened {
         self.seen |= if age < 64 { 1 << age } else { 0 };
         self
     }
-}
-
-/// The index of a session's group. Sessions have random numbers.
-const fn group_of(session: BootId) -> usize {
-    (session.0 % GROUPS as u64) as usize
 }
 
 #[cfg(test)]
@@ -192,12 +189,11 @@ mod tests {
             opened = opened.with(number);
         }
         let has = |numbers: &[u64]| {
-            numbers.iter().map(|number| opened.objection(boot, *number).is_some()).collect::<Vec<_>>()
+            numbers.iter().map(|number| opened.objection(*number).is_some()).collect::<Vec<_>>()
         };
         assert_eq!(has(&[100, 101, 103, 40, 0]), [true; 5], "a number that is too old counts as opened");
         assert_eq!(has(&[102, 99, 41, 104, u64::MAX]), [false; 5]);
-        assert!(opened.objection(BootId(6), 100).is_none());
-        assert!(opened.with(1 << 40).objection(boot, 103).is_some());
-        assert!(opened.with(1 << 40).objection(boot, (1 << 40) - 1).is_none());
+        assert!(opened.with(1 << 40).objection(103).is_some());
+        assert!(opened.with(1 << 40).objection((1 << 40) - 1).is_none());
     }
 }

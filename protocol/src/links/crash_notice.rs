@@ -20,10 +20,9 @@
 use super::{
     LinkAddress,
     endpoint::Endpoint,
-    frame::{Challenge, Kind, LinkFrame},
-    keyring::Keyring,
+    frame::{Challenge, Kind},
 };
-use crate::crypto::{Class, Salt, SealBuffer, Sealed};
+use crate::crypto::{Class, Salt, SealBuffer};
 
 /// A sealed crash notice of this incarnation.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -34,22 +33,12 @@ pub struct CrashNotice {
     pub to: Vec<LinkAddress>,
 }
 
-/// Length of the frame in bytes. No other frame to all peers is as long, so recorded ones cost no attempt to open them.
-const NOTICE_BYTES: usize = LinkFrame::BYTES + 8;
-
 impl CrashNotice {
     pub(super) fn seal(local: &mut Endpoint, salt: Salt, to: Vec<LinkAddress>) -> Self {
         let frame = local.frame(Kind::Crashed, Challenge::default());
         let mut alone = SealBuffer::default();
-        alone.lay_out(Class::Link, None, &frame.encode_padded(NOTICE_BYTES));
-        local.keyring.sealer.seal(salt, &mut alone);
+        alone.lay_out(Class::Link, None, &frame.encode());
+        local.keyring.seal(salt, &mut alone);
         Self { datagram: alone.bytes().to_vec(), to }
-    }
-
-    /// Whether a datagram is probably a crash notice. This check is cheap.
-    pub(super) fn is_likely(keyring: &Keyring, sealed: &Sealed<'_>) -> bool {
-        !sealed.header.addressed
-            && sealed.frame_bytes() == NOTICE_BYTES
-            && keyring.check_link_frame(sealed).is_ok()
     }
 }

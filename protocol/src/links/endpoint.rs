@@ -17,7 +17,7 @@ use super::{
     selection::Policy,
 };
 use crate::{
-    crypto::{Class, Suite},
+    crypto::{Class, Entropy, Suite},
     identity::{Member, NodeId},
     time::Instant,
     version::Versions,
@@ -58,7 +58,6 @@ pub(super) struct Endpoint {
 pub(super) enum Fault {
     Duplicate,
     Cloned,
-    FormerKey,
     NarrowPath(LinkId),
 }
 
@@ -66,7 +65,13 @@ pub(super) enum Fault {
 pub(super) type Hellos = Vec<(usize, Range<usize>)>;
 
 impl Endpoint {
-    pub(super) fn new(settings: &LinkSettings, me: Member, seed: u64, now: Instant) -> Self {
+    pub(super) fn new(
+        settings: &LinkSettings,
+        me: Member,
+        seed: u64,
+        entropy: Entropy,
+        now: Instant,
+    ) -> Self {
         Self {
             me,
             now,
@@ -74,7 +79,7 @@ impl Endpoint {
             netmtu: usize::from(settings.netmtu),
             timeouts: Timeouts::new(settings, Instant::ZERO),
             policy: Policy::new(settings),
-            keyring: Keyring::new(settings.cluster_secret(), me),
+            keyring: Keyring::new(now, settings.cluster_secret(), me, entropy),
             challenges: Challenges::default(),
             rotation: Rotation::default(),
             jitter: Jitter::new(seed),
@@ -128,12 +133,35 @@ impl Endpoint {
 
     /// A link frame without counters.
     pub(super) fn frame(&self, kind: Kind, challenge: Challenge) -> LinkFrame {
-        LinkFrame { kind, avoided: 0, versions: self.versions, challenge, tally: Tally::default() }
+        let sender_key = self.keyring.sender_keys().number();
+        LinkFrame {
+            kind,
+            avoided: 0,
+            versions: self.versions,
+            challenge,
+            tally: Tally::default(),
+            sender_key,
+        }
     }
 
     /// Queues a link frame for one node, padded to `bytes` bytes. Returns its length when sealed.
     pub(super) fn post(&mut self, node: NodeId, to: LinkAddress, frame: &LinkFrame, bytes: usize) -> usize {
-        let range = self.batch.buffer().lay_out(Class::Link, Some(node), &frame.encode_padded(bytes));
+        self.post_encoded(node, to, &frame.encode_padded(bytes))
+    }
+
+    /// Queues a message of a handshake for one node.
+    pub(super) fn post_handshake(&mut self, node: NodeId, to: LinkAddress, kind: Kind, message: &[u8]) {
+        if !self.is_stopped {
+            self.post_encoded(
+                node,
+                to,
+                &[&self.frame(kind, Challenge::default()).encode(), message].concat(),
+            );
+        }
+    }
+
+    fn post_encoded(&mut self, node: NodeId, to: LinkAddress, frame: &[u8]) -> usize {
+        let range = self.batch.buffer().lay_out(Class::Link, Some(node), frame);
         self.queue(Recipients::One(to), &range);
         self.batch.mark_alone(self.batch.transmits().len() - 1);
         range.len()

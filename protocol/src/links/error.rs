@@ -87,7 +87,7 @@ pub enum DatagramError {
         /// The claimed sender.
         node: NodeId,
     },
-    /// Opening it requires a key derivation, and too many recent datagrams of this kind were not authentic.
+    /// The session is not proven, and has had too many answers recently.
     #[error("rate limit exceeded for handshake packets that claim to be from node {node}")]
     Limited {
         /// The claimed sender.
@@ -104,12 +104,13 @@ pub enum DatagramError {
     /// The datagram is authentic, but its link frame is malformed.
     #[error("node {node}: {cause}")]
     LinkFrame {
-        /// The sender. It is authenticated unless `cause` is [`LinkFrameError::Length`].
+        /// The authenticated sender.
         node: NodeId,
         /// The fault in the frame.
         cause: LinkFrameError,
     },
-    /// The datagram echoes a challenge that was never issued, has expired, or belongs to another incarnation.
+    /// The datagram echoes a challenge that was never issued, has expired, or belongs to another incarnation. Or it is part of
+    /// a handshake that is over.
     #[error("node {node} answered an expired or unknown challenge")]
     Stale {
         /// The authenticated sender.

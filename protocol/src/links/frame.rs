@@ -1,4 +1,4 @@
-//! Link frames: the frames that links exchange with each other. They are sealed like all others.
+//! Link frames: the frames that links exchange with each other. Their keys are derived from the cluster key.
 
 use super::Tally;
 use crate::{identity::BootId, time::Instant, version::Versions};
@@ -50,6 +50,10 @@ pub enum Kind {
     /// The sender's daemon has crashed. Its crash notifier sends this; see [`CrashNotice`](super::CrashNotice). Needs
     /// no answer.
     Crashed,
+    /// The first message of a Noise handshake, which asks for the recipient's sender keys. It follows the frame.
+    KeyRequest,
+    /// The second message, with the sender keys.
+    KeyGrant,
 }
 
 /// A link frame. An answer is as long as its request, up to the base size.
@@ -59,15 +63,16 @@ pub enum Kind {
 ///
 /// | bytes  | field          | note                                                      |
 /// |--------|----------------|-----------------------------------------------------------|
-/// | 0      | kind           | 1 hello, 2 ping, 3 pong, 4 probe, 5 refused, 7 crashed |
+/// | 0      | kind           | 1 hello, 2 ping, 3 pong, 4 probe, 5 refused, 7 crashed, 8 key request, 9 key grant |
 /// | 1      | avoided        | [`avoided`](Self::avoided), one bit for each link         |
 /// | 2      | oldest         | the oldest version that the sender speaks, see [`Versions`] |
 /// | 3      | newest         | the newest one                                            |
 /// | 4..12  | challenge      | the sender's, to be echoed                                |
-/// | 12..20 | echo session   | [`Echo::session`]; zero in a hello and a crash notice |
-/// | 20..28 | echo challenge | [`Echo::challenge`]; zero in a hello and a crash notice |
+/// | 12..20 | echo session   | [`Echo::session`]; zero in the kinds without an echo |
+/// | 20..28 | echo challenge | [`Echo::challenge`]; zero in the kinds without an echo |
 /// | 28..40 | tally          | [`Tally`]: sent, seen, received                           |
-/// | 40..   | padding        | zeros; tests whether a datagram of this size passes       |
+/// | 40..44 | sender key     | the number of the sender's current key                    |
+/// | 44..   | padding        | zeros; tests whether a datagram of this size passes       |
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct LinkFrame {
     /// The purpose, in most cases with an echo.
@@ -81,6 +86,8 @@ pub struct LinkFrame {
     pub challenge: Challenge,
     /// Counters of the frames sent and received on this link.
     pub tally: Tally,
+    /// The number of the key with which the sender seals the ring's frames.
+    pub sender_key: u32,
 }
 
 /// Why an authentic link frame was rejected.
@@ -98,19 +105,19 @@ pub enum LinkFrameError {
         /// The code in the first byte.
         kind: u8,
     },
-    /// A hello or a crash notice has an echo.
+    /// A kind without an echo has one.
     #[error("reserved bytes of a link frame are set")]
     Reserved,
 }
 
 impl LinkFrame {
     /// Length in bytes without padding.
-    pub const BYTES: usize = 40;
+    pub const BYTES: usize = 44;
 
-    /// The echo; `None` for a hello and a crash notice.
+    /// The echo, if this kind has one.
     pub const fn echo(&self) -> Option<Echo> {
         match self.kind {
-            Kind::Hello | Kind::Crashed => None,
+            Kind::Hello | Kind::Crashed | Kind::KeyRequest | Kind::KeyGrant => None,
             Kind::Ping(echo) | Kind::Pong(echo) | Kind::Probe(echo) | Kind::Refused(echo) => Some(echo),
         }
     }
@@ -126,6 +133,8 @@ impl LinkFrame {
             Kind::Probe(_) => 4,
             Kind::Refused(_) => 5,
             Kind::Crashed => 7,
+            Kind::KeyRequest => 8,
+            Kind::KeyGrant => 9,
         };
         bytes[1] = self.avoided;
         bytes[2..4].copy_from_slice(&[self.versions.oldest, self.versions.newest]);
@@ -136,6 +145,7 @@ impl LinkFrame {
         bytes[28..32].copy_from_slice(&sent.to_be_bytes());
         bytes[32..36].copy_from_slice(&seen.to_be_bytes());
         bytes[36..40].copy_from_slice(&received.to_be_bytes());
+        bytes[40..44].copy_from_slice(&self.sender_key.to_be_bytes());
         bytes
     }
 
@@ -158,7 +168,9 @@ impl LinkFrame {
         let kind = match bytes[0] {
             1 if echo == NO_ECHO => Kind::Hello,
             7 if echo == NO_ECHO => Kind::Crashed,
-            1 | 7 => return Err(LinkFrameError::Reserved),
+            8 if echo == NO_ECHO => Kind::KeyRequest,
+            9 if echo == NO_ECHO => Kind::KeyGrant,
+            1 | 7..=9 => return Err(LinkFrameError::Reserved),
             2 => Kind::Ping(echo),
             3 => Kind::Pong(echo),
             4 => Kind::Probe(echo),
@@ -168,7 +180,14 @@ impl LinkFrame {
         let half = |at: usize| bytes[at..at + 4].iter().fold(0, |half, byte| half << 8 | u32::from(*byte));
         let tally = Tally { sent: half(28), seen: half(32), received: half(36) };
         let versions = Versions { oldest: bytes[2], newest: bytes[3] };
-        Ok(Self { kind, avoided: bytes[1], versions, challenge: Challenge(word(4)), tally })
+        Ok(Self {
+            kind,
+            avoided: bytes[1],
+            versions,
+            challenge: Challenge(word(4)),
+            tally,
+            sender_key: half(40),
+        })
     }
 }
 
@@ -181,12 +200,13 @@ mod tests {
 
     use super::*;
 
-    const PING: [u8; 40] = [
+    const PING: [u8; 44] = [
         2, 0b10, 6, 7, // kind, avoided links, versions
         0, 0, 0, 0, 0, 0, 0x12, 0x34, // challenge
         0xfe, 0xdc, 0xba, 0x98, 0x76, 0x54, 0x32, 0x10, // echo session
         0, 0, 0, 0, 0x3b, 0x9a, 0xca, 0x00, // echo challenge, one second
         0, 0, 1, 2, 0, 0, 0, 3, 0, 0, 0, 4, // tally
+        0, 0, 0, 5, // sender key
     ];
 
     const VERSIONS: Versions = Versions { oldest: 6, newest: 7 };
@@ -206,6 +226,7 @@ mod tests {
                 versions: VERSIONS,
                 challenge: Challenge(0x1234),
                 tally: TALLY,
+                sender_key: 5,
             };
             assert_eq!(frame.encode(), bytes);
             assert_eq!(LinkFrame::decode(&bytes), Ok(frame));
@@ -219,6 +240,7 @@ mod tests {
             versions: VERSIONS,
             challenge: Challenge(0x1234),
             tally: Tally::default(),
+            sender_key: 0,
         };
         assert_eq!(frame.encode(), hello);
         assert_eq!(LinkFrame::decode(&hello), Ok(frame));
@@ -245,10 +267,10 @@ mod tests {
             LinkFrame::decode(&bytes)
         };
         assert_eq!(with(0, 0), Err(LinkFrameError::Kind { kind: 0 }));
-        assert_eq!(with(0, 8), Err(LinkFrameError::Kind { kind: 8 }));
+        assert_eq!(with(0, 10), Err(LinkFrameError::Kind { kind: 10 }));
         assert_eq!(with(0, 1), Err(LinkFrameError::Reserved));
         let mut padded = [&PING[..], &[0; 1_400]].concat();
-        padded[40] = 1;
+        padded[44] = 1;
         assert_eq!(
             LinkFrame::decode(&padded),
             LinkFrame::decode(&PING),

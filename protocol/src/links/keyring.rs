@@ -1,91 +1,101 @@
-//! The cluster keys that a node accepts: one, and two while the key changes.
+//! The keys of a node: the cluster key, the next one while it changes, and the node's sender keys.
 //!
 //! ```text
-//!   this node has found          all nodes have checked       a minute later
-//!   a good file with             their files: the reload
-//!   another key                  is applied
-//!     |                            |                            |
-//!     | accepts present and next   | seals with the new key,    | accepts only
-//!     | key, seals with present    | still accepts the former   | the new key
+//!   this node has found a good file        all nodes have checked their files:
+//!   with another key                       the reload is applied
+//!     |                                      |
+//!     | accepts the present and the next     | accepts only the new key, and
+//!     | key; answers each peer with its key  | seals with new sender keys
 //! ```
 //!
-//! All nodes apply a reload at the same position in the total order, but each one at its own time. A node reports that its
-//! file is valid only after it accepts the file's key. So each member can always open what the others seal, and sessions
-//! stay up.
+//! **Invariant.** A replaced cluster key has no grace period: it is wiped, together with all sender keys that were exchanged
+//! under it. Nor does this node ever seal with a sender key that a node outside its list may have.
 //!
-//! If a reload is refused, the next key is dropped after a minute, too. If it is interrupted, a node that was lost at
-//! that moment may have applied it. If that node comes back in time, both keys stay until the next reload.
+//! All nodes apply a reload at the same position in the total order, but each one at its own time. A node reports that its
+//! file is valid only after it accepts the file's key. So a member that has not changed yet can talk to one that has, and
+//! sessions stay up. Frames that arrive before the new sender keys are retransmitted by the ring.
+//!
+//! If a reload is refused, the next key is dropped after a minute. If it is interrupted, a peer may have applied it. Then both
+//! keys stay for as long as that peer has a session.
 //!
 //! The next key comes from the key files, or a node has distributed it (*proposed*). A proposed key is stored on each
 //! node before the reload is applied. So a node that missed the decision, because it was restarted or cut off at that
-//! moment, still has the key. It changes to it as soon as a peer uses it, because that peer knows that the reload was
+//! moment, still has the key. It changes to it when a peer uses it, because that peer knows that the reload was
 //! applied. A key from the key file displaces a proposed one only until its reload is applied or it is dropped.
-//!
-//! The former key is dropped when all peers have sent with the new one. If one is missing, it is dropped after a minute.
-//! After that, its datagrams are still recognised, so that the log can distinguish a node that was offline from an attacker.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
-use super::{DatagramError, LinkFrameError, frame::LinkFrame, peer::Peer};
+use super::{DatagramError, prober::RECHECK};
 use crate::{
-    crypto::{Class, ClusterSecret, Fingerprint, Header, KeySign, OpenError, Opener, Sealed, Sealer},
-    identity::Member,
+    crypto::{
+        Class, ClusterSecret, Entropy, Header, KeyId, Salt, SealBuffer, Sealed, Sealer, SenderKeys, Suite,
+        noise::Key, secret,
+    },
+    identity::{Member, NodeId},
     mutant,
     time::Instant,
 };
 
-/// The accepted cluster keys.
+/// The keys of this node.
 #[derive(Debug)]
 pub(super) struct Keyring {
-    /// This node seals with it.
+    me: Member,
     present: ClusterSecret,
-    pub(super) sealer: Sealer,
-    second: Option<SecondKey>,
-    /// The proposed key, while the second key is one from the key file. An absent node may use it.
+    next: Option<NextKey>,
+    /// The proposed key, while the next key is one from the key file. An absent node may use it.
     displaced: Option<ClusterSecret>,
-    /// Verifiers for the most recently replaced keys, at most [`SIGNS_MAX`].
-    former: Vec<KeySign>,
+    /// The names of the most recently replaced keys, at most [`FORMER_MAX`].
+    former: Vec<KeyId>,
+    sealer: Sealer,
+    /// When the sealer switches to its next sender key.
+    advances_at: Instant,
+    entropy: Entropy,
+    draws: u64,
 }
 
-/// A cluster key that a node accepts besides its current one.
+/// The cluster key that a node accepts besides its current one.
 #[derive(Debug)]
-struct SecondKey {
+struct NextKey {
     secret: ClusterSecret,
-    role: Role,
-    /// The time since which it has this role.
+    origin: Origin,
     since: Instant,
+    /// The peers whose last link frame used it, and since when.
+    users: BTreeMap<NodeId, Instant>,
 }
 
+/// Where the next key comes from.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Role {
+pub(super) enum Origin {
     /// The key file has it, but the reload is not applied yet.
-    Next,
+    File,
     /// Another node has distributed it, and the reload is not applied yet, as far as this node knows.
     Proposed,
-    /// It was the current key before the last change.
-    Former,
 }
 
-/// A second key is accepted for this long, and longer only while a peer seals with it, or if it was proposed. A reload takes
-/// ten seconds at most. The rest is time to recognise nodes that were offline during the change.
-const SECOND_KEY_TIME: Duration = Duration::from_secs(60);
+/// A key from the key file is accepted for this long without a reload. A reload takes ten seconds at most.
+const NEXT_KEY_TIME: Duration = Duration::from_secs(60);
 
-/// This long after a change, all members have changed, too.
-const CHANGE_MAX: Duration = Duration::from_secs(5);
+/// A node seals with one sender key for this long. It limits how much recorded traffic a stolen sender key reveals.
+pub(super) const SENDER_KEY_TIME: Duration = Duration::from_secs(600);
 
 /// Number of replaced keys that are recognised.
-const SIGNS_MAX: usize = 4;
+const FORMER_MAX: usize = 4;
 
 /// An ICMP message must quote one of the last 65,536 datagrams sent.
 const QUOTED_MAX: u64 = 1 << 16;
 
 impl Keyring {
     /// Accepts one key.
-    pub(super) fn new(present: ClusterSecret, me: Member) -> Self {
-        Self { sealer: Sealer::new(&present, me), present, second: None, displaced: None, former: Vec::new() }
+    pub(super) fn new(now: Instant, present: ClusterSecret, me: Member, entropy: Entropy) -> Self {
+        let sealer = Sealer::new(&present, me, SenderKeys::cleartext());
+        let (next, displaced, former, advances_at) = (None, None, Vec::new(), Instant::NEVER);
+        let mut keyring =
+            Self { me, present, next, displaced, former, sealer, advances_at, entropy, draws: 0 };
+        keyring.replace_sender_keys(now);
+        keyring
     }
 
-    /// Checks that a header belongs to this cluster, and uses its protection and an accepted key.
+    /// Checks that a header belongs to this cluster, and uses its protection and an accepted cluster key.
     pub(super) fn filter(&self, header: &Header) -> Result<(), DatagramError> {
         let (ours, theirs) = (self.present.tag(), header.cluster_tag);
         if ours != theirs {
@@ -95,28 +105,26 @@ impl Keyring {
         if ours != theirs {
             return Err(DatagramError::OtherSuite { node, ours, theirs });
         }
-        if self.of_epoch(header.epoch).is_some() {
-            return Ok(());
+        if header.class == Class::Frame || self.named(header.key).is_some() {
+            Ok(())
+        } else if self.former.contains(&header.key) {
+            Err(DatagramError::FormerKey { node })
+        } else {
+            Err(DatagramError::OtherKey { node })
         }
-        let is_former = header.class == Class::Link && self.former.iter().any(|sign| sign.is_on(header));
-        Err(if is_former { DatagramError::FormerKey { node } } else { DatagramError::OtherKey { node } })
     }
 
-    /// Checks cheaply that a datagram can be a link frame that was made with an accepted key, before keys are derived for it.
-    pub(super) fn check_link_frame(&self, sealed: &Sealed<'_>) -> Result<(), DatagramError> {
-        let (Header { sender: node, epoch, class, .. }, have) = (sealed.header, sealed.frame_bytes());
-        if class != Class::Link {
-            return Err(DatagramError::Unproven { node });
-        }
-        if have < LinkFrame::BYTES {
-            return Err(DatagramError::LinkFrame { node, cause: LinkFrameError::Length { have } });
-        }
-        let secret = self.of_epoch(epoch).ok_or(DatagramError::OtherKey { node })?;
-        if sealed.has_header_mac(secret) {
-            Ok(())
-        } else {
-            Err(DatagramError::Open { node, cause: OpenError::Forged })
-        }
+    /// Opens a link frame.
+    pub(super) fn open<'d>(&self, sealed: Sealed<'d>) -> Result<&'d [u8], DatagramError> {
+        let node = sealed.header.sender;
+        let secret = self.named(sealed.header.key).ok_or(DatagramError::OtherKey { node })?;
+        Ok(sealed.open_link(secret, self.me.node).map_err(|cause| DatagramError::Open { node, cause })?)
+    }
+
+    /// Seals the datagrams of a batch.
+    pub(super) fn seal(&mut self, salt: Salt, batch: &mut SealBuffer) {
+        let (present, next) = (&self.present, self.next.as_ref());
+        self.sealer.seal(salt, batch, |to| to.map_or(present, |node| key_for(node, present, next)));
     }
 
     /// Whether `quoted` is the beginning of a datagram that this incarnation sent recently.
@@ -125,120 +133,125 @@ impl Keyring {
         header.is_some_and(|header| self.sealer.has_sealed(&header, QUOTED_MAX))
     }
 
-    /// The key with which this node seals.
+    /// The cluster key of this node.
     pub(super) const fn present(&self) -> &ClusterSecret {
         &self.present
     }
 
-    /// The accepted key that a header selects. It is the current one if both have the same epoch.
-    pub(super) fn of_epoch(&self, epoch: u8) -> Option<&ClusterSecret> {
-        if self.present.epoch() == epoch {
-            return Some(&self.present);
-        }
-        self.second.as_ref().map(|second| &second.secret).filter(|secret| secret.epoch() == epoch)
+    /// The cluster key for link frames and handshakes with this peer: the next one if the peer uses it.
+    pub(super) fn for_peer(&self, node: NodeId) -> &ClusterSecret {
+        key_for(node, &self.present, self.next.as_ref())
     }
 
-    /// Opens the datagrams of a session that begins after packet `number`. That packet was sealed with `cluster_key`.
-    pub(super) fn opener(&self, cluster_key: Fingerprint, member: Member, number: u64) -> Opener {
-        let second = self.second.as_ref().filter(|second| second.secret.fingerprint() == cluster_key);
-        let theirs = second.map_or(&self.present, |second| &second.secret);
-        let newest = match &self.second {
-            Some(SecondKey { secret, role: Role::Next | Role::Proposed, .. }) => secret,
-            _ => &self.present,
-        };
-        let mut opener = Opener::after(theirs, member, number);
-        if newest.fingerprint() != theirs.fingerprint() {
-            opener.expect_change(theirs, newest);
-        }
-        opener
+    pub(super) const fn sender_keys(&self) -> &SenderKeys {
+        &self.sealer.keys
     }
 
-    /// Accepts `next` in place of any other second key, in the sessions of `peers`, too.
-    pub(super) fn expect(&mut self, now: Instant, next: ClusterSecret, role: Role, peers: &mut [Peer]) {
-        let (present, key) = (&self.present, next.fingerprint());
+    /// A peer has sent an authentic link frame with this key.
+    pub(super) fn on_used(&mut self, now: Instant, node: NodeId, key: KeyId) {
+        let Some(next) = &mut self.next else { return };
+        if key == self.present.id() {
+            next.users.remove(&node);
+        } else {
+            next.users.entry(node).or_insert(now);
+        }
+    }
+
+    /// Accepts `secret` in place of any other next key.
+    pub(super) fn expect(&mut self, now: Instant, secret: ClusterSecret, origin: Origin) {
+        let (present, key) = (&self.present, secret.fingerprint());
         // A reload cannot change the other parameters.
-        let same_cluster = present.suite() == next.suite() && present.tag() == next.tag();
+        let same_cluster = present.suite() == secret.suite() && present.tag() == secret.tag();
         if present.fingerprint() == key || !same_cluster {
             return;
         }
-        let known = self.second.as_ref().filter(|second| second.is_next(key)).map(|second| second.role);
-        // The check of a reload accepts a proposed key again. It stays a proposed one.
-        let role = known.filter(|known| *known == Role::Proposed).unwrap_or(role);
-        if known.is_none() {
-            openers(peers).for_each(|opener| opener.expect_change(present, &next));
-        }
-        let before = self.second.replace(SecondKey { secret: next, role, since: now });
-        if role == Role::Proposed {
+        if origin == Origin::Proposed {
             self.displaced = None;
-        } else if let Some(SecondKey { secret, role: Role::Proposed, .. }) = before {
-            self.displaced = Some(secret);
+        }
+        if let Some(next) = self.next.as_mut().filter(|next| next.secret.fingerprint() == key) {
+            // The check of a reload accepts a proposed key again. It stays a proposed one.
+            next.origin = if next.origin == Origin::File { origin } else { Origin::Proposed };
+            return next.since = now;
+        }
+        let before = self.next.replace(NextKey { secret, origin, since: now, users: BTreeMap::new() });
+        if let Some(before) =
+            before.filter(|before| before.origin == Origin::Proposed && origin == Origin::File)
+        {
+            self.displaced = Some(before.secret);
         }
     }
 
-    /// Seals with this key from now on.
-    pub(super) fn change(&mut self, now: Instant, secret: ClusterSecret, peers: &mut [Peer]) {
+    /// Makes this key the current one. Returns whether that is a change.
+    pub(super) fn change(&mut self, now: Instant, secret: ClusterSecret) -> bool {
         let key = secret.fingerprint();
-        self.expect(now, secret, Role::Next, peers);
-        self.change_to(now, key);
+        self.expect(now, secret, Origin::File);
+        self.change_if(now, |next| next.secret.fingerprint() == key)
     }
 
-    /// A peer uses this key. Changes to it if it is the proposed one, and returns whether it is.
-    pub(super) fn adopt(&mut self, now: Instant, used: Fingerprint) -> bool {
-        let is_proposed = self.second.as_ref().is_some_and(|second| second.role == Role::Proposed);
-        is_proposed && !mutant!(StoredKeyNotAdopted) && self.change_to(now, used)
+    /// Changes to the proposed key if this node has missed the decision, and returns whether it did. A peer with a session has
+    /// probably only been faster, so the decision gets some time to arrive.
+    pub(super) fn adopt(&mut self, now: Instant, has_session: impl Fn(NodeId) -> bool) -> bool {
+        let shows = |(node, since): (&NodeId, &Instant)| !has_session(*node) || now.since(*since) >= RECHECK;
+        self.change_if(now, |next| {
+            next.origin == Origin::Proposed && next.users.iter().any(shows) && !mutant!(StoredKeyNotAdopted)
+        })
     }
 
-    /// Whether a peer that uses this key has missed the last change. It was offline, or not in the ring. It cannot open this
-    /// node's answers, so it gets no session.
-    pub(super) fn is_outdated(&self, now: Instant, used: Fingerprint) -> bool {
-        let Some(SecondKey { secret, role: Role::Former, since }) = &self.second else { return false };
-        secret.fingerprint() == used && now.since(*since) >= CHANGE_MAX
-    }
-
-    /// Drops the second key if it is not needed any more. If peers have changed to a proposed key without this node, it
-    /// changes, too, and returns `true`.
-    pub(super) fn settle(&mut self, now: Instant, peers: &mut [Peer]) -> bool {
-        let Some(second) = &self.second else { return false };
-        let (age, key) = (now.since(second.since), second.secret.fingerprint());
-        let keys = || peers.iter().map(|peer| peer.session.opener.as_ref().map(Opener::cluster_key));
-        let is_used = keys().any(|used| used == Some(key));
-        let all_have_changed = keys().all(|used| used == Some(self.present.fingerprint()));
-        let is_over = match second.role {
-            Role::Proposed => return is_used && self.adopt(now, key),
-            Role::Next => age >= SECOND_KEY_TIME,
-            Role::Former => age >= SECOND_KEY_TIME || age >= CHANGE_MAX && all_have_changed,
+    /// Drops a next key that was never applied, and switches to the next sender key when it is time.
+    pub(super) fn expire(&mut self, now: Instant, has_session: impl Fn(NodeId) -> bool) {
+        let is_over = |next: &mut NextKey| {
+            next.origin == Origin::File
+                && now.since(next.since) >= NEXT_KEY_TIME
+                && !next.users.keys().any(|node| has_session(*node))
         };
-        if is_over && !is_used {
-            openers(peers).for_each(Opener::end_change);
-            self.second = None;
-            if let Some(proposed) = self.displaced.take() {
-                self.expect(now, proposed, Role::Proposed, peers);
-            }
+        if self.next.take_if(is_over).is_some()
+            && let Some(proposed) = self.displaced.take()
+        {
+            self.expect(now, proposed, Origin::Proposed);
         }
-        false
+        if self.advances_at <= now {
+            let next = self.draw(&[]);
+            self.sealer.keys.advance(next);
+            self.advances_at = now + SENDER_KEY_TIME;
+            secret::wipe_stack();
+        }
     }
 
-    /// Makes the next key the current one. Returns `false` if `key` is not the next key.
-    fn change_to(&mut self, now: Instant, key: Fingerprint) -> bool {
-        let Some(second) = self.second.as_mut().filter(|second| second.is_next(key)) else { return false };
-        if self.former.len() == SIGNS_MAX {
+    /// Seals with a sender key that no other node has yet.
+    pub(super) fn replace_sender_keys(&mut self, now: Instant) {
+        if self.present.suite() != Suite::Cleartext {
+            let (number, keys) = (self.sealer.keys.number() + 2, [self.draw(&[]), self.draw(&[])]);
+            self.sealer.keys = SenderKeys::new(self.present.suite(), number, keys);
+            self.advances_at = now + SENDER_KEY_TIME;
+            secret::wipe_stack();
+        }
+    }
+
+    /// A random key. It also depends on `context`.
+    pub(super) fn draw(&mut self, context: &[&[u8]]) -> Key {
+        self.draws += 1;
+        let own = [u64::from(self.me.node.get()), self.me.boot.0, self.draws].map(u64::to_be_bytes);
+        secret::draw(self.entropy, &[&[own.as_flattened()], context].concat())
+    }
+
+    /// The accepted key with this name.
+    fn named(&self, key: KeyId) -> Option<&ClusterSecret> {
+        let next = self.next.as_ref().map(|next| &next.secret);
+        [Some(&self.present), next].into_iter().flatten().find(|secret| secret.id() == key)
+    }
+
+    fn change_if(&mut self, now: Instant, applies: impl FnOnce(&mut NextKey) -> bool) -> bool {
+        let Some(next) = self.next.take_if(applies) else { return false };
+        if self.former.len() == FORMER_MAX {
             self.former.remove(0);
         }
-        self.former.push(self.present.sign());
-        std::mem::swap(&mut self.present, &mut second.secret);
-        (second.role, second.since) = (Role::Former, now);
-        self.displaced = None;
-        self.sealer.change_key(&self.present);
+        self.former.push(self.present.id());
+        (self.present, self.displaced) = (next.secret, None);
+        self.replace_sender_keys(now);
         true
     }
 }
 
-impl SecondKey {
-    fn is_next(&self, key: Fingerprint) -> bool {
-        self.role != Role::Former && self.secret.fingerprint() == key
-    }
-}
-
-fn openers(peers: &mut [Peer]) -> impl Iterator<Item = &mut Opener> {
-    peers.iter_mut().filter_map(|peer| peer.session.opener.as_mut())
+fn key_for<'k>(node: NodeId, present: &'k ClusterSecret, next: Option<&'k NextKey>) -> &'k ClusterSecret {
+    next.filter(|next| next.users.contains_key(&node)).map_or(present, |next| &next.secret)
 }

@@ -9,6 +9,7 @@ use super::{
     endpoint::{Endpoint, Fault, Hellos},
     frame::{Challenge, Echo, Kind, LinkFrame},
     health::Health,
+    key_exchange,
     link::{Link, Remote},
     prober::{Check, Pace},
     selection::{Selection, set_of},
@@ -16,7 +17,7 @@ use super::{
     stats::PeerStatus,
 };
 use crate::{
-    crypto::{Class, Sealed, replay::ReplayError},
+    crypto::{OVERHEAD_BYTES, Sealed, replay::ReplayError},
     identity::NodeId,
     time::Instant,
 };
@@ -44,8 +45,7 @@ impl Peer {
         let links = addresses
             .map(|(link, address)| Link::new(local.now, node, LinkAddress { link, address }))
             .collect();
-        let mut session = Session::default();
-        session.floor = local.challenges.next();
+        let session = Session::new(local.challenges.next());
         let selection = Selection::new(node);
         Self { node, links, session, selection, in_ring: false, vouched: Instant::ZERO, is_awaited: false }
     }
@@ -78,7 +78,10 @@ impl Peer {
     /// The earliest time at which this peer needs a call of [`handle_timeout`](Self::handle_timeout).
     pub(super) fn deadline(&self, local: &Endpoint) -> Instant {
         let remote = self.remote(local);
-        self.links.iter().map(|link| link.deadline(local, remote)).min().unwrap_or(Instant::NEVER)
+        self.links
+            .iter()
+            .map(|link| link.deadline(local, remote))
+            .fold(self.session.exchange.due(), Instant::min)
     }
 
     /// Ends checks and links that are over, and sends the probes that are due.
@@ -115,52 +118,123 @@ impl Peer {
             }
         }
         self.report_frame_bytes(local);
+        self.request_keys(local);
     }
 
-    /// Opens a datagram of the proven session that has come over link `at`. `None`: it was a link frame, and is handled.
-    pub(super) fn on_proven<'d>(
+    /// Opens a frame of the ring that has come over link `at`.
+    pub(super) fn on_frame<'d>(
         &mut self,
         local: &mut Endpoint,
         at: usize,
         sealed: Sealed<'d>,
-    ) -> Result<Option<Opened<'d>>, DatagramError> {
-        let (node, class, datagram_bytes) = (self.node, sealed.header.class, sealed.datagram_bytes());
-        let from = self.session.member().ok_or(DatagramError::Unproven { node })?;
+    ) -> Result<Opened<'d>, DatagramError> {
+        let datagram_bytes = sealed.datagram_bytes();
+        let from = self.session.member().ok_or(DatagramError::Unproven { node: self.node })?;
         let frame = self.session.open(local, sealed)?;
-        let link = &mut self.links[at];
-        link.hear(local);
-        if class == Class::Frame {
-            link.traffic.received_frames.count(1, datagram_bytes);
-            return Ok(Some(Opened { from, frame }));
+        self.links[at].hear(local);
+        self.links[at].traffic.received_frames.count(1, datagram_bytes);
+        Ok(Opened { from, frame })
+    }
+
+    /// Handles an authentic link frame that names this peer as its sender. `rest` follows its fields.
+    pub(super) fn on_claim(
+        &mut self,
+        local: &mut Endpoint,
+        claim: Claim,
+        rest: &[u8],
+    ) -> Result<(), DatagramError> {
+        if claim.frame.kind == Kind::Crashed {
+            self.session.accept_crash_notice(&claim)?;
+            self.end_session(local, DownCause::Crashed);
+            return Ok(());
         }
-        let (bytes, base) = (frame.len(), local.base_bytes(link.to.address));
-        let frame = LinkFrame::decode(frame).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
+        let Some(at) = self.link_from(claim.source) else {
+            self.on_unlisted(local, claim);
+            return Err(DatagramError::UnlistedSource {
+                node: self.node,
+                source_address: claim.source.address,
+            });
+        };
+        let claim = Claim { source: self.links[at].to, ..claim };
+        if self.session.member() == Some(claim.member) {
+            self.on_proven(local, at, &claim, rest)
+        } else {
+            self.on_unproven(local, at, claim)
+        }
+    }
+
+    /// Handles a link frame of the proven session that has come over link `at`.
+    fn on_proven(
+        &mut self,
+        local: &mut Endpoint,
+        at: usize,
+        claim: &Claim,
+        rest: &[u8],
+    ) -> Result<(), DatagramError> {
+        self.session.accept(local.now, claim)?;
+        local.keyring.on_used(local.now, self.node, claim.cluster_key);
+        self.links[at].hear(local);
+        let is_valid = match claim.frame.kind {
+            Kind::KeyRequest => key_exchange::grant(&mut local.keyring, [claim.member, local.me], rest)
+                .map(|grant| local.post_handshake(self.node, claim.source, Kind::KeyGrant, &grant))
+                .is_some(),
+            Kind::KeyGrant => {
+                let Session { opener, exchange, .. } = &mut self.session;
+                opener.as_mut().is_some_and(|opener| exchange.on_grant(local, opener, rest))
+            }
+            _ => self.on_heartbeat(local, at, claim),
+        };
+        self.session.report_up(local);
+        self.request_keys(local);
+        if is_valid { Ok(()) } else { Err(DatagramError::Stale { node: self.node }) }
+    }
+
+    /// Asks the peer for its sender keys over all connected links, if that is due.
+    fn request_keys(&mut self, local: &mut Endpoint) {
+        let (Some(peer), patience) = (self.session.member(), self.patience()) else { return };
+        let Some(request) = self.session.exchange.poll_request(local, peer, patience) else { return };
+        for link in self.links.iter().filter(|link| link.is_connected()) {
+            local.post_handshake(self.node, link.to, Kind::KeyRequest, request);
+        }
+    }
+
+    /// This node seals with a sender key that the peer lacks. The next heartbeats tell it so, and they follow quickly.
+    pub(super) fn announce_keys(&mut self, local: &Endpoint) {
+        if local.is_protected() {
+            self.links.iter_mut().for_each(|link| link.prober.resume(local.now));
+        }
+    }
+
+    /// The cluster key has changed, and with it the sender keys of this node.
+    pub(super) fn on_cluster_key(&mut self, local: &Endpoint) {
+        if let Some(opener) = &mut self.session.opener {
+            self.session.exchange.on_cluster_key(local.now, opener, local.keyring.present().fingerprint());
+        }
+        self.announce_keys(local);
+    }
+
+    /// Handles a link frame of the proven session that is no part of a handshake. Returns `false` if it is stale.
+    fn on_heartbeat(&mut self, local: &mut Endpoint, at: usize, claim: &Claim) -> bool {
+        let (Claim { member: from, frame, bytes, .. }, link) = (*claim, &mut self.links[at]);
+        let base = local.base_bytes(link.to.address);
         let counter = match frame.kind {
             Kind::Pong(_) => &mut link.traffic.received_pongs,
             _ if bytes > base => &mut link.traffic.received_size_tests,
             _ => &mut link.traffic.received_pings,
         };
-        counter.count(1, datagram_bytes);
+        counter.count(1, bytes + OVERHEAD_BYTES);
         local.detect_clone(&frame);
         let proof = local.proof(&frame, Challenge(0));
         self.on_link_frame(local, at, &frame, proof, bytes >= base);
         match (frame.kind, proof) {
             (Kind::Hello | Kind::Ping(_) | Kind::Probe(_), _) => {
-                self.say(
-                    local,
-                    at,
-                    Kind::Pong(Echo { session: from.boot, challenge: frame.challenge }),
-                    bytes,
-                );
+                self.say(local, at, Kind::Pong(claim.echo()), bytes);
             }
             (Kind::Pong(_), Some(_)) => {}
             (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: from }),
-            // A crash notice never comes over a link.
-            (Kind::Crashed, _) | (Kind::Pong(_) | Kind::Refused(_), None) => {
-                return Err(DatagramError::Stale { node });
-            }
+            _ => return false,
         }
-        Ok(None)
+        true
     }
 
     /// Learns from a link frame of the proven session. `proof`: its fresh echo. `is_base`: it has at least the base size.
@@ -196,32 +270,16 @@ impl Peer {
         }
     }
 
-    /// Handles a datagram that has come over link `at`, but belongs to a session that is not proven.
-    pub(super) fn on_unproven(
-        &mut self,
-        local: &mut Endpoint,
-        at: usize,
-        sealed: Sealed<'_>,
-    ) -> Result<(), DatagramError> {
+    /// Handles a link frame that has come over link `at`, but belongs to a session that is not proven.
+    fn on_unproven(&mut self, local: &mut Endpoint, at: usize, claim: Claim) -> Result<(), DatagramError> {
         let (node, link) = (self.node, &mut self.links[at]);
-        local.keyring.check_link_frame(&sealed)?;
-        link.attempts.admit(local.now, &sealed.header)?;
-        let claim = Claim::open(local, link.to, sealed)?;
-        if local.keyring.adopt(local.now, claim.cluster_key) {
-            local.events.push_back(LinkEvent::KeyAdopted);
-        }
-        if local.keyring.is_outdated(local.now, claim.cluster_key) && local.may_report(node, Fault::FormerKey)
-        {
-            tracing::warn!(
-                %node, address = %link.to.address,
-                "node uses the former cluster key: if it was a member when the rotation began, it switches by itself; if not, \
-                 copy the key file to it, and reload the configuration there"
-            );
-        }
+        let proof = local.proof(&claim.frame, self.session.floor);
+        let asks = matches!(claim.frame.kind, Kind::Hello | Kind::Ping(_));
+        link.attempts.admit(local.now, claim.member, claim.number, asks && proof.is_none())?;
+        local.keyring.on_used(local.now, node, claim.cluster_key);
         if self.session.refused.is_none() {
             link.hurry(local);
         }
-        let proof = local.proof(&claim.frame, self.session.floor);
         self.check_numbers(local, at, &claim, proof.is_some())?;
         if proof.is_some() {
             self.session.check_versions(local.now, local.versions, &claim)?;
@@ -230,9 +288,7 @@ impl Peer {
         }
         let (echo, bytes) = (claim.echo(), claim.bytes);
         match (claim.frame.kind, proof) {
-            (Kind::Crashed, _) | (Kind::Pong(_) | Kind::Probe(_) | Kind::Refused(_), None) => {
-                return Err(DatagramError::Stale { node });
-            }
+            (_, None) if !asks => return Err(DatagramError::Stale { node }),
             (Kind::Refused(_), Some(_)) => local.stop(LinkEvent::Refused { by: claim.member }),
             (Kind::Probe(_), Some(_)) => self.say(local, at, Kind::Pong(echo), bytes),
             (_, Some(_)) if self.is_up() => self.contend(local, claim),
@@ -261,12 +317,7 @@ impl Peer {
     ) -> Result<(), DatagramError> {
         local.detect_clone(&claim.frame);
         let (node, session, number) = (self.node, claim.member.boot, claim.number);
-        let attempts = &mut self.links[at].attempts;
-        if !attempts.has_used(session, number) {
-            attempts.on_opened(session, number);
-            return Ok(());
-        }
-        if !is_alive || !local.is_protected() {
+        if !self.links[at].attempts.has_used(session, number) || !is_alive || !local.is_protected() {
             // The usual answer follows. Only a sender that is alive can echo it.
             return Ok(());
         }
@@ -279,11 +330,10 @@ impl Peer {
 
     /// Handles a datagram that claims to be from this peer, but comes from another address. It is always dropped. But a
     /// second incarnation of a peer that is up may receive a refusal, so that its administrator learns the cause.
-    pub(super) fn on_unlisted(&mut self, local: &mut Endpoint, source: LinkAddress, sealed: Sealed<'_>) {
-        if self.session.boot().is_none_or(|boot| boot == sealed.header.session) {
+    fn on_unlisted(&mut self, local: &mut Endpoint, claim: Claim) {
+        if self.session.boot().is_none_or(|boot| boot == claim.member.boot) {
             return;
         }
-        let Ok(claim) = Claim::open_unlisted(local, source, sealed) else { return };
         match (claim.frame.kind, local.proof(&claim.frame, self.session.floor)) {
             (Kind::Hello | Kind::Ping(_) | Kind::Pong(_), Some(_)) => self.contend(local, claim),
             (Kind::Hello | Kind::Ping(_), None) => claim.answer(local, Kind::Probe(claim.echo())),
@@ -357,12 +407,13 @@ impl Peer {
         self.session.begin(local, claim);
         // The ring must know the size of frames before it sends any.
         self.connect(local, at, proof, claim.frame.challenge);
-        local.events.push_back(LinkEvent::PeerUp(claim.member));
+        self.session.report_up(local);
         // A ping and a pong both prove this node to the peer. A ping also measures the round trip.
         match claim.frame.kind {
             Kind::Ping(_) => self.say(local, at, Kind::Pong(claim.echo()), claim.bytes),
             _ => self.prove(local, at),
         }
+        self.request_keys(local);
         true
     }
 
@@ -398,14 +449,14 @@ impl Peer {
     }
 
     pub(super) fn end_session(&mut self, local: &mut Endpoint, cause: DownCause) {
-        let Some(opener) = self.session.end(local) else { return };
+        let Some((opener, was_up)) = self.session.end(local) else { return };
         self.selection.end_session();
         (self.in_ring, self.is_awaited) = (false, false);
         for link in &mut self.links {
             link.attempts.end_session(&opener);
             link.disconnect(local);
         }
-        local.events.push_back(LinkEvent::PeerDown { member: opener.member(), cause });
+        local.events.extend(was_up.then_some(LinkEvent::PeerDown { member: opener.member(), cause }));
     }
 
     fn evaluate(&mut self, local: &mut Endpoint, at: usize) -> bool {

@@ -219,7 +219,7 @@ impl Prober {
         self.count %= SMALL_EVERY;
     }
 
-    /// This node was paused: the next probe is due now, and some heartbeats follow quickly.
+    /// This node was paused, or has urgent news: the next probe is due now, and some heartbeats follow quickly.
     pub(super) fn resume(&mut self, now: Instant) {
         self.plan(now);
         self.urgent = URGENT_BEATS;

@@ -22,19 +22,23 @@ use super::{
     DatagramError, LinkAddress, LinkEvent,
     endpoint::{Endpoint, Fault},
     frame::{Challenge, Echo, Kind, LinkFrame},
+    key_exchange::KeyExchange,
 };
 use crate::{
-    crypto::{Fingerprint, Header, Opener, Sealed, replay::ReplayError},
+    crypto::{Header, KeyId, Opener, Sealed, SenderKeys, replay::ReplayError},
     identity::{BootId, Member},
     time::Instant,
     version::Versions,
 };
 
 /// The session with one peer, proven or not.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Session {
     /// `None` while the peer is down. Otherwise at least one link is connected.
     pub(super) opener: Option<Opener>,
+    pub(super) exchange: KeyExchange,
+    /// [`LinkEvent::PeerUp`] was reported. That waits for the peer's first sender keys.
+    is_reported: bool,
     pub(super) contest: Option<Contest>,
     /// Only challenges from this one on can prove a session. It is raised whenever a session ends, so that recorded
     /// datagrams of that session cannot prove it again.
@@ -57,7 +61,7 @@ pub(super) struct Contest {
     pub(super) after: Challenge,
 }
 
-/// An authentic link frame of a session that is not proven. The sender may be a second node with the same node id.
+/// An authentic link frame. Unless its session is proven, it may be a replay, or come from a second node with the same node id.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Claim {
     pub(super) member: Member,
@@ -65,7 +69,7 @@ pub(super) struct Claim {
     pub(super) source: LinkAddress,
     pub(super) number: u64,
     /// The cluster key with which it was sealed.
-    pub(super) cluster_key: Fingerprint,
+    pub(super) cluster_key: KeyId,
     pub(super) frame: LinkFrame,
     /// Length of the frame in bytes, including its padding.
     pub(super) bytes: usize,
@@ -96,6 +100,20 @@ pub enum DownCause {
 const LAST_MAX: Duration = Duration::from_secs(1);
 
 impl Session {
+    /// No session yet. Challenges below `floor` do not prove one.
+    pub(super) const fn new(floor: Challenge) -> Self {
+        Self {
+            opener: None,
+            exchange: KeyExchange::IDLE,
+            is_reported: false,
+            contest: None,
+            floor,
+            refused: None,
+            unreachable: None,
+            crash_notice: None,
+        }
+    }
+
     /// The incarnation that has the session.
     pub(super) fn member(&self) -> Option<Member> {
         self.opener.as_ref().map(Opener::member)
@@ -105,7 +123,7 @@ impl Session {
         self.member().map(|member| member.boot)
     }
 
-    /// Opens a datagram of the proven session.
+    /// Opens a frame of the ring.
     pub(super) fn open<'d>(
         &mut self,
         local: &Endpoint,
@@ -117,18 +135,41 @@ impl Session {
         Ok(frame.map_err(|cause| DatagramError::Open { node, cause })?)
     }
 
+    /// Checks that a link frame of the proven session is no replay.
+    pub(super) fn accept(&mut self, now: Instant, claim: &Claim) -> Result<(), DatagramError> {
+        let node = claim.member.node;
+        let opener = self.opener.as_mut().ok_or(DatagramError::Unproven { node })?;
+        opener.accept(claim.number).map_err(|cause| DatagramError::Open { node, cause })?;
+        self.exchange.on_announced(now, opener, claim.frame.sender_key);
+        Ok(())
+    }
+
     /// Starts the session of the claim's sender.
     pub(super) fn begin(&mut self, local: &Endpoint, claim: &Claim) {
-        self.opener = Some(local.keyring.opener(claim.cluster_key, claim.member, claim.number));
+        let keys = (!local.is_protected()).then(SenderKeys::cleartext);
+        if keys.is_none() {
+            self.exchange = KeyExchange::new(local.now, claim.frame.sender_key);
+        }
+        self.opener = Some(Opener::after(claim.member, claim.number, keys));
         self.contest = None;
         tracing::debug!(node = %claim.member.node, session = %claim.member.boot, "session accepted");
     }
 
-    /// Ends the session. Challenges that were issued before now no longer prove anything.
-    pub(super) fn end(&mut self, local: &Endpoint) -> Option<Opener> {
+    /// Reports the peer as up, as soon as its frames can be opened.
+    pub(super) fn report_up(&mut self, local: &mut Endpoint) {
+        if let Some(opener) = self.opener.as_ref().filter(|opener| opener.keys.is_some())
+            && !std::mem::replace(&mut self.is_reported, true)
+        {
+            local.events.push_back(LinkEvent::PeerUp(opener.member()));
+        }
+    }
+
+    /// Ends the session, and returns whether the peer was reported as up. Challenges that were issued before now no longer
+    /// prove anything.
+    pub(super) fn end(&mut self, local: &Endpoint) -> Option<(Opener, bool)> {
         let opener = self.opener.take()?;
-        (self.contest, self.floor) = (None, local.challenges.next());
-        Some(opener)
+        (self.contest, self.floor, self.exchange) = (None, local.challenges.next(), KeyExchange::IDLE);
+        Some((opener, std::mem::take(&mut self.is_reported)))
     }
 
     /// A second incarnation has proven that it is alive. Returns whether a contest begins.
@@ -182,23 +223,14 @@ impl Session {
         self.unreachable.take_if(|(dead, at)| *dead == boot && now.since(*at) > LAST_MAX).is_some()
     }
 
-    /// Checks that a datagram is a new crash notice of the proven incarnation.
-    pub(super) fn accept_crash_notice(
-        &mut self,
-        local: &mut Endpoint,
-        source: LinkAddress,
-        sealed: Sealed<'_>,
-    ) -> Result<(), DatagramError> {
-        let Header { sender: node, session: boot, number, .. } = sealed.header;
+    /// Checks that a crash notice is new, and comes from the proven incarnation.
+    pub(super) fn accept_crash_notice(&mut self, claim: &Claim) -> Result<(), DatagramError> {
+        let Claim { member: Member { node, boot }, number, .. } = *claim;
         if self.crash_notice.is_some_and(|(known, last)| known == boot && number <= last) {
             return Err(DatagramError::Open { node, cause: ReplayError::Seen { number }.into() });
         }
         if self.boot() != Some(boot) {
             return Err(DatagramError::Unproven { node });
-        }
-        // Any machine can send a recorded header with a different payload, and opening it takes some microseconds.
-        if Claim::open_unlisted(local, source, sealed)?.frame.kind != Kind::Crashed {
-            return Err(DatagramError::Stale { node });
         }
         self.crash_notice = Some((boot, number));
         Ok(())
@@ -206,39 +238,18 @@ impl Session {
 }
 
 impl Claim {
-    /// Opens a datagram of an unproven session.
-    pub(super) fn open(
+    /// Opens a link frame. Also returns what follows its fields.
+    pub(super) fn open<'d>(
         local: &Endpoint,
         source: LinkAddress,
-        sealed: Sealed<'_>,
-    ) -> Result<Self, DatagramError> {
-        let Header { sender: node, session: boot, number, epoch, .. } = sealed.header;
-        let secret = local.keyring.of_epoch(epoch).ok_or(DatagramError::OtherKey { node })?;
-        let frame =
-            sealed.open_once(secret, local.me.node).map_err(|cause| DatagramError::Open { node, cause })?;
-        let bytes = frame.len();
-        let frame = LinkFrame::decode(frame).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
-        Ok(Self {
-            member: Member { node, boot },
-            source,
-            number,
-            cluster_key: secret.fingerprint(),
-            frame,
-            bytes,
-        })
-    }
-
-    /// The same for a datagram that comes over no configured link. All of these share one rate limit.
-    pub(super) fn open_unlisted(
-        local: &mut Endpoint,
-        source: LinkAddress,
-        sealed: Sealed<'_>,
-    ) -> Result<Self, DatagramError> {
-        local.keyring.check_link_frame(&sealed)?;
-        if !local.unknown_senders.take(local.now) {
-            return Err(DatagramError::Limited { node: sealed.header.sender });
-        }
-        Self::open(local, source, sealed)
+        sealed: Sealed<'d>,
+    ) -> Result<(Self, &'d [u8]), DatagramError> {
+        let Header { sender: node, session: boot, number, key: cluster_key, .. } = sealed.header;
+        let text = local.keyring.open(sealed)?;
+        let frame = LinkFrame::decode(text).map_err(|cause| DatagramError::LinkFrame { node, cause })?;
+        let claim =
+            Self { member: Member { node, boot }, source, number, cluster_key, frame, bytes: text.len() };
+        Ok((claim, &text[LinkFrame::BYTES..]))
     }
 
     /// The echo of its challenge.
@@ -246,9 +257,10 @@ impl Claim {
         Echo { session: self.member.boot, challenge: self.frame.challenge }
     }
 
-    /// Answers a claim that has come over no configured link. The answer is not larger than the claim.
+    /// Answers a claim that has come over no configured link. The answer is not larger than the claim. All such answers share
+    /// one rate limit.
     pub(super) fn answer(&self, local: &mut Endpoint, kind: Kind) {
-        if !local.is_stopped {
+        if !local.is_stopped && local.unknown_senders.take(local.now) {
             let base = local.base_bytes(self.source.address);
             let challenge = local.challenges.issue(local.now, self.bytes >= base);
             let frame = local.frame(kind, challenge);

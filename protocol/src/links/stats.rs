@@ -100,7 +100,9 @@ impl Drops {
             DatagramError::UnknownSender { .. } => &mut self.unknown_sender,
             DatagramError::UnlistedSource { .. } => &mut self.unlisted_source,
             DatagramError::Reflected => &mut self.reflected,
-            DatagramError::Unproven { .. } => &mut self.unproven,
+            DatagramError::Unproven { .. } | DatagramError::Open { cause: OpenError::UnknownKey, .. } => {
+                &mut self.unproven
+            }
             DatagramError::Limited { .. } => &mut self.limited,
             DatagramError::Open { cause: OpenError::Replay(ReplayError::Seen { .. }), .. } => {
                 &mut self.replayed

@@ -25,6 +25,7 @@ mod reconfigure;
 mod redundancy;
 mod relay;
 mod replay;
+mod sender_keys;
 mod sessions;
 mod sizes;
 mod versions;
@@ -71,9 +72,6 @@ fn placed(address: SocketAddr) -> LinkAddress {
 fn protection(key: u8) -> Protection {
     Protection::Aes256Gcm(ClusterKey(Zeroizing::new(vec![key; 32])))
 }
-
-/// This key has the same epoch as that of [`settings`], by chance. So its datagrams pass the first filter.
-const SAME_EPOCH: u8 = 34;
 
 /// Settings of node `id` in a cluster of nodes 1 to `nodes`.
 fn settings(id: u32, nodes: u32) -> LinkSettings {
@@ -253,7 +251,7 @@ impl World {
     fn start_with(&mut self, settings: LinkSettings, boot: u64, address: SocketAddr) -> usize {
         let member = Member { node: settings.node, boot: BootId(boot) };
         self.hosts.push(Host {
-            links: Links::new(settings, BootId(boot), boot, self.now),
+            links: Links::new(settings, BootId(boot), boot, Default::default, self.now),
             address,
             member,
             events: Vec::new(),

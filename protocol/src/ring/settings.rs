@@ -15,6 +15,8 @@ pub struct Boot {
     pub id: BootId,
     /// The seed for random numbers, such as the nonces of ring ids.
     pub seed: u64,
+    /// The source of keys.
+    pub entropy: crate::crypto::Entropy,
     /// The highest ring sequence number on stable storage.
     pub ring_seq: RingSeq,
 }

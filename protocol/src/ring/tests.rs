@@ -12,7 +12,7 @@ use crate::{
 
 #[test]
 fn a_node_forms_no_ring_before_it_is_started_and_none_with_a_stored_sequence() {
-    let boot = Boot { id: BootId(1), seed: 7, ring_seq: RingSeq(0) };
+    let boot = Boot { id: BootId(1), seed: 7, entropy: Default::default, ring_seq: RingSeq(0) };
     let mut ring = Ring::outside(settings(1, 0), boot, Instant::ZERO);
     let now = Instant::ZERO + Duration::from_secs(60);
     ring.handle_timeout(now);
@@ -35,7 +35,7 @@ fn a_join_that_teaches_nothing_is_not_answered() {
     // Two rings detect each other just after each has lost a member. If every join were answered at once, the answers
     // would go on as fast as the network carries them. Found by the simulator, random seed 24.
     let member = |node| Member { node: NodeId::new(node).unwrap(), boot: BootId(node.into()) };
-    let boot = Boot { id: BootId(1), seed: 7, ring_seq: RingSeq(0) };
+    let boot = Boot { id: BootId(1), seed: 7, entropy: Default::default, ring_seq: RingSeq(0) };
     let mut ring = Ring::new(settings(1, 3), boot, Instant::ZERO);
     for node in 2..=3 {
         ring.handle_peer(Instant::ZERO, member(node), PeerChange::Up);
@@ -59,7 +59,7 @@ fn a_node_that_completes_a_recovery_takes_over_the_obligations_of_the_others() {
     // Node 1 recovers with node 2, which had completed an earlier attempt with node 3. If node 2 installs the ring now,
     // it may deliver a message of node 3 beyond a hole. So node 1 has to deliver it, too, even if this attempt fails
     // for node 1.
-    let boot = Boot { id: BootId(1), seed: 7, ring_seq: RingSeq(0) };
+    let boot = Boot { id: BootId(1), seed: 7, entropy: Default::default, ring_seq: RingSeq(0) };
     let mut common = Common::new(settings(1, 3), boot, Instant::ZERO);
     let member = |node: u32| Member { node: NodeId::new(node).unwrap(), boot: BootId(node.into()) };
     common.installed.members = (1..=4).map(member).collect();

@@ -20,7 +20,10 @@ struct Single {
 
 impl Single {
     fn new(settings: ExecutiveSettings) -> Self {
-        let (boot, now) = (Boot { id: BootId(1 << 32), seed: 1, ring_seq: RingSeq(0) }, Instant::ZERO);
+        let (boot, now) = (
+            Boot { id: BootId(1 << 32), seed: 1, entropy: Default::default, ring_seq: RingSeq(0) },
+            Instant::ZERO,
+        );
         let mut single = Self { executive: Executive::new(settings, boot, now), now, effects: Vec::new() };
         single.with(|_, _| {});
         single

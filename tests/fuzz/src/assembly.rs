@@ -135,7 +135,7 @@ fn pieces_of_any_sender(input: &mut Input<'_>) {
 
 /// Parts of frames from arbitrary peers, sent to a node that only listens.
 fn parts_of_any_peer(input: &mut Input<'_>) {
-    let boot = Boot { id: BootId(1), seed: 1, ring_seq: RingSeq(0) };
+    let boot = Boot { id: BootId(1), seed: 1, entropy: Default::default, ring_seq: RingSeq(0) };
     let mut ring = Ring::new(settings(), boot, Instant::ZERO);
     let ring_id = RingId { seq: RingSeq(8), rep: node(2), nonce: 5 };
     let mut whole = BytesMut::new();

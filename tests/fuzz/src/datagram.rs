@@ -6,7 +6,7 @@ use bytes::Bytes;
 use protocol::{
     BootId, Member, NodeId,
     crypto::{
-        Class, ClusterKey, ClusterSecret, Header, Opener, Protection, Salt, SealBuffer, Sealed, Sealer,
+        Class, ClusterKey, ClusterSecret, Header, Opener, Protection, Salt, SealBuffer, Sealed, Sealer, SenderKeys, noise::Key,
         replay::{ReplayError, ReplayWindow},
     },
     links::frame::LinkFrame,
@@ -33,7 +33,7 @@ fn headers(bytes: &[u8]) {
     }
     let mut datagram = bytes.to_vec();
     if let Ok(sealed) = Sealed::parse(&mut datagram) {
-        let _ = sealed.open_once(&SECRETS[0], ME);
+        let _ = sealed.open_link(&SECRETS[0], ME);
     }
 }
 
@@ -47,19 +47,20 @@ fn link_frames(bytes: &[u8]) {
 /// not addressed to.
 fn openings(input: &mut Input<'_>) {
     let secret = &SECRETS[usize::from(input.u8() % 3)];
-    let mut sealer = Sealer::new(secret, SENDER);
-    let mut opener = Opener::after(secret, SENDER, 0);
+    let keys = || SenderKeys::new(secret.suite(), 2, [1, 2].map(|byte| Key::new([byte; 32])));
+    let mut sealer = Sealer::new(secret, SENDER, keys());
+    let mut opener = Opener::after(SENDER, 0, Some(keys()));
     // Each datagram with its payload and its destination.
     let (mut datagrams, mut opened) = (Vec::<(Vec<u8>, &[u8], Option<NodeId>)>::new(), BTreeSet::new());
     // The packet number 0 counts as already seen.
-    seal(&mut sealer, Class::Link, None, b"");
+    seal(&mut sealer, secret, Class::Link, None, b"");
     while !input.is_empty() && datagrams.len() < 8 {
         let (flags, which) = (input.u8(), usize::from(input.u8()));
         if flags & 1 == 0 || datagrams.is_empty() {
             let class = if flags & 2 == 0 { Class::Frame } else { Class::Link };
             let to = [None, Some(ME), Some(SENDER.node)][usize::from(flags >> 2 & 3) % 3];
             let text = input.chunk();
-            datagrams.push((seal(&mut sealer, class, to, text), text, to));
+            datagrams.push((seal(&mut sealer, secret, class, to, text), text, to));
         }
         let which = which % datagrams.len();
         let (genuine, sent, to) = &datagrams[which];
@@ -76,7 +77,12 @@ fn openings(input: &mut Input<'_>) {
         let same = arrived == *genuine;
         let Ok(sealed) = Sealed::parse(&mut arrived) else { continue };
         let authentic = secret.suite() != Protection::Cleartext.suite();
-        match opener.open(sealed, ME) {
+        let number = sealed.header.number;
+        let result = match sealed.header.class {
+            Class::Frame => opener.open(sealed, ME),
+            Class::Link => sealed.open_link(secret, ME).and_then(|text| opener.accept(number).map(|()| text)),
+        };
+        match result {
             Ok(text) if authentic => {
                 assert!(same && to.is_none_or(|to| to == ME), "only what was sealed for this node opens");
                 assert_eq!(&*text, *sent);
@@ -87,10 +93,10 @@ fn openings(input: &mut Input<'_>) {
     }
 }
 
-fn seal(sealer: &mut Sealer, class: Class, to: Option<NodeId>, frame: &[u8]) -> Vec<u8> {
+fn seal(sealer: &mut Sealer, secret: &ClusterSecret, class: Class, to: Option<NodeId>, frame: &[u8]) -> Vec<u8> {
     let mut batch = SealBuffer::default();
     batch.lay_out(class, to, frame);
-    sealer.seal(Salt(5), &mut batch);
+    sealer.seal(Salt(5), &mut batch, |_| secret);
     batch.bytes().to_vec()
 }
 

@@ -48,7 +48,7 @@ struct Node {
 pub fn run(bytes: &[u8]) {
     let settings = crate::hostile_member::settings(1, 1);
     let memory = memory::live();
-    let boot = Boot { id: BootId(1), seed: 1, ring_seq: RingSeq(0) };
+    let boot = Boot { id: BootId(1), seed: 1, entropy: Default::default, ring_seq: RingSeq(0) };
     let now = Instant::from_nanos(1);
     let executive = Executive::new(settings, boot, now);
     let mut node =

@@ -412,18 +412,14 @@ impl Reloader {
     }
 }
 
-/// Generates a key whose epoch differs from that of `present`.
+/// Generates a key, as a rotation of `present` does.
 pub fn draw_key(rng: &mut Rng, present: Option<&ClusterKey>) -> ClusterKey {
-    loop {
-        let mut key = ClusterKey(rng.next().to_be_bytes().repeat(4).into());
-        if let Some(present) = present {
-            key.0[..services::executive::KEY_LASTING_BYTES]
-                .copy_from_slice(&present.0[..services::executive::KEY_LASTING_BYTES]);
-        }
-        if present.is_none_or(|present| secret(present).epoch() != secret(&key).epoch()) {
-            return key;
-        }
+    let mut key = ClusterKey(rng.next().to_be_bytes().repeat(4).into());
+    if let Some(present) = present {
+        key.0[..services::executive::KEY_LASTING_BYTES]
+            .copy_from_slice(&present.0[..services::executive::KEY_LASTING_BYTES]);
     }
+    key
 }
 
 /// Encrypts `key` with `present`.

@@ -338,7 +338,8 @@ impl Rings {
     /// Starts an incarnation of a node with this ring sequence on its disk, but reports no links.
     pub fn boot(&mut self, node: u32, ring_seq: RingSeq) -> Member {
         self.boots += 1;
-        let boot = Boot { id: BootId(self.boots), seed: self.rng.next(), ring_seq };
+        let boot =
+            Boot { id: BootId(self.boots), seed: self.rng.next(), entropy: Default::default, ring_seq };
         let mut ring = Ring::new(self.settings(node), boot, self.now);
         if self.case.is_exact {
             ring.trace().switch_on();

@@ -449,7 +449,7 @@ impl World {
         let node = &mut self.nodes[index];
         assert!(node.executive.is_none(), "{} runs already", node.identity.name);
         let (id, seed) = (BootId(self.rng.next()), self.rng.next());
-        let boot = Boot { id, seed, ring_seq: node.disk.ring_seq() };
+        let boot = Boot { id, seed, entropy: Default::default, ring_seq: node.disk.ring_seq() };
         let now = node.clock.local(self.now).max(node.latest);
         node.latest = now;
         let mut executive = create(boot, now);

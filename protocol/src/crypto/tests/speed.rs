@@ -98,6 +98,7 @@ impl<A: Aead> Work for Bare<A> {
 
 /// Sealer and opener of one session.
 struct Whole {
+    cluster: ClusterSecret,
     sealer: Sealer,
     opener: Opener,
     frame: Vec<u8>,
@@ -108,10 +109,10 @@ impl Whole {
     fn new(protection: &Protection, bytes: usize) -> Self {
         let cluster = ClusterSecret::new(protection, "alpha");
         let sender = Member { node: NodeId::new(1).unwrap(), boot: BootId(1) };
-        let mut sealer = Sealer::new(&cluster, sender);
+        let mut sealer = Sealer::new(&cluster, sender, super::keys(&cluster, 1));
         sealer.skip_to(1);
-        let opener = Opener::after(&cluster, sender, 0);
-        Self { sealer, opener, frame: vec![2; bytes], batch: SealBuffer::default() }
+        let opener = Opener::after(sender, 0, Some(super::keys(&cluster, 1)));
+        Self { cluster, sealer, opener, frame: vec![2; bytes], batch: SealBuffer::default() }
     }
 }
 
@@ -121,7 +122,7 @@ impl Work for Whole {
         for _ in 0..FRAMES {
             self.batch.lay_out(Class::Frame, None, &self.frame);
         }
-        self.sealer.seal(Salt(5), &mut self.batch);
+        self.sealer.seal(Salt(5), &mut self.batch, |_| &self.cluster);
     }
 
     fn open(&mut self) {

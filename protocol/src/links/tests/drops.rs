@@ -6,17 +6,32 @@ use super::{
     frame::{Echo, Kind},
     *,
 };
-use crate::crypto::{ClusterSecret, HeaderError, OpenError, replay::ReplayError};
+use crate::crypto::{ClusterSecret, HeaderError, OpenError, SenderKeys, replay::ReplayError};
 
 /// A datagram as `sender` would seal it with these settings.
 pub(super) fn forge(settings: &LinkSettings, sender: Member, class: Class, frame: &[u8]) -> Vec<u8> {
     let cluster = ClusterSecret::new(&settings.protection, &settings.cluster_name);
-    Sealer::new(&cluster, sender).seal_alone(Salt(0), class, None, frame)
+    sealer(&cluster, sender).seal_alone(&cluster, Salt(0), class, None, frame)
+}
+
+/// The same with another key, under the name of the right one.
+pub(super) fn forge_without_key(sender: Member, frame: &[u8]) -> Vec<u8> {
+    let ours = settings(2, 2);
+    let mut datagram =
+        forge(&LinkSettings { protection: protection(8), ..ours.clone() }, sender, Class::Link, frame);
+    datagram[5..8].copy_from_slice(&ours.cluster_secret().id().0);
+    datagram
+}
+
+/// Its sender key has the number that a node begins with, but is another one.
+pub(super) fn sealer(cluster: &ClusterSecret, sender: Member) -> Sealer {
+    Sealer::new(cluster, sender, SenderKeys::new(cluster.suite(), 2, Default::default()))
 }
 
 pub(super) fn hello() -> [u8; LinkFrame::BYTES] {
     let (challenge, tally) = (Challenge(5), Tally::default());
-    LinkFrame { kind: Kind::Hello, avoided: 0, versions: Versions::OURS, challenge, tally }.encode()
+    LinkFrame { kind: Kind::Hello, avoided: 0, versions: Versions::OURS, challenge, tally, sender_key: 2 }
+        .encode()
 }
 
 /// Passes a datagram to node 1 of two that are up. Returns the reason of the drop and the number of datagrams in
@@ -45,13 +60,13 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
         datagram[at] = byte;
         datagram
     };
-    let other_key = LinkSettings { protection: protection(SAME_EPOCH), ..ours.clone() };
     let other_name = LinkSettings { cluster_name: "beta".to_owned(), ..ours.clone() };
     let hmac = Protection::HmacSha256(ClusterKey(Zeroizing::new(vec![7; 32])));
     let other_suite = LinkSettings { protection: hmac, ..ours.clone() };
     let cleartext = LinkSettings { protection: Protection::Cleartext, ..ours.clone() };
     let tag = |name: &str| ClusterSecret::new(&Protection::Cleartext, name).tag();
     let aes = crate::crypto::Suite::Aes256Gcm;
+    let highest = world.host(1).links.peers[0].session.opener.as_ref().unwrap().highest();
     let mut expected = Drops::default();
 
     let cases: Vec<Case> = vec![
@@ -81,14 +96,14 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
             DatagramError::OtherSuite { node: two, ours: aes, theirs: cleartext.protection.suite() },
             |d| &mut d.other_suite,
         ),
-        ("epoch", home(2), with(4, 1), DatagramError::OtherKey { node: two }, |d| &mut d.other_key),
+        ("name of the key", home(2), with(5, 1), DatagramError::OtherKey { node: two }, |d| &mut d.other_key),
         ("unknown node", home(2), with(11, 9), DatagramError::UnknownSender { node: node(9) }, |d| {
             &mut d.unknown_sender
         }),
         (
             "another address",
             home(3),
-            forge(&other_key, outsider, Class::Link, &hello()),
+            forge_without_key(outsider, &hello()),
             DatagramError::UnlistedSource { node: two, source_address: home(3) },
             |d| &mut d.unlisted_source,
         ),
@@ -102,29 +117,29 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
         (
             "length",
             home(2),
-            forge(&ours, outsider, Class::Link, &[1; 39]),
-            DatagramError::LinkFrame { node: two, cause: LinkFrameError::Length { have: 39 } },
+            forge(&ours, outsider, Class::Link, &[1; 43]),
+            DatagramError::LinkFrame { node: two, cause: LinkFrameError::Length { have: 43 } },
             |d| &mut d.link_frame,
         ),
         (
             "kind",
             home(2),
-            forge(&ours, outsider, Class::Link, &[9; 40]),
-            DatagramError::LinkFrame { node: two, cause: LinkFrameError::Kind { kind: 9 } },
+            forge(&ours, outsider, Class::Link, &[10; 44]),
+            DatagramError::LinkFrame { node: two, cause: LinkFrameError::Kind { kind: 10 } },
             |d| &mut d.link_frame,
         ),
         (
             "another key",
             home(2),
-            forge(&other_key, outsider, Class::Link, &hello()),
+            forge_without_key(outsider, &hello()),
             DatagramError::Open { node: two, cause: OpenError::Forged },
             |d| &mut d.forged,
         ),
         (
-            "another key, known session",
+            "the cluster key, but no sender key",
             home(2),
             {
-                let mut datagram = forge(&other_key, member(2, 2), Class::Frame, b"data");
+                let mut datagram = forge(&ours, member(2, 2), Class::Frame, b"data");
                 datagram[27] = 200;
                 datagram
             },
@@ -141,7 +156,7 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
             },
             DatagramError::Open {
                 node: two,
-                cause: ReplayError::FarAhead { number: 1 << 56, highest: 7 }.into(),
+                cause: ReplayError::FarAhead { number: 1 << 56, highest }.into(),
             },
             |d| &mut d.far_ahead,
         ),
@@ -149,7 +164,7 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
             "too old",
             home(2),
             forge(&ours, member(2, 2), Class::Frame, b"data"),
-            DatagramError::Open { node: two, cause: ReplayError::TooOld { number: 0, highest: 7 }.into() },
+            DatagramError::Open { node: two, cause: ReplayError::TooOld { number: 0, highest }.into() },
             |d| &mut d.too_old,
         ),
         (
@@ -165,6 +180,7 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
                     versions: Versions::OURS,
                     challenge: Challenge(5),
                     tally: Tally::default(),
+                    sender_key: 2,
                 }
                 .encode(),
             ),
@@ -184,10 +200,9 @@ fn each_reason_is_told_and_counted_and_nothing_is_answered() {
 #[test]
 fn a_flood_with_a_peers_address_costs_no_attempts_and_does_not_hurt_the_peer() {
     let mut world = World::together(2);
-    let other_key = LinkSettings { protection: protection(SAME_EPOCH), ..settings(2, 2) };
     let now = world.now;
     for boot in 0..10_000 {
-        let mut datagram = forge(&other_key, member(2, 1_000 + boot), Class::Link, &hello());
+        let mut datagram = forge_without_key(member(2, 1_000 + boot), &hello());
         let host = world.host(1);
         assert!(host.links.handle_datagram(now, home(2).into(), &mut datagram).is_err());
         assert!(host.links.transmits().is_empty());
@@ -241,18 +256,21 @@ fn any_link_frame() -> impl Strategy<Value = LinkFrame> {
     let echo = (session, prop_oneof![now - 100_000_000..now + 10, any::<u64>()])
         .prop_map(|(session, challenge)| Echo { session: BootId(session), challenge: Challenge(challenge) });
     let numbers = (any::<u8>(), any::<u64>(), any::<[u32; 3]>());
-    (0..5, echo, numbers).prop_map(|(kind, echo, (avoided, challenge, tally))| LinkFrame {
+    (0..7, echo, numbers).prop_map(|(kind, echo, (avoided, challenge, tally))| LinkFrame {
         kind: match kind {
             0 => Kind::Hello,
             1 => Kind::Ping(echo),
             2 => Kind::Pong(echo),
             3 => Kind::Probe(echo),
+            4 => Kind::KeyRequest,
+            5 => Kind::KeyGrant,
             _ => Kind::Refused(echo),
         },
         avoided,
         versions: Versions::OURS,
         challenge: Challenge(challenge),
         tally: Tally { sent: tally[0], seen: tally[1], received: tally[2] },
+        sender_key: tally[0],
     })
 }
 
@@ -284,8 +302,8 @@ proptest! {
             world.now += ms(wait);
             let now = world.now;
             let sender = member(id, u64::from(id) + life * 100);
-            let sealer = sealers.entry(sender).or_insert_with(|| Sealer::new(&cluster, sender));
-            let datagram = sealer.seal_alone(Salt(0), Class::Link, None, &frame.encode());
+            let sealer = sealers.entry(sender).or_insert_with(|| sealer(&cluster, sender));
+            let datagram = sealer.seal_alone(&cluster, Salt(0), Class::Link, None, &frame.encode());
             let host = world.host(1);
             host.links.handle_timeout(now);
             host.links.transmits().clear();

@@ -1,7 +1,7 @@
 //! A node starts while a flood comes from its address.
 
 use super::{
-    drops::{forge, hello},
+    drops::{forge, forge_without_key, hello, sealer},
     *,
 };
 use crate::crypto::Class;
@@ -35,12 +35,11 @@ fn limit() -> Duration {
 
 #[test]
 fn fifty_thousand_forged_first_datagrams_a_second_keep_no_peer_out() {
-    let other_key = LinkSettings { protection: protection(SAME_EPOCH), ..settings(2, 2) };
     let mut boot = 10_000;
     let took = time_to_connect(|_, _| {
         let one = |_| {
             boot += 1;
-            forge(&other_key, member(2, boot), Class::Link, &hello())
+            forge_without_key(member(2, boot), &hello())
         };
         (0..50).map(one).collect()
     });
@@ -49,10 +48,35 @@ fn fifty_thousand_forged_first_datagrams_a_second_keep_no_peer_out() {
 
 #[test]
 fn recordings_of_earlier_sessions_keep_no_peer_out() {
-    // Four sessions, so some of the eight groups are full.
-    let recorded: Vec<_> =
-        [1, 3, 4, 5].map(|boot| forge(&settings(2, 2), member(2, 800 + boot), Class::Link, &hello())).into();
-    let took = time_to_connect(|_, _| recorded.iter().cycle().take(50).cloned().collect());
+    for sessions in [4, 21, 200] {
+        let recorded: Vec<_> = (0..sessions)
+            .map(|boot| forge(&settings(2, 2), member(2, 800 + boot), Class::Link, &hello()))
+            .collect();
+        let mut recorded = recorded.iter().cycle().cloned();
+        let took = time_to_connect(|_, _| recorded.by_ref().take(50).collect());
+        assert!(took <= limit(), "{sessions} sessions: {took:?}");
+    }
+}
+
+#[test]
+fn long_recordings_of_earlier_sessions_keep_no_peer_out() {
+    let cluster = settings(2, 2).cluster_secret();
+    let mut sealers: Vec<_> = (0..21).map(|boot| sealer(&cluster, member(2, 800 + boot))).collect();
+    let took = time_to_connect(|_, _| {
+        let next = |at: usize| sealers[at % 21].seal_alone(&cluster, Salt(0), Class::Link, None, &hello());
+        (0..2_100).map(next).collect()
+    });
+    assert!(took <= limit(), "{took:?}");
+}
+
+#[test]
+fn the_nodes_own_headers_with_other_ends_do_not_keep_it_out() {
+    let header = forge(&settings(2, 2), member(2, 2_222), Class::Link, &hello());
+    let took = time_to_connect(|_, millisecond| {
+        let mut datagram = header.clone();
+        datagram[Header::BYTES..][..8].copy_from_slice(&millisecond.to_be_bytes());
+        vec![datagram; 200]
+    });
     assert!(took <= limit(), "{took:?}");
 }
 

@@ -6,7 +6,7 @@ use super::*;
 const FIRST: u8 = 7;
 
 /// Settings of a node whose key file has this key.
-fn with_key(id: u32, nodes: u32, key: u8) -> LinkSettings {
+pub(super) fn with_key(id: u32, nodes: u32, key: u8) -> LinkSettings {
     LinkSettings { protection: protection(key), ..settings(id, nodes) }
 }
 
@@ -44,14 +44,17 @@ impl World {
         }
     }
 
-    /// Fails the test if a node has lost a datagram or a session, or has not received this many frames. Then it forgets
-    /// them.
+    /// Fails the test if a node has lost a session, has had a reason to warn of another key, or has not received this many
+    /// frames. Then it forgets them.
     #[track_caller]
     fn assert_undisturbed(&mut self, frames: usize) {
         for host in &mut self.hosts {
             let name = host.member;
             assert_eq!(host.take_events(), [], "{name}");
-            assert_eq!(host.errors, [], "{name}");
+            let is_of_key = |error: &&_| {
+                matches!(error, DatagramError::OtherKey { .. } | DatagramError::FormerKey { .. })
+            };
+            assert_eq!(host.errors.iter().find(is_of_key), None, "{name}");
             assert_eq!(host.frames.drain(..).count(), frames, "{name}");
         }
     }
@@ -64,33 +67,31 @@ fn together(nodes: u32) -> World {
     world
 }
 
+/// Announcement, request and grant.
+const HANDOVER: Duration = ms(3);
+
 #[test]
-fn a_key_that_all_nodes_accept_changes_without_a_lost_datagram() {
-    for key in [8, SAME_EPOCH] {
-        let mut world = together(3);
-        (1..=3).for_each(|boot| world.accept(boot, key));
-        for boot in 1..=3 {
-            // The first frames are still on their way when the node changes its key.
-            world.chatter();
-            world.collect();
-            world.apply(boot, key);
-            world.chatter();
-            world.run(ms(250));
-        }
-        world.assert_undisturbed(3 * 2 * 2);
-        for host in &world.hosts {
-            assert_eq!(host.links.cluster_key(), with_key(1, 3, key).cluster_key());
-        }
+fn frames_pass_again_one_handshake_after_each_node_has_changed() {
+    let mut world = together(3);
+    (1..=3).for_each(|boot| world.accept(boot, 8));
+    for boot in 1..=3 {
+        world.apply(boot, 8);
+        world.run(HANDOVER * 2);
+        world.chatter();
+        world.run(ms(250));
     }
+    world.assert_undisturbed(3 * 2);
+    assert_eq!(world.sealing_with(8), 3);
 }
 
 #[test]
 fn a_key_can_change_again_at_once_and_change_back() {
     let mut world = together(3);
-    for key in [8, 9, FIRST, SAME_EPOCH, FIRST] {
+    for key in [8, 9, FIRST, 8, FIRST] {
         world.change(key);
+        world.run(HANDOVER);
         world.chatter();
-        world.run(ms(5));
+        world.run(LATENCY);
     }
     world.run(ms(70_000));
     world.chatter();
@@ -104,7 +105,6 @@ fn a_node_that_lags_behind_by_one_change_keeps_its_sessions() {
     (1..=2).for_each(|boot| world.accept(boot, 8));
     world.apply(1, 8);
     world.accept(1, 9);
-    // Node 2 still seals with the first key, which node 1 no longer accepts.
     world.run(ms(150));
     world.apply(2, 8);
     world.accept(2, 9);
@@ -116,17 +116,13 @@ fn a_node_that_lags_behind_by_one_change_keeps_its_sessions() {
 }
 
 #[test]
-fn a_node_with_the_former_key_is_recognised_for_a_minute_and_gets_no_session() {
+fn a_node_with_the_former_key_is_recognised_and_gets_no_session() {
     let mut world = together(2);
     world.change(8);
     world.kill(2);
     world.start_with(with_key(2, 2, FIRST), 22, home(2));
-    world.run(ms(30_000));
+    world.run(ms(70_000));
     let other_key = |id| DatagramError::OtherKey { node: node(id) };
-    let host = world.host(1);
-    assert!(host.has_logged(host.links.peers[0].node, Fault::FormerKey));
-    assert!(!host.errors.contains(&other_key(2)), "its datagrams can be opened");
-    world.run(ms(40_000));
     let host = world.host(1);
     assert!(
         host.errors.contains(&DatagramError::FormerKey { node: node(2) }),
@@ -151,12 +147,12 @@ fn a_node_that_starts_with_the_next_key_is_up_after_the_change() {
     (1..=2).for_each(|boot| world.accept(boot, 8));
     world.start_with(with_key(3, 3, 8), 33, home(3));
     world.run(ms(2_000));
-    assert_eq!(world.host(33).take_events(), []);
     (1..=2).for_each(|boot| world.apply(boot, 8));
     world.run(ms(500));
     for boot in [1, 2] {
-        let expected = [down(member(3, 3), DownCause::Silent), LinkEvent::PeerUp(member(3, 33))];
-        assert_eq!(world.host(boot).take_events(), expected);
+        let events = world.host(boot).take_events();
+        let [LinkEvent::PeerDown { member: old, .. }, up] = events[..] else { panic!("{events:?}") };
+        assert_eq!((old, up), (member(3, 3), LinkEvent::PeerUp(member(3, 33))));
     }
     assert_eq!(world.host(33).take_events().len(), 2);
 }
@@ -206,6 +202,7 @@ fn a_session_can_begin_between_a_node_that_has_changed_and_one_that_has_not() {
     world.host(2).take_events();
     world.hosts.iter_mut().for_each(|host| host.errors.clear());
     world.apply(2, 8);
+    world.run(HANDOVER);
     world.chatter();
     world.run(ms(1_000));
     world.assert_undisturbed(1);
@@ -264,6 +261,8 @@ fn a_node_that_was_cut_off_at_the_decision_adopts_the_key_and_keeps_its_session(
     (1..=3).for_each(|boot| world.offer(boot, 8));
     (1..=2).for_each(|boot| world.apply(boot, 8));
     world.run(ms(500));
+    assert_eq!(world.sealing_with(8), 2, "the decision may still arrive");
+    world.run(ms(1_000));
     assert_eq!(world.sealing_with(8), 3);
     assert_eq!(world.host(3).take_events(), [LinkEvent::KeyAdopted]);
     assert_eq!(world.host(1).take_events(), []);
@@ -279,20 +278,19 @@ fn a_key_from_the_files_is_not_adopted_before_the_reload() {
 }
 
 #[test]
-fn the_former_key_is_dropped_when_all_peers_have_changed() {
-    let mut world = together(3);
+fn the_former_key_neither_stops_a_node_nor_ends_a_session() {
+    let mut world = together(2);
     world.change(8);
-    let former = with_key(1, 3, FIRST).cluster_secret().epoch();
-    let accepting = |world: &World| {
-        world.hosts.iter().filter(|host| host.links.local.keyring.of_epoch(former).is_some()).count()
-    };
-    world.run(ms(4_900));
-    assert_eq!(accepting(&world), 3);
-    world.run(ms(500));
-    assert_eq!(accepting(&world), 0);
-    world.chatter();
     world.run(ms(5));
-    world.assert_undisturbed(2);
+    let (former, now) = (with_key(2, 2, FIRST).cluster_secret(), world.now);
+    let mut sealer = drops::sealer(&former, member(2, 2));
+    sealer.skip_to(1_000);
+    let echo = frame::Echo { session: BootId(1), challenge: world.host(1).links.local.challenges.latest() };
+    for kind in [frame::Kind::Refused(echo), frame::Kind::Crashed] {
+        let frame = world.host(2).links.local.frame(kind, Challenge(0)).encode();
+        world.host(1).handle(now, home(2), &sealer.seal_alone(&former, Salt(0), Class::Link, None, &frame));
+    }
+    assert_eq!(world.host(1).take_events(), []);
 }
 
 #[test]

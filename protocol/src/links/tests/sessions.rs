@@ -7,15 +7,15 @@ fn up(id: u32) -> LinkEvent {
 }
 
 #[test]
-fn a_live_peer_is_up_one_round_trip_after_the_first_hello() {
+fn a_live_peer_is_up_two_round_trips_after_the_first_hello() {
     let mut world = World::new();
     world.start(1, 2, 1);
     world.run(ms(500));
     let start = world.now;
     world.start(2, 2, 2);
     world.run(ms(10));
-    assert_eq!(world.host(2).events, [(start + LATENCY * 2, up(1))]);
-    assert_eq!(world.host(1).events, [(start + LATENCY * 3, up(2))]);
+    assert_eq!(world.host(2).events, [(start + LATENCY * 4, up(1))]);
+    assert_eq!(world.host(1).events, [(start + LATENCY * 5, up(2))]);
 }
 
 #[test]

@@ -218,5 +218,5 @@ const ALL: [NodeNumber; 3] = [1, 2, 3];
 const COMMAND: [&str; 2] = ["key", "rotate"];
 /// Bytes of a word.
 const WORD: usize = 8;
-/// A former key is accepted for a minute.
+/// The threads that write the files may still have a former key.
 const FORGET_MAX: Duration = Duration::from_secs(90);

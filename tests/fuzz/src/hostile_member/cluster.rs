@@ -314,7 +314,7 @@ impl Node {
     fn new(index: usize, life: u64, now: Instant) -> Self {
         let id = u64::try_from(index).expect("three nodes");
         let boot = BootId(life << 8 | id);
-        let boot_with = Boot { id: boot, seed: life * 3 + id, ring_seq: RingSeq(0) };
+        let boot_with = Boot { id: boot, seed: life * 3 + id, entropy: Default::default, ring_seq: RingSeq(0) };
         let executive = Executive::new(settings(index as u32 + 1, 3), boot_with, now);
         Self { executive, boot, client: None, silent: false, storing: Vec::new(), over: false }
     }
@@ -332,10 +332,9 @@ impl Node {
             suite,
             class: Class::Frame,
             cluster_tag,
-            epoch: 0,
             addressed: false,
             relayed: false,
-            mac: 0,
+            key: Default::default(),
             sender: node(u8::try_from(index).expect("three nodes")),
             session: self.boot,
             number: 0,

@@ -1,0 +1,141 @@
+//! How a node gets the sender keys of a peer: it asks for them with a Noise handshake.
+//!
+//! ```text
+//!   A lacks the keys of B                                 B
+//!     | key request: psk, e ----------------------------> |
+//!     | <------------- key grant: e, ee, B's sender keys  |     B stores nothing
+//! ```
+//!
+//! Each direction has its own handshake, and each handover a new one. No transport state exists that a snapshot could repeat.
+//!
+//! **Invariant.** A frame of the ring opens only with keys that the peer has granted under an accepted cluster key, and that it
+//! has not declared retired since. Each link frame names the sender's current key, so a node learns within a heartbeat that it
+//! must ask again.
+
+use std::time::Duration;
+
+use super::{endpoint::Endpoint, keyring::Keyring};
+use crate::{
+    crypto::{
+        ClusterSecret, Fingerprint, Opener, SenderKeys,
+        noise::{Handshake, Key, Role},
+    },
+    identity::Member,
+    time::Instant,
+};
+
+/// What this node has of the sender keys of one session. The keys themselves are in its [`Opener`].
+#[derive(Debug)]
+pub(super) struct KeyExchange {
+    /// The highest key number that the peer has named.
+    announced: u32,
+    /// The cluster key under which the opener's keys were granted.
+    granted_under: Option<Fingerprint>,
+    request: Option<Request>,
+    /// When the request is sent next. Never if nothing is lacking.
+    due: Instant,
+}
+
+/// A handshake that waits for its second message. The first one is repeated unchanged, so that a late answer still fits.
+#[derive(Debug)]
+struct Request {
+    handshake: Handshake,
+    message: Vec<u8>,
+    cluster_key: Fingerprint,
+}
+
+impl KeyExchange {
+    /// Nothing is lacking, because there is no session, or the cluster has no key.
+    pub(super) const IDLE: Self =
+        Self { announced: 0, granted_under: None, request: None, due: Instant::NEVER };
+
+    /// For a new session whose peer has named this key.
+    pub(super) fn new(now: Instant, announced: u32) -> Self {
+        Self { announced, due: now, ..Self::IDLE }
+    }
+
+    pub(super) const fn due(&self) -> Instant {
+        self.due
+    }
+
+    /// The body of a key request, if one is due. `patience`: how long an answer may take.
+    pub(super) fn poll_request(
+        &mut self,
+        local: &mut Endpoint,
+        peer: Member,
+        patience: Duration,
+    ) -> Option<&[u8]> {
+        if self.due > local.now {
+            return None;
+        }
+        self.due = local.now + patience;
+        let cluster_key = local.keyring.for_peer(peer.node).fingerprint();
+        if self.request.as_ref().is_none_or(|request| request.cluster_key != cluster_key) {
+            let ephemeral = local.keyring.draw(&[]);
+            let mut handshake =
+                handshake(Role::Initiator, local.keyring.for_peer(peer.node), [local.me, peer], &ephemeral);
+            // The padding makes the request as long as its answer.
+            let message = handshake.write(&[0; SenderKeys::BYTES]).ok()?;
+            self.request = Some(Request { handshake, message, cluster_key });
+        }
+        self.request.as_ref().map(|request| request.message.as_slice())
+    }
+
+    /// Takes the keys from the body of a key grant. Returns whether it is the answer to the open request.
+    pub(super) fn on_grant(&mut self, local: &Endpoint, opener: &mut Opener, message: &[u8]) -> bool {
+        let Some(request) = &mut self.request else { return false };
+        let Ok(payload) = request.handshake.read(message) else { return false };
+        self.granted_under = self.request.take().map(|request| request.cluster_key);
+        let Some(keys) = SenderKeys::decode(local.keyring.present().suite(), &payload) else { return false };
+        opener.keys = Some(keys);
+        self.due = Instant::NEVER;
+        self.on_announced(local.now, opener, self.announced);
+        true
+    }
+
+    /// The peer has named its current key.
+    pub(super) fn on_announced(&mut self, now: Instant, opener: &mut Opener, number: u32) {
+        self.announced = self.announced.max(number);
+        let Some(held) = opener.keys.as_ref().map(SenderKeys::number) else { return };
+        if self.announced > held.saturating_add(1) {
+            opener.keys = None;
+        }
+        if self.announced > held && self.due == Instant::NEVER {
+            self.due = now;
+        }
+    }
+
+    /// The cluster key has changed to `present`. What was granted or requested under another one is void.
+    pub(super) fn on_cluster_key(&mut self, now: Instant, opener: &mut Opener, present: Fingerprint) {
+        self.request.take_if(|request| request.cluster_key != present);
+        if self.granted_under != Some(present) {
+            (opener.keys, self.due) = (None, now);
+        }
+    }
+}
+
+/// The body of the key grant that answers `request` of `peer`. `None` if the request is not authentic.
+pub(super) fn grant(keyring: &mut Keyring, [peer, me]: [Member; 2], request: &[u8]) -> Option<Vec<u8>> {
+    let keys = keyring.sender_keys().encode();
+    // If a restored snapshot repeats its random numbers, equal ephemeral keys still mean equal messages.
+    let ephemeral = keyring.draw(&[request, &keys]);
+    let mut handshake = handshake(Role::Responder, keyring.for_peer(peer.node), [peer, me], &ephemeral);
+    handshake.read(request).ok()?;
+    handshake.write(&keys).ok()
+}
+
+/// `members`: the initiator and the responder.
+pub(super) fn handshake(
+    role: Role,
+    cluster: &ClusterSecret,
+    members: [Member; 2],
+    ephemeral: &Key,
+) -> Handshake {
+    let mut prologue = b"totem sender keys 1".to_vec();
+    prologue.push(cluster.suite().code());
+    for member in members {
+        prologue.extend(member.node.get().to_be_bytes());
+        prologue.extend(member.boot.0.to_be_bytes());
+    }
+    Handshake::new(role, cluster.pre_shared_key(), &prologue, ephemeral)
+}
