@@ -12,25 +12,30 @@ use config::keyfile;
 use corosync_client::{CsError, Error, cmap};
 use serde_json::{Value, json};
 
-use super::{Exit, await_quorum, print, snapshot::Snapshot, tell_failure};
-use crate::{Failure, local_daemon::Daemon, node_list::text};
+use super::{
+    Exit, await_quorum, print,
+    snapshot::{self, Snapshot},
+    tell_failure,
+};
+use crate::{Failure, local_daemon::Daemon, node_list::text, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Key {
     /// Rotate the cluster key on all nodes, atomically and without downtime.
     ///
-    /// The new key is generated on this node and sent through the cluster, encrypted with the current key. Each node writes
-    /// it to its key file and reloads its configuration.
+    /// The new key is generated on this node and sent through the cluster. Each node writes it to its key file, and rejects
+    /// the former key from then on.
     ///
-    /// An attacker who has the current key and can capture cluster traffic also learns the new key. If the key may be
-    /// compromised, copy a new key file to all nodes over ssh instead, and run `corosyncctl reload`.
+    /// A machine that only records the traffic does not learn the new key, even if it has the current one. But every listed
+    /// node does, so remove an untrusted node first. If an attacker with the current key may also send packets, or if
+    /// totem.crypto_cipher is none, copy a new key file to all nodes over ssh instead, and run `corosyncctl reload`.
     Rotate {
         /// Rotate even if some nodes are down. They cannot rejoin until you copy the key file to them. Without quorum, this
         /// also declares them powered off, and gives quorum to the present nodes.
         #[arg(long)]
         force: bool,
     },
-    /// Show the fingerprint of the key that each node uses, and the age of this node's key file.
+    /// Show the fingerprint of the key that each node uses, the nodes that still use a former key, and the age of this node's key file.
     Status,
 }
 
@@ -54,6 +59,12 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
         Ok(()) => {
             if force {
                 await_quorum(daemon)?;
+            }
+            if text(&daemon.cmap()?, "totem.crypto_cipher")?.is_some_and(|cipher| cipher == "none") {
+                say(
+                    "totem.crypto_cipher is none: anyone who has the former key and has recorded the traffic also has the new \
+                     key. To shut such a machine out, copy a new key file to all nodes over ssh, and run `corosyncctl reload`.",
+                );
             }
             let text = "all nodes of the ring use the new cluster key";
             print(as_json, &json!({ "rotated": true, "message": text }), &format!("{text}\n"))?;
@@ -93,7 +104,8 @@ struct File {
 impl Status {
     fn take(daemon: &Daemon) -> Result<Self, Failure> {
         const PREFIX: &str = "runtime.totem.key.";
-        let snapshot = Snapshot::take(daemon)?;
+        let mut snapshot = Snapshot::take(daemon)?;
+        snapshot::add_links(daemon, &mut snapshot)?;
         let map = daemon.cmap()?;
         let entries = map.entries(PREFIX)?;
         let key = |(name, value): &(cmap::Key, cmap::Value)| {
@@ -111,6 +123,15 @@ impl Status {
         self.keys.get(&self.snapshot.node)
     }
 
+    /// The key of packets from a node's address that this node has rejected recently: `former` or `unknown`.
+    fn rejected_key(&self, node: u32) -> Option<&'static str> {
+        match self.snapshot.nodes.get(&node)?.rejected_cause.as_deref()? {
+            "former_key" => Some("former"),
+            "other_key" => Some("unknown"),
+            _ => None,
+        }
+    }
+
     /// What is wrong, each with the remedy.
     fn problems(&self) -> Vec<String> {
         let Some(own) = self.own() else { return Vec::new() };
@@ -121,6 +142,16 @@ impl Status {
                  nodes and run `corosyncctl reload`."
                     .to_owned(),
             );
+        }
+        for (node, key) in
+            self.snapshot.nodes.keys().filter_map(|&node| Some((node, self.rejected_key(node)?)))
+        {
+            problems.push(format!(
+                "Packets from the address of {} use {} {key} cluster key, and are rejected. If you trust that node, copy the \
+                 key file of the quorate nodes to the others and run `corosyncctl reload` there; if not, remove it.",
+                self.snapshot.label(node),
+                if key == "former" { "a" } else { "an" },
+            ));
         }
         if self.file.key.as_ref().is_ok_and(|key| key != own) {
             problems.push(format!(
@@ -158,6 +189,7 @@ impl Status {
                 "nodeid": node,
                 "member": self.snapshot.is_here(*node),
                 "fingerprint": self.keys.get(node),
+                "rejected_key": self.rejected_key(*node),
             })).collect::<Vec<_>>(),
             "file": {
                 "path": self.file.path,

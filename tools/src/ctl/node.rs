@@ -249,7 +249,10 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
         wait_until_gone(daemon, nodeid)?;
     }
     if !as_json {
-        say("The removed node still has the cluster key. Run `corosyncctl key rotate` to invalidate it.");
+        say(
+            "The removed node still has the cluster key. Run `corosyncctl key rotate` to invalidate it. If that machine \
+             is hostile and can still send packets to the nodes, copy a new key file over ssh instead.",
+        );
     }
     if member == Some(snapshot.node) {
         // The local daemon is stopping and no longer responds.
