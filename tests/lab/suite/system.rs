@@ -18,6 +18,7 @@ mod faults;
 pub(crate) mod history;
 mod hostile;
 mod interrupted;
+mod keys;
 mod links;
 mod machine;
 mod mtu;
@@ -47,6 +48,7 @@ pub(crate) fn tests() -> Vec<Test> {
         history::tests(),
         hostile::tests(),
         interrupted::tests(),
+        keys::tests(),
         links::tests(),
         machine::tests(),
         mtu::tests(),
