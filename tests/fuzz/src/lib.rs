@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`wire`] | `protocol::wire::Frame`, all kinds |
 //! | [`datagram`] | header, link frame, decryption with valid and invalid tags, replay window |
+//! | [`handshake`] | sessions and Noise handshakes of the links, rewritten by a holder of the cluster key |
 //! | [`assembly`] | packing into frames, entries, reassembly, frames in parts |
 //! | [`config_text`] | `corosync.toml` |
 //! | [`conf_text`] | `corosync.conf` in corosync's own syntax, and its conversion |
@@ -24,6 +25,7 @@ pub mod assembly;
 pub mod conf_text;
 pub mod config_text;
 pub mod datagram;
+pub mod handshake;
 pub mod hostile_member;
 pub mod input;
 pub mod ipc_message;
@@ -48,6 +50,7 @@ pub const TARGETS: [(&str, Target); 14] = [
     ("conf_text", conf_text::run),
     ("config_text", config_text::run),
     ("datagram", datagram::run),
+    ("handshake", handshake::run),
     ("hostile_member", hostile_member::run),
     ("ipc_message", ipc_message::run),
     ("ipc_setup", ipc_setup::run),
