@@ -74,7 +74,7 @@ fn unopened(world: &World) -> u64 {
 }
 
 #[test]
-fn a_hundred_changes_under_load_cost_no_datagram_and_no_ring() {
+fn a_hundred_changes_under_load_cost_no_message_and_no_ring() {
     let mut world = busy(seed!());
     let rings = world.rings_told();
     for key in 1..=100 {
@@ -171,7 +171,7 @@ fn a_node_that_missed_the_change_joins_after_a_reload_of_its_own() {
 }
 
 #[test]
-fn a_hundred_drawn_keys_under_load_cost_no_datagram_and_no_ring() {
+fn a_hundred_drawn_keys_under_load_cost_no_message_and_no_ring() {
     let mut world = busy(seed!());
     let rings = world.rings_told();
     for turn in 0..100 {
