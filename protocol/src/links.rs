@@ -549,13 +549,20 @@ impl Links {
         let Some(index) = self.index(node) else { return };
         let mut peer = self.peers.remove(index);
         peer.end_session(&mut self.local, DownCause::Reconfigured);
-        self.local.keyring.replace_sender_keys(now);
-        self.peers.iter_mut().for_each(|peer| peer.announce_keys(&self.local));
+        self.replace_sender_keys(now);
         // If the node is added again, its links begin as good ones.
         if peer.selection.quality != Quality::Good {
             self.local.events.push_back(LinkEvent::QualityChanged { node, quality: Quality::Good });
         }
         self.on_peers_changed();
+    }
+
+    /// Seals with keys that no peer has yet. Each one that is up fetches them.
+    pub fn replace_sender_keys(&mut self, now: Instant) {
+        self.local.now = now;
+        self.local.keyring.replace_sender_keys(now);
+        self.peers.iter_mut().for_each(|peer| peer.announce_keys(&self.local));
+        self.schedule();
     }
 
     /// Gives these peers other links, as [`reconfigure`](Self::reconfigure) does, and changes nothing else. Unknown peers
@@ -621,6 +628,11 @@ impl Links {
     /// The cluster key with which this node seals.
     pub const fn cluster_key(&self) -> Fingerprint {
         self.local.keyring.present().fingerprint()
+    }
+
+    /// The number of the sender key with which this node seals.
+    pub const fn sender_key(&self) -> u32 {
+        self.local.keyring.sender_keys().number()
     }
 
     /// Counters since the node started.
