@@ -1,4 +1,4 @@
-//! The byte offsets of sections, keys and values in a text. The text has no syntax errors.
+//! The byte offsets of sections, keys and values in a text. The parser has accepted the text, so its depth is limited.
 
 use std::{collections::BTreeSet, ops::Range};
 

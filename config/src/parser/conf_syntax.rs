@@ -6,11 +6,8 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use super::tree::{Content, Item, Scalar, Table};
+use super::tree::{Content, Item, Scalar, Table, excess};
 use crate::diagnostic::{Location, Report, quoted};
-
-/// Maximum nesting depth of sections. Valid files need three levels.
-const DEPTH_MAX: usize = 8;
 
 /// Alternative names that corosync accepts: a key, or one value of a key, that has another name in the table of keys.
 const ALIASES: &[Alias] = &[
@@ -122,7 +119,7 @@ struct Open<'t> {
 struct Reader<'r, 't> {
     /// The open sections, from the top level of the file to the innermost one.
     open: Vec<Open<'t>>,
-    /// Number of open sections beyond [`DEPTH_MAX`]; their content is ignored.
+    /// Number of open sections beyond the limits of a tree; their content is ignored.
     too_deep: usize,
     complete: bool,
     report: &'r mut Report,
@@ -162,14 +159,15 @@ impl<'t> Reader<'_, 't> {
         } else if let Some(more) = rest.get(1..).map(str::trim).filter(|more| !more.is_empty()) {
             self.broken(&line.location(more), "unexpected text after `{`".to_owned());
         }
-        if self.open.len() > DEPTH_MAX {
-            if self.too_deep == 0 {
-                self.broken(&location, format!("sections are nested more than {DEPTH_MAX} levels deep"));
-            }
+        let parent = self.open.last().map_or("", |open| open.path.as_str());
+        if self.too_deep > 0 {
             self.too_deep += 1;
             return;
         }
-        let parent = self.open.last().map_or("", |open| open.path.as_str());
+        if let Some(message) = excess(self.open.len(), parent.len() + name.len()) {
+            self.too_deep = 1;
+            return self.broken(&location, message);
+        }
         let path = if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") };
         self.open.push(Open { name, path, table: Table { location, items: Vec::new() } });
     }

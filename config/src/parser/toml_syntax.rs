@@ -6,11 +6,15 @@ use toml::{
     Spanned,
     de::{DeTable, DeValue},
 };
+use toml_parser::{
+    Source,
+    parser::{Event, EventKind, RecursionGuard, parse_document},
+};
 
 use super::{
     conf_syntax,
     lines::Lines,
-    tree::{Content, Item, Scalar, Table},
+    tree::{Content, DEPTH_MAX, Item, Scalar, Table, excess},
 };
 use crate::{
     diagnostic::Report,
@@ -29,6 +33,10 @@ impl<'t> Parsed<'t> {
     /// Parses `text` and reports syntax errors.
     pub(crate) fn new(text: &'t str, file: &str, report: &mut Report) -> Self {
         let lines = Lines::new(text, file);
+        if let Some((at, message)) = first_excess(text) {
+            report.error(&lines.location(at), message);
+            return Self { lines, table: Spanned::new(0..0, DeTable::default()), complete: false };
+        }
         let (table, problems) = DeTable::parse_recoverable(text);
         report_syntax(&lines, &problems, report);
         Self { lines, table, complete: problems.is_empty() }
@@ -65,6 +73,38 @@ impl<'t> Parsed<'t> {
             scalar => Content::Scalar(Scalar::Typed(scalar), location),
         }
     }
+}
+
+/// Where the tree of this text would exceed its limits, and which. `toml` limits brackets and dotted keys, but not their
+/// product.
+fn first_excess(text: &str) -> Option<(usize, String)> {
+    let mut events: Vec<Event> = Vec::new();
+    let mut guard = RecursionGuard::new(&mut events, DEPTH_MAX as u32 + 1);
+    parse_document(&Source::new(text).lex().into_vec(), &mut guard, &mut ());
+    // Depth and bytes of the name: of the last header, of each open bracket, and of the present key.
+    let (mut header, mut open, mut here) = ((0, 0), Vec::new(), (0, 0));
+    let mut is_header = false;
+    for event in events {
+        match event.kind() {
+            EventKind::StdTableOpen | EventKind::ArrayTableOpen => (here, is_header) = ((1, 0), true),
+            EventKind::SimpleKey => here.1 += event.span().len(),
+            EventKind::KeySep => here.0 += 1,
+            EventKind::InlineTableOpen | EventKind::ArrayOpen => {
+                here.0 += 1;
+                open.push(here);
+            }
+            EventKind::InlineTableClose | EventKind::ArrayClose => here = open.pop().unwrap_or(header),
+            EventKind::ValueSep => here = open.last().copied().unwrap_or(header),
+            // A header counts even if its bracket is not closed.
+            EventKind::Newline if std::mem::take(&mut is_header) => header = here,
+            EventKind::Newline if open.is_empty() => here = header,
+            _ => {}
+        }
+        if let Some(message) = excess(here.0, here.1) {
+            return Some((event.span().start(), message));
+        }
+    }
+    None
 }
 
 /// Whether the first line that is neither empty nor a comment has this syntax: `[section]` or `key = value`.

@@ -7,6 +7,21 @@ use toml::de::DeValue;
 
 use crate::diagnostic::Location;
 
+/// Maximum nesting depth of sections and lists. Valid files need four levels. Code that walks a tree, or drops it, recurses.
+pub(crate) const DEPTH_MAX: usize = 8;
+
+/// Maximum length of the full name of a section, in bytes. Code that walks a tree copies it for each entry.
+pub(crate) const PATH_BYTES_MAX: usize = 512;
+
+/// What a text that exceeds one of these limits is told.
+pub(crate) fn excess(depth: usize, path_bytes: usize) -> Option<String> {
+    if depth > DEPTH_MAX {
+        return Some(format!("sections are nested more than {DEPTH_MAX} levels deep"));
+    }
+    (path_bytes > PATH_BYTES_MAX)
+        .then(|| format!("this name has more than {PATH_BYTES_MAX} bytes with its sections"))
+}
+
 /// The syntax of a file.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Dialect {

@@ -185,3 +185,61 @@ fn a_large_file_of_nonsense_is_refused_in_bounded_work() {
         survives(&text);
     }
 }
+
+/// A quarter of the stack that the daemon's threads have, in a build with larger frames than theirs.
+const STACK_BYTES: usize = 512 * 1024;
+
+#[test]
+fn no_text_chooses_the_depth_of_the_recursion() {
+    let key = ["a"; 79].join(".");
+    let nested =
+        |open: &str, close: &str, count| format!("x = {}1{}\n", open.repeat(count), close.repeat(count));
+    let texts = [
+        nested(&format!("{{{key} = "), "}", 79),
+        nested(&format!("[{{{key} = "), "}]", 39),
+        nested(&format!("{{\n{key} = "), "", 79),
+        nested("{a.a.a.a = ", "}", 79),
+        nested("{a.a.a.a = [}", "", 5_000),
+        nested("[", "]", 50_000),
+        format!("[{key}]\n{key} = 1\n"),
+        "[a.a.a.a.a.a\nb.b.b.b.b = 1\n".to_owned(),
+        (1..79).map(|parts| format!("[[{}]]\n", &key[..2 * parts - 1])).collect(),
+    ];
+    let check = move || {
+        for text in texts {
+            let problems = super::parse(&text).expect_err("too deep").to_string();
+            assert!(problems.contains("nested more than 8 levels"), "{problems}");
+            assert!(crate::edit::ConfigText::new(&text, "corosync.toml".as_ref()).is_err());
+        }
+    };
+    std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(check)
+        .expect("a thread")
+        .join()
+        .expect("no panic");
+}
+
+#[test]
+fn a_large_text_from_another_machine_takes_bounded_work_and_memory() {
+    // With work or memory that grows with the square of the size, each of these would take minutes or gigabytes.
+    let half = FILE_BYTES_MAX / 2 - 100;
+    let many = |line: &dyn Fn(usize) -> String| (0..half / 12).map(line).collect::<String>();
+    let (name, spaces) = ("n".repeat(half), " ".repeat(half));
+    for (file, text, is_usable) in [
+        ("corosync.toml", format!("[{name}]\n{}", many(&|n| format!("k{n}=1\n"))), false),
+        ("corosync.conf", format!("{name} {{\n{}}}\n", many(&|n| format!("k{n}:1\n"))), false),
+        ("corosync.toml", format!("{spaces}x = {{{}a=1}}\n", many(&|n| format!("k{n}={{}},"))), false),
+        ("corosync.toml", many(&|n| format!("[k{n}]\na=1\n")), true),
+        ("corosync.conf", format!("totem {{\n{}}}\n", many(&|n| format!("k{n}:1\n"))), true),
+        (
+            "corosync.conf",
+            format!("nodelist {{\n{}}}\n", many(&|n| format!("node{{\nname:{n}\nk:1\n}}\n"))),
+            true,
+        ),
+    ] {
+        let used =
+            crate::edit::ConfigText::new(&text, file.as_ref()).and_then(|mut text| text.keep_local(None));
+        assert_eq!(used.is_ok(), is_usable, "{file}: {used:?}");
+    }
+}
