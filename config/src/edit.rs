@@ -13,6 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     path::Path,
+    time::Instant,
 };
 
 use toml::de::DeValue;
@@ -22,6 +23,7 @@ use crate::{
     Config,
     convert::{toml_name, toml_text, toml_value},
     diagnostic::{Diagnostics, Report, quoted},
+    host_lookup::{Impatient, LOOKUPS_MAX, ThisHost},
     keys::{self, Key, MapType, Section, Shape},
     parser::{
         conf_syntax,
@@ -175,7 +177,8 @@ impl ConfigText {
     /// # Errors
     /// As for [`parse`](crate::parse).
     pub fn check_as(&mut self, nodeid: u32, directory: &Path) -> Result<Config, Diagnostics> {
-        let parse = |text: &str| crate::parse(text, &self.file_name, directory);
+        let host = Impatient { host: &ThisHost, until: Instant::now() + LOOKUPS_MAX };
+        let parse = |text: &str| crate::parse_on(&host, text, &self.file_name, directory);
         let found = parse(&self.text);
         if found.as_ref().is_ok_and(|config| config.cluster.local.node.get() == nodeid) {
             return found;

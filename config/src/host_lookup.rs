@@ -4,6 +4,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket},
     path::Path,
+    time::{Duration, Instant},
 };
 
 use nix::ifaddrs::getifaddrs;
@@ -58,6 +59,48 @@ impl Host for ThisHost {
     }
 }
 
+/// A machine that resolves names for a limited time. A text from another machine may have thousands of names, whose name
+/// server answers as slowly as the sender likes.
+pub(crate) struct Impatient<'a> {
+    pub(crate) host: &'a dyn Host,
+    pub(crate) until: Instant,
+}
+
+/// How long the check of a changed text may start new lookups.
+pub(crate) const LOOKUPS_MAX: Duration = Duration::from_secs(20);
+
+impl Host for Impatient<'_> {
+    fn resolve(&self, name: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+        if Instant::now() >= self.until {
+            let seconds = LOOKUPS_MAX.as_secs();
+            return Err(io::Error::other(format!(
+                "earlier names took {seconds} s; check DNS, or use /etc/hosts"
+            )));
+        }
+        self.host.resolve(name, port)
+    }
+
+    fn is_local(&self, address: SocketAddr) -> bool {
+        self.host.is_local(address)
+    }
+
+    fn host_name(&self) -> String {
+        self.host.host_name()
+    }
+
+    fn user(&self, name: &str) -> io::Result<Option<u32>> {
+        self.host.user(name)
+    }
+
+    fn group(&self, name: &str) -> io::Result<Option<u32>> {
+        self.host.group(name)
+    }
+
+    fn key(&self, path: &Path) -> Result<KeyFile, KeyFileError> {
+        self.host.key(path)
+    }
+}
+
 /// Whether an interface has this address. With `net.ipv4.ip_nonlocal_bind`, which load balancers need, a socket can be bound
 /// to any address, including those of the other nodes.
 fn has_interface(address: IpAddr) -> bool {
@@ -76,6 +119,15 @@ fn has_interface(address: IpAddr) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn no_name_is_looked_up_after_the_time_for_a_text_has_passed() {
+        let text = "[[nodelist.node]]\nnodeid = 1\nring0_addr = \"localhost\"\n";
+        let host = Impatient { host: &ThisHost, until: Instant::now() };
+        let problems =
+            crate::parse_on(&host, text, "corosync.toml", Path::new("/nonexistent")).expect_err("too late");
+        assert!(problems.to_string().contains("cannot be resolved: earlier names took 20 s"), "{problems}");
+    }
 
     #[test]
     fn only_addresses_of_this_machine_are_local() {

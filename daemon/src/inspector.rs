@@ -34,10 +34,7 @@ use std::{
     fmt::Display,
     fs, io,
     path::Path,
-    sync::{
-        Arc,
-        mpsc::{Receiver, sync_channel},
-    },
+    sync::mpsc::{Receiver, sync_channel},
     task::{Context, Poll},
     thread,
     time::{Duration, Instant},
@@ -51,6 +48,7 @@ use tokio::sync::mpsc;
 use crate::{
     reload::{Found, Preview, Reload},
     state_dir::{StateDir, Store},
+    worker::Worker,
 };
 
 /// The text of a report.
@@ -84,8 +82,7 @@ pub(crate) struct Inspector {
     is_busy: bool,
     done: mpsc::Sender<String>,
     reports: mpsc::Receiver<String>,
-    /// Shared with each thread that checks the configuration file. Some may hang forever on a disk or on DNS.
-    checks: Arc<()>,
+    checks: Worker,
 }
 
 /// The checks that may be slow.
@@ -98,14 +95,11 @@ enum SlowCheck {
 /// How long a report waits for the slow checks.
 const SLOW_CHECK_MAX: Duration = Duration::from_millis(500);
 
-/// The maximum number of threads that check the configuration file at once. All but the last one are hung.
-const CHECKS_MAX: usize = 4;
-
 impl Inspector {
     /// Reports will check this state directory.
     pub(crate) fn new(state: StateDir) -> Self {
         let (done, reports) = mpsc::channel(1);
-        Self { state, is_busy: false, done, reports, checks: Arc::default() }
+        Self { state, is_busy: false, done, reports, checks: Worker::overtaking("inspect") }
     }
 
     /// Completes a report that has the main loop's facts. Does nothing while another report is in progress.
@@ -117,14 +111,8 @@ impl Inspector {
         let (state, tell) = (self.state.clone(), told.clone());
         // This thread may hang forever without keeping descriptors that the next daemon needs.
         store.run(move || drop(tell.send((SlowCheck::StateDir, check_state(&state)))));
-        if Arc::strong_count(&self.checks) <= CHECKS_MAX {
-            let (preview, checks) = (reload.preview(), Arc::clone(&self.checks));
-            // If there is no thread, the report says that the file was not checked.
-            let _ = thread::Builder::new().name("inspect".to_owned()).spawn(move || {
-                let _checks = checks;
-                let _ = told.send((SlowCheck::File, check_file(preview)));
-            });
-        }
+        let preview = reload.preview();
+        self.checks.run(move || drop(told.send((SlowCheck::File, check_file(preview)))));
         let done = self.done.clone();
         let complete = move || drop(done.blocking_send(complete(facts, &looks).0));
         if thread::Builder::new().name("report".to_owned()).spawn(complete).is_err() {

@@ -27,6 +27,7 @@ mod state_dir;
 mod sys;
 mod systemd;
 mod validate;
+mod worker;
 
 use std::{
     io::{self, Write as _},

@@ -7,9 +7,8 @@ mod installation;
 
 use std::{
     path::{Path, PathBuf},
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, mpsc as std_mpsc},
     task::{Context, Poll, ready},
-    thread,
     time::Duration,
 };
 
@@ -27,18 +26,22 @@ use self::{
     candidate::{Candidate, problems, validate},
     installation::Installation,
 };
-use crate::cluster_key;
+use crate::{cluster_key, worker::Worker};
 
 /// The active configuration, and checks of a new one.
-///
-/// Each check runs in its own thread, so later checks still run if one hangs on DNS or a disk.
 pub(crate) struct Reload {
     read: Arc<Read>,
     running: Arc<Config>,
     done: mpsc::Sender<(CheckId, Found)>,
     outcomes: mpsc::Receiver<(CheckId, Found)>,
-    /// Number of checks that have not returned a result yet.
-    under_way: usize,
+    /// Checks this node's own files.
+    checks: Worker,
+    /// Checks and stores what a member distributes. A slow check must not store its text over that of a later one.
+    proposals: Worker,
+    /// Checks and writes a newer file from another node.
+    newer: Worker,
+    installs: Worker,
+    records: Worker,
     /// The check that the node waits for. Results of all others are dropped.
     wanted: Option<CheckId>,
     /// A valid configuration that the cluster has not decided on yet.
@@ -52,6 +55,8 @@ pub(crate) struct Reload {
     file: InstalledFile,
     /// Stands for the last change to the files. The thread that writes it holds a weak reference.
     change: Arc<()>,
+    /// Dropping it ends the pause of a failed installation.
+    retries: Option<std_mpsc::Sender<()>>,
     writes: mpsc::Sender<Write>,
     written: mpsc::Receiver<Write>,
 }
@@ -125,8 +130,8 @@ impl Reload {
     }
 
     fn with(read: Arc<Read>, running: Config) -> Self {
-        let (done, outcomes) = mpsc::channel(CHECKS_MAX + 1);
-        let (writes, written) = mpsc::channel(CHECKS_MAX);
+        let (done, outcomes) = mpsc::channel(RESULTS_MAX);
+        let (writes, written) = mpsc::channel(RESULTS_MAX);
         Self {
             read,
             file: agreement::file_of(&running),
@@ -134,7 +139,12 @@ impl Reload {
             running: Arc::new(running),
             done,
             outcomes,
-            under_way: 0,
+            checks: Worker::overtaking("reload"),
+            proposals: Worker::serial("proposal"),
+            newer: Worker::serial("catch-up"),
+            installs: Worker::serial("install"),
+            records: Worker::serial("record"),
+            retries: None,
             wanted: None,
             candidate: None,
             proposed: None,
@@ -182,7 +192,8 @@ impl Reload {
         self.wanted = Some(check);
         let (read, running, done) = (Arc::clone(&self.read), Arc::clone(&self.running), self.done.clone());
         let installations = self.installations.clone();
-        let find = move || {
+        let worker = if proposal.is_some() { &self.proposals } else { &self.checks };
+        worker.run(move || {
             let found = installations.finish(&running).and_then(|newer_key| {
                 let decide = |mut config: Config| {
                     if let Some(key) = newer_key {
@@ -199,16 +210,7 @@ impl Reload {
                 }
             });
             drop(done.blocking_send((check, found)));
-        };
-        let is_possible = self.under_way < CHECKS_MAX;
-        if is_possible && thread::Builder::new().name("reload".to_owned()).spawn(find).is_ok() {
-            self.under_way += 1;
-        } else {
-            let line = format!("{} earlier checks are still waiting for a disk or for DNS", self.under_way);
-            // There is room: the loop takes this result before it can start another check.
-            let _ = self.done.try_send((check, Err(Checked::Bad(vec![line]))));
-            self.under_way += 1;
-        }
+        });
     }
 
     /// Discards the result of this check.
@@ -255,13 +257,15 @@ impl Reload {
     fn install(&mut self) {
         self.change = Arc::new(());
         let change = Arc::downgrade(&self.change);
-        self.write(move |installations, running| {
+        let (retries, superseded) = std_mpsc::channel();
+        self.retries = Some(retries);
+        self.write(&self.installs, move |installations, running| {
             let mut pause = RETRY_MIN;
             while change.strong_count() > 0 {
                 if matches!(installations.finish(running), Ok(None)) {
                     return Some(Write::Change(change));
                 }
-                thread::sleep(pause);
+                let _ = superseded.recv_timeout(pause);
                 pause = RETRY_MAX.min(2 * pause);
             }
             None
@@ -271,7 +275,7 @@ impl Reload {
     /// Writes a newer configuration from another node to this node's file, in a separate thread.
     pub(crate) fn take_newer(&self, text: Bytes, agreement: Agreement) {
         // An older one must not replace it later.
-        self.write(move |installations, running| {
+        self.write(&self.newer, move |installations, running| {
             (installations.finish(running).is_ok() && distribution::take(running, &text, agreement))
                 .then_some(Write::Newer)
         });
@@ -282,7 +286,7 @@ impl Reload {
         if file.digest == self.file.digest {
             self.file.agreement = file.agreement;
         }
-        self.write(move |_, running| {
+        self.write(&self.records, move |_, running| {
             if let Err(error) = agreement::record(&running.file, &file) {
                 warn!(
                     file = %running.file.display(), %error,
@@ -295,13 +299,15 @@ impl Reload {
     }
 
     /// Runs `write` in a separate thread. [`Self::poll_written`] reports its result.
-    fn write(&self, write: impl FnOnce(&Installations, &Config) -> Option<Write> + Send + 'static) {
+    fn write(
+        &self,
+        worker: &Worker,
+        write: impl FnOnce(&Installations, &Config) -> Option<Write> + Send + 'static,
+    ) {
         let (installations, running, writes) =
             (self.installations.clone(), Arc::clone(&self.running), self.writes.clone());
-        let run = move || write(&installations, &running).map(|written| writes.blocking_send(written));
-        if let Err(error) = thread::Builder::new().name("file".to_owned()).spawn(run) {
-            error!(%error, "cannot start a thread to write the configuration file or the key file: run `corosyncctl reload`");
-        }
+        worker
+            .run(move || drop(write(&installations, &running).map(|written| writes.blocking_send(written))));
     }
 
     /// What was written to this node's files.
@@ -385,7 +391,6 @@ impl Reload {
         loop {
             // `self` holds a sender, so the channel is never closed.
             let Some((check, found)) = ready!(self.outcomes.poll_recv(cx)) else { return Poll::Pending };
-            self.under_way = self.under_way.saturating_sub(1);
             if self.wanted.take_if(|wanted| *wanted == check).is_none() {
                 continue;
             }
@@ -405,8 +410,8 @@ impl Reload {
     }
 }
 
-/// The maximum number of concurrent checks. All but the last one are hung.
-const CHECKS_MAX: usize = 4;
+/// How many results wait for the loop. Further ones hold up their threads.
+const RESULTS_MAX: usize = 4;
 
 /// The first and the longest pause before a failed installation is retried. Each attempt logs an error.
 const RETRY_MIN: Duration = Duration::from_millis(250);
@@ -426,6 +431,7 @@ mod tests {
             Mutex,
             atomic::{AtomicBool, Ordering},
         },
+        thread,
     };
 
     use config::keyfile;
@@ -694,27 +700,67 @@ mod tests {
     #[tokio::test]
     async fn checks_that_hang_hold_up_no_later_one_and_are_not_piled_up() {
         let file = File::new();
-        let (release, gate) = std::sync::mpsc::channel::<()>();
+        let ((release, gate), (entered, entries)) = (std_mpsc::channel::<()>(), std_mpsc::channel());
         let (gate, path, hangs) = (Mutex::new(gate), file.path(), Arc::new(AtomicBool::new(true)));
         let hanging = Arc::clone(&hangs);
         let read = move || {
             if hanging.load(Ordering::SeqCst) {
+                entered.send(()).expect("the test listens");
                 let _ = gate.lock().expect("no panic while locked").recv();
             }
             read(&path, FileChoice::Found)
         };
         let mut reload = Reload::with(Arc::new(read), config::load(&file.path()).expect("a good file"));
-        (1..=4).for_each(|check| reload.check(CheckId(check), None));
-        reload.check(CheckId(5), None);
-        let (_, refused) = checked(&mut reload).await;
-        assert!(refused.is_err_and(|lines| lines[0].contains("4 earlier checks are still waiting")));
-        release.send(()).expect("a check waits");
-        while reload.under_way == CHECKS_MAX {
-            reload.check(CheckId(6), None);
-            assert!(checked(&mut reload).await.1.is_err());
+        for check in 1..=4 {
+            reload.check(CheckId(check), None);
+            entries.recv().expect("it overtakes those that hang");
         }
+        (5..=100).for_each(|check| reload.check(CheckId(check), None));
         hangs.store(false, Ordering::SeqCst);
-        reload.check(CheckId(7), None);
-        assert_eq!(checked(&mut reload).await, (7, Ok(1_000)));
+        release.send(()).expect("a check waits");
+        assert_eq!(checked(&mut reload).await, (100, Ok(1_000)));
+        assert!(entries.try_recv().is_err(), "no further check has started meanwhile");
+    }
+
+    #[tokio::test]
+    async fn texts_from_other_nodes_are_checked_one_at_a_time_and_the_latest_waits() {
+        let file = File::new();
+        let mut reload = file.reload();
+        let text = fs::read_to_string(file.path()).expect("it is there");
+        let version = |version: u64| text.replace("token = 1000", &format!("config_version = {version}"));
+        // Each check waits for this installation, as it might for a name server.
+        let (installation, path) = (Arc::new(Installation::new()), file.path());
+        reload.installations.file = Some((Arc::clone(&installation), InstalledFile::default()));
+        let flood = || {
+            (1..=200).for_each(|number| reload.take_newer(version(number).into(), Agreement::default()));
+            // Each job that runs or waits holds a sender.
+            assert!(reload.writes.strong_count() <= 3, "{}", reload.writes.strong_count());
+            Ok(())
+        };
+        installation.finish(&path, flood).expect("it only waits");
+        while fs::read_to_string(&path).expect("it is there") != version(200) {
+            poll_fn(|cx| reload.poll_written(cx)).await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_deeply_nested_text_is_refused_on_the_threads_that_check_it() {
+        let file = File::new();
+        let mut reload = file.reload();
+        let text = format!("x = {}1{}\n", format!("{{{} = ", ["a"; 79].join(".")).repeat(79), "}".repeat(79));
+        let proposal = FileProposal { text: text.clone().into(), base: [0; 3], force: false };
+        let users = file.0.path().join("uidgid.d");
+        fs::create_dir(&users).expect("the directory is ours");
+        for (check, source, path) in [
+            (1, Some(Source::File(proposal, Agreement::default())), file.0.path().join("unread")),
+            (2, None, users.join("deep.toml")),
+            (3, None, file.path()),
+        ] {
+            fs::write(&path, &text).expect("the directory is ours");
+            reload.check(CheckId(check), source);
+            let lines = checked(&mut reload).await.1.expect_err("it is too deep");
+            assert!(lines[0].contains("nested more than 8 levels"), "{lines:?}");
+            fs::remove_file(path).expect("it is there");
+        }
     }
 }

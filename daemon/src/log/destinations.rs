@@ -13,7 +13,6 @@ use std::{
     },
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    thread,
 };
 
 use config::{LogLevel, LoggingSettings};
@@ -34,6 +33,7 @@ use super::{
     threshold,
     writer::{Descriptors, Flush, Open, Writer},
 };
+use crate::worker::Worker;
 
 /// The socket of the syslog daemon (syslog(3)).
 const SYSLOG_SOCKET: &str = "/dev/log";
@@ -55,6 +55,7 @@ pub(super) type Outputs = reload::Layer<Vec<Output>, Filtered>;
 pub(super) struct Destinations {
     outputs: reload::Handle<Vec<Output>, Filtered>,
     state: Mutex<State>,
+    opener: Worker,
 }
 
 #[derive(Debug)]
@@ -77,7 +78,7 @@ impl Destinations {
         let (layer, outputs) = reload::Layer::new(outputs);
         let is_complete = failures.is_empty();
         let state = Mutex::new(State { settings: settings.clone(), streams, is_complete });
-        Ok((Self { outputs, state }, layer, failures))
+        Ok((Self { outputs, state, opener: Worker::overtaking("log-open") }, layer, failures))
     }
 
     /// Changes the destinations and the line format, if the settings differ from the latest ones.
@@ -95,10 +96,7 @@ impl Destinations {
     /// Opens these destinations, and uses them from then on. Opening a file can block, so a thread does it.
     fn open_later(self: &Arc<Self>, settings: LoggingSettings) {
         let destinations = Arc::clone(self);
-        let open = move || destinations.open(&settings);
-        if let Err(error) = thread::Builder::new().name("log-open".to_owned()).spawn(open) {
-            warn!(%error, "cannot start a thread: the new log settings take effect after a restart");
-        }
+        self.opener.run(move || destinations.open(&settings));
     }
 
     fn open(&self, settings: &LoggingSettings) {
@@ -336,7 +334,7 @@ mod tests {
         fs::create_dir_all(&missing).expect("created");
         destinations.reopen();
         while !destinations.state().is_complete {
-            thread::yield_now();
+            std::thread::yield_now();
         }
         tracing::subscriber::with_default(log, || tracing::info!("up"));
         let text = loop {
@@ -344,7 +342,7 @@ mod tests {
             if !text.is_empty() {
                 break text;
             }
-            thread::yield_now();
+            std::thread::yield_now();
         };
         assert_eq!(text, " INFO log: up\n");
     }
