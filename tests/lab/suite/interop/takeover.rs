@@ -107,7 +107,7 @@ const OLD_DAEMON_ONLY: &str = r"
 
 /// Whether a node has corosync's package, and nothing of a takeover. Only this project's package has a version with an epoch.
 const IS_UNTOUCHED: &str = r"
-    ! test -e /var/lib/corosync/takeover &&
+    ! test -e /var/lib/corosync-takeover &&
     dpkg-query --show --showformat '${Version}\n' corosync | grep --quiet --invert-match :
 ";
 

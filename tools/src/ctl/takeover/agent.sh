@@ -10,8 +10,9 @@ set -u
 umask 022
 export LC_ALL=C DEBIAN_FRONTEND=noninteractive PATH=/usr/sbin:/usr/bin:/sbin:/bin
 
-workdir=/var/lib/corosync/takeover
-kept=/var/lib/corosync/old.deb
+# Not in the state directory: the daemon must not be able to write what root installs and sources.
+workdir=/var/lib/corosync-takeover
+kept=/var/lib/corosync-old.deb
 lease=/run/corosync-takeover
 unit=/etc/systemd/system/corosync-takeover.service
 wanted=/etc/systemd/system/multi-user.target.wants/corosync-takeover.service
@@ -32,7 +33,8 @@ installed() {
 running() {
     pid=$(systemctl show --property MainPID --value corosync)
     [ "${pid:-0}" -ne 0 ] || return 0
-    case $("/proc/$pid/exe" -v 2>&1) in *' in Rust '*) echo new ;; *) echo old ;; esac
+    # Read, not run: a compromised daemon chooses what this file is.
+    if grep -qsF 'corosync in Rust' "/proc/$pid/exe"; then echo new; else echo old; fi
 }
 
 # With addresses: a slow name server must not delay this.
@@ -336,6 +338,12 @@ begin() {
             fi
         done
         state=$(corosync-cmapctl -g system.state_dir 2>/dev/null | sed -n 's/.* = //p')
+        # It comes from the daemon, and the plan is sourced.
+        case $state in *[!A-Za-z0-9_./@+-]*)
+            echo "system.state_dir has other characters than letters, digits and _./@+-: move it first"
+            return 1
+            ;;
+        esac
         printf 'services="%s"\nstate="%s"\nnodes=%s\n' "$services" "${state:-/var/lib/corosync}" "$1" >"$workdir/part"
         mv "$workdir/part" "$workdir/plan"
     fi

@@ -166,7 +166,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| directory.path().join(name).display().to_string();
         let script = AGENT
-            .replace("/var/lib/corosync/takeover", &path("takeover"))
+            .replace("/var/lib/corosync-takeover", &path("takeover"))
             .replace("/run/corosync-takeover", &path("lease"));
         fs::create_dir(path("takeover")).expect("the directory is ours");
         fs::write(path("agent"), script).expect("the directory is ours");
@@ -205,6 +205,20 @@ mod tests {
         shell.args(["-c", pacemaker, "sh", &path("log"), refused, &path("agent")]);
         let output = shell.output().expect("run sh");
         (output, fs::read_to_string(path("log")).expect("pacemaker is asked"))
+    }
+
+    #[test]
+    fn the_daemon_cannot_put_a_command_into_the_plan() {
+        let directory = directory();
+        let commands = r#"
+            printf '#!/bin/sh\necho "system.state_dir (str) = /x\\$(touch ran)"\n' >corosync-cmapctl
+            chmod +x corosync-cmapctl
+            systemctl() { :; }
+            PATH=$PWD:$PATH unit=unit at_boot=at_boot
+            begin 3"#;
+        let said = String::from_utf8_lossy(&call(&directory, commands).stdout).into_owned();
+        assert!(said.contains("system.state_dir has other characters"), "{said}");
+        assert!(!directory.path().join("takeover/plan").exists());
     }
 
     #[test]

@@ -106,7 +106,7 @@ fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
     }
     nodes.wait(2, IS_SUPERVISED);
     for node in [1, 2, 3] {
-        nodes.wait(node, "! test -e /var/lib/corosync/takeover");
+        nodes.wait(node, "! test -e /var/lib/corosync-takeover");
     }
     let after = daemons(nodes);
     assert!(after.iter().all(|daemon| *daemon == after[0]), "{after:?}: {report}");
