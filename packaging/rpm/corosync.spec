@@ -26,6 +26,8 @@ running daemon: migrate all nodes together afterwards.
 cp -a %{tree}/. %{buildroot}/
 
 %post
+# pcs names a log file there, and the unit does not let the daemon create the directory.
+mkdir -p -m 750 /var/log/cluster
 if [ -d /run/systemd/system ]; then
     if [ "$1" -eq 1 ]; then systemctl preset corosync.service || :; fi
     systemctl daemon-reload || :

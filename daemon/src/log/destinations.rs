@@ -167,7 +167,7 @@ impl OpenFailure {
             Self::File(file, error) => warn!(
                 file = %file.display(), %error,
                 "cannot open the log file: logging to it is disabled; after fixing this, enable it with \
-                 `corosync-cfgtool -L`; under systemd, the unit must allow the path (ReadWritePaths=)"
+                 `corosync-cfgtool -L`; under systemd, the unit must allow the directory (BindPaths=)"
             ),
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! `COROSYNC_DEB=PATH` tests a package from `packaging/build deb`.
 
-use std::{path::Path, process::Command};
+use std::{fmt::Write as _, path::Path, process::Command};
 
 use lab::{
     containers::{Containers, build_package, package},
@@ -14,6 +14,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [Machines(REPACK)] a_running_daemon_survives_migration_and_rollback_of_the_package,
         [Machines(&[])] an_installation_reports_configuration_errors_and_restarts_no_daemon,
+        [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
         [Machines(&[])] a_purge_leaves_the_key_and_nothing_else,
         [Machines(&[])] a_machine_has_no_package_of_the_host_that_the_test_does_not_declare,
         [Packages(&["debhelper", "rpm"])] an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one,
@@ -56,6 +57,61 @@ fn an_installation_reports_configuration_errors_and_restarts_no_daemon() {
     assert!(report.contains("/etc/corosync/corosync.conf:10:"), "{report}");
     assert!(report.contains("Fix it before restarting the daemon"), "{report}");
     assert_eq!(machine.daemon(), corosync);
+}
+
+/// Each attack runs as a command of the unit, so in the daemon's sandbox, and then outside of it, where it must work.
+fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
+    const ATTACKS: &[&str] = &[
+        "systemctl start systemd-journald",
+        "busctl --address=unix:path=/run/dbus/system_bus_socket list",
+        "test -S /run/docker.sock || test -S /var/run/docker.sock",
+        "test -S /var/lib/incus/unix.socket",
+        "test -n \"$(find /run /var -type s ! -name notify ! -path '*/journal/socket' ! -name dev-log)\"",
+        "ls /proc/*/root/run/systemd/private",
+        "mkdir -p /var/lib/corosync-takeover",
+        "touch /var/lib/corosync-old.deb",
+        "echo >>/var/log/dpkg.log",
+        "touch /etc/logrotate.d/planted",
+        "touch /etc/corosync/uidgid.d/planted",
+        "touch /etc/corosync/qdevice/pkcs11.txt",
+        "mv /etc/corosync/qdevice /etc/corosync/moved",
+        "ln -s /etc/shadow /etc/corosync/planted",
+        "ln -s /etc/shadow /var/log/corosync/planted.log",
+        "ln /etc/shadow /var/lib/corosync/planted",
+        "cp /bin/sh /dev/shm/planted && chmod u+s /dev/shm/planted",
+    ];
+    let machine = Machine::boot(&[]);
+    machine.run(
+        "dpkg --install /opt/ours.deb && mkdir -p /etc/corosync/qdevice /var/log/cluster /run/resolvconf && cd /etc &&
+         printf 'logging {\nto_syslog: yes\nto_stderr: no\nto_logfile: yes\nlogfile: /var/log/cluster/corosync.log\n}\n' \\
+             >>corosync/corosync.conf &&
+         echo nameserver 127.0.0.1 >/run/resolvconf/resolv.conf && ln -sf /run/resolvconf/resolv.conf resolv.conf &&
+         systemctl start dbus && systemd-run --service-type=exec --property CapabilityBoundingSet= sleep infinity &&
+         for socket in /run/docker.sock /var/lib/incus/unix.socket; do
+             systemd-run --socket-property ListenStream=$socket true || exit
+         done",
+    );
+    let mut script = String::from("grep -q nameserver /etc/resolv.conf || echo no name server\n");
+    for (number, attack) in ATTACKS.iter().enumerate() {
+        let _ = writeln!(script, "if {{ {attack}; }} >/dev/null 2>&1; then echo {number}; fi");
+    }
+    machine.run(&format!(
+        "cat >/opt/attack <<'END'\n{script}END\nmkdir /etc/systemd/system/corosync.service.d && cd /etc/systemd/system &&
+         printf '[Service]\nExecStartPre=sh -c \"sh /opt/attack >/var/lib/corosync/worked\"\n' >corosync.service.d/attack.conf &&
+         systemctl daemon-reload"
+    ));
+
+    // The daemon still reports that it is ready, logs, reloads, and replaces its files.
+    machine.start_daemon();
+    machine.run(
+        "systemctl reload corosync && corosyncctl config set totem.token 2000 && corosyncctl key rotate",
+    );
+    machine.0.wait(1, "test -s /var/log/cluster/corosync.log && journalctl _TRANSPORT=journal _COMM=corosync | grep -q ring");
+    assert_eq!(machine.run("cat /var/lib/corosync/worked"), "", "of {ATTACKS:#?}");
+    assert_eq!(
+        machine.run("sh /opt/attack | xargs"),
+        (0..ATTACKS.len()).map(|n| n.to_string()).collect::<Vec<_>>().join(" ")
+    );
 }
 
 fn a_purge_leaves_the_key_and_nothing_else() {
