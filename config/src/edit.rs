@@ -160,6 +160,25 @@ impl ConfigText {
         self.set(VERSION, &next.to_string())
     }
 
+    /// Replaces the local settings in this text, which comes from another machine, by those of `own`. Without `own`, removes
+    /// them. Returns the names of those that differed.
+    ///
+    /// # Errors
+    /// The text must not be used. It is left unchanged.
+    pub fn keep_local(&mut self, own: Option<&Self>) -> Result<Vec<String>, EditError> {
+        local::keep(self, own)
+    }
+
+    /// The names of the local settings in which this text differs from `own`.
+    pub fn local_differences(&self, own: &Self) -> Vec<String> {
+        local::differences(self, own)
+    }
+
+    /// The settings that the nodes share, in a form that does not depend on comments, layout and local settings.
+    pub fn shared_settings(&self) -> String {
+        local::shared(self)
+    }
+
     /// Sets `system.local_nodeid`, or removes it.
     ///
     /// # Errors

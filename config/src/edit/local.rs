@@ -18,79 +18,65 @@ use crate::{
 /// Maximum length of a line in a text from another machine, in bytes. Editing takes time in proportion to its square.
 const LINE_BYTES_MAX: usize = 16 * 1024;
 
-impl ConfigText {
-    /// Replaces the local settings in this text, which comes from another machine, by those of `own`. Without `own`, removes
-    /// them. Returns the names of those that differed.
-    ///
-    /// # Errors
-    /// The text must not be used. It is left unchanged.
-    pub fn keep_local(&mut self, own: Option<&Self>) -> Result<Vec<String>, EditError> {
-        self.check_lines()?;
-        let (theirs, own) = (self.settings(), own.map(Self::settings).unwrap_or_default());
-        let names = theirs.differences(&own);
-        if names.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut edited = Self { text: outline::without(&self.text, &self.parts(), &names), ..self.clone() };
-        for local in names.iter().flat_map(|name| own.local_in(name, &theirs)) {
-            edited.insert(local, theirs.repeated.get(&local.place).copied());
-        }
-        let is_right = edited.statements(&edited.text).is_ok() && {
-            let result = edited.settings();
-            result.differences(&own).is_empty() && result.shared == theirs.shared
-        };
-        let names = printable(&names);
-        if !is_right {
-            return Err(EditError::Local(names.join(", ")));
-        }
-        *self = edited;
-        Ok(names)
+/// See [`ConfigText::keep_local`].
+pub(super) fn keep(text: &mut ConfigText, own: Option<&ConfigText>) -> Result<Vec<String>, EditError> {
+    check_lines(text)?;
+    let (theirs, own) = (Settings::of(text), own.map(Settings::of).unwrap_or_default());
+    let names = theirs.differences(&own);
+    if names.is_empty() {
+        return Ok(Vec::new());
     }
-
-    /// The names of the local settings in which this text differs from `own`.
-    pub fn local_differences(&self, own: &Self) -> Vec<String> {
-        printable(&self.settings().differences(&own.settings()))
+    let mut edited = ConfigText { text: outline::without(&text.text, &text.parts(), &names), ..text.clone() };
+    for local in names.iter().flat_map(|name| own.local_in(name, &theirs)) {
+        insert(&mut edited, local, theirs.repeated.get(&local.place).copied());
     }
-
-    /// The settings that the nodes share, in a form that does not depend on comments, layout and local settings.
-    pub fn shared_settings(&self) -> String {
-        self.settings().shared.into_iter().map(|(key, values)| format!("{key} {values:?}\n")).collect()
+    let is_right = edited.statements(&edited.text).is_ok() && {
+        let result = Settings::of(&edited);
+        result.differences(&own).is_empty() && result.shared == theirs.shared
+    };
+    let names = printable(&names);
+    if !is_right {
+        return Err(EditError::Local(names.join(", ")));
     }
+    *text = edited;
+    Ok(names)
+}
 
-    fn settings(&self) -> Settings {
-        let mut settings = Settings::default();
-        // A `ConfigText` has no syntax errors.
-        let _ = self.with_tree(&self.text, |tree| settings.add(tree, &ROOT, self.dialect));
-        settings
-    }
+/// See [`ConfigText::local_differences`].
+pub(super) fn differences(text: &ConfigText, own: &ConfigText) -> Vec<String> {
+    printable(&Settings::of(text).differences(&Settings::of(own)))
+}
 
-    /// pcs and crmsh read corosync.conf too, and write it back. A character that ends a line only for them would turn the rest
-    /// of a comment into a key.
-    fn check_lines(&self) -> Result<(), EditError> {
-        let is_odd =
-            |letter: char| letter.is_control() && letter != '\t' || "\u{2028}\u{2029}".contains(letter);
-        for (number, line) in (1..).zip(self.text.lines()) {
-            if line.len() > LINE_BYTES_MAX {
-                return Err(EditError::Value(format!("line {number} has more than {LINE_BYTES_MAX} bytes")));
-            }
-            if self.dialect == Dialect::Conf && line.contains(is_odd) {
-                return Err(EditError::Value(format!("line {number} has a control character: remove it")));
-            }
+/// See [`ConfigText::shared_settings`].
+pub(super) fn shared(text: &ConfigText) -> String {
+    Settings::of(text).shared.into_iter().map(|(key, values)| format!("{key} {values:?}\n")).collect()
+}
+
+/// pcs and crmsh read corosync.conf too, and write it back. A character that ends a line only for them would turn the rest
+/// of a comment into a key.
+fn check_lines(file: &ConfigText) -> Result<(), EditError> {
+    let is_odd = |letter: char| letter.is_control() && letter != '\t' || "\u{2028}\u{2029}".contains(letter);
+    for (number, line) in (1..).zip(file.text.lines()) {
+        if line.len() > LINE_BYTES_MAX {
+            return Err(EditError::Value(format!("line {number} has more than {LINE_BYTES_MAX} bytes")));
         }
-        Ok(())
-    }
-
-    /// Adds a local setting. `index`: which of the sections of its name gets it, if there can be several.
-    fn insert(&mut self, local: &Local, index: Option<usize>) {
-        let (parts, (path, _)) = (self.parts(), &local.place);
-        let part = parts.iter().filter(|part| part.path == *path).nth(index.unwrap_or(0));
-        let has_header = self.dialect == Dialect::Toml && local.text.starts_with('[');
-        match part {
-            Some(part) if has_header && index.is_some() => self.text.insert_str(part.lines.end, &local.text),
-            _ if has_header => self.text += &format!("\n{}", local.text),
-            Some(part) => part.append(&mut self.text, self.dialect, &local.text),
-            None => outline::add_section(&mut self.text, self.dialect, &parts, path, local.text.trim_end()),
+        if file.dialect == Dialect::Conf && line.contains(is_odd) {
+            return Err(EditError::Value(format!("line {number} has a control character: remove it")));
         }
+    }
+    Ok(())
+}
+
+/// Adds a local setting. `index`: which of the sections of its name gets it, if there can be several.
+fn insert(file: &mut ConfigText, local: &Local, index: Option<usize>) {
+    let (parts, (path, _)) = (file.parts(), &local.place);
+    let part = parts.iter().filter(|part| part.path == *path).nth(index.unwrap_or(0));
+    let has_header = file.dialect == Dialect::Toml && local.text.starts_with('[');
+    match part {
+        Some(part) if has_header && index.is_some() => file.text.insert_str(part.lines.end, &local.text),
+        _ if has_header => file.text += &format!("\n{}", local.text),
+        Some(part) => part.append(&mut file.text, file.dialect, &local.text),
+        None => outline::add_section(&mut file.text, file.dialect, &parts, path, local.text.trim_end()),
     }
 }
 
@@ -118,6 +104,13 @@ struct Local {
 }
 
 impl Settings {
+    fn of(text: &ConfigText) -> Self {
+        let mut settings = Self::default();
+        // A `ConfigText` has no syntax errors.
+        let _ = text.with_tree(&text.text, |tree| settings.add(tree, &ROOT, text.dialect));
+        settings
+    }
+
     fn add(&mut self, table: &Table<'_>, section: &'static Section, dialect: Dialect) {
         let (mut place, mut index) = ((section.path, String::new()), 0);
         if section.shape == Shape::Repeated {
