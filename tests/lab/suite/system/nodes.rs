@@ -33,6 +33,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_node_that_was_away_gets_the_newer_configuration_although_it_does_not_know_all_nodes,
         [] running_nodes_are_removed_down_to_one_that_has_quorum,
         [] a_change_is_applied_everywhere_or_nowhere,
+        [] nodes_keep_their_own_local_settings_through_changes_and_catching_up,
         [] a_change_is_made_neither_from_an_older_file_nor_without_quorum,
         [] a_change_does_not_undo_what_was_edited_while_its_node_was_away,
     ]
@@ -301,6 +302,39 @@ fn a_change_is_applied_everywhere_or_nowhere() {
         cluster.node(number).wait_log("wrote the new configuration file");
         let text = fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
         assert!(text.contains("token = 1500\n") && text.contains("config_version = 1\n"), "{text}");
+    }
+}
+
+fn nodes_keep_their_own_local_settings_through_changes_and_catching_up() {
+    let mut cluster = start(&Spec { flavour: Flavour::Ours, ..Spec::default() });
+    for number in [1, 2] {
+        let local = format!(
+            "[quorum.device.heuristics]\nexec_{number} = \"/bin/of-{number}\"\n[[uidgid]]\nuid = 471{number}\n"
+        );
+        cluster.node(number).edit_config(|text| format!("{text}\n{local}"));
+    }
+    succeed(&cluster, 1, &["reload"]);
+    succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
+    cluster.node_mut(2).terminate();
+    assert_eq!(cluster.node_mut(2).wait_end(), Ended::Exit(0));
+    wait_members(&cluster, &[1, 3]);
+    succeed(&cluster, 3, &["config", "set", "totem.token", "1700"]);
+    cluster.start_node(2);
+    wait_members(&cluster, &[1, 2, 3]);
+    cluster.node(2).wait_log("changed: totem.token changes from 1500 ms to 1700 ms");
+
+    for number in 1..=3 {
+        let asked = ["quorum.device.heuristics.", "uidgid.config."];
+        let keys = cluster.run_on(number, sandbox::program("corosync-cmapctl"), asked).stdout;
+        let file = fs::read_to_string(cluster.node(number).config()).expect("read a configuration");
+        assert!(file.contains("token = 1700"), "node {number}: {file}");
+        for text in [String::from_utf8_lossy(&keys).as_ref(), &file] {
+            for other in [1, 2] {
+                let has =
+                    [format!("/bin/of-{other}"), format!("471{other}")].map(|part| text.contains(&part));
+                assert_eq!(has, [other == number; 2], "node {number}: {text}");
+            }
+        }
     }
 }
 

@@ -168,11 +168,17 @@ impl Story {
 
     /// Runs `corosyncctl config edit` with an editor that changes nodes and quorum settings to those of `file`.
     pub(super) fn edit(&self, machine: NodeNumber, file: &File) -> Answer {
+        const NET: &str = "[quorum.device.net]";
         let present = self.file(machine);
         let version = present.lines().find(|line| line.starts_with("config_version")).unwrap_or_default();
         let edited = sandbox::root().join("edited");
-        fs::write(&edited, file.text().replace("[totem]", &format!("[totem]\n{version}")))
-            .expect("write a file");
+        let mut text = file.text().replace("[totem]", &format!("[totem]\n{version}"));
+        // The command cannot change this local section, so it stays when the device goes.
+        if let (Some(at), false) = (present.find(NET), text.contains(NET)) {
+            let keys = present[at + NET.len()..].split("\n[").next().unwrap_or_default();
+            text = format!("{text}{NET}{keys}\n");
+        }
+        fs::write(&edited, text).expect("write a file");
         let mut command = self.command(machine, "corosyncctl config edit");
         let answer = self.answer(machine, command.env("EDITOR", format!("cp {}", edited.display())));
         // A refused edit leaves its draft.
