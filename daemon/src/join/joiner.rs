@@ -44,11 +44,11 @@ use crate::{
     state_dir::StateDir,
 };
 
-/// The time for the connection and the handshake, for each address of the node.
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// The connect timeout for each address of the node.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
 
-/// The time for the node's answer. The nodes of a cluster may need several seconds to agree.
-const ADMISSION_MAX: Duration = Duration::from_secs(60);
+/// The time for each message of the node. Strangers may be ahead in its queue, and the nodes may need seconds to agree.
+const MESSAGE_MAX: Duration = Duration::from_secs(60);
 
 /// How often to try an address that closes the connection: a flood can displace it before its hello has arrived.
 const ATTEMPTS: usize = 3;
@@ -243,12 +243,9 @@ async fn exchange(
 ) -> io::Result<io::Result<Answer>> {
     let (greeting, hello) = credential.hello(&ephemeral()?);
     let mut reply = [0; REPLY_BYTES];
-    let handshake = async {
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(&hello).await?;
-        stream.read_exact(&mut reply).await.map(|_| stream)
-    };
-    let mut stream = timeout(HANDSHAKE_MAX, handshake).await??;
+    let mut stream = timeout(CONNECT_MAX, TcpStream::connect(address)).await??;
+    stream.write_all(&hello).await?;
+    timeout(MESSAGE_MAX, stream.read_exact(&mut reply)).await??;
     let (machine, request) = greeting.request(&reply, own).map_err(io::Error::other)?;
     let admission = async {
         stream.write_all(&request).await?;
@@ -258,7 +255,7 @@ async fn exchange(
             .read_answer(&answer)
             .map_err(|_| io::Error::other("the answer is incomplete or not authentic"))
     };
-    Ok(timeout(ADMISSION_MAX, admission).await.unwrap_or_else(|elapsed| Err(elapsed.into())))
+    Ok(timeout(MESSAGE_MAX, admission).await.unwrap_or_else(|elapsed| Err(elapsed.into())))
 }
 
 /// The addresses from which this machine reaches those of the cluster, by link. A link without its own network is

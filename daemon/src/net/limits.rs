@@ -1,7 +1,7 @@
 //! Limits for servers to which anyone can connect: on their connections, and on their CPU time.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     time::{Duration, Instant},
 };
 
@@ -15,7 +15,7 @@ pub(crate) struct Connections<K> {
     max: usize,
 }
 
-impl<K: PartialEq> Connections<K> {
+impl<K: Ord> Connections<K> {
     pub(crate) fn new(max: usize) -> Self {
         Self { open: VecDeque::new(), max }
     }
@@ -24,12 +24,10 @@ impl<K: PartialEq> Connections<K> {
     pub(crate) fn admit(&mut self, from: K, answer: impl Future<Output = ()> + Send + 'static) {
         self.open.retain(|(_, task)| !task.is_finished());
         if self.open.len() >= self.max {
-            let count = |index: &usize| {
-                let source = self.open.get(*index).map(|(source, _)| source);
-                self.open.iter().filter(|(other, _)| Some(other) == source).count()
-            };
-            // Of several maxima, the last one is returned.
-            let surplus = (0..self.open.len()).rev().max_by_key(count);
+            let mut counts = BTreeMap::new();
+            self.open.iter().for_each(|(source, _)| *counts.entry(source).or_insert(0_usize) += 1);
+            let most = counts.values().max();
+            let surplus = self.open.iter().position(|(source, _)| counts.get(source) == most);
             if let Some((_, task)) = surplus.and_then(|index| self.open.remove(index)) {
                 task.abort();
             }
