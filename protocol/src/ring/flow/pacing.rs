@@ -27,7 +27,7 @@ const HOLD_MIN: Duration = Duration::from_millis(5);
 const HOP_DISTANT: Duration = Duration::from_millis(1);
 
 /// Members take turns for this many rotations after the sender has changed. The number is corosync's default of
-/// `seqno_unchanged_const`.
+/// `seqno_unchanged_const`. Each further visit in which the same member sends halves the rest.
 const TURN_ROTATIONS: u32 = 30;
 
 /// What a member knows about who sends, and how.
@@ -150,6 +150,9 @@ impl Pacer {
 
     /// This node has sequenced frames up to `seq`.
     pub(crate) fn on_sequenced(&mut self, seq: Seq) {
+        if !self.has_sent {
+            self.turn_visits /= 2;
+        }
         (self.has_sent, self.has_queued) = (true, false);
         self.set_last(seq, self.me);
     }

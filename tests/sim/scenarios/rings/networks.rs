@@ -34,6 +34,11 @@ fn median_latency(rings: &mut Rings, senders: &[u32], per_second: u32) -> f64 {
         sent.extend((rings.now().since(start) >= ms(3_000)).then_some((sender, rings.now(), id)));
         rings.run_for(rng.duration(interval / 2..interval * 3 / 2));
     }
+    median_of(rings, sent)
+}
+
+/// The same median for these messages, each with its sender and the time of sending.
+fn median_of(rings: &mut Rings, sent: Vec<(u32, protocol::Instant, u64)>) -> f64 {
     rings.run_until_delivered(ms(2_000));
     let mut times = Vec::new();
     for (sender, at, id) in sent {
@@ -57,6 +62,25 @@ fn the_messages_of_one_sender_take_little_more_than_the_one_way_delay() {
             );
             rings.finish();
         }
+    }
+}
+
+#[test]
+fn a_member_that_sends_alone_soon_after_all_others_holds_the_token() {
+    for (nodes, per_second, count) in [(3, 3, 8), (3, 50, 68), (8, 50, 68), (8, 1_000, 1_332)] {
+        let mut rings = ring(nodes, ms(10), 0);
+        (1..=nodes).for_each(|node| _ = rings.send(node, 64, Guarantee::Agreed));
+        rings.run_until_delivered(ms(2_000));
+        let send = |_| {
+            let sent = (2, rings.now(), rings.send(2, 64, Guarantee::Agreed));
+            rings.run_for(Duration::from_secs(1) / per_second);
+            sent
+        };
+        // As in the benchmark, the first quarter does not count.
+        let sent = Vec::from_iter((0..count).map(send)).split_off(count / 4);
+        let latency = median_of(&mut rings, sent);
+        assert!(latency <= 1.3, "{nodes} nodes, {per_second} a second: {latency:.2}");
+        rings.finish();
     }
 }
 
