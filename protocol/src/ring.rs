@@ -304,6 +304,11 @@ impl Ring {
         self.roll_call.awaited()
     }
 
+    /// Whether the members wait for a queue of the ring's own frames that is ahead of the token.
+    pub fn awaits_queue(&self) -> bool {
+        self.roll_call.drain.as_ref().is_some_and(|drain| drain.is_awaited(self.common.now))
+    }
+
     /// The reachable nodes that flap damping keeps out of this node's ring, ascending; or this node, if another ring keeps it
     /// out. A wait ends when it has ended on all members.
     pub fn damped(&self, now: Instant) -> Vec<DampedNode> {
@@ -481,12 +486,13 @@ impl Ring {
     pub fn rotation(&self) -> Option<TokenVisit<'_>> {
         let State::Operational(operational) = &self.state else { return None };
         let installed = &self.common.installed;
+        let behind_queue = self.awaits_queue().then_some(self.common.me.node);
         (installed.members.len() > 1).then(|| TokenVisit {
             ring: installed.ring,
             members: &installed.members,
             at: self.common.visits.last,
             hold: operational.hold(&self.common),
-            awaited: self.awaited().map(|(node, _)| node),
+            awaited: behind_queue.or(self.awaited().map(|(node, _)| node)),
             repeated_at: self.common.repeated_at,
             is_saturated: operational.is_saturated,
         })
@@ -507,7 +513,16 @@ impl Ring {
             self.common.stats.received.count_received(&frame);
         }
         match frame {
-            Frame::Regular(regular) => self.state.on_regular(&mut self.common, &regular),
+            Frame::Regular(regular) => {
+                let (head, installed) = (&regular.head, &self.common.installed);
+                if let Some(drain) = &mut self.roll_call.drain
+                    && head.ring == installed.ring
+                    && installed.queue.wants(head.seq)
+                {
+                    drain.on_new_frame(&mut self.common);
+                }
+                self.state.on_regular(&mut self.common, &regular);
+            }
             Frame::Token(token) => self.on_token(from, token),
             Frame::CommitToken(token) => {
                 self.handle(|state, common| state.on_commit_token(common, from, token));
@@ -673,7 +688,7 @@ impl Ring {
                 }
                 info!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), ?cause, "entering GATHER");
-                self.pending = None;
+                (self.pending, self.roll_call.drain) = (None, None);
                 self.roll_call.end_wait(common);
                 if !rules::completes_visit() {
                     common.outputs.retain(|output| !matches!(output, Output::Send { .. }));

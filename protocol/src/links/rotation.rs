@@ -33,7 +33,7 @@ pub struct TokenVisit<'a> {
     /// How long the token may have been held since, or may still be held, at this node or at another one.
     pub hold: Duration,
     /// The member whose pause was announced, if there is one. Its silence ends no session. If it is this node, the silence of the
-    /// others ends none: after the pause, the network may be late.
+    /// others ends none: after the pause, the network may be late. It is also this node while the ring waits for a queue.
     pub awaited: Option<NodeId>,
     /// The last time at which this node retransmitted a frame twice in a row. A path may carry less than before.
     pub repeated_at: Instant,

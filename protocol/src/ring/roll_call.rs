@@ -14,12 +14,14 @@
 //! If the pause of a member was announced, the answers also postpone the loss of the token, but only while all other members
 //! answer. No other member can replace the token: the paused one may have sequenced frames with it. If none of the others answers
 //! the awaited member after its pause, it waits like them: after a live migration, the network may be late.
+//!
+//! Calls and answers also report a queue that is ahead of the token: see [`Drain`].
 
 use std::{collections::BTreeMap, time::Duration};
 
 use tracing::warn;
 
-use super::{common::Common, timers::Timer};
+use super::{common::Common, flow::drain::Drain, timers::Timer};
 use crate::{
     identity::{Member, NodeId},
     links::{Destination, Routing},
@@ -57,6 +59,8 @@ pub(super) struct RollCall {
     awaited: Option<(NodeId, Instant)>,
     /// When the calls begin for this absence of the token, until that is logged.
     unlogged: Option<Instant>,
+    /// `None` once the installed ring has ended.
+    pub(super) drain: Option<Drain>,
 }
 
 /// One of the other members.
@@ -79,6 +83,7 @@ impl RollCall {
         self.others =
             others.map(|member| Other { node: member.node, answered, confirmed, waited: None }).collect();
         self.end_wait(common);
+        self.drain = Some(Drain::default());
         self.on_visit(common);
     }
 
@@ -90,10 +95,13 @@ impl RollCall {
         if self.awaited.is_some_and(|(node, _)| is_back(node)) {
             self.end_wait(common);
         }
+        let first = common.now + hold + (timeout / CALLS).min(WARN_AFTER);
+        if let Some(drain) = &mut self.drain {
+            drain.on_visit(first);
+        }
         if self.others.is_empty() {
             common.timers.disarm(Timer::RollCall);
         } else if self.awaited.is_none() {
-            let first = common.now + hold + (timeout / CALLS).min(WARN_AFTER);
             self.unlogged = Some(first);
             common.timers.arm(Timer::RollCall, first);
         }
@@ -143,6 +151,7 @@ impl RollCall {
             is_answer: false,
             awaits_caller: false,
             is_promise: false,
+            reports_queue: self.reports_queue(common),
         };
         let frame = common.build(|out| call.encode(out));
         let lately = common.now - common.token_timeout() / CALLS;
@@ -150,6 +159,10 @@ impl RollCall {
             common.send_over(Routing::Redundant, Destination::Node(other.node), frame.clone());
         }
         common.timers.arm(Timer::RollCall, common.now + LOOK_WAIT_MAX.min(common.token_timeout() / LOOKS));
+    }
+
+    fn reports_queue(&self, common: &Common) -> bool {
+        self.drain.as_ref().is_some_and(|drain| drain.is_reported(common.now))
     }
 
     /// Logs which members do not answer, once for each absence of the token.
@@ -175,6 +188,9 @@ impl RollCall {
         if call.ring != common.installed.ring || !common.installed.has_member(from) {
             return;
         }
+        if let Some(drain) = self.drain.as_mut().filter(|_| call.reports_queue) {
+            drain.wait(common);
+        }
         if call.is_answer {
             return self.on_answer(common, from.node, call);
         }
@@ -187,7 +203,8 @@ impl RollCall {
             self.promised.insert(from.node, common.now);
         }
         let awaits_caller = self.awaited.is_some_and(|(awaited, _)| awaited == from.node);
-        let answer = wire::RollCall { is_answer: true, awaits_caller, is_promise, ..call };
+        let reports_queue = self.reports_queue(common);
+        let answer = wire::RollCall { is_answer: true, awaits_caller, is_promise, reports_queue, ..call };
         let frame = common.build(|out| answer.encode(out));
         common.send_over(Routing::Redundant, Destination::Node(from.node), frame);
     }
@@ -197,6 +214,10 @@ impl RollCall {
         // This node has sent no call in the future.
         let other = self.others.iter_mut().find(|other| other.node == from && called_at <= common.now);
         let Some(other) = other else { return };
+        // Over several links, only the first copy shows the delay that the token has.
+        if let Some(drain) = self.drain.as_mut().filter(|_| called_at > other.answered) {
+            drain.on_answer(common, called_at);
+        }
         other.answered = called_at.max(other.answered);
         if answer.is_promise {
             other.confirmed = called_at.max(other.confirmed);

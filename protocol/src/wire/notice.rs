@@ -51,8 +51,9 @@ pub struct Nack {
 /// A call to the other members of a ring, or an answer to it. Either shows that its sender is in the ring.
 ///
 /// Body: the ring's id, the time of the call (8 bytes), flags (1 byte): 1 for an answer, 2 if its sender waits for the
-/// caller, 4 for a promise; then the generation (8 bytes).
+/// caller, 4 for a promise, 8 for a queue; then the generation (8 bytes).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags on the wire")]
 pub struct RollCall {
     /// The sender's ring.
     pub ring: RingId,
@@ -66,6 +67,8 @@ pub struct RollCall {
     pub awaits_caller: bool,
     /// In an answer: the sender respects a quorum lease that the caller counts from `called_at`.
     pub is_promise: bool,
+    /// The sender still receives what was queued ahead of the token.
+    pub reports_queue: bool,
 }
 
 macro_rules! token_notice {
@@ -95,17 +98,24 @@ impl RollCall {
         put_head(out, FrameKind::RollCall);
         out.put_ring(self.ring);
         out.put_u64(self.called_at);
-        out.put_u8(
-            u8::from(self.is_answer) | u8::from(self.awaits_caller) << 1 | u8::from(self.is_promise) << 2,
-        );
+        let flags = [self.reports_queue, self.is_promise, self.awaits_caller, self.is_answer];
+        out.put_u8(flags.into_iter().fold(0, |bits, flag| bits << 1 | u8::from(flag)));
         out.put_u64(self.generation);
     }
 
     pub(super) fn decode(body: &[u8]) -> Result<Self, FrameError> {
         let mut from = Reader::new(FrameKind::RollCall, body);
         let (ring, called_at, flags) = (from.ring()?, from.u64()?, from.u8()?);
-        let (is_answer, awaits_caller, is_promise) = (flags & 1 != 0, flags & 2 != 0, flags & 4 != 0);
-        Ok(Self { ring, called_at, generation: from.u64()?, is_answer, awaits_caller, is_promise })
+        let [is_answer, awaits_caller, is_promise, reports_queue] = [1, 2, 4, 8].map(|bit| flags & bit != 0);
+        Ok(Self {
+            ring,
+            called_at,
+            generation: from.u64()?,
+            is_answer,
+            awaits_caller,
+            is_promise,
+            reports_queue,
+        })
     }
 }
 

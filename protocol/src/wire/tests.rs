@@ -271,10 +271,22 @@ fn notices_and_parts() {
     let by_hand = |kind| bytes(&[&[kind, 1], &RING, &[0, 0, 0, 0, 0, 0, 0, 5]]);
     check(&Frame::HoldCancel(request), &encode(|out| request.encode(out)), &by_hand(5));
     check(&Frame::TokenAck(ack), &encode(|out| ack.encode(out)), &by_hand(7));
-    for (is_answer, awaits_caller, is_promise, flags) in
-        [(false, false, false, 0), (true, false, false, 1), (true, true, false, 3), (true, false, true, 5)]
-    {
-        let call = RollCall { ring, called_at: 5, generation: 7, is_answer, awaits_caller, is_promise };
+    for (is_answer, awaits_caller, is_promise, reports_queue, flags) in [
+        (false, false, false, false, 0),
+        (true, false, false, false, 1),
+        (true, true, false, false, 3),
+        (true, false, true, false, 5),
+        (false, false, false, true, 8),
+    ] {
+        let call = RollCall {
+            ring,
+            called_at: 5,
+            generation: 7,
+            is_answer,
+            awaits_caller,
+            is_promise,
+            reports_queue,
+        };
         let by_hand = bytes(&[&by_hand(9), &[flags, 0, 0, 0, 0, 0, 0, 0, 7]]);
         check(&Frame::RollCall(call), &encode(|out| call.encode(out)), &by_hand);
     }

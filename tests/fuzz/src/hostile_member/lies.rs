@@ -383,6 +383,7 @@ pub(super) fn make_up(known: &Known, input: &mut Input<'_>) -> Vec<u8> {
                 is_answer,
                 awaits_caller,
                 is_promise: is_answer,
+                reports_queue: flags & 8 != 0,
             })
         }
         _ => {

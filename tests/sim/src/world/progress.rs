@@ -65,6 +65,7 @@ impl World {
         let disks = self.options.disk.end.min(ring.token_timeout() / 4) * self.nodes.len() as u32;
         let bound =
             ring.token_timeout().max(self.options.timing.peer_timeout) * 2 + self.change_max() + disks;
-        (is_in_service && ring.awaited().is_none()).then_some((ring.queued_bytes() > 0, bound))
+        (is_in_service && ring.awaited().is_none() && !ring.awaits_queue())
+            .then_some((ring.queued_bytes() > 0, bound))
     }
 }
