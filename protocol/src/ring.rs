@@ -555,10 +555,11 @@ impl Ring {
 
     fn on_token(&mut self, from: Member, token: Token) {
         let Some(retransmitter) = self.state.regular_token() else { return };
-        if token.ring != retransmitter.ring()
-            || !rules::may_pass_token(from.node, retransmitter.predecessor())
-        {
+        if token.ring != retransmitter.ring() {
             return;
+        }
+        if !rules::may_pass_token(from.node, retransmitter.predecessor()) {
+            return self.handle(|state, common| state.on_given_up(common, from, token.ring, token.token_seq));
         }
         // Both copies of a token may have arrived while this node was paused.
         let waits = self.pending.as_ref().is_some_and(|pending| pending.token_seq >= token.token_seq);
@@ -677,7 +678,8 @@ impl Ring {
     fn enter(&mut self, step: Step) -> Step {
         let common = &mut self.common;
         match (step, std::mem::replace(&mut self.state, State::Left)) {
-            (Step::Gather { cause, without }, state) => {
+            (Step::Gather { cause, without }, mut state) => {
+                state.abandon(common);
                 // The other members learn of the end of a stalled ring from a join.
                 let is_stalled = common.damping.has_stalled && matches!(cause, GatherCause::Join(_));
                 let cause = if is_stalled { GatherCause::Stalled } else { cause };

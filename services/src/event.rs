@@ -146,8 +146,8 @@ pub enum NodeEvent {
     Remedied(Remedy),
     /// A frame has not reached a member in any way, so the ring ends.
     Stalled {
-        /// The frame.
-        seq: Seq,
+        /// The frame; `None` for a token.
+        seq: Option<Seq>,
         /// The members that lack it.
         lacking: Vec<NodeId>,
         /// The members that hold it.
@@ -762,9 +762,10 @@ fn remedied(Remedy { sender, receiver, way }: Remedy) -> EventFacts {
         .note(advice)
 }
 
-fn stalled(seq: Seq, lacking: &[NodeId], holders: &[NodeId]) -> EventFacts {
+fn stalled(seq: Option<Seq>, lacking: &[NodeId], holders: &[NodeId]) -> EventFacts {
+    let frame = seq.map_or("the token".to_owned(), |seq| format!("frame {seq}"));
     let text =
-        format!("frame {seq} does not get from {} to {}, however it is sent", list(holders), list(lacking));
+        format!("{frame} does not get from {} to {}, however it is sent", list(holders), list(lacking));
     EventFacts::new(EventKind::STALLED, text)
         .about(&[lacking, holders].concat())
         .because("stalled")

@@ -178,7 +178,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
             receiver: node,
             way: protocol::wire::Way::Alone,
         }),
-        NodeEvent::Stalled { seq: protocol::wire::Seq(7), lacking: vec![node], holders: vec![node] },
+        NodeEvent::Stalled { seq: Some(protocol::wire::Seq(7)), lacking: vec![node], holders: vec![node] },
         NodeEvent::Damped { node, wait: time },
         NodeEvent::Admitted { node, by: node },
         NodeEvent::Paused { late: time },

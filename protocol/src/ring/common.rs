@@ -89,6 +89,9 @@ pub(crate) struct Common {
     pub(crate) is_waiting: bool,
     /// The nodes with which this node wanted to merge when it abandoned the installed ring.
     pub(crate) tried: Vec<Member>,
+    /// The successor that has not taken the token of the last rings that ended or failed, and the number of these rings.
+    /// It is forgotten when the token of an installed ring has come back.
+    pub(crate) stuck: Option<(NodeId, u8)>,
     pub(crate) trace: Trace,
     pub(crate) stats: RingStats,
     serial: u32,
@@ -125,6 +128,7 @@ impl Common {
             repeated_at: Instant::ZERO,
             is_waiting: false,
             tried: Vec::new(),
+            stuck: None,
             trace: Trace::default(),
             stats: RingStats::default(),
             serial: 0,
@@ -203,8 +207,7 @@ impl Common {
             (self.installed.ring.seq, &self.installed.members, Vec::from_iter(token.members()));
         let has_quorum = |members| self.reach.has_own_quorum(members);
         if self.formed && source > token.flaps.source && has_quorum(old) && has_quorum(&new) {
-            let is_missed = |tried: &Member| self.reach.up_since(*tried).is_none() && !new.contains(tried);
-            let missed = self.tried.iter().copied().filter(is_missed);
+            let missed = self.tried.iter().copied().filter(|tried| !new.contains(tried));
             let records = self.damping.next_records(self.now, (old, &new), missed, &self.reach);
             token.flaps = FlapTable { source, records };
         }

@@ -76,8 +76,8 @@ pub enum Output {
     Remedied(Remedy),
     /// Report that a frame has not reached a member in any way. The ring ends.
     Stalled {
-        /// The frame.
-        seq: Seq,
+        /// The frame; `None` for a token.
+        seq: Option<Seq>,
         /// The members that lack it, ascending.
         lacking: Vec<NodeId>,
         /// The members that hold it, ascending.

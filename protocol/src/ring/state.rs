@@ -7,6 +7,7 @@ mod commit;
 mod gather;
 mod operational;
 mod recovery;
+mod stuck_token;
 
 pub(super) use self::{commit::Commit, gather::Gather, operational::Operational, recovery::Recovery};
 use super::{
@@ -18,6 +19,7 @@ use super::{
 };
 use crate::{
     identity::{Member, NodeId},
+    ring_id::RingId,
     wire::{CommitToken, MergeDetect, Regular, TokenAck},
 };
 
@@ -58,13 +60,40 @@ impl State {
     pub(super) fn on_commit_token(&mut self, common: &mut Common, from: Member, token: CommitToken) -> Step {
         let members: Vec<_> = token.members().collect();
         if !rules::may_pass_commit_token(from, token_retransmitter::predecessor(&members, common.me)) {
-            return Step::Stay;
+            return match self {
+                Self::Gather(gather) => gather.on_given_up(common, from, &token),
+                _ => self.on_given_up(common, from, token.ring, token.hop.into()),
+            };
+        }
+        if let Some(retransmitter) = self.any_token()
+            && retransmitter.ring() == token.ring
+            && retransmitter.accepted() >= token.hop.into()
+        {
+            stuck_token::acknowledge(common, retransmitter, token.hop.into());
         }
         match self {
             Self::Gather(gather) => gather.on_commit_token(common, token),
             Self::Commit(commit) => commit.on_commit_token(common, token),
             Self::Recovery(recovery) => recovery.on_commit_token(common, &token),
             Self::Listen | Self::Operational(_) | Self::Left => Step::Stay,
+        }
+    }
+
+    /// A token with this counter has come from another member than the predecessor: see [`stuck_token`].
+    pub(super) fn on_given_up(&mut self, common: &mut Common, from: Member, ring: RingId, hop: u64) -> Step {
+        let has_rotated = matches!(self, Self::Operational(operational) if operational.has_rotated);
+        let Some(retransmitter) = self.any_token().filter(|_| !has_rotated) else { return Step::Stay };
+        let is_last = ring == retransmitter.ring() && hop > retransmitter.accepted();
+        if is_last && stuck_token::on_given_up(common, from, retransmitter.route()) {
+            return Step::gather(GatherCause::Stalled);
+        }
+        Step::Stay
+    }
+
+    /// This state is left for Gather.
+    pub(super) fn abandon(&mut self, common: &mut Common) {
+        if let Some(retransmitter) = self.any_token() {
+            stuck_token::on_ring_end(common, retransmitter);
         }
     }
 
@@ -143,13 +172,16 @@ impl State {
     }
 
     pub(super) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
+        if let Some(step) = self.any_token().and_then(|token| stuck_token::on_timeout(common, token, timer)) {
+            return step;
+        }
         match self {
             Self::Listen if timer == Timer::Listen => Step::gather(GatherCause::Started),
             Self::Gather(gather) => gather.on_timeout(common, timer),
             Self::Commit(commit) => commit.on_timeout(common, timer),
-            Self::Recovery(recovery) => recovery.on_timeout(common, timer),
+            Self::Recovery(_) if timer == Timer::TokenLoss => Step::gather(GatherCause::RecoveryTokenLost),
             Self::Operational(operational) => operational.on_timeout(common, timer),
-            Self::Listen | Self::Left => Step::Stay,
+            Self::Listen | Self::Recovery(_) | Self::Left => Step::Stay,
         }
     }
 

@@ -98,7 +98,7 @@ pub(super) fn gather(cause: GatherCause) -> (&'static str, String) {
             ("recovery_token_lost", "the token was lost during recovery".to_owned())
         }
         GatherCause::Paused => ("paused", "this node was paused for too long".to_owned()),
-        GatherCause::Stalled => ("stalled", "a missing frame did not arrive".to_owned()),
+        GatherCause::Stalled => ("stalled", "a frame did not arrive in any way".to_owned()),
         GatherCause::Asked => ("asked", "a client requested it".to_owned()),
         GatherCause::PoorLink(node) => ("poor_link", format!("the link to node {node} is poor")),
     }

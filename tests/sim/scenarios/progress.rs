@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::{
     crypto::{ClusterKey, Protection},
     ring::{GatherCause, Guarantee},
-    wire::Way,
+    wire::{FrameKind, Way},
 };
 use services::event::NodeEvent;
 use sim::{
@@ -13,7 +13,7 @@ use sim::{
     payload::MARKED_BYTES,
     schedule::Trouble,
     seed,
-    selective::SelectiveLoss::{self, Content, Offloaded, Sized},
+    selective::SelectiveLoss::{self, Content, Kind, Offloaded, Sized},
     world::{
         Options, World,
         matrix::{Case, Matrix},
@@ -153,6 +153,17 @@ fn frames_that_one_pair_loses_come_from_another_member() {
     });
 }
 
+/// These nodes, which are in one ring, deliver a new message before `end`.
+fn delivers_by(world: &mut World, nodes: &[&str], end: protocol::Instant) {
+    let deliveries = |world: &World| {
+        let seen = world.history.clients.values().flat_map(|client| &client.seen);
+        seen.filter(|seen| matches!(seen.what, sim::history::What::Delivered { .. })).count()
+    };
+    let expected = deliveries(world) + nodes.len();
+    world.sends(nodes[0], 1, 100, Guarantee::Safe);
+    world.run_until_that("deliveries resume", end.since(world.now()), |world| deliveries(world) >= expected);
+}
+
 /// Node a sends a message that never arrives. The others must deliver again within twice the failure timeout.
 fn is_excluded(world: &mut World, case: &Case, len: usize, faulty: &str) {
     let healthy: Vec<_> = case.names().iter().copied().filter(|name| *name != faulty).collect();
@@ -161,14 +172,7 @@ fn is_excluded(world: &mut World, case: &Case, len: usize, faulty: &str) {
     let took = world.run_until_rings(&[&healthy, &[faulty]], bound);
     assert!(took >= world.options.timing.token_timeout, "excluded after {took:?}");
     assert_eq!(world.most_rings_since(&before, healthy.iter().copied()), 1);
-    let deliveries = |world: &World| {
-        let seen = world.history.clients.values().flat_map(|client| &client.seen);
-        seen.filter(|seen| matches!(seen.what, sim::history::What::Delivered { .. })).count()
-    };
-    let expected = deliveries(world) + healthy.len();
-    world.sends(healthy[0], 1, 100, Guarantee::Safe);
-    let left = bound.saturating_sub(world.now().since(start));
-    world.run_until_that("deliveries resume", left, |world| deliveries(world) >= expected);
+    delivers_by(world, &healthy, start + bound);
     let stalls = world.repairs.iter().filter(|(_, event)| matches!(event, NodeEvent::Stalled { .. }));
     assert_eq!(stalls.count(), case.nodes, "each node reports it once");
     let mut executives = world.nodes().iter().flat_map(|node| &node.executive);
@@ -253,6 +257,93 @@ fn two_nodes_between_which_a_message_cannot_pass_stay_apart_most_of_the_time() {
         assert_eq!(world.most_rings_since(&before, ["a", "b"]), 5, "three splits, two merges");
         world.end_faults();
         world.finish();
+    });
+}
+
+/// A cluster in which the frames of one kind are lost on these paths, and whose last node leaves. Returns the other nodes.
+fn forms_without_frames(case: &Case, paths: Paths, kind: FrameKind) -> (World, Vec<&'static str>) {
+    let mut world = cluster(case, Options { protection: Protection::Cleartext, ..Options::default() });
+    let (last, others) = sim::world::matrix::NAMES[..case.nodes].split_last().expect("some nodes");
+    impair(&mut world, 0, paths, Kind(kind));
+    world.leave(last);
+    (world, others.to_vec())
+}
+
+#[test]
+fn a_ring_forms_without_the_end_that_loses_all_tokens_of_a_kind() {
+    for kind in [FrameKind::CommitToken, FrameKind::Token] {
+        matrix(seed!(), &[3, 4, 6], |case| {
+            for faulty in [0, 1, case.nodes - 2] {
+                for paths in [Paths::From(faulty), Paths::To(faulty)] {
+                    println!("{kind}, {paths:?}");
+                    let (mut world, mut healthy) = forms_without_frames(case, paths, kind);
+                    let (faulty, before) = (healthy.remove(faulty), world.rings_told());
+                    let (start, bound) = (world.now(), failure_timeout(&world) * 2);
+                    world.run_until_rings(&[&healthy, &[faulty]], bound);
+                    assert_eq!(world.most_rings_since(&before, healthy.iter().copied()), 1);
+                    delivers_by(&mut world, &healthy, start + bound);
+                    world.end_faults();
+                    world.finish();
+                }
+            }
+        });
+    }
+}
+
+#[test]
+fn a_token_that_is_always_lost_in_an_installed_ring_excludes_the_end_at_fault() {
+    for (paths, faulty, healthy) in [(Paths::From(1), "b", ["a", "c"]), (Paths::To(0), "a", ["b", "c"])] {
+        matrix(seed!(), &[3], |case| {
+            let mut world =
+                cluster(case, Options { protection: Protection::Cleartext, ..Options::default() });
+            impair(&mut world, 0, paths, Kind(FrameKind::Token));
+            world.sends("a", 1, 100, Guarantee::Safe);
+            world.run_until_rings(&[&healthy, &[faulty]], failure_timeout(&world) * 2);
+            world.end_faults();
+            world.finish();
+        });
+    }
+}
+
+#[test]
+fn a_node_with_which_no_ring_forms_is_tried_ever_more_rarely() {
+    for kind in [FrameKind::CommitToken, FrameKind::Token, FrameKind::Join] {
+        for paths in [Paths::From(1), Paths::To(0)] {
+            Matrix::new(seed!()).nodes([5]).losses([0]).play(|case| {
+                let (mut world, mut healthy) = forms_without_frames(case, paths, kind);
+                healthy.remove(usize::from(matches!(paths, Paths::From(_))));
+                world.run_for(Duration::from_secs(60));
+                let stalls = (0..600).filter(|_| {
+                    world.run_for(Duration::from_millis(100));
+                    assert!(healthy.iter().all(|name| world.is_quorate(name)), "{kind}, {paths:?}");
+                    world.nodes()[2].executive.as_ref().is_some_and(|node| !node.ring().is_operational())
+                });
+                let stalls = stalls.count();
+                assert!(stalls <= 60, "{kind}, {paths:?}: no ring in {stalls} of 600 samples");
+                world.check_invariants();
+            });
+        }
+    }
+}
+
+#[test]
+fn deliveries_resume_although_a_path_loses_all_joins() {
+    matrix(seed!(), &[5], |case| {
+        for faulty in [0, 1] {
+            for paths in [Paths::From(faulty), Paths::To(faulty)] {
+                println!("{paths:?}");
+                let (mut world, mut healthy) = forms_without_frames(case, paths, FrameKind::Join);
+                healthy.remove(faulty);
+                let (start, bound) = (world.now(), failure_timeout(&world) * 2);
+                world.run_until_that("a ring of the healthy nodes", bound, |world| {
+                    let members = world.members_at("c");
+                    !members.contains(&"e") && healthy.iter().all(|name| members.contains(name))
+                });
+                delivers_by(&mut world, &healthy, start + bound);
+                world.end_faults();
+                world.finish();
+            }
+        }
     });
 }
 

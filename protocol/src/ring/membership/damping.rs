@@ -64,7 +64,7 @@ pub(crate) struct Damping {
     adopted: Instant,
     /// A link that came up later has interrupted the wait of its node.
     linked: Instant,
-    /// The ring has ended because a frame did not reach a member.
+    /// The ring has ended because a frame or a token did not reach a member.
     pub(crate) has_stalled: bool,
     /// The members on the other side of the last stall, and until when this node does not merge with them.
     apart: Option<(Vec<Member>, Instant)>,
@@ -74,7 +74,7 @@ pub(crate) struct Damping {
 
 impl Damping {
     /// The records for a ring of `new` that replaces the ring of `old`. `missed`: nodes for which the old ring was given up,
-    /// and that were lost before the merge was complete.
+    /// and that are not in the new one.
     pub(crate) fn next_records(
         &self,
         now: Instant,
@@ -95,7 +95,7 @@ impl Damping {
         for member in missed {
             let record = records.entry(member.node).or_insert(first_record(member));
             join(record, member);
-            lose(record, false);
+            lose(record, self.has_stalled);
         }
         for &member in new.iter().filter(|member| !old.contains(member)) {
             records.entry(member.node).and_modify(|record| join(record, member));
@@ -122,7 +122,9 @@ impl Damping {
     /// Records that the ring ends because a frame did not pass between `others` and this node's side.
     pub(crate) fn on_stalled(&mut self, now: Instant, others: Vec<Member>) {
         let is_repeated = self.apart.as_ref().is_some_and(|(_, until)| now.since(*until) < FORGOTTEN);
-        self.apart = Some((others, now + if is_repeated { WAIT_MAX } else { WAIT_MAX / 4 }));
+        // More members may turn out to be on the other side of the same stall.
+        let same = self.apart.take().filter(|_| self.has_stalled).map(|(_, until)| until);
+        self.apart = Some((others, same.unwrap_or(now + if is_repeated { WAIT_MAX } else { WAIT_MAX / 4 })));
         self.has_stalled = true;
     }
 

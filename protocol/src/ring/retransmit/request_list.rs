@@ -56,7 +56,7 @@ fn give_up(common: &mut Common, missing: &MissingFrame) {
     common.damping.on_stalled(common.now, others.clone());
     let [holders, lacking] =
         [holders, lacking].map(|members| members.iter().map(|member| member.node).collect());
-    common.outputs.push_back(Output::Stalled { seq: missing.seq, lacking, holders });
+    common.outputs.push_back(Output::Stalled { seq: Some(missing.seq), lacking, holders });
 }
 
 /// This node's position in the installed ring.

@@ -29,8 +29,8 @@ pub(crate) struct TokenRetransmitter {
     ring: RingId,
     successor: NodeId,
     predecessor: NodeId,
-    /// Hops in a rotation.
-    members: u64,
+    /// The members, ascending.
+    route: Vec<Member>,
     /// Highest hop accepted.
     accepted: u64,
     /// When the token was forwarded, if it comes back without being held.
@@ -63,6 +63,10 @@ struct Retained {
     wait: Duration,
     /// How often it was sent.
     copies: u32,
+    /// The sum of the waits after these copies. Unlike the time since the first one, it leaves out a pause of this node.
+    unanswered: Duration,
+    /// It is no longer sent to the successor.
+    is_given_up: bool,
     /// The time of the last loss before this token.
     lost_before: Option<Instant>,
 }
@@ -105,12 +109,11 @@ struct Rotation {
 impl TokenRetransmitter {
     /// `members` ascending, with `me` among them.
     pub(crate) fn new(ring: RingId, members: &[Member], me: Member) -> Self {
-        let after = members.iter().find(|member| member.node > me.node).or(members.first());
         Self {
             ring,
-            successor: after.map_or(me.node, |member| member.node),
+            successor: successor(members, me).node,
             predecessor: predecessor(members, me).node,
-            members: members.len() as u64,
+            route: members.to_vec(),
             accepted: 0,
             passed_at: None,
             rotation: Rotation::default(),
@@ -143,7 +146,11 @@ impl TokenRetransmitter {
 
     /// Hops in a rotation.
     pub(crate) fn members(&self) -> u64 {
-        self.members
+        self.route.len() as u64
+    }
+
+    pub(crate) fn route(&self) -> &[Member] {
+        &self.route
     }
 
     pub(crate) fn accepted(&self) -> u64 {
@@ -157,7 +164,7 @@ impl TokenRetransmitter {
         }
         self.is_late = false;
         let passed_at = self.passed_at.take();
-        if let Some(passed_at) = passed_at.filter(|_| hop == self.accepted.saturating_add(self.members)) {
+        if let Some(passed_at) = passed_at.filter(|_| hop == self.accepted.saturating_add(self.members())) {
             let took = common.now.since(passed_at);
             self.is_late = self.rotation.is_late(took);
             // Karn's rule: otherwise each lost token would lengthen the wait for the next one.
@@ -213,12 +220,14 @@ impl TokenRetransmitter {
             // saves two packets in three.
             let loses = self.lost_at.is_some_and(|last| common.now.since(last) < LOSSES_REMEMBERED);
             let first = match pace {
-                Pace::Idle if !loses => common.settings.token_hold * 5 / 4 + RESEND_WAIT_MAX,
+                Pace::Idle if !loses && common.stuck.is_none() => {
+                    common.settings.token_hold * 5 / 4 + RESEND_WAIT_MAX
+                }
                 Pace::Idle => RESEND_WAIT_MAX,
                 Pace::Proof => {
                     // No member waits for it, so each hop gets the shortest wait.
                     let slow =
-                        RESEND_WAIT_MIN.saturating_mul(u32::try_from(self.members).unwrap_or(u32::MAX));
+                        RESEND_WAIT_MIN.saturating_mul(u32::try_from(self.members()).unwrap_or(u32::MAX));
                     slow.min(common.settings.token_retransmit).max(wait)
                 }
                 Pace::Busy | Pace::Saturated => wait,
@@ -237,6 +246,8 @@ impl TokenRetransmitter {
                 sent_at: common.now,
                 wait,
                 copies: 1,
+                unanswered: Duration::ZERO,
+                is_given_up: false,
                 lost_before: self.lost_at,
             });
         }
@@ -246,6 +257,22 @@ impl TokenRetransmitter {
     #[cfg(any(test, feature = "fixtures"))]
     pub(crate) fn retains(&self) -> bool {
         self.retained.is_some()
+    }
+
+    /// For how long the token has been retransmitted without a sign that it has arrived.
+    pub(crate) fn unanswered(&self) -> Duration {
+        self.retained.as_ref().map_or(Duration::ZERO, |retained| retained.unanswered)
+    }
+
+    pub(crate) fn give_up(&mut self) {
+        if let Some(retained) = &mut self.retained {
+            retained.is_given_up = true;
+        }
+    }
+
+    /// The token, if it was given up and there is still no sign that it has arrived.
+    pub(crate) fn given_up(&self) -> Option<Bytes> {
+        self.retained.as_ref().filter(|retained| retained.is_given_up).map(|retained| retained.frame.clone())
     }
 
     /// The successor has the token with this counter, or a later one came back.
@@ -303,6 +330,7 @@ impl TokenRetransmitter {
         let Some(retained) = &mut self.retained else { return };
         common.trace.meet(Point::TokenResent);
         let is_needed = retained.pace.is_needed();
+        retained.unanswered += common.now.since(retained.sent_at).min(retained.wait.max(RESEND_WAIT_MAX));
         retained.sent_at = common.now;
         retained.copies = retained.copies.saturating_add(1);
         self.sent_twice = (retained.copies == 2).then_some((retained.hop, retained.lost_before));
@@ -335,6 +363,12 @@ impl TokenRetransmitter {
 pub(crate) fn predecessor(members: &[Member], me: Member) -> Member {
     let before = members.iter().rev().find(|member| member.node < me.node).or(members.last());
     before.copied().unwrap_or(me)
+}
+
+/// The member to which `me` passes tokens.
+pub(crate) fn successor(members: &[Member], me: Member) -> Member {
+    let after = members.iter().find(|member| member.node > me.node).or(members.first());
+    after.copied().unwrap_or(me)
 }
 
 impl Rotation {

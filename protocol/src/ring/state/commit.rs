@@ -109,7 +109,6 @@ impl Commit {
     pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::CommitTokenLost),
-            Timer::TokenRetransmit => self.retransmitter.resend(common),
             Timer::Storage => self.on_storage(common),
             _ => {}
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::debug;
 
+use super::stuck_token;
 use crate::{
     identity::Member,
     links::{Destination, Routing},
@@ -392,6 +393,14 @@ impl Gather {
             return Step::Stay;
         }
         Step::Commit(token)
+    }
+
+    /// `from` has given up this token, which has not come as far as this node.
+    pub(crate) fn on_given_up(&mut self, common: &mut Common, from: Member, token: &CommitToken) -> Step {
+        if self.accepts(common, token) && stuck_token::on_given_up(common, from, &self.chosen) {
+            return self.update(common);
+        }
+        Step::Stay
     }
 
     fn accepts(&self, common: &Common, token: &CommitToken) -> bool {

@@ -64,6 +64,8 @@ pub(crate) struct Operational {
     /// When this node forwarded the token. `None` before the first time: other members may still have to install the
     /// ring.
     passed_at: Option<Instant>,
+    /// The token has been round the installed ring, so it passes every hop.
+    pub(super) has_rotated: bool,
     /// The token was forwarded, and this node had sent last. So it comes back without being held, unless another member
     /// sends.
     comes_back: bool,
@@ -101,6 +103,7 @@ impl Operational {
             lossless_visits: LOSSLESS_VISITS,
             idle_visits: 0,
             passed_at: None,
+            has_rotated: false,
             comes_back: false,
             is_saturated: false,
             held: None,
@@ -260,7 +263,9 @@ impl Operational {
         self.seq_prev = token.seq;
         self.aru_prev = token.aru;
         self.stable_prev = common.installed.stable;
-        self.passed_at = Some(common.now);
+        if self.passed_at.replace(common.now).is_some() {
+            (self.has_rotated, common.stuck) = (true, None);
+        }
         self.comes_back = self.pacer.last() == (token.seq, common.me.node);
         self.is_saturated = token.backlog > 0;
         self.pacer.on_forwarded(token.seq);
@@ -350,7 +355,6 @@ impl Operational {
         match timer {
             Timer::TokenLoss => return Step::gather(GatherCause::TokenLost),
             Timer::MergeDetect => return self.merge.on_timeout(common),
-            Timer::TokenRetransmit => self.retransmitter.resend(common),
             Timer::TokenHold if self.held.is_some() => self.end_hold(common),
             Timer::TokenHold => self.repeat_request(common),
             _ => {}

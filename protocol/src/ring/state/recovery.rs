@@ -127,15 +127,6 @@ impl Recovery {
         }
     }
 
-    pub(crate) fn on_timeout(&mut self, common: &mut Common, timer: Timer) -> Step {
-        match timer {
-            Timer::TokenLoss => return Step::gather(GatherCause::RecoveryTokenLost),
-            Timer::TokenRetransmit => self.retransmitter.resend(common),
-            _ => {}
-        }
-        Step::Stay
-    }
-
     /// A member that is in a newer ring, or in another one, will never install this ring.
     pub(crate) fn on_merge_detect(&self, from: Member, notice: &MergeDetect) -> Step {
         if self.has(from) && self.retransmitter.is_overtaken_by(notice.ring) {

@@ -103,18 +103,20 @@ fn run_until_commit(net: &mut Net, node: u32) {
 #[test]
 fn a_commit_token_comes_from_the_predecessor_or_not_at_all() {
     // Node 1 proposes a ring of three. Node 3 gets the proposal from node 1 itself, before node 2 has added its report.
-    let mut net = Net::new(3);
-    run_until_commit(&mut net, 1);
-    let (at, first, second) = (net.now(), net.member(1), net.member(2));
-    let proposal = net.in_flight().find_map(|(_, to, frame)| {
-        let proposes = to == 2 && matches!(Frame::decode(frame), Ok(Frame::CommitToken(_)));
-        proposes.then(|| frame.to_vec())
-    });
-    let proposal = proposal.expect("1 passes it to 2");
-    net.with(3, |ring, _| ring.handle_frame(at, first, &proposal).unwrap());
-    assert!(net.phase(3).is_some_and(Phase::is_gather), "not from 1");
-    net.with(3, |ring, _| ring.handle_frame(at, second, &proposal).unwrap());
-    assert_eq!(net.phase(3), Some(Phase::Commit), "but from 2");
+    let phase_after_proposal_from = |sender| {
+        let mut net = Net::new(3);
+        run_until_commit(&mut net, 1);
+        let (at, sender) = (net.now(), net.member(sender));
+        let proposal = net.in_flight().find_map(|(_, to, frame)| {
+            let proposes = to == 2 && matches!(Frame::decode(frame), Ok(Frame::CommitToken(_)));
+            proposes.then(|| frame.to_vec())
+        });
+        let proposal = proposal.expect("1 passes it to 2");
+        net.with(3, |ring, _| ring.handle_frame(at, sender, &proposal).unwrap());
+        net.phase(3)
+    };
+    assert!(phase_after_proposal_from(1).is_some_and(Phase::is_gather), "not from 1");
+    assert_eq!(phase_after_proposal_from(2), Some(Phase::Commit), "but from 2");
 }
 
 #[test]

@@ -1,0 +1,122 @@
+//! A token that never reaches the next member, although probes and joins do.
+//!
+//! The same members would agree on the same ring again and again, and keep their quorum through the roll call. So a member whose
+//! successor does not acknowledge the token in two rings in a row finds out which end is at fault:
+//!
+//! 1. It denies its link to the successor, and sends the token to all other members instead.
+//! 2. A member that receives this copy, and has not seen the token move on, denies the successor, too. Its join ends the attempt,
+//!    and the next ring is formed without the successor.
+//! 3. If no member reacts, the sender denies all of them, and they form the next ring without it.
+//!
+//! A member that only waits for its disk acknowledges the token, so it is not at fault.
+
+use crate::{
+    identity::Member,
+    links::{Destination, Routing},
+    ring::{
+        cause::{GatherCause, Step},
+        common::Common,
+        output::Output,
+        retransmit::token_retransmitter::{self, TokenRetransmitter},
+        timers::Timer,
+    },
+    wire::TokenAck,
+};
+
+/// A ring counts if its token was not acknowledged for the token timeout divided by this.
+const UNANSWERED_DIVISOR: u32 = 4;
+/// Rings that must have failed before, if the link to the successor loses many packets or is late. Otherwise one.
+const FAILURES_DOUBTFUL: u8 = 4;
+/// The other members have the token timeout divided by this to react, and get so many copies meanwhile. Before that, the
+/// successor gets copies as often.
+const REACTION_DIVISOR: u32 = 8;
+const COPIES: u32 = 4;
+
+/// The ring of `retransmitter` has ended, or will not be formed.
+pub(crate) fn on_ring_end(common: &mut Common, retransmitter: &TokenRetransmitter) {
+    let failures = failures(common, retransmitter).saturating_add(1);
+    common.stuck = is_unanswered(common, retransmitter).then_some((retransmitter.successor(), failures));
+}
+
+fn failures(common: &Common, retransmitter: &TokenRetransmitter) -> u8 {
+    common.stuck.filter(|(node, _)| *node == retransmitter.successor()).map_or(0, |(_, failures)| failures)
+}
+
+fn is_unanswered(common: &Common, retransmitter: &TokenRetransmitter) -> bool {
+    retransmitter.unanswered() >= common.token_timeout() / UNANSWERED_DIVISOR
+}
+
+/// Handles the timers of a state with a token. `None`: the timer is left to that state.
+pub(super) fn on_timeout(
+    common: &mut Common,
+    retransmitter: &mut TokenRetransmitter,
+    timer: Timer,
+) -> Option<Step> {
+    match timer {
+        Timer::TokenRetransmit => {
+            retransmit(common, retransmitter);
+            Some(Step::Stay)
+        }
+        Timer::TokenLoss if retransmitter.given_up().is_some() => {
+            let me = common.me;
+            if retransmitter.members() > 2 {
+                separate(
+                    common,
+                    me,
+                    retransmitter.route().iter().copied().filter(|&member| member != me).collect(),
+                );
+            }
+            Some(Step::gather(GatherCause::Stalled))
+        }
+        _ => None,
+    }
+}
+
+fn retransmit(common: &mut Common, retransmitter: &mut TokenRetransmitter) {
+    let (me, successor) = (common.me, token_retransmitter::successor(retransmitter.route(), common.me));
+    let reaction = common.token_timeout() / REACTION_DIVISOR;
+    if retransmitter.given_up().is_none() {
+        retransmitter.resend(common);
+        let needed = if common.reach.is_doubtful(successor.node) { FAILURES_DOUBTFUL } else { 1 };
+        if failures(common, retransmitter) < needed {
+            return;
+        }
+        if !is_unanswered(common, retransmitter) {
+            return common.timers.arm_earlier(Timer::TokenRetransmit, common.now + reaction / COPIES);
+        }
+        retransmitter.give_up();
+        separate(common, me, vec![successor]);
+        common.timers.arm(Timer::TokenLoss, common.now + reaction);
+    }
+    let Some(frame) = retransmitter.given_up() else { return };
+    for other in retransmitter.route().iter().filter(|&&member| member != me && member != successor) {
+        common.send_large(Routing::Redundant, Destination::Node(other.node), frame.clone());
+    }
+    common.timers.arm(Timer::TokenRetransmit, common.now + reaction / COPIES);
+}
+
+/// `from` has given up a token of the ring of `members` that is being formed, and no later one has arrived here. Returns
+/// whether this node has denied its successor.
+pub(super) fn on_given_up(common: &mut Common, from: Member, members: &[Member]) -> bool {
+    let successor = token_retransmitter::successor(members, from);
+    let is_witness = members.contains(&from) && from != common.me && successor != common.me;
+    if is_witness {
+        separate(common, from, vec![successor]);
+    }
+    is_witness
+}
+
+/// Denies the links to `others`, because the token of `sender` does not reach them.
+fn separate(common: &mut Common, sender: Member, others: Vec<Member>) {
+    others.iter().for_each(|&other| common.reach.set_unresponsive(other));
+    let lacking = others.iter().map(|other| other.node).collect();
+    common.outputs.push_back(Output::Stalled { seq: None, lacking, holders: vec![sender.node] });
+    common.damping.on_stalled(common.now, others);
+}
+
+/// Tells the predecessor that its commit token, which it has repeated, has arrived.
+pub(super) fn acknowledge(common: &mut Common, retransmitter: &TokenRetransmitter, hop: u64) {
+    let ack = TokenAck { ring: retransmitter.ring(), token_seq: hop };
+    let frame = common.build(|out| ack.encode(out));
+    common.send_over(Routing::Redundant, Destination::Node(retransmitter.predecessor()), frame);
+}
