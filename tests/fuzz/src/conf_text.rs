@@ -7,7 +7,8 @@ use crate::text;
 
 /// Parses arbitrary text.
 pub fn run(bytes: &[u8]) {
-    text::run(bytes, NODES, survives);
+    let syntax = text::Syntax { file: "corosync.conf", nodes: NODES, parse: fuzzing::parse_conf };
+    text::run(bytes, syntax, survives);
 }
 
 fn survives(text: &str) {

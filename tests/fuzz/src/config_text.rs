@@ -4,7 +4,8 @@ use crate::text;
 
 /// Parses arbitrary text.
 pub fn run(bytes: &[u8]) {
-    text::run(bytes, NODES, survives);
+    let syntax = text::Syntax { file: "corosync.toml", nodes: NODES, parse: config::fuzzing::parse };
+    text::run(bytes, syntax, survives);
 }
 
 fn survives(text: &str) {
