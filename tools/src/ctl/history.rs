@@ -8,28 +8,43 @@ mod fetch;
 mod incidents;
 mod merge_logs;
 
-use std::{collections::BTreeMap, fmt::Write, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    io::{self, Write as _},
+    path::PathBuf,
+    thread,
+    time::Duration,
+};
 
 use clap::Args;
-use jiff::{Timestamp, ToSpan, ZonedDateTime, civil, tz::TimeZone};
+use jiff::{Span, Timestamp, ZonedDateTime, civil, tz::TimeZone};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::{Exit, print};
-use crate::{Failure, local_daemon::Daemon, node_list};
+use crate::{Failure, local_daemon::Daemon, node_list, say};
 
 #[derive(Args, Debug)]
 pub(super) struct History {
     #[command(flatten)]
     pub(super) period: Period,
+
+    /// Show events up to this time, in the same forms as --since.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    until: Option<Timestamp>,
+
+    /// Then print new events as they happen, until interrupted. With --json, print only these, one object on each line.
+    #[arg(long, short, conflicts_with = "until")]
+    follow: bool,
 }
 
 /// Which part of the history is shown, and from where.
 #[derive(Args, Debug)]
 pub(super) struct Period {
-    /// Show events since this time: `today`, `yesterday`, `30m`, `12h`, `7d`, or a local time such as
-    /// `2026-11-20 02:00`.
-    #[arg(long, value_name = "TIME", default_value = "yesterday", value_parser = since)]
+    /// Show events since this time: `today`, `yesterday`, `30m`, `7d`, `1 hour ago`, or a local time such as `05:40`
+    /// or `2026-11-20 02:00`.
+    #[arg(long, value_name = "TIME", default_value = "yesterday", value_parser = time)]
     since: Timestamp,
 
     /// The state directory to read if the daemon is not running.
@@ -38,7 +53,7 @@ pub(super) struct Period {
 }
 
 /// One event, as a daemon has written it. Daemons of other versions may add fields.
-#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 #[serde(default)]
 pub(super) struct Row {
     /// Milliseconds since 1970.
@@ -71,6 +86,11 @@ pub(super) struct Row {
 impl Row {
     pub(super) fn cause(&self) -> &str {
         self.cause.as_deref().unwrap_or_default()
+    }
+
+    /// The event as these nodes have seen it.
+    fn line(&self, names: &Names, nodes: &[u32]) -> String {
+        format!("{}  {}: {}", shown(self.time, "%H:%M:%S%.3f"), names.list(nodes), printable(&self.text))
     }
 }
 
@@ -136,6 +156,7 @@ const NODE: &str = "node ";
 #[derive(Debug)]
 pub(super) struct Timeline {
     pub(super) since: Timestamp,
+    until: Option<Timestamp>,
     pub(super) names: Names,
     /// Newest first.
     pub(super) incidents: Vec<Incident>,
@@ -159,12 +180,21 @@ impl Timeline {
             let (by, way) = (duration(ahead.abs()), if ahead > 0 { "ahead" } else { "behind" });
             format!("The clock of {} was {by} {way}. Its times are corrected here.", names.label(node))
         }));
-        Ok(Self { since: period.since, incidents: incidents::incidents(&rows, &names), names, rows, notes })
+        Ok(Self {
+            since: period.since,
+            until: None,
+            incidents: incidents::incidents(&rows, &names),
+            names,
+            rows,
+            notes,
+        })
     }
 
     fn text(&self) -> String {
         let mut out = String::new();
-        let since = shown(self.since.as_millisecond(), "%Y-%m-%d %H:%M");
+        let minute = |time: Timestamp| shown(time.as_millisecond(), "%Y-%m-%d %H:%M");
+        let since = minute(self.since)
+            + &self.until.map(|until| format!(" until {}", minute(until))).unwrap_or_default();
         // Writing to a string cannot fail.
         let _ = match self.incidents.len() {
             0 => writeln!(out, "No incidents since {since}."),
@@ -201,13 +231,7 @@ impl Timeline {
                 let _ = writeln!(out, "\n{today}");
                 day = today;
             }
-            let _ = writeln!(
-                out,
-                "{}  {}: {}",
-                shown(row.time, "%H:%M:%S%.3f"),
-                self.names.list(&nodes),
-                printable(&row.text)
-            );
+            let _ = writeln!(out, "{}", row.line(&self.names, &nodes));
         }
         out
     }
@@ -228,10 +252,54 @@ const INCIDENTS_SHOWN: usize = 20;
 /// Identical rows from several nodes within this time are merged into one line.
 const SAME_MS: i64 = 2_000;
 
+/// How often `--follow` asks for new events. Each time, all members read their event logs.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
+
+/// It also sees the events of a node whose clock is this many milliseconds behind.
+const FOLLOW_MARGIN_MS: i64 = 600_000;
+
 pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let timeline = Timeline::take(&history.period, daemon)?;
-    print(as_json, &timeline.json(), &timeline.text())?;
-    Ok(Exit::Done)
+    let since = Timestamp::now().as_millisecond() - FOLLOW_MARGIN_MS;
+    let recent = || fetch::logs(since, &history.period.state_dir, daemon.instance()).map(|logs| logs.rows);
+    // An event between the two queries is shown twice rather than never.
+    let known = history.follow.then(recent).transpose()?;
+    let mut timeline = Timeline::take(&history.period, daemon)?;
+    if let Some(until) = history.until.map(Timestamp::as_millisecond) {
+        // An incident keeps its later effects.
+        timeline.incidents.retain(|incident| incident.time <= until);
+        timeline.rows.retain(|row| row.time <= until);
+    }
+    timeline.until = history.until;
+    if !(as_json && history.follow) {
+        print(as_json, &timeline.json(), &timeline.text())?;
+    }
+    known.map_or(Ok(Exit::Done), |known| follow(known, recent, &timeline.names, as_json))
+}
+
+/// Prints each row once that is not `known`, with the time of its own node. Ends only if it cannot write.
+fn follow(
+    known: Vec<Row>,
+    recent: impl Fn() -> Result<Vec<Row>, Failure>,
+    names: &Names,
+    as_json: bool,
+) -> Result<Exit, Failure> {
+    let (mut known, mut has_failed) = (BTreeSet::from_iter(known), false);
+    loop {
+        thread::sleep(FOLLOW_INTERVAL);
+        // The daemon may be restarting.
+        let mut rows = recent().inspect(|_| has_failed = false).unwrap_or_else(|failure| {
+            if !std::mem::replace(&mut has_failed, true) {
+                say(&format!("corosyncctl: {}; trying again", failure.message));
+            }
+            Vec::new()
+        });
+        rows.retain(|row| known.insert(row.clone()));
+        rows.sort_by_key(|row| row.time);
+        for row in rows {
+            let line = if as_json { json!(row).to_string() } else { row.line(names, &[row.on]) };
+            writeln!(io::stdout(), "{line}")?;
+        }
+    }
 }
 
 fn is_same(row: &Row, next: &Row) -> bool {
@@ -269,40 +337,24 @@ fn capital(text: &str) -> String {
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
 
-/// Parses the option `--since`.
-fn since(text: &str) -> Result<Timestamp, String> {
-    since_at(text, &ZonedDateTime::now()).ok_or_else(|| {
-        "expected today, yesterday, a time span such as 30m, 12h or 7d, or a time such as 2026-11-20 02:00"
-            .to_owned()
-    })
+/// Parses the options `--since` and `--until`.
+fn time(text: &str) -> Result<Timestamp, &'static str> {
+    time_at(text, &ZonedDateTime::now())
+        .ok_or("expected today, yesterday, a span such as 30m, 7d or \"1 hour ago\", or a time such as 05:40 or 2026-11-20 02:00")
 }
 
-fn since_at(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
-    let start = match text {
-        "today" => now.start_of_day().ok()?,
-        "yesterday" => now.yesterday().ok()?.start_of_day().ok()?,
-        _ => {
-            let unit = text.chars().next_back()?;
-            match text.strip_suffix(unit).and_then(|count| count.parse::<i32>().ok()) {
-                Some(count) => {
-                    let count = i64::from(count);
-                    let span = match unit {
-                        's' => count.seconds(),
-                        'm' => count.minutes(),
-                        'h' => count.hours(),
-                        'd' => (24 * count).hours(),
-                        _ => return None,
-                    };
-                    now.checked_sub(span).ok()?
-                }
-                None => {
-                    let time = text.parse::<civil::DateTime>().ok()?;
-                    time.to_zoned_datetime(now.time_zone().clone()).ok()?
-                }
-            }
-        }
+fn time_at(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
+    let local = |time: civil::DateTime| time.to_zoned_datetime(now.time_zone().clone()).ok();
+    let clock = civil::Time::strptime("%H:%M", text).or(civil::Time::strptime("%H:%M:%S", text));
+    let time = match (text, text.parse(), clock) {
+        ("today", ..) => now.start_of_day().ok()?,
+        ("yesterday", ..) => now.yesterday().ok()?.start_of_day().ok()?,
+        (_, Ok(time), _) => local(time)?,
+        (.., Ok(time)) if time <= now.time() => local(now.date().to_datetime(time))?,
+        (.., Ok(time)) => local(now.date().yesterday().ok()?.to_datetime(time))?,
+        _ => now.checked_sub(text.parse::<Span>().ok()?.abs()).ok()?,
     };
-    Some(start.timestamp())
+    Some(time.timestamp())
 }
 
 #[cfg(test)]
@@ -313,13 +365,16 @@ mod tests {
     fn a_start_is_a_day_a_span_or_a_time() {
         let now: civil::DateTime = "2026-11-20T08:30".parse().expect("a time");
         let now = now.to_zoned_datetime(TimeZone::UTC).expect("it exists");
-        let since = |text| since_at(text, &now).map(|time| time.to_string());
+        let since = |text| time_at(text, &now).map(|time| time.to_string());
         assert_eq!(since("yesterday").as_deref(), Some("2026-11-19T00:00:00Z"));
         assert_eq!(since("today").as_deref(), Some("2026-11-20T00:00:00Z"));
         assert_eq!(since("90m").as_deref(), Some("2026-11-20T07:00:00Z"));
         assert_eq!(since("2d").as_deref(), Some("2026-11-18T08:30:00Z"));
         assert_eq!(since("2026-11-19 23:15").as_deref(), Some("2026-11-19T23:15:00Z"));
-        assert_eq!([since("last week"), since("5x"), since("")], [None, None, None]);
+        assert_eq!(since("1 hour ago").as_deref(), Some("2026-11-20T07:30:00Z"));
+        assert_eq!(since("05:40").as_deref(), Some("2026-11-20T05:40:00Z"));
+        assert_eq!(since("23:10:05").as_deref(), Some("2026-11-19T23:10:05Z"));
+        assert_eq!(["last week", "5x", "", "2000000000d"].map(since), [None, None, None, None]);
     }
 
     #[test]

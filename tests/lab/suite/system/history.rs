@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeSet, fs, path::Path, time::SystemTime};
 
-use lab::{Cluster, Flavour, HANG, NodeNumber, Spec, eventually, sandbox, system_tests};
+use lab::{Cluster, Flavour, HANG, NodeNumber, Process, Spec, eventually, sandbox, system_tests};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] quorum_that_is_lost_is_one_warning_with_its_reason_on_each_node,
         [] a_history_is_there_without_its_daemon_and_a_page_shows_it,
+        [] new_events_are_followed_once_each_and_a_period_can_end,
         [] dashboard_and_alert_rules_use_metrics_of_a_real_daemon,
     ]
 }
@@ -83,6 +84,38 @@ fn quorum_that_is_lost_is_one_warning_with_its_reason_on_each_node() {
         assert_eq!(lines.len(), 1, "{lines:#?}");
         assert!(lines[0].contains(" WARN "), "{}", lines[0]);
     }
+}
+
+fn new_events_are_followed_once_each_and_a_period_can_end() {
+    let (cluster, tool) = (cluster(), sandbox::program("corosyncctl"));
+    let file = cluster.node(1).directory().join("followed");
+    let mut command = cluster.command(1, &tool);
+    command.args(["history", "--follow"]).stdout(fs::File::create(&file).expect("create a file"));
+    let _follower = Process::start(&mut command, &file.with_extension("log"));
+    let printed =
+        |text: &str| Some(fs::read_to_string(&file).expect("read a file")).filter(|all| all.contains(text));
+    assert!(eventually(HANG, || printed(" since ")).is_some(), "the history comes first");
+    for number in [2, 3] {
+        assert!(cluster.run_on(number, &tool, ["reload"]).status.success());
+        assert!(
+            eventually(HANG, || printed(&format!(
+                "(node1): configuration reloaded, requested by node {number}"
+            )))
+            .is_some(),
+            "{:?}",
+            printed("")
+        );
+    }
+    let all = printed("").expect("any text");
+    assert_eq!(
+        all.matches("node 1 (node1): configuration reloaded, requested by node 2").count(),
+        1,
+        "{all}"
+    );
+
+    let earlier = cluster.run_on(1, &tool, ["history", "--until", "1 hour ago"]).stdout;
+    let earlier = String::from_utf8_lossy(&earlier);
+    assert!(earlier.starts_with("No incidents since") && !earlier.contains("reloaded"), "{earlier}");
 }
 
 fn a_history_is_there_without_its_daemon_and_a_page_shows_it() {
