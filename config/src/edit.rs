@@ -11,6 +11,7 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fs, io,
     net::IpAddr,
     path::Path,
     time::Instant,
@@ -19,11 +20,14 @@ use std::{
 use toml::de::DeValue;
 
 use self::outline::Part;
+use protocol::crypto::ClusterKey;
+
 use crate::{
     Config,
     convert::{toml_name, toml_text, toml_value},
     diagnostic::{Diagnostics, Report, quoted},
     host_lookup::{Impatient, LOOKUPS_MAX, ThisHost},
+    keyfile,
     keys::{self, Key, MapType, Section, Shape},
     parser::{
         conf_syntax,
@@ -55,6 +59,17 @@ pub struct ListedNode {
     /// `quorum_votes`; 1 if the file does not have it.
     pub votes: u32,
 }
+
+/// Checks that a key exists, and that its section occurs once.
+///
+/// # Errors
+/// See [`EditError`].
+pub fn check_key(key: &str) -> Result<(), EditError> {
+    home(key).map(drop)
+}
+
+/// A temporary file in the directory of a new node.
+pub const SCRATCH_FILE: &str = ".new-node";
 
 /// Why a text cannot be changed. It is left unchanged.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
@@ -210,6 +225,37 @@ impl ConfigText {
             return Ok(config);
         }
         found
+    }
+
+    /// The same before the key file exists, so that a text that cannot be used replaces no file. The key is in
+    /// [`SCRATCH_FILE`] meanwhile.
+    ///
+    /// # Errors
+    /// The outer one if that file cannot be written, the inner one if the text is invalid.
+    pub fn check_with_key(
+        &mut self,
+        nodeid: u32,
+        directory: &Path,
+        key: Option<&ClusterKey>,
+    ) -> io::Result<Result<Config, Diagnostics>> {
+        let (mut trial, scratch) = (self.clone(), directory.join(SCRATCH_FILE));
+        if let Some(key) = key {
+            trial.set("totem.keyfile", SCRATCH_FILE).map_err(io::Error::other)?;
+            keyfile::create(&scratch, key, &[])?;
+        }
+        let checked = trial.check_as(nodeid, directory);
+        let _ = fs::remove_file(&scratch);
+        self.set_local_nodeid(trial.get("system.local_nodeid").as_deref()).map_err(io::Error::other)?;
+        Ok(checked)
+    }
+
+    /// Keeps the state and the key beside the file, so that its daemon shares no files with the system's service.
+    ///
+    /// # Errors
+    /// See [`EditError`].
+    pub fn use_directory(&mut self, has_key: bool) -> Result<(), EditError> {
+        self.set("system.state_dir", "state")?;
+        if has_key { self.set("totem.keyfile", keyfile::NAME) } else { Ok(()) }
     }
 
     /// The node list, in the order of the file.

@@ -22,6 +22,12 @@ use zeroize::Zeroizing;
 
 /// Minimum length of a key, in bytes.
 pub const KEY_BYTES_MIN: usize = LinkSettings::KEY_BYTES_MIN;
+
+/// Length of a new key in bytes, the same as that of corosync-keygen.
+pub const KEY_BYTES: usize = 256;
+
+/// The name of the key file in the configuration directory.
+pub const NAME: &str = "authkey";
 /// Maximum length of a key, in bytes.
 pub const KEY_BYTES_MAX: usize = 4096;
 

@@ -13,6 +13,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
+use crate::edit::ConfigText;
 use crate::{
     NATIVE,
     keyfile::{sync_directory, with_ending, write},
@@ -134,11 +135,19 @@ pub fn retire(path: &Path, cluster_name: &str) -> io::Result<()> {
     replace(path, &note)
 }
 
-/// Whether a directory has no configuration, or only comments in its place.
+/// Whether a directory has no configuration, only comments in its place, or the sample that Debian's corosync package starts.
 pub fn is_vacant(directory: &Path) -> bool {
     [NATIVE, crate::CONF].into_iter().all(|name| match crate::read_text(&directory.join(name)) {
-        Ok(text) => crate::parser::conf_syntax::is_only_comments(&text),
+        Ok(text) => crate::parser::conf_syntax::is_only_comments(&text) || is_sample(&text, name),
         Err(error) => error.kind() == io::ErrorKind::NotFound,
+    })
+}
+
+/// The sample is a cluster named "debian" whose only node is on loopback.
+fn is_sample(text: &str, name: &str) -> bool {
+    ConfigText::new(text, Path::new(name)).is_ok_and(|text| {
+        let addresses = text.nodes().into_iter().flat_map(|node| node.addresses.into_values());
+        text.get("totem.cluster_name").as_deref() == Some("debian") && addresses.eq(["127.0.0.1"])
     })
 }
 
@@ -228,5 +237,18 @@ mod tests {
         assert!(is_vacant(directory.path()));
         assert_eq!(text_of(&old(&path)), "[totem]\n");
         assert!(crate::load(&path).is_err());
+    }
+
+    #[test]
+    fn the_sample_cluster_counts_as_none_until_it_has_a_real_address_or_name() {
+        let sample =
+            "totem {\ncluster_name: debian\n}\nnodelist {\nnode {\nnodeid: 1\nring0_addr: 127.0.0.1\n}\n}\n";
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let texts = [sample.to_owned(), sample.replace("127.", "10."), sample.replace("debian", "shop")];
+        let are_vacant = texts.map(|text| {
+            fs::write(directory.path().join(crate::CONF), text).expect("the directory is ours");
+            is_vacant(directory.path())
+        });
+        assert_eq!(are_vacant, [true, false, false]);
     }
 }

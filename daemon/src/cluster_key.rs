@@ -5,16 +5,13 @@ use std::io;
 use bytes::Bytes;
 use config::{
     Config,
-    keyfile::{self, KEY_BYTES_MAX, KEY_BYTES_MIN},
+    keyfile::{self, KEY_BYTES, KEY_BYTES_MAX, KEY_BYTES_MIN},
 };
 use protocol::crypto::{ClusterKey, ClusterSecret, Fingerprint, Protection, Salt, noise::Key};
 use services::executive::KEY_LASTING_BYTES;
 use tracing::{error, info};
 
 use crate::sys;
-
-/// Length of a new key in bytes, the same as that of corosync-keygen.
-const KEY_BYTES: usize = 256;
 
 /// A salt for a batch of packets.
 ///

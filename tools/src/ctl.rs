@@ -11,6 +11,7 @@ mod doctor;
 mod force;
 mod history;
 mod html_report;
+mod init;
 mod key;
 mod node;
 mod pause_expected;
@@ -36,6 +37,7 @@ use self::{
     convert::Convert,
     history::History,
     html_report::Report,
+    init::Init,
     key::Key,
     node::Node,
     pause_expected::PauseExpected,
@@ -90,10 +92,12 @@ enum Command {
     Restart(Restart),
     /// Announce a node pause, such as a live migration, so that it does not cause a failover.
     PauseExpected(PauseExpected),
-    /// Add, remove, readdress, rename or admit nodes in a running cluster.
+    /// Create a new cluster with this machine as its first node: write the key and the configuration, and start the daemon.
+    Init(Init),
+    /// List, add, remove, readdress, rename or admit nodes in a running cluster.
     #[command(subcommand)]
     Node(Node),
-    /// Change the configuration on all nodes, atomically.
+    /// Show the configuration, or change it on all nodes, atomically.
     #[command(subcommand)]
     Config(Config),
     /// Rotate the cluster key, or show which key each node uses.
@@ -191,6 +195,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Reload => reload(daemon, options.json),
         Command::Restart(restart) => restart::run(restart, daemon, options.json),
         Command::PauseExpected(pause) => pause_expected::run(pause, daemon, options.json),
+        Command::Init(init) => init::run(init, daemon, options.json),
         Command::Node(node) => node::run(node, daemon, options.json),
         Command::Config(config) => config::run(config, daemon, options.json),
         Command::Key(key) => key::run(key, daemon, options.json),

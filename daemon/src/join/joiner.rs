@@ -14,7 +14,7 @@ use std::{
 
 use config::{
     Config,
-    edit::{ConfigText, EditError},
+    edit::{ConfigText, EditError, SCRATCH_FILE},
     invitation::{InvitationError, InvitationLine},
     keyfile, replace,
 };
@@ -61,12 +61,6 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// How often to ask the daemon.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-
-/// The key file in the configuration directory.
-const KEY_FILE: &str = "authkey";
-
-/// A temporary file in the configuration directory.
-const SCRATCH_FILE: &str = ".join";
 
 /// Why a machine cannot join.
 #[derive(Debug, thiserror::Error)]
@@ -297,29 +291,16 @@ fn install(directory: &Path, welcome: Welcome) -> Result<Installed, JoinError> {
     let mut text = ConfigText::new(&text, &file).map_err(unusable)?;
     let left_out = text.keep_local(None).map_err(unusable)?;
     if directory != Path::new(CONFIG_DIR) {
-        // A daemon with its own directory shares no files with the service.
-        text.set("system.state_dir", "state").map_err(unusable)?;
-        if key.is_some() {
-            text.set("totem.keyfile", KEY_FILE).map_err(unusable)?;
-        }
+        text.use_directory(key.is_some()).map_err(unusable)?;
     }
-
-    // The check reads the key from a file, which must not be the real one yet.
-    let (mut trial, scratch) = (text.clone(), directory.join(SCRATCH_FILE));
-    if let Some(key) = &key {
-        trial.set("totem.keyfile", SCRATCH_FILE).map_err(unusable)?;
-        keyfile::create(&scratch, key, &[]).map_err(failed(&scratch))?;
-    }
-    let checked = trial.check_as(nodeid, directory);
-    let _ = fs::remove_file(&scratch);
+    let checked = text.check_with_key(nodeid, directory, key.as_ref()).map_err(failed(directory))?;
     let config = checked.map_err(|problems| JoinError::Text(problems.to_string()))?;
     if config.cluster.local.node.get() != nodeid {
         return Err(JoinError::Text(format!("this machine cannot be its node {nodeid}")));
     }
-    text.set_local_nodeid(trial.get("system.local_nodeid").as_deref()).map_err(unusable)?;
 
     if let Some(key) = &key {
-        let path = directory.join(KEY_FILE);
+        let path = directory.join(keyfile::NAME);
         keyfile::create(&path, key, &pending_key).map_err(failed(&path))?;
     }
     if config.quorum.is_some() {
@@ -513,7 +494,7 @@ ring0_addr = \"127.0.0.4\"
                 "{}",
                 config.text
             );
-            assert_eq!(config.key_file, directory.path().join(KEY_FILE));
+            assert_eq!(config.key_file, directory.path().join(keyfile::NAME));
             assert_eq!(names(outside.path()), BTreeSet::new());
         }
     }
@@ -523,7 +504,7 @@ ring0_addr = \"127.0.0.4\"
         let (directory, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let victim = outside.path().join("victim");
         fs::write(&victim, "# of root\n").unwrap();
-        for name in [SCRATCH_FILE, KEY_FILE, "authkey.new", "corosync.toml", "corosync.conf"] {
+        for name in [SCRATCH_FILE, keyfile::NAME, "authkey.new", "corosync.toml", "corosync.conf"] {
             for ending in ["", ".old", ".tmp"] {
                 symlink(&victim, directory.path().join(format!("{name}{ending}"))).unwrap();
             }
@@ -537,7 +518,7 @@ ring0_addr = \"127.0.0.4\"
     #[test]
     fn nothing_is_written_if_the_text_or_the_key_cannot_be_used() {
         let directory = tempfile::tempdir().unwrap();
-        fs::write(directory.path().join(KEY_FILE), "of another cluster").unwrap();
+        fs::write(directory.path().join(keyfile::NAME), "of another cluster").unwrap();
         for unusable in [
             welcome("[totem"),
             welcome(&TEXT.replace("cluster_name", "token")),
@@ -546,8 +527,8 @@ ring0_addr = \"127.0.0.4\"
         ] {
             let refused = install(directory.path(), unusable).map(drop).unwrap_err();
             assert!(matches!(refused, JoinError::Text(_)), "{refused}");
-            assert_eq!(names(directory.path()), [KEY_FILE.to_owned()].into());
-            assert_eq!(fs::read(directory.path().join(KEY_FILE)).unwrap(), b"of another cluster");
+            assert_eq!(names(directory.path()), [keyfile::NAME.to_owned()].into());
+            assert_eq!(fs::read(directory.path().join(keyfile::NAME)).unwrap(), b"of another cluster");
         }
     }
 

@@ -1,4 +1,4 @@
-//! `corosyncctl config`: changes the configuration files of all nodes at once.
+//! `corosyncctl config`: shows the configuration, and changes the files of all nodes at once.
 
 use std::{
     collections::BTreeSet,
@@ -28,6 +28,13 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
+    /// Print the configuration file of this node's daemon.
+    Show,
+    /// Print the value of a key that this node uses, also if it is a default.
+    Get {
+        /// The key with its section, as in corosync.toml(5).
+        key: String,
+    },
     /// Set a key on all nodes, and apply it. Example: `corosyncctl config set totem.token 2000`.
     Set {
         /// The key with its section, as in corosync.toml(5).
@@ -65,13 +72,19 @@ const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let (mut file, force) = match config {
+        Config::Show => {
+            let File { path, text, .. } = File::read(daemon)?;
+            print(as_json, &json!({ "file": path, "text": text.as_str() }), text.as_str())?;
+            return Ok(Exit::Done);
+        }
+        Config::Get { key } => return get(daemon, key, as_json),
         Config::Edit { force } => return edit(daemon, *force, as_json),
         Config::Set { force, .. } | Config::Unset { force, .. } => (File::read(daemon)?, *force),
     };
     let changed = match config {
         Config::Set { key, value, .. } => file.text.set(key, value),
         Config::Unset { key, .. } => file.text.unset(key),
-        Config::Edit { .. } => Ok(()),
+        Config::Show | Config::Get { .. } | Config::Edit { .. } => Ok(()),
     };
     changed.map_err(refused)?;
     if let Some(exit) = file.refuse_local(as_json) {
@@ -81,6 +94,24 @@ pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exi
         Some(exit) => Ok(exit),
         None => report(daemon, as_json, "all nodes use the new configuration"),
     }
+}
+
+/// Prints the value in use. The daemon publishes it under `runtime.config` if it can differ from that of the file.
+fn get(daemon: &Daemon, key: &str, as_json: bool) -> Result<Exit, Failure> {
+    config::edit::check_key(key).map_err(refused)?;
+    let map = daemon.cmap()?;
+    for name in [format!("runtime.config.{key}"), key.to_owned()] {
+        match map.get(&name) {
+            Ok(value) => {
+                let value = value.to_string();
+                print(as_json, &json!({ "key": key, "value": value }), &format!("{value}\n"))?;
+                return Ok(Exit::Done);
+            }
+            Err(Error::Service(CsError::NotExist)) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Err(Failure::new(format_args!("{key} is not set; corosync.toml(5) describes what applies then")))
 }
 
 /// A change that the text does not allow.

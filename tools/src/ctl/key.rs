@@ -39,8 +39,7 @@ pub(crate) enum Key {
     Status,
 }
 
-/// The key file of a cluster if `totem.keyfile` is not set, and the directory of relative names.
-const DEFAULT_FILE: &str = "authkey";
+/// The directory of relative names of key files.
 const DIRECTORY: &str = "/etc/corosync";
 
 pub(super) fn run(key: &Key, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
@@ -113,7 +112,7 @@ impl Status {
             Some((node, value.as_str()?.to_owned())).filter(|(node, _)| snapshot.is_here(*node))
         };
         let keys = entries.iter().filter_map(key).collect();
-        let path = text(&map, "totem.keyfile")?.unwrap_or_else(|| DEFAULT_FILE.to_owned());
+        let path = text(&map, "totem.keyfile")?.unwrap_or_else(|| keyfile::NAME.to_owned());
         let name = snapshot.cluster_name.clone().unwrap_or_default();
         let file = File::read(Path::new(DIRECTORY).join(path), &name);
         Ok(Self { snapshot, keys, file })

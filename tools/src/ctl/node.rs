@@ -1,4 +1,4 @@
-//! `corosyncctl node`: adds, removes, readdresses and renames nodes in a running cluster.
+//! `corosyncctl node`: lists, adds, removes, readdresses and renames nodes in a running cluster.
 
 use std::{
     collections::BTreeSet,
@@ -18,6 +18,7 @@ use zeroize::Zeroizing;
 use super::{
     Exit, admit,
     config::{File, Force, refused, report},
+    history::printable,
     print,
     snapshot::Snapshot,
 };
@@ -25,6 +26,8 @@ use crate::{Failure, local_daemon::Daemon, node_list, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
+    /// List the nodes with their state, votes and addresses.
+    List,
     /// Add a node: print a single-use invitation for `corosync join` on the new machine.
     ///
     /// The new machine fetches the configuration and the cluster key from this node over TCP, on the same port number as the
@@ -87,6 +90,7 @@ const REMOVAL_MAX: Duration = Duration::from_secs(10);
 
 pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     match node {
+        Node::List => list(daemon, as_json),
         Node::Add { name, addresses, valid } => add(daemon, name, addresses, *valid, as_json),
         Node::Admit { name } => admit::run(name, daemon, as_json),
         Node::Revoke { name } => revoke(daemon, name, as_json),
@@ -110,6 +114,39 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
             finish(file, daemon, *force, as_json, &format!("{name} was renamed to {new_name}"))
         }
     }
+}
+
+fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let (snapshot, listed) = (Snapshot::take(daemon)?, node_list::nodes(&daemon.cmap()?)?);
+    let mut rows = vec![["ID", "NAME", "STATE", "VOTES", "ADDRESSES"].map(str::to_owned)];
+    let mut json = Vec::new();
+    for (&id, node) in &snapshot.nodes {
+        let addresses: Vec<&str> = listed
+            .get(&id)
+            .into_iter()
+            .flat_map(|node| node.addresses.values().map(String::as_str))
+            .collect();
+        let (is_member, name) = (snapshot.is_here(id), node.name.as_deref());
+        let state = if id == snapshot.node {
+            "this node"
+        } else if is_member {
+            "member"
+        } else {
+            "not in the ring"
+        };
+        let cells =
+            [&id.to_string(), name.unwrap_or("-"), state, &node.votes.to_string(), &addresses.join(" ")];
+        rows.push(cells.map(printable));
+        json.push(json!({ "nodeid": id, "name": name, "member": is_member, "votes": node.votes, "addresses": addresses }));
+    }
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let line = |row: &[String; 5]| {
+        let cells: Vec<_> =
+            row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}", width(at))).collect();
+        cells.join("  ").trim_end().to_owned() + "\n"
+    };
+    print(as_json, &json!({ "nodes": json }), &rows.iter().map(line).collect::<String>())?;
+    Ok(Exit::Done)
 }
 
 fn finish(mut file: File, daemon: &Daemon, force: Force, as_json: bool, done: &str) -> Result<Exit, Failure> {

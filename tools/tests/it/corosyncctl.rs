@@ -71,6 +71,27 @@ fn a_status_names_ring_votes_and_links() {
 }
 
 #[test]
+fn nodes_are_listed_and_keys_are_read() {
+    let mut daemon = Daemon::new("ctl_list");
+    let table = "\
+ID  NAME   STATE            VOTES  ADDRESSES
+1   alpha  this node        1      10.77.0.1
+2   beta   member           1      10.77.0.2
+3   gamma  not in the ring  1      10.77.0.3
+";
+    assert_eq!(outcome(&run(&mut daemon, &["node", "list"])).1, table);
+    assert_eq!(json(&mut daemon, &["node", "list"]).1["nodes"][2]["member"], json!(false));
+
+    assert_eq!(outcome(&run(&mut daemon, &["config", "get", "totem.token"])).1, "1000\n");
+    daemon.map.insert("runtime.config.totem.token".to_owned(), Value::U32(1650));
+    assert_eq!(outcome(&run(&mut daemon, &["config", "get", "totem.token"])).1, "1650\n");
+    assert_eq!(outcome(&run(&mut daemon, &["config", "get", "totem.transport"])).1, "knet\n");
+    let (code, _, said) = outcome(&run(&mut daemon, &["config", "get", "totem.tokn"]));
+    assert!(code == 8 && said.contains("did you mean"), "{said}");
+    assert_eq!(outcome(&run(&mut daemon, &["config", "get", "quorum.two_node"])).0, 1);
+}
+
+#[test]
 fn a_diagnosis_names_the_nodes_and_what_to_run() {
     let mut daemon = Daemon::new("ctl_doctor");
     let full = "version 1.0.0\nstate_dir /state\nstate_error No space left on device\n";
