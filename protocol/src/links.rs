@@ -513,6 +513,8 @@ impl Links {
     /// The session of a peer ends here if the peer was removed, or all its connected links. A link that gets another
     /// address stays connected: both nodes must change at about the same time. New peers and links get a hello at once.
     /// Challenges that were issued before this call do not prove the sessions of new peers.
+    ///
+    /// The sender keys are replaced in any case: the settings do not show whether a node is still the same machine.
     pub fn reconfigure(&mut self, now: Instant, settings: &LinkSettings) {
         debug_assert_eq!(
             self.frame_bytes_max,
@@ -522,6 +524,8 @@ impl Links {
         self.local.now = now;
         if self.local.keyring.change(now, settings.cluster_secret()) {
             self.on_cluster_key();
+        } else {
+            self.replace_sender_keys(now);
         }
         self.local.policy = Policy::new(settings);
         self.local.timeouts = Timeouts::new(settings, self.local.timeouts.resumed);

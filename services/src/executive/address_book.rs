@@ -110,10 +110,6 @@ impl AddressBook {
             None if self.stays_linked(&addresses, links) => None,
             None => Some(later),
         };
-        // A voter stays a peer until the new set of voters is stored. A rotation of the cluster key may come sooner.
-        if self.needed.keys().any(|node| self.addresses.contains_key(node) && !addresses.contains_key(node)) {
-            links.replace_sender_keys(now);
-        }
         self.addresses = addresses;
         usable.peers.extend(self.unlisted());
         let Some(at) = at else {
@@ -172,7 +168,7 @@ mod tests {
     use crate::executive::fixtures;
 
     #[test]
-    fn sender_keys_change_when_a_node_leaves_the_list_although_it_is_still_a_voter() {
+    fn sender_keys_change_with_each_reload_also_if_a_removed_node_is_still_a_voter() {
         let [three, two] = [3, 2].map(|nodes| {
             let mut settings = fixtures::settings(1, nodes);
             settings.links.protection = Protection::Aes256Gcm(ClusterKey(vec![7; 32].into()));
@@ -184,8 +180,8 @@ mod tests {
         book.set_needed(now, three.addresses_by_node(), &mut links);
         let first = links.sender_key();
         book.reconfigure(now, &three, &mut links);
-        assert_eq!(links.sender_key(), first);
+        assert_eq!(links.sender_key(), first + 2, "a node may have been replaced by another machine");
         book.reconfigure(now, &two, &mut links);
-        assert_eq!((links.peers().count(), links.sender_key()), (2, first + 2));
+        assert_eq!((links.peers().count(), links.sender_key()), (2, first + 4));
     }
 }
