@@ -27,8 +27,8 @@ use crate::{
 /// What this node has of the sender keys of one session. The keys themselves are in its [`Opener`].
 #[derive(Debug)]
 pub(super) struct KeyExchange {
-    /// The highest key number that the peer has named.
-    announced: u32,
+    /// The packet number of the peer's latest link frame, and the key that it has named.
+    announced: (u64, u32),
     /// The cluster key under which the opener's keys were granted.
     granted_under: Option<Fingerprint>,
     request: Option<Request>,
@@ -47,10 +47,10 @@ struct Request {
 impl KeyExchange {
     /// Nothing is lacking, because there is no session, or the cluster has no key.
     pub(super) const IDLE: Self =
-        Self { announced: 0, granted_under: None, request: None, due: Instant::NEVER };
+        Self { announced: (0, 0), granted_under: None, request: None, due: Instant::NEVER };
 
-    /// For a new session whose peer has named this key.
-    pub(super) fn new(now: Instant, announced: u32) -> Self {
+    /// For a new session whose peer has named this key in this packet.
+    pub(super) fn new(now: Instant, announced: (u64, u32)) -> Self {
         Self { announced, due: now, ..Self::IDLE }
     }
 
@@ -93,14 +93,14 @@ impl KeyExchange {
         true
     }
 
-    /// The peer has named its current key.
-    pub(super) fn on_announced(&mut self, now: Instant, opener: &mut Opener, number: u32) {
-        self.announced = self.announced.max(number);
+    /// The peer has named its current key in the packet with this number.
+    pub(super) fn on_announced(&mut self, now: Instant, opener: &mut Opener, announced: (u64, u32)) {
+        self.announced = self.announced.max(announced);
         let Some(held) = opener.keys.as_ref().map(SenderKeys::number) else { return };
-        if self.announced > held.saturating_add(1) {
+        if self.announced.1 > held.saturating_add(1) {
             opener.keys = None;
         }
-        if self.announced > held && self.due == Instant::NEVER {
+        if self.announced.1 > held && self.due == Instant::NEVER {
             self.due = now;
         }
     }

@@ -140,7 +140,7 @@ impl Session {
         let node = claim.member.node;
         let opener = self.opener.as_mut().ok_or(DatagramError::Unproven { node })?;
         opener.accept(claim.number).map_err(|cause| DatagramError::Open { node, cause })?;
-        self.exchange.on_announced(now, opener, claim.frame.sender_key);
+        self.exchange.on_announced(now, opener, (claim.number, claim.frame.sender_key));
         Ok(())
     }
 
@@ -148,7 +148,7 @@ impl Session {
     pub(super) fn begin(&mut self, local: &Endpoint, claim: &Claim) {
         let keys = (!local.is_protected()).then(SenderKeys::cleartext);
         if keys.is_none() {
-            self.exchange = KeyExchange::new(local.now, claim.frame.sender_key);
+            self.exchange = KeyExchange::new(local.now, (claim.number, claim.frame.sender_key));
         }
         self.opener = Some(Opener::after(claim.member, claim.number, keys));
         self.contest = None;

@@ -163,6 +163,26 @@ fn retired_keys_open_nothing_once_their_owner_has_said_so() {
 }
 
 #[test]
+fn a_false_announcement_does_not_block_a_session() {
+    let mut world = World::together(2);
+    let (cluster, now) = (settings(1, 2).cluster_secret(), world.now);
+    let highest = world.host(2).links.peers[0].session.opener.as_ref().unwrap().highest();
+    let mut sealer = drops::sealer(&cluster, member(1, 1));
+    sealer.skip_to(highest + 3);
+    let frame =
+        LinkFrame { sender_key: u32::MAX, ..world.host(1).links.local.frame(Kind::Hello, Challenge(0)) };
+    world.host(2).handle(
+        now,
+        home(1),
+        &sealer.seal_alone(&cluster, Salt(0), Class::Link, None, &frame.encode()),
+    );
+    world.run(ms(500));
+    world.send(1, Destination::All, SECRET);
+    world.run(LATENCY);
+    assert_eq!(world.host(2).frames.len(), 1);
+}
+
+#[test]
 fn sender_keys_change_regularly_without_a_lost_frame() {
     let mut world = World::together(2);
     world.host(2).errors.clear();
