@@ -48,10 +48,10 @@ impl DropLog {
         }
         let source = source.address;
         match error {
-            // Networks that duplicate datagrams and nodes that restart cause these errors.
+            // Networks that duplicate datagrams, and nodes that restart or replace their keys, cause these errors.
             DatagramError::Unproven { .. }
             | DatagramError::Stale { .. }
-            | DatagramError::Open { cause: OpenError::Replay(_), .. } => {
+            | DatagramError::Open { cause: OpenError::Replay(_) | OpenError::UnknownKey, .. } => {
                 debug!(%source, cause = %error, suppressed, "datagram dropped");
             }
             // A node of another release retries indefinitely, and one of the next release may send unknown frames.

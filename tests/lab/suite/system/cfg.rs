@@ -194,6 +194,7 @@ fn a_new_cluster_key_reaches_all_nodes_and_is_there_after_a_restart() {
     let fingerprint =
         said.lines().next().and_then(|line| line.strip_prefix("Key in use: ")).expect("a fingerprint");
     assert_eq!(said.matches(fingerprint).count(), 4, "{said}");
+    assert!((1..=3).all(|number| !cluster.node(number).log().contains("datagram dropped")));
 
     cluster.node_mut(3).terminate();
     assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(0));
