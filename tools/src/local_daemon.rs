@@ -106,7 +106,8 @@ impl Daemon {
         self.instance.as_deref()
     }
 
-    fn timeout(&self) -> Duration {
+    /// How long to wait for a busy daemon.
+    pub(crate) fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout.into())
     }
 }

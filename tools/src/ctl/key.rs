@@ -4,7 +4,8 @@ use std::{
     collections::BTreeMap,
     fmt::Write,
     path::{Path, PathBuf},
-    time::{Duration, SystemTime},
+    thread,
+    time::{Duration, Instant, SystemTime},
 };
 
 use clap::Subcommand;
@@ -54,7 +55,17 @@ pub(super) fn run(key: &Key, daemon: &Daemon, as_json: bool) -> Result<Exit, Fai
 }
 
 fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> {
-    match daemon.cfg()?.rotate_key(force) {
+    // A script may come here while the removal of a node is still being settled.
+    let (cfg, until) = (daemon.cfg()?, Instant::now() + daemon.timeout());
+    let rotated = loop {
+        match cfg.rotate_key(force) {
+            Err(Error::Service(CsError::Busy)) if Instant::now() < until => {
+                thread::sleep(Duration::from_millis(50))
+            }
+            result => break result,
+        }
+    };
+    match rotated {
         Ok(()) => {
             if force {
                 await_quorum(daemon)?;
