@@ -661,7 +661,7 @@ impl NodeEvent {
             Self::InvitationReused { name, first, time, second } => {
                 let text = format!(
                     "the invitation for {name} was used from {first} at {time}, and now again from {second}. Unless you ran \
-                     both joins yourself, consider the cluster key known: run `corosyncctl node remove {name}`, copy a new key \
+                     both joins yourself, consider the cluster key known: disconnect that machine, run `corosyncctl node remove {name}`, copy a new key \
                      from corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
                 );
                 EventFacts::new(Kind::INVITATION_REUSED, text).because("invitation").warns().logged_at(Level::ERROR)

@@ -253,7 +253,7 @@ fn invite(daemon: &Daemon, invitation: &Invitation) -> Result<(), Failure> {
         )),
         Error::Service(CsError::Exist) => Failure::new(format_args!(
             "the invitation for {name} was already used; \"invitation used\" in this node's log shows when and from where. If that \
-             was not you, consider the cluster key known: run `corosyncctl node remove {name}`, copy a new key from \
+             was not you, consider the cluster key known: disconnect that machine, run `corosyncctl node remove {name}`, copy a new key from \
              corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
         )),
         Error::Service(CsError::InvalidParam) => Failure::new(format_args!("{name:?} is not a valid node name")),
@@ -288,7 +288,7 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     if !as_json {
         say(
             "The removed node still has the cluster key. Run `corosyncctl key rotate` to invalidate it. If that machine \
-             is hostile and can still send packets to the nodes, copy a new key file over ssh instead.",
+             may be hostile, disconnect it first.",
         );
     }
     if member == Some(snapshot.node) {
