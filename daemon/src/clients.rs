@@ -7,7 +7,7 @@ use std::{
 
 use config::{IpcSettings, IpcTransport};
 use ipc::{
-    message::{ClientId, Event, Reply, ServerStats, Service},
+    message::{ClientId, Event, ProcessName, Reply, ServerStats, Service},
     server::{AccessRules, BindError, Credentials, Input, Limits, Server, ServerSettings, Transport},
 };
 use services::{
@@ -135,10 +135,9 @@ impl Clients {
         self.server.stats()
     }
 
-    /// The process id of a client.
-    pub(crate) fn pid(&self, client: ClientId) -> Option<u32> {
-        let figures = self.server.stats();
-        figures.clients.iter().find(|figures| figures.client == client).map(|figures| figures.pid)
+    /// The credentials of a client, and the name of its process.
+    pub(crate) fn process(&self, client: ClientId) -> Option<(Credentials, &ProcessName)> {
+        self.server.process(client)
     }
 
     /// Whether the client has unread events, according to its own read index.
@@ -193,17 +192,16 @@ impl AsFd for Clients {
 }
 
 /// Logs a request that the client's user is not permitted to make.
-pub(crate) fn log_denial(denial: Denial) {
-    let Denial { process: ClientProcess { pid, uid, gid }, call, has, needs, suppressed } = denial;
-    // The client controls this name, so it is quoted.
-    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+pub(crate) fn log_denial(denial: Denial, clients: &Clients) {
+    let Denial { client, process: ClientProcess { pid, uid, gid }, call, has, needs, suppressed } = denial;
+    let name = clients.process(client).map_or("", |(_, name)| name.as_str());
     if needs == Right::Own {
-        warn!(process = ?name.trim_end(), pid, uid, gid, call, suppressed, "request refused: only root may do this");
+        warn!(process = ?name, pid, uid, gid, call, suppressed, "request refused: only root may do this");
         return;
     }
     let right = needs.name();
     warn!(
-        process = ?name.trim_end(),
+        process = ?name,
         pid,
         uid,
         gid,

@@ -28,7 +28,7 @@
 //! | `state_free` | its free space in bytes                                                                          |
 //! | `state_write`| how long it took to put a small file there on stable storage, in microseconds                    |
 //! | `state_error`| why that failed                                                                                  |
-//! | `late`       | `state_dir` or `file`: it was not checked in time                                                |
+//! | `late`       | `state_dir`, `process` or `file`: it was not checked in time                                     |
 
 use std::{
     fmt::Display,
@@ -83,12 +83,16 @@ pub(crate) struct Inspector {
     done: mpsc::Sender<String>,
     reports: mpsc::Receiver<String>,
     checks: Worker,
+    /// Reads `/proc`.
+    process: Worker,
 }
 
 /// The checks that may be slow.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum SlowCheck {
     StateDir,
+    /// Any user can hold the lock of `/proc`.
+    Process,
     File,
 }
 
@@ -99,7 +103,14 @@ impl Inspector {
     /// Reports will check this state directory.
     pub(crate) fn new(state: StateDir) -> Self {
         let (done, reports) = mpsc::channel(1);
-        Self { state, is_busy: false, done, reports, checks: Worker::overtaking("inspect") }
+        Self {
+            state,
+            is_busy: false,
+            done,
+            reports,
+            checks: Worker::overtaking("inspect"),
+            process: Worker::serial("process"),
+        }
     }
 
     /// Completes a report that has the main loop's facts. Does nothing while another report is in progress.
@@ -107,10 +118,15 @@ impl Inspector {
         if std::mem::replace(&mut self.is_busy, true) {
             return;
         }
-        let (told, looks) = sync_channel(2);
+        let (told, looks) = sync_channel(3);
         let (state, tell) = (self.state.clone(), told.clone());
         // This thread may hang forever without keeping descriptors that the next daemon needs.
         store.run(move || drop(tell.send((SlowCheck::StateDir, check_state(&state)))));
+        let (knows_real_time, tell) = (facts.0.contains("real_time "), told.clone());
+        self.process.run(move || {
+            ipc::server::leave_descriptors(&[]);
+            drop(tell.send((SlowCheck::Process, process(knows_real_time))));
+        });
         let preview = reload.preview();
         self.checks.run(move || drop(told.send((SlowCheck::File, check_file(preview)))));
         let done = self.done.clone();
@@ -136,9 +152,9 @@ impl Inspector {
 
 /// Adds the results that arrive within [`SLOW_CHECK_MAX`].
 fn complete(mut facts: Facts, looks: &Receiver<(SlowCheck, Facts)>) -> Facts {
-    process(&mut facts);
     let until = Instant::now() + SLOW_CHECK_MAX;
-    let mut late = vec![(SlowCheck::StateDir, "state_dir"), (SlowCheck::File, "file")];
+    let mut late =
+        vec![(SlowCheck::StateDir, "state_dir"), (SlowCheck::Process, "process"), (SlowCheck::File, "file")];
     while !late.is_empty()
         && let Ok((look, found)) = looks.recv_timeout(until.saturating_duration_since(Instant::now()))
     {
@@ -149,13 +165,14 @@ fn complete(mut facts: Facts, looks: &Receiver<(SlowCheck, Facts)>) -> Facts {
     facts
 }
 
-/// Adds the kernel's information about this process. The main loop runs in its first thread.
-fn process(facts: &mut Facts) {
+/// The kernel's information about this process. The main loop runs in its first thread.
+fn process(knows_real_time: bool) -> Facts {
+    let mut facts = Facts::default();
     if let Ok(stat) = fs::read_to_string("/proc/self/stat")
         && let Some((policy, cpu)) = scheduling(&stat, rustix::param::clock_ticks_per_second())
     {
         // `off` if the loop has written that already.
-        if !facts.0.contains("real_time ") {
+        if !knows_real_time {
             facts.add("real_time", yes(policy == SCHED_FIFO || policy == SCHED_RR));
         }
         facts.add("cpu", cpu.as_millis());
@@ -163,6 +180,7 @@ fn process(facts: &mut Facts) {
     if let Ok(status) = fs::read_to_string("/proc/self/status") {
         facts.add("locked", yes(locked(&status)));
     }
+    facts
 }
 
 fn yes(is_so: bool) -> &'static str {
@@ -291,6 +309,6 @@ mod tests {
         file.add("file", "1 2 3");
         told.send((SlowCheck::File, file)).expect("there is room");
         let report = complete(Facts::default(), &looks).0;
-        assert!(report.contains("\nfile 1 2 3\nlate state_dir\n"), "{report}");
+        assert_eq!(report, "file 1 2 3\nlate state_dir\nlate process\n");
     }
 }

@@ -14,7 +14,7 @@ mod time_of_day;
 use std::{
     collections::BTreeMap,
     fmt::Display,
-    fs, io,
+    io,
     path::PathBuf,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
@@ -23,6 +23,7 @@ use std::{
 
 use bytes::Bytes;
 use config::Config;
+use ipc::{message::ProcessName, server::Credentials};
 use protocol::{Instant, NodeId};
 use services::{
     Executive,
@@ -183,12 +184,11 @@ impl Observer {
     }
 
     /// A client was disconnected for misbehaving. It can repeat that forever, so the events are rate-limited.
-    pub(crate) fn note_cut_off(&mut self, pid: u32, uid: Option<u32>, cause: &impl Display) {
+    pub(crate) fn note_cut_off(&mut self, client: Credentials, name: &ProcessName, cause: &impl Display) {
         self.seen.cut_offs += 1;
         if let Some(suppressed) = self.cut_offs.admit(std::time::Instant::now(), ()) {
             self.cut_offs_suppressed = suppressed;
-            let program = fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-            let (program, cause) = (program.trim_end().to_owned(), cause.to_string());
+            let (Credentials { pid, uid, .. }, program, cause) = (client, name.clone(), cause.to_string());
             self.note_own(&NodeEvent::ClientCutOff { program, pid, uid, cause });
         }
     }

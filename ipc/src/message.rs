@@ -21,7 +21,7 @@ use bytes::Bytes;
 pub use error::CsError;
 pub use layout::{Encode, Sink};
 use layout::{Fixed, i32_at};
-pub use server_stats::{ClientStats, ServerStats};
+pub use server_stats::{ClientStats, ProcessName, ServerStats};
 
 /// The id of a client connection. It is never reused.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]

@@ -5,15 +5,17 @@
 //! client can harm only its own connection.
 //!
 //! All work whose duration an untrusted process can influence runs on normal-priority threads, in the modules `acceptor`
-//! and `zero_copy`.
+//! and `user_threads`.
 
 mod acceptor;
 mod alarm;
 mod connection;
+mod files;
 mod listener;
 mod mailbox;
 mod names;
 mod pending;
+mod process_names;
 mod quota;
 mod settings;
 mod slots;
@@ -22,6 +24,7 @@ mod stream;
 mod tests;
 mod transport;
 mod turns;
+mod user_threads;
 mod zero_copy;
 
 use std::{
@@ -39,14 +42,14 @@ use tracing::{debug, warn};
 
 pub use crate::{
     setup::Transport,
-    shm::{Credentials, RingError},
+    shm::{Credentials, RingError, leave_descriptors},
 };
 pub use listener::BindError;
 pub use settings::{AccessRules, GoneCause, Input, Limits, ServerSettings};
 pub use stream::{close_untrusted, read_untrusted};
 
 use crate::message::{
-    ClientId, CsError, Encode, Event, Reply, Request, ServerStats,
+    ClientId, CsError, Encode, Event, ProcessName, Reply, Request, ServerStats,
     cpg::{self, ZeroCopy},
 };
 use acceptor::{Acceptor, AcceptorCommand, AcceptorHandle, Admitted};
@@ -56,7 +59,8 @@ use slots::Slots;
 use throttle::Throttle;
 use transport::BufferPool;
 use turns::Turns;
-use zero_copy::{BufferThread, ZeroCopyOutcome};
+use user_threads::UserThreads;
+use zero_copy::{UserBuffers, ZeroCopyJob, ZeroCopyOutcome};
 
 /// The IPC server for all local clients.
 #[derive(Debug)]
@@ -64,8 +68,7 @@ pub struct Server {
     epoll: OwnedFd,
     alarm: Alarm,
     acceptor: AcceptorHandle,
-    /// Started when a client creates the first zero-copy buffer.
-    buffers: Option<BufferThread>,
+    buffers: UserThreads<UserBuffers>,
     limits: Limits,
     flow_control: u32,
     slots: Slots<Box<Connection>>,
@@ -107,6 +110,7 @@ impl Server {
         let limits = settings.limits.clone();
         let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(|error| BindError::System(error.into()))?;
         let alarm = Alarm::new().map_err(BindError::System)?;
+        let buffers = UserThreads::new().map_err(BindError::System)?;
         let acceptor = Acceptor::start(settings)?;
         let add = |descriptor: BorrowedFd<'_>, key| {
             epoll::add(&epoll, descriptor, EventData::new_u64(key), EventFlags::IN)
@@ -114,11 +118,12 @@ impl Server {
         };
         add(alarm.as_fd(), ALARM_KEY)?;
         add(acceptor.as_fd(), ACCEPTOR_KEY)?;
+        add(buffers.as_fd(), BUFFERS_KEY)?;
         Ok(Self {
             epoll,
             alarm,
             acceptor,
-            buffers: None,
+            buffers,
             limits,
             flow_control: 0,
             slots: Slots::default(),
@@ -152,7 +157,7 @@ impl Server {
         self.free_unread();
         // The queues of the two threads are read only if they are not empty, because each read is a system call.
         let mut has_admitted = self.acceptor.has_more();
-        let mut has_results = self.buffers.as_ref().is_some_and(BufferThread::has_more);
+        let mut has_results = self.buffers.has_more();
         let mut space = [MaybeUninit::uninit(); EVENTS_MAX];
         let may_find_more = match epoll::wait(&self.epoll, &mut space, Some(&NOT_AT_ALL)) {
             Ok((events, _)) => {
@@ -318,6 +323,11 @@ impl Server {
         ServerStats { clients, closed: self.closed }
     }
 
+    /// The credentials of a client that is connected, and the name of its process.
+    pub fn process(&self, client: ClientId) -> Option<(Credentials, &ProcessName)> {
+        self.slots.get(client).map(|connection| (connection.credentials, connection.name()))
+    }
+
     /// The number of clients that are connected.
     pub fn connections(&self) -> usize {
         self.slots.len()
@@ -399,36 +409,28 @@ impl Server {
         }
     }
 
-    /// Passes a request to the zero-copy thread.
+    /// Passes a request to the zero-copy thread of the client's user.
     fn ask_buffers(&mut self, client: ClientId, request: ZeroCopy) {
-        if self.buffers.is_none() {
-            self.buffers = BufferThread::start(self.limits.zero_copy_buffers_max).ok().filter(|buffers| {
-                epoll::add(&self.epoll, buffers, EventData::new_u64(BUFFERS_KEY), EventFlags::IN).is_ok()
-            });
-        }
         let Some(connection) = self.slots.get_mut(client) else { return };
-        match &self.buffers {
-            Some(buffers) => {
-                (connection.awaits_buffer, connection.has_buffers) = (true, true);
-                buffers.handle(client, connection.credentials, request);
+        let refusal = match request {
+            ZeroCopy::Execute { .. } => cpg::Reply::ZeroCopyExecute(CsError::NoResources),
+            ZeroCopy::Allocate { .. } | ZeroCopy::Free { .. } => {
+                cpg::Reply::ZeroCopyBuffer(CsError::NoResources)
             }
-            None => {
-                let reply = match request {
-                    ZeroCopy::Execute { .. } => cpg::Reply::ZeroCopyExecute(CsError::NoResources),
-                    ZeroCopy::Allocate { .. } | ZeroCopy::Free { .. } => {
-                        cpg::Reply::ZeroCopyBuffer(CsError::NoResources)
-                    }
-                };
-                self.reply(client, &Reply::Cpg(reply));
-                self.make_ready(client);
-            }
+        };
+        let job = ZeroCopyJob::Handle(client, connection.credentials, request);
+        if self.buffers.begin(connection.owner, job, || UserBuffers::new(self.limits.zero_copy_buffers_max)) {
+            (connection.awaits_buffer, connection.has_buffers) = (true, true);
+        } else {
+            self.reply(client, &Reply::Cpg(refusal));
+            self.make_ready(client);
         }
     }
 
     fn take_buffer_results(&mut self) {
         for _ in 0..BUFFER_RESULTS_MAX {
-            let result = self.buffers.as_mut().and_then(BufferThread::next_result);
-            let Some((client, outcome)) = result else { return };
+            let Some(result) = self.buffers.next_outcome() else { return };
+            let Some((client, outcome)) = result else { continue };
             let Some(connection) = self.slots.get_mut(client) else { continue };
             connection.awaits_buffer = false;
             match outcome {
@@ -526,7 +528,7 @@ impl Server {
     fn cut_off(&mut self, client: ClientId, cause: GoneCause) {
         let Some(connection) = self.slots.get_mut(client) else { return };
         let credentials @ Credentials { pid, uid, .. } = connection.credentials;
-        let service = connection.service;
+        let (service, name) = (connection.service, connection.name().clone());
         let said = connection.state != State::Closing;
         if matches!(cause, GoneCause::Closed | GoneCause::Message(crate::message::MessageError::Goodbye)) {
             debug!(client = client.0, %service, pid, uid, "client disconnected");
@@ -538,7 +540,7 @@ impl Server {
         }
         self.remove(client);
         if said {
-            self.inputs.push(Input::Gone { client, credentials, cause });
+            self.inputs.push(Input::Gone { client, credentials, name, cause });
         }
     }
 
@@ -552,8 +554,8 @@ impl Server {
         if let Some(socket) = connection.channel.request_socket() {
             let _ = epoll::delete(&self.epoll, socket);
         }
-        if let Some(buffers) = self.buffers.as_ref().filter(|_| connection.has_buffers) {
-            buffers.forget(client);
+        if connection.has_buffers {
+            self.buffers.follow_up(connection.owner, ZeroCopyJob::Forget(client));
         }
         let (ended, unread) = connection.end();
         if !unread.is_empty() {
@@ -581,7 +583,7 @@ impl Server {
             || !self.unread.is_empty()
             || self.is_behind()
             || self.acceptor.has_more()
-            || self.buffers.as_ref().is_some_and(BufferThread::has_more)
+            || self.buffers.has_more()
             || self.ready.clients().any(may_ask)
     }
 

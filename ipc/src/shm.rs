@@ -28,8 +28,9 @@ use bytes::{Bytes, BytesMut};
 use rustix::fs::{self, Mode, OFlags};
 
 pub(crate) use credentials::{Datagram, peer_credentials, receive_from_user};
-pub(crate) use descriptors::{close_without_waiting, leave_descriptors, refuse_descriptors};
-pub(crate) use directory::{Directory, Location, Protection, SharedMemory, control_file, remove_leftovers};
+pub use descriptors::leave_descriptors;
+pub(crate) use descriptors::{close_without_waiting, refuse_descriptors};
+pub(crate) use directory::{Directory, Protection, SharedMemory, control_file};
 use mapping::Area;
 use ring_buffer::{Reader, Writer};
 use ring_layout::{
@@ -52,6 +53,12 @@ pub(crate) struct ServerRings {
     replies: Writer,
     events: Writer,
     headers: [Area; 3],
+}
+
+/// Keeps a connection's files mapped.
+#[derive(Debug)]
+pub(crate) struct Mapped {
+    _area: Area,
 }
 
 /// The paths of a client's rings, as the server's answer names them.
@@ -93,6 +100,11 @@ impl ServerRings {
         let rings =
             Self { headers, requests: reader(requests), replies: writer(replies), events: writer(events) };
         Ok((rings, paths))
+    }
+
+    /// All rings are in one mapping.
+    pub(crate) fn mapped(&self) -> Mapped {
+        Mapped { _area: self.headers[0].clone() }
     }
 
     /// Whether the client has mapped all files. The client increments a count in each header once it has.
@@ -222,6 +234,10 @@ impl Control {
         directory.create(control_file(service), CONTROL_FILE_BYTES, client)?;
         let file = directory.files().last().ok_or(io::ErrorKind::NotFound)?;
         Ok(Self(map_one(file)?))
+    }
+
+    pub(crate) fn mapped(&self) -> Mapped {
+        Mapped { _area: self.0.clone() }
     }
 
     /// Maps an existing file.

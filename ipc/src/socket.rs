@@ -22,7 +22,7 @@ use rustix::{
 use crate::{
     message::{Encode, MESSAGE_BYTES_MAX, Service},
     setup::abstract_address,
-    shm::{Control, Credentials, Datagram, Directory, receive_from_user, refuse_descriptors},
+    shm::{Control, Credentials, Datagram, receive_from_user, refuse_descriptors},
 };
 
 /// Buffers for one datagram in each direction, shared by all connections.
@@ -81,14 +81,14 @@ pub(crate) enum Read {
 }
 
 impl ServerSockets {
-    /// Creates the sockets of one connection, and their control file in its directory.
+    /// Creates the sockets of one connection. `directory`: the path of the directory with its control file.
     pub(crate) fn create(
-        directory: &mut Directory,
+        control: Control,
+        directory: &str,
         service: Service,
         client: Credentials,
     ) -> io::Result<(Self, SocketNames)> {
-        let control = Control::create(directory, service, client)?;
-        let base = format!("{}/qb-{service}", directory.path());
+        let base = format!("{directory}/qb-{service}");
         let (requests, events) = (bound(&format!("{base}-request"))?, bound(&format!("{base}-event-tx"))?);
         sockopt::set_socket_passcred(&requests, true)?;
         let refuses_descriptors = refuse_descriptors(requests.as_fd()) && refuse_descriptors(events.as_fd());
@@ -101,7 +101,7 @@ impl ServerSockets {
             control,
             refuses_descriptors,
         };
-        let control = format!("{}/{}", directory.path(), crate::shm::control_file(service));
+        let control = format!("{directory}/{}", crate::shm::control_file(service));
         Ok((sockets, SocketNames { control, base }))
     }
 

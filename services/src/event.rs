@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use ipc::message::ProcessName;
 use protocol::{
     NodeId, RingId,
     crypto::Fingerprint,
@@ -215,12 +216,12 @@ pub enum NodeEvent {
     DeviceVotes,
     /// A client was disconnected because it broke a rule.
     ClientCutOff {
-        /// The name of its process. The client controls it.
-        program: String,
+        /// The name of its process.
+        program: ProcessName,
         /// Its process id.
         pid: u32,
-        /// Its user id, if known.
-        uid: Option<u32>,
+        /// Its user id.
+        uid: u32,
         /// The rule that it broke.
         cause: String,
     },
@@ -612,8 +613,8 @@ impl NodeEvent {
             }
             Self::DeviceVotes => EventFacts::new(Kind::DEVICE_VOTES, "the quorum device votes for this node"),
             Self::ClientCutOff { program, pid, uid, cause } => {
-                let text = format!("client \"{}\" (process {pid}) was disconnected: {cause}", program.escape_debug());
-                EventFacts::new(Kind::CLIENT_CUT_OFF, text).because("program").warns().detail("uid", *uid)
+                let text = format!("client \"{program}\" (process {pid}) was disconnected: {cause}");
+                EventFacts::new(Kind::CLIENT_CUT_OFF, text).because("program").warns().detail("uid", Some(*uid))
             }
             Self::ClockSet { by_ms } => {
                 let (by, way) = (by_ms.unsigned_abs(), if *by_ms < 0 { "back" } else { "forward" });

@@ -95,9 +95,9 @@ impl<'a> Executor<'a> {
             Effect::Disconnect { client, cause } => {
                 debug!(client = client.0, %cause, "disconnecting client");
                 if cause.is_fault()
-                    && let Some(pid) = self.io.clients.pid(client)
+                    && let Some((credentials, name)) = self.io.clients.process(client)
                 {
-                    self.io.observer.note_cut_off(pid, None, &cause);
+                    self.io.observer.note_cut_off(credentials, name, &cause);
                 }
                 self.io.clients.disconnect(client);
             }
@@ -109,7 +109,7 @@ impl<'a> Executor<'a> {
                 self.io.observer.authorise(&access);
                 self.io.clients.authorise(access);
             }
-            Effect::Denied(denial) => clients::log_denial(denial),
+            Effect::Denied(denial) => clients::log_denial(denial, &self.io.clients),
             Effect::LogLevel(verbosity) => {
                 let level = match verbosity {
                     Verbosity::Normal => None,

@@ -42,10 +42,10 @@ impl Intake {
         let mut waiting = inputs.drain(..);
         for input in waiting.by_ref() {
             executor.submit_host_stats(now);
-            if let Input::Gone { credentials, cause, .. } = &input
+            if let Input::Gone { credentials, name, cause, .. } = &input
                 && cause.is_fault()
             {
-                executor.io.observer.note_cut_off(credentials.pid, Some(credentials.uid), cause);
+                executor.io.observer.note_cut_off(*credentials, name, cause);
             }
             clients::submit(&mut executor.node, now, input);
             executor.carry_out(now);

@@ -4,10 +4,24 @@ use std::{
     fs::File,
     io::Read,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::mpsc,
+    thread,
 };
 
+/// Starts to look up the user who has bound this address. That takes a thread, because any user can hold the lock of `/proc`.
+pub(super) fn look_up(address: SocketAddr) -> mpsc::Receiver<Option<u32>> {
+    let (sender, user) = mpsc::channel();
+    let run = move || {
+        ipc::server::leave_descriptors(&[]);
+        let _ = sender.send(user_of(address));
+    };
+    // Without a thread, the channel is closed, and the user is unknown.
+    let _ = thread::Builder::new().name("port".to_owned()).spawn(run);
+    user
+}
+
 /// The user who has bound this address, or the wildcard address with its port. `None` if the kernel does not report it.
-pub(super) fn user_of(address: SocketAddr) -> Option<u32> {
+fn user_of(address: SocketAddr) -> Option<u32> {
     ["/proc/self/net/udp", "/proc/self/net/udp6"].iter().find_map(|table| {
         let mut text = String::new();
         File::open(table).and_then(|table| table.take(TABLE_BYTES_MAX).read_to_string(&mut text)).ok()?;
@@ -42,8 +56,7 @@ fn parse_address(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// About four thousand sockets, which the loop reads in a few milliseconds. Any user can make the table longer, and the
-/// time to read it grows quadratically.
+/// About four thousand sockets. Any user can make the table longer, and the time to read it grows quadratically.
 const TABLE_BYTES_MAX: u64 = 512 * 1024;
 
 #[cfg(test)]

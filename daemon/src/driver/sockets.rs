@@ -3,7 +3,7 @@
 //! An address may appear after the node has started, or be in use by mistake. The node continues with the links that work,
 //! and retries the others.
 
-use std::{collections::BTreeMap, io, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, io, net::SocketAddr, sync::mpsc, time::Duration};
 
 use protocol::{
     Instant,
@@ -49,6 +49,8 @@ struct Unbound {
 enum Obstacle {
     /// No interface has it.
     Missing,
+    /// Some process has the port. Its user is being looked up.
+    InUse(mpsc::Receiver<Option<u32>>),
     /// A process of this user has the port. The user is neither root nor this process's user, so it is not another daemon.
     Taken { uid: u32 },
     /// Any other reason. While no link works, waiting does not help.
@@ -56,13 +58,17 @@ enum Obstacle {
 }
 
 impl Obstacle {
-    fn of(error: io::Error, address: SocketAddr) -> Self {
-        match error.kind() {
-            io::ErrorKind::AddrNotAvailable => Self::Missing,
-            io::ErrorKind::AddrInUse => match port::user_of(address) {
-                Some(uid) if uid != 0 && uid != geteuid().as_raw() => Self::Taken { uid },
+    /// `before`: the obstacle of the last attempt.
+    fn of(error: io::Error, address: SocketAddr, before: Option<Self>) -> Self {
+        match (error.kind(), before) {
+            (io::ErrorKind::AddrNotAvailable, _) => Self::Missing,
+            (io::ErrorKind::AddrInUse, None | Some(Self::Missing)) => Self::InUse(port::look_up(address)),
+            (io::ErrorKind::AddrInUse, Some(Self::InUse(user))) => match user.try_recv() {
+                Err(mpsc::TryRecvError::Empty) => Self::InUse(user),
+                Ok(Some(uid)) if uid != 0 && uid != geteuid().as_raw() => Self::Taken { uid },
                 _ => Self::Other(error),
             },
+            (io::ErrorKind::AddrInUse, Some(taken @ Self::Taken { .. })) => taken,
             _ => Self::Other(error),
         }
     }
@@ -115,7 +121,7 @@ impl Sockets {
             }
             let known = before.remove(&link).filter(|unbound| unbound.address == address);
             let (logged_at, is_reported) =
-                known.map_or((None, false), |unbound| (unbound.logged_at, unbound.is_reported));
+                known.as_ref().map_or((None, false), |unbound| (unbound.logged_at, unbound.is_reported));
             let socket = Socket::bind(to).map(|mut socket| {
                 prepare(&mut socket);
                 socket
@@ -126,7 +132,7 @@ impl Sockets {
                 }
                 Ok(()) => {}
                 Err(error) => {
-                    let obstacle = Obstacle::of(error, address);
+                    let obstacle = Obstacle::of(error, address, known.map(|unbound| unbound.obstacle));
                     self.lacking.insert(link, Unbound { address, obstacle, logged_at, is_reported });
                 }
             }
@@ -143,6 +149,11 @@ impl Sockets {
     /// The links of the node, and whether each has a socket.
     pub(super) fn links(&self) -> BTreeMap<LinkId, bool> {
         self.wanted.iter().map(|(link, _)| (link, !self.lacking.contains_key(&link))).collect()
+    }
+
+    /// Whether it is not known yet who has taken a port. It may be another daemon.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.lacking.values().any(|unbound| matches!(unbound.obstacle, Obstacle::InUse(_)))
     }
 
     /// Why the daemon must exit: no link works, and waiting will not help.
@@ -170,7 +181,7 @@ impl Sockets {
                 "this node's UDP port {}, which a process of user {uid} is using",
                 unbound.address.port()
             )),
-            Obstacle::Other(_) => None,
+            Obstacle::InUse(_) | Obstacle::Other(_) => None,
         };
         self.lacking.values().filter_map(what).collect::<Vec<String>>().join(", or for ")
     }
@@ -197,6 +208,7 @@ impl Sockets {
             let address = unbound.address;
             let cause = match &unbound.obstacle {
                 Obstacle::Missing => SocketObstacle::NoAddress,
+                Obstacle::InUse(_) => continue,
                 Obstacle::Taken { uid } => SocketObstacle::PortTaken { uid: Some(*uid) },
                 Obstacle::Other(error) if error.kind() == io::ErrorKind::AddrInUse => {
                     SocketObstacle::PortTaken { uid: None }
@@ -270,6 +282,10 @@ mod tests {
         assert_eq!(sockets.awaited(), "this node's address 192.0.2.77, which no interface has");
         let mut sockets = Sockets::new(addresses(&[&taken.0]));
         sockets.open(now, &mut endpoint, |_| {});
+        while sockets.is_undecided() {
+            std::thread::yield_now();
+            sockets.open(now, &mut endpoint, |_| {});
+        }
         assert!(matches!(sockets.failure(), Some(StartError::Running(_))), "another daemon of this user");
     }
 

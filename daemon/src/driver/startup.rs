@@ -86,6 +86,8 @@ impl Startup {
             if sockets.any_open() {
                 self.step = Step::Nothing;
                 executor.node.enter(now, stored);
+            } else if sockets.is_undecided() {
+                return;
             } else {
                 executor.node.wait_for(now, &sockets.awaited());
             }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path, time::Duration};
 
-use ipc::message::{ClientId, ClientStats, ServerStats, Service};
+use ipc::message::{ClientId, ClientStats, ProcessName, ServerStats, Service};
 use protocol::{
     BootId, RingSeq,
     crypto::Fingerprint,
@@ -56,7 +56,7 @@ fn metrics_after(nodes: u32, events: &[NodeEvent]) -> String {
         client: ClientId(1),
         service: Service::Cpg,
         pid: 1,
-        name: String::new(),
+        name: ProcessName::default(),
         requests: 0,
         replies: 0,
         events: 0,
@@ -190,9 +190,9 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::DeviceVotes,
         // A client chooses its name, and must not be able to choose the id.
         NodeEvent::ClientCutOff {
-            program: "\nMESSAGE_ID=0".to_owned(),
+            program: ProcessName::new(b"\nMESSAGE_ID=0"),
             pid: 7,
-            uid: Some(0),
+            uid: 0,
             cause: "x".to_owned(),
         },
         NodeEvent::ClockSet { by_ms: -5_000 },

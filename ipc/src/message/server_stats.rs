@@ -1,6 +1,31 @@
 //! The server's statistics of its clients. They are plain values, so that a service can publish them.
 
+use std::fmt;
+
 use super::{ClientId, Service};
+
+/// The name of a client's process. The client chooses it, so it is stored with escapes for all bytes but printable ASCII. It
+/// is safe to print anywhere, also for programs that read it from cmap.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ProcessName(String);
+
+impl ProcessName {
+    /// Escapes the name that the kernel reports.
+    pub fn new(name: &[u8]) -> Self {
+        Self(name.escape_ascii().to_string())
+    }
+
+    /// The escaped name. Empty if it is not known.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Display for ProcessName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
 
 /// The statistics of one connected client.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -11,8 +36,8 @@ pub struct ClientStats {
     pub service: Service,
     /// The client's process id.
     pub pid: u32,
-    /// The process's name, at most 15 bytes. Empty if it is not known.
-    pub name: String,
+    /// The process's name.
+    pub name: ProcessName,
     /// Number of requests received.
     pub requests: u64,
     /// Number of replies sent.

@@ -1,22 +1,22 @@
-//! The thread that accepts and closes connections, and manages the shared-memory files.
+//! The thread that accepts and closes connections.
 //!
 //! Untrusted processes control how long this work takes, through how often they connect, what they send, and what they do
 //! with the files. So the event loop, which must never block, receives only admitted clients whose files exist. It hands
-//! their connections back for closing.
+//! their connections back for closing. All users share this thread, so it touches no file: see [`super::user_threads`].
 //!
 //! The kernel cannot reject a user before the connection is accepted, so accepting has a CPU budget. When the budget is
 //! spent, connections wait in the listen backlogs, and the kernel refuses clients when a backlog is full. They can retry.
 //!
 //! ```text
-//! connect -> budget -> quota, turn -> hello -> access rules -> files, answer -> client maps the files -> Admitted -> loop
-//!                                                                         AcceptorCommand::Close <- loop
+//! connect -> budget -> quota, turn -> hello -> access rules -> Create -> answer -> client maps -> Seal -> Admitted -> loop
+//!                                                            close the socket <- Free <- AcceptorCommand::Close <- loop
 //! ```
 
 use std::{
     collections::{BTreeMap, VecDeque},
     mem::MaybeUninit,
-    os::fd::{AsFd, BorrowedFd, OwnedFd},
-    sync::mpsc,
+    os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd},
+    sync::{Arc, mpsc},
     thread,
     time::{Duration, Instant},
 };
@@ -24,25 +24,28 @@ use std::{
 use rustix::{
     event::epoll::{self, CreateFlags, EventData, EventFlags},
     io::Errno,
-    time::{ClockId, Timespec, clock_gettime},
+    time::Timespec,
 };
 use throttle::{Share, Throttle};
 use tracing::{debug, info, warn};
 
 use super::{
     AccessRules, Credentials, Limits, ServerSettings,
+    files::{FileJob, FileOutcome, Files},
     listener::{BindError, Holder, Listener},
     mailbox::{Receiver, Sender, mailbox},
     pending::{Greeting, HelloProgress, PendingConnection, Stage},
-    quota::{ConnectionQuota, QuotaOwner},
+    process_names::{NameLookup, ProcessNames},
+    quota::{ConnectionQuota, QuotaOwner, cpu_time},
     slots::SLOTS,
     stream::{Closer, Descriptors},
     transport::ClientChannel,
+    user_threads::UserThreads,
 };
 use crate::{
-    message::Service,
+    message::{ProcessName, Service},
     setup::{HelloReply, Transport, socket_name},
-    shm::{Protection, SharedMemory, peer_credentials, remove_leftovers},
+    shm::{Protection, SharedMemory, peer_credentials},
 };
 
 /// The loop's ends of the queues to and from the thread. The thread exits when this value is dropped.
@@ -52,7 +55,7 @@ pub(super) struct AcceptorHandle {
     admitted: Receiver<Admitted>,
     /// Which descriptors clients can pass over their sockets.
     pub(super) descriptors: Descriptors,
-    /// Closed when the thread has exited.
+    /// Closed when the thread and those for the users' files have exited.
     ended: mpsc::Receiver<()>,
 }
 
@@ -72,11 +75,12 @@ pub(super) enum AcceptorCommand {
 /// A client that may be served.
 #[derive(Debug)]
 pub(super) struct Admitted {
+    /// The number that the acceptor has for the connection.
+    pub(super) number: u64,
     pub(super) service: Service,
     pub(super) credentials: Credentials,
     pub(super) owner: QuotaOwner,
-    /// The name of its process. Empty if it is not known.
-    pub(super) name: String,
+    pub(super) name: ProcessName,
     pub(super) socket: OwnedFd,
     pub(super) channel: ClientChannel,
 }
@@ -84,6 +88,7 @@ pub(super) struct Admitted {
 /// The remaining resources of a closed connection.
 #[derive(Debug)]
 pub(super) struct Ended {
+    pub(super) number: u64,
     pub(super) owner: QuotaOwner,
     pub(super) socket: OwnedFd,
     pub(super) channel: ClientChannel,
@@ -116,7 +121,7 @@ impl AsFd for AcceptorHandle {
 impl Drop for AcceptorHandle {
     fn drop(&mut self) {
         self.commands.send(AcceptorCommand::End);
-        // The thread removes the clients' files and frees the sockets' names.
+        // The threads remove the clients' files and free the sockets' names.
         let _ = self.ended.recv_timeout(END_MAX);
     }
 }
@@ -138,7 +143,9 @@ pub(super) struct Acceptor {
     paused_until: Option<Instant>,
     commands: Receiver<AcceptorCommand>,
     admitted: Sender<Admitted>,
-    shared: SharedMemory,
+    shared: Arc<SharedMemory>,
+    files: UserThreads<Files>,
+    names: ProcessNames,
     transport: Transport,
     rules: AccessRules,
     accepting: bool,
@@ -147,6 +154,8 @@ pub(super) struct Acceptor {
     closer: Closer,
     descriptors: Descriptors,
     pending_connections: BTreeMap<u64, PendingConnection>,
+    /// Connections whose files are being freed. They count for their users until then.
+    closing: BTreeMap<u64, (QuotaOwner, OwnedFd)>,
     /// The number of the last pending connection.
     last: u64,
     /// Connections that were refused since the last pause.
@@ -156,12 +165,13 @@ pub(super) struct Acceptor {
     refused_log: Throttle<Instant>,
     accept_log: Throttle<Instant>,
     taken_log: Throttle<Instant, Service>,
+    /// The other end of [`AcceptorHandle::ended`]. It is the last field, so that the sockets are closed first.
+    running: mpsc::Sender<()>,
 }
 
 /// The next step of a connection's set-up.
 enum SetupStep {
     Wait,
-    Admit,
     Refuse(Errno),
     /// The connection ends without an answer.
     Close,
@@ -177,18 +187,12 @@ impl Acceptor {
     pub(super) fn start(settings: ServerSettings) -> Result<AcceptorHandle, BindError> {
         let ServerSettings { services, instance, transport, rules, limits } = settings;
         let limits = Limits { connections_max: limits.connections_max.min(SLOTS), ..limits };
-        remove_leftovers(services.clone()).map_err(BindError::System)?;
-        let mut shared = SharedMemory::open().map_err(BindError::SharedMemory)?;
+        let shared = Arc::new(SharedMemory::open().map_err(BindError::SharedMemory)?);
+        Arc::clone(&shared).prepare(services.clone()).map_err(BindError::System)?;
+        let names = ProcessNames::start().map_err(BindError::System)?;
         if shared.is_public() {
             info!(
                 "IPC shared memory is in /dev/shm: if another user fills it, no client can connect; \
-                 enable run-corosync-ipc.mount to use a dedicated file system"
-            );
-        }
-        if let Err(error) = shared.find(FIND_MAX) {
-            warn!(
-                %error,
-                "cannot create a directory in /dev/shm yet, so no client can connect; another user may be blocking it: \
                  enable run-corosync-ipc.mount to use a dedicated file system"
             );
         }
@@ -197,6 +201,7 @@ impl Acceptor {
         let (commands, from_loop) = mailbox().map_err(BindError::System)?;
         let (to_loop, admitted) = mailbox().map_err(BindError::System)?;
         let epoll = epoll::create(CreateFlags::CLOEXEC).map_err(|error| BindError::System(error.into()))?;
+        let (running, ended) = mpsc::channel();
         let mut acceptor = Self {
             epoll,
             instance,
@@ -209,6 +214,8 @@ impl Acceptor {
             commands: from_loop,
             admitted: to_loop,
             shared,
+            files: UserThreads::new().map_err(BindError::System)?,
+            names,
             transport,
             rules,
             accepting: false,
@@ -217,6 +224,7 @@ impl Acceptor {
             closer: Closer::new(descriptors),
             descriptors,
             pending_connections: BTreeMap::new(),
+            closing: BTreeMap::new(),
             last: PENDING_KEY_FIRST,
             refused: 0,
             is_ending: false,
@@ -224,15 +232,11 @@ impl Acceptor {
             refused_log: Throttle::default(),
             accept_log: Throttle::default(),
             taken_log: Throttle::default(),
+            running,
         };
         acceptor.watch(&listeners).map_err(|error| BindError::System(error.into()))?;
         acceptor.listeners = listeners;
-        let (ends, ended) = mpsc::channel();
-        let run = move || {
-            acceptor.run();
-            drop(acceptor);
-            drop(ends);
-        };
+        let run = move || acceptor.run();
         thread::Builder::new().name("acceptor".to_owned()).spawn(run).map_err(BindError::System)?;
         Ok(AcceptorHandle { commands, admitted, descriptors, ended })
     }
@@ -241,7 +245,8 @@ impl Acceptor {
         let add = |socket: BorrowedFd<'_>, key| {
             epoll::add(&self.epoll, socket, EventData::new_u64(key), EventFlags::IN)
         };
-        add(self.commands.as_fd(), ORDERS_KEY)?;
+        add(self.commands.as_fd(), QUEUES_KEY)?;
+        add(self.files.as_fd(), QUEUES_KEY)?;
         for (index, listener) in listeners.iter().enumerate() {
             add(listener.socket.as_fd(), index as u64)?;
         }
@@ -260,6 +265,9 @@ impl Acceptor {
                 }
             }
             self.take_orders();
+            while let Some((number, outcome)) = self.files.next_outcome() {
+                self.on_files(number, outcome, Instant::now());
+            }
             self.accept_waiting(Instant::now());
             self.on_time(Instant::now());
             self.closer.finish();
@@ -275,7 +283,7 @@ impl Acceptor {
 
     fn on_event(&mut self, key: u64, flags: EventFlags) {
         let now = Instant::now();
-        if key == ORDERS_KEY {
+        if key == QUEUES_KEY {
             return;
         }
         if key < PENDING_KEY_FIRST {
@@ -291,10 +299,9 @@ impl Acceptor {
                 AcceptorCommand::SetAccepting(accepting) => self.accepting = accepting,
                 AcceptorCommand::SetRules(rules) => self.rules = rules,
                 AcceptorCommand::Close(ended) => {
-                    let Ended { owner, socket, channel } = *ended;
+                    let Ended { number, owner, socket, channel } = *ended;
                     self.close_channel(channel);
-                    self.closer.close(socket);
-                    self.quota.left(Instant::now(), owner);
+                    self.free(number, owner, socket);
                 }
                 AcceptorCommand::End => self.is_ending = true,
             }
@@ -373,9 +380,9 @@ impl Acceptor {
             Ok(turn) => {
                 self.last += 1;
                 let until = turn + self.limits.handshake_timeout;
-                let stage = Stage::Queued;
+                let (stage, name) = (Stage::Queued, NameLookup::default());
                 let pending =
-                    PendingConnection { service, credentials, owner, socket, stage, due: turn, until };
+                    PendingConnection { service, credentials, owner, socket, stage, name, due: turn, until };
                 self.pending_connections.insert(self.last, pending);
             }
             Err(reason) => {
@@ -392,17 +399,32 @@ impl Acceptor {
     /// Advances a pending connection as far as possible without blocking.
     fn advance(&mut self, id: u64, now: Instant, has_hung_up: bool) {
         let Some(mut pending) = self.pending_connections.remove(&id) else { return };
-        match self.next_step(id, &mut pending, now) {
-            SetupStep::Admit => self.admit(pending),
-            SetupStep::Refuse(errno) => self.refuse(pending, errno),
-            SetupStep::Wait if !has_hung_up && now < pending.until => {
+        let step = self.next_step(id, &mut pending, now, has_hung_up);
+        // A client that has mapped its files may have sent requests before it hung up. The loop reads them.
+        let is_gone = has_hung_up && !matches!(pending.stage, Stage::Sealing(_));
+        match step {
+            SetupStep::Refuse(errno) => self.refuse(id, pending, errno),
+            SetupStep::Wait if !is_gone && now < pending.until => {
                 self.pending_connections.insert(id, pending);
             }
-            SetupStep::Wait | SetupStep::Close => self.dismiss(pending),
+            SetupStep::Wait if !is_gone && matches!(pending.stage, Stage::Creating | Stage::Sealing(_)) => {
+                self.tell_refused(
+                    &pending,
+                    &"the shared-memory files of its user are blocked, probably by a process that holds their lock",
+                );
+                self.dismiss(id, pending);
+            }
+            SetupStep::Wait | SetupStep::Close => self.dismiss(id, pending),
         }
     }
 
-    fn next_step(&mut self, id: u64, pending: &mut PendingConnection, now: Instant) -> SetupStep {
+    fn next_step(
+        &mut self,
+        id: u64,
+        pending: &mut PendingConnection,
+        now: Instant,
+        has_hung_up: bool,
+    ) -> SetupStep {
         if matches!(pending.stage, Stage::Queued) {
             if now < pending.due {
                 return SetupStep::Wait;
@@ -420,17 +442,18 @@ impl Acceptor {
                 HelloProgress::TooBig => return SetupStep::Refuse(Errno::MSGSIZE),
                 HelloProgress::Introduced => {}
             }
-            match self.create_channel(pending, now) {
-                Ok(()) => {}
-                // The client is gone.
-                Err(Errno::PIPE) => return SetupStep::Close,
-                Err(errno) => return SetupStep::Refuse(errno),
+            if let Err(errno) = self.create_files(id, pending, now) {
+                return SetupStep::Refuse(errno);
             }
         }
-        if pending.is_attached(now) { SetupStep::Admit } else { SetupStep::Wait }
+        if pending.check_attached(now, has_hung_up) {
+            self.files.follow_up(pending.owner, (id, FileJob::Seal));
+        }
+        SetupStep::Wait
     }
 
-    fn create_channel(&mut self, pending: &mut PendingConnection, now: Instant) -> Result<(), Errno> {
+    /// Checks that the client may connect, and has the thread of its user create the files.
+    fn create_files(&mut self, id: u64, pending: &mut PendingConnection, now: Instant) -> Result<(), Errno> {
         // A client may have changed the rules just before it connected.
         self.take_orders();
         if !self.accepting {
@@ -446,35 +469,62 @@ impl Acceptor {
             self.quota.left(now, pending.owner);
             pending.owner = owner;
         }
-        let location = self.shared.find(FIND_MAX)?;
-        let start = cpu_time();
-        let created = pending.create_channel(now, self.transport, &location);
-        self.quota.charge(owner, cpu_time().saturating_sub(start), &self.limits);
-        created
+        let (service, client, descriptor) =
+            (pending.service, pending.credentials, pending.socket.as_raw_fd());
+        let new = || Files::new(Arc::clone(&self.shared), self.transport, self.running.clone());
+        if !self.files.begin(owner, (id, FileJob::Create { service, client, descriptor }), new) {
+            self.tell_refused(pending, &"no thread can be started for its user");
+            return Err(Errno::AGAIN);
+        }
+        pending.name = self.names.look_up(client.pid);
+        pending.wait_in(Stage::Creating, now);
+        Ok(())
+    }
+
+    /// The thread of a user has finished a job for this connection.
+    fn on_files(&mut self, id: u64, outcome: FileOutcome, now: Instant) {
+        if matches!(outcome, FileOutcome::Freed) {
+            if let Some((owner, socket)) = self.closing.remove(&id) {
+                self.close(owner, socket);
+            }
+        }
+        let Some(mut pending) = self.pending_connections.remove(&id) else { return };
+        match outcome {
+            FileOutcome::Created(memory, used) => {
+                self.quota.charge(pending.owner, used, &self.limits);
+                match pending.create_channel(now, memory) {
+                    Ok(()) => drop(self.pending_connections.insert(id, pending)),
+                    // The client is gone.
+                    Err(Errno::PIPE) => self.dismiss(id, pending),
+                    Err(errno) => self.refuse(id, pending, errno),
+                }
+            }
+            FileOutcome::Sealed(Ok(protection)) => self.admit(id, pending, protection),
+            FileOutcome::Sealed(Err(error)) => {
+                self.tell_refused(&pending, &error);
+                self.dismiss(id, pending);
+            }
+            FileOutcome::Freed => unreachable!("files are freed only after the connection was dismissed"),
+        }
     }
 
     /// Passes a client to the loop.
-    fn admit(&mut self, pending: PendingConnection) {
-        let PendingConnection { service, credentials, owner, socket, stage, .. } = pending;
-        let Stage::Attaching { channel, directory, .. } = stage else {
-            unreachable!("only a client with a channel is attached");
-        };
-        match directory.seal() {
-            Ok(Protection::Sealed) => {}
-            Ok(Protection::Open) => self.tell_open(),
-            Err(error) => {
-                let Credentials { uid, pid, .. } = credentials;
-                if let Some(suppressed) = self.refused_log.admit(Instant::now(), ()) {
-                    warn!(%service, uid, pid, %error, suppressed, "refused a client connection");
-                }
-                self.quota.left(Instant::now(), owner);
-                self.close_channel(*channel);
-                return self.closer.close(socket);
-            }
+    fn admit(&mut self, number: u64, pending: PendingConnection, protection: Protection) {
+        let PendingConnection { service, credentials, owner, socket, stage, name, .. } = pending;
+        let Stage::Sealing(channel) = stage else { unreachable!("files are sealed only in this stage") };
+        if protection == Protection::Open {
+            self.tell_open();
         }
         let _ = epoll::delete(&self.epoll, &socket);
-        let name = process_name(credentials.pid);
-        self.admitted.send(Admitted { service, credentials, owner, name, socket, channel: *channel });
+        let name = name.get().cloned().unwrap_or_default();
+        self.admitted.send(Admitted { number, service, credentials, owner, name, socket, channel: *channel });
+    }
+
+    fn tell_refused(&mut self, pending: &PendingConnection, reason: &dyn std::fmt::Display) {
+        let Credentials { uid, pid, .. } = pending.credentials;
+        if let Some(suppressed) = self.refused_log.admit(Instant::now(), ()) {
+            warn!(service = %pending.service, uid, pid, %reason, suppressed, "refused a client connection");
+        }
     }
 
     /// Logs once that files cannot be sealed.
@@ -487,7 +537,7 @@ impl Acceptor {
         }
     }
 
-    fn refuse(&mut self, pending: PendingConnection, errno: Errno) {
+    fn refuse(&mut self, id: u64, pending: PendingConnection, errno: Errno) {
         let Credentials { uid, gid, pid } = pending.credentials;
         pending.answer(&HelloReply::Refused(errno));
         if errno == Errno::AGAIN {
@@ -495,16 +545,31 @@ impl Acceptor {
         } else if let Some(suppressed) = self.refused_log.admit(Instant::now(), ()) {
             warn!(uid, gid, pid, cause = %errno, suppressed, "Denied connection attempt");
         }
-        self.dismiss(pending);
+        self.dismiss(id, pending);
     }
 
     /// Closes a connection that has not reached the loop.
-    fn dismiss(&mut self, pending: PendingConnection) {
+    fn dismiss(&mut self, id: u64, pending: PendingConnection) {
         let PendingConnection { owner, socket, stage, .. } = pending;
-        if let Stage::Attaching { channel, directory, .. } = stage {
-            drop(directory);
-            self.close_channel(*channel);
+        match stage {
+            Stage::Queued | Stage::Greeting(_) => return self.close(owner, socket),
+            Stage::Creating => {}
+            Stage::Attaching { channel, .. } | Stage::Sealing(channel) => self.close_channel(*channel),
         }
+        let _ = epoll::delete(&self.epoll, &socket);
+        self.free(id, owner, socket);
+    }
+
+    /// Closes a connection as soon as its files are freed.
+    fn free(&mut self, id: u64, owner: QuotaOwner, socket: OwnedFd) {
+        if self.files.follow_up(owner, (id, FileJob::Free)) {
+            self.closing.insert(id, (owner, socket));
+        } else {
+            self.close(owner, socket);
+        }
+    }
+
+    fn close(&mut self, owner: QuotaOwner, socket: OwnedFd) {
         self.closer.close(socket);
         self.quota.left(Instant::now(), owner);
     }
@@ -605,28 +670,17 @@ fn tell_taken(name: &str, holder: Result<Holder, Errno>) {
      service until that process exits";
     match holder {
         Ok(Holder { pid: Some(pid), uid, .. }) => {
-            warn!(socket = name, pid, program = process_name(pid), uid, "{WHAT}");
+            warn!(socket = name, pid, uid, "{WHAT}");
         }
         Ok(Holder { uid, .. }) => warn!(socket = name, uid, "{WHAT}; `ss -xap` shows its process"),
         Err(_) => warn!(socket = name, "{WHAT}; `ss -xap` shows its process"),
     }
 }
 
-/// The CPU time that this thread has used.
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-}
-
-/// The kernel's name of a process. Empty if it is not visible.
-fn process_name(pid: u32) -> String {
-    let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
-    name.trim_end_matches('\n').to_owned()
-}
-
 /// The socket is read until it is empty, so only changes are reported.
 const PENDING_EVENTS: EventFlags = EventFlags::IN.union(EventFlags::RDHUP).union(EventFlags::ET);
-/// The epoll key of the command queue.
-const ORDERS_KEY: u64 = u64::MAX;
+/// The epoll key of the queues from the loop and from the users' threads.
+const QUEUES_KEY: u64 = u64::MAX;
 /// The keys of pending connections start after this number. Smaller keys are indexes in the list of listeners.
 const PENDING_KEY_FIRST: u64 = 1 << 16;
 /// Maximum number of connections accepted from one socket before moving to the next.
@@ -642,9 +696,6 @@ const FLOOD: usize = 32;
 pub(super) const FLOOD_PAUSE: Duration = Duration::from_millis(10);
 /// Time between two attempts to bind a name that another process has taken.
 const BIND_RETRY: Duration = Duration::from_millis(500);
-/// How long the server waits for the base directory of clients' files, when it starts and after the directory was deleted.
-/// Usually, this takes less than a millisecond.
-const FIND_MAX: Duration = Duration::from_secs(2);
 /// How long the server waits for the thread to exit.
 const END_MAX: Duration = Duration::from_secs(1);
 

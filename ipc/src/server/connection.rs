@@ -20,8 +20,8 @@ use super::{
 };
 use crate::{
     message::{
-        ClientId, ClientStats, CsError, Encode, Event, Incoming, MESSAGE_BYTES_MAX, Reply, Request, Service,
-        Sink,
+        ClientId, ClientStats, CsError, Encode, Event, Incoming, MESSAGE_BYTES_MAX, ProcessName, Reply,
+        Request, Service, Sink,
         cpg::{self, ZeroCopy},
     },
     socket::Read,
@@ -31,6 +31,8 @@ use crate::{
 #[derive(Debug)]
 pub(super) struct Connection {
     pub(super) id: ClientId,
+    /// See [`Admitted::number`].
+    number: u64,
     pub(super) service: Service,
     pub(super) credentials: Credentials,
     pub(super) owner: QuotaOwner,
@@ -163,7 +165,7 @@ pub(super) enum TurnEnd {
 
 impl Connection {
     pub(super) fn new(id: ClientId, admitted: Admitted) -> Self {
-        let Admitted { service, credentials, owner, name, socket, channel } = admitted;
+        let Admitted { number, service, credentials, owner, name, socket, channel } = admitted;
         let figures = ClientStats {
             client: id,
             service,
@@ -182,6 +184,7 @@ impl Connection {
         };
         Self {
             id,
+            number,
             service,
             credentials,
             owner,
@@ -208,7 +211,15 @@ impl Connection {
 
     /// What the acceptor must close, and the events that the client has not read.
     pub(super) fn end(self) -> (Ended, Unread) {
-        (Ended { owner: self.owner, socket: self.socket, channel: self.channel }, Unread(self.queue))
+        (
+            Ended { number: self.number, owner: self.owner, socket: self.socket, channel: self.channel },
+            Unread(self.queue),
+        )
+    }
+
+    /// The name of its process.
+    pub(super) fn name(&self) -> &ProcessName {
+        &self.figures.name
     }
 
     /// The statistics of this client.

@@ -10,7 +10,12 @@ use rustix::{
     net::{self, AddressFamily, SocketFlags, SocketType},
 };
 
-use super::{Credentials, names::user_of, settings::is_privileged, stream::Descriptors};
+use super::{
+    Credentials,
+    names::user_of,
+    settings::is_privileged,
+    stream::{Descriptors, close_untrusted},
+};
 use crate::{
     message::Service,
     setup::{abstract_address, socket_name},
@@ -90,8 +95,10 @@ impl Holder {
         match net::connect(&socket, &address) {
             Ok(()) => {
                 // These are the credentials from when it called `listen`.
-                let Credentials { uid, pid, .. } = peer_credentials(socket.as_fd())
-                    .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
+                let credentials = peer_credentials(socket.as_fd());
+                close_untrusted(socket);
+                let Credentials { uid, pid, .. } =
+                    credentials.map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))?;
                 Ok(Self { uid: Some(uid), pid: Some(pid), listens: true })
             }
             // Its backlog is full, so this connection was refused.

@@ -11,7 +11,7 @@ use std::{
 };
 
 use rustix::{
-    event::{EventfdFlags, PollFd, PollFlags, eventfd, poll},
+    event::{EventfdFlags, eventfd},
     io::{read, write},
 };
 
@@ -43,6 +43,11 @@ pub(super) fn mailbox<T>() -> io::Result<(Sender<T>, Receiver<T>)> {
 }
 
 impl<T> Sender<T> {
+    /// The descriptor that a thread needs to send.
+    pub(super) fn descriptor(&self) -> Arc<OwnedFd> {
+        Arc::clone(&self.count)
+    }
+
     /// Sends a message. Drops it if the receiver is gone.
     pub(super) fn send(&self, message: T) {
         if self.queue.send(message).is_ok() {
@@ -68,24 +73,6 @@ impl<T> Receiver<T> {
     pub(super) fn has_more(&self) -> bool {
         self.complete > 0
     }
-
-    /// Waits for the next message.
-    pub(super) fn wait(&mut self) -> T {
-        loop {
-            if let Some(message) = self.take() {
-                return message;
-            }
-            // An error means that a signal interrupted the wait.
-            let _ = poll(&mut [PollFd::new(&*self.count, PollFlags::IN)], None);
-        }
-    }
-}
-
-impl<T> AsFd for Sender<T> {
-    /// What the thread needs to send.
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.count.as_fd()
-    }
 }
 
 impl<T> AsFd for Receiver<T> {
@@ -97,6 +84,8 @@ impl<T> AsFd for Receiver<T> {
 
 #[cfg(test)]
 mod tests {
+    use rustix::event::{PollFd, PollFlags, poll};
+
     use super::*;
 
     #[test]
@@ -119,7 +108,13 @@ mod tests {
         const MESSAGES: u32 = 10_000;
         let (sender, mut receiver) = mailbox().expect("a descriptor");
         let thread = std::thread::spawn(move || (0..MESSAGES).for_each(|number| sender.send(number)));
-        assert!((0..MESSAGES).all(|number| receiver.wait() == number));
+        let mut wait = || loop {
+            if let Some(message) = receiver.take() {
+                return message;
+            }
+            let _ = poll(&mut [PollFd::new(&receiver, PollFlags::IN)], None);
+        };
+        assert!((0..MESSAGES).all(|number| wait() == number));
         thread.join().expect("it ends");
     }
 }

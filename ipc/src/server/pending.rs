@@ -2,7 +2,7 @@
 
 use std::{
     io,
-    os::fd::{AsRawFd, OwnedFd},
+    os::fd::OwnedFd,
     time::{Duration, Instant},
 };
 
@@ -13,14 +13,14 @@ use rustix::{
 
 use super::{
     Credentials,
+    process_names::NameLookup,
     quota::QuotaOwner,
     stream::{Descriptors, Received, receive},
-    transport::ClientChannel,
+    transport::{ChannelMemory, ClientChannel},
 };
 use crate::{
     message::{MESSAGE_BYTES_MAX, Service},
-    setup::{Hello, HelloReply, Transport},
-    shm::{Directory, Location},
+    setup::{Hello, HelloReply},
 };
 
 /// A connection that is not admitted yet.
@@ -31,6 +31,8 @@ pub(super) struct PendingConnection {
     pub(super) owner: QuotaOwner,
     pub(super) socket: OwnedFd,
     pub(super) stage: Stage,
+    /// The name of its process.
+    pub(super) name: NameLookup,
     /// When to continue without an event on the socket.
     pub(super) due: Instant,
     /// When to give up.
@@ -44,15 +46,19 @@ pub(super) enum Stage {
     Queued,
     /// It has not sent its complete hello.
     Greeting(Greeting),
+    /// The thread of its user creates the files.
+    Creating,
     /// It has received the answer and is mapping the files named in it.
     Attaching {
         /// The server's ends.
         channel: Box<ClientChannel>,
-        /// The files.
-        directory: Directory,
         /// Polling interval; no event signals that the client is ready.
         pause: Duration,
+        /// Until then, it also waits for the name of its process.
+        named_by: Instant,
     },
+    /// The thread of its user seals the files.
+    Sealing(Box<ClientChannel>),
 }
 
 /// The bytes of a hello that have arrived.
@@ -76,6 +82,11 @@ pub(super) enum HelloProgress {
 }
 
 impl PendingConnection {
+    /// Waits for the thread of its user in this stage.
+    pub(super) fn wait_in(&mut self, stage: Stage, now: Instant) {
+        (self.stage, self.due, self.until) = (stage, now + ATTACH_MAX, now + ATTACH_MAX);
+    }
+
     /// Creates the channel of an authorised client, and tells the client how to reach it.
     ///
     /// # Errors
@@ -83,18 +94,15 @@ impl PendingConnection {
     pub(super) fn create_channel(
         &mut self,
         now: Instant,
-        transport: Transport,
-        location: &Location,
+        memory: io::Result<ChannelMemory>,
     ) -> Result<(), Errno> {
-        let errno = |error: io::Error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM);
-        let mut directory =
-            Directory::new(location, self.credentials.pid, self.socket.as_raw_fd()).map_err(errno)?;
-        let (channel, welcome) =
-            ClientChannel::create(transport, &mut directory, self.service, self.credentials)
-                .map_err(errno)?;
+        let (channel, welcome) = memory
+            .and_then(|memory| ClientChannel::create(memory, self.service, self.credentials))
+            .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?;
         let is_answered = self.answer(&welcome);
         // Even if the client is gone: others may have sent something to its channel already.
-        self.stage = Stage::Attaching { channel: Box::new(channel), directory, pause: LOOK_FIRST };
+        self.stage =
+            Stage::Attaching { channel: Box::new(channel), pause: LOOK_FIRST, named_by: now + NAME_MAX };
         (self.due, self.until) = (now + LOOK_FIRST, now + ATTACH_MAX);
         if is_answered { Ok(()) } else { Err(Errno::PIPE) }
     }
@@ -107,15 +115,20 @@ impl PendingConnection {
         sent == Ok(bytes.len())
     }
 
-    /// Whether the client has mapped its files. If not, the next check is due later.
-    pub(super) fn is_attached(&mut self, now: Instant) -> bool {
-        let Stage::Attaching { channel, pause, .. } = &mut self.stage else { return false };
-        if channel.is_attached() {
-            return true;
+    /// Checks whether the client has mapped its files. If so, it enters [`Stage::Sealing`]; if not, the next check is due
+    /// later.
+    pub(super) fn check_attached(&mut self, now: Instant, has_hung_up: bool) -> bool {
+        let Stage::Attaching { channel, pause, named_by } = &mut self.stage else { return false };
+        let awaits_name = self.name.get().is_none() && now < *named_by && !has_hung_up;
+        if awaits_name || !channel.is_attached() {
+            *pause = (*pause * 2).min(LOOK_LAST);
+            self.due = now + *pause;
+            return false;
         }
-        *pause = (*pause * 2).min(LOOK_LAST);
-        self.due = now + *pause;
-        false
+        if let Stage::Attaching { channel, .. } = std::mem::replace(&mut self.stage, Stage::Queued) {
+            self.wait_in(Stage::Sealing(channel), now);
+        }
+        true
     }
 }
 
@@ -138,8 +151,11 @@ impl Greeting {
     }
 }
 
-/// How long a client may take to map its files. A library does it at once, but its process may be stopped.
+/// How long a client may take to map its files. A library does it at once, but its process may be stopped. The thread of
+/// its user has as long for each step.
 const ATTACH_MAX: Duration = Duration::from_secs(60);
+/// How long a client waits for the lookup of its name, which another user can block.
+const NAME_MAX: Duration = Duration::from_millis(500);
 /// Delay before the server first checks whether the client has mapped its files. Usually the client's first request
 /// arrives earlier.
 const LOOK_FIRST: Duration = Duration::from_millis(1);

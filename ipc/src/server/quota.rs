@@ -6,7 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rustix::process::{Resource, getrlimit};
+use rustix::{
+    process::{Resource, getrlimit},
+    time::{ClockId, clock_gettime},
+};
 
 use super::{AccessRules, Credentials, Limits, settings::is_privileged};
 
@@ -109,6 +112,11 @@ impl ConnectionQuota {
             self.owners.remove(&owner);
         }
     }
+}
+
+/// The CPU time that this thread has used.
+pub(super) fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// Whether only reserved descriptors are left. The kernel assigns the lowest free descriptor, so its number shows how many

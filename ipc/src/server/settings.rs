@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use crate::{
-    message::{ClientId, MessageError, Request, Service},
+    message::{ClientId, MessageError, ProcessName, Request, Service},
     setup::Transport,
     shm::{Credentials, RingError},
 };
@@ -133,6 +133,8 @@ pub enum Input {
         client: ClientId,
         /// The credentials of the client's process.
         credentials: Credentials,
+        /// The name of that process.
+        name: ProcessName,
         /// Why the connection ended.
         cause: GoneCause,
     },

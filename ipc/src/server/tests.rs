@@ -379,10 +379,11 @@ fn a_client_can_neither_list_nor_change_the_directories_of_clients() {
             std::fs::remove_file(&file),
             std::fs::read_dir(place).map(drop),
             File::create(place.join("new")).map(drop),
+            std::fs::read_dir(place.join("..")).map(drop),
         ];
         refused.map(|result| result.expect_err("refused").kind())
     });
-    assert_eq!(errors.unwrap_or([ErrorKind::PermissionDenied; 5]), [ErrorKind::PermissionDenied; 5]);
+    assert_eq!(errors.unwrap_or([ErrorKind::PermissionDenied; 6]), [ErrorKind::PermissionDenied; 6]);
 }
 
 #[test]

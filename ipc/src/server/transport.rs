@@ -12,7 +12,7 @@ use super::{Credentials, GoneCause};
 use crate::{
     message::{Encode, Service},
     setup::{HelloReply, Transport},
-    shm::{Directory, RingError, ServerRings, WriteError},
+    shm::{Control, Directory, Mapped, RingError, RingPaths, ServerRings, WriteError},
     socket::{Read, Scratch, ServerSockets},
 };
 
@@ -43,23 +43,57 @@ pub(super) enum Sent {
     Full,
 }
 
-impl ClientChannel {
-    /// Creates a channel with its files in this directory, and the answer that describes it to the client.
+/// The mapped files of a channel. They contain no descriptor, so they can come from a thread with its own descriptors.
+#[derive(Debug)]
+pub(super) enum ChannelMemory {
+    Rings(Box<ServerRings>, RingPaths),
+    /// With the path of its directory.
+    Control(Control, String),
+}
+
+impl ChannelMemory {
+    /// Creates the files in this directory.
     pub(super) fn create(
         transport: Transport,
         directory: &mut Directory,
         service: Service,
         client: Credentials,
-    ) -> io::Result<(Self, HelloReply)> {
-        match transport {
+    ) -> io::Result<Self> {
+        Ok(match transport {
             Transport::SharedMemory => {
                 let (rings, paths) = ServerRings::create(directory, service, client)?;
-                let (request, response, event) = (paths.request, paths.response, paths.event);
-                Ok((Self::Rings(rings), HelloReply::Granted { transport, request, response, event }))
+                Self::Rings(Box::new(rings), paths)
             }
             Transport::Socket => {
-                let (sockets, names) = ServerSockets::create(directory, service, client)?;
+                Self::Control(Control::create(directory, service, client)?, directory.path())
+            }
+        })
+    }
+
+    pub(super) fn mapped(&self) -> Mapped {
+        match self {
+            Self::Rings(rings, _) => rings.mapped(),
+            Self::Control(control, _) => control.mapped(),
+        }
+    }
+}
+
+impl ClientChannel {
+    /// Creates a channel, and the answer that describes it to the client.
+    pub(super) fn create(
+        memory: ChannelMemory,
+        service: Service,
+        client: Credentials,
+    ) -> io::Result<(Self, HelloReply)> {
+        match memory {
+            ChannelMemory::Rings(rings, RingPaths { request, response, event }) => {
+                let transport = Transport::SharedMemory;
+                Ok((Self::Rings(*rings), HelloReply::Granted { transport, request, response, event }))
+            }
+            ChannelMemory::Control(control, directory) => {
+                let (sockets, names) = ServerSockets::create(control, &directory, service, client)?;
                 let (request, response, event) = (names.control, names.base, String::new());
+                let transport = Transport::Socket;
                 Ok((Self::Sockets(sockets), HelloReply::Granted { transport, request, response, event }))
             }
         }

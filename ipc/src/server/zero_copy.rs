@@ -11,16 +11,11 @@
 //! would raise SIGBUS. The payload is thus copied once, like that of all other messages, in spite of the name
 //! "zero-copy".
 //!
-//! A client can block access to its files indefinitely, and other users can do the same to an unlink in `/dev/shm`. So all
-//! of this runs on a dedicated thread that holds none of the daemon's sockets: not even SIGKILL terminates a thread
-//! blocked there. The client's other requests wait in the meantime, as its library does.
+//! A client can block access to its files indefinitely, and all users can do the same to an unlink in `/dev/shm`. So all of this
+//! runs on [a thread for the client's user](super::user_threads), and not on the one that the user's connections need. The
+//! client's other requests wait in the meantime, as its library does.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    os::fd::{AsFd, BorrowedFd, OwnedFd},
-    thread,
-};
+use std::{collections::BTreeMap, os::fd::OwnedFd};
 
 use bytes::Bytes;
 use rustix::{
@@ -28,31 +23,25 @@ use rustix::{
     io::{Errno, pread, pwrite},
 };
 
-use super::{
-    Credentials,
-    mailbox::{Receiver, Sender, mailbox},
-};
-use crate::{
-    message::{
-        ClientId, CsError,
-        cpg::{self, ATOMIC_MESSAGE_BYTES_MAX, ZeroCopy},
-    },
-    shm::leave_descriptors,
+use super::{Credentials, user_threads::Worker};
+use crate::message::{
+    ClientId, CsError,
+    cpg::{self, ATOMIC_MESSAGE_BYTES_MAX, ZeroCopy},
 };
 
-/// The thread that accesses the buffers. It exits when this value is dropped.
+/// The buffers of one user's clients.
 #[derive(Debug)]
-pub(super) struct BufferThread {
-    jobs: Sender<ZeroCopyJob>,
-    results: Receiver<(ClientId, ZeroCopyOutcome)>,
+pub(super) struct UserBuffers {
+    clients: BTreeMap<ClientId, Buffers>,
+    /// The limit for each client.
+    buffers_max: usize,
 }
 
 #[derive(Debug)]
-enum ZeroCopyJob {
+pub(super) enum ZeroCopyJob {
     Handle(ClientId, Credentials, ZeroCopy),
     /// The client is gone.
     Forget(ClientId),
-    End,
 }
 
 /// The result of a request.
@@ -64,60 +53,32 @@ pub(super) enum ZeroCopyOutcome {
     Request(cpg::Request),
 }
 
-impl BufferThread {
-    /// Starts the thread. Each client may have `buffers_max` buffers.
-    pub(super) fn start(buffers_max: usize) -> io::Result<Self> {
-        let (jobs, mut received) = mailbox()?;
-        let (sender, results) = mailbox()?;
-        let run = move || {
-            leave_descriptors(&[received.as_fd(), sender.as_fd()]);
-            let mut clients = BTreeMap::<ClientId, Buffers>::new();
-            loop {
-                match received.wait() {
-                    ZeroCopyJob::Handle(client, credentials, request) => {
-                        let buffers = clients.entry(client).or_default();
-                        sender.send((client, buffers.handle(credentials, &request, buffers_max)));
-                    }
-                    ZeroCopyJob::Forget(client) => drop(clients.remove(&client)),
-                    ZeroCopyJob::End => return,
-                }
+impl UserBuffers {
+    pub(super) fn new(buffers_max: usize) -> Self {
+        Self { clients: BTreeMap::new(), buffers_max }
+    }
+}
+
+impl Worker for UserBuffers {
+    const NAME: &str = "buffers";
+    type Job = ZeroCopyJob;
+    type Outcome = Option<(ClientId, ZeroCopyOutcome)>;
+
+    fn work(&mut self, job: ZeroCopyJob) -> Self::Outcome {
+        match job {
+            ZeroCopyJob::Handle(client, credentials, request) => {
+                let buffers = self.clients.entry(client).or_default();
+                Some((client, buffers.handle(credentials, &request, self.buffers_max)))
             }
-        };
-        thread::Builder::new().name("buffers".to_owned()).spawn(run)?;
-        Ok(Self { jobs, results })
+            ZeroCopyJob::Forget(client) => {
+                self.clients.remove(&client);
+                None
+            }
+        }
     }
 
-    /// Starts to handle a request. [`Self::next_result`] returns its outcome later.
-    pub(super) fn handle(&self, client: ClientId, credentials: Credentials, request: ZeroCopy) {
-        self.jobs.send(ZeroCopyJob::Handle(client, credentials, request));
-    }
-
-    /// Closes the buffers of a client that is gone.
-    pub(super) fn forget(&self, client: ClientId) {
-        self.jobs.send(ZeroCopyJob::Forget(client));
-    }
-
-    /// The next outcome.
-    pub(super) fn next_result(&mut self) -> Option<(ClientId, ZeroCopyOutcome)> {
-        self.results.take()
-    }
-
-    /// Whether there are outcomes that the descriptor does not signal.
-    pub(super) fn has_more(&self) -> bool {
-        self.results.has_more()
-    }
-}
-
-impl AsFd for BufferThread {
-    /// Readable when there are outcomes.
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.results.as_fd()
-    }
-}
-
-impl Drop for BufferThread {
-    fn drop(&mut self) {
-        self.jobs.send(ZeroCopyJob::End);
+    fn is_empty(&self) -> bool {
+        self.clients.is_empty()
     }
 }
 

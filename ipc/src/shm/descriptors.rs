@@ -59,7 +59,7 @@ pub(crate) fn close_without_waiting(sockets: Vec<OwnedFd>) {
 ///
 /// The thread no longer handles the process's control signals. Handlers write to a descriptor, and without it the request
 /// would be lost.
-pub(crate) fn leave_descriptors(kept: &[BorrowedFd<'_>]) {
+pub fn leave_descriptors(kept: &[BorrowedFd<'_>]) {
     leave_signals();
     let number = |kept: &BorrowedFd<'_>| libc::c_uint::try_from(kept.as_raw_fd()).ok();
     let mut kept: Vec<libc::c_uint> = kept.iter().filter_map(number).collect();

@@ -3,16 +3,21 @@
 //! The name of a connection's directory follows libqb: `qb-<server>-<client>-<descriptor>-<six random characters>`. The
 //! directory belongs to the server. Its client can look up the files, but cannot list, create or delete any. As soon as
 //! the client has mapped the files, their names are removed.
+//!
+//! ```text
+//! base directory / user id / qb-... / files
+//! ```
+//!
+//! A user who can look up names in a directory can hold its lock, with a `rename` to a directory whose lock is already held. So
+//! each user has a directory that no other user can enter, and once it exists, the base directory's lock is not needed.
+//!
+//! All of this can block: it runs on the thread of the client's user.
 
 use std::{
     io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
-    sync::{
-        Arc,
-        mpsc::{self, RecvTimeoutError},
-    },
+    sync::{Arc, Mutex, PoisonError},
     thread,
-    time::Duration,
 };
 
 use rustix::{
@@ -24,101 +29,94 @@ use rustix::{
 use super::{Credentials, access_list, descriptors::leave_descriptors};
 use crate::message::Service;
 
-/// The base directory for the directories of all connections.
-///
-/// No other user can list it. A user who lists a directory can hold its lock for as long as they want. Nothing can then
-/// be created or deleted there, and a thread that tries blocks uninterruptibly in the kernel.
-#[derive(Clone, Debug)]
+/// The directory for the connections of one user.
+#[derive(Debug)]
 pub(crate) struct Location {
-    directory: Arc<OwnedFd>,
-    path: Arc<str>,
+    directory: OwnedFd,
+    path: String,
 }
 
-impl Location {
-    fn open(path: &str) -> Result<Self, Errno> {
-        Ok(Self { directory: Arc::new(directory_at(path)?), path: path.into() })
-    }
-
-    /// Whether clients still find the directory at its path. An administrator may have emptied or replaced the file
-    /// system.
-    fn is_reachable(&self) -> bool {
-        // The link count comes first: looking up a name that is gone can wait for the lock of its directory.
-        let Some(own) = fs::fstat(&self.directory).ok().filter(|own| own.st_nlink > 0) else { return false };
-        fs::stat(&*self.path).is_ok_and(|found| (found.st_dev, found.st_ino) == (own.st_dev, own.st_ino))
-    }
-}
-
-/// Finds the [`Location`].
+/// Finds the [`Location`] of each user. Holds no descriptor, so that all threads can use it.
 #[derive(Debug)]
 pub(crate) struct SharedMemory {
-    location: Option<Location>,
-    /// Where the thread that looks for a base directory in [`PUBLIC`] sends its path.
-    search: Option<mpsc::Receiver<Result<String, Errno>>>,
+    /// Whether [`PRIVATE`] was usable at the start. If it is missing, looking for it needs a lock that all users can hold.
+    has_private: bool,
+    /// The base directory in [`PUBLIC`].
+    public: Mutex<String>,
 }
 
 impl SharedMemory {
-    /// Uses [`PRIVATE`] if it is a dedicated tmpfs that other users can neither list nor fill. Otherwise, [`Self::find`]
-    /// looks for a base directory in [`PUBLIC`].
+    /// Uses [`PRIVATE`] if it is a dedicated tmpfs that other users can neither list nor fill, and otherwise a base directory
+    /// in [`PUBLIC`].
     pub(crate) fn open() -> io::Result<Self> {
-        let location =
-            Location::open(PRIVATE).ok().filter(|location| is_private(&location.directory).unwrap_or(false));
-        if location.is_none() {
-            directory_at(PUBLIC)?;
+        let has_private = private().is_some();
+        if !has_private {
+            directory_at(fs::CWD, PUBLIC)?;
         }
-        Ok(Self { location, search: None })
+        Ok(Self { has_private, public: Mutex::new(usual_location()) })
     }
 
     /// Whether other users can fill the base directory.
     pub(crate) fn is_public(&self) -> bool {
-        self.location.as_ref().is_none_or(|location| *location.path != *PRIVATE)
+        !self.has_private
     }
 
-    /// Returns the base directory. If there is none, or it is gone, starts a search and waits at most this long for it.
-    /// Later calls do not wait for the same search again.
-    ///
-    /// Others can hold the lock of [`PUBLIC`], so a thread without descriptors looks for the base directory. If it waits
-    /// forever, it keeps no socket open that the next daemon needs.
+    /// Returns the directory of this user, and creates it if necessary. It is looked up for each connection, because an
+    /// administrator may have emptied or replaced the file system.
+    pub(crate) fn location_of(&self, uid: u32) -> io::Result<Location> {
+        let (base, path) = match self.has_private.then(private).flatten() {
+            Some(base) => (base, PRIVATE.to_owned()),
+            None => self.public_base()?,
+        };
+        let directory = claim(base.as_fd(), &uid.to_string())?;
+        if uid != geteuid().as_raw() {
+            match access_list::admit(directory.as_fd(), uid, access_list::SEARCH) {
+                Err(Errno::NOTSUP) => fs::fchmod(&directory, SEARCHABLE)?,
+                result => result?,
+            }
+        }
+        Ok(Location { directory, path: format!("{path}/{uid}") })
+    }
+
+    fn public_base(&self) -> io::Result<(OwnedFd, String)> {
+        let known = || self.public.lock().unwrap_or_else(PoisonError::into_inner);
+        let path = known().clone();
+        if let Ok(base) = claim_base(&path) {
+            return Ok((base, path));
+        }
+        // Another user has taken the name.
+        let path = format!("{}-{}", usual_location(), random_name()?);
+        let base = claim_base(&path)?;
+        known().clone_from(&path);
+        Ok((base, path))
+    }
+
+    /// Starts a thread that creates the directory of the server's own user, and removes the files that dead daemons have left
+    /// behind for these services. Another user can make that thread wait forever.
     ///
     /// # Errors
-    /// `AGAIN`: it has not been found yet, or it cannot be created; the next call retries.
-    pub(crate) fn find(&mut self, patience: Duration) -> Result<Location, Errno> {
-        self.location.take_if(|location| !location.is_reachable());
-        if let Some(location) = &self.location {
-            return Ok(location.clone());
-        }
-        let (search, patience) = match self.search.take() {
-            Some(search) => (search, Duration::ZERO),
-            None => {
-                (search().map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::NOMEM))?, patience)
+    /// The thread cannot be started.
+    pub(crate) fn prepare(self: Arc<Self>, services: Vec<Service>) -> io::Result<()> {
+        let run = move || {
+            leave_descriptors(&[]);
+            // If this fails, the first client reports it.
+            let _ = self.location_of(geteuid().as_raw());
+            for base in [PRIVATE, usual_location().as_str()] {
+                let Ok(base) = directory_at(fs::CWD, base) else { continue };
+                for user in names_in(&base).iter().filter_map(|user| directory_at(base.as_fd(), user).ok()) {
+                    remove_leftovers_in(&user, &services);
+                }
+            }
+            if let Ok(public) = directory_at(fs::CWD, PUBLIC) {
+                remove_leftovers_in(&public, &services);
             }
         };
-        match search.recv_timeout(patience) {
-            Ok(found) => Ok(self.location.insert(Location::open(&found?)?).clone()),
-            Err(RecvTimeoutError::Timeout) => {
-                self.search = Some(search);
-                Err(Errno::AGAIN)
-            }
-            Err(RecvTimeoutError::Disconnected) => Err(Errno::AGAIN),
-        }
+        thread::Builder::new().name("leftovers".to_owned()).spawn(run).map(drop)
     }
 }
 
-/// Starts the thread that looks for a base directory in [`PUBLIC`].
-fn search() -> io::Result<mpsc::Receiver<Result<String, Errno>>> {
-    let (sender, found) = mpsc::channel();
-    let run = move || {
-        leave_descriptors(&[]);
-        let usual = usual_location();
-        let path = claim(&usual).map(|()| usual.clone()).or_else(|_| {
-            // It fails if another user has taken the name.
-            let other = format!("{usual}-{}", random_name().map_err(|_| Errno::IO)?);
-            claim(&other).map(|()| other)
-        });
-        // The server may have shut down in the meantime.
-        let _ = sender.send(path);
-    };
-    thread::Builder::new().name("place".to_owned()).spawn(run)?;
-    Ok(found)
+fn private() -> Option<OwnedFd> {
+    directory_at(fs::CWD, PRIVATE).ok().filter(|base| is_private(base).unwrap_or(false))
 }
 
 /// The directory in [`PUBLIC`] that all servers of this user share. It is kept when they exit, so that the next server
@@ -127,24 +125,30 @@ fn usual_location() -> String {
     format!("{PUBLIC}/corosync-{}", geteuid().as_raw())
 }
 
-/// Creates this directory if it does not exist, and lets clients open files in it.
+/// As [`claim`], for a directory in which all users can look up names.
+fn claim_base(path: &str) -> Result<OwnedFd, Errno> {
+    let base = claim(fs::CWD, path)?;
+    // A change of the mode needs the directory's lock.
+    if fs::fstat(&base)?.st_mode & 0o777 != SEARCHABLE.bits() {
+        fs::fchmod(&base, SEARCHABLE)?;
+    }
+    Ok(base)
+}
+
+/// Opens this directory, and creates it if it does not exist.
 ///
 /// # Errors
 /// `ACCESS`: others can list it or write to it, or it belongs to another user.
-fn claim(path: &str) -> Result<(), Errno> {
-    let found = match directory_at(path) {
-        Err(Errno::NOENT) => match fs::mkdir(path, Mode::RWXU) {
-            // Another server may have created it at the same time.
-            Ok(()) | Err(Errno::EXIST) => directory_at(path),
+fn claim(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
+    let directory = match directory_at(parent, path) {
+        Err(Errno::NOENT) => match fs::mkdirat(parent, path, Mode::RWXU) {
+            // Another thread or server may have created it at the same time.
+            Ok(()) | Err(Errno::EXIST) => directory_at(parent, path),
             Err(error) => Err(error),
         },
         found => found,
-    };
-    let directory = found?;
-    if !is_closed(&fs::fstat(&directory)?) {
-        return Err(Errno::ACCESS);
-    }
-    fs::fchmod(&directory, Mode::RWXU | Mode::XGRP | Mode::XOTH)
+    }?;
+    if is_closed(&fs::fstat(&directory)?) { Ok(directory) } else { Err(Errno::ACCESS) }
 }
 
 /// Whether this directory belongs to this process's user, and no other user can list it or write to it.
@@ -152,9 +156,9 @@ fn is_closed(directory: &fs::Stat) -> bool {
     directory.st_mode & 0o066 == 0 && directory.st_uid == geteuid().as_raw()
 }
 
-fn directory_at(path: &str) -> Result<OwnedFd, Errno> {
+fn directory_at(parent: BorrowedFd<'_>, path: &str) -> Result<OwnedFd, Errno> {
     let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    fs::open(path, flags, Mode::empty())
+    fs::openat(parent, path, flags, Mode::empty())
 }
 
 /// Whether this is the root of a tmpfs, and only this process's user can list it and write to it. A plain directory in
@@ -166,50 +170,30 @@ fn is_private(location: &OwnedFd) -> Result<bool, Errno> {
     Ok(is_closed(&own) && own.st_dev != parent.st_dev && fs::fstatfs(location)?.f_type == TMPFS_MAGIC)
 }
 
-/// Removes the files that dead daemons have left behind for these services, on a separate thread. Another user who lists
-/// `/dev/shm` can make that thread wait forever.
-///
-/// # Errors
-/// The thread cannot be started.
-pub(crate) fn remove_leftovers(services: Vec<Service>) -> io::Result<()> {
-    let run = move || {
-        leave_descriptors(&[]);
-        let usual = usual_location();
-        [PRIVATE, PUBLIC, usual.as_str()]
-            .iter()
-            .for_each(|location| remove_leftovers_in(location, &services));
-    };
-    thread::Builder::new().name("leftovers".to_owned()).spawn(run).map(drop)
+/// The names in a directory, without `.` and `..`. An error ends the list.
+fn names_in(directory: &OwnedFd) -> Vec<String> {
+    let entries = fs::Dir::read_from(directory).into_iter().flatten().map_while(Result::ok);
+    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+    names.filter(|name| name != "." && name != "..").collect()
 }
 
 /// A directory is removed only if it holds nothing but files of these services. An error in one directory does not stop
 /// the removal of the others.
-fn remove_leftovers_in(location: &str, services: &[Service]) {
-    let Ok(location) = directory_at(location) else { return };
-    let Ok(entries) = fs::Dir::read_from(&location) else { return };
-    for entry in entries.flatten() {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if server_of(&name).is_some_and(is_dead) {
-            let _ = remove_leftover(&location, &name, services);
-        }
+fn remove_leftovers_in(location: &OwnedFd, services: &[Service]) {
+    for name in names_in(location).iter().filter(|name| server_of(name).is_some_and(is_dead)) {
+        let _ = remove_leftover(location, name, services);
     }
 }
 
 fn remove_leftover(location: &OwnedFd, name: &str, services: &[Service]) -> Result<(), Errno> {
-    let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-    let directory = fs::openat(location, name, flags, Mode::empty())?;
+    let directory = directory_at(location.as_fd(), name)?;
     // The lock fails if the server is alive. A process id alone does not prove this: the server may be in another PID
     // namespace.
     fs::flock(&directory, FlockOperation::NonBlockingLockExclusive)?;
     let known: Vec<String> = services.iter().flat_map(|service| all_files(*service)).collect();
-    let mut found = Vec::new();
-    for entry in fs::Dir::read_from(&directory)? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        match name.as_str() {
-            "." | ".." => {}
-            _ if known.contains(&name) => found.push(name),
-            _ => return Err(Errno::NOTEMPTY),
-        }
+    let found = names_in(&directory);
+    if !found.iter().all(|name| known.contains(name)) {
+        return Err(Errno::NOTEMPTY);
     }
     for file in found {
         fs::unlinkat(&directory, file, AtFlags::empty())?;
@@ -246,18 +230,17 @@ pub(crate) enum Protection {
 
 impl Directory {
     /// Creates a directory for the files of one client.
-    pub(crate) fn new(parent: &Location, client: u32, descriptor: i32) -> io::Result<Self> {
+    pub(crate) fn new(parent: Location, client: u32, descriptor: i32) -> io::Result<Self> {
         let server = std::process::id();
         let name = format!("qb-{server}-{client}-{descriptor}-{}", random_name()?);
         fs::mkdirat(&parent.directory, &name, Mode::RWXU)?;
-        let flags = OFlags::DIRECTORY | OFlags::RDONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
-        let own = fs::openat(&parent.directory, &name, flags, Mode::empty()).inspect_err(|_| {
+        let own = directory_at(parent.directory.as_fd(), &name).inspect_err(|_| {
             let _ = fs::unlinkat(&parent.directory, &name, AtFlags::REMOVEDIR);
         })?;
-        let directory = Self { parent: parent.clone(), name, own, files: Vec::new(), is_removed: false };
+        let directory = Self { parent, name, own, files: Vec::new(), is_removed: false };
         // The lock marks the directory of a running server, see `remove_leftover`.
         fs::flock(&directory.own, FlockOperation::NonBlockingLockExclusive)?;
-        fs::fchmod(&directory.own, Mode::RWXU | Mode::XGRP | Mode::XOTH)?;
+        fs::fchmod(&directory.own, SEARCHABLE)?;
         Ok(directory)
     }
 
@@ -317,6 +300,9 @@ impl Directory {
         if std::mem::replace(&mut self.is_removed, true) {
             return;
         }
+        // An unlink holds this directory's lock while it waits for the file's. The client must not queue up behind it with a
+        // `rename` that holds the base directory's lock.
+        let _ = fs::fchmod(&self.own, Mode::RWXU);
         for File { name, .. } in &self.files {
             let _ = fs::unlinkat(&self.own, name, AtFlags::empty());
         }
@@ -362,7 +348,7 @@ fn give(file: BorrowedFd<'_>, client: Credentials) -> io::Result<()> {
     if uid == rustix::process::geteuid() {
         return Ok(());
     }
-    match access_list::admit(file, client.uid) {
+    match access_list::admit(file, client.uid, access_list::READ_WRITE) {
         // The kernel has no access control lists for this file system. libqb always changes the owner.
         Err(Errno::NOTSUP) => Ok(fs::fchown(file, Some(uid), Some(gid))?),
         result => Ok(result?),
@@ -380,6 +366,8 @@ fn random_name() -> io::Result<String> {
 const PRIVATE: &str = "/run/corosync/ipc";
 /// Where libqb creates its files. All users can write to it.
 const PUBLIC: &str = "/dev/shm";
+/// Other users can look up names in such a directory, but cannot list it.
+const SEARCHABLE: Mode = Mode::RWXU.union(Mode::XGRP).union(Mode::XOTH);
 /// From Linux's `magic.h`.
 const TMPFS_MAGIC: fs::FsWord = 0x0102_1994;
 const LETTERS: &[u8; 62] = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789";
@@ -403,24 +391,13 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = |name: &str| directory.path().join(name).to_str().expect("text").to_owned();
         for _ in 0..2 {
-            assert_eq!(claim(&path("own")), Ok(()));
+            assert_eq!(claim_base(&path("own")).map(drop), Ok(()));
             assert_eq!(fs::stat(path("own")).expect("there").st_mode & 0o777, 0o711);
         }
         fs::mkdir(path("open"), Mode::RWXU).expect("room");
         fs::chmod(path("open"), Mode::RWXU | Mode::RGRP | Mode::XGRP).expect("it is ours");
-        assert_eq!(claim(&path("open")), Err(Errno::ACCESS));
+        assert_eq!(claim_base(&path("open")).map(drop), Err(Errno::ACCESS));
         fs::symlink(path("own"), path("link")).expect("room");
-        assert!(claim(&path("link")).is_err());
-    }
-
-    #[test]
-    fn a_base_directory_that_another_user_delays_is_not_waited_for() {
-        let (found, search) = mpsc::channel();
-        let mut shared = SharedMemory { location: None, search: Some(search) };
-        let look = |shared: &mut SharedMemory| shared.find(Duration::ZERO).map(|location| location.path);
-        assert_eq!(look(&mut shared), Err(Errno::AGAIN));
-        assert_eq!(look(&mut shared), Err(Errno::AGAIN));
-        found.send(Ok("/".to_owned())).expect("it still waits");
-        assert_eq!(look(&mut shared), Ok("/".into()));
+        assert!(claim_base(&path("link")).is_err());
     }
 }

@@ -90,7 +90,7 @@ mod tests {
             client: client.id,
             service: Service::Cpg,
             pid: 0,
-            name: String::new(),
+            name: ipc::message::ProcessName::default(),
             requests: 0,
             replies: 0,
             events,

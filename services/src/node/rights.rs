@@ -87,6 +87,8 @@ impl ClientProcess {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Denial {
     /// The client.
+    pub client: ClientId,
+    /// Its process.
     pub process: ClientProcess,
     /// The library call that sends such a request.
     pub call: &'static str,
@@ -207,7 +209,7 @@ impl Admission {
         if has >= needs {
             return Permission::Granted;
         }
-        let denial = |suppressed| Denial { process, call, has, needs, suppressed };
+        let denial = |suppressed| Denial { client, process, call, has, needs, suppressed };
         Permission::Denied(self.denials.admit(now, call).map(denial))
     }
 

@@ -88,7 +88,7 @@ fn descriptors_and_files_are_back_after_many_clients() {
         without_seals();
         let (daemon, instance, good) = world("churn", Limits::default());
         let prefix = format!("qb-{}-", std::process::id());
-        let place = format!("/dev/shm/corosync-{}", rustix::process::geteuid().as_raw());
+        let place = format!("/dev/shm/corosync-{0}/{0}", rustix::process::geteuid().as_raw());
         let used = || {
             let descriptors = fs::read_dir("/proc/self/fd").expect("there").count();
             let directories = fs::read_dir(&place).into_iter().flatten().flatten();

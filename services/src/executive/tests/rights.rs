@@ -216,6 +216,13 @@ fn refusals_are_reported_once_a_second_with_their_number() {
     }
     let program = ClientProcess { pid: 4711, uid: 1002, gid: 1000 };
     let (has, needs) = (Right::Use, Right::Manage);
-    let first = Denial { process: program, call: "corosync_cfg_reload_config", has, needs, suppressed: 0 };
+    let first = Denial {
+        client: CLIENT,
+        process: program,
+        call: "corosync_cfg_reload_config",
+        has,
+        needs,
+        suppressed: 0,
+    };
     assert_eq!(denials, [first, Denial { suppressed: 9, ..first }]);
 }

@@ -1,7 +1,7 @@
 //! The cmap of a whole node: the state of the ring, counters, and keys that request an action.
 
 use ipc::message::{
-    ClientStats, ServerStats,
+    ClientStats, ProcessName, ServerStats,
     cmap::{self, Found, Name, track},
 };
 
@@ -287,7 +287,7 @@ fn program(client: u64) -> ClientStats {
         client: ClientId(client),
         service: Service::Cpg,
         pid: 77,
-        name: "prog".to_owned(),
+        name: ProcessName::new(b"prog"),
         requests: 5,
         replies: 4,
         events: 9,
