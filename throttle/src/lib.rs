@@ -1,7 +1,8 @@
 //! Rate limits for what other nodes or clients can cause: log lines, and CPU time ([`Share`]).
 //!
 //! At most one line a second is written for each kind, with the number of suppressed ones. If the cause persists, the
-//! interval grows to about a minute: a node with a wrong key, for example, causes the same line endlessly.
+//! interval grows to about a minute: a node with a wrong key, for example, causes the same line endlessly. A cause that
+//! pauses in order to start afresh gains only a limited number of lines.
 
 #![forbid(unsafe_code)]
 
@@ -36,12 +37,17 @@ struct Kind<T, K> {
     last: T,
     interval: Duration,
     suppressed: u64,
+    /// Each line adds [`INTERVAL_MAX`], and time takes it away.
+    debt: Duration,
 }
 
 /// The shortest time between two lines of one kind.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The longest time between two lines of one kind.
 const INTERVAL_MAX: Duration = Duration::from_secs(64);
+
+/// How many lines of one kind can follow each other at shorter intervals than the longest.
+const BURST: u32 = 32;
 
 impl<T, K> Default for Throttle<T, K> {
     fn default() -> Self {
@@ -53,18 +59,25 @@ impl<T: Reading, K: PartialEq> Throttle<T, K> {
     /// An event of this kind has happened. `Some`: log it, with this number of events that were suppressed before it.
     pub fn admit(&mut self, now: T, kind: K) -> Option<u64> {
         let Some(known) = self.kinds.iter_mut().find(|known| known.kind == kind) else {
-            self.kinds.push(Kind { kind, last: now, interval: INTERVAL_MIN, suppressed: 0 });
+            self.kinds.push(Kind {
+                kind,
+                last: now,
+                interval: INTERVAL_MIN,
+                suppressed: 0,
+                debt: INTERVAL_MAX,
+            });
             return Some(0);
         };
         let quiet = now.since(known.last);
-        if quiet < known.interval {
+        let debt = known.debt.saturating_sub(quiet);
+        if quiet < known.interval || debt >= INTERVAL_MAX * BURST {
             known.suppressed = known.suppressed.saturating_add(1);
             return None;
         }
         // If no event was suppressed in the last interval, the earlier cause had ended, and this one is new.
         let goes_on = known.suppressed > 0 && quiet < 2 * known.interval;
         known.interval = if goes_on { (2 * known.interval).min(INTERVAL_MAX) } else { INTERVAL_MIN };
-        known.last = now;
+        (known.last, known.debt) = (now, debt + INTERVAL_MAX);
         Some(std::mem::take(&mut known.suppressed))
     }
 }
@@ -102,6 +115,16 @@ mod tests {
         let seconds: Vec<u64> = lines.iter().map(|line| line.0).collect();
         assert_eq!(seconds, [0, 1, 3, 7, 15, 31, 63, 127, 191, 255]);
         assert_eq!(lines.iter().map(|line| line.1).sum::<u64>(), 255_001);
+    }
+
+    #[test]
+    fn no_pace_of_events_gets_much_more_than_a_line_a_minute() {
+        const DAY_MS: u64 = 86_400_000;
+        for pace in [500, 1_000, 2_500, 30_000] {
+            let mut throttle = Throttle::default();
+            let lines = (0..DAY_MS).step_by(pace).filter(|ms| throttle.admit(At(*ms), ()).is_some()).count();
+            assert!((1_000..1_400).contains(&lines), "{lines} lines for an event every {pace} ms");
+        }
     }
 
     #[test]

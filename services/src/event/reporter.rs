@@ -25,8 +25,8 @@ pub(crate) struct Reporter {
     links: BTreeSet<(NodeId, LinkId)>,
     /// The peers with only poor links.
     poor: BTreeSet<NodeId>,
-    /// When packets of a node were last reported as refused, and why.
-    rejected: BTreeMap<NodeId, (Instant, Discriminant<DatagramError>)>,
+    /// The recent reports of refused packets: when, of which node, and why.
+    rejected: Vec<(Instant, NodeId, Discriminant<DatagramError>)>,
     /// When packets of a node were last refused, and why, as readable text.
     refusals: BTreeMap<NodeId, (Instant, (&'static str, &'static str))>,
     /// The nodes that were reported as damped, with the reported ends of their waits.
@@ -41,8 +41,11 @@ const REJECTED_INTERVAL: Duration = Duration::from_secs(600);
 /// A node whose packets are refused sends again within this time.
 pub(crate) const REFUSAL_MAX: Duration = Duration::from_secs(30);
 
-/// Maximum number of nodes reported as rejected in this interval. Forged packets can carry any node id.
+/// Maximum number of reports in this interval, and of nodes whose refusal is remembered. Forged packets can carry any node id.
 const REJECTED_MAX: usize = 32;
+
+/// Maximum number of these reports for one reason, so that packets with invented node ids hide no other reason.
+const REJECTED_ALIKE_MAX: usize = REJECTED_MAX / 2;
 
 impl Reporter {
     /// The position of an event that happens now.
@@ -188,15 +191,13 @@ impl Reporter {
             self.refusals.insert(node, (now, refusal(&cause)));
         }
         let kind = discriminant(&cause);
-        let is_known = |&(at, known): &(Instant, _)| known == kind && now.since(at) < REJECTED_INTERVAL;
-        if self.rejected.get(&node).is_some_and(is_known) {
+        self.rejected.retain(|(at, ..)| now.since(*at) < REJECTED_INTERVAL);
+        let mut alike = self.rejected.iter().filter(|(.., known)| *known == kind);
+        let is_full = self.rejected.len() >= REJECTED_MAX || alike.clone().count() >= REJECTED_ALIKE_MAX;
+        if is_full || alike.any(|(_, known, _)| *known == node) {
             return None;
         }
-        self.rejected.retain(|_, (at, _)| now.since(*at) < REJECTED_INTERVAL);
-        if self.rejected.len() >= REJECTED_MAX {
-            return None;
-        }
-        self.rejected.insert(node, (now, kind));
+        self.rejected.push((now, node, kind));
         Some(NodeEvent::Rejected { node, source, cause })
     }
 
@@ -209,5 +210,33 @@ impl Reporter {
     /// Records a scheduling delay. Call this with zero if the node was on time.
     pub(crate) fn on_late(&mut self, now: Instant, late: Duration) -> Option<NodeEvent> {
         self.lateness.add(now, late).map(|percent| NodeEvent::Slow { percent })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forged_packets_cause_few_events_whatever_their_reasons_and_node_ids() {
+        // One packet a second for ten minutes.
+        let events = |cause: &dyn Fn(u32) -> (u32, bool)| {
+            let mut reporter = Reporter::default();
+            let is_reported = |second: &u32| {
+                let (node, is_other_key) = cause(*second);
+                let node = NodeId::new(node).expect("not zero");
+                let cause = if is_other_key {
+                    DatagramError::OtherKey { node }
+                } else {
+                    DatagramError::UnknownSender { node }
+                };
+                let now = Instant::ZERO + Duration::from_secs((*second).into());
+                reporter.on_datagram_error(now, ([10, 0, 0, 2], 5405).into(), Some(node), cause).is_some()
+            };
+            (0..600).filter(is_reported).count()
+        };
+        assert_eq!(events(&|second| (2, second % 2 == 0)), 2);
+        assert_eq!(events(&|second| (second + 1, second % 2 == 0)), REJECTED_MAX);
+        assert_eq!(events(&|second| (second + 1, second == 599)), REJECTED_ALIKE_MAX + 1);
     }
 }
