@@ -75,7 +75,7 @@ pub enum Request {
     },
 }
 
-/// A quorum device's name: 1 to 254 bytes, none of them zero.
+/// A quorum device's name: 1 to 254 bytes of printable ASCII, because corosync's tools print it as it is.
 #[derive(Clone, Eq, PartialEq)]
 pub struct DeviceName(Arc<[u8]>);
 
@@ -83,9 +83,10 @@ impl DeviceName {
     /// Size of the name's field in bytes, including the terminating zero.
     pub const FIELD_BYTES: usize = 255;
 
-    /// The name. `None` if it is empty, too long or contains a zero.
+    /// The name. `None` if it is empty, too long or contains other bytes.
     pub fn new(name: &[u8]) -> Option<Self> {
-        let fits = (1..Self::FIELD_BYTES).contains(&name.len()) && !name.contains(&0);
+        let fits = (1..Self::FIELD_BYTES).contains(&name.len())
+            && name.iter().all(|byte| matches!(byte, b' '..=b'~'));
         fits.then(|| Self(name.into()))
     }
 

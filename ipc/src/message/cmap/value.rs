@@ -239,7 +239,7 @@ impl PartialEq for Value {
 
 impl Eq for Value {}
 
-/// The same format as in `corosync-cmapctl`. Binary values are escaped.
+/// The same format as in `corosync-cmapctl`. Binary values, and control characters in strings, are escaped.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -253,7 +253,13 @@ impl fmt::Display for Value {
             Self::U64(value) => write!(f, "{value}"),
             Self::Float(value) => write!(f, "{value:.6}"),
             Self::Double(value) => write!(f, "{value:.6}"),
-            Self::String(text) => write!(f, "{text}"),
+            Self::String(text) => text.to_string().chars().try_for_each(|character| {
+                if character.is_control() {
+                    write!(f, "{}", character.escape_default())
+                } else {
+                    write!(f, "{character}")
+                }
+            }),
             Self::Binary(bytes) => write!(f, "{}", bytes.escape_ascii()),
         }
     }

@@ -81,6 +81,7 @@ fn names_that_are_empty_or_do_not_end_are_none() {
     assert_eq!(decoded(bytes), Ok(Incoming::Request(message::Request::Votequorum(request))));
     assert_eq!(DeviceName::new(&[b'q'; 255]), None);
     assert_eq!(DeviceName::new(b"a\0b"), None);
+    assert_eq!(DeviceName::new(b"a\x1b[2J"), None);
 }
 
 #[test]

@@ -100,4 +100,10 @@ mod tests {
             "{\"key\":\"a.key\",\"type\":\"bin\",\"value\":\"6101ff625c2263\"}\n"
         );
     }
+
+    #[test]
+    fn a_string_sends_no_commands_to_the_terminal() {
+        let printed = printed(&Value::from("ä\x1b[2J\n\u{9b}"), Style { quiet: true, ..Style::default() });
+        assert_eq!(printed, "ä\\u{1b}[2J\\n\\u{9b}\n");
+    }
 }
