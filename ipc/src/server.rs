@@ -54,7 +54,9 @@ use crate::message::{
 };
 use acceptor::{Acceptor, AcceptorCommand, AcceptorHandle, Admitted};
 use alarm::Alarm;
-use connection::{Budget, Connection, Doorbells, SharedResources, State, Stream, TurnEnd, Unread};
+use connection::{
+    Budget, Connection, Doorbells, QueuedBytes, SharedResources, State, Stream, TurnEnd, Unread,
+};
 use slots::Slots;
 use throttle::Throttle;
 use transport::BufferPool;
@@ -82,7 +84,7 @@ pub struct Server {
     stalled: Vec<ClientId>,
     /// Deadlines of closing connections, oldest first.
     closing: VecDeque<(Instant, ClientId)>,
-    queued_bytes: usize,
+    queued_bytes: QueuedBytes,
     /// Deferred events: earlier ones have used up [`Self::event_budget`].
     left: VecDeque<(ClientId, Event)>,
     /// Bytes of events that may still be sent before the next [`Self::catch_up`].
@@ -132,7 +134,7 @@ impl Server {
             dirty: Vec::new(),
             stalled: Vec::new(),
             closing: VecDeque::new(),
-            queued_bytes: 0,
+            queued_bytes: QueuedBytes::default(),
             left: VecDeque::new(),
             event_budget: COPY_BYTES_MAX,
             copy_budget: COPY_BYTES_MAX,
@@ -548,7 +550,7 @@ impl Server {
     fn remove(&mut self, client: ClientId) {
         let Some(connection) = self.slots.remove(client) else { return };
         self.closed += 1;
-        self.queued_bytes -= connection.queue_bytes();
+        self.queued_bytes.remove(connection.watcher(), connection.queue_bytes());
         // The acceptor closes these sockets later. A socket leaves the epoll set by itself only when it is closed.
         let _ = epoll::delete(&self.epoll, &connection.socket);
         if let Some(socket) = connection.channel.request_socket() {

@@ -83,6 +83,10 @@ pub enum ConfigureReason {
 /// Notifications are deferred while this many effects are pending, so that the node can do other work meanwhile.
 const EFFECTS_MAX: usize = 4096;
 
+/// Maximum number of trackings of the statistics for a user who does not manage the cluster. Each one can cause hundreds of
+/// events per refresh, and its user can cause refreshes.
+const USER_STATS_TRACKINGS_MAX: usize = 8;
+
 impl Cmap {
     /// A map with the keys that exist before the configuration is read. `addresses` are those of the configured nodes.
     pub(crate) fn new(addresses: BTreeMap<NodeId, Addresses>) -> Self {
@@ -250,9 +254,9 @@ impl Cmap {
         action::access(&self.map)
     }
 
-    /// Adds a client that has connected.
-    pub(crate) fn connect(&mut self, client: ClientId) {
-        self.connections.insert(client, Connection::default());
+    /// Adds a client that has connected. `user`: its user, unless that user manages the cluster.
+    pub(crate) fn connect(&mut self, client: ClientId, user: Option<u32>) {
+        self.connections.insert(client, Connection::new(user));
     }
 
     /// Removes a client whose connection is gone.
@@ -338,7 +342,22 @@ impl Cmap {
         }
     }
 
+    /// Whether the user of this client has as many trackings of its map as all its connections together may have.
+    fn has_all_trackings(&self, client: ClientId) -> bool {
+        let limited = self.connections.get(&client).filter(|connection| connection.user.is_some());
+        limited.is_some_and(|own| {
+            let same =
+                self.connections.values().filter(|other| (other.user, other.map) == (own.user, own.map));
+            let max =
+                if own.map == MapId::Stats { USER_STATS_TRACKINGS_MAX } else { connection::TRACKINGS_MAX };
+            same.map(Connection::trackings).sum::<usize>() >= max
+        })
+    }
+
     fn answer(&mut self, now: Instant, client: ClientId, request: Request) -> Reply {
+        if matches!(request, Request::TrackAdd { .. }) && self.has_all_trackings(client) {
+            return Reply::TrackAdd(Err(CsError::NoResources));
+        }
         let Some(connection) = self.connections.get_mut(&client) else {
             return Reply::Set(CsError::BadHandle);
         };

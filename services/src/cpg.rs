@@ -28,13 +28,12 @@ mod iteration;
 mod join_limit;
 mod joinlist;
 mod message;
-mod overrun;
 mod payload;
 mod process;
 
 use bytes::Bytes;
 use ipc::message::{
-    ClientId, CsError, Reply as AnyReply, RingId, ServerStats,
+    ClientId, CsError, Reply as AnyReply, RingId,
     cpg::{
         Address, Event, Fragment, GroupName, IterationKind, JOIN_INITIAL_TOTEM_CONF, Reason, Reply, Request,
     },
@@ -48,11 +47,10 @@ use tracing::{debug, info, trace, warn};
 use self::{
     connection::{Connection, Connections, JoinState, Membership},
     group::{Group, Groups},
-    iteration::{HandleSource, Iteration},
+    iteration::{HandleSource, ITERATIONS_MAX, Iteration},
     join_limit::JoinLimit,
     joinlist::Staging,
     message::{CpgContent, CpgMessage, HeadPool},
-    overrun::{ReadProgress, SenderTally},
     payload::Payload,
     process::{FragmentCheck, FragmentError, ProcessId},
 };
@@ -88,8 +86,6 @@ pub(crate) struct Cpg {
     heads: HeadPool,
     handles: HandleSource,
     joins: JoinLimit,
-    /// Bytes that were delivered to local clients since the last check of their progress.
-    unwatched: u64,
 }
 
 /// The configuration whose sync completed last, as clients receive it.
@@ -136,7 +132,6 @@ impl Cpg {
             heads: HeadPool::default(),
             handles: HandleSource::new(seed),
             joins: JoinLimit::default(),
-            unwatched: 0,
         }
     }
 
@@ -151,6 +146,11 @@ impl Cpg {
             group.members().map(move |member| (group.name().as_bytes(), member.node.get()))
         });
         DlmUse::of(self.node.get(), members)
+    }
+
+    /// The group that a client may send to.
+    pub(crate) fn group_of(&self, client: ClientId) -> Option<&GroupName> {
+        Some(&self.connections.get(&client)?.state.sender()?.group)
     }
 
     /// Adds a client that has connected.
@@ -250,7 +250,6 @@ impl Cpg {
             CpgContent::Join(client) => self.on_join(process, group, client, out),
             CpgContent::Leave(client) => self.on_leave(process, group, client, Reason::Leave, out),
             CpgContent::Down(client) => self.on_leave(process, group, client, Reason::ProcDown, out),
-            CpgContent::Overrun(priority) => self.on_overrun(process, group, priority, out),
         }
     }
 }
@@ -475,6 +474,14 @@ impl Cpg {
         if kind == IterationKind::OneGroup && group.is_none() {
             return Err(CsError::NameTooLong);
         }
+        // Each iteration holds a copy of the groups, so the limit of a connection also applies to an unprivileged user.
+        let caller = self.connections.get(&client).ok_or(CsError::BadHandle)?.caller;
+        let own = self.connections.values().filter(|other| other.caller.process.uid == caller.process.uid);
+        if caller.priority < Priority::Manager
+            && own.map(|own| own.iterations.len()).sum::<usize>() >= ITERATIONS_MAX
+        {
+            return Err(CsError::NoResources);
+        }
         let iteration = Iteration::new(&self.groups, kind, group.as_ref());
         let handle = self.handles.next();
         let connection = self.connections.get_mut(&client).ok_or(CsError::BadHandle)?;
@@ -501,9 +508,7 @@ impl Cpg {
         out: &mut Outbox,
     ) {
         let class = match content {
-            CpgContent::Join(_) | CpgContent::Leave(_) | CpgContent::Down(_) | CpgContent::Overrun(_) => {
-                Class::Control
-            }
+            CpgContent::Join(_) | CpgContent::Leave(_) | CpgContent::Down(_) => Class::Control,
             CpgContent::Message(_) | CpgContent::Fragment { .. } => Class::Client,
         };
         let (head, body) = self.heads.encode(membership.pid, &membership.group, content);
@@ -516,11 +521,8 @@ impl Cpg {
 impl Cpg {
     fn on_message(&mut self, sender: ProcessId, group: &[u8], payload: &Payload, out: &mut Outbox) -> bool {
         let Some(group) = self.groups.group_mut(group) else { return false };
-        if group.count(sender, payload.len()).is_none() {
+        if !group.contains(sender) {
             return false;
-        }
-        if !group.listeners().is_empty() {
-            self.unwatched += group::cost(payload.len());
         }
         for &client in group.listeners() {
             let event = Event::Deliver {
@@ -542,11 +544,8 @@ impl Cpg {
         out: &mut Outbox,
     ) -> bool {
         let Some(group) = self.groups.group_mut(group) else { return false };
-        let Some(process) = group.count(sender, fragment.len()) else { return false };
+        let Some(process) = group.member_mut(sender) else { return false };
         let added = FragmentCheck::add(&mut process.fragments, kind, message_bytes, fragment.len());
-        if added.is_ok() && !group.listeners().is_empty() {
-            self.unwatched += group::cost(fragment.len());
-        }
         for &client in group.listeners() {
             if added.is_ok() {
                 let event = Event::PartialDeliver {
@@ -585,7 +584,6 @@ impl Cpg {
             if matches!(connection.state, JoinState::JoinStarted(_)) {
                 connection.state = JoinState::Joined(membership);
             }
-            connection.reading = ReadProgress::default();
             group.listen(client);
             wants_ring = membership.flags & JOIN_INITIAL_TOTEM_CONF != 0;
         }
@@ -615,58 +613,6 @@ impl Cpg {
             }
         }
         self.groups.prune(name);
-        true
-    }
-}
-
-/// Protection of slow readers: see [`overrun`].
-impl Cpg {
-    /// Whether enough was delivered to local clients that the server's statistics are needed.
-    pub(crate) fn wants_stats(&self) -> bool {
-        self.unwatched >= overrun::CHECK_BYTES
-    }
-
-    /// Checks the clients' read progress, and reports those that are overrun.
-    pub(crate) fn handle_server_stats(&mut self, now: Instant, server: &ServerStats, out: &mut Outbox) {
-        self.unwatched = 0;
-        for stats in &server.clients {
-            let Some(connection) = self.connections.get_mut(&stats.client) else { continue };
-            let Some(&membership) = connection.state.sender() else { continue };
-            let priority = connection.caller.priority;
-            if connection.reading.is_overrun(now, stats) && priority > Priority::Unprivileged {
-                info!(
-                    client = stats.client.0, pid = membership.pid, group = %membership.group,
-                    "client cannot keep up with the senders in its group"
-                );
-                self.send(&membership, Guarantee::Agreed, None, CpgContent::Overrun(priority), out);
-            }
-        }
-    }
-
-    /// A member cannot keep up. Disconnects the local user of lower priority that has sent most of the group's latest
-    /// messages, if that was a large part of them.
-    fn on_overrun(&mut self, reader: ProcessId, name: &[u8], priority: Priority, out: &mut Outbox) -> bool {
-        let Some(group) = self.groups.group(name).filter(|group| group.contains(reader)) else {
-            return false;
-        };
-        let mut senders = SenderTally::default();
-        for (&client, connection) in &self.connections {
-            let Some(membership) = connection.state.sender() else { continue };
-            if membership.group != *group.name() || connection.caller.priority >= priority {
-                continue;
-            }
-            let sent = group.recent_of(ProcessId { node: self.node, pid: membership.pid });
-            senders.add(connection.caller.process.uid, client, sent);
-        }
-        let Some((uid, (sent, clients))) = senders.culprit(group.recent) else {
-            return true;
-        };
-        let cause = DisconnectCause::OverrunsGroup;
-        warn!(uid, sent, group = %group.name(), reader.node = %reader.node, reader.pid, "a user's clients overrun a reader of their group");
-        for client in clients {
-            self.disconnect(client, out);
-            out.disconnect(client, cause);
-        }
         true
     }
 }

@@ -30,10 +30,11 @@ use crate::{
         effect::{Accounts, CheckId, Checked, ClientChange, Effect, HistoryRequest, KeyProposal, RecordId},
         installed_file::InstalledFile,
         outbox::{Outbox, RingNeed, Topic},
-        rights::{Admission, Permission},
+        rights::{Admission, Caller, Permission, Priority},
         settings::ExecutiveSettings,
         sync::{Barrier, Effectiveness, SyncOutput},
     },
+    overrun::{Audience, Overruns},
     quorum::Quorum,
     votequorum::{self, RingWatch, Votequorum},
 };
@@ -48,6 +49,7 @@ pub(crate) struct Services {
     cpg: Cpg,
     evs: Evs,
     history: HistoryExchange,
+    overruns: Overruns,
     quorum: Quorum,
     /// The quorum provider, if one is configured.
     votequorum: Option<Votequorum>,
@@ -67,6 +69,7 @@ impl Services {
             cpg: Cpg::new(node, seed),
             evs: Evs::new(node),
             history: HistoryExchange::new(node),
+            overruns: Overruns::default(),
             quorum: Quorum::new(votequorum.is_some()),
             votequorum,
             dropped: DroppedMessages::default(),
@@ -174,6 +177,9 @@ impl Services {
     pub(crate) fn handle_delivery(&mut self, now: Instant, delivery: Delivery, out: &mut Outbox) {
         self.cmap.traffic().received(&delivery.message);
         let topic = Topic::of(&delivery.message);
+        if matches!(topic, Some(Topic::Cpg | Topic::Evs)) {
+            self.overruns.count(&delivery);
+        }
         // Only cpg takes a long message in pieces.
         let delivery = if topic == Some(Topic::Cpg) { delivery } else { delivery.joined() };
         match topic {
@@ -220,6 +226,10 @@ impl Services {
                 let fits = self.history.handle_message(now, delivery.sender, &delivery.message, out);
                 self.dropped.unfit += u64::from(!fits);
             }
+            Some(Topic::Overrun) => {
+                let fits = self.overruns.handle_message(now, &delivery.message);
+                self.dropped.unfit += u64::from(!fits);
+            }
             Some(Topic::Votequorum) if self.votequorum.is_some() => self.on_votes(now, &delivery, out),
             Some(Topic::Votequorum) | None => {
                 self.dropped.unknown += 1;
@@ -261,7 +271,9 @@ impl Services {
                 let caller = self.admission.connect(client, process);
                 match service {
                     Service::Cfg => self.cfg.connect(client),
-                    Service::Cmap => self.cmap.connect(client),
+                    Service::Cmap => self
+                        .cmap
+                        .connect(client, (caller.priority < Priority::Manager).then_some(process.uid)),
                     Service::Cpg => self.cpg.connect(client, caller),
                     Service::Evs => self.evs.connect(client, out),
                     Service::Quorum => self.quorum.connect(client),
@@ -324,6 +336,20 @@ impl Services {
         disconnected.for_each(|client| self.admission.disconnect(client));
     }
 
+    /// All connected clients.
+    pub(crate) fn callers(&self) -> &BTreeMap<ClientId, Caller> {
+        self.admission.callers()
+    }
+
+    /// The clients that must hold their multicasts, because a reader of higher priority is behind.
+    pub(crate) fn held_for_readers(&self) -> impl Iterator<Item = ClientId> {
+        let callers = self.overruns.has_holds().then(|| self.callers().keys()).into_iter().flatten();
+        callers.copied().filter(|&client| {
+            role(&self.admission, &self.cpg, &self.evs, client)
+                .is_some_and(|(priority, audience)| self.overruns.holds(priority, audience))
+        })
+    }
+
     /// Clients that must be disconnected, because their rights were reduced.
     pub(crate) fn take_reduced(&mut self) -> Vec<ClientId> {
         self.admission.take_reduced()
@@ -354,6 +380,15 @@ impl Services {
                 Some(code) => out.reply(client, Reply::Refused(code)),
                 None => self.cmap.handle_request(now, client, request, out),
             },
+            // A join is an event for the members, too.
+            Request::Cpg(ipc::message::cpg::Request::Join { group: Some(group), .. })
+                if self
+                    .callers()
+                    .get(&client)
+                    .is_some_and(|caller| self.overruns.holds(caller.priority, Audience::Group(&group))) =>
+            {
+                out.reply(client, Reply::Cpg(ipc::message::cpg::Reply::Join(CsError::TryAgain)));
+            }
             Request::Cpg(request) => self.cpg.handle_request(now, client, request, out),
             Request::Evs(request) => self.evs.handle_request(client, request, out),
             Request::Quorum(request) => {
@@ -437,7 +472,7 @@ impl Services {
 
     /// Whether a client needs statistics that only the daemon has, or the node must know its clients' read progress.
     pub(crate) fn wants_host_stats(&self, now: Instant) -> bool {
-        self.cmap.wants_host_stats(now) || self.cpg.wants_stats()
+        self.cmap.wants_host_stats(now) || self.overruns.wants_stats(now)
     }
 
     /// Submits the daemon's statistics: the time since 1970, and the counters of its server.
@@ -448,8 +483,11 @@ impl Services {
         server: ServerStats,
         out: &mut Outbox,
     ) {
-        self.cpg.handle_server_stats(now, &server, out);
-        self.cmap.handle_host_stats(now, unix_time, server);
+        let reader = |client| role(&self.admission, &self.cpg, &self.evs, client);
+        self.overruns.handle_server_stats(now, &server, reader, out);
+        if self.cmap.wants_host_stats(now) {
+            self.cmap.handle_host_stats(now, unix_time, server);
+        }
         self.publish(out);
     }
 
@@ -621,6 +659,7 @@ impl Services {
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         self.cfg.handle_timeout(now, self.cmap.map(), out);
         self.history.handle_timeout(now, out);
+        self.overruns.handle_timeout(now);
         let devices = self.votequorum.as_ref().map(Votequorum::awaited_devices).unwrap_or_default();
         self.barrier.handle_timeout(now, &devices, &mut out.messages);
         if let Some(votequorum) = &mut self.votequorum
@@ -687,7 +726,11 @@ impl Services {
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let votes = self.votequorum.as_ref().and_then(Votequorum::poll_timeout);
         let others = [self.cfg.poll_timeout(), self.cmap.poll_timeout(), self.history.poll_timeout()];
-        others.into_iter().chain([votes, self.barrier.poll_timeout()]).flatten().min()
+        others
+            .into_iter()
+            .chain([votes, self.barrier.poll_timeout(), self.overruns.poll_timeout()])
+            .flatten()
+            .min()
     }
 
     /// A message that is delivered while the configuration is ending may not have reached all its members.
@@ -781,6 +824,17 @@ impl Services {
             }
         }
     }
+}
+
+/// The priority of a client that sends and receives messages, and whom it exchanges them with.
+fn role<'a>(
+    admission: &Admission,
+    cpg: &'a Cpg,
+    evs: &Evs,
+    client: ClientId,
+) -> Option<(Priority, Audience<'a>)> {
+    let audience = if evs.serves(client) { Audience::Evs } else { Audience::Group(cpg.group_of(client)?) };
+    Some((admission.callers().get(&client)?.priority, audience))
 }
 
 /// What a request needs of the ring.

@@ -15,6 +15,7 @@ mod pause_detector;
 mod pause_wait;
 mod send_queue;
 mod status_line;
+mod user_window;
 
 use std::time::Duration;
 
@@ -556,7 +557,7 @@ impl Executive {
         self.ring.set_stake(now, self.services.stake(self.nodes_configured));
         self.publish(now);
         let state = self.send_state();
-        self.send_queue.update_flow_control(now, &mut self.ring, state, &mut self.out);
+        self.send_queue.update_flow_control(now, &mut self.ring, &self.services, state, &mut self.out);
         if std::mem::take(&mut self.out.leave) {
             self.leave(now);
         }

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
-//! | the services | `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `history_exchange` |
+//! | the services | `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `history_exchange`, `overrun` |
 //! | what all services share | `node`, [`dlm`], [`event`] |
 
 #![forbid(unsafe_code)]
@@ -29,6 +29,7 @@ pub mod executive;
 pub mod fuzzing;
 mod history_exchange;
 mod node;
+mod overrun;
 mod quorum;
 mod votequorum;
 

@@ -1,7 +1,7 @@
 //! One client's connection: requests in, replies and events out.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque, btree_map::Entry},
     os::fd::OwnedFd,
     time::{Duration, Instant},
 };
@@ -144,10 +144,30 @@ pub(super) struct SharedResources<'a> {
     pub(super) limits: &'a Limits,
     /// Bytes of queued events that may still be copied in this loop iteration.
     pub(super) copy_budget: &'a mut usize,
-    /// Bytes of queued events of all clients.
-    pub(super) queued_bytes: &'a mut usize,
+    pub(super) queued_bytes: &'a mut QueuedBytes,
     /// Whether multicasts are not read, because the server is behind with its events.
     pub(super) holds_multicasts: bool,
+}
+
+/// Bytes of queued events.
+#[derive(Debug, Default)]
+pub(super) struct QueuedBytes {
+    /// Of all clients.
+    pub(super) all: usize,
+    /// Of each [watcher](Connection::watcher) that has any.
+    watchers: BTreeMap<QuotaOwner, usize>,
+}
+
+impl QueuedBytes {
+    pub(super) fn remove(&mut self, watcher: Option<QuotaOwner>, bytes: usize) {
+        self.all -= bytes;
+        if let Some(Entry::Occupied(mut own)) = watcher.map(|watcher| self.watchers.entry(watcher)) {
+            *own.get_mut() -= bytes;
+            if *own.get() == 0 {
+                own.remove();
+            }
+        }
+    }
 }
 
 /// Why a client's turn ended.
@@ -269,6 +289,13 @@ impl Connection {
         self.figures.holds += u64::from(self.figures.is_held && !was_held);
     }
 
+    /// The user of this connection, if it is unprivileged and the service has no messages. Its events then only report
+    /// states, need no more than the right to read, and share one small limit with those of the user's other such connections.
+    pub(super) fn watcher(&self) -> Option<QuotaOwner> {
+        let has_messages = matches!(self.service, Service::Cpg | Service::Evs);
+        (!has_messages && self.owner != QuotaOwner::Privileged).then_some(self.owner)
+    }
+
     /// Bytes of queued events.
     pub(super) fn queue_bytes(&self) -> usize {
         self.queue_bytes
@@ -294,7 +321,8 @@ impl Connection {
         let limits = shared.limits;
         let mut turn = Budget { requests: limits.turn_requests_max, bytes: limits.turn_bytes_max };
         while !turn.is_spent() && !poll.is_spent() {
-            if self.is_held() || shared.holds_multicasts {
+            let is_held = self.is_held() || shared.holds_multicasts;
+            if is_held {
                 match self.channel.next_id() {
                     Some(id) if self.service.is_multicast(id) => return Ok(TurnEnd::Held),
                     Some(_) => {}
@@ -308,6 +336,11 @@ impl Connection {
                 Read::Later => return Ok(TurnEnd::MoreToCome),
                 Read::WithDescriptors => return Err(GoneCause::Descriptors),
             };
+            if is_held
+                && message.first_chunk().is_some_and(|id| self.service.is_multicast(i32::from_ne_bytes(*id)))
+            {
+                return Err(GoneCause::EvadesFlowControl);
+            }
             turn.spend(message.len());
             poll.spend(message.len());
             if self.state == State::Closing {
@@ -409,11 +442,17 @@ impl Connection {
     ) -> Result<(), GoneCause> {
         let cost = bytes + EVENT_OVERHEAD_BYTES;
         let limits = shared.limits;
-        let (bytes_own, max) = (self.queue_bytes + cost, limits.event_queue_bytes_max);
+        let (bytes_own, max) = match self.watcher() {
+            Some(user) => (
+                shared.queued_bytes.watchers.get(&user).unwrap_or(&0) + cost,
+                limits.event_queue_bytes_max / WATCHER_SHARE,
+            ),
+            None => (self.queue_bytes + cost, limits.event_queue_bytes_max),
+        };
         if bytes_own > max {
             return Err(GoneCause::EventQueueFull { bytes: bytes_own, max });
         }
-        let (bytes_all, max) = (*shared.queued_bytes + cost, limits.event_queues_bytes_max);
+        let (bytes_all, max) = (shared.queued_bytes.all + cost, limits.event_queues_bytes_max);
         if bytes_all > max {
             return Err(GoneCause::EventQueuesFull { bytes: bytes_all, max });
         }
@@ -428,7 +467,10 @@ impl Connection {
             Queued::Encoded(encoded.into_boxed_slice())
         });
         self.queue_bytes += cost;
-        *shared.queued_bytes += cost;
+        shared.queued_bytes.all = bytes_all;
+        if let Some(user) = self.watcher() {
+            shared.queued_bytes.watchers.insert(user, bytes_own);
+        }
         if self.queue_bytes > limits.event_queue_bytes_max / BEHIND_SHARE {
             self.set_behind(true);
         }
@@ -455,7 +497,7 @@ impl Connection {
             *shared.copy_budget = shared.copy_budget.saturating_sub(bytes);
             let cost = bytes + EVENT_OVERHEAD_BYTES;
             self.queue_bytes -= cost;
-            *shared.queued_bytes -= cost;
+            shared.queued_bytes.remove(self.watcher(), cost);
             self.queue.pop_front();
             self.owe_doorbell();
             after = RETRY_FIRST;
@@ -524,6 +566,8 @@ pub(super) enum Doorbells {
 /// threshold is far above the bursts that clients send before they read: some clients repeat a refused multicast
 /// without reading in between.
 const BEHIND_SHARE: usize = 4;
+/// All connections of a [watcher](Connection::watcher) together may queue 1/`WATCHER_SHARE` of the limit for one client.
+const WATCHER_SHARE: usize = 4;
 /// The flow-control value with which libraries still send all requests except cpg multicasts.
 const NO_MULTICASTS: u32 = 2;
 /// Minimum size at which an event with a cmap value is shared between clients.

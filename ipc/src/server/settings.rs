@@ -172,6 +172,9 @@ pub enum GoneCause {
     /// The client sends requests but does not read the replies.
     #[error("the client does not read its replies")]
     RepliesUnread,
+    /// While multicasts were held, the client turned a request into one after the server had looked at its id.
+    #[error("the client changed a request to evade flow control")]
+    EvadesFlowControl,
     /// The client's shared memory holds invalid data.
     #[error("the client's shared memory is corrupt: {0}")]
     Ring(#[from] RingError),

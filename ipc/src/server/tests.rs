@@ -52,12 +52,12 @@ type Command = Box<dyn FnOnce(&mut Server) -> bool + Send>;
 
 impl Running {
     fn start(test: &str, transport: Transport, limits: Limits) -> Self {
-        Self::start_as(format!("u{}-{test}", std::process::id()), transport, limits)
+        Self::start_as(format!("u{}-{test}", std::process::id()), Service::Cpg, transport, limits)
     }
 
-    fn start_as(instance: String, transport: Transport, limits: Limits) -> Self {
+    fn start_as(instance: String, service: Service, transport: Transport, limits: Limits) -> Self {
         let mut server = Server::bind(ServerSettings {
-            services: vec![Service::Cpg],
+            services: vec![service],
             instance: Some(instance.clone()),
             transport,
             rules: AccessRules { uids: BTreeSet::from([FRIEND]), ..AccessRules::default() },
@@ -406,7 +406,8 @@ fn a_name_that_another_user_has_taken_is_waited_for() {
             println!("skipped: the kernel does not tell the user of a name");
             continue;
         }
-        let running = Running::start_as(instance.clone(), Transport::SharedMemory, Limits::default());
+        let running =
+            Running::start_as(instance.clone(), Service::Cpg, Transport::SharedMemory, Limits::default());
         drop(squatter);
         wait_until("the free name", || match open(&running.instance) {
             Ok(mut client) => is_answered(&mut client),
@@ -477,6 +478,28 @@ fn the_user_with_the_most_unread_events_makes_room_not_the_client() {
     let (client, cause) = running.gone();
     assert!(matches!(cause, GoneCause::EventQueuesFull { .. }), "{cause}");
     assert!(friend_ids.contains(&client), "root's client has the most, but its user has fewer");
+}
+
+#[test]
+fn a_user_who_only_watches_has_one_small_queue_for_all_connections() {
+    let limits = Limits { event_queue_bytes_max: 8_000_000, ..Limits::default() };
+    let running = Running::start_as(
+        format!("u{}-watcher", std::process::id()),
+        Service::Cmap,
+        Transport::SharedMemory,
+        limits,
+    );
+    let connect =
+        || [(); 3].map(|()| Client::open(Some(&running.instance), Service::Cmap).expect("permitted"));
+    let Some(friends) = as_user(FRIEND, connect) else { return };
+    let ids = friends.each_ref().map(|_| running.joined());
+    running.with(move |server| {
+        let change = cmap::Change::Added(cmap::Value::Binary(vec![0; 100_000].into()));
+        let event = Event::Cmap(cmap::Event { instance: 1, key: cmap::Key::constant("key"), change });
+        // Ten events fit into a ring, so eight would be queued for each client.
+        ids.iter().for_each(|id| (0..18).for_each(|_| server.notify(*id, &event)));
+    });
+    assert!(matches!(running.gone(), (id, GoneCause::EventQueueFull { max: 2_000_000, .. }) if id == ids[2]));
 }
 
 #[test]

@@ -14,6 +14,8 @@ use super::map::{JournalEntry, Map};
 pub(super) struct Connection {
     /// The map that the client's requests use.
     pub(super) map: MapId,
+    /// Its user, if the limits for one user apply.
+    pub(super) user: Option<u32>,
     iterations: BTreeMap<u64, KeyIteration>,
     trackings: BTreeMap<u64, Tracking>,
 }
@@ -47,6 +49,15 @@ pub(super) struct Tracking {
 }
 
 impl Connection {
+    pub(super) fn new(user: Option<u32>) -> Self {
+        Self { user, ..Self::default() }
+    }
+
+    /// The number of trackings.
+    pub(super) fn trackings(&self) -> usize {
+        self.trackings.len()
+    }
+
     /// Selects another map.
     ///
     /// # Errors

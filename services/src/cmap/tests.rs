@@ -18,8 +18,8 @@ const B: ClientId = ClientId(2);
 impl Desk {
     fn new() -> Self {
         let mut desk = Self::default();
-        desk.cmap.connect(A);
-        desk.cmap.connect(B);
+        desk.cmap.connect(A, None);
+        desk.cmap.connect(B, None);
         desk
     }
 
@@ -284,7 +284,7 @@ fn a_connection_has_a_bounded_number_of_iterations_and_trackings_and_they_die_wi
     desk.cmap.disconnect(A);
     desk.set(B, "test.x", 1u8);
     assert!(desk.told().is_empty());
-    desk.cmap.connect(A);
+    desk.cmap.connect(A, None);
     assert!(desk.iteration(A, "").is_ok());
 }
 
@@ -302,6 +302,21 @@ fn one_key_has_few_trackings_on_a_connection_however_they_are_named() {
     assert!(desk.track(B, name, track::ALL, 5).is_ok(), "others have their own");
     desk.set(B, name, 1u8);
     assert_eq!(desk.told().len(), OVERLAPS_MAX + 1);
+}
+
+#[test]
+fn more_connections_give_a_user_no_more_trackings() {
+    for (map, max) in [(0, TRACKINGS_MAX), (1, USER_STATS_TRACKINGS_MAX)] {
+        let mut desk = Desk::new();
+        let mut track = |number, user| {
+            let client = ClientId(number);
+            desk.cmap.connect(client, user);
+            desk.ask(client, Request::SetCurrentMap { map });
+            (0..OVERLAPS_MAX).filter(|_| desk.track(client, "stats.", track::ALL, 5).is_ok()).count()
+        };
+        assert_eq!((10..70).map(|number| track(number, Some(1000))).sum::<usize>(), max);
+        assert_eq!([track(70, Some(1001)), track(71, None), track(72, None)], [OVERLAPS_MAX; 3]);
+    }
 }
 
 #[test]

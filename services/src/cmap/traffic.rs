@@ -60,8 +60,8 @@ impl Traffic {
             Topic::Cfg => (Service::Cfg, *message.get(1)?),
             Topic::Evs => (Service::Evs, *message.get(1)?),
             Topic::Cmap => (Service::Cmap, *message.get(1)?),
-            // It belongs to no service that clients connect to.
-            Topic::History => return None,
+            // These belong to no service that clients connect to.
+            Topic::History | Topic::Overrun => return None,
         };
         let index = Service::ALL.iter().position(|&other| other == service)?;
         self.changed = true;

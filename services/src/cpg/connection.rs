@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ipc::message::{ClientId, cpg::GroupName};
 
-use super::{iteration::Iterations, overrun::ReadProgress, process::FragmentCheck};
+use super::{iteration::Iterations, process::FragmentCheck};
 use crate::node::rights::{Caller, Priority};
 
 /// One connection of a local client.
@@ -17,8 +17,6 @@ pub(super) struct Connection {
     /// Progress of a message that the client sends in fragments.
     pub(super) upload: Option<FragmentCheck>,
     pub(super) iterations: Iterations,
-    /// The client's progress in reading its group's messages.
-    pub(super) reading: ReadProgress,
 }
 
 /// All connections of local clients, ascending by client number.
@@ -52,13 +50,7 @@ pub(super) struct Membership {
 impl Connection {
     /// A connection in no group.
     pub(super) fn new(caller: Caller) -> Self {
-        Self {
-            caller,
-            state: JoinState::Unjoined,
-            upload: None,
-            iterations: Iterations::default(),
-            reading: ReadProgress::default(),
-        }
+        Self { caller, state: JoinState::Unjoined, upload: None, iterations: Iterations::default() }
     }
 
     /// The process id for the group's members. `requested`: the id that the client claims.

@@ -21,21 +21,11 @@ pub(super) struct Group {
     members: Vec<Process>,
     /// Local connections that receive the group's messages and membership changes, ascending.
     listeners: Vec<ClientId>,
-    /// Memory of the latest messages in bytes, between half of [`RECENT_MAX`] and all of it.
-    pub(super) recent: u64,
-}
-
-/// When this many bytes are counted as recent, the older half is forgotten.
-const RECENT_MAX: u64 = 64 << 20;
-
-/// Memory of a message in the server's queue, in bytes: its payload, the event's header, and the entry in the queue.
-pub(super) fn cost(payload_bytes: usize) -> u64 {
-    payload_bytes as u64 + 256
 }
 
 impl Group {
     fn new(name: GroupName) -> Self {
-        Self { name, members: Vec::new(), listeners: Vec::new(), recent: 0 }
+        Self { name, members: Vec::new(), listeners: Vec::new() }
     }
 
     /// The name with its exact length: `crmd` and `crmd\0` are two groups.
@@ -53,22 +43,10 @@ impl Group {
         self.members.iter().map(|process| process.id)
     }
 
-    /// Counts a message of a member. `None`: the process is not in this group. Otherwise returns its entry.
-    pub(super) fn count(&mut self, id: ProcessId, payload_bytes: usize) -> Option<&mut Process> {
+    /// The entry of a member. `None`: the process is not in this group.
+    pub(super) fn member_mut(&mut self, id: ProcessId) -> Option<&mut Process> {
         let index = self.index(id).ok()?;
-        let bytes = cost(payload_bytes);
-        self.recent += bytes;
-        self.members.get_mut(index)?.recent += bytes;
-        if self.recent > RECENT_MAX {
-            self.members.iter_mut().for_each(|member| member.recent /= 2);
-            self.recent = self.members.iter().map(|member| member.recent).sum();
-        }
         self.members.get_mut(index)
-    }
-
-    /// Memory of the member's latest messages in bytes.
-    pub(super) fn recent_of(&self, id: ProcessId) -> u64 {
-        self.index(id).ok().and_then(|index| self.members.get(index)).map_or(0, |member| member.recent)
     }
 
     /// Whether the process is a member.

@@ -16,6 +16,11 @@ pub(super) struct Iterations {
 pub(super) const ITERATIONS_MAX: usize = 16;
 
 impl Iterations {
+    /// The number of open iterations.
+    pub(super) fn len(&self) -> usize {
+        self.open.len()
+    }
+
     /// Stores an iteration under `handle`. `false`: the connection already has [`ITERATIONS_MAX`].
     pub(super) fn open(&mut self, handle: u64, iteration: Iteration) -> bool {
         if self.open.len() >= ITERATIONS_MAX {

@@ -5,17 +5,15 @@
 //! | bytes              | field   | note                                                           |
 //! |--------------------|---------|----------------------------------------------------------------|
 //! | 0                  | topic   | [`Topic::Cpg`]                                                 |
-//! | 1                  | kind    | 1 join, 2 leave, 3 down, 4 message, 5 first, 6 middle, 7 last, |
-//! |                    |         | 8 overrun                                                      |
+//! | 1                  | kind    | 1 join, 2 leave, 3 down, 4 message, 5 first, 6 middle, 7 last  |
 //! | 2..6               | pid     | the process id; its node is the message's sender               |
 //! | 6                  | len     | length of the group's name, at most 128                        |
 //! | 7..7+len           | name    | the group's name                                               |
 //! | then, in kinds 1–3 | client  | 8 bytes: the connection's number on its own node               |
 //! | then, in kinds 5–7 | total   | 4 bytes: length of the whole message, all fragments together   |
 //! | then, in kinds 4–7 | payload | the rest of the message                                        |
-//! | then, in kind 8    | rank    | 1 byte: the [`Priority`] of the process                        |
 //!
-//! A later version may append fields to kinds 1 to 3 and 8.
+//! A later version may append fields to kinds 1 to 3.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use ipc::message::{
@@ -23,7 +21,7 @@ use ipc::message::{
     cpg::{Fragment, GroupName},
 };
 
-use crate::node::{outbox::Topic, rights::Priority};
+use crate::node::outbox::Topic;
 
 /// What an ordered message reports about one process of the sending node.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -46,8 +44,6 @@ pub(super) enum CpgContent {
         /// This fragment's part of the message.
         payload: Bytes,
     },
-    /// The process cannot read as fast as the group's members send; see [`super::overrun`].
-    Overrun(Priority),
 }
 
 /// A decoded message. `group` is the name, borrowed from the message.
@@ -67,8 +63,6 @@ pub(super) enum MessageError {
     UnknownKind(u8),
     #[error("group name has {0} bytes, more than {max}", max = GroupName::BYTES_MAX)]
     NameTooLong(u8),
-    #[error("unknown rank {0}")]
-    UnknownRank(u8),
 }
 
 impl From<TryGetError> for MessageError {
@@ -101,7 +95,6 @@ pub(super) fn decode(message: &Bytes) -> Result<CpgMessage<'_>, MessageError> {
         KIND_FIRST => decode_fragment(message, rest, Fragment::First)?,
         KIND_CONTINUED => decode_fragment(message, rest, Fragment::Continued)?,
         KIND_LAST => decode_fragment(message, rest, Fragment::Last)?,
-        KIND_OVERRUN => CpgContent::Overrun(decode_rank(rest)?),
         _ => return Err(MessageError::UnknownKind(kind)),
     };
     Ok(CpgMessage { pid, group, content })
@@ -109,15 +102,6 @@ pub(super) fn decode(message: &Bytes) -> Result<CpgMessage<'_>, MessageError> {
 
 fn decode_client(mut rest: &[u8]) -> Result<ClientId, MessageError> {
     Ok(ClientId(rest.try_get_u64()?))
-}
-
-fn decode_rank(mut rest: &[u8]) -> Result<Priority, MessageError> {
-    let rank = rest.try_get_u8()?;
-    match rank {
-        RANK_PACEMAKER => Ok(Priority::Pacemaker),
-        RANK_MANAGER => Ok(Priority::Manager),
-        _ => Err(MessageError::UnknownRank(rank)),
-    }
 }
 
 fn decode_fragment(message: &Bytes, mut rest: &[u8], kind: Fragment) -> Result<CpgContent, MessageError> {
@@ -151,14 +135,6 @@ impl HeadPool {
                 self.buffer.put_u64(client.0);
                 Bytes::new()
             }
-            CpgContent::Overrun(priority) => {
-                self.buffer.put_u8(match priority {
-                    // Unprivileged clients are not protected, and send none.
-                    Priority::Unprivileged | Priority::Pacemaker => RANK_PACEMAKER,
-                    Priority::Manager => RANK_MANAGER,
-                });
-                Bytes::new()
-            }
             CpgContent::Message(payload) => payload,
             CpgContent::Fragment { message_bytes, payload, .. } => {
                 self.buffer.put_u32(message_bytes);
@@ -179,7 +155,6 @@ impl CpgContent {
             Self::Fragment { kind: Fragment::First, .. } => KIND_FIRST,
             Self::Fragment { kind: Fragment::Continued, .. } => KIND_CONTINUED,
             Self::Fragment { kind: Fragment::Last, .. } => KIND_LAST,
-            Self::Overrun(_) => KIND_OVERRUN,
         }
     }
 }
@@ -191,10 +166,6 @@ const KIND_MESSAGE: u8 = 4;
 const KIND_FIRST: u8 = 5;
 const KIND_CONTINUED: u8 = 6;
 const KIND_LAST: u8 = 7;
-const KIND_OVERRUN: u8 = 8;
-
-const RANK_PACEMAKER: u8 = 1;
-const RANK_MANAGER: u8 = 2;
 
 #[cfg(test)]
 mod tests {
@@ -240,8 +211,6 @@ mod tests {
             fragment(Fragment::First),
             fragment(Fragment::Continued),
             fragment(Fragment::Last),
-            CpgContent::Overrun(Priority::Pacemaker),
-            CpgContent::Overrun(Priority::Manager),
         ] {
             let message = whole(content.clone());
             assert_eq!(decode(&message), Ok(CpgMessage { pid: 0x0102_0304, group: b"ab\0", content }));

@@ -23,13 +23,11 @@ pub(super) struct Process {
     pub(super) id: ProcessId,
     /// Progress of a fragmented message from this process. `None`: there is none, or a join has cancelled it.
     pub(super) fragments: Option<FragmentCheck>,
-    /// Its part of [`Group::recent`](super::group::Group::recent).
-    pub(super) recent: u64,
 }
 
 impl Process {
     pub(super) fn new(id: ProcessId) -> Self {
-        Self { id, fragments: None, recent: 0 }
+        Self { id, fragments: None }
     }
 }
 

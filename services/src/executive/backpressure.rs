@@ -94,6 +94,11 @@ impl Backpressure {
         if self.held.contains_key(&client) { FlowControl::MulticastsHeld } else { self.flow }
     }
 
+    /// The clients that are throttled individually.
+    pub(crate) fn held(&self) -> impl Iterator<Item = ClientId> {
+        self.held.keys().copied()
+    }
+
     /// Bytes that wait here.
     pub(crate) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes

@@ -1,5 +1,7 @@
 //! Admission to the ring's send queue, and the flow control that follows from it.
 
+use std::collections::BTreeSet;
+
 use ipc::message::{ClientId, Request};
 use protocol::{
     Instant,
@@ -9,12 +11,14 @@ use protocol::{
 use super::{
     backpressure::{Backpressure, Overflow, Queue},
     control_limit::ControlLimit,
+    user_window::UserWindows,
 };
 use crate::{
     dispatch::{Services, ring_need},
     node::{
         effect::{ClientChange, Effect, FlowControl},
         outbox::{OrderedMessage, Outbox, RingNeed},
+        rights::Priority,
     },
 };
 
@@ -23,6 +27,9 @@ use crate::{
 pub(super) struct SendQueue {
     backpressure: Backpressure,
     control: ControlLimit,
+    windows: UserWindows,
+    /// The clients that are held individually, for any reason.
+    held: BTreeSet<ClientId>,
     /// The ring may sequence client messages in the installed configuration.
     clients_released: bool,
 }
@@ -32,6 +39,8 @@ impl SendQueue {
         Self {
             backpressure: Backpressure::new(settings),
             control: ControlLimit::default(),
+            windows: UserWindows::default(),
+            held: BTreeSet::new(),
             clients_released: false,
         }
     }
@@ -68,7 +77,9 @@ impl SendQueue {
         let ready = match need {
             RingNeed::Nothing => return true,
             RingNeed::Multicast => {
-                return !node.is_leaving && self.backpressure.flow_of(client) == FlowControl::Open;
+                return !node.is_leaving
+                    && self.backpressure.flow_of(client) == FlowControl::Open
+                    && !self.held.contains(&client);
             }
             RingNeed::Control => true,
             RingNeed::Configuration => node.is_synchronised,
@@ -90,6 +101,10 @@ impl SendQueue {
         while let Some(message) = out.messages.pop_front() {
             moved = true;
             services.count_sent(&message.head);
+            let caller = message.origin.and_then(|client| services.callers().get(&client));
+            if let Some(caller) = caller.filter(|caller| caller.priority == Priority::Unprivileged) {
+                self.windows.add(caller.process.uid, &message);
+            }
             let result = match message.class {
                 Class::Sync => {
                     queue.push(message);
@@ -117,6 +132,7 @@ impl SendQueue {
         &mut self,
         now: Instant,
         ring: &mut Ring,
+        services: &Services,
         node: SendState,
         out: &mut Outbox,
     ) {
@@ -124,9 +140,23 @@ impl SendQueue {
         if let Some(flow) = self.backpressure.assess(&queue, node.is_synchronised) {
             out.effects.push_back(Effect::FlowControl(flow));
         }
-        while let Some((client, flow)) = self.backpressure.assess_client(&queue) {
+        while self.backpressure.assess_client(&queue).is_some() {}
+        self.windows.assess(&queue);
+        let of_user = |uid| {
+            let callers = services.callers().iter();
+            callers
+                .filter(move |(_, caller)| {
+                    caller.process.uid == uid && caller.priority == Priority::Unprivileged
+                })
+                .map(|(client, _)| *client)
+        };
+        let held = self.backpressure.held().chain(self.windows.full().flat_map(of_user));
+        let held: BTreeSet<ClientId> = held.chain(services.held_for_readers()).collect();
+        for &client in held.symmetric_difference(&self.held) {
+            let flow = if held.contains(&client) { FlowControl::MulticastsHeld } else { FlowControl::Open };
             out.effects.push_back(Effect::ClientFlowControl { client, flow });
         }
+        self.held = held;
     }
 }
 

@@ -175,9 +175,6 @@ pub enum DisconnectCause {
     /// The message is larger than the ring's settings allow.
     #[error("the client's message exceeds the maximum message size")]
     MessageTooBig,
-    /// Its user's clients have sent so much to a group that a client of higher priority could not read all of it.
-    #[error("the user's clients send faster than privileged clients can read")]
-    OverrunsGroup,
     /// Its user or group has lost rights. The client may connect again, with the rights that are left.
     #[error("the rights of the client's user were reduced")]
     RightsReduced,
@@ -192,7 +189,7 @@ pub enum DisconnectCause {
 impl DisconnectCause {
     /// Whether the client is at fault.
     pub fn is_fault(self) -> bool {
-        matches!(self, Self::IgnoresFlowControl | Self::MessageTooBig | Self::OverrunsGroup)
+        matches!(self, Self::IgnoresFlowControl | Self::MessageTooBig)
     }
 }
 

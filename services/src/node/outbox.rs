@@ -40,6 +40,8 @@ pub(crate) enum Topic {
     Cmap = 6,
     /// The nodes' histories.
     History = 7,
+    /// Clients that cannot keep up with their messages.
+    Overrun = 8,
 }
 
 impl Topic {
@@ -53,6 +55,7 @@ impl Topic {
             5 => Some(Self::Evs),
             6 => Some(Self::Cmap),
             7 => Some(Self::History),
+            8 => Some(Self::Overrun),
             _ => None,
         }
     }

@@ -192,6 +192,11 @@ impl Admission {
         self.callers.remove(&client);
     }
 
+    /// All connected clients.
+    pub(crate) fn callers(&self) -> &BTreeMap<ClientId, Caller> {
+        &self.callers
+    }
+
     /// The clients whose rights were reduced since the last call. They must be disconnected: they may be in groups that
     /// they could not join now, and a multicast has no reply that could refuse it.
     pub(crate) fn take_reduced(&mut self) -> Vec<ClientId> {

@@ -31,3 +31,16 @@ fn unprivileged_clients_cannot_announce_a_message_that_exhausts_memory() {
     assert_eq!(send(unprivileged, u32::MAX), Reply::PartialMulticast(CsError::TooBig));
     assert_eq!(send(unprivileged, UNPRIVILEGED_MESSAGE_BYTES_MAX), Reply::PartialMulticast(CsError::Ok));
 }
+
+#[test]
+fn more_connections_give_an_unprivileged_user_no_more_iterations() {
+    let mut bus = Bus::ring_of(&[1]);
+    let open = |bus: &mut Bus, client| {
+        let request = Request::IterationInitialize { group: None, kind: Some(IterationKind::All) };
+        matches!(bus.call(client, request), Reply::IterationInitialize(Ok(_)))
+    };
+    let clients: Vec<Client> = (0..64).map(|_| unprivileged(&mut bus)).collect();
+    assert_eq!(clients.into_iter().filter(|client| open(&mut bus, *client)).count(), ITERATIONS_MAX);
+    let root = bus.connect(1);
+    assert!(open(&mut bus, root));
+}

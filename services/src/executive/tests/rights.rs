@@ -226,3 +226,50 @@ fn refusals_are_reported_once_a_second_with_their_number() {
     };
     assert_eq!(denials, [first, Denial { suppressed: 9, ..first }]);
 }
+
+#[test]
+fn the_clients_of_an_unprivileged_user_share_one_window_that_outlives_them() {
+    // With large messages, and with empty ones.
+    for (bytes, most) in [(100_000, 21), (0, 8_000)] {
+        // This node has no ring, so its queue only grows.
+        let (boot, now) = (
+            Boot { id: BootId(1 << 32), seed: 1, entropy: Default::default, ring_seq: RingSeq(0) },
+            Instant::ZERO,
+        );
+        let executive = Executive::outside(settings(1, 2), boot, now);
+        let mut single = Single { executive, now, effects: Vec::new() };
+        single.with(|node, now| node.configure(now, ConfigureReason::Start, entries(&USERS)));
+        let connect = |single: &mut Single, pid: u32, uid| {
+            let (client, process) = (ClientId(pid.into()), ClientProcess { pid, uid, gid: uid });
+            single.with(|node, now| {
+                node.handle_client(now, client, ClientChange::Joined(Service::Cpg, process))
+            });
+            let effects = single.request(
+                client,
+                Request::Cpg(cpg::Request::Join { group: cpg::GroupName::new(b"g"), pid, flags: 0 }),
+            );
+            (client, !held(&effects).is_empty())
+        };
+        connect(&mut single, 9, 0);
+        let clients: Vec<ClientId> = (10..20).map(|pid| connect(&mut single, pid, 1002).0).collect();
+        let message = Request::Cpg(cpg::Request::Multicast { guarantee: 2, message: vec![0; bytes].into() });
+        let mut turns = clients.iter().cycle().take(most);
+        let first_held = turns.find_map(|client| {
+            Some(held(&single.request(*client, message.clone()))).filter(|held| !held.is_empty())
+        });
+        assert_eq!(first_held.as_ref(), Some(&clients), "{bytes} bytes");
+        for client in clients {
+            single.with(|node, now| node.handle_client(now, client, ClientChange::Gone));
+        }
+        assert!(connect(&mut single, 20, 1002).1 && !connect(&mut single, 21, 0).1);
+    }
+}
+
+/// The clients that these effects hold individually.
+fn held(effects: &[Effect]) -> Vec<ClientId> {
+    let held = |effect: &Effect| match effect {
+        Effect::ClientFlowControl { client, flow: FlowControl::MulticastsHeld } => Some(*client),
+        _ => None,
+    };
+    effects.iter().filter_map(held).collect()
+}
