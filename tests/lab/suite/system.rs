@@ -20,6 +20,7 @@ mod hostile;
 mod interrupted;
 mod keys;
 mod links;
+mod local_users;
 mod machine;
 mod mtu;
 mod nodes;
@@ -50,6 +51,7 @@ pub(crate) fn tests() -> Vec<Test> {
         interrupted::tests(),
         keys::tests(),
         links::tests(),
+        local_users::tests(),
         machine::tests(),
         mtu::tests(),
         nodes::tests(),

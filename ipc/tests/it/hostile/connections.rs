@@ -186,6 +186,12 @@ fn a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out() {
                 let raw = Raw::greet(stream, &Raw::hello(1_048_576));
                 assert_eq!(raw.welcome[16..20], [0; 4], "accepted");
             }
+            // This project's clients wait for room in the queue, so one attempt is enough.
+            let connect = |_| {
+                let start = Instant::now();
+                Client::connect(Some(&instance)).map(|_| start.elapsed())
+            };
+            let waits: Result<Vec<_>, _> = (0..3).map(connect).collect();
             // Only the CPU time of the thread that accepts counts, so other load does not matter.
             let (start, before) = (Instant::now(), acceptor_time());
             std::thread::sleep(Duration::from_secs(1));
@@ -193,6 +199,7 @@ fn a_flood_of_connects_costs_a_tenth_of_a_cpu_and_keeps_nobody_out() {
             stop.store(true, Ordering::Relaxed);
             let connected = floods.map(|flood| flood.join().expect("no panic")).iter().sum::<u64>();
             println!("{connected} connections; root was refused {refused} times; {used:?} in {elapsed:?}");
+            println!("clients that wait connected in {:?}", waits.expect("accepted"));
             assert!(used < elapsed / 10 + Duration::from_millis(30), "{used:?} in {elapsed:?}");
         });
     });
