@@ -6,6 +6,12 @@
 //! The child's standard error is a pipe to the parent, which forwards it to the caller. The byte [`END`] followed by the
 //! exit status terminates the output.
 
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs before and after the loop, apart from opening /dev/null and writing the pid file at the start"
+)]
+
 use std::{
     env,
     fs::{self, File, OpenOptions},

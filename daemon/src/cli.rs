@@ -89,6 +89,7 @@ pub(crate) enum Command {
 
 impl Cli {
     /// The configuration file to use, and how it was chosen.
+    #[expect(clippy::disallowed_methods, reason = "runs before the loop")]
     pub(crate) fn config_file(&self) -> (PathBuf, FileChoice) {
         let variable = || std::env::var_os("COROSYNC_MAIN_CONFIG_FILE").filter(|name| !name.is_empty());
         match self.config.clone().or_else(|| variable().map(PathBuf::from)) {

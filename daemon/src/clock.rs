@@ -25,6 +25,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     /// Uses the time-stamp counter if the kernel lists it in [`CLOCK_SOURCES`].
+    #[expect(clippy::disallowed_methods, reason = "runs before the loop")]
     pub(crate) fn new() -> Self {
         let sources = std::fs::read_to_string(CLOCK_SOURCES).unwrap_or_default();
         let is_steady = sources.split_whitespace().any(|source| source == "tsc");

@@ -54,6 +54,7 @@ fn wrap(running: &Config, key: &ClusterKey) -> Result<Vec<u8>, getrandom::Error>
 /// # Errors
 ///
 /// A message for the administrator.
+#[expect(clippy::disallowed_methods, reason = "runs on a thread of the reload")]
 pub(crate) fn receive(running: &Config, wrapped: &[u8]) -> Result<ClusterKey, String> {
     const OTHER_KEY: &str = "the new cluster key cannot be decrypted because this node and the sender use different \
         keys: first reload the configuration with the same key file on all nodes";
@@ -80,6 +81,7 @@ pub(crate) fn receive(running: &Config, wrapped: &[u8]) -> Result<ClusterKey, St
 
 /// The new key that is stored beside the key file. `None` if there is none, or if the key file was replaced since then.
 /// Blocks on the disk.
+#[expect(clippy::disallowed_methods, reason = "runs before the loop")]
 pub(crate) fn stored(running: &Config) -> Option<ClusterKey> {
     present(running).unwrap_key(&keyfile::stored(&running.key_file)?)
 }
@@ -88,6 +90,7 @@ pub(crate) fn stored(running: &Config) -> Option<ClusterKey> {
 ///
 /// # Errors
 /// If the file cannot be replaced. That is logged.
+#[expect(clippy::disallowed_methods, reason = "runs on a thread of the reload")]
 pub(crate) fn install(running: &Config) -> io::Result<()> {
     let (key, file) = (running.executive.links.protection.key(), running.key_file.display());
     key.map_or(Ok(()), |key| keyfile::install(&running.key_file, (key, present(running).fingerprint())))

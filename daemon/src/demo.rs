@@ -4,6 +4,8 @@
 //! files are in a temporary directory. At the end, even after an error or a signal, the daemons are stopped and the files
 //! removed.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
+
 mod daemons;
 mod member;
 mod steps;

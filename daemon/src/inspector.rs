@@ -166,6 +166,7 @@ fn complete(mut facts: Facts, looks: &Receiver<(SlowCheck, Facts)>) -> Facts {
 }
 
 /// The kernel's information about this process. The main loop runs in its first thread.
+#[expect(clippy::disallowed_methods, reason = "runs on a thread of the slow checks")]
 fn process(knows_real_time: bool) -> Facts {
     let mut facts = Facts::default();
     if let Ok(stat) = fs::read_to_string("/proc/self/stat")
@@ -223,12 +224,14 @@ fn check_state(state: &StateDir) -> Facts {
     facts
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs on a thread of the slow checks")]
 fn free_bytes(path: &Path) -> io::Result<u64> {
     let disk = rustix::fs::statvfs(path)?;
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 /// Compares the configuration file with the active configuration. Blocks on the disk and on name resolution.
+#[expect(clippy::disallowed_methods, reason = "runs on a thread of the slow checks")]
 fn check_file(preview: Preview) -> Facts {
     let (running, found) = preview();
     let mut facts = Facts::default();

@@ -4,6 +4,8 @@
 //! disk, local clients and the service manager, and runs the main loop ([`driver`]). It makes no decisions about the
 //! protocol.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests have no loop"))]
+
 mod background;
 mod cli;
 mod clients;

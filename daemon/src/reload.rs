@@ -173,6 +173,7 @@ impl Reload {
     }
 
     /// A dry run for another thread. It checks the file that the next start would read.
+    #[expect(clippy::disallowed_methods, reason = "the result runs on another thread")]
     pub(crate) fn preview(&self) -> Preview {
         let (read, running) = (Arc::clone(&self.read), Arc::clone(&self.running));
         Box::new(move || {
@@ -331,6 +332,7 @@ impl Reload {
     }
 
     /// Completes pending writes before the daemon exits. Call this after the node has left the ring. Blocks on the disk.
+    #[expect(clippy::disallowed_methods, reason = "runs after the loop")]
     pub(crate) fn finish(&self) {
         // Failures are logged there.
         let _ = self.installations.finish(&self.running);
@@ -417,6 +419,7 @@ const RESULTS_MAX: usize = 4;
 const RETRY_MIN: Duration = Duration::from_millis(250);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
+#[expect(clippy::disallowed_methods, reason = "runs on a thread of the reload")]
 fn read(file: &Path, choice: FileChoice) -> Result<Config, Checked> {
     config::load_for_reload(file, choice).map_err(|found| Checked::Bad(problems(&found)))
 }

@@ -107,6 +107,7 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
 /// Loads the configuration, retrying while all errors are transient: after a power failure, DNS and this machine's
 /// addresses may become available later than the daemon starts. If it exited instead, the service manager would not
 /// restart it.
+#[expect(clippy::disallowed_methods, reason = "runs before the loop")]
 fn load(file: &Path, launch: &mut Launch) -> Result<Config, Diagnostics> {
     let mut told: Option<Instant> = None;
     loop {

@@ -1,5 +1,7 @@
 //! `corosync -t`: checks the configuration file.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
+
 use std::{
     fs,
     io::{self, IsTerminal as _, Write as _},

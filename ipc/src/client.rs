@@ -10,6 +10,8 @@
 //! - A reply wakes a semaphore, not a descriptor. Only a thread can wait for it.
 //! - An event wakes the descriptor, with one byte for each event.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs in clients")]
+
 mod events;
 mod impostor;
 mod replies;

@@ -3,6 +3,7 @@
 //!
 //! [`message`] does no I/O. The services crate uses only that module.
 
+#![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests have no loop"))]
 #![deny(unsafe_code)]
 
 pub mod client;

@@ -283,6 +283,7 @@ fn map_rings<'a>(
 }
 
 /// The size of a ring's data file in bytes, as the server has written it into the header file.
+#[expect(clippy::disallowed_methods, reason = "runs in clients")]
 fn stated_data_bytes(header: &OwnedFd) -> io::Result<usize> {
     let mut words = [0; 4];
     rustix::io::pread(header, &mut words, WORD_COUNT as u64)?;
@@ -305,6 +306,7 @@ fn initialize([header, data]: &[Area; 2], header_path: &str, data_path: &str) {
     Semaphore::of(header).initialize();
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs in clients")]
 fn open_existing(path: &str) -> io::Result<OwnedFd> {
     Ok(fs::open(path, OFlags::RDWR | OFlags::CLOEXEC | OFlags::NOFOLLOW, Mode::empty())?)
 }

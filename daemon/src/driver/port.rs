@@ -1,5 +1,7 @@
 //! Finds the user whose process has bound a UDP port.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on a thread of its own")]
+
 use std::{
     fs::File,
     io::Read,

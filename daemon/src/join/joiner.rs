@@ -1,5 +1,7 @@
 //! `corosync join`: the new machine's side. It fetches its files from a node, checks them, and starts the daemon.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
+
 use std::{
     collections::BTreeSet,
     fmt::Display,

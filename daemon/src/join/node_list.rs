@@ -1,5 +1,7 @@
 //! Adds a joining machine to the node list of all nodes.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on the thread for invitations")]
+
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use config::edit::{ConfigText, ListedNode};

@@ -1,5 +1,11 @@
 //! Log destinations: standard error or the journal, syslog, and a file. A reload can change them.
 
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "the threads of the log open and write the files"
+)]
+
 use std::{
     fs::{DirBuilder, File, OpenOptions},
     io::{self, Write},

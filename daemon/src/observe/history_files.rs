@@ -5,6 +5,8 @@
 //! Segments are opened for each access, because events are rare and an administrator may remove the directory while the
 //! daemon runs.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on the history thread")]
+
 use std::{
     collections::VecDeque,
     fs::{self, DirBuilder, File, OpenOptions},

@@ -1,5 +1,11 @@
 //! Remembers which ring has agreed on the configuration file. The record is bound to the shared settings, so an edit of one voids it.
 
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs before the loop, or on a thread of the reload"
+)]
+
 use std::{io, path::Path};
 
 use bytes::Bytes;

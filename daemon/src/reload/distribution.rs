@@ -1,5 +1,7 @@
 //! Checks configuration files received from another node, and installs them on this node.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on a thread of the reload")]
+
 use std::{io, path::Path};
 
 use config::{

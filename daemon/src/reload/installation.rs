@@ -1,5 +1,7 @@
 //! Writes a cluster-wide change to a local file: a new configuration, or a new cluster key.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "runs on a thread of the reload")]
+
 use std::{
     io,
     os::unix::fs::MetadataExt,

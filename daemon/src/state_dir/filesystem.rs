@@ -1,6 +1,12 @@
 //! The disk operations of the state directory. Each is one step, so that tests can simulate a crash after each of
 //! them.
 
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on the thread of the state directory"
+)]
+
 use std::{
     fs::{DirBuilder, File, OpenOptions},
     io::{self, Read, Write},

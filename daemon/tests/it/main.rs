@@ -1,5 +1,7 @@
 //! The binary `corosync`, as its users run it.
 
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests have no loop")]
+
 mod background;
 mod command_line;
 mod demo;

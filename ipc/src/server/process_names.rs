@@ -40,6 +40,7 @@ impl ProcessNames {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "runs on the thread for names")]
 fn read(pid: u32) -> ProcessName {
     let name = std::fs::read(format!("/proc/{pid}/comm")).unwrap_or_default();
     ProcessName::new(name.strip_suffix(b"\n").unwrap_or(&name))

@@ -15,6 +15,12 @@
 //! runs on [a thread for the client's user](super::user_threads), and not on the one that the user's connections need. The
 //! client's other requests wait in the meantime, as its library does.
 
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on the thread of the client's user"
+)]
+
 use std::{collections::BTreeMap, os::fd::OwnedFd};
 
 use bytes::Bytes;

@@ -3,6 +3,12 @@
 //! A server needs no privilege to set an ACL on its own files, but needs several to change their owner, and to remove
 //! them afterwards. Also, a client that owns a file could grant access to others.
 
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on the thread of the client's user"
+)]
+
 use std::os::fd::BorrowedFd;
 
 use rustix::{

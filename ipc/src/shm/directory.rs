@@ -13,6 +13,12 @@
 //!
 //! All of this can block: it runs on the thread of the client's user.
 
+#![allow(
+    clippy::disallowed_methods,
+    clippy::disallowed_types,
+    reason = "runs on the thread of the client's user"
+)]
+
 use std::{
     io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
