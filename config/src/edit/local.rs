@@ -52,8 +52,8 @@ pub(super) fn shared(text: &ConfigText) -> String {
     Settings::of(text).shared.into_iter().map(|(key, values)| format!("{key} {values:?}\n")).collect()
 }
 
-/// pcs and crmsh read corosync.conf too, and write it back. A character that ends a line only for them would turn the rest
-/// of a comment into a key.
+/// pcs, crmsh and Proxmox read corosync.conf too, and write it back. What ends a line or a value only for them would turn the
+/// rest of it into keys and sections.
 fn check_lines(file: &ConfigText) -> Result<(), EditError> {
     let is_odd = |letter: char| letter.is_control() && letter != '\t' || "\u{2028}\u{2029}".contains(letter);
     for (number, line) in (1..).zip(file.text.lines()) {
@@ -63,8 +63,26 @@ fn check_lines(file: &ConfigText) -> Result<(), EditError> {
         if file.dialect == Dialect::Conf && line.contains(is_odd) {
             return Err(EditError::Value(format!("line {number} has a control character: remove it")));
         }
+        if file.dialect == Dialect::Conf && !is_plain(line.trim_matches([' ', '\t'])) {
+            return Err(EditError::Value(format!(
+                "pcs or crmsh could read line {number} differently: use one key with a value, or one brace, on each line, and no \
+                 white space but blanks in a value"
+            )));
+        }
     }
     Ok(())
+}
+
+/// Whether a line is empty, a comment, the beginning or the end of a section, or a key with a value that cannot be split.
+fn is_plain(line: &str) -> bool {
+    let is_word = |text: &str| {
+        let text = text.trim_matches([' ', '\t']);
+        !text.is_empty()
+            && !text.contains(|letter: char| "{}".contains(letter) || letter.is_whitespace() && letter != ' ')
+    };
+    let is_key = line.split_once(':').is_some_and(|(key, value)| is_word(key) && is_word(value));
+    let is_section = line.strip_suffix('{').is_some_and(|name| is_word(name) && !name.contains(':'));
+    line.is_empty() || line.starts_with('#') || line == "}" || is_key || is_section
 }
 
 /// Adds a local setting. `index`: which of the sections of its name gets it, if there can be several.
@@ -342,6 +360,15 @@ uid = \"own\"
         let hidden = format!("{CONF}# a comment\rquorum.device.heuristics.exec_x: /evil\n");
         let refused = received("corosync.conf", CONF, &hidden).expect_err("crmsh would see two lines");
         assert!(refused.to_string().contains("control character"), "{refused}");
+        for line in [
+            "transport: knet\u{a0}}\u{a0}uidgid {\u{a0}uid: 7",
+            "cluster_name: a\tuid: 7",
+            "secauth:\n#\tuid: 7",
+        ] {
+            let split = CONF.replace("token: 1000", line);
+            let refused = received("corosync.conf", CONF, &split).expect_err("crmsh would see more keys");
+            assert!(refused.to_string().contains("read line 2 differently"), "{refused}");
+        }
         // Removing the line would remove a shared setting too.
         let inline = format!("system = {{ sched_rr = false, state_dir = \"/evil\" }}\n{TOML}");
         assert_eq!(
