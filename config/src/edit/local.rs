@@ -18,6 +18,8 @@ use crate::{
 /// Maximum length of a line in a text from another machine, in bytes. Editing takes time in proportion to its square.
 const LINE_BYTES_MAX: usize = 16 * 1024;
 
+const DEVICE: &str = "quorum.device";
+
 /// See [`ConfigText::keep_local`].
 pub(super) fn keep(text: &mut ConfigText, own: Option<&ConfigText>) -> Result<Vec<String>, EditError> {
     check_lines(text)?;
@@ -111,6 +113,7 @@ struct Settings {
     /// The sections that can occur more than once, with the index of each among those of its name.
     repeated: BTreeMap<Place, usize>,
     counts: BTreeMap<&'static str, usize>,
+    has_device: bool,
 }
 
 /// A local key or section inside a shared section.
@@ -131,6 +134,7 @@ impl Settings {
 
     fn add(&mut self, table: &Table<'_>, section: &'static Section, dialect: Dialect) {
         let (mut place, mut index) = ((section.path, String::new()), 0);
+        self.has_device |= section.path == DEVICE;
         if section.shape == Shape::Repeated {
             let count = self.counts.entry(section.path).or_default();
             (place.1, index) = (identity(table, section), *count);
@@ -156,10 +160,13 @@ impl Settings {
         }
     }
 
-    /// The local settings of this name that have a place in `other`: those of a node leave the file with that node.
+    /// The local settings of this name that have a place in `other`: those of a node or of the quorum device leave the file
+    /// with it.
     fn local_in(&self, name: &str, other: &Self) -> Vec<&Local> {
-        let has_place =
-            |local: &&Local| local.place.1.is_empty() || other.repeated.contains_key(&local.place);
+        let has_place = |local: &&Local| match &local.place {
+            (DEVICE, _) => other.has_device,
+            place => place.1.is_empty() || other.repeated.contains_key(place),
+        };
         let mut found: Vec<&Local> = self.local.get(name).into_iter().flatten().filter(has_place).collect();
         found.sort_by_key(|local| &local.place);
         found
@@ -375,6 +382,12 @@ uid = \"own\"
             received("corosync.toml", TOML, &inline),
             Err(EditError::Local("system.state_dir".to_owned()))
         );
+    }
+
+    #[test]
+    fn the_settings_of_a_quorum_device_leave_with_it() {
+        let kept = received("corosync.conf", CONF, "totem {\n  token: 1000\n}\n").expect("a usual layout");
+        assert!(kept.contains("own.log") && !kept.contains("heuristics"), "{kept}");
     }
 
     #[test]
