@@ -77,6 +77,7 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
         "mv /etc/corosync/qdevice /etc/corosync/moved",
         "ln -s /etc/shadow /etc/corosync/planted",
         "ln -s /etc/shadow /var/log/corosync/planted.log",
+        "grep -q root /etc/shadow",
         "ln /etc/shadow /var/lib/corosync/planted",
         "cp /bin/sh /dev/shm/planted && chmod u+s /dev/shm/planted",
     ];
