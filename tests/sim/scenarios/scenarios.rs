@@ -58,6 +58,18 @@ fn every_attack_has_a_test_that_exists() {
 }
 
 #[test]
+fn every_row_of_the_threat_model_is_attacked() {
+    let (top, document) = document();
+    let policy = fs::read_to_string(top.join("SECURITY.md")).expect("the policy is there");
+    let attackers: Vec<&str> =
+        policy.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next()).collect();
+    assert!(attackers.len() > 10, "{attackers:?}");
+    for attacker in attackers {
+        assert!(document.contains(&format!("\n| {attacker} | ")), "no test has this attacker: {attacker}");
+    }
+}
+
+#[test]
 fn every_file_of_scenarios_is_compiled() {
     fn check(directory: &Path, parent: &Path) {
         let declarations = fs::read_to_string(parent).expect("a directory has its module");
