@@ -239,7 +239,7 @@ impl Inviter {
         });
         match &answer {
             Ok(_) => {
-                info!(node, address = %from, "invitation used: sending the configuration and the cluster key")
+                info!(node, address = %from, "invitation used: sending the configuration and the cluster key");
             }
             Err(reason) => warn!(node, address = %from, reason, "the new node cannot join"),
         }
