@@ -83,7 +83,9 @@ fn is_plain(line: &str) -> bool {
             && !text.contains(|letter: char| "{}".contains(letter) || letter.is_whitespace() && letter != ' ')
     };
     let is_key = line.split_once(':').is_some_and(|(key, value)| is_word(key) && is_word(value));
-    let is_section = line.strip_suffix('{').is_some_and(|name| is_word(name) && !name.contains(':'));
+    let is_section = line
+        .strip_suffix('{')
+        .is_some_and(|name| is_word(name) && !name.trim_end_matches([':', ' ']).contains(':'));
     line.is_empty() || line.starts_with('#') || line == "}" || is_key || is_section
 }
 
