@@ -562,7 +562,7 @@ impl Links {
     }
 
     /// Seals with keys that no peer has yet. Each one that is up fetches them.
-    pub fn replace_sender_keys(&mut self, now: Instant) {
+    fn replace_sender_keys(&mut self, now: Instant) {
         self.local.now = now;
         self.local.keyring.replace_sender_keys(now);
         self.peers.iter_mut().for_each(|peer| peer.announce_keys(&self.local));

@@ -333,11 +333,7 @@ impl Executive {
                 }
                 self.services.handle_checked(check, checked, &mut self.out);
             }
-            Done::KeyDrawn(client, key) => {
-                // Nodes that are absent now must not read it.
-                self.links.replace_sender_keys(now);
-                self.services.handle_key(now, client, key, &mut self.out);
-            }
+            Done::KeyDrawn(client, key) => self.services.handle_key(now, client, key, &mut self.out),
             Done::HistoryRead(request, rows) => self.services.handle_history(request, rows, &mut self.out),
             Done::Inspected(facts) => self.services.handle_inspected(now, facts, &mut self.out),
         }

@@ -27,8 +27,8 @@ pub(crate) enum Key {
     /// The new key is generated on this node and sent through the cluster. Each node writes it to its key file, and rejects
     /// the former key from then on.
     ///
-    /// A machine that only records the traffic does not learn the new key, even if it has the current one. But every member
-    /// does, and a member can refuse any change. So disconnect a hostile machine and remove it first. If
+    /// A machine that only records the traffic does not learn the new key, even if it has the current one. But a listed node
+    /// may, even if it is absent, and a member can refuse any change. So disconnect a hostile machine and remove it first. If
     /// totem.crypto_cipher is none, copy a new key file to all nodes over ssh instead, and run `corosyncctl reload`.
     Rotate {
         /// Rotate even if some nodes are down. They cannot rejoin until you copy the key file to them. Without quorum, this
