@@ -43,7 +43,10 @@ pub(crate) fn a_rotation_that_is_cut_at_its_decision_is_reported_truly_and_settl
 }
 
 pub(crate) fn a_node_that_loses_power_before_it_has_written_the_key_adopts_it() {
-    holds(3, &[(0, cut(Stage::Apply, 0, 0, Fault::PowerCut)), (0, rotate(2))]);
+    // If the first node to apply it is lost, the others may never decide.
+    for skips in 0..3 {
+        holds(3, &[(0, cut(Stage::Apply, skips, 0, Fault::PowerCut)), (0, rotate(2))]);
+    }
 }
 
 pub(crate) fn a_key_that_a_full_disk_refuses_is_written_later() {
