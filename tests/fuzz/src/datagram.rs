@@ -6,7 +6,9 @@ use bytes::Bytes;
 use protocol::{
     BootId, Member, NodeId,
     crypto::{
-        Class, ClusterKey, ClusterSecret, Header, Opener, Protection, Salt, SealBuffer, Sealed, Sealer, SenderKeys, noise::Key,
+        Class, ClusterKey, ClusterSecret, Header, Opener, Protection, Salt, SealBuffer, Sealed, Sealer,
+        SenderKeys,
+        noise::Key,
         replay::{ReplayError, ReplayWindow},
     },
     links::frame::LinkFrame,
@@ -93,7 +95,13 @@ fn openings(input: &mut Input<'_>) {
     }
 }
 
-fn seal(sealer: &mut Sealer, secret: &ClusterSecret, class: Class, to: Option<NodeId>, frame: &[u8]) -> Vec<u8> {
+fn seal(
+    sealer: &mut Sealer,
+    secret: &ClusterSecret,
+    class: Class,
+    to: Option<NodeId>,
+    frame: &[u8],
+) -> Vec<u8> {
     let mut batch = SealBuffer::default();
     batch.lay_out(class, to, frame);
     sealer.seal(Salt(5), &mut batch, |_| secret);

@@ -314,7 +314,8 @@ impl Node {
     fn new(index: usize, life: u64, now: Instant) -> Self {
         let id = u64::try_from(index).expect("three nodes");
         let boot = BootId(life << 8 | id);
-        let boot_with = Boot { id: boot, seed: life * 3 + id, entropy: Default::default, ring_seq: RingSeq(0) };
+        let boot_with =
+            Boot { id: boot, seed: life * 3 + id, entropy: Default::default, ring_seq: RingSeq(0) };
         let executive = Executive::new(settings(index as u32 + 1, 3), boot_with, now);
         Self { executive, boot, client: None, silent: false, storing: Vec::new(), over: false }
     }
