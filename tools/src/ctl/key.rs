@@ -60,7 +60,7 @@ fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> 
     let rotated = loop {
         match cfg.rotate_key(force) {
             Err(Error::Service(CsError::Busy)) if Instant::now() < until => {
-                thread::sleep(Duration::from_millis(50))
+                thread::sleep(Duration::from_millis(50));
             }
             result => break result,
         }
