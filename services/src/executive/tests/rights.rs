@@ -242,7 +242,7 @@ fn the_clients_of_an_unprivileged_user_share_one_window_that_outlives_them() {
         let connect = |single: &mut Single, pid: u32, uid| {
             let (client, process) = (ClientId(pid.into()), ClientProcess { pid, uid, gid: uid });
             single.with(|node, now| {
-                node.handle_client(now, client, ClientChange::Joined(Service::Cpg, process))
+                node.handle_client(now, client, ClientChange::Joined(Service::Cpg, process));
             });
             let effects = single.request(
                 client,
