@@ -415,7 +415,7 @@ fn made_up_regular(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8
 /// A message between services. All of them begin with topic and kind. In many, the id of a ring follows, and then the
 /// numbers of nodes.
 fn service_message(known: &Known, ring: RingId, input: &mut Input<'_>) -> Vec<u8> {
-    let (topic, kind, shape) = (1 + input.u8() % 7, input.u8() % 12, input.u8());
+    let (topic, kind, shape) = (1 + input.u8() % 8, input.u8() % 12, input.u8());
     let mut message = vec![topic, kind];
     if shape & 1 == 0 {
         let ring = if shape & 2 == 0 { ring } else { known.some_ring(input) };
