@@ -138,6 +138,10 @@ impl Dlm {
         let is_stopped = |&node: &NodeNumber| self.members(node, lockspace).is_none();
         self.wait("the fence agent", || !self.fenced().is_empty() && survivors.iter().all(is_stopped));
         write(&self.directory.join("confirmed"), "");
+        // Its SIGCHLD would interrupt a connection to the daemon, and `dlm_controld` would give up on a new lockspace.
+        self.wait("the end of the fence agent", || {
+            survivors.iter().any(|&node| self.log(node).contains("fence result"))
+        });
     }
 
     /// The debug log of all incarnations of a node's `dlm_controld`.
