@@ -202,6 +202,8 @@ fn machines(trial: &mut Trial) {
         let announce = || ctl(cluster, &["pause-expected", "--node", "3", "--for", "2s"]).status.success();
         assert!(eventually(HANG, || announce().then_some(())).is_some(), "the others do not wait for node 3");
         cluster.node_mut(3).pause();
+        // The metrics may still show the ring of the previous pause.
+        wait_metric(cluster, 1, "corosync_events_total{kind=\"pause_over\"}");
         wait_metric(cluster, 1, "corosync_ring_members 3");
         cluster.node_mut(3).resume();
     });
