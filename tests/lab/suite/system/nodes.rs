@@ -313,6 +313,8 @@ fn nodes_keep_their_own_local_settings_through_changes_and_catching_up() {
         );
         cluster.node(number).edit_config(|text| format!("{text}\n{local}"));
     }
+    // A file without a device would remove its settings.
+    cluster.node(3).edit_config(|text| text + "\n[quorum.device]\n");
     succeed(&cluster, 1, &["reload"]);
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
     cluster.node_mut(2).terminate();
