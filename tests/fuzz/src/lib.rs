@@ -45,7 +45,7 @@ pub mod wire;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 15] = [
     ("assembly", assembly::run),
     ("conf_text", conf_text::run),
     ("config_text", config_text::run),
