@@ -63,7 +63,7 @@ impl Host {
             End::Revoked => assert_eq!(self.ask(0, 0, "delta").await, CsError::Ok),
             End::Replaced => assert_eq!(self.ask(3_600, 2, "delta").await, CsError::Ok),
             End::Expired => {
-                self.inviter.ledger().issued.values_mut().for_each(|it| it.until = Instant::now())
+                self.inviter.ledger().issued.values_mut().for_each(|it| it.until = Instant::now());
             }
         }
     }

@@ -129,7 +129,7 @@ fn corosyncs_cmapctl_prints_no_control_character_of_a_process_name() {
 fn a_user_who_joins_floods_and_leaves_gets_no_slow_reader_of_root_disconnected() {
     /// Far more than the daemon queues for one client.
     const FLOOD_BYTES: usize = 128 << 20;
-    const MESSAGE: [u8; 1 << 16] = [0; 1 << 16];
+    static MESSAGE: [u8; 1 << 16] = [0; 1 << 16];
     let cluster = cluster(3);
     let group = GroupName::new(b"flooded").expect("short");
     let member = || {
