@@ -154,9 +154,9 @@ impl Sealer {
         batch: &mut SealBuffer,
         cluster: impl Fn(Option<NodeId>) -> &'k ClusterSecret,
     ) {
-        let SealBuffer { bytes, drafts } = batch;
-        let mut previous = None;
-        for draft in drafts.drain(..) {
+        let SealBuffer { bytes, drafts, retired } = batch;
+        let (mut retired, mut previous) = (retired.take(), None);
+        for (index, draft) in drafts.drain(..).enumerate() {
             if mutant!(NonceSharedByLinks)
                 && previous.replace((draft.class, draft.to)) == Some((Class::Link, draft.to))
                 && draft.class == Class::Link
@@ -164,16 +164,26 @@ impl Sealer {
                 self.header.number -= 1;
             }
             let cluster = (draft.class == Class::Link).then(|| cluster(draft.to));
-            self.seal_one(salt, draft, cluster, &mut bytes[draft.start..draft.start + draft.len]);
+            let keys = match &mut retired {
+                Some((count, former)) if index < *count => former,
+                _ => &mut self.keys,
+            };
+            let datagram = &mut bytes[draft.start..draft.start + draft.len];
+            Self::seal_one(Header { salt, ..self.header }, draft, (cluster, keys), datagram);
+            self.header.number += 1;
         }
     }
 
-    fn seal_one(&mut self, salt: Salt, draft: Draft, cluster: Option<&ClusterSecret>, datagram: &mut [u8]) {
+    fn seal_one(
+        header: Header,
+        draft: Draft,
+        (cluster, keys): (Option<&ClusterSecret>, &mut SenderKeys),
+        datagram: &mut [u8],
+    ) {
         const LAID_OUT: &str = "a datagram is laid out with room for header and tag";
         let Draft { class, to, relayed, .. } = draft;
-        let key = cluster.map_or(self.keys.id(), ClusterSecret::id);
-        let header = Header { class, addressed: to.is_some(), relayed, key, salt, ..self.header };
-        self.header.number += 1;
+        let key = cluster.map_or(keys.id(), ClusterSecret::id);
+        let header = Header { class, addressed: to.is_some(), relayed, key, ..header };
         let (head, rest) = datagram.split_first_chunk_mut::<{ Header::BYTES }>().expect(LAID_OUT);
         let (text, tag) = rest.split_last_chunk_mut::<TAG_BYTES>().expect(LAID_OUT);
         *head = header.encode();
@@ -181,8 +191,8 @@ impl Sealer {
         *tag = if let Some(cluster) = cluster {
             cluster.seal_link(&header, &associated, text)
         } else {
-            let cipher = self.keys.cipher(&header).expect("the header names the current key");
-            cipher.seal(header.number, salt, &associated, text)
+            let cipher = keys.cipher(&header).expect("the header names the current key");
+            cipher.seal(header.number, header.salt, &associated, text)
         };
     }
 

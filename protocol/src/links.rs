@@ -524,9 +524,8 @@ impl Links {
         self.local.now = now;
         if self.local.keyring.change(now, settings.cluster_secret()) {
             self.on_cluster_key();
-        } else {
-            self.replace_sender_keys(now);
         }
+        self.replace_sender_keys(now);
         self.local.policy = Policy::new(settings);
         self.local.timeouts = Timeouts::new(settings, self.local.timeouts.resumed);
         let known: Vec<_> = self.peers.iter().map(|peer| peer.node).collect();
@@ -547,7 +546,7 @@ impl Links {
         }
     }
 
-    /// Removes a peer, as [`reconfigure`](Self::reconfigure) does. It cannot open any frame that is sealed from now on.
+    /// Removes a peer, as [`reconfigure`](Self::reconfigure) does. It cannot open any frame that is sent from now on.
     pub fn remove_peer(&mut self, now: Instant, node: NodeId) {
         self.local.now = now;
         let Some(index) = self.index(node) else { return };
@@ -562,9 +561,13 @@ impl Links {
     }
 
     /// Seals with keys that no peer has yet. Each one that is up fetches them.
+    ///
+    /// What is in the batch keeps the former keys. That is the token which has brought the reload, and the next member needs it
+    /// to get there, too. Otherwise a handshake and a retransmission would delay it at every hop.
     fn replace_sender_keys(&mut self, now: Instant) {
         self.local.now = now;
-        self.local.keyring.replace_sender_keys(now);
+        let Some(former) = self.local.keyring.replace_sender_keys(now) else { return };
+        self.local.batch.buffer().retire(former);
         self.peers.iter_mut().for_each(|peer| peer.announce_keys(&self.local));
         self.schedule();
     }
@@ -684,12 +687,12 @@ impl Links {
         if self.local.keyring.adopt(self.local.now, |node| has_session(&self.peers, node)) {
             self.local.events.push_back(LinkEvent::KeyAdopted);
             self.on_cluster_key();
+            self.replace_sender_keys(self.local.now);
         }
     }
 
     fn on_cluster_key(&mut self) {
         self.peers.iter_mut().for_each(|peer| peer.on_cluster_key(&self.local));
-        self.schedule();
     }
 
     /// The index of the next member of the ring, if it is up.

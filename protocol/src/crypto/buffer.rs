@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use super::{Class, Header, Sealed, TAG_BYTES};
+use super::{Class, Header, Sealed, SenderKeys, TAG_BYTES};
 use crate::identity::NodeId;
 
 /// Datagrams of one batch. [`Sealer::seal`](super::Sealer::seal) seals those that are still in clear.
@@ -10,6 +10,8 @@ use crate::identity::NodeId;
 pub struct SealBuffer {
     pub(super) bytes: Vec<u8>,
     pub(super) drafts: Vec<Draft>,
+    /// This many drafts were laid out before the sender keys were replaced, and these were the keys.
+    pub(super) retired: Option<(usize, SenderKeys)>,
 }
 
 /// A datagram that is not sealed yet. Its frame is in clear, and its header and tag are missing.
@@ -49,6 +51,13 @@ impl SealBuffer {
         start..self.bytes.len()
     }
 
+    /// The sender keys were replaced. The frames that are laid out already still get the former ones, which are then wiped.
+    pub fn retire(&mut self, former: SenderKeys) {
+        if !self.drafts.is_empty() {
+            self.retired.get_or_insert((self.drafts.len(), former));
+        }
+    }
+
     /// Appends a copy of a datagram that another node has sealed, and returns its range.
     pub fn copy(&mut self, sealed: &Sealed<'_>) -> Range<usize> {
         let start = self.bytes.len();
@@ -76,5 +85,6 @@ impl SealBuffer {
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.drafts.clear();
+        self.retired = None;
     }
 }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! **Invariant.** A replaced cluster key has no grace period: it is wiped, together with all sender keys that were exchanged
-//! under it. Nor does this node ever seal with a sender key that a node outside its list may have.
+//! under it. No frame that is sent after a reload has a sender key from before it.
 //!
 //! All nodes apply a reload at the same position in the total order, but each one at its own time. A node reports that its
 //! file is valid only after it accepts the file's key. So a member that has not changed yet can talk to one that has, and
@@ -185,14 +185,14 @@ impl Keyring {
     pub(super) fn change(&mut self, now: Instant, secret: ClusterSecret) -> bool {
         let key = secret.fingerprint();
         self.expect(now, secret, Origin::File);
-        self.change_if(now, |next| next.secret.fingerprint() == key)
+        self.change_if(|next| next.secret.fingerprint() == key)
     }
 
     /// Changes to the proposed key if this node has missed the decision, and returns whether it did. A peer with a session has
     /// probably only been faster, so the decision gets some time to arrive.
     pub(super) fn adopt(&mut self, now: Instant, has_session: impl Fn(NodeId) -> bool) -> bool {
         let shows = |(node, since): (&NodeId, &Instant)| !has_session(*node) || now.since(*since) >= RECHECK;
-        self.change_if(now, |next| {
+        self.change_if(|next| {
             next.origin == Origin::Proposed && next.users.iter().any(shows) && !mutant!(StoredKeyNotAdopted)
         })
     }
@@ -217,14 +217,13 @@ impl Keyring {
         }
     }
 
-    /// Seals with a sender key that no other node has yet.
-    pub(super) fn replace_sender_keys(&mut self, now: Instant) {
-        if self.present.suite() != Suite::Cleartext {
-            let (number, keys) = (self.sealer.keys.number() + 2, [self.draw(&[]), self.draw(&[])]);
-            self.sealer.keys = SenderKeys::new(self.present.suite(), number, keys);
-            self.advances_at = now + SENDER_KEY_TIME;
-            secret::wipe_stack();
-        }
+    /// Seals with a sender key that no other node has yet. Returns the former ones, unless the cluster has no key.
+    pub(super) fn replace_sender_keys(&mut self, now: Instant) -> Option<SenderKeys> {
+        let suite = Some(self.present.suite()).filter(|suite| *suite != Suite::Cleartext)?;
+        let keys = SenderKeys::new(suite, self.sealer.keys.number() + 2, [self.draw(&[]), self.draw(&[])]);
+        self.advances_at = now + SENDER_KEY_TIME;
+        secret::wipe_stack();
+        Some(std::mem::replace(&mut self.sealer.keys, keys))
     }
 
     /// A random key. It also depends on `context`.
@@ -240,14 +239,13 @@ impl Keyring {
         [Some(&self.present), next].into_iter().flatten().find(|secret| secret.id() == key)
     }
 
-    fn change_if(&mut self, now: Instant, applies: impl FnOnce(&mut NextKey) -> bool) -> bool {
+    fn change_if(&mut self, applies: impl FnOnce(&mut NextKey) -> bool) -> bool {
         let Some(next) = self.next.take_if(applies) else { return false };
         if self.former.len() == FORMER_MAX {
             self.former.remove(0);
         }
         self.former.push(self.present.id());
         (self.present, self.displaced) = (next.secret, None);
-        self.replace_sender_keys(now);
         true
     }
 }

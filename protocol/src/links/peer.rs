@@ -200,17 +200,14 @@ impl Peer {
 
     /// This node seals with a sender key that the peer lacks. The next heartbeats tell it so, and they follow quickly.
     pub(super) fn announce_keys(&mut self, local: &Endpoint) {
-        if local.is_protected() {
-            self.links.iter_mut().for_each(|link| link.prober.resume(local.now));
-        }
+        self.links.iter_mut().for_each(|link| link.prober.resume(local.now));
     }
 
-    /// The cluster key has changed, and with it the sender keys of this node.
+    /// The cluster key has changed.
     pub(super) fn on_cluster_key(&mut self, local: &Endpoint) {
         if let Some(opener) = &mut self.session.opener {
             self.session.exchange.on_cluster_key(local.now, opener, local.keyring.present().fingerprint());
         }
-        self.announce_keys(local);
     }
 
     /// Handles a link frame of the proven session that is no part of a handshake. Returns `false` if it is stale.

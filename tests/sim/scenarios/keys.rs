@@ -9,9 +9,10 @@ use protocol::{
     ring::Guarantee,
 };
 use sim::{
+    network::Quality,
     seed,
     workload::{Sizes, Workload},
-    world::{Options, Seed, World},
+    world::{Options, Seed, Timing, World},
 };
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
@@ -215,5 +216,37 @@ fn no_key_is_drawn_behind_the_back_of_a_node_that_is_away() {
     assert_eq!(common_key(&world), before);
     rotate(&mut world, "b", true);
     run_until_changed(&mut world, before);
+    world.finish();
+}
+
+#[test]
+fn new_sender_keys_do_not_delay_the_token_that_carries_a_reload() {
+    let names = ["a", "b", "c", "d", "e", "f", "g", "h"];
+    let delay = Duration::from_millis(20);
+    let options = Options {
+        protection: Protection::Aes256Gcm(ClusterKey(vec![42; 128].into())),
+        quality: Quality { delay, ..Quality::default() },
+        timing: Timing::of_daemon(names.len()),
+        ..Options::default()
+    };
+    let mut world = World::started(seed!(), names, options);
+    world.run_until_operational();
+    world.run_for(Duration::from_secs(3));
+    let rings = world.rings_told();
+    let numbers = |world: &World| -> Vec<u32> {
+        let running = world.nodes().iter().filter_map(|node| node.executive.as_deref());
+        running.map(|executive| executive.links().sender_key()).collect()
+    };
+    for start in [reload, |world: &mut World, name: &str| rotate(world, name, false)] {
+        let before = numbers(&world)[0];
+        start(&mut world, "a");
+        let changed = |world: &World| numbers(world).into_iter().filter(|number| *number > before).count();
+        world.run_until_that("the first new key", Duration::from_secs(5), |world| changed(world) > 0);
+        world.run_until_that("all new keys, within a rotation", delay * 9, |world| {
+            changed(world) == names.len()
+        });
+        world.run_for(Duration::from_secs(3));
+    }
+    assert_eq!(world.most_rings_since(&rings, names), 0);
     world.finish();
 }

@@ -122,12 +122,12 @@ fn changing_entropy() -> Key {
 }
 
 #[test]
-fn a_removed_node_reads_no_frame_that_is_sealed_after_its_removal() {
+fn a_removed_node_reads_no_frame_that_is_sent_after_its_removal() {
     let mut world = World::together(3);
     let stolen = [1, 2].map(|id| keys_at(&mut world, 3, id));
     world.captured.clear();
-    // This one is laid out before the removal, and sealed after it.
-    world.send(1, Destination::All, SECRET);
+    // This one is laid out before the removal, and sealed after it, together with later ones.
+    world.send(1, Destination::Node(node(2)), b"the token");
     for id in 1..=2 {
         let now = world.now;
         world.host(id.into()).links.reconfigure(now, &settings(id, 2));
@@ -136,7 +136,8 @@ fn a_removed_node_reads_no_frame_that_is_sealed_after_its_removal() {
         (1..=2).for_each(|boot| world.send(boot, Destination::All, SECRET));
         world.run(ms(1));
     }
-    assert_eq!(stolen.map(|keys| opened_with(&world, &keys)), [0, 0]);
+    assert_eq!(stolen.map(|keys| opened_with(&world, &keys)), [1, 0]);
+    assert_eq!(world.host(2).frames[0].1, b"the token");
     for boot in 1..=2 {
         let host = world.host(boot);
         assert!(host.frames.len() >= 97, "{}: only one round trip is lost", host.frames.len());
