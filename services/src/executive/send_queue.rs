@@ -150,8 +150,14 @@ impl SendQueue {
                 })
                 .map(|(client, _)| *client)
         };
-        let held = self.backpressure.held().chain(self.windows.full().flat_map(of_user));
-        let held: BTreeSet<ClientId> = held.chain(services.held_for_readers()).collect();
+        // This runs after every input, and usually no client is held. Inserting costs nothing then, unlike `collect`.
+        let mut held = BTreeSet::new();
+        held.extend(self.backpressure.held());
+        self.windows.full().for_each(|uid| held.extend(of_user(uid)));
+        held.extend(services.held_for_readers());
+        if held.is_empty() && self.held.is_empty() {
+            return;
+        }
         for &client in held.symmetric_difference(&self.held) {
             let flow = if held.contains(&client) { FlowControl::MulticastsHeld } else { FlowControl::Open };
             out.effects.push_back(Effect::ClientFlowControl { client, flow });
