@@ -48,6 +48,9 @@ impl Traffic {
         let names = &["a", "b", "c", "d", "e", "f", "g", "h"][..self.nodes];
         let seed = Seed { value: 1, repeat: format!("traffic {}", self.name) };
         let mut world = World::started(seed, names.iter().copied(), options);
+        // New links probe their paths for a while.
+        world.run_for(Duration::from_secs(10));
+        // Counting starts when this returns.
         world.run_until_operational();
         for _ in 0..self.steps {
             for name in &names[..self.senders] {
@@ -61,8 +64,8 @@ impl Traffic {
 
 /// The cost of a wake-up, of a message, of a byte, and of repairs in a larger ring.
 const ALL: [Traffic; 4] = [
-    Traffic { name: "paced", nodes: 3, senders: 1, loss: 0, bytes: 64, burst: 1, steps: 1000 },
-    Traffic { name: "small", nodes: 3, senders: 1, loss: 0, bytes: 64, burst: 100, steps: 50 },
-    Traffic { name: "large", nodes: 3, senders: 1, loss: 0, bytes: 65_536, burst: 2, steps: 40 },
-    Traffic { name: "lossy", nodes: 8, senders: 8, loss: 10, bytes: 1024, burst: 2, steps: 60 },
+    Traffic { name: "one-paced", nodes: 3, senders: 1, loss: 0, bytes: 64, burst: 1, steps: 1000 },
+    Traffic { name: "one-small", nodes: 3, senders: 1, loss: 0, bytes: 64, burst: 100, steps: 50 },
+    Traffic { name: "one-large", nodes: 3, senders: 1, loss: 0, bytes: 65_536, burst: 2, steps: 40 },
+    Traffic { name: "all-lossy", nodes: 8, senders: 8, loss: 10, bytes: 1024, burst: 2, steps: 60 },
 ];
