@@ -376,8 +376,9 @@ impl Node {
 
     /// Kills the daemon with SIGKILL. Returns the time of the signal.
     pub fn kill(&mut self) -> u64 {
-        self.daemon().signal(Signal::KILL);
+        // The other nodes may know before this process runs again.
         let killed_at = now_ns();
+        self.daemon().signal(Signal::KILL);
         assert_eq!(self.wait_end(), Ended::Signal(Signal::KILL.as_raw()));
         killed_at
     }
