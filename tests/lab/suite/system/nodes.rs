@@ -307,14 +307,16 @@ fn a_change_is_applied_everywhere_or_nowhere() {
 
 fn nodes_keep_their_own_local_settings_through_changes_and_catching_up() {
     let mut cluster = start(&Spec { flavour: Flavour::Ours, ..Spec::default() });
+    // The local settings of a device leave a file together with the device, so all nodes have one.
+    for number in 1..=3 {
+        cluster.node(number).edit_config(|text| text + "\n[quorum.device]\ntimeout = 10000\n");
+    }
     for number in [1, 2] {
         let local = format!(
             "[quorum.device.heuristics]\nexec_{number} = \"/bin/of-{number}\"\n[[uidgid]]\nuid = 471{number}\n"
         );
         cluster.node(number).edit_config(|text| format!("{text}\n{local}"));
     }
-    // A file without a device would remove its settings.
-    cluster.node(3).edit_config(|text| text + "\n[quorum.device]\n");
     succeed(&cluster, 1, &["reload"]);
     succeed(&cluster, 1, &["config", "set", "totem.token", "1500"]);
     cluster.node_mut(2).terminate();
