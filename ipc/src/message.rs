@@ -461,10 +461,19 @@ impl From<votequorum::Event> for Event {
 }
 
 /// A ring id, as clients receive it.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(
+    Clone, Copy, Debug, Default, serde::Deserialize, Eq, Ord, PartialEq, PartialOrd, serde::Serialize,
+)]
 pub struct RingId {
     /// The node id of the representative.
     pub nodeid: u32,
     /// The ring sequence.
     pub seq: u64,
+}
+
+impl std::fmt::Display for RingId {
+    /// The format of corosync's tools: the sequence is hexadecimal.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}.{:x}", self.nodeid, self.seq)
+    }
 }

@@ -1,0 +1,390 @@
+//! What a node knows of the cluster.
+
+use std::{collections::BTreeMap, fmt, net::SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Cause, Event, Host, RingId};
+
+/// All that one node knows at one moment.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct NodeState {
+    /// Its node id.
+    pub node: u32,
+    /// The version of its daemon.
+    pub version: String,
+    /// `totem.cluster_name`.
+    pub cluster_name: Option<String>,
+    /// As [`Event::run`].
+    pub run: u64,
+    /// The present time, as [`Event::monotonic_ms`].
+    pub monotonic_ms: u64,
+    /// What its clients are told.
+    pub view: View,
+    /// Its ring, which may be ahead of the view.
+    pub ring: Ring,
+    /// `None` without a quorum provider.
+    pub quorum: Option<Quorum>,
+    /// The configured nodes, the members, and this node.
+    pub nodes: BTreeMap<u32, Node>,
+    /// Nodes that were removed from the node list but still run. The new list applies when they have stopped.
+    pub removal_waits_for: Vec<u32>,
+    /// The use of the kernel's DLM.
+    pub dlm: Dlm,
+    /// Counters since the start of the daemon.
+    pub counters: Counters,
+    /// Its machine, process and files.
+    pub host: Host,
+    /// Its events, the oldest first: the latest of this run, or those of its history since the time that was asked for.
+    pub events: Vec<Event>,
+    /// Earlier events are missing in `events`, because of a limit or because the disk did not respond.
+    pub events_omitted: bool,
+}
+
+impl NodeState {
+    /// Whether a node is a member of the [view](Self::view).
+    pub fn is_member(&self, node: u32) -> bool {
+        self.view.members.contains(&node)
+    }
+
+    /// The name of a node.
+    pub fn name(&self, node: u32) -> Option<&str> {
+        self.nodes.get(&node)?.name.as_deref()
+    }
+
+    /// Id and name of a node, for example `node 2 "beta"`.
+    pub fn label(&self, node: u32) -> String {
+        match self.name(node) {
+            Some(name) => format!("node {node} \"{}\"", name.escape_debug()),
+            None => format!("node {node}"),
+        }
+    }
+
+    /// All links, each with the node that it leads to.
+    pub fn links(&self) -> impl Iterator<Item = (u32, &Link)> + Clone {
+        self.nodes.iter().flat_map(|(id, node)| node.links.iter().map(move |link| (*id, link)))
+    }
+}
+
+/// The membership and the quorum that clients are told.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct View {
+    /// Without a quorum provider, every partition is quorate.
+    pub is_quorate: bool,
+    /// `None` before the first ring.
+    pub ring: Option<RingId>,
+    /// Ascending.
+    pub members: Vec<u32>,
+}
+
+/// The last ring that a node has installed.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Ring {
+    /// `None` before the first ring.
+    pub id: Option<RingId>,
+    /// Ascending.
+    pub members: Vec<u32>,
+    /// No other ring is being formed.
+    pub is_operational: bool,
+    /// What keeps the node from delivering the messages of clients, or from announcing quorum.
+    pub waits_for: Option<Wait>,
+    /// The token timeout in use.
+    pub token_timeout_ms: u64,
+    /// The silence after which a peer is down.
+    pub peer_timeout_ms: u64,
+    /// When the token last arrived.
+    pub token_ms_ago: Option<u64>,
+    /// The time of a rotation, smoothed.
+    pub token_interval_us: u64,
+    /// How long this node holds the token, smoothed.
+    pub token_hold_us: u64,
+    /// The largest frame that reaches all members.
+    pub frame_bytes: usize,
+    /// Frames that wait for the token.
+    pub queued_frames: usize,
+    /// Room for more of them.
+    pub free_frames: usize,
+    /// Messages that wait for such room.
+    pub held_bytes: usize,
+}
+
+/// What a node waits for.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case", tag = "kind")]
+pub enum Wait {
+    /// It does not look for a ring yet.
+    Start {
+        /// What it needs, in words: its stored state, or a socket.
+        what: String,
+    },
+    /// A ring is being formed.
+    Ring,
+    /// The token is overdue. The ring is kept until the timeout.
+    Token {
+        /// The members that have not answered the roll call since.
+        nodes: Vec<u32>,
+    },
+    /// The members exchange their state.
+    Sync,
+    /// The quorum device has not voted for these members yet.
+    Device,
+    /// Lost nodes may still have quorum leases.
+    Leases {
+        /// Those nodes.
+        nodes: Vec<u32>,
+        /// The rest of the wait.
+        wait_ms: u64,
+    },
+    /// Something that another release waits for.
+    #[serde(other)]
+    Unknown,
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let list = |nodes: &[u32]| nodes.iter().map(u32::to_string).collect::<Vec<_>>().join(" ");
+        match self {
+            Self::Start { what } => write!(f, "waiting for {what}"),
+            Self::Ring => f.write_str("the nodes are forming a ring"),
+            Self::Token { nodes } if nodes.is_empty() => f.write_str("the token is overdue"),
+            Self::Token { nodes } => {
+                write!(f, "the token is overdue; members that are silent: {}", list(nodes))
+            }
+            Self::Sync => f.write_str("the members are exchanging their state"),
+            Self::Device => f.write_str("the quorum device has not voted for these members yet"),
+            Self::Leases { nodes, .. } => {
+                write!(f, "the leases of lost nodes have not expired yet: {}", list(nodes))
+            }
+            Self::Unknown => f.write_str("the node is waiting"),
+        }
+    }
+}
+
+/// The votes of a node's ring. Whether its clients have quorum is in [`View`].
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Quorum {
+    /// The votes that are present, including the device's.
+    pub total: u32,
+    /// The votes when all are present.
+    pub expected: u32,
+    /// The votes that quorum requires.
+    pub needed: u32,
+    /// Why they give quorum, or not. `None` before the first ring.
+    pub cause: Option<Cause>,
+    /// The same as a sentence.
+    pub reason: Option<String>,
+    /// The members whose loss alone would end quorum.
+    pub decisive: Vec<u32>,
+    /// The voter sets in force, ascending, in the format of the state directory. Empty before the first ring.
+    pub voter_sets: Vec<String>,
+    /// Members that have not been given their votes yet.
+    pub without_vote: Vec<u32>,
+    /// A change of the votes is on its way, and is expected to end by itself.
+    pub is_changing: bool,
+    /// Why the votes of this node's file are not in force, and what to do.
+    pub obstacle: Option<String>,
+    /// The options of the `quorum` section that are in force.
+    pub options: Vec<QuorumOption>,
+    /// `None` if no quorum device is configured or registered.
+    pub device: Option<Device>,
+}
+
+words! {
+    /// An option of the `quorum` section.
+    QuorumOption {
+        TwoNode "two_node"
+        WaitForAll "wait_for_all"
+        LastManStanding "last_man_standing"
+        AutoTieBreaker "auto_tie_breaker"
+        AllowDownscale "allow_downscale"
+    }
+}
+
+/// The quorum device of a node.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Device {
+    /// `quorum.device.model`. `None` if no device is configured.
+    pub model: Option<String>,
+    /// The name with which corosync-qdevice has registered on this node. `None` if it has not.
+    pub name: Option<String>,
+    /// Its votes.
+    pub votes: u32,
+    /// corosync-qdevice polls in time.
+    pub is_alive: bool,
+    /// It votes for this node.
+    pub casts_vote: bool,
+    /// Its vote alone gives quorum.
+    pub master_wins: bool,
+}
+
+/// One node, as the reporting node sees it.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Node {
+    /// Its name in the node list.
+    pub name: Option<String>,
+    /// Its votes in force, or else those of the file. 0 without a quorum provider.
+    pub votes: u32,
+    /// It is a member, and has reported that the quorum device votes for it.
+    pub has_device_vote: bool,
+    /// The [run](Event::run) of its daemon, while packets pass in both directions on some link.
+    pub run: Option<u64>,
+    /// When it last became reachable or unreachable. `None`: it has not been reachable since this daemon started.
+    pub changed_ms_ago: Option<u64>,
+    /// Why it became unreachable. A node that was stopped falls `silent` or `unreachable`, too.
+    pub down: Option<Cause>,
+    /// Why its packets are rejected. `None` while it is reachable.
+    pub rejected: Option<Rejection>,
+    /// All its links are so poor that the ring excludes it if it can.
+    pub is_poor: bool,
+    /// Flap damping keeps it out of a ring.
+    pub damped: Option<Damping>,
+    /// Its pause was announced, and the others wait for it for at most this much longer.
+    pub awaited_ms: Option<u64>,
+    /// The links to it. Empty for the reporting node: see [`Host::sockets`].
+    pub links: Vec<Link>,
+}
+
+/// Why the packets of a node are rejected.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Rejection {
+    /// For programs.
+    pub cause: Cause,
+    /// For administrators.
+    pub text: String,
+}
+
+/// The wait of a node that flap damping keeps out of a ring.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Damping {
+    /// The rest of the wait.
+    pub wait_ms: u64,
+    /// A member of that ring.
+    pub by: u32,
+}
+
+/// One link to another node.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Link {
+    /// Its number.
+    pub link: u8,
+    /// The other node's address.
+    pub address: Option<SocketAddr>,
+    /// Packets pass in both directions.
+    pub is_up: bool,
+    /// The ring's traffic takes it.
+    pub is_in_use: bool,
+    /// When it last went up or down, or was configured.
+    pub changed_ms_ago: u64,
+    /// When the last authentic packet arrived. If that is recent on a link that is down, only one direction works.
+    pub heard_ms_ago: Option<u64>,
+    /// When the other machine last answered "port unreachable": no daemon listens there, or a firewall rejects packets.
+    pub refused_ms_ago: Option<u64>,
+    /// Its quality.
+    pub quality: Quality,
+    /// Recent packet loss from the other node. It is not measured while the link is down.
+    pub lost_from_percent: u32,
+    /// The same to the other node.
+    pub lost_to_percent: u32,
+    /// The round-trip time, smoothed.
+    pub rtt_us: Option<u64>,
+    /// The longest round trip.
+    pub rtt_max_us: u64,
+    /// The path MTU. `None` while the link is down.
+    pub mtu_bytes: Option<usize>,
+    /// The largest frame that fits into it.
+    pub frame_bytes: usize,
+    /// How often it came up.
+    pub ups: u32,
+    /// How often it went down.
+    pub downs: u32,
+    /// What was sent.
+    pub sent: Traffic,
+    /// What was received.
+    pub received: Traffic,
+    /// Packets that this node's kernel has refused to send.
+    pub unsent_packets: u64,
+}
+
+words! {
+    /// The quality of a link, the best first.
+    Quality { Good "good" Doubtful "doubtful" Suspect "suspect" Poor "poor" }
+}
+
+/// The traffic in one direction of a link.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Traffic {
+    /// All packets.
+    pub packets: u64,
+    /// Their UDP payload.
+    pub bytes: u64,
+    /// The part of it that is the ring's, without heartbeats and probes.
+    pub ring_bytes: u64,
+}
+
+/// The use of the kernel's DLM, as the process groups of `dlm_controld` show it.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Dlm {
+    /// The members on which `dlm_controld` runs.
+    pub nodes: Vec<u32>,
+    /// The lockspaces of the reporting node.
+    pub lockspaces: Vec<String>,
+}
+
+/// The counters of a node.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Counters {
+    /// How often the daemon was not scheduled for half of the token timeout or longer.
+    pub pauses: u64,
+    /// The last such pause that was not announced.
+    pub last_pause: Option<Pause>,
+    /// The sum of all scheduling delays, except those of a few milliseconds.
+    pub late_ms: u64,
+    /// Rings that were installed.
+    pub rings: u64,
+    /// How often the membership protocol was started.
+    pub gathers: u64,
+    /// Its consensus timeouts.
+    pub consensus_timeouts: u64,
+    /// Lost tokens, by the state of the ring.
+    pub token_losses: BTreeMap<String, u64>,
+    /// Frames that the ring has sent, by kind, for example `token` and `regular`.
+    pub sent_frames: BTreeMap<String, u64>,
+    /// Frames that it has received, by kind.
+    pub received_frames: BTreeMap<String, u64>,
+    /// Frames that were sent again for other nodes.
+    pub retransmitted_frames: u64,
+    /// Frames that were dropped as malformed.
+    pub malformed_frames: u64,
+    /// Frames for unreachable nodes.
+    pub unreachable_frames: u64,
+    /// Ordered messages that were dropped, by reason.
+    pub dropped_messages: BTreeMap<String, u64>,
+    /// All packets that were sent.
+    pub sent_packets: u64,
+    /// All packets that were received.
+    pub received_packets: u64,
+    /// Those of them that were dropped, by reason.
+    pub dropped_packets: BTreeMap<String, u64>,
+}
+
+/// A time in which the daemon was not scheduled.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Pause {
+    /// Its length.
+    pub lasted_ms: u64,
+    /// When it ended.
+    pub ended_ms_ago: u64,
+}
