@@ -74,6 +74,11 @@ impl Config {
         )
     }
 
+    /// The keys whose new values take effect when the node restarts.
+    pub fn restart_needed(&self) -> impl Iterator<Item = &'static str> {
+        self.at_restart.iter().map(|change| change.key)
+    }
+
     /// `totem.config_version`: increases with each change that `corosyncctl` makes. 0 without one.
     pub fn version(&self) -> u64 {
         let version = self.entries.iter().find(|(name, _)| name == "totem.config_version");
@@ -234,6 +239,8 @@ pub struct NodeSettings {
     pub node: NodeId,
     /// `name`, or the text of the node's first address if it has no name.
     pub name: String,
+    /// Whether it has `name`.
+    pub is_named: bool,
     /// `ring0_addr` to `ring7_addr`: the addresses at which the other nodes reach the node. At least one address, each
     /// with the port of its link.
     pub addresses: Addresses,

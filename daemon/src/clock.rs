@@ -63,6 +63,11 @@ pub(crate) fn unix_time() -> Duration {
     SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default()
 }
 
+/// The same in milliseconds.
+pub(crate) fn unix_ms() -> u64 {
+    services::event::milliseconds(unix_time())
+}
+
 /// Detects pauses: compares the clock with the CPU's counter, from one reading to the next.
 ///
 /// The counter's rate is measured continuously. A rate is used once two successive measurements agree, and is

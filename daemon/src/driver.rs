@@ -141,6 +141,7 @@ impl<'a> Driver<'a> {
     /// Handles what has woken the loop. Returns whether there is more work that no descriptor signals.
     fn turn(&mut self, woken: Woken) -> Pending {
         let now = self.clock.now();
+        self.executor.io.observer.set_time(now);
         if woken.threads {
             self.wakeup.reset();
             self.executor.take_results(now, &Waker::from(Arc::clone(&self.wakeup)));

@@ -20,6 +20,8 @@ use tracing_subscriber::{
 
 use self::destinations::{Destinations, OpenFailure};
 pub(crate) use self::event_line::log_event;
+#[cfg(test)]
+pub(crate) use self::journal::message_id;
 
 /// Runs `events` and returns the journal entries that it logs on this thread.
 #[cfg(test)]

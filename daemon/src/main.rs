@@ -6,6 +6,7 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests have no loop"))]
 
+mod admin;
 mod background;
 mod cli;
 mod clients;

@@ -1,92 +1,76 @@
-//! Observability: the event history and the metrics.
+//! What becomes of an event: a log line, a row of the history, and a count for the metrics.
 //!
-//! The loop submits events and takes snapshots. Normal-priority threads write the history and serve HTTP requests. The
-//! loop never waits for them.
+//! A normal-priority thread writes and reads the history. The loop never waits for it.
 
 mod history_files;
 mod history_writer;
-mod http_server;
-mod metrics;
-mod openmetrics;
-mod row;
 mod time_of_day;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     fmt::Display,
     io,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
     time::Duration,
 };
 
-use bytes::Bytes;
 use config::Config;
-use ipc::{message::ProcessName, server::Credentials};
-use protocol::{Instant, NodeId};
-use services::{
-    Executive,
-    event::{EventFacts, EventKind, EventPosition, NodeEvent, StoredFiles},
-    executive::{Access, HistoryRequest, HistoryStep},
+use ipc::{
+    admin::{Cause, Event, NodeState},
+    message::ProcessName,
+    server::Credentials,
 };
+use protocol::{BootId, Instant};
+use services::event::{EventFacts, EventKind, EventPosition, NodeEvent, StoredFiles};
 use throttle::Throttle;
 use tokio::sync::mpsc;
 
-pub(crate) use self::metrics::{HostStats, Snapshot};
-use self::{
-    history_files::HistoryFiles, history_writer::HistoryWriter, http_server::Responder, metrics::EventCounts,
-};
-use crate::{cli::Exit, clock::unix_time, log::log_event};
+use self::{history_files::HistoryFiles, history_writer::News, time_of_day::uptime};
+pub(crate) use self::{history_files::Since, history_writer::HistoryWriter};
+use crate::{cli::Exit, clock::unix_ms, log::log_event};
 
-/// The loop's side of the history and the metrics.
+/// The loop's side of the events.
 pub(crate) struct Observer {
     writer: HistoryWriter,
-    seen: EventCounts,
-    calls: mpsc::Receiver<Call>,
-    caller: mpsc::Sender<Call>,
-    access: Arc<Mutex<Access>>,
-    /// Receives the histories that are being collected.
-    collector: Option<mpsc::Sender<HistoryStep>>,
-    /// The position of the last event. Events of the daemon itself have the same one.
+    news: mpsc::Receiver<News>,
+    counts: EventCounts,
+    /// The latest events, and whether earlier ones of this run were dropped.
+    recent: VecDeque<Event>,
+    has_dropped: bool,
+    /// The position of the last event, with the present time. Events of the daemon itself get it.
     position: EventPosition,
     state_dir: PathBuf,
     /// The parts of the state directory that cannot be written, with the error and when it was logged.
     unwritten: BTreeMap<StoredFiles, (String, std::time::Instant)>,
+    /// Clients that were disconnected for misbehaving.
+    cut_off_count: u64,
     cut_offs: Throttle<std::time::Instant>,
     /// Disconnections since the last one that was logged.
     cut_offs_suppressed: u64,
     pauses: Throttle<std::time::Instant>,
 }
 
-/// A request from a thread to the loop.
-#[derive(Debug)]
-pub(crate) enum Call {
-    /// The current metrics.
-    Snapshot(mpsc::Sender<Box<Snapshot>>),
-    /// The histories of the other members.
-    Collect {
-        /// The time of the oldest row, as Unix time in milliseconds.
-        since: u64,
-        /// The channel that receives them.
-        steps: mpsc::Sender<HistoryStep>,
-    },
-    /// This node's history has been read on behalf of another node.
-    Read(HistoryRequest, Bytes),
-    /// Writing the history has failed, or has recovered.
-    Disk(Option<String>),
-    /// The history thread has detected this event, and has already recorded it.
-    Kept(NodeEvent),
+/// The events of this run, for the metrics.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct EventCounts {
+    /// Their number, by kind.
+    pub(crate) events: BTreeMap<EventKind, u64>,
+    /// When one last occurred, as Unix time in milliseconds, by kind, node and cause.
+    pub(crate) latest: BTreeMap<(EventKind, u32, Option<Cause>), u64>,
 }
+
+/// The maximum number of event timestamps. Forged packets can contain any node id.
+const LATEST_MAX: usize = 256;
+
+/// The number of events that a node's state has.
+const RECENT_MAX: usize = 128;
 
 /// Interval between log lines about the same disk error.
 const DISK_REMINDER: Duration = Duration::from_secs(600);
 
-/// The capacity of the call queue. Threads wait when it is full.
-const CALLS_MAX: usize = 8;
-
-/// The maximum size of this node's rows for another node, in bytes. They are sent through the ring.
-const SENT_BYTES_MAX: usize = 512 * 1024;
+/// The capacity of the queue from the history thread.
+const NEWS_MAX: usize = 8;
 
 impl Observer {
     /// Opens the history. Call this before any socket exists.
@@ -94,72 +78,49 @@ impl Observer {
     /// # Errors
     ///
     /// If a thread cannot be started.
-    pub(crate) fn start(config: &Config) -> io::Result<Self> {
-        let node = config.cluster.local.node;
+    pub(crate) fn start(config: &Config, run: BootId) -> io::Result<Self> {
+        let (node, at) = (config.cluster.local.node.get(), Instant::ZERO + uptime());
+        let position = EventPosition { node, run: run.0, at, ..EventPosition::default() };
         let history =
             HistoryFiles::new(config.system.state_dir.join("history"), config.observe.history_bytes);
-        let (caller, calls) = mpsc::channel(CALLS_MAX);
-        let seen = EventCounts {
-            node,
-            started: unix_time(),
-            names: names(config),
-            members: Vec::new(),
-            // A counter that first appears with its first event would hide that event from alert rules. The history thread
-            // records the start itself.
-            events: EventKind::ALL
-                .iter()
-                .map(|kind| (kind.name, u64::from(*kind == EventKind::STARTED)))
-                .collect(),
-            latest: BTreeMap::new(),
-            cut_offs: 0,
-            rows_lost: 0,
-            is_state_written: true,
-        };
-        let teller = caller.clone();
-        let tell = Box::new(move |call| drop(teller.try_send(call)));
+        let (tell, news) = mpsc::channel(NEWS_MAX);
+        // A counter that first appears with its first event would hide that event from alert rules.
+        let events = EventKind::ALL.iter().map(|kind| (*kind, 0)).collect();
         Ok(Self {
-            writer: HistoryWriter::start(history, node, tell)?,
-            seen,
-            calls,
-            caller,
-            access: Arc::default(),
-            collector: None,
-            position: EventPosition::default(),
+            writer: HistoryWriter::start(history, position, tell)?,
+            news,
+            counts: EventCounts { events, latest: BTreeMap::new() },
+            recent: VecDeque::new(),
+            has_dropped: false,
+            position,
             state_dir: config.system.state_dir.clone(),
             unwritten: BTreeMap::new(),
+            cut_off_count: 0,
             cut_offs_suppressed: 0,
             pauses: Throttle::default(),
             cut_offs: Throttle::default(),
         })
     }
 
-    /// Starts to write the history and to serve requests. Call this once the IPC sockets are bound: they prove that no
-    /// other daemon is running.
-    pub(crate) fn serve(&self, config: &Config) {
+    /// Starts to write the history, and returns a handle for reading it. Call this once the IPC sockets are bound: they prove
+    /// that no other daemon is running.
+    pub(crate) fn begin(&self) -> HistoryWriter {
         self.writer.begin();
-        let (writer, calls) = (self.writer.clone(), self.caller.clone());
-        let responder = Responder::new(writer, calls, Arc::clone(&self.access));
-        responder.start(config.ipc.instance.as_deref(), config.observe.metrics_address);
+        self.writer.clone()
     }
 
-    /// Updates the node names after a reload.
-    pub(crate) fn configure(&mut self, config: &Config) {
-        self.seen.names = names(config);
-    }
-
-    /// Sets which users may send requests.
-    pub(crate) fn authorise(&self, access: &Access) {
-        self.access.lock().unwrap_or_else(PoisonError::into_inner).clone_from(access);
+    /// A turn of the loop starts.
+    pub(crate) const fn set_time(&mut self, now: Instant) {
+        self.position.at = now;
     }
 
     /// Logs and counts an event, and adds it to the history.
     pub(crate) fn note(&mut self, position: EventPosition, event: &NodeEvent) {
         self.position = position;
-        if let NodeEvent::Ring { members, .. } = event {
-            self.seen.members.clone_from(members);
-        }
-        let facts = self.log_and_count(event);
-        self.writer.keep(row::row(self.seen.node, unix_time(), position, &facts));
+        let facts = event.facts();
+        let row = facts.row(position, unix_ms());
+        self.writer.keep(row.clone());
+        self.log_and_count(&facts, row);
     }
 
     /// Like [`Self::note`], for an event of the daemon itself.
@@ -167,25 +128,39 @@ impl Observer {
         self.note(self.position, event);
     }
 
-    /// Logs and counts an event without adding it to the history.
-    pub(crate) fn log_and_count(&mut self, event: &NodeEvent) -> EventFacts {
-        let facts = event.facts();
-        self.seen.count(&facts, unix_time());
-        let suppressed = match event {
+    fn log_and_count(&mut self, facts: &EventFacts, row: Event) {
+        let suppressed = match row.kind {
             // With a short token timeout, an overloaded machine has many pauses per second.
-            NodeEvent::Paused { .. } => self.pauses.admit(std::time::Instant::now(), ()),
-            NodeEvent::ClientCutOff { .. } => Some(std::mem::take(&mut self.cut_offs_suppressed)),
+            EventKind::Paused => self.pauses.admit(std::time::Instant::now(), ()),
+            EventKind::ClientCutOff => Some(std::mem::take(&mut self.cut_offs_suppressed)),
             _ => Some(0),
         };
         if let Some(suppressed) = suppressed {
-            log_event(&facts, self.position.ring, suppressed);
+            log_event(facts, self.position.ring, suppressed);
         }
-        facts
+        self.count(row);
+    }
+
+    fn count(&mut self, row: Event) {
+        let EventCounts { events, latest } = &mut self.counts;
+        *events.entry(row.kind).or_default() += 1;
+        for &node in if row.nodes.is_empty() { std::slice::from_ref(&row.node) } else { &row.nodes } {
+            latest.insert((row.kind, node, row.cause), row.time_ms);
+        }
+        while latest.len() > LATEST_MAX
+            && let Some(oldest) = latest.iter().min_by_key(|(_, time)| **time).map(|(event, _)| *event)
+        {
+            latest.remove(&oldest);
+        }
+        // The events of the history thread come late.
+        self.recent
+            .insert(self.recent.partition_point(|earlier| earlier.monotonic_ms <= row.monotonic_ms), row);
+        self.has_dropped |= self.recent.len() > RECENT_MAX && self.recent.pop_front().is_some();
     }
 
     /// A client was disconnected for misbehaving. It can repeat that forever, so the events are rate-limited.
     pub(crate) fn note_cut_off(&mut self, client: Credentials, name: &ProcessName, cause: &impl Display) {
-        self.seen.cut_offs += 1;
+        self.cut_off_count += 1;
         if let Some(suppressed) = self.cut_offs.admit(std::time::Instant::now(), ()) {
             self.cut_offs_suppressed = suppressed;
             let (Credentials { pid, uid, .. }, program, cause) = (client, name.clone(), cause.to_string());
@@ -217,49 +192,33 @@ impl Observer {
 
     /// Adds the daemon's exit to the history, and waits briefly until that is on disk. The caller logs it.
     pub(crate) fn end(&mut self, exit: Exit) {
-        self.writer.keep(row::row(self.seen.node, unix_time(), self.position, &exit.event().facts()));
+        self.writer.keep(exit.event().row(self.position, unix_ms()));
         self.writer.end();
     }
 
-    /// The next request from a thread.
-    pub(crate) fn poll_call(&mut self, cx: &mut Context<'_>) -> Poll<Call> {
-        // `self` has a sender, so the channel is never closed.
-        self.calls.poll_recv(cx).map(|call| call.expect("the observer itself is a sender"))
-    }
-
-    /// Takes a snapshot of the metrics for a thread.
-    pub(crate) fn take(&mut self, now: Instant, node: &Executive, host: HostStats) -> Box<Snapshot> {
-        self.seen.rows_lost = self.writer.lost();
-        self.seen.is_state_written = self.unwritten.is_empty();
-        Box::new(Snapshot::take(now, node, host, self.seen.clone()))
-    }
-
-    /// From now on, histories go to this thread.
-    pub(crate) fn collect(&mut self, steps: mpsc::Sender<HistoryStep>) {
-        self.collector = Some(steps);
-    }
-
-    /// Carries out a step of a collection.
-    pub(crate) fn carry_out(&mut self, step: HistoryStep) {
-        if let HistoryStep::Read(request) = step {
-            let caller = self.caller.clone();
-            self.writer.read(request.since, SENT_BYTES_MAX, move |rows| {
-                drop(caller.blocking_send(Call::Read(request, rows.into())));
-            });
-            return;
+    /// Handles one message from the history thread, if there is any.
+    pub(crate) fn take_news(&mut self, cx: &mut Context<'_>) -> bool {
+        let Poll::Ready(Some(news)) = self.news.poll_recv(cx) else { return false };
+        match news {
+            News::Disk(error) => self.note_disk(StoredFiles::History, error.as_deref()),
+            // The start was logged before the history was read.
+            News::Kept(NodeEvent::Started { .. }, row) => self.count(*row),
+            News::Kept(event, row) => self.log_and_count(&event.facts(), *row),
         }
-        let is_last = matches!(step, HistoryStep::Complete { .. });
-        // The collection is dropped if the thread does not keep up.
-        let is_taken = self.collector.as_ref().is_some_and(|collector| collector.try_send(step).is_ok());
-        if is_last || !is_taken {
-            self.collector = None;
-        }
+        true
     }
-}
 
-fn names(config: &Config) -> BTreeMap<NodeId, String> {
-    config.cluster.nodes.iter().map(|node| (node.node, node.name.clone())).collect()
+    /// Adds the latest events, and what is known of the state directory.
+    pub(crate) fn describe(&self, state: &mut NodeState) {
+        (state.events, state.events_omitted) = (self.recent.iter().cloned().collect(), self.has_dropped);
+        (state.host.events_lost, state.host.clients_cut_off) = (self.writer.lost(), self.cut_off_count);
+        state.host.state_error = self.unwritten.values().next().map(|(error, _)| error.clone());
+    }
+
+    pub(crate) fn counts(&self) -> EventCounts {
+        self.counts.clone()
+    }
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

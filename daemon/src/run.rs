@@ -18,6 +18,7 @@ use services::{
 use tracing::{info, warn};
 
 use crate::{
+    admin::{Admin, Host, Tasks},
     background::Launch,
     cli::{Exit, tell},
     clients::Clients,
@@ -87,7 +88,7 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
     if let Err(error) = dumpable {
         warn!(%error, "cannot disable core dumps: a core dump of this process may contain the cluster key");
     }
-    if let Err(cause) = locked {
+    if let Err(cause) = &locked {
         info!(%cause, "memory is not locked: paging may delay the daemon, and the cluster key may be written to swap");
     }
     for warning in &config.warnings {
@@ -99,7 +100,8 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
     if config.risks_split_brain() {
         warn!("{NO_PROVIDER}");
     }
-    let exit = start(file, config, launch, &log, signals).unwrap_or_else(|failed| failed.exit(launch));
+    let exit = start(file, config, launch, &log, signals, locked.is_ok())
+        .unwrap_or_else(|failed| failed.exit(launch));
     log::log_event(&exit.event().facts(), None, 0);
     exit
 }
@@ -141,33 +143,33 @@ fn start(
     launch: &mut Launch,
     log: &Log,
     signals: io::Result<Signals>,
+    is_memory_locked: bool,
 ) -> Result<Exit, StartError> {
     let manager = Manager::from_env();
     let signals = signals.map_err(|error| StartError::System("cannot install signal handlers", error))?;
-    // Must come before the threads that use it.
+    // Must come before the threads that use them.
+    let tasks = Tasks::new().map_err(|error| StartError::System("cannot start the admin API", error))?;
     let wakeup = Wakeup::new().map_err(|error| StartError::System("cannot create the main loop", error))?;
     let local = &config.cluster.local;
     let state = StateDir::new(&config.system.state_dir, local.node);
     let store = Store::start(state.clone())
         .map_err(|error| StartError::System("cannot start the state directory thread", error))?;
-    let observer = Observer::start(&config)
+    let id = BootId(random()?);
+    let observer = Observer::start(&config, id)
         .map_err(|error| StartError::System("cannot start the history thread", error))?;
     // The state is read only after the IPC sockets are bound: they prove that no earlier incarnation still writes to
     // the directory.
     let clients = Clients::bind(&config.ipc, config.quorum.is_some())?;
-    observer.serve(&config);
+    let admin = Admin::start(tasks, &config, observer.begin())
+        .map_err(|error| StartError::System("cannot start the admin API", error))?;
+    let host = Host::new(state.clone(), is_memory_locked);
     // Must come after the threads that write to disks. A thread that hangs on a disk survives even SIGKILL, and must not
     // keep the crash notifier's socket open.
     let crash_notifier = CrashNotifier::start();
     let inspector = Inspector::new(state.clone());
     let (network, startup) = (Network::new(&config), Startup::new(&config, state));
     // The stored ring sequence replaces this one.
-    let boot = Boot {
-        id: BootId(random()?),
-        seed: random()?,
-        entropy: cluster_key::entropy,
-        ring_seq: RingSeq::default(),
-    };
+    let boot = Boot { id, seed: random()?, entropy: cluster_key::entropy, ring_seq: RingSeq::default() };
     let entries = cmap_keys::of(&config);
     let mut clock = Clock::new();
     let now = clock.now();
@@ -182,8 +184,19 @@ fn start(
     if let Some(settings) = reload.stored_proposal() {
         node.propose_key(now, &settings);
     }
-    let handles =
-        Handles { network, clients, store, reload, inspector, observer, crash_notifier, launch, log };
+    let handles = Handles {
+        network,
+        clients,
+        store,
+        reload,
+        inspector,
+        admin,
+        host,
+        observer,
+        crash_notifier,
+        launch,
+        log,
+    };
     let driver = Driver::new(node, handles, manager, clock, startup, signals, wakeup);
     // Must come after all helper threads are started: they keep normal priority.
     scheduling::apply(&system);

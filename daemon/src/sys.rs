@@ -64,6 +64,13 @@ pub(crate) fn schedule_real_time(priority: i32) -> io::Result<()> {
     if result == -1 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
+/// Whether the calling thread has real-time scheduling.
+pub(crate) fn is_real_time() -> bool {
+    // SAFETY: the call changes nothing, and takes no pointers.
+    let policy = unsafe { libc::sched_getscheduler(0) };
+    matches!(policy & !libc::SCHED_RESET_ON_FORK, libc::SCHED_RR | libc::SCHED_FIFO)
+}
+
 /// Locks pages in memory from their first use until the process exits.
 ///
 /// # Errors

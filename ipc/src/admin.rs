@@ -73,6 +73,16 @@ impl Members {
     }
 }
 
+/// The body of `/health`.
+#[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Health {
+    /// The daemon responds, and its clients have quorum.
+    pub is_healthy: bool,
+    /// Why, or why not.
+    pub reason: String,
+}
+
 /// Why the daemon has not done what a request asks for: the body of each response with an error status.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize, thiserror::Error)]
 #[error("{message}")]

@@ -111,8 +111,7 @@ impl Connection {
     /// [`ConnectionError::Refused`], or a system call failed.
     pub fn open(instance: Option<&str>, service: Service) -> Result<Self, ConnectionError> {
         let name = socket_name(instance, service);
-        let stream = connect(&name)?;
-        impostor::check(&name, &stream)?;
+        let stream = connect(&name, None)?;
         let hello = Hello::USUAL.encode();
         if retry_on_intr(|| net::send(&stream, &hello, SendFlags::NOSIGNAL))? != hello.len() {
             return Err(ConnectionError::Disconnected);
@@ -164,13 +163,18 @@ impl Stream {
     }
 }
 
-fn connect(name: &str) -> Result<OwnedFd, ConnectionError> {
+/// Connects to an abstract socket of a daemon. `timeout` limits the wait for room in its accept queue.
+///
+/// # Errors
+/// [`ConnectionError::NotRunning`], [`ConnectionError::Impostor`], or a system call failed: with `WouldBlock` after the timeout.
+pub fn connect(name: &str, timeout: Option<Duration>) -> Result<OwnedFd, ConnectionError> {
     let address = abstract_address(name)?;
     let stream = net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    net::sockopt::set_socket_timeout(&stream, net::sockopt::Timeout::Send, timeout)?;
     // A signal can interrupt `connect` only while the daemon's accept queue is full. A local socket then has no
     // connection in progress, so the call can be repeated.
     match retry_on_intr(|| net::connect(&stream, &address)) {
-        Ok(()) => Ok(stream),
+        Ok(()) => impostor::check(name, &stream).map(|()| stream),
         Err(Errno::CONNREFUSED) => Err(ConnectionError::NotRunning(name.to_owned())),
         Err(errno) => Err(errno.into()),
     }

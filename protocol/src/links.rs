@@ -293,6 +293,9 @@ impl Links {
             return peer.on_frame(local, at?, sealed).map(Some);
         }
         let (claim, rest) = Claim::open(local, source, sealed).map_err(|error| at.err().unwrap_or(error))?;
+        if let Ok(at) = at {
+            peer.links[at].heard = Some(local.now);
+        }
         let was_up = peer.is_up();
         let result = peer.on_claim(local, claim, rest);
         if !was_up && peer.is_up() {
@@ -477,6 +480,8 @@ impl Links {
     /// counted in [`stats`](Self::stats).
     pub fn handle_unreachable(&mut self, now: Instant, address: LinkAddress, quoted: &[u8]) {
         let is_genuine = self.local.keyring.has_sealed(quoted) && !self.local.is_stopped;
+        let links = self.peers.iter_mut().flat_map(|peer| &mut peer.links);
+        links.filter(|link| is_genuine && link.is_at(address)).for_each(|link| link.refused = Some(now));
         let Some((index, _)) = self.find_connected(|link| is_genuine && link.is_at(address)) else {
             return self.local.stats.hints_ignored += 1;
         };
@@ -662,6 +667,11 @@ impl Links {
         self.peers
             .iter()
             .flat_map(|peer| peer.links.iter().map(|link| link.status(peer.selection.uses(link))))
+    }
+
+    /// The silence after which a peer is down.
+    pub const fn peer_timeout(&self) -> std::time::Duration {
+        self.local.timeouts.silence
     }
 
     /// Whether a peer with a proven session has a connected link that is not in use.

@@ -471,6 +471,11 @@ impl Ring {
         self.roll_call.answers()
     }
 
+    /// While the token is overdue: the members that do not answer the roll call.
+    pub fn silent(&self, now: Instant) -> Option<Vec<NodeId>> {
+        self.roll_call.silent(now, &self.common)
+    }
+
     /// When this node last answered the roll call of each node with a promise, in any ring. That node may count a quorum lease from then.
     pub fn promised(&self) -> &BTreeMap<NodeId, Instant> {
         self.roll_call.promised()

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use bytes::Bytes;
+use ipc::admin::{NodeState, View, Wait};
 use ipc::message::{
     ClientId, CsError, Reply, Request, ServerStats, Service,
     cmap::{Key, Value},
@@ -20,14 +20,14 @@ use tracing::{info, trace};
 use votes::Change;
 
 use crate::{
+    admin::query::Queries,
     cfg::{self, Cfg, VoteFacts},
     cmap::{self, Cmap, ConfigureReason, NodeStats, action::Action, well_known},
     cpg::{self, Cpg},
     evs::{self, Evs},
-    history_exchange::HistoryExchange,
     node::{
         counters::DroppedMessages,
-        effect::{Accounts, CheckId, Checked, ClientChange, Effect, HistoryRequest, KeyProposal, RecordId},
+        effect::{Accounts, CheckId, Checked, ClientChange, Effect, KeyProposal, RecordId},
         installed_file::InstalledFile,
         outbox::{Outbox, RingNeed, Topic},
         rights::{Admission, Caller, Permission, Priority},
@@ -48,7 +48,7 @@ pub(crate) struct Services {
     cmap: Cmap,
     cpg: Cpg,
     evs: Evs,
-    history: HistoryExchange,
+    pub(crate) queries: Queries,
     overruns: Overruns,
     quorum: Quorum,
     /// The quorum provider, if one is configured.
@@ -68,7 +68,7 @@ impl Services {
             cmap,
             cpg: Cpg::new(node, seed),
             evs: Evs::new(node),
-            history: HistoryExchange::new(node),
+            queries: Queries::new(node),
             overruns: Overruns::default(),
             quorum: Quorum::new(votequorum.is_some()),
             votequorum,
@@ -158,7 +158,7 @@ impl Services {
                 self.cfg.interrupt(out);
                 self.cpg.abort_sync();
                 self.cmap.handle_ring(&members);
-                self.history.enter(&members, out);
+                self.queries.enter(&members, out);
                 let votes = self.votequorum.as_mut().map(|votequorum| {
                     votequorum.abort_sync(now);
                     (Service::Votequorum, votequorum.begin_sync(now, &ring, (&members, promised), out))
@@ -222,8 +222,8 @@ impl Services {
                 let fits = self.cmap.handle_message(delivery.sender, &delivery.message);
                 self.dropped.unfit += u64::from(!fits);
             }
-            Some(Topic::History) => {
-                let fits = self.history.handle_message(now, delivery.sender, &delivery.message, out);
+            Some(Topic::Query) => {
+                let fits = self.queries.handle_message(now, delivery.sender, &delivery.message, out);
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Overrun) => {
@@ -606,24 +606,24 @@ impl Services {
         self.cfg.adopt(settings, self.cmap.map());
     }
 
-    /// Collects the histories of the other members, from this time on: milliseconds since 1970.
-    pub(crate) fn collect_histories(&mut self, now: Instant, since: u64, out: &mut Outbox) {
-        self.history.ask(now, since, out);
-    }
-
-    /// This node's history was read for another node.
-    pub(crate) fn handle_history(&mut self, request: HistoryRequest, rows: Bytes, out: &mut Outbox) {
-        self.history.handle_read(request, rows, out);
+    /// Adds the services' part to the state of this node.
+    pub(crate) fn describe(&self, now: Instant, state: &mut NodeState) {
+        let told = self.votequorum.as_ref().map_or_else(|| self.quorum.free(), |votes| votes.current(now));
+        let ring = Some(told.ring).filter(|_| !told.members.is_empty());
+        state.view = View { is_quorate: told.quorate, ring, members: told.members.to_vec() };
+        if let Some(votequorum) = &self.votequorum {
+            votequorum.describe(now, state);
+        }
+        if !self.synchronised() {
+            state.ring.waits_for.get_or_insert(Wait::Sync);
+        }
+        state.dlm = self.cpg.dlm_use().into();
+        state.removal_waits_for = self.cmap.removal_waits_for();
     }
 
     /// The verdict on the votes of the current members. `None`: without a quorum provider, or before the first ring.
     pub(crate) fn verdict(&self) -> Option<votes::Verdict> {
         self.votequorum.as_ref().and_then(Votequorum::verdict)
-    }
-
-    /// Whether the quorum device votes for this node. `None`: no device is configured.
-    pub(crate) fn device_votes(&self) -> Option<bool> {
-        self.votequorum.as_ref().and_then(Votequorum::device_votes)
     }
 
     /// An administrator has requested a reload by a signal.
@@ -658,7 +658,7 @@ impl Services {
     #[must_use = "a client waits for the statistics"]
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
         self.cfg.handle_timeout(now, self.cmap.map(), out);
-        self.history.handle_timeout(now, out);
+        self.queries.handle_timeout(now, out);
         self.overruns.handle_timeout(now);
         let devices = self.votequorum.as_ref().map(Votequorum::awaited_devices).unwrap_or_default();
         self.barrier.handle_timeout(now, &devices, &mut out.messages);
@@ -725,7 +725,7 @@ impl Services {
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let votes = self.votequorum.as_ref().and_then(Votequorum::poll_timeout);
-        let others = [self.cfg.poll_timeout(), self.cmap.poll_timeout(), self.history.poll_timeout()];
+        let others = [self.cfg.poll_timeout(), self.cmap.poll_timeout(), self.queries.poll_timeout()];
         others
             .into_iter()
             .chain([votes, self.barrier.poll_timeout(), self.overruns.poll_timeout()])

@@ -75,6 +75,12 @@ impl DlmUse {
     }
 }
 
+impl From<DlmUse> for ipc::admin::Dlm {
+    fn from(dlm: DlmUse) -> Self {
+        Self { nodes: Vec::from_iter(dlm.nodes), lockspaces: Vec::from_iter(dlm.lockspaces) }
+    }
+}
+
 fn list(items: &BTreeSet<impl ToString>) -> String {
     items.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }

@@ -3,9 +3,8 @@
 //! The executive creates events from what the links, the ring and the services report, and the daemon adds its own. Code
 //! that reports an event does not log it: the daemon derives the log line, the history row and the metrics from the value.
 //!
-//! To add an event, add a variant to [`NodeEvent`], a row to [`EventKind`], and an arm to [`NodeEvent::facts`].
+//! To add an event, add a variant to [`NodeEvent`], one to [`EventKind`], and an arm to [`NodeEvent::facts`].
 
-mod kind;
 mod lateness;
 mod reporter;
 mod words;
@@ -13,13 +12,18 @@ mod words;
 use std::{
     fmt::Display,
     net::{IpAddr, SocketAddr},
+    ops::Deref,
     path::PathBuf,
     time::Duration,
 };
 
-use ipc::message::ProcessName;
+pub use ipc::admin::EventKind;
+use ipc::{
+    admin::{Cause, Event},
+    message::ProcessName,
+};
 use protocol::{
-    NodeId, RingId,
+    Instant, NodeId, RingId,
     crypto::Fingerprint,
     links::{DatagramError, DownCause, LinkId},
     ring::GatherCause,
@@ -28,11 +32,11 @@ use protocol::{
 use tracing::Level;
 use votes::{Obstacle, Reason};
 
-pub use self::kind::EventKind;
-use self::words::{down, gather, list, refusal, verdict};
+use self::words::{gather, list, refusal};
 pub(crate) use self::{
     lateness::DELAY_MIN,
     reporter::{REFUSAL_MAX, Reporter},
+    words::{down, verdict},
 };
 
 /// Something that happened to a node.
@@ -389,12 +393,18 @@ pub enum StopCause {
     Failed,
 }
 
-/// The position of an event in the total order.
+/// Where and when an event happened, and its position in the total order.
 ///
 /// All members of a ring deliver the same messages in the same order, so this orders the events of different nodes in one
 /// ring regardless of their clocks.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct EventPosition {
+    /// The node.
+    pub node: u32,
+    /// The boot id of its incarnation.
+    pub run: u64,
+    /// The time by its clock.
+    pub at: Instant,
     /// The last ring that was installed; `None` before the first one.
     pub ring: Option<RingId>,
     /// The number of messages that were delivered in this ring before the event.
@@ -404,61 +414,69 @@ pub struct EventPosition {
 /// The description of an event for the log, the history and the metrics.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct EventFacts {
-    /// The kind of event.
-    pub kind: EventKind,
-    /// Whether the history marks it as needing attention.
-    pub is_warning: bool,
+    /// Its row of the history, without its position.
+    event: Event,
     /// The level of its log line.
     pub level: Level,
-    /// The nodes that it concerns, other than the node that reports it.
-    pub nodes: Vec<NodeId>,
-    /// The link that it concerns.
-    pub link: Option<LinkId>,
-    /// The cause in one word, for filters.
-    pub cause: Option<&'static str>,
-    /// For a ring: its members.
-    pub members: Vec<NodeId>,
-    /// For a pause: its duration. For an announced pause: the maximum duration. For flap damping: the wait.
-    pub lasted: Option<Duration>,
-    /// For a clock step: its size in milliseconds.
-    pub clock_moved_ms: Option<i64>,
-    /// The event as a sentence, from the point of view of the node that reports it.
-    pub text: String,
-    /// Details and remedies. The log line has them after `text`; the history omits them.
+    /// Details and remedies. The log line has them after the text; the history omits them.
     pub notes: Vec<String>,
+}
+
+impl Deref for EventFacts {
+    type Target = Event;
+
+    fn deref(&self) -> &Event {
+        &self.event
+    }
 }
 
 impl EventFacts {
     fn new(kind: EventKind, text: impl Into<String>) -> Self {
         Self {
-            kind,
-            is_warning: false,
+            event: Event { kind, text: text.into(), ..Event::default() },
             level: Level::INFO,
-            nodes: Vec::new(),
-            link: None,
-            cause: None,
-            members: Vec::new(),
-            lasted: None,
-            clock_moved_ms: None,
-            text: text.into(),
             notes: Vec::new(),
         }
     }
 
+    /// The row of the history. `time_ms` is Unix time.
+    pub fn row(&self, position: EventPosition, time_ms: u64) -> Event {
+        let EventPosition { node, run, at, ring, message } = position;
+        let (monotonic_ms, ring) = (milliseconds(at.since(Instant::ZERO)), ring.as_ref().map(client_ring));
+        Event { time_ms, node, run, monotonic_ms, ring, message, ..self.event.clone() }
+    }
+
+    fn with(mut self, set: impl FnOnce(&mut Event)) -> Self {
+        set(&mut self.event);
+        self
+    }
+
     fn about(self, nodes: &[NodeId]) -> Self {
-        Self { nodes: nodes.to_vec(), ..self }
+        self.with(|event| event.nodes = numbers(nodes))
+    }
+
+    fn by(self, node: NodeId) -> Self {
+        self.with(|event| event.by = Some(node.get()))
     }
 
     fn on(self, link: LinkId) -> Self {
-        Self { link: Some(link), ..self }
+        self.with(|event| event.link = Some(link.get()))
     }
 
-    fn because(self, cause: &'static str) -> Self {
-        Self { cause: Some(cause), ..self }
+    fn because(self, cause: Cause) -> Self {
+        self.with(|event| event.cause = Some(cause))
+    }
+
+    fn lasting(self, time: Duration) -> Self {
+        self.with(|event| event.lasted_ms = Some(milliseconds(time)))
+    }
+
+    fn losing(self, percent: [u32; 2]) -> Self {
+        self.with(|event| event.lost_percent = Some(percent))
     }
 
     fn warns(self) -> Self {
-        Self { is_warning: true, level: Level::WARN, ..self }
+        self.with(|event| event.is_warning = true).logged_at(Level::WARN)
     }
 
     fn warns_if(self, is_warning: bool) -> Self {
@@ -481,6 +499,11 @@ impl EventFacts {
 }
 
 impl NodeEvent {
+    /// The row of the history. `time_ms` is Unix time.
+    pub fn row(&self, position: EventPosition, time_ms: u64) -> Event {
+        self.facts().row(position, time_ms)
+    }
+
     /// Describes the event.
     pub fn facts(&self) -> EventFacts {
         use EventKind as Kind;
@@ -489,56 +512,56 @@ impl NodeEvent {
             Self::Stopped { cause, status } => stopped(*cause, *status),
             Self::Ring { members, joined, lost, cause } => ring(members, joined, lost, *cause),
             Self::QuorumLost { reason: Some(reason) } => {
-                EventFacts::new(Kind::QUORUM_LOST, format!("quorum lost: {reason}")).because(verdict(*reason)).warns()
+                EventFacts::new(Kind::QuorumLost, format!("quorum lost: {reason}")).because(verdict(*reason)).warns()
             }
             Self::QuorumLost { reason: None } => {
                 let text = "quorum lost: the ring broke, and no new one formed in time";
-                EventFacts::new(Kind::QUORUM_LOST, text).because("no_ring").warns()
+                EventFacts::new(Kind::QuorumLost, text).because(Cause::NoRing).warns()
             }
             Self::QuorumMissing(reason) => {
-                EventFacts::new(Kind::QUORUM_MISSING, format!("no quorum: {reason}")).because(verdict(*reason))
+                EventFacts::new(Kind::QuorumMissing, format!("no quorum: {reason}")).because(verdict(*reason))
             }
             Self::QuorumGained(reason) => {
-                EventFacts::new(Kind::QUORUM_GAINED, format!("quorum gained: {reason}")).because(verdict(*reason))
+                EventFacts::new(Kind::QuorumGained, format!("quorum gained: {reason}")).because(verdict(*reason))
             }
             Self::QuorumForced { by, absent } => {
                 let without = if absent.is_empty() { String::new() } else { format!(" without {}", list(absent)) };
                 let text = format!("an administrator on node {by} forced the members to continue{without}");
-                let facts = EventFacts::new(Kind::QUORUM_FORCED, text).about(absent).because("forced").warns();
-                facts.note("absent nodes that run or start out of reach can cause split brain")
+                let facts = EventFacts::new(Kind::QuorumForced, text).about(absent).because(Cause::Forced).warns();
+                facts.by(*by).note("absent nodes that run or start out of reach can cause split brain")
             }
             Self::VotesWait(obstacle) => {
-                let facts = EventFacts::new(Kind::VOTES_WAIT, format!("a change of the voters is waiting: {obstacle}"));
-                facts.because("configuration").warns_if(!matches!(obstacle, Obstacle::NotJoined(_)))
+                let facts = EventFacts::new(Kind::VotesWait, format!("a change of the voters is waiting: {obstacle}"));
+                facts.because(Cause::Configuration).warns_if(!matches!(obstacle, Obstacle::NotJoined(_)))
             }
             Self::PeerUp { node, address } => {
                 let text = format!("node {node} is reachable");
-                EventFacts::new(Kind::PEER_UP, text).about(&[*node]).detail("address", *address)
+                EventFacts::new(Kind::PeerUp, text).about(&[*node]).detail("address", *address)
             }
             Self::PeerDown { node, cause } => {
                 let (word, clause) = down(*cause);
                 let level = if *cause == DownCause::BaseSizeLost { Level::WARN } else { Level::INFO };
                 let text = format!("node {node} is unreachable: {clause}");
-                EventFacts::new(Kind::PEER_DOWN, text).about(&[*node]).because(word).logged_at(level)
+                EventFacts::new(Kind::PeerDown, text).about(&[*node]).because(word).logged_at(level)
             }
             Self::LinkUp(PeerLink { node, link, address }) => {
                 let text = format!("link {link} to node {node} is up");
-                EventFacts::new(Kind::LINK_UP, text).about(&[*node]).on(*link).detail("address", *address)
+                EventFacts::new(Kind::LinkUp, text).about(&[*node]).on(*link).detail("address", *address)
             }
             Self::LinkDown(PeerLink { node, link, address }) => {
                 let text = format!("link {link} to node {node} is down, but another link still reaches the node");
-                let facts = EventFacts::new(Kind::LINK_DOWN, text).about(&[*node]).on(*link).warns();
+                let facts = EventFacts::new(Kind::LinkDown, text).about(&[*node]).on(*link).warns();
                 facts.detail("address", *address).note("check interfaces, cables and switch ports")
             }
             Self::PathMtu { node, link, mtu, before } => {
                 let text = format!("path MTU to node {node} on link {link} changed from {before} to {mtu} bytes");
-                let facts = EventFacts::new(Kind::PATH_MTU, text).about(&[*node]).on(*link).because("path_mtu");
-                facts.warns_if(mtu < before).logged_at(Level::INFO)
+                let facts = EventFacts::new(Kind::PathMtu, text).about(&[*node]).on(*link).because(Cause::PathMtu);
+                facts.with(|event| event.mtu_bytes = Some([*before, *mtu])).warns_if(mtu < before).logged_at(Level::INFO)
             }
             Self::NoSocket { link, address, cause, has_other_links } => {
                 let (word, clause) = words::obstacle(cause);
                 let text = format!("corosync has no socket on link {link}: {clause}");
-                let facts = EventFacts::new(Kind::NO_SOCKET, text).on(*link).because(word).warns();
+                let facts = EventFacts::new(Kind::NoSocket, text).on(*link).because(word).warns();
                 facts.detail("address", Some(address)).note(if *has_other_links {
                     "continuing with the other links"
                 } else {
@@ -547,26 +570,27 @@ impl NodeEvent {
             }
             Self::Losses { node, link, percent: [from, to] } => {
                 let text = format!("packet loss on link {link}: {from} % from node {node} and {to} % to it");
-                let facts = EventFacts::new(Kind::LOSSES, text).about(&[*node]).on(*link).because("losses").warns();
-                facts.note("check interfaces, cables, switch ports and socket buffers on the path")
+                let facts = EventFacts::new(Kind::Losses, text).about(&[*node]).on(*link).because(Cause::Losses).warns();
+                facts.losing([*from, *to]).note("check interfaces, cables, switch ports and socket buffers on the path")
             }
             Self::LossesOver(node, link) => {
                 let text = format!("packet loss on link {link} to node {node} has stopped");
-                EventFacts::new(Kind::LOSSES_OVER, text).about(&[*node]).on(*link)
+                EventFacts::new(Kind::LossesOver, text).about(&[*node]).on(*link)
             }
             Self::PeerPoor { node, percent: [from, to], rtt } => {
                 let text = format!("node {node} loses most packets or responds late, so the ring avoids it");
-                let rtt = rtt.as_millis();
-                EventFacts::new(Kind::PEER_POOR, text)
+                EventFacts::new(Kind::PeerPoor, text)
+                    .losing([*from, *to])
+                    .lasting(*rtt)
                     .about(&[*node])
-                    .because("poor_link")
+                    .because(Cause::PoorLink)
                     .warns()
-                    .note(format!("{from} % loss from it, {to} % to it, round-trip time {rtt} ms"))
+                    .note(format!("{from} % loss from it, {to} % to it, round-trip time {} ms", rtt.as_millis()))
                     .note("it stays outside the ring while the others have quorum without it")
                     .note("check its load, interfaces, cables and switch ports")
             }
             Self::PeerGood(node) => {
-                EventFacts::new(Kind::PEER_GOOD, format!("the connection to node {node} is good again")).about(&[*node])
+                EventFacts::new(Kind::PeerGood, format!("the connection to node {node} is good again")).about(&[*node])
             }
             Self::Remedied(remedy) => remedied(*remedy),
             Self::Stalled { seq, lacking, holders } => stalled(*seq, lacking, holders),
@@ -574,10 +598,11 @@ impl NodeEvent {
                 .about(&[*node])
                 .note(format!("check its network and its log; `corosyncctl node admit {node}` ends the wait")),
             Self::DampedHere { node, by, wait } => damped("this node", &format!("the ring of node {by}"), *wait)
+                .by(*by)
                 .note(format!("check this node's network; `corosyncctl node admit {node}` on node {by} ends the wait")),
             Self::Admitted { node, by } => {
                 let text = format!("an administrator on node {by} ended flap damping for node {node}");
-                EventFacts::new(Kind::ADMITTED, text).about(&[*node])
+                EventFacts::new(Kind::Admitted, text).about(&[*node]).by(*by)
             }
             Self::Paused { late } => {
                 // corosync's phrase, which administrators search for.
@@ -585,17 +610,16 @@ impl NodeEvent {
                     "corosync main process was not scheduled for {} ms: the machine was paused or overloaded",
                     late.as_millis()
                 );
-                EventFacts { lasted: Some(*late), ..EventFacts::new(Kind::PAUSED, text).because("paused").warns() }
+                EventFacts::new(Kind::Paused, text).because(Cause::Paused).lasting(*late).warns()
             }
             Self::PauseExpected { node, lasts } => {
                 let text = format!("pause of node {node} announced: the ring waits for it for up to {} s", lasts.as_secs());
-                let facts = EventFacts::new(Kind::PAUSE_EXPECTED, text).about(&[*node]).because("announced");
-                EventFacts { lasted: Some(*lasts), ..facts }
+                EventFacts::new(Kind::PauseExpected, text).about(&[*node]).because(Cause::Announced).lasting(*lasts)
             }
             Self::PauseOver { node, cause } => {
                 let (word, clause) = words::wait_end(*cause);
                 let text = format!("the ring stopped waiting for node {node}: {clause}");
-                let facts = EventFacts::new(Kind::PAUSE_OVER, text).about(&[*node]).because(word);
+                let facts = EventFacts::new(Kind::PauseOver, text).about(&[*node]).because(word);
                 facts.warns_if(*cause == WaitEnd::RingEnded)
             }
             Self::Slow { percent } => {
@@ -603,42 +627,42 @@ impl NodeEvent {
                     "corosync was delayed for {percent} % of the last few seconds: the machine is overloaded or gets too \
                      little CPU time"
                 );
-                EventFacts::new(Kind::SLOW, text).because("slow_machine").warns()
+                EventFacts::new(Kind::Slow, text).because(Cause::SlowMachine).warns()
             }
             Self::SlowToken { rotation, limit, slowest } => slow_token(*rotation, *limit, *slowest),
             Self::DeviceLost(cause) => {
                 let (word, clause) = words::device(*cause);
                 let text = format!("the quorum device no longer votes for this node: {clause}");
-                EventFacts::new(Kind::DEVICE_LOST, text).because(word).warns()
+                EventFacts::new(Kind::DeviceLost, text).because(word).warns()
             }
-            Self::DeviceVotes => EventFacts::new(Kind::DEVICE_VOTES, "the quorum device votes for this node"),
+            Self::DeviceVotes => EventFacts::new(Kind::DeviceVotes, "the quorum device votes for this node"),
             Self::ClientCutOff { program, pid, uid, cause } => {
                 let text = format!("client \"{program}\" (process {pid}) was disconnected: {cause}");
-                EventFacts::new(Kind::CLIENT_CUT_OFF, text).because("program").warns().detail("uid", Some(*uid))
+                EventFacts::new(Kind::ClientCutOff, text).because(Cause::Program).warns().detail("uid", Some(*uid))
             }
             Self::ClockSet { by_ms } => {
                 let (by, way) = (by_ms.unsigned_abs(), if *by_ms < 0 { "back" } else { "forward" });
                 let text = format!("the clock was set {way} by {}.{} s", by / 1_000, by % 1_000 / 100);
-                let facts = EventFacts::new(Kind::CLOCK_SET, text).because("clock").warns();
-                EventFacts { clock_moved_ms: Some(*by_ms), ..facts }
+                let facts = EventFacts::new(Kind::ClockSet, text).because(Cause::Clock).warns();
+                facts.with(|event| event.clock_moved_ms = Some(*by_ms))
             }
             Self::ReloadApplied { by } => {
-                EventFacts::new(Kind::RELOADED, format!("configuration reloaded, requested by node {by}"))
+                EventFacts::new(Kind::Reloaded, format!("configuration reloaded, requested by node {by}")).by(*by)
             }
             Self::ReloadRefused { by, nodes, reason } => {
                 let text = format!("a reload was refused because of {}: {reason}", list(nodes));
-                let facts = EventFacts::new(Kind::RELOAD_REFUSED, text).about(nodes).because("configuration").warns();
-                facts.detail("requested by node", Some(by)).note("nothing has changed on any node")
+                let facts = EventFacts::new(Kind::ReloadRefused, text).about(nodes).because(Cause::Configuration).warns();
+                facts.by(*by).detail("requested by node", Some(by)).note("nothing has changed on any node")
             }
             Self::KeyChanged { fingerprint, is_adopted } => {
-                let facts = EventFacts::new(Kind::KEY_CHANGED, "the cluster key changed");
+                let facts = EventFacts::new(Kind::KeyChanged, "the cluster key changed");
                 let facts = facts.detail("fingerprint", Some(fingerprint));
                 if *is_adopted { facts.note("the other nodes had already switched to it") } else { facts }
             }
             Self::Rejected { node, source, cause } => {
                 let (word, clause) = refusal(cause);
                 let text = format!("packets from node {node} are rejected: {clause}");
-                let facts = EventFacts::new(Kind::REJECTED, text).about(&[*node]).because(word).warns();
+                let facts = EventFacts::new(Kind::Rejected, text).about(&[*node]).because(word).warns();
                 facts.detail("source", Some(source)).note(match cause {
                     // Their own text would repeat the remedy.
                     DatagramError::OtherKey { .. } | DatagramError::FormerKey { .. } => {
@@ -650,14 +674,14 @@ impl NodeEvent {
             Self::DuplicateNode { node, source } => {
                 let source = source.ip();
                 let text = format!("duplicate node id: another machine, {source}, claims to be node {node} and is refused");
-                EventFacts::new(Kind::DUPLICATE_NODE, text).about(&[*node]).because("duplicate_node").warns()
+                EventFacts::new(Kind::DuplicateNode, text).about(&[*node]).because(Cause::DuplicateNode).warns()
             }
             Self::AddressTaken(node) => {
                 let text = format!(
                     "packets arrive from node {node}, but another machine answers at its address, or a firewall rejects \
                      packets to it"
                 );
-                EventFacts::new(Kind::ADDRESS_TAKEN, text).about(&[*node]).because("address_taken").warns()
+                EventFacts::new(Kind::AddressTaken, text).about(&[*node]).because(Cause::AddressTaken).warns()
             }
             Self::InvitationReused { name, first, time, second } => {
                 let text = format!(
@@ -665,15 +689,15 @@ impl NodeEvent {
                      both joins yourself, consider the cluster key known: disconnect that machine, run `corosyncctl node remove {name}`, copy a new key \
                      from corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
                 );
-                EventFacts::new(Kind::INVITATION_REUSED, text).because("invitation").warns().logged_at(Level::ERROR)
+                EventFacts::new(Kind::InvitationReused, text).because(Cause::Invitation).warns().logged_at(Level::ERROR)
             }
             Self::Cloned => {
                 let text = "this machine was restored from a memory snapshot, or cloned";
-                let facts = EventFacts::new(Kind::COPIED, text).because("copied").warns().logged_at(Level::ERROR);
+                let facts = EventFacts::new(Kind::Copied, text).because(Cause::Copied).warns().logged_at(Level::ERROR);
                 facts.note("corosync exits so that the service manager restarts it as a new member")
             }
-            Self::DiskFailed { files, directory, error } => EventFacts::new(Kind::DISK_FAILED, error)
-                .because("disk")
+            Self::DiskFailed { files, directory, error } => EventFacts::new(Kind::DiskFailed, error)
+                .because(Cause::Disk)
                 .warns()
                 .detail("path", Some(directory.display()))
                 .note(match files {
@@ -684,14 +708,14 @@ impl NodeEvent {
                     StoredFiles::History => "events are kept in memory until the disk accepts them",
                 }),
             Self::DiskWorks(StoredFiles::State) => {
-                EventFacts::new(Kind::DISK_WORKS, "the state directory can be written again")
+                EventFacts::new(Kind::DiskWorks, "the state directory can be written again")
             }
             Self::DiskWorks(StoredFiles::History) => {
-                EventFacts::new(Kind::DISK_WORKS, "the event history can be written again")
+                EventFacts::new(Kind::DiskWorks, "the event history can be written again")
             }
             Self::EventsMissing(count) => {
                 let text = format!("{count} events are missing from the history because the disk was too slow");
-                EventFacts::new(Kind::EVENTS_MISSING, text).because("disk").warns()
+                EventFacts::new(Kind::EventsMissing, text).because(Cause::Disk).warns()
             }
         }
     }
@@ -699,19 +723,21 @@ impl NodeEvent {
 
 fn started(version: &str, previous: PreviousRun) -> EventFacts {
     let started =
-        |after: &str| EventFacts::new(EventKind::STARTED, format!("corosync {version} started{after}"));
+        |after: &str| EventFacts::new(EventKind::Started, format!("corosync {version} started{after}"));
     match previous {
         PreviousRun::None | PreviousRun::Stopped => started(""),
-        PreviousRun::Crashed => started("; the previous run crashed or was killed").because("crash").warns(),
-        PreviousRun::MachineRestarted => {
-            started("; the machine rebooted while corosync was running").because("machine_restart").warns()
+        PreviousRun::Crashed => {
+            started("; the previous run crashed or was killed").because(Cause::Crash).warns()
         }
+        PreviousRun::MachineRestarted => started("; the machine rebooted while corosync was running")
+            .because(Cause::MachineRestart)
+            .warns(),
     }
 }
 
 fn stopped(cause: StopCause, status: u8) -> EventFacts {
     let (word, clause) = words::stop(cause);
-    let facts = EventFacts::new(EventKind::STOPPED, format!("corosync stopped: {clause}")).because(word);
+    let facts = EventFacts::new(EventKind::Stopped, format!("corosync stopped: {clause}")).because(word);
     let facts = facts.warns_if(cause != StopCause::Asked).detail("exit status", Some(status));
     match cause {
         StopCause::DuplicateNode => {
@@ -730,15 +756,27 @@ fn ring(members: &[NodeId], joined: &[NodeId], lost: &[NodeId], cause: Option<Ga
     if !joined.is_empty() {
         text += &format!(", joined by {}", list(joined));
     }
+    let by = cause.and_then(|cause| {
+        use GatherCause::{Join, Left, MergeDetected, PoorLink, Refused, Restarted, Unreachable};
+        let (Join(node) | Left(node) | MergeDetected(node) | PoorLink(node) | Refused(node)
+        | Restarted(node) | Unreachable(node)) = cause
+        else {
+            return None;
+        };
+        Some(node.get())
+    });
     let cause = cause.map(gather);
     if let Some((_, clause)) = &cause {
         text += &format!(": {clause}");
     }
     let word = cause.map(|(word, _)| word);
     // A node that shuts down cleanly has announced it.
-    let facts =
-        EventFacts::new(EventKind::RING, text).about(lost).warns_if(!lost.is_empty() && word != Some("left"));
-    EventFacts { cause: word, members: members.to_vec(), ..facts }
+    let facts = EventFacts::new(EventKind::Ring, text)
+        .about(lost)
+        .warns_if(!lost.is_empty() && word != Some(Cause::Left));
+    facts.with(|event| {
+        (event.cause, event.by, event.members, event.joined) = (word, by, numbers(members), numbers(joined))
+    })
 }
 
 fn damped(node: &str, ring: &str, wait: Duration) -> EventFacts {
@@ -746,8 +784,7 @@ fn damped(node: &str, ring: &str, wait: Duration) -> EventFacts {
     let text = format!(
         "{node} was lost repeatedly or in a stall, so flap damping keeps it out of {ring} for {seconds:.1} s"
     );
-    let facts = EventFacts { lasted: Some(wait), ..EventFacts::new(EventKind::DAMPED, text) };
-    let facts = facts.because("flapping").warns();
+    let facts = EventFacts::new(EventKind::Damped, text).lasting(wait).because(Cause::Flapping).warns();
     facts.note("the wait starts again if a link fails, and ends if quorum needs the node")
 }
 
@@ -756,7 +793,7 @@ fn remedied(Remedy { sender, receiver, way }: Remedy) -> EventFacts {
     let text = format!(
         "frames from node {sender} reach node {receiver} only {clause}, so they are now sent that way"
     );
-    EventFacts::new(EventKind::SELECTIVE_LOSS, text)
+    EventFacts::new(EventKind::SelectiveLoss, text)
         .about(&[sender, receiver])
         .because(word)
         .warns()
@@ -767,23 +804,42 @@ fn stalled(seq: Option<Seq>, lacking: &[NodeId], holders: &[NodeId]) -> EventFac
     let frame = seq.map_or("the token".to_owned(), |seq| format!("frame {seq}"));
     let text =
         format!("{frame} does not get from {} to {}, however it is sent", list(holders), list(lacking));
-    EventFacts::new(EventKind::STALLED, text)
-        .about(&[lacking, holders].concat())
-        .because("stalled")
+    EventFacts::new(EventKind::Stalled, text)
+        .about(lacking)
+        .with(|event| event.members = numbers(holders))
+        .because(Cause::Stalled)
         .warns()
         .note("the next ring separates the nodes that lack it from those that have it")
         .note("check network drivers, firewalls and packet inspection between them, and try totem.udp_offload = false")
 }
 
 fn slow_token(rotation: Duration, limit: Duration, slowest: Option<NodeId>) -> EventFacts {
-    let (rotation, limit) = (rotation.as_millis(), limit.as_millis());
+    let (lasted, rotation, limit) = (rotation, rotation.as_millis(), limit.as_millis());
     let mut text =
         format!("token rotation takes {rotation} ms, more than half of the token timeout of {limit} ms");
     if let Some(node) = slowest {
         text += &format!("; node {node} has the highest latency");
     }
-    let facts = EventFacts::new(EventKind::SLOW_TOKEN, text).about(slowest.as_slice()).because("slow_token");
-    facts.warns().note(format!("the ring may break: set totem.token to {} or more", rotation * 4))
+    let facts =
+        EventFacts::new(EventKind::SlowToken, text).about(slowest.as_slice()).because(Cause::SlowToken);
+    facts
+        .lasting(lasted)
+        .warns()
+        .note(format!("the ring may break: set totem.token to {} or more", rotation * 4))
+}
+
+fn numbers(nodes: &[NodeId]) -> Vec<u32> {
+    nodes.iter().map(|node| node.get()).collect()
+}
+
+/// A time as the admin API has it.
+pub fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// A ring id as clients see it.
+pub(crate) fn client_ring(ring: &RingId) -> ipc::message::RingId {
+    ipc::message::RingId { nodeid: ring.rep.get(), seq: ring.seq.0 }
 }
 
 #[cfg(test)]
@@ -801,7 +857,7 @@ mod tests {
         let facts = NodeEvent::Ring { members, joined: Vec::new(), lost, cause }.facts();
         assert_eq!(facts.text, "new ring of nodes 1 and 2, without node 3: node 3 is unreachable");
         assert!(facts.is_warning);
-        assert_eq!((facts.nodes, facts.cause), (vec![node(3)], Some("unreachable")));
+        assert_eq!((&facts.nodes[..], facts.cause, facts.by), (&[3][..], Some(Cause::Unreachable), Some(3)));
     }
 
     #[test]

@@ -14,6 +14,7 @@ pub mod fixtures;
 mod pause_detector;
 mod pause_wait;
 mod send_queue;
+mod state;
 mod status_line;
 mod user_window;
 
@@ -42,6 +43,19 @@ use self::{
     send_queue::{SendQueue, SendState},
     status_line::StatusLine,
 };
+pub use crate::{
+    admin::query::{ANSWER_BYTES_MAX, Answers, Asked, Question},
+    cmap::{ConfigureReason, SocketStats, right_to_set},
+    node::{
+        counters::{DroppedMessages, ExecutiveStats},
+        effect::{
+            Access, Accounts, CheckId, Checked, ClientChange, ClientProcess, Denial, DisconnectCause, Done,
+            Effect, FileProposal, FlowControl, KeyProposal, Proposal, Received, RecordId, Right, Verbosity,
+        },
+        installed_file::{Agreement, InstalledFile},
+        settings::{ExecutiveSettings, KEY_LASTING_BYTES},
+    },
+};
 use crate::{
     cfg::{
         Cfg,
@@ -49,22 +63,9 @@ use crate::{
     },
     cmap::{Cmap, NodeStats},
     dispatch::{Services, has_reply},
-    event::{NodeEvent, Reporter},
+    event::{EventPosition, NodeEvent, Reporter},
     node::{outbox::Outbox, settings::Digest},
     votequorum::{RingWatch, Votequorum, inquiry},
-};
-pub use crate::{
-    cmap::{ConfigureReason, SocketStats, right_to_set},
-    node::{
-        counters::{DroppedMessages, ExecutiveStats},
-        effect::{
-            Access, Accounts, CheckId, Checked, ClientChange, ClientProcess, Denial, DisconnectCause, Done,
-            Effect, FileProposal, FlowControl, HistoryRequest, HistoryStep, KeyProposal, Proposal, Received,
-            RecordId, Right, Verbosity,
-        },
-        installed_file::{Agreement, InstalledFile},
-        settings::{ExecutiveSettings, KEY_LASTING_BYTES},
-    },
 };
 
 /// The part of the node for which a timeout is due.
@@ -153,7 +154,7 @@ impl Executive {
             departure: Departure::Staying,
             status: StatusLine::default(),
             drops: DropLog::default(),
-            reporter: Reporter::default(),
+            reporter: Reporter::new(this),
             sockets: SocketStats::default(),
         };
         executive.update_status();
@@ -244,7 +245,7 @@ impl Executive {
                     if let Some(event) =
                         self.drops.on_datagram_error(now, received.source, error, addresses, reporter)
                     {
-                        self.report(event);
+                        self.report(now, event);
                     }
                 }
             }
@@ -334,7 +335,9 @@ impl Executive {
                 self.services.handle_checked(check, checked, &mut self.out);
             }
             Done::KeyDrawn(client, key) => self.services.handle_key(now, client, key, &mut self.out),
-            Done::HistoryRead(request, rows) => self.services.handle_history(request, rows, &mut self.out),
+            Done::Answered(asked, answer) => {
+                self.services.queries.handle_answer(asked, answer, &mut self.out)
+            }
             Done::Inspected(facts) => self.services.handle_inspected(now, facts, &mut self.out),
         }
         self.settle(now);
@@ -351,12 +354,23 @@ impl Executive {
         self.services.adopt_key(settings);
     }
 
-    /// Collects the histories of the other members, from this time on: milliseconds since 1970. They come as
-    /// [`Effect::History`].
-    pub fn collect_histories(&mut self, now: Instant, since: u64) {
+    /// Asks all members a question. [`Effect::Answers`] follows within seconds. This ends an earlier query without answers.
+    pub fn ask_members(&mut self, now: Instant, question: Question) {
         self.notice_pause(now);
-        self.services.collect_histories(now, since, &mut self.out);
+        self.services.queries.ask(now, question, &mut self.out);
         self.settle(now);
+    }
+
+    /// What this node knows now. The daemon adds `host`, `events`, and what only the configuration file says, such as names.
+    pub fn state(&self, now: Instant) -> ipc::admin::NodeState {
+        let mut state = state::of(now, self, &self.reporter, self.status.waiting());
+        self.services.describe(now, &mut state);
+        state
+    }
+
+    /// The position of an event that happens now.
+    pub fn position(&self, now: Instant) -> EventPosition {
+        self.reporter.position(now)
     }
 
     /// Handles the timers that have expired.
@@ -496,11 +510,6 @@ impl Executive {
         self.services.verdict()
     }
 
-    /// Whether the quorum device votes for this node. `None`: no device is configured.
-    pub fn device_votes(&self) -> Option<bool> {
-        self.services.device_votes()
-    }
-
     /// The trace of the ring's internal events, for tests.
     pub fn ring_trace(&mut self) -> &mut RingTrace {
         self.ring.trace()
@@ -566,7 +575,7 @@ impl Executive {
         }
         let damped = self.ring.damped(now);
         self.reporter.on_damped(now, self.node, self.ring.token_timeout(), &damped, &mut self.out.events);
-        self.report_services();
+        self.report_services(now);
     }
 
     fn send_state(&self) -> SendState {
@@ -587,13 +596,13 @@ impl Executive {
         let Some(before) = self.pause_detector.on_input(now) else { return };
         let late = self.poll_timeout().map_or(Duration::ZERO, |(at, _)| now.since(at.max(before)));
         if let Some(event) = self.reporter.on_late(now, late) {
-            self.report(event);
+            self.report(now, event);
         }
         let kind = self.pause_detector.record(now, late, self.pause_wait.is_for(self.node));
         if kind == DelayKind::Jitter {
             return;
         }
-        self.report(NodeEvent::Paused { late });
+        self.report(now, NodeEvent::Paused { late });
         self.services.on_miss(now, late);
         self.links.handle_pause(now);
         if kind == DelayKind::LongPause {
@@ -604,14 +613,14 @@ impl Executive {
     }
 
     /// Emits an event.
-    fn report(&mut self, event: NodeEvent) {
-        self.out.effects.push_back(Effect::Event(self.reporter.position(), Box::new(event)));
+    fn report(&mut self, now: Instant, event: NodeEvent) {
+        self.out.effects.push_back(Effect::Event(self.reporter.position(now), Box::new(event)));
     }
 
     /// Emits the events of the services. Call this before the position in the total order changes.
-    fn report_services(&mut self) {
+    fn report_services(&mut self, now: Instant) {
         for event in std::mem::take(&mut self.out.events) {
-            self.report(Reporter::complete(event, &self.links));
+            self.report(now, Reporter::complete(event, &self.links));
         }
     }
 
@@ -665,9 +674,9 @@ impl Executive {
                 self.links.compare(now, node);
                 self.announce_transmits();
             }
-            Output::Remedied(remedy) => self.report(NodeEvent::Remedied(remedy)),
+            Output::Remedied(remedy) => self.report(now, NodeEvent::Remedied(remedy)),
             Output::Stalled { seq, lacking, holders } => {
-                self.report(NodeEvent::Stalled { seq, lacking, holders });
+                self.report(now, NodeEvent::Stalled { seq, lacking, holders });
             }
             Output::Deliver(delivery) => self.on_delivery(now, delivery),
             Output::Configure(configuration) => self.on_configuration(now, configuration),
@@ -677,7 +686,7 @@ impl Executive {
 
     fn on_delivery(&mut self, now: Instant, delivery: Delivery) {
         let before = self.services.synchronised();
-        self.report_services();
+        self.report_services(now);
         self.reporter.count_message();
         self.services.handle_delivery(now, delivery, &mut self.out);
         if let Some(settings) = self.out.reconfigure.take() {
@@ -713,9 +722,9 @@ impl Executive {
             self.services.set_patience(patience(&self.ring));
         }
         if let Configuration::Regular { ring, members } = &configuration {
-            self.report_services();
+            self.report_services(now);
             let event = self.reporter.on_ring(*ring, members, self.ring.stats().given_up);
-            self.report(event);
+            self.report(now, event);
         }
         self.away &= !regular;
         self.services.handle_configuration(now, configuration, self.ring.promised(), &mut self.out);
@@ -725,8 +734,8 @@ impl Executive {
     }
 
     fn on_link_event(&mut self, now: Instant, event: LinkEvent) {
-        if let Some(event) = self.reporter.on_link(&event, &self.links) {
-            self.report(event);
+        if let Some(event) = self.reporter.on_link(now, &event, &self.links) {
+            self.report(now, event);
         }
         if let LinkEvent::PeerDown { member, cause: DownCause::Crashed | DownCause::Replaced } = event {
             self.services.handle_ended(now, member, &mut self.out);

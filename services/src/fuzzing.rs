@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 pub use crate::{
-    cfg::fuzzing::cfg_message, cpg::fuzzing::Joinlists, evs::fuzzing::evs_message,
-    history_exchange::history_message, node::sync::fuzzing::sync_message,
+    admin::query::query_message, cfg::fuzzing::cfg_message, cpg::fuzzing::Joinlists,
+    evs::fuzzing::evs_message, node::sync::fuzzing::sync_message,
 };
 
 /// Decodes `vote_report` and `change`, and applies the change to the vote report.

@@ -10,11 +10,12 @@
 //! |---|---|
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
-//! | the services | `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `history_exchange`, `overrun` |
+//! | the services | `admin`, `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `overrun` |
 //! | what all services share | `node`, [`dlm`], [`event`] |
 
 #![forbid(unsafe_code)]
 
+mod admin;
 #[cfg(test)]
 mod bus;
 mod cfg;
@@ -27,7 +28,6 @@ mod evs;
 pub mod executive;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod history_exchange;
 mod node;
 mod overrun;
 mod quorum;

@@ -60,6 +60,7 @@ use self::{
     vote_store::VoteStore,
     wait_report::WaitReport,
 };
+pub(crate) use crate::event::client_ring;
 use crate::{
     cmap::Map,
     event::NodeEvent,
@@ -135,11 +136,6 @@ pub(crate) struct Announcement {
     pub(crate) quorate: bool,
     pub(crate) ring: ClientRingId,
     pub(crate) members: Arc<[u32]>,
-}
-
-/// A ring id as clients see it.
-pub(crate) fn client_ring(ring: &RingId) -> ClientRingId {
-    ClientRingId { nodeid: ring.rep.get(), seq: ring.seq.0 }
 }
 
 /// Events from the ring and from other nodes.
@@ -764,12 +760,6 @@ impl Votequorum {
             || mutant!(NeededMemberAwaited)
     }
 
-    /// Whether the quorum device votes for this node. `None`: no device is configured.
-    pub(crate) fn device_votes(&self) -> Option<bool> {
-        let device = self.device.state();
-        self.node.settings().device.map(|_| device.alive && device.casts)
-    }
-
     fn announce_members(&self, ring: &RingId, members: &Arc<[u32]>, out: &mut Outbox) {
         let ring = client_ring(ring);
         self.clients.notify(out, |context| Event::NodeList { context, ring, members: Arc::clone(members) });
@@ -782,7 +772,16 @@ impl Votequorum {
 
     /// Updates the service's keys in cmap.
     pub(crate) fn write_keys(&self, map: &mut Map) {
-        let keys = QuorumKeys {
+        self.published().write(map);
+    }
+
+    /// Adds the votes to the state of this node.
+    pub(crate) fn describe(&self, now: Instant, state: &mut ipc::admin::NodeState) {
+        self.published().describe(now, state);
+    }
+
+    fn published(&self) -> QuorumKeys<'_> {
+        QuorumKeys {
             this: self.this,
             node: &self.node,
             device: &self.device,
@@ -791,8 +790,7 @@ impl Votequorum {
             is_decided: self.quorate.is_some(),
             wait: &self.wait,
             delayed_by: self.lease.is_delayed().then_some(&self.holders),
-        };
-        keys.write(map);
+        }
     }
 
     /// Stores the votes if they or the leases have changed.

@@ -21,7 +21,10 @@ use std::{
 };
 
 use clap::Parser;
-use corosync_client::Error;
+use corosync_client::{
+    Error,
+    admin::{ClientError, ErrorKind},
+};
 
 /// Runs the tool that `argv[0]` names, or `corosyncctl` by default.
 pub fn main() -> ExitCode {
@@ -80,6 +83,20 @@ impl From<Error> for Failure {
         match error {
             Error::NotRunning(_) => Self::new(format_args!("{error}; `corosyncctl doctor` shows why")),
             error => Self::new(error),
+        }
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        match &error {
+            ClientError::NotRunning { .. } => {
+                Self::new(format_args!("{error}; `corosyncctl doctor` shows why"))
+            }
+            ClientError::Daemon(refusal) if refusal.kind == ErrorKind::Busy => {
+                Self::with_code(error, local_daemon::BUSY)
+            }
+            _ => Self::new(error),
         }
     }
 }

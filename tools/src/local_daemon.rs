@@ -3,7 +3,7 @@
 use std::{fmt::Display, io, sync::mpsc, thread, time::Duration};
 
 use clap::Args;
-use corosync_client::{CsError, Error, cfg, cmap, cpg, quorum, votequorum};
+use corosync_client::{CsError, Error, admin, cfg, cmap, cpg, quorum, votequorum};
 use services::dlm::DlmUse;
 
 use crate::{Failure, node_list::text};
@@ -30,6 +30,11 @@ impl Daemon {
     /// The same daemon, but with the timeout capped at `seconds`.
     pub(crate) fn within(&self, seconds: u32) -> Self {
         Self { instance: self.instance.clone(), timeout: self.timeout.min(seconds) }
+    }
+
+    /// A client of the admin API.
+    pub(crate) fn admin(&self) -> admin::Client {
+        admin::Client::new(self.instance(), self.timeout())
     }
 
     /// Whether this is the daemon that the system's service starts.

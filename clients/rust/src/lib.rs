@@ -17,6 +17,8 @@
 //! Each module has a `Client` for threads. With the feature `async` it also has an `AsyncClient` for tasks of a tokio
 //! runtime, whose events are a [`Stream`](futures_core::Stream). Both offer the same calls.
 //!
+//! With the feature `admin`, the module `admin` is a client of the admin API of this project's daemon.
+//!
 //! # Behaviour of calls
 //!
 //! - **Calls wait.** Where corosync's C libraries return `CS_ERR_TRY_AGAIN`, these calls wait and retry. This happens
@@ -55,6 +57,8 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "admin")]
+pub mod admin;
 #[cfg(feature = "async")]
 mod asynchronous;
 pub mod cfg;

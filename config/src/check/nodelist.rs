@@ -198,6 +198,7 @@ impl List {
         let (Some(node), Ok(votes), false) = (node, u32::try_from(votes.value), invalid) else { return };
         let settings = NodeSettings {
             node,
+            is_named: name.is_given(),
             name: if name.is_given() { name.value } else { first.text.clone() },
             addresses: homes.iter().map(|home| (home.link, home.address)).collect(),
             bound: homes.iter().map(|home| (home.link, home.bound)).collect(),

@@ -282,6 +282,7 @@ fn addresses_belong_to_the_links_that_exist() {
 fn a_node_is_found_by_its_number_name_or_address() {
     let listed = |entry: &str| text(&format!("[[nodelist.node]]\n{entry}\n"), "corosync.toml");
     let node = |name: &str| NodeSettings {
+        is_named: true,
         node: protocol::NodeId::new(7).expect("not 0"),
         name: name.to_owned(),
         addresses: std::iter::once((

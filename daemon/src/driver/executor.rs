@@ -6,6 +6,7 @@ use std::{
 };
 
 use config::{LogLevel, LoggingSettings};
+use ipc::admin::NodeState;
 use ipc::message::{
     Reply,
     cfg::{self, Command},
@@ -20,6 +21,7 @@ use tracing::{debug, error, info, warn};
 
 use super::{loop_facts, network::Network, service_status::ServiceStatus, shutdown::Shutdown};
 use crate::{
+    admin::{Admin, Call, Host},
     background::Launch,
     cli::Exit,
     clients::{self, Clients},
@@ -28,7 +30,7 @@ use crate::{
     inspector::Inspector,
     join::{InvitationOutcome, Invitations},
     log::{self, Log},
-    observe::{Call, HostStats, Observer},
+    observe::Observer,
     reload::Reload,
     reload::{Source, Written},
     state_dir::Store,
@@ -41,6 +43,8 @@ pub(crate) struct Handles<'a> {
     pub(crate) store: Store,
     pub(crate) reload: Reload,
     pub(crate) inspector: Inspector,
+    pub(crate) admin: Admin,
+    pub(crate) host: Host,
     pub(crate) observer: Observer,
     pub(crate) crash_notifier: CrashNotifier,
     pub(crate) launch: &'a mut Launch,
@@ -106,7 +110,7 @@ impl<'a> Executor<'a> {
                 self.io.clients.set_client_flow_control(client, flow);
             }
             Effect::Authorise(access) => {
-                self.io.observer.authorise(&access);
+                self.io.admin.authorise(&access);
                 self.io.clients.authorise(access);
             }
             Effect::Denied(denial) => clients::log_denial(denial, &self.io.clients),
@@ -127,7 +131,8 @@ impl<'a> Executor<'a> {
                 self.publish_status();
             }
             Effect::Event(position, event) => self.io.observer.note(position, &event),
-            Effect::History(step) => self.io.observer.carry_out(step),
+            Effect::Asked(asked) => self.io.admin.answer(asked, self.state(now)),
+            Effect::Answers(answers) => drop(self.io.admin.asker.take().map(|asker| asker.send(answers))),
             Effect::Check(check) => self.io.reload.check(check, None),
             Effect::CheckKey(check, key) => self.io.reload.check(check, Some(Source::Key(key))),
             Effect::CheckFile(check, file, agreement) => {
@@ -196,7 +201,6 @@ impl<'a> Executor<'a> {
         let Some((config, delta)) = self.io.reload.apply(check) else { return };
         self.change_log(config.logging.clone());
         self.io.network.configure(&config);
-        self.io.observer.configure(&config);
         // Until the move, the other nodes use the old addresses.
         let until = self.node.next_move().unwrap_or(now);
         self.io.network.sockets.change(now, config.cluster.local.bound.clone(), until);
@@ -246,6 +250,7 @@ impl<'a> Executor<'a> {
             self.take_stored(now, cx),
             self.take_checked(now, cx),
             self.take_call(now, cx),
+            self.io.observer.take_news(cx),
             self.take_report(now, cx),
             self.take_written(now, cx),
             self.take_invitation(cx),
@@ -279,25 +284,28 @@ impl<'a> Executor<'a> {
         true
     }
 
-    /// Handles a request from an observer thread. If the thread has timed out, the reply is dropped.
+    /// Handles a request of the admin API.
     fn take_call(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(call) = self.io.observer.poll_call(cx) else { return false };
+        let Poll::Ready(call) = self.io.admin.poll_call(cx) else { return false };
         match call {
-            Call::Snapshot(reply) => {
-                let host =
-                    HostStats { server: self.io.clients.figures(), sockets: self.io.network.figures() };
-                let _ = reply.try_send(self.io.observer.take(now, &self.node, host));
+            Call::State(reply) => drop(reply.send((self.state(now), self.io.observer.counts()))),
+            Call::Check(disk, files) => self.io.host.check(&self.io.store, &self.io.reload, disk, files),
+            Call::Ask(question, reply) => {
+                self.io.admin.asker = Some(reply);
+                self.node.ask_members(now, question);
             }
-            Call::Collect { since, steps } => {
-                self.io.observer.collect(steps);
-                self.node.collect_histories(now, since);
-            }
-            Call::Read(request, rows) => self.node.handle_done(now, Done::HistoryRead(request, rows)),
-            Call::Disk(trouble) => self.io.observer.note_disk(StoredFiles::History, trouble.as_deref()),
-            Call::Kept(event) => drop(self.io.observer.log_and_count(&event)),
+            Call::Answer(asked, answer) => self.node.handle_done(now, Done::Answered(asked, answer)),
         }
         self.carry_out(now);
         true
+    }
+
+    /// All that the loop knows of this node.
+    fn state(&self, now: Instant) -> NodeState {
+        let (mut state, io) = (self.node.state(now), &self.io);
+        io.host.describe(&mut state, io.reload.running(), &io.network.figures(), io.clients.figures());
+        io.observer.describe(&mut state);
+        state
     }
 
     /// A report about this node is complete.

@@ -216,7 +216,7 @@ impl Inviter {
             let is_due = issued.alarms.admit(Instant::now(), ()).is_some();
             drop(ledger);
             let alarm = NodeEvent::InvitationReused { name, first, time, second: from };
-            let text = alarm.facts().text;
+            let text = alarm.facts().text.clone();
             if is_due {
                 let _ = self.done.blocking_send(InvitationOutcome::Alarm(alarm));
             }

@@ -1,6 +1,6 @@
 //! The log line of a node event. No other code logs these events.
 
-use protocol::{NodeId, RingId};
+use protocol::RingId;
 use services::event::{EventFacts, EventKind as Kind};
 use tracing::{Level, error, field::display, info, warn};
 
@@ -8,9 +8,9 @@ use tracing::{Level, error, field::display, info, warn};
 ///
 /// `suppressed` counts the events of this kind that a rate limit has kept out of the log.
 pub(crate) fn log_event(facts: &EventFacts, ring: Option<RingId>, suppressed: u64) {
-    let nodes: Vec<String> = facts.nodes.iter().map(NodeId::to_string).collect();
+    let nodes: Vec<String> = facts.nodes.iter().map(u32::to_string).collect();
     let node = (!nodes.is_empty()).then(|| display(nodes.join(",")));
-    let (event, link) = (display(facts.kind.name), facts.link.map(display));
+    let (event, link) = (display(facts.kind), facts.link.map(display));
     let (ring, cause) = (ring.map(display), facts.cause.map(display));
     let suppressed = (suppressed > 0).then_some(suppressed);
     let text = facts.notes.iter().fold(facts.text.clone(), |text, note| text + "; " + note);
@@ -26,27 +26,27 @@ pub(crate) fn log_event(facts: &EventFacts, ring: Option<RingId>, suppressed: u6
     }
     // The target decides which `logger_subsys` section applies.
     match facts.kind {
-        Kind::PEER_UP
-        | Kind::PEER_DOWN
-        | Kind::LINK_UP
-        | Kind::LINK_DOWN
-        | Kind::PATH_MTU
-        | Kind::LOSSES
-        | Kind::LOSSES_OVER
-        | Kind::PEER_POOR
-        | Kind::PEER_GOOD
-        | Kind::REJECTED
-        | Kind::DUPLICATE_NODE
-        | Kind::ADDRESS_TAKEN => log!("protocol::links::event"),
-        Kind::QUORUM_LOST
-        | Kind::QUORUM_MISSING
-        | Kind::QUORUM_GAINED
-        | Kind::SLOW_TOKEN
-        | Kind::DEVICE_LOST
-        | Kind::DEVICE_VOTES => log!("services::votequorum::event"),
-        Kind::RELOADED | Kind::RELOAD_REFUSED | Kind::KEY_CHANGED => log!("services::cfg::event"),
-        Kind::RING | Kind::SELECTIVE_LOSS | Kind::STALLED => log!("protocol::ring::event"),
-        Kind::CLIENT_CUT_OFF => log!("ipc::event"),
+        Kind::PeerUp
+        | Kind::PeerDown
+        | Kind::LinkUp
+        | Kind::LinkDown
+        | Kind::PathMtu
+        | Kind::Losses
+        | Kind::LossesOver
+        | Kind::PeerPoor
+        | Kind::PeerGood
+        | Kind::Rejected
+        | Kind::DuplicateNode
+        | Kind::AddressTaken => log!("protocol::links::event"),
+        Kind::QuorumLost
+        | Kind::QuorumMissing
+        | Kind::QuorumGained
+        | Kind::SlowToken
+        | Kind::DeviceLost
+        | Kind::DeviceVotes => log!("services::votequorum::event"),
+        Kind::Reloaded | Kind::ReloadRefused | Kind::KeyChanged => log!("services::cfg::event"),
+        Kind::Ring | Kind::SelectiveLoss | Kind::Stalled => log!("protocol::ring::event"),
+        Kind::ClientCutOff => log!("ipc::event"),
         _ => log!("corosync::event"),
     }
 }

@@ -5,7 +5,7 @@
 
 use std::fmt::{self, Debug};
 
-use services::event::EventKind;
+use ipc::admin::EventKind;
 use tracing::{
     Event,
     field::{Field, Visit},
@@ -37,7 +37,7 @@ pub(super) fn write_fields(event: &Event<'_>, entry: &mut Writer<'_>) -> fmt::Re
         writeln!(entry)?;
     }
     match fields.kind {
-        Some(kind) => writeln!(entry, "MESSAGE_ID={}", kind.message_id),
+        Some(kind) => writeln!(entry, "MESSAGE_ID={}", message_id(kind)),
         None => Ok(()),
     }
 }
@@ -50,7 +50,7 @@ impl Fields {
             "ring.seq" => self.ring[1] = Some(value),
             name => {
                 if name == "event" {
-                    self.kind = EventKind::from_name(&value);
+                    self.kind = EventKind::ALL.iter().copied().find(|kind| kind.name() == value);
                 }
                 self.others.push((name.to_ascii_uppercase().replace('.', "_"), value));
             }
@@ -65,5 +65,54 @@ impl Visit for Fields {
 
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         self.add(field, format!("{value:?}"));
+    }
+}
+
+/// `MESSAGE_ID` of a kind of event. It never changes, because scripts contain it.
+pub(crate) const fn message_id(kind: EventKind) -> &'static str {
+    match kind {
+        EventKind::Started => "fbcd525225664de4a68b008de05e7736",
+        EventKind::Stopped => "974ba9d8bb8b477fb420643726e32bcc",
+        EventKind::Ring => "5baa54a1a012417dbe67e39cf705aac3",
+        EventKind::QuorumLost => "7f6826a134cc4c11a60b8dd1b082f9a5",
+        EventKind::QuorumMissing => "3dc753bffb5b45adab277030a173838a",
+        EventKind::QuorumGained => "e91a3253b8bf44a78bddc7ab843e8c2a",
+        EventKind::QuorumForced => "0b6f4e1c52a7483d9c3e8a71d5f2b904",
+        EventKind::VotesWait => "c47d21e9836b4f05a1be70f9264d8c3a",
+        EventKind::PeerUp => "ec1a5eb3206e48a49c2110f6ad089431",
+        EventKind::PeerDown => "389e6aa5af0444f3b7492439334bf505",
+        EventKind::LinkUp => "aa76b8e9d17d4e598e6123d6f814f50d",
+        EventKind::LinkDown => "92b78259ad4a44cbae2661f7bf721da9",
+        EventKind::PathMtu => "cdeca2f3d49648ce9393a6099136fb75",
+        EventKind::NoSocket => "d06c2f6932cb41deb49595b21ca3d44a",
+        EventKind::Losses => "bdd85b28ba7441768a9bcb59223ea724",
+        EventKind::LossesOver => "bdb5b782291c4b1d8f2fed90b7080b65",
+        EventKind::PeerPoor => "5a4bb1a2cf624dd18395e263c3b27d8e",
+        EventKind::PeerGood => "bc99e9506c884f6ca86822701f5a4a2b",
+        EventKind::SelectiveLoss => "3f9a6c0e71d24b58b6e2a94d07c1f5e3",
+        EventKind::Stalled => "a81d47f2c6e04935872b5fd3e90c6a14",
+        EventKind::Damped => "6e0d5c93b1f74a28a4c7f2185be93d06",
+        EventKind::Admitted => "92f8a4176cd04be3b5092e7ac61f84d5",
+        EventKind::Paused => "7ab40720fca14942b494d7ebbaa63227",
+        EventKind::PauseExpected => "e223a486ff664f79b5d706160b5799fa",
+        EventKind::PauseOver => "be7c9b91e38e4869898883c412629490",
+        EventKind::Slow => "8184ab0fb5364c6b822dee8119f526dd",
+        EventKind::SlowToken => "d4367bc4617f4b448f0906a69d917898",
+        EventKind::DeviceLost => "af04b12158be4317b45ce97197b4bf65",
+        EventKind::DeviceVotes => "589dbb09c1bd4dec91b1fe0c1ecc11de",
+        EventKind::ClientCutOff => "8601c3cb51424c8aac459be601d17d46",
+        EventKind::ClockSet => "1d32593e0700429d8f6d83808808a62b",
+        EventKind::Reloaded => "fcf9d2c65929490a852cff0b3a400165",
+        EventKind::ReloadRefused => "1a24cf0075944cada5d7c01619979b26",
+        EventKind::KeyChanged => "4eb94149499a480ea9ffd19d370ee446",
+        EventKind::Rejected => "71ccc82f5b4f4eb9b62141bfd8e945de",
+        EventKind::DuplicateNode => "46fcca7996714236ae2c7cf911f301a6",
+        EventKind::AddressTaken => "3034619ce7e148f9a7512410a15eed5b",
+        EventKind::InvitationReused => "5d1c7be04f8a4e6b93a2c60d7e41f8b5",
+        EventKind::Copied => "06ce07f2595a49dd99dd64d643e11e23",
+        EventKind::DiskFailed => "eea8c13cf41646368324b3ed2a970841",
+        EventKind::DiskWorks => "8f3cb1640a4e4db083cf1e5ae339c6ab",
+        EventKind::EventsMissing => "c9aa73e8faa74af0b0ae124093bc394b",
+        EventKind::Unknown => "",
     }
 }

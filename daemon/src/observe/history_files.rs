@@ -15,6 +15,8 @@ use std::{
     path::PathBuf,
 };
 
+use ipc::admin::{Event, NodeState};
+
 /// The directory with the segments.
 #[derive(Debug)]
 pub(super) struct HistoryFiles {
@@ -25,11 +27,39 @@ pub(super) struct HistoryFiles {
 
 /// A range of the history.
 #[derive(Debug, Default, Eq, PartialEq)]
-pub(super) struct EventLog {
+pub(crate) struct EventLog {
     /// Whole rows.
     pub(super) rows: Vec<u8>,
     /// Whether earlier rows are missing because of a size limit.
-    pub(super) is_cut: bool,
+    pub(crate) is_cut: bool,
+}
+
+impl EventLog {
+    pub(crate) fn events(&self) -> Vec<Event> {
+        self.rows.split(|byte| *byte == b'\n').filter_map(|row| serde_json::from_slice(row).ok()).collect()
+    }
+}
+
+/// The start of a range of the history, by both clocks. The range starts with the first row that is recent by one of them, so
+/// a clock that was set leaves no gap.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Since {
+    time_ms: u64,
+    run: u64,
+    monotonic_ms: u64,
+}
+
+impl Since {
+    /// So long before a state was taken.
+    pub(crate) const fn new(state: &NodeState, age_ms: u64) -> Self {
+        let (time_ms, monotonic_ms) =
+            (state.host.time_ms.saturating_sub(age_ms), state.monotonic_ms.saturating_sub(age_ms));
+        Self { time_ms, run: state.run, monotonic_ms }
+    }
+
+    const fn includes(self, row: Self) -> bool {
+        row.time_ms >= self.time_ms || row.run == self.run && row.monotonic_ms >= self.monotonic_ms
+    }
 }
 
 /// Number of segments that the history is divided into.
@@ -90,13 +120,13 @@ impl HistoryFiles {
         File::open(&self.directory)?.sync_all()
     }
 
-    /// The rows from `since` on (Unix time in milliseconds). If there are too many, the oldest are omitted.
-    pub(super) fn read(&self, since: u64, bytes_max: usize) -> EventLog {
+    /// The rows from `since` on. If there are too many, the oldest are omitted.
+    pub(super) fn read(&self, since: Since, bytes_max: usize) -> EventLog {
         let (mut rows, mut bytes) = (VecDeque::new(), 0);
         let segments = self.segments().unwrap_or_default();
         // If segments were removed, the remaining ones cover the range only if they contain an earlier row.
         let mut is_late = segments.first().is_some_and(|first| *first > 1);
-        let mut is_long = false;
+        let (mut is_long, mut has_begun) = (false, false);
         for number in segments {
             let Ok(file) = File::open(self.path(number)) else { continue };
             let mut reader = BufReader::new(file);
@@ -107,7 +137,8 @@ impl HistoryFiles {
                     Ok(0) | Err(_) => break,
                 }
                 let Some(time) = time_of(&row).filter(|_| row.ends_with(b"}\n")) else { continue };
-                if time < since {
+                has_begun |= since.includes(time);
+                if !has_begun {
                     is_late = false;
                     continue;
                 }
@@ -180,23 +211,35 @@ fn ends_with_line_feed(file: &mut File) -> io::Result<bool> {
     Ok(last == *b"\n")
 }
 
-/// The time of a row, as Unix time in milliseconds. `None` if it is not a row.
-pub(super) fn time_of(row: &[u8]) -> Option<u64> {
-    let rest = row.strip_prefix(b"{\"time\":")?;
-    let digits = rest.split(|byte| !byte.is_ascii_digit()).next()?;
-    std::str::from_utf8(digits).ok()?.parse().ok()
+/// The time of a row, from its first fields: parsing whole rows would take much longer. `None` if it is not a row.
+fn time_of(row: &[u8]) -> Option<Since> {
+    let numbers = row
+        .strip_prefix(b"{\"time_ms\":")?
+        .split(|byte| !byte.is_ascii_digit())
+        .filter(|digits| !digits.is_empty());
+    let mut numbers = numbers.map(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
+    Some(Since { time_ms: numbers.next()??, run: numbers.nth(1)??, monotonic_ms: numbers.next()?? })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn line(time_ms: u64, run: u64, monotonic_ms: u64) -> String {
+        let event = Event { time_ms, node: 1, run, monotonic_ms, ..Event::default() };
+        serde_json::to_string(&event).expect("JSON") + "\n"
+    }
+
     fn row(time: u64) -> String {
-        format!("{{\"time\":{time},\"on\":1,\"text\":\"{}\"}}\n", "x".repeat(80))
+        line(time, 1, 0)
+    }
+
+    fn since(time_ms: u64) -> Since {
+        Since { time_ms, ..Since::default() }
     }
 
     fn times(rows: &[u8]) -> Vec<u64> {
-        rows.split_inclusive(|byte| *byte == b'\n').filter_map(time_of).collect()
+        rows.split_inclusive(|byte| *byte == b'\n').filter_map(|row| Some(time_of(row)?.time_ms)).collect()
     }
 
     fn history(bytes_max: u64) -> (tempfile::TempDir, HistoryFiles) {
@@ -219,14 +262,14 @@ mod tests {
             assert!(matches!(history.append(&rows), (written, Ok(())) if written == rows.len()));
             assert!(bytes(&history) <= LIMIT, "{}", bytes(&history));
         }
-        let all = history.read(0, usize::MAX);
+        let all = history.read(since(0), usize::MAX);
         let kept = times(&all.rows);
         assert!(all.is_cut, "older rows were removed");
         assert!(kept.is_sorted() && kept.last() == Some(&19_999));
         assert!(kept.len() as u64 > LIMIT / 2 / row(19_999).len() as u64, "{}", kept.len());
-        let latest = history.read(19_990, usize::MAX);
+        let latest = history.read(since(19_990), usize::MAX);
         assert_eq!((times(&latest.rows), latest.is_cut), ((19_990..20_000).collect::<Vec<_>>(), false));
-        let latest = history.read(19_990, 3 * row(19_999).len());
+        let latest = history.read(since(19_990), 3 * row(19_999).len());
         assert_eq!((times(&latest.rows), latest.is_cut), (vec![19_997, 19_998, 19_999], true));
     }
 
@@ -241,19 +284,31 @@ mod tests {
             file.write_all(&row(3).as_bytes()[..len]).expect("written");
             history.append(&row(4)).1.expect("written");
             let expected: &[u64] = if len >= row(3).len() - 1 { &[1, 2, 3, 4] } else { &[1, 2, 4] };
-            assert_eq!(times(&history.read(0, usize::MAX).rows), expected, "{len}");
-            assert_eq!(history.last_row().as_deref().and_then(time_of), Some(4));
+            assert_eq!(times(&history.read(since(0), usize::MAX).rows), expected, "{len}");
+            assert_eq!(history.last_row(), Some(row(4).into_bytes()));
         }
+    }
+
+    #[test]
+    fn a_clock_that_was_set_back_hides_no_recent_row() {
+        let (_directory, history) = history(1 << 20);
+        let rows = [(700, 6, 99), (800, 7, 10), (50, 7, 30), (950, 7, 40), (60, 8, 0)];
+        history
+            .append(&rows.map(|(time, run, monotonic)| line(time, run, monotonic)).concat())
+            .1
+            .expect("written");
+        let found = history.read(Since { time_ms: 900, run: 7, monotonic_ms: 20 }, usize::MAX).events();
+        assert_eq!(found.iter().map(|event| event.time_ms).collect::<Vec<_>>(), [50, 950, 60]);
     }
 
     #[test]
     fn a_directory_that_is_removed_is_made_again() {
         let (_directory, history) = history(1 << 20);
-        assert_eq!((history.read(0, 100), history.last_row()), (EventLog::default(), None));
+        assert_eq!((history.read(since(0), 100), history.last_row()), (EventLog::default(), None));
         for time in 1..3 {
             history.append(&row(time)).1.expect("written");
             history.sync().expect("written");
-            assert_eq!(times(&history.read(0, usize::MAX).rows), [time]);
+            assert_eq!(times(&history.read(since(0), usize::MAX).rows), [time]);
             fs::remove_dir_all(&history.directory).expect("removed");
         }
     }

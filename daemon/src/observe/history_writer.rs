@@ -11,16 +11,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use protocol::NodeId;
-use services::event::{EventKind, EventPosition, NodeEvent, PreviousRun};
+use ipc::admin::Event;
+use services::event::{EventKind, EventPosition, NodeEvent, PreviousRun, milliseconds};
+use tokio::sync::{mpsc, oneshot};
 
 use super::{
-    Call,
-    history_files::{EventLog, HistoryFiles, time_of},
-    row::{row, row_of_cut},
+    history_files::{EventLog, HistoryFiles, Since},
     time_of_day::{TimeOfDay, uptime},
 };
-use crate::{clock::unix_time, sys};
+use crate::{clock::unix_ms, sys};
 
 /// The handle to the thread. No method waits for the disk, except [`end`](Self::end).
 #[derive(Clone, Debug)]
@@ -29,16 +28,19 @@ pub(crate) struct HistoryWriter {
     lost: Arc<AtomicU64>,
 }
 
-/// Receives the rows that were read.
-type Reply = Box<dyn FnOnce(Vec<u8>) + Send>;
-
-/// Notifies the loop. It must not block.
-type Notify = Box<dyn Fn(Call) + Send>;
+/// What the thread tells the loop.
+#[derive(Debug)]
+pub(super) enum News {
+    /// Writing has failed, or has recovered.
+    Disk(Option<String>),
+    /// The thread has detected this event, and has recorded this row.
+    Kept(NodeEvent, Box<Event>),
+}
 
 enum Request {
     Begin,
-    Row(String),
-    Read { since: u64, bytes_max: usize, reply: Reply },
+    Row(Box<Event>),
+    Read { since: Since, bytes_max: usize, reply: oneshot::Sender<EventLog> },
     End(SyncSender<()>),
 }
 
@@ -66,13 +68,19 @@ impl HistoryWriter {
     /// # Errors
     ///
     /// If the thread cannot be started.
-    pub(super) fn start(history: HistoryFiles, node: NodeId, tell: Notify) -> io::Result<Self> {
+    pub(super) fn start(
+        history: HistoryFiles,
+        position: EventPosition,
+        tell: mpsc::Sender<News>,
+    ) -> io::Result<Self> {
         let (requests, queue) = sync_channel(REQUESTS_MAX);
         let (ready, is_ready) = sync_channel(1);
         let lost = Arc::new(AtomicU64::new(0));
         let mut state = WriterThread {
             history,
-            node,
+            position,
+            started_ms: unix_ms(),
+            ahead: Duration::ZERO,
             tell,
             lost: Arc::clone(&lost),
             unwritten: String::new(),
@@ -96,19 +104,17 @@ impl HistoryWriter {
     }
 
     /// Appends a row. If the disk has not responded for a long time, the row is counted as lost.
-    pub(super) fn keep(&self, row: String) {
-        if self.requests.try_send(Request::Row(row)).is_err() {
+    pub(super) fn keep(&self, row: Event) {
+        if self.requests.try_send(Request::Row(Box::new(row))).is_err() {
             self.lost.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Reads the rows from `since` on (Unix time in milliseconds), and passes the latest `bytes_max` bytes of them to
-    /// `reply`. If earlier ones are missing, the first row says so. If the disk does not respond, `reply` is dropped.
-    ///
-    /// `reply` runs on the history thread, which has its own descriptor table. It may therefore wake other threads and the
-    /// loop, but not a task of a runtime that was created later: see [`sys::separate_descriptors`].
-    pub(super) fn read(&self, since: u64, bytes_max: usize, reply: impl FnOnce(Vec<u8>) + Send + 'static) {
-        let _ = self.requests.try_send(Request::Read { since, bytes_max, reply: Box::new(reply) });
+    /// Reads the latest `bytes_max` bytes of the rows from `since` on. If the disk does not respond, there is no reply.
+    pub(crate) fn read(&self, since: Since, bytes_max: usize) -> oneshot::Receiver<EventLog> {
+        let (reply, replied) = oneshot::channel();
+        let _ = self.requests.try_send(Request::Read { since, bytes_max, reply });
+        replied
     }
 
     /// Waits briefly until all rows are on stable storage.
@@ -128,8 +134,12 @@ impl HistoryWriter {
 /// The state of the thread.
 struct WriterThread {
     history: HistoryFiles,
-    node: NodeId,
-    tell: Notify,
+    /// That of the start, and its Unix time.
+    position: EventPosition,
+    started_ms: u64,
+    /// How far the node's clock is ahead of the system's, because it has counted more pauses.
+    ahead: Duration,
+    tell: mpsc::Sender<News>,
     lost: Arc<AtomicU64>,
     /// Whole rows that are not written yet.
     unwritten: String,
@@ -142,23 +152,32 @@ struct WriterThread {
 impl WriterThread {
     /// Records the start, and how the previous run ended according to its last row.
     fn begin(&mut self) {
-        let last = self.history.last_row();
-        let is_stop = |row: &[u8]| {
-            let name = format!("\"kind\":\"{}\"", EventKind::STOPPED.name);
-            String::from_utf8_lossy(row).contains(&name)
-        };
-        let previous = match last {
-            None => PreviousRun::None,
-            Some(row) if is_stop(&row) => PreviousRun::Stopped,
-            Some(row) if time_of(&row).is_some_and(is_before_boot) => PreviousRun::MachineRestarted,
-            Some(_) => PreviousRun::Crashed,
-        };
-        let event = NodeEvent::Started { version: env!("CARGO_PKG_VERSION"), previous };
-        self.add(&event);
+        let previous =
+            match self.history.last_row().and_then(|row| serde_json::from_slice::<Event>(&row).ok()) {
+                None => PreviousRun::None,
+                Some(row) if row.kind == EventKind::Stopped => PreviousRun::Stopped,
+                Some(row) if row.time_ms < unix_ms().saturating_sub(milliseconds(uptime())) => {
+                    PreviousRun::MachineRestarted
+                }
+                Some(_) => PreviousRun::Crashed,
+            };
+        self.add_at(
+            NodeEvent::Started { version: env!("CARGO_PKG_VERSION"), previous },
+            self.position,
+            self.started_ms,
+        );
     }
 
-    fn add(&mut self, event: &NodeEvent) {
-        self.unwritten += &row(self.node, unix_time(), EventPosition::default(), &event.facts());
+    /// Records an event that this thread has detected just now.
+    fn add(&mut self, event: NodeEvent) {
+        let at = protocol::Instant::ZERO + uptime() + self.ahead;
+        self.add_at(event, EventPosition { at, ..self.position }, unix_ms());
+    }
+
+    fn add_at(&mut self, event: NodeEvent, position: EventPosition, time_ms: u64) {
+        let row = event.row(position, time_ms);
+        self.unwritten += &line(&row);
+        let _ = self.tell.try_send(News::Kept(event, Box::new(row)));
         self.write();
     }
 
@@ -168,18 +187,17 @@ impl WriterThread {
             let request = requests.recv_timeout(self.wait());
             // Before the next row, so that readers know where the shifted timestamps start.
             if let Some(by_ms) = self.time.look() {
-                let event = NodeEvent::ClockSet { by_ms };
-                self.add(&event);
-                (self.tell)(Call::Kept(event));
+                self.add(NodeEvent::ClockSet { by_ms });
             }
             match request {
                 Ok(Request::Begin) => self.begin(),
                 Ok(Request::Row(row)) => {
+                    self.ahead =
+                        self.ahead.max(Duration::from_millis(row.monotonic_ms).saturating_sub(uptime()));
+                    let row = line(&row);
                     let lost = self.lost.load(Ordering::Relaxed);
                     if lost > told && self.unwritten.is_empty() {
-                        let event = NodeEvent::EventsMissing(lost - told);
-                        self.add(&event);
-                        (self.tell)(Call::Kept(event));
+                        self.add(NodeEvent::EventsMissing(lost - told));
                         told = lost;
                     }
                     if self.unwritten.len() + row.len() <= UNWRITTEN_MAX {
@@ -189,7 +207,11 @@ impl WriterThread {
                     }
                     self.write();
                 }
-                Ok(Request::Read { since, bytes_max, reply }) => reply(self.read(since, bytes_max)),
+                Ok(Request::Read { since, bytes_max, reply }) => {
+                    let mut log = self.history.read(since, bytes_max);
+                    log.rows.extend_from_slice(self.unwritten.as_bytes());
+                    drop(reply.send(log));
+                }
                 Ok(Request::End(done)) => {
                     self.refused = None;
                     self.write();
@@ -225,13 +247,13 @@ impl WriterThread {
         match outcome {
             Ok(()) => {
                 if self.refused.take().is_some() {
-                    (self.tell)(Call::Disk(None));
+                    let _ = self.tell.try_send(News::Disk(None));
                 }
             }
             Err(error) => {
                 if self.refused.replace(Instant::now()).is_none() {
                     let trouble = format!("the event history cannot be written: {error}");
-                    (self.tell)(Call::Disk(Some(trouble)));
+                    let _ = self.tell.try_send(News::Disk(Some(trouble)));
                 }
             }
         }
@@ -244,22 +266,11 @@ impl WriterThread {
             self.is_synced = true;
         }
     }
-
-    fn read(&self, since: u64, bytes_max: usize) -> Vec<u8> {
-        let EventLog { mut rows, is_cut } = self.history.read(since, bytes_max);
-        if is_cut {
-            let mut begin = row_of_cut(self.node, time_of(&rows).unwrap_or(since)).into_bytes();
-            begin.append(&mut rows);
-            rows = begin;
-        }
-        rows.extend_from_slice(self.unwritten.as_bytes());
-        rows
-    }
 }
 
-/// Whether this Unix time in milliseconds is before the last boot.
-fn is_before_boot(time: u64) -> bool {
-    u128::from(time) < unix_time().saturating_sub(uptime()).as_millis()
+fn line(row: &Event) -> String {
+    // Serialising numbers and strings cannot fail.
+    serde_json::to_string(row).unwrap_or_default() + "\n"
 }
 
 #[cfg(test)]
@@ -270,22 +281,19 @@ mod tests {
 
     fn start(directory: &tempfile::TempDir) -> HistoryWriter {
         let history = HistoryFiles::new(directory.path().join("state/history"), 1 << 20);
-        let writer = HistoryWriter::start(history, NodeId::new(1).expect("not zero"), Box::new(|_| {}))
-            .expect("a thread");
+        let writer =
+            HistoryWriter::start(history, EventPosition::default(), mpsc::channel(1).0).expect("a thread");
         writer.begin();
         writer
     }
 
     fn rows(writer: &HistoryWriter) -> Vec<String> {
-        let (tell, told) = sync_channel(1);
-        writer.read(0, usize::MAX, move |rows| tell.send(rows).expect("the test waits"));
-        let rows = told.recv().expect("the thread runs");
+        let rows = writer.read(Since::default(), usize::MAX).blocking_recv().expect("the thread runs").rows;
         String::from_utf8(rows).expect("text").lines().map(str::to_owned).collect()
     }
 
-    fn stopped() -> String {
-        let event = crate::cli::Exit::Done.event();
-        row(NodeId::new(1).expect("not zero"), unix_time(), EventPosition::default(), &event.facts())
+    fn stopped() -> Event {
+        crate::cli::Exit::Done.event().row(EventPosition::default(), unix_ms())
     }
 
     #[test]
@@ -312,11 +320,8 @@ mod tests {
         let last = stopped();
         (0..3).for_each(|_| writer.keep(last.clone()));
         assert_eq!(rows(&writer).len(), 4);
-        let (tell, told) = sync_channel(1);
-        writer.read(0, last.len(), move |rows| tell.send(rows).expect("the test waits"));
-        let time = time_of(last.as_bytes()).expect("a row");
-        let expected = row_of_cut(NodeId::new(1).expect("not zero"), time) + &last;
-        assert_eq!(String::from_utf8_lossy(&told.recv().expect("the thread runs")), expected);
+        let log = writer.read(Since::default(), line(&last).len()).blocking_recv().expect("the thread runs");
+        assert_eq!((log.events(), log.is_cut), (vec![last], true));
     }
 
     #[test]

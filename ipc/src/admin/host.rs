@@ -87,6 +87,8 @@ pub struct Client {
 pub struct Config {
     /// The file that it has read.
     pub file: String,
+    /// `totem.config_version`.
+    pub version: u64,
     /// The settings that all nodes must share.
     pub digest: Digest,
     /// The fingerprint of the cluster key. `None` without a key.

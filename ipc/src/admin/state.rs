@@ -26,7 +26,7 @@ pub struct NodeState {
     pub ring: Ring,
     /// `None` without a quorum provider.
     pub quorum: Option<Quorum>,
-    /// The configured nodes, the members, and this node.
+    /// The configured nodes, the voters, the members, and this node.
     pub nodes: BTreeMap<u32, Node>,
     /// Nodes that were removed from the node list but still run. The new list applies when they have stopped.
     pub removal_waits_for: Vec<u32>,
@@ -181,6 +181,8 @@ pub struct Quorum {
     pub decisive: Vec<u32>,
     /// The voter sets in force, ascending, in the format of the state directory. Empty before the first ring.
     pub voter_sets: Vec<String>,
+    /// How often quorum has been forced.
+    pub forced: u32,
     /// Members that have not been given their votes yet.
     pub without_vote: Vec<u32>,
     /// A change of the votes is on its way, and is expected to end by itself.
@@ -228,6 +230,8 @@ pub struct Device {
 pub struct Node {
     /// Its name in the node list.
     pub name: Option<String>,
+    /// The node list no longer has it, but it is still a member or a voter.
+    pub is_removed: bool,
     /// Its votes in force, or else those of the file. 0 without a quorum provider.
     pub votes: u32,
     /// It is a member, and has reported that the quorum device votes for it.

@@ -180,7 +180,7 @@ pub(super) const SCHEDULING: Duration = Duration::from_millis(30);
 pub(super) struct Timeouts {
     pub(super) heartbeat: Duration,
     /// Maximum time without any datagram from the peer.
-    silence: Duration,
+    pub(super) silence: Duration,
     /// Maximum time without an echo. It is longer, because an echo needs both directions of the path.
     echo: Duration,
     /// Maximum time without an echo in a datagram of the base size.

@@ -41,6 +41,9 @@ pub(super) struct Link {
     mtu_found: Option<usize>,
     /// Time at which the link was last connected or disconnected.
     since: Instant,
+    /// When the last authentic datagram arrived, and the last "port unreachable". Only for administrators.
+    pub(super) heard: Option<Instant>,
+    pub(super) refused: Option<Instant>,
 }
 
 /// What a link must know about its peer.
@@ -78,6 +81,8 @@ impl Link {
             narrow: 0,
             mtu_found: None,
             since: now,
+            heard: None,
+            refused: None,
         }
     }
 
@@ -275,6 +280,7 @@ impl Link {
 
     /// Records an authentic datagram of the proven session.
     pub(super) fn hear(&mut self, local: &mut Endpoint) {
+        self.heard = Some(local.now);
         let Some(health) = &mut self.health else { return };
         health.hear(local.now);
         if self.prober.end_silence() {
@@ -382,6 +388,8 @@ impl Link {
             is_connected: self.is_connected(),
             is_in_use,
             since: self.since,
+            heard: self.heard,
+            refused: self.refused,
             srtt: self.health.as_ref().and_then(Health::rtt),
             quality: self.estimator.quality(),
             lost_from_percent: self.estimator.lost_from(),

@@ -232,6 +232,10 @@ pub struct LinkStatus {
     pub is_in_use: bool,
     /// Time at which the link was last connected or disconnected.
     pub since: Instant,
+    /// When the last authentic datagram arrived, with or without a session. Without one, it may have been replayed.
+    pub heard: Option<Instant>,
+    /// When the peer's machine last answered a datagram of this node with "port unreachable".
+    pub refused: Option<Instant>,
     /// Smoothed round-trip time; `None` before the first measurement.
     pub srtt: Option<Duration>,
     /// Quality of the link.

@@ -75,6 +75,11 @@ struct Other {
     waited: Option<Instant>,
 }
 
+/// The time from a visit of the token to the first call.
+fn first_call(common: &Common) -> Duration {
+    common.settings.token_hold + (common.token_timeout() / CALLS).min(WARN_AFTER)
+}
+
 impl RollCall {
     /// A ring was installed.
     pub(super) fn begin(&mut self, common: &mut Common) {
@@ -95,7 +100,7 @@ impl RollCall {
         if self.awaited.is_some_and(|(node, _)| is_back(node)) {
             self.end_wait(common);
         }
-        let first = common.now + hold + (timeout / CALLS).min(WARN_AFTER);
+        let first = common.now + first_call(common);
         if let Some(drain) = &mut self.drain {
             drain.on_visit(first);
         }
@@ -110,6 +115,14 @@ impl RollCall {
     /// Each other member with the time of the last call that it has answered with a promise.
     pub(super) fn answers(&self) -> impl Iterator<Item = (NodeId, Instant)> + Clone {
         self.others.iter().map(|other| (other.node, other.confirmed))
+    }
+
+    /// The members that do not answer the calls. `None` unless the token is so overdue that they have had time for that.
+    pub(super) fn silent(&self, now: Instant, common: &Common) -> Option<Vec<NodeId>> {
+        let first = common.visits.last + first_call(common);
+        let lately = common.visits.last.max(now - common.token_timeout() / AWAY_DIVISOR);
+        let silent = self.others.iter().filter(|other| other.answered <= lately).map(|other| other.node);
+        (!self.others.is_empty() && now > first + LOOK_WAIT_MAX).then(|| silent.collect())
     }
 
     pub(super) fn promised(&self) -> &BTreeMap<NodeId, Instant> {

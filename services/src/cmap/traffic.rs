@@ -61,7 +61,7 @@ impl Traffic {
             Topic::Evs => (Service::Evs, *message.get(1)?),
             Topic::Cmap => (Service::Cmap, *message.get(1)?),
             // These belong to no service that clients connect to.
-            Topic::History | Topic::Overrun => return None,
+            Topic::Query | Topic::Overrun => return None,
         };
         let index = Service::ALL.iter().position(|&other| other == service)?;
         self.changed = true;

@@ -7,9 +7,10 @@ use std::{
     time::Duration,
 };
 
+use ipc::admin::Cause;
 use protocol::{
     Instant, Member, NodeId, RingId,
-    links::{DatagramError, LinkEvent, LinkId, Links, Quality},
+    links::{DatagramError, DownCause, LinkEvent, LinkId, Links, Quality},
     ring::{DampedNode, GatherCause},
 };
 
@@ -21,6 +22,8 @@ pub(crate) struct Reporter {
     position: EventPosition,
     /// The members of the last ring.
     members: Vec<Member>,
+    /// When each peer last came up or went down, and why it is down.
+    peers: BTreeMap<NodeId, (Instant, Option<DownCause>)>,
     /// The connected links.
     links: BTreeSet<(NodeId, LinkId)>,
     /// The peers with only poor links.
@@ -28,7 +31,7 @@ pub(crate) struct Reporter {
     /// The recent reports of refused packets: when, of which node, and why.
     rejected: Vec<(Instant, NodeId, Discriminant<DatagramError>)>,
     /// When packets of a node were last refused, and why, as readable text.
-    refusals: BTreeMap<NodeId, (Instant, (&'static str, &'static str))>,
+    refusals: BTreeMap<NodeId, (Instant, (Cause, &'static str))>,
     /// The nodes that were reported as damped, with the reported ends of their waits.
     damped: BTreeMap<NodeId, Instant>,
     lateness: Lateness,
@@ -48,9 +51,24 @@ const REJECTED_MAX: usize = 32;
 const REJECTED_ALIKE_MAX: usize = REJECTED_MAX / 2;
 
 impl Reporter {
+    pub(crate) fn new(this: Member) -> Self {
+        let position = EventPosition { node: this.node.get(), run: this.boot.0, ..EventPosition::default() };
+        Self { position, ..Self::default() }
+    }
+
     /// The position of an event that happens now.
-    pub(crate) const fn position(&self) -> EventPosition {
-        self.position
+    pub(crate) const fn position(&self, now: Instant) -> EventPosition {
+        EventPosition { at: now, ..self.position }
+    }
+
+    /// The members of the last ring.
+    pub(crate) fn members(&self) -> &[Member] {
+        &self.members
+    }
+
+    /// When a peer last came up or went down, and why it is down.
+    pub(crate) fn last_change(&self, node: NodeId) -> Option<(Instant, Option<DownCause>)> {
+        self.peers.get(&node).copied()
     }
 
     /// A message is being delivered.
@@ -65,7 +83,7 @@ impl Reporter {
         members: &[Member],
         cause: Option<GatherCause>,
     ) -> NodeEvent {
-        self.position = EventPosition { ring: Some(ring), message: 0 };
+        (self.position.ring, self.position.message) = (Some(ring), 0);
         let before = std::mem::replace(&mut self.members, members.to_vec());
         let is_here = |node: NodeId| members.iter().any(|member| member.node == node);
         let lost = before.iter().map(|member| member.node).filter(|&node| !is_here(node)).collect();
@@ -79,14 +97,18 @@ impl Reporter {
     }
 
     /// The links have reported a change. `None`: it is of no interest to administrators, or another event covers it.
-    pub(crate) fn on_link(&mut self, event: &LinkEvent, links: &Links) -> Option<NodeEvent> {
+    pub(crate) fn on_link(&mut self, now: Instant, event: &LinkEvent, links: &Links) -> Option<NodeEvent> {
         let to = |node: NodeId| links.links().filter(move |status| status.node == node);
         match *event {
             LinkEvent::PeerUp(Member { node, .. }) => {
+                self.peers.insert(node, (now, None));
                 let address = to(node).find(|status| status.is_connected).map(|status| status.address);
                 Some(NodeEvent::PeerUp { node, address })
             }
-            LinkEvent::PeerDown { member, cause } => Some(NodeEvent::PeerDown { node: member.node, cause }),
+            LinkEvent::PeerDown { member, cause } => {
+                self.peers.insert(member.node, (now, Some(cause)));
+                Some(NodeEvent::PeerDown { node: member.node, cause })
+            }
             LinkEvent::Link { node, link, frame_bytes } => {
                 // A peer's first link is covered by the peer-up event, and its last link by the peer-down event.
                 let has_others = to(node).any(|other| other.link != link && other.is_connected);
@@ -202,7 +224,7 @@ impl Reporter {
     }
 
     /// Why packets of a node are refused at present: a word for programs, and a clause.
-    pub(crate) fn refusal(&self, now: Instant, node: NodeId) -> Option<(&'static str, &'static str)> {
+    pub(crate) fn refusal(&self, now: Instant, node: NodeId) -> Option<(Cause, &'static str)> {
         let recent = self.refusals.get(&node).filter(|(at, _)| now.since(*at) < REFUSAL_MAX);
         recent.map(|(_, why)| *why)
     }

@@ -1,5 +1,6 @@
 //! Descriptions of causes: a stable word for filters, and a clause for the log and the history.
 
+use ipc::admin::Cause;
 use protocol::{
     NodeId,
     links::{DatagramError, DownCause},
@@ -22,146 +23,154 @@ pub(super) fn list(nodes: &[NodeId]) -> String {
     }
 }
 
-pub(super) const fn stop(cause: StopCause) -> (&'static str, &'static str) {
+pub(super) const fn stop(cause: StopCause) -> (Cause, &'static str) {
     match cause {
-        StopCause::Asked => ("asked", "shutdown requested"),
-        StopCause::Killed => ("killed", "a client killed this node (corosync-cfgtool -k)"),
-        StopCause::Restarts => ("restart", "restart requested (corosyncctl restart)"),
-        StopCause::DuplicateNode => ("duplicate_node", "another live node uses this node id"),
-        StopCause::Cloned => ("copied", "the machine must rejoin after a snapshot restore or cloning"),
+        StopCause::Asked => (Cause::Asked, "shutdown requested"),
+        StopCause::Killed => (Cause::Killed, "a client killed this node (corosync-cfgtool -k)"),
+        StopCause::Restarts => (Cause::Restart, "restart requested (corosyncctl restart)"),
+        StopCause::DuplicateNode => (Cause::DuplicateNode, "another live node uses this node id"),
+        StopCause::Cloned => (Cause::Copied, "the machine must rejoin after a snapshot restore or cloning"),
         StopCause::PortTaken => {
-            ("port_taken", "its UDP port or IPC sockets are in use; `ss -ulxnp` shows the process")
+            (Cause::PortTaken, "its UDP port or IPC sockets are in use; `ss -ulxnp` shows the process")
         }
-        StopCause::Failed => ("failed", "it failed; see the log for the reason"),
+        StopCause::Failed => (Cause::Failed, "it failed; see the log for the reason"),
     }
 }
 
-pub(super) fn obstacle(cause: &SocketObstacle) -> (&'static str, String) {
+pub(super) fn obstacle(cause: &SocketObstacle) -> (Cause, String) {
     match cause {
         SocketObstacle::PortTaken { uid } => {
             let user = uid.map(|uid| format!(" of user {uid}")).unwrap_or_default();
-            ("port_taken", format!("its UDP port is in use by another process{user} (see `ss -ulnp`)"))
+            (Cause::PortTaken, format!("its UDP port is in use by another process{user} (see `ss -ulnp`)"))
         }
-        SocketObstacle::NoAddress => ("no_address", "no interface has its address".to_owned()),
-        SocketObstacle::Refused(error) => ("refused", format!("cannot bind: {error}")),
+        SocketObstacle::NoAddress => (Cause::NoAddress, "no interface has its address".to_owned()),
+        SocketObstacle::Refused(error) => (Cause::Refused, format!("cannot bind: {error}")),
     }
 }
 
-pub(super) const fn device(cause: DeviceLoss) -> (&'static str, &'static str) {
+pub(super) const fn device(cause: DeviceLoss) -> (Cause, &'static str) {
     match cause {
-        DeviceLoss::Stopped => ("stopped", "corosync-qdevice was stopped on this node"),
-        DeviceLoss::Silent => ("silent", "corosync-qdevice on this node is not responding"),
-        DeviceLoss::NoVote => ("no_vote", "it votes for other nodes, or corosync-qdevice cannot reach it"),
+        DeviceLoss::Stopped => (Cause::Stopped, "corosync-qdevice was stopped on this node"),
+        DeviceLoss::Silent => (Cause::Silent, "corosync-qdevice on this node is not responding"),
+        DeviceLoss::NoVote => {
+            (Cause::NoVote, "it votes for other nodes, or corosync-qdevice cannot reach it")
+        }
     }
 }
 
-pub(super) const fn wait_end(cause: WaitEnd) -> (&'static str, &'static str) {
+pub(super) const fn wait_end(cause: WaitEnd) -> (Cause, &'static str) {
     match cause {
-        WaitEnd::Returned => ("returned", "it is back"),
-        WaitEnd::Revoked => ("revoked", "the announcement was revoked"),
-        WaitEnd::TimeOver => ("time_over", "the announced time expired"),
-        WaitEnd::Needed => ("needed", "votes changed, and there is no majority without it"),
-        WaitEnd::RingEnded => ("ring_ended", "the ring broke first"),
+        WaitEnd::Returned => (Cause::Returned, "it is back"),
+        WaitEnd::Revoked => (Cause::Revoked, "the announcement was revoked"),
+        WaitEnd::TimeOver => (Cause::TimeOver, "the announced time expired"),
+        WaitEnd::Needed => (Cause::Needed, "votes changed, and there is no majority without it"),
+        WaitEnd::RingEnded => (Cause::RingEnded, "the ring broke first"),
     }
 }
 
-pub(super) const fn down(cause: DownCause) -> (&'static str, &'static str) {
+pub(crate) const fn down(cause: DownCause) -> (Cause, &'static str) {
     match cause {
-        DownCause::Silent => ("silent", "no packets arrive from it"),
-        DownCause::OneWay => ("one_way", "packets pass in one direction only"),
+        DownCause::Silent => (Cause::Silent, "no packets arrive from it"),
+        DownCause::OneWay => (Cause::OneWay, "packets pass in one direction only"),
         DownCause::Unreachable => (
-            "unreachable",
+            Cause::Unreachable,
             "its machine rejects packets: corosync is not running there, or a firewall blocks it",
         ),
-        DownCause::Crashed => ("crashed", "its daemon crashed or was killed"),
+        DownCause::Crashed => (Cause::Crashed, "its daemon crashed or was killed"),
         DownCause::BaseSizeLost => (
-            "base_size_lost",
+            Cause::BaseSizeLost,
             "only packets below 576 bytes (IPv6: 1280) pass; check the MTU of all interfaces and firewalls on the path",
         ),
-        DownCause::Replaced => ("restarted", "it restarted"),
-        DownCause::Reconfigured => ("reconfigured", "the configuration changed"),
+        DownCause::Replaced => (Cause::Restarted, "it restarted"),
+        DownCause::Reconfigured => (Cause::Reconfigured, "the configuration changed"),
     }
 }
 
-pub(super) fn gather(cause: GatherCause) -> (&'static str, String) {
+pub(super) fn gather(cause: GatherCause) -> (Cause, String) {
     match cause {
-        GatherCause::Started => ("started", "this node started".to_owned()),
-        GatherCause::TokenLost => ("token_lost", "the token was lost".to_owned()),
-        GatherCause::Join(node) => ("join", format!("node {node} proposed another ring")),
-        GatherCause::Refused(node) => ("refused", format!("node {node} abandoned the proposed ring")),
-        GatherCause::MergeDetected(node) => ("merge", format!("merging with the ring of node {node}")),
-        GatherCause::Left(node) => ("left", format!("node {node} left")),
-        GatherCause::Unreachable(node) => ("unreachable", format!("node {node} is unreachable")),
-        GatherCause::Restarted(node) => ("restarted", format!("node {node} restarted")),
-        GatherCause::CommitTokenLost => ("commit_token_lost", "the commit token was lost".to_owned()),
+        GatherCause::Started => (Cause::Started, "this node started".to_owned()),
+        GatherCause::TokenLost => (Cause::TokenLost, "the token was lost".to_owned()),
+        GatherCause::Join(node) => (Cause::Join, format!("node {node} proposed another ring")),
+        GatherCause::Refused(node) => (Cause::Refused, format!("node {node} abandoned the proposed ring")),
+        GatherCause::MergeDetected(node) => (Cause::Merge, format!("merging with the ring of node {node}")),
+        GatherCause::Left(node) => (Cause::Left, format!("node {node} left")),
+        GatherCause::Unreachable(node) => (Cause::Unreachable, format!("node {node} is unreachable")),
+        GatherCause::Restarted(node) => (Cause::Restarted, format!("node {node} restarted")),
+        GatherCause::CommitTokenLost => (Cause::CommitTokenLost, "the commit token was lost".to_owned()),
         GatherCause::RecoveryTokenLost => {
-            ("recovery_token_lost", "the token was lost during recovery".to_owned())
+            (Cause::RecoveryTokenLost, "the token was lost during recovery".to_owned())
         }
-        GatherCause::Paused => ("paused", "this node was paused for too long".to_owned()),
-        GatherCause::Stalled => ("stalled", "a frame did not arrive in any way".to_owned()),
-        GatherCause::Asked => ("asked", "a client requested it".to_owned()),
-        GatherCause::PoorLink(node) => ("poor_link", format!("the link to node {node} is poor")),
+        GatherCause::Paused => (Cause::Paused, "this node was paused for too long".to_owned()),
+        GatherCause::Stalled => (Cause::Stalled, "a frame did not arrive in any way".to_owned()),
+        GatherCause::Asked => (Cause::Asked, "a client requested it".to_owned()),
+        GatherCause::PoorLink(node) => (Cause::PoorLink, format!("the link to node {node} is poor")),
     }
 }
 
 /// Also returns what to check.
-pub(super) const fn way(way: Way) -> (&'static str, &'static str, &'static str) {
+pub(super) const fn way(way: Way) -> (Cause, &'static str, &'static str) {
     match way {
         Way::Usual | Way::Alone => (
-            "offload",
+            Cause::Offload,
             "without UDP segmentation offload",
             "check the network drivers of both nodes; totem.udp_offload = false switches the offload off",
         ),
         Way::AllLinks => {
-            ("all_links", "over all links at once", "check the link that is in use between them")
+            (Cause::AllLinks, "over all links at once", "check the link that is in use between them")
         }
         Way::Small => (
-            "small_packets",
+            Cause::SmallPackets,
             "in small packets",
             "check the MTU, and firewalls that filter by size or content, on the path between them",
         ),
-        Way::AllHolders => ("other_members", "through other members", "check the path between the two nodes"),
+        Way::AllHolders => {
+            (Cause::OtherMembers, "through other members", "check the path between the two nodes")
+        }
     }
 }
 
-pub(super) const fn verdict(reason: Reason) -> &'static str {
+pub(crate) const fn verdict(reason: Reason) -> Cause {
     match reason {
-        Reason::Majority => "majority",
-        Reason::TwoNode => "two_node",
-        Reason::TieWon { .. } => "tie_won",
-        Reason::Master => "device",
-        Reason::TooFew { .. } => "votes_missing",
-        Reason::TieLost { .. } => "tie_lost",
-        Reason::WaitingForAll { .. } => "waits_for_all",
-        Reason::Nobody => "no_votes",
+        Reason::Majority => Cause::Majority,
+        Reason::TwoNode => Cause::TwoNode,
+        Reason::TieWon { .. } => Cause::TieWon,
+        Reason::Master => Cause::Device,
+        Reason::TooFew { .. } => Cause::VotesMissing,
+        Reason::TieLost { .. } => Cause::TieLost,
+        Reason::WaitingForAll { .. } => Cause::WaitsForAll,
+        Reason::Nobody => Cause::NoVotes,
     }
 }
 
-pub(super) const fn refusal(cause: &DatagramError) -> (&'static str, &'static str) {
+pub(super) const fn refusal(cause: &DatagramError) -> (Cause, &'static str) {
     match cause {
-        DatagramError::Header(_) => ("other_version", "unknown packet format; compare the corosync versions"),
+        DatagramError::Header(_) => {
+            (Cause::OtherVersion, "unknown packet format; compare the corosync versions")
+        }
         DatagramError::OtherVersion { .. } => {
-            ("other_version", "the two releases have no protocol version in common")
+            (Cause::OtherVersion, "the two releases have no protocol version in common")
         }
         DatagramError::OtherCluster { .. } => {
-            ("other_cluster", "the node has a different totem.cluster_name")
+            (Cause::OtherCluster, "the node has a different totem.cluster_name")
         }
-        DatagramError::OtherSuite { .. } => ("other_cipher", "the node has a different totem.crypto_cipher"),
+        DatagramError::OtherSuite { .. } => {
+            (Cause::OtherCipher, "the node has a different totem.crypto_cipher")
+        }
         DatagramError::OtherKey { .. } => (
-            "other_key",
+            Cause::OtherKey,
             "the node has a different cluster key; if that lasts, copy the key file of the quorate nodes to the others",
         ),
         DatagramError::FormerKey { .. } => (
-            "former_key",
+            Cause::FormerKey,
             "the node still has the previous cluster key; if that lasts, copy this node's key file to it",
         ),
         DatagramError::UnlistedSource { .. } => {
-            ("other_address", "they come from an address that is not in the node list")
+            (Cause::OtherAddress, "they come from an address that is not in the node list")
         }
         DatagramError::UnknownSender { .. } => (
-            "not_listed",
+            Cause::NotListed,
             "it is not in the node list; if it was removed, stop corosync there and run `corosyncctl key rotate` here",
         ),
-        _ => ("other", "they are invalid"),
+        _ => (Cause::Other, "they are invalid"),
     }
 }

@@ -18,6 +18,10 @@ impl StatusLine {
         self.waits_for = what.map(str::to_owned);
     }
 
+    pub(super) fn waiting(&self) -> Option<&str> {
+        self.waits_for.as_deref()
+    }
+
     /// `total`: the number of configured nodes.
     pub(super) fn update(&mut self, total: usize, services: &Services, out: &mut Outbox) {
         let status = match (&self.waits_for, services.configuration()) {

@@ -6,6 +6,7 @@ use protocol::{NodeId, RingSeq, links::LinkAddress};
 
 pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
 use crate::{
+    admin::query::{Answers, Asked},
     event::{EventPosition, NodeEvent},
     node::{
         installed_file::{Agreement, InstalledFile},
@@ -42,8 +43,8 @@ pub enum Done {
     Checked(CheckId, Checked),
     /// [`Effect::DrawKey`]: a new cluster key, or `None` if the cluster has no key.
     KeyDrawn(ClientId, Option<KeyProposal>),
-    /// [`HistoryStep::Read`]: the rows of this node's history, as they are to reach the other node.
-    HistoryRead(HistoryRequest, Bytes),
+    /// [`Effect::Asked`]: this node's answer.
+    Answered(Asked, Bytes),
     /// [`Effect::Inspect`]: facts about this node and its machine, one line `name value` for each.
     Inspected(String),
 }
@@ -119,36 +120,6 @@ pub enum Verbosity {
     Debug,
     /// "trace": also trace messages.
     Trace,
-}
-
-/// A node that wants the history of this one.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct HistoryRequest {
-    /// The node.
-    pub by: NodeId,
-    /// Its number for this request.
-    pub number: u64,
-    /// Only rows after this time are wanted, in milliseconds since 1970.
-    pub since: u64,
-}
-
-/// What the daemon has to do for a collection of histories.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum HistoryStep {
-    /// Read this node's history off the event loop, and submit [`Done::HistoryRead`].
-    Read(HistoryRequest),
-    /// A member has sent a part of its history. Parts of one member come in order, and a row may extend over two.
-    Part {
-        /// The member.
-        node: NodeId,
-        /// Its rows.
-        rows: Bytes,
-    },
-    /// The collection is complete.
-    Complete {
-        /// Members that have not answered in time.
-        missing: Vec<NodeId>,
-    },
 }
 
 /// What clients may send.
@@ -254,8 +225,11 @@ pub enum Effect {
     Status(String),
     /// An event: log it, store it in the history and count it.
     Event(EventPosition, Box<NodeEvent>),
-    /// A step of a collection of histories.
-    History(HistoryStep),
+    /// A member asks a question. Take this node's state now, add the rest off the event loop, and submit [`Done::Answered`]
+    /// within 1.5 s. Until then, that member's later questions wait.
+    Asked(Asked),
+    /// The result of [`Executive::ask_members`](crate::Executive::ask_members).
+    Answers(Answers),
     /// Read the configuration again off the event loop, change nothing, and submit [`Done::Checked`]. This replaces any
     /// earlier check.
     Check(CheckId),

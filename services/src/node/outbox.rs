@@ -38,8 +38,8 @@ pub(crate) enum Topic {
     Evs = 5,
     /// Versions of the nodes' configurations.
     Cmap = 6,
-    /// The nodes' histories.
-    History = 7,
+    /// Queries of the admin API.
+    Query = 7,
     /// Clients that cannot keep up with their messages.
     Overrun = 8,
 }
@@ -54,7 +54,7 @@ impl Topic {
             4 => Some(Self::Cfg),
             5 => Some(Self::Evs),
             6 => Some(Self::Cmap),
-            7 => Some(Self::History),
+            7 => Some(Self::Query),
             8 => Some(Self::Overrun),
             _ => None,
         }

@@ -56,6 +56,18 @@ pub struct Access {
     pub gids: BTreeMap<u32, Right>,
 }
 
+impl Access {
+    /// The highest right that the user or group of a process has. `None`: it may not connect. `own_uid` runs the daemon.
+    pub fn right_of(&self, ClientProcess { uid, gid, .. }: ClientProcess, own_uid: u32) -> Option<Right> {
+        if uid == 0 || uid == own_uid {
+            return Some(Right::Own);
+        }
+        // corosync admits the group root, and pacemakerd relies on it where cmap cannot be written.
+        let root = (gid == 0).then_some(&Right::Use);
+        [self.uids.get(&uid), self.gids.get(&gid), root].into_iter().flatten().max().copied()
+    }
+}
+
 /// Local users and groups that need no entry in [`Access`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct Accounts {
@@ -228,16 +240,8 @@ impl Admission {
     }
 
     /// The highest right that the client's user or group has. `None`: it may not connect.
-    fn right_of(&self, ClientProcess { uid, gid, .. }: ClientProcess) -> Option<Right> {
-        if uid == 0 || uid == self.accounts.own_uid {
-            return Some(Right::Own);
-        }
-        let access = self.access.as_ref();
-        let user = access.and_then(|access| access.uids.get(&uid));
-        let group = access.and_then(|access| access.gids.get(&gid));
-        // corosync admits the group root, and pacemakerd relies on it where cmap cannot be written.
-        let root = (gid == 0).then_some(&Right::Use);
-        [user, group, root].into_iter().flatten().max().copied()
+    fn right_of(&self, process: ClientProcess) -> Option<Right> {
+        self.access.as_ref().unwrap_or(&Access::default()).right_of(process, self.accounts.own_uid)
     }
 }
 

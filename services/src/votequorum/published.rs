@@ -1,11 +1,17 @@
-//! The keys that votequorum publishes in cmap.
+//! What votequorum publishes in cmap and in the admin API.
 
-use ipc::message::cmap::{Key, Value};
-use protocol::NodeId;
-use votes::NodeVotes;
+use ipc::{
+    admin::{Device, NodeState, Quorum, QuorumOption, Wait},
+    message::cmap::{Key, Value},
+};
+use protocol::{Instant, NodeId};
+use votes::{NodeVotes, Verdict, VoteState};
 
 use super::{device::LocalDevice, holders::LeaseHolders, wait_report::WaitReport};
-use crate::cmap::{Map, well_known::QUORUM_PENDING};
+use crate::{
+    cmap::{Map, well_known::QUORUM_PENDING},
+    event::{self, milliseconds},
+};
 
 /// The state that the keys show.
 pub(super) struct QuorumKeys<'a> {
@@ -24,14 +30,70 @@ pub(super) struct QuorumKeys<'a> {
 }
 
 impl QuorumKeys<'_> {
-    /// Why a verdict is not announced yet; empty if it is.
-    fn pending(&self) -> String {
+    /// Why a verdict is not announced yet.
+    fn pending(&self, now: Instant) -> Option<Wait> {
         if !self.is_decided && self.node.vote_state().is_some() {
-            return "the quorum device has not voted for these members yet".to_owned();
+            return Some(Wait::Device);
         }
-        let Some(holders) = self.delayed_by else { return String::new() };
-        let nodes: Vec<String> = holders.nodes().map(|node| node.to_string()).collect();
-        format!("the leases of lost nodes have not expired yet: {}", nodes.join(" "))
+        let holders = self.delayed_by?;
+        let wait_ms = holders.expire_at(now).map_or(0, |until| milliseconds(until.since(now)));
+        Some(Wait::Leases { nodes: holders.nodes().map(NodeId::get).collect(), wait_ms })
+    }
+
+    pub(super) fn describe(&self, now: Instant, state: &mut NodeState) {
+        let (settings, voter_set, vote_state) =
+            (self.node.settings(), self.node.voter_set(), self.node.vote_state());
+        // The later one counts.
+        for seat in settings.voter_set.seats().iter().chain(voter_set.seats()) {
+            state.nodes.entry(seat.node).or_default().votes = seat.votes;
+        }
+        for member in vote_state.map_or(&[][..], VoteState::members) {
+            state.nodes.entry(member.node).or_default().has_device_vote =
+                member.device.alive && member.device.casts;
+        }
+        state.ring.waits_for = state.ring.waits_for.take().or_else(|| self.pending(now));
+
+        let (tally, verdict) = (vote_state.map(VoteState::tally), vote_state.map(VoteState::verdict));
+        // Before its first ring, a node counts no vote as present.
+        let Verdict { total, expected, quorum: needed, .. } = verdict.unwrap_or_else(|| Verdict {
+            total: 0,
+            ..votes::evaluate(std::slice::from_ref(self.node.own()))
+        });
+        let is_decisive = |node: &u32| {
+            let tally = tally.as_ref().filter(|_| verdict.is_some_and(|verdict| verdict.is_quorate()));
+            tally.is_some_and(|tally| !tally.only(|member| member.node != *node).verdict().is_quorate())
+        };
+        let options = [
+            (QuorumOption::TwoNode, voter_set.rules().two_node),
+            (QuorumOption::WaitForAll, settings.wait_for_all),
+            (QuorumOption::LastManStanding, settings.last_man_standing.is_some()),
+            (QuorumOption::AutoTieBreaker, voter_set.rules().tie_breaker.is_some()),
+            (QuorumOption::AllowDownscale, settings.downscale_floor.is_some()),
+        ];
+        let device = self.device.state();
+        let listed_votes = settings.device.map(|device| device.votes).filter(|votes| *votes > 0);
+        state.quorum = Some(Quorum {
+            total,
+            expected,
+            needed,
+            cause: verdict.map(|verdict| event::verdict(verdict.reason)),
+            reason: verdict.map(|verdict| verdict.reason.to_string()),
+            decisive: state.ring.members.iter().copied().filter(is_decisive).collect(),
+            voter_sets: tally.iter().flat_map(votes::Tally::sets).map(ToString::to_string).collect(),
+            forced: voter_set.version.forced,
+            without_vote: tally.iter().flat_map(votes::Tally::without_vote).collect(),
+            is_changing: self.wait.poll_timeout().is_some(),
+            obstacle: self.wait.reported().map(ToString::to_string),
+            options: options.into_iter().filter_map(|(option, is_set)| is_set.then_some(option)).collect(),
+            device: (settings.device.is_some() || device.registered).then(|| Device {
+                model: settings.device.map(|_| String::new()),
+                name: self.device.name().map(ToString::to_string),
+                votes: listed_votes.unwrap_or(voter_set.rules().device_votes),
+                is_alive: device.alive,
+                casts_vote: device.alive && device.casts,
+                master_wins: device.master_wins,
+            }),
+        });
     }
 
     /// Updates the keys in `runtime.votequorum`, which corosync has, too, and in `runtime.quorum`, which explain the
@@ -94,6 +156,6 @@ impl QuorumKeys<'_> {
         }
         map.set(OBSTACLE, self.wait.reported().map(ToString::to_string).unwrap_or_default());
         map.set(CHANGING, u8::from(self.wait.poll_timeout().is_some()));
-        map.set(QUORUM_PENDING, self.pending().as_str());
+        map.set(QUORUM_PENDING, self.pending(Instant::ZERO).map(|wait| wait.to_string()).unwrap_or_default());
     }
 }

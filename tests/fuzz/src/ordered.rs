@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use protocol::NodeId;
 use services::fuzzing::{
-    Joinlists, cfg_message, cpg_message, evs_message, history_message, sync_message, votes,
+    Joinlists, cfg_message, cpg_message, evs_message, query_message, sync_message, votes,
 };
 
 use crate::input::Input;
@@ -14,7 +14,7 @@ pub fn run(bytes: &[u8]) {
     cfg_message(&message);
     cpg_message(&message);
     evs_message(&message);
-    history_message(&message);
+    query_message(&message);
     sync_message(&message);
 
     let mut halves = Input(bytes);

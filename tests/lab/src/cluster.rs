@@ -200,7 +200,7 @@ impl Cluster {
     #[must_use]
     pub fn metrics(&self, number: NodeNumber) -> String {
         self.network.node(number).enter(|| {
-            let address = SocketAddr::from_abstract_name("corosync-observe").expect("a short name");
+            let address = SocketAddr::from_abstract_name("corosync-admin").expect("a short name");
             let Ok(mut stream) = UnixStream::connect_addr(&address) else { return String::new() };
             let mut text = String::new();
             // The daemon may end at any moment.

@@ -127,6 +127,8 @@ pub enum Need {
     Valgrind,
     /// A browser without a window: Debian's smallest one.
     Browser,
+    /// The programs `promtool` and `curl`.
+    Prometheus,
     /// The Python package of `clients/python`, for the interpreter [`python`].
     PythonPackage,
     /// The client [`rust_corosync`], which is built from a downloaded crate.
@@ -180,6 +182,7 @@ impl Need {
             Self::RustCorosync => return Self::Libcfg.missing(),
             Self::Valgrind => (which("valgrind"), "valgrind"),
             Self::Browser => (which("chromium-headless-shell"), "chromium-headless-shell"),
+            Self::Prometheus => (which("promtool") && which("curl"), "prometheus curl"),
             Self::PythonPackage => (python().is_some(), "(clients/python: `tests/run python` installs it)"),
         };
         (!there).then(|| package.to_owned())

@@ -2,6 +2,7 @@
 
 use lab::sandbox::Test;
 
+mod admin;
 mod cfg;
 mod changes;
 mod clients;
@@ -46,6 +47,7 @@ pub(crate) fn tests() -> Vec<Test> {
         examples::tests(),
         failover::tests(),
         faults::tests(),
+        admin::tests(),
         history::tests(),
         hostile::tests(),
         interrupted::tests(),

@@ -1,8 +1,19 @@
 //! An IPC server that simulates a small cluster: three nodes with two links, node 3 is lost.
 
-use std::{collections::BTreeMap, io::Write as _, process::Output};
+use std::{
+    collections::BTreeMap,
+    io::{BufRead as _, BufReader, Write as _},
+    os::{
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr, UnixListener},
+    },
+    process::Output,
+    sync::{Arc, Mutex},
+    thread,
+};
 
 use ipc::{
+    admin::{self, Members, NodeState},
     message::{
         ClientId, CsError, Event, Reply, Request, RingId, Service,
         cfg::{self, Interface, LinkStatus, NodeStatus},
@@ -19,6 +30,9 @@ pub(crate) struct Daemon {
     server: Server,
     instance: String,
     pub(crate) map: BTreeMap<String, Value>,
+    /// What the admin API answers, except for `quorate`.
+    pub(crate) admin: Members,
+    served: Arc<Mutex<Members>>,
     pub(crate) quorate: bool,
     pub(crate) device: Option<votequorum::DeviceName>,
     /// The node that has registered it.
@@ -45,6 +59,8 @@ impl Daemon {
         .expect("the name is ours");
         server.set_accepting(true);
         Self {
+            admin: Members { local: state(1), others: vec![state(2)], missing: Vec::new() },
+            served: serve_admin(&instance),
             server,
             instance,
             map: map(),
@@ -60,6 +76,8 @@ impl Daemon {
 
     /// Runs a tool and answers its requests until it ends.
     pub(crate) fn tool(&mut self, program: &str, arguments: &[&str]) -> Output {
+        self.admin.local.view.is_quorate = self.quorate;
+        self.served.lock().expect("no panic").clone_from(&self.admin);
         let tool = Running::start(program, &self.instance, arguments);
         self.serve(tool)
     }
@@ -217,6 +235,65 @@ impl Daemon {
                 self.server.notify(*client, &Event::Cmap(event));
             }
         }
+    }
+}
+
+/// Answers the queries of the admin API with what the result holds.
+fn serve_admin(instance: &str) -> Arc<Mutex<Members>> {
+    let address = SocketAddr::from_abstract_name(admin::socket_name(Some(instance))).expect("a short name");
+    let (listener, served) = (UnixListener::bind_addr(&address).expect("the name is ours"), Arc::default());
+    let members: Arc<Mutex<Members>> = Arc::clone(&served);
+    thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: String = lines.take_while(|line| !line.is_empty()).collect();
+            let members = members.lock().expect("no panic");
+            let body = match head.starts_with("GET /v1/node ") {
+                true => serde_json::to_string(&members.local),
+                false => serde_json::to_string(&*members),
+            };
+            drop(write!(stream, "HTTP/1.1 200 OK\r\n\r\n{}", body.expect("JSON")));
+        }
+    });
+    served
+}
+
+/// The state of a member.
+fn state(own: u32) -> NodeState {
+    let node = |(id, name): (u32, &str)| {
+        let link = |link: u8| admin::Link {
+            link,
+            address: Some(([10, 77 + link, 0, id as u8], 5405).into()),
+            is_up: id != 3,
+            quality: admin::Quality::Good,
+            ..admin::Link::default()
+        };
+        let links = (0..2).filter(|_| id != own).map(link).collect();
+        let run = (id != 3).then_some(id.into());
+        (id, admin::Node { name: Some(name.to_owned()), votes: 1, run, links, ..admin::Node::default() })
+    };
+    NodeState {
+        node: own,
+        run: own.into(),
+        version: "1.0.0".to_owned(),
+        view: admin::View { is_quorate: true, ring: Some(RING), members: vec![1, 2] },
+        ring: admin::Ring {
+            id: Some(RING),
+            members: vec![1, 2],
+            is_operational: true,
+            ..admin::Ring::default()
+        },
+        quorum: Some(admin::Quorum {
+            total: 2,
+            expected: 3,
+            needed: 2,
+            cause: Some(admin::Cause::Majority),
+            reason: Some("a majority of the votes is present".to_owned()),
+            decisive: vec![1, 2],
+            ..admin::Quorum::default()
+        }),
+        nodes: (1..).zip(["alpha", "beta", "gamma"]).map(node).collect(),
+        ..NodeState::default()
     }
 }
 

@@ -149,7 +149,7 @@ impl StatsSnapshot {
                 let text = format!("it speaks {theirs} of the protocol between nodes, and this node {ours}");
                 self.value(prefix, "refused", text.as_str());
             } else if let Some((cause, why)) = node.reporter.refusal(now, peer.node) {
-                self.value(prefix, "rejected_cause", cause);
+                self.value(prefix, "rejected_cause", cause.name());
                 self.value(prefix, "rejected", why);
             }
         }

@@ -11,7 +11,7 @@ use protocol::{
 use services::{
     Executive,
     executive::{
-        Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, HistoryStep, Received,
+        Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, Received,
     },
 };
 
@@ -356,7 +356,7 @@ fn result_of(effect: Effect, index: usize) -> Option<Done> {
         }
         Effect::DrawKey { client, .. } => Done::KeyDrawn(client, None),
         // It takes three messages.
-        Effect::History(HistoryStep::Read(request)) => Done::HistoryRead(request, vec![b'x'; 80_000].into()),
+        Effect::Asked(asked) => Done::Answered(asked, vec![b'x'; 80_000].into()),
         Effect::Inspect => Done::Inspected("a fact\n".to_owned()),
         _ => return None,
     })

@@ -14,7 +14,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 }
 
 /// Three nodes with quorum.
-fn cluster() -> Cluster {
+pub(super) fn cluster() -> Cluster {
     let mut cluster = Cluster::new(Spec { flavour: Flavour::Ours, ..Spec::default() });
     for number in 1..=3 {
         let section = "\n[quorum]\nprovider = \"corosync_votequorum\"\n";

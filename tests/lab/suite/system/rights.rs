@@ -142,7 +142,7 @@ print('received', len(stream.recv(100)), flush=True)
 fn metrics_and_history_need_a_right() {
     let cluster = alone();
     let request = |path: &str| {
-        let address = SocketAddr::from_abstract_name("corosync-observe").expect("a short name");
+        let address = SocketAddr::from_abstract_name("corosync-admin").expect("a short name");
         let mut stream = UnixStream::connect_addr(&address).expect("it listens");
         let mut answer = String::new();
         // The daemon reads nothing from an outsider.
@@ -153,9 +153,9 @@ fn metrics_and_history_need_a_right() {
     };
     let both = || {
         become_user(OUTSIDER);
-        ["/metrics", "/history?since=0"].map(request)
+        ["/metrics", "/health", "/v1/node", "/v1/members", "/v1/history"].map(request)
     };
-    assert_eq!(cluster.network().node(1).enter(both), ["403", "403"]);
+    assert_eq!(cluster.network().node(1).enter(both), ["403"; 5]);
     grant(&cluster, "read");
-    assert_eq!(cluster.network().node(1).enter(both), ["200", "200"]);
+    assert_eq!(cluster.network().node(1).enter(both), ["200"; 5]);
 }

@@ -1,5 +1,6 @@
 //! What nodes report of faults.
 
+use ipc::admin::Wait;
 use protocol::links::DownCause;
 
 use super::*;
@@ -109,27 +110,50 @@ fn the_packets_of_a_node_with_another_key_are_reported_with_its_number() {
 fn the_histories_of_all_members_come_to_the_node_that_wants_them() {
     let mut net = three();
     net.take(1);
-    net.with(1, |executive, now| executive.collect_histories(now, 5));
+    let question = Question { with_checks: false, history_ms: Some(5) };
+    net.with(1, |executive, now| executive.ask_members(now, question));
     net.run_for(Duration::from_millis(500));
-    for node in [2, 3] {
+    for node in [1, 2, 3] {
         let effects = net.take(node);
         let request = effects.iter().find_map(|effect| match effect {
-            Effect::History(HistoryStep::Read(request)) => Some(*request),
+            Effect::Asked(request) => Some(*request),
             _ => None,
         });
         let request = request.expect("it is asked");
-        assert_eq!((request.by, request.since), (id(1), 5));
+        assert_eq!((request.by, request.question), (id(1), question));
         let rows = vec![b'x'; 100_000 * node as usize].into();
-        net.with(node, |executive, now| executive.handle_done(now, Done::HistoryRead(request, rows)));
+        net.with(node, |executive, now| executive.handle_done(now, Done::Answered(request, rows)));
     }
     net.run_for(Duration::from_secs(2));
-    let (mut bytes, mut is_complete) = (0, false);
-    for effect in net.take(1) {
-        match effect {
-            Effect::History(HistoryStep::Part { rows, .. }) => bytes += rows.len(),
-            Effect::History(HistoryStep::Complete { missing }) => is_complete = missing.is_empty(),
-            _ => {}
-        }
+    let result = net.take(1).into_iter().find_map(|effect| match effect {
+        Effect::Answers(result) => Some(result),
+        _ => None,
+    });
+    let result = result.expect("the query has ended");
+    let bytes: Vec<usize> = result.answers.values().map(|parts| parts.concat().len()).collect();
+    assert_eq!((bytes, result.missing), (vec![100_000, 200_000, 300_000], vec![]));
+}
+
+#[test]
+fn the_state_of_a_node_says_what_it_waits_for_and_why_a_peer_is_down() {
+    let mut net = three();
+    let mut states = Vec::new();
+    let mut look = |net: &mut Net| net.with(1, |executive, now| states.push(executive.state(now)));
+    look(&mut net);
+    net.isolate(3);
+    for _ in 0..60 {
+        net.run_for(Duration::from_millis(50));
+        look(&mut net);
     }
-    assert_eq!((bytes, is_complete), (500_000, true));
+    let (first, last) = (&states[0], &states[60]);
+    assert_eq!((&first.view.members[..], &first.ring.waits_for), (&[1, 2, 3][..], &None));
+    let waits: Vec<_> = states.iter().filter_map(|state| state.ring.waits_for.clone()).collect();
+    assert_eq!(waits.first(), Some(&Wait::Token { nodes: vec![3] }), "{waits:?}");
+    assert_eq!((&last.view.members[..], &last.ring.waits_for), (&[1, 2][..], &None));
+    let (up, down) = (&last.nodes[&2], &last.nodes[&3]);
+    assert!(up.run.is_some() && up.down.is_none() && up.links[0].is_up, "{up:?}");
+    assert!(
+        down.run.is_none() && down.down.is_some() && down.links[0].heard_ms_ago >= Some(3_000),
+        "{down:?}"
+    );
 }

@@ -249,7 +249,7 @@ impl World {
         while let Some(effect) = executive.poll_effect() {
             // What a node reports changes nothing, so it does not count as an effect between two crashes.
             if let Effect::Event(_, event) = &effect {
-                self.log(index, || event.facts().text);
+                self.log(index, || event.facts().text.clone());
                 if matches!(**event, NodeEvent::Remedied(_) | NodeEvent::Stalled { .. }) {
                     self.repairs.push((index, (**event).clone()));
                 }
@@ -367,7 +367,7 @@ impl World {
                 // No simulated test stops a node through the cfg service.
                 Effect::DropCheck(_) | Effect::ReopenLogs | Effect::Restart => {}
                 // No simulated client collects histories, and events were handled above.
-                Effect::History(_) | Effect::Event(..) => {}
+                Effect::Asked(_) | Effect::Answers(_) | Effect::Event(..) => {}
                 Effect::Leaving => {}
                 // No simulated machine is copied.
                 Effect::Killed { .. } | Effect::Cloned => return Running::No(End::Crashed),

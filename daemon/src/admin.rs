@@ -1,0 +1,136 @@
+//! The admin API: HTTP on a Unix socket, and the metrics also on TCP. See `docs/reference/admin-api.md`.
+//!
+//! Requests are tasks of a tokio runtime in a normal-priority thread. They send [`Call`]s to the loop, which never waits for
+//! them. The tasks touch no file either: the threads that own a file do that for them.
+
+mod host;
+mod members;
+mod metrics;
+mod routes;
+mod server;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    io,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use config::Config;
+use ipc::admin::{Disk, Error, ErrorKind, Files, NodeState};
+use services::executive::{Access, Answers, Asked, ClientProcess, Question, Right};
+use tokio::{
+    runtime::{Handle, Runtime},
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
+
+pub(crate) use self::host::Host;
+use self::routes::Routes;
+use crate::observe::{EventCounts, HistoryWriter};
+
+/// A request of a task to the loop. The reply is dropped if the task has ended.
+#[derive(Debug)]
+pub(crate) enum Call {
+    /// Take this node's state.
+    State(oneshot::Sender<(NodeState, EventCounts)>),
+    /// Start the checks that may block.
+    Check(oneshot::Sender<Disk>, oneshot::Sender<Files>),
+    /// Ask all members.
+    Ask(Question, oneshot::Sender<Answers>),
+    /// Send this node's answer to a member's question.
+    Answer(Asked, Bytes),
+}
+
+/// A local client that has some right.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Caller {
+    pub(crate) process: ClientProcess,
+    pub(crate) right: Right,
+}
+
+/// The runtime of the API, before it runs.
+///
+/// Create it before the threads that have their own descriptor tables. Otherwise they could not wake its tasks: see
+/// [`crate::sys::separate_descriptors`].
+pub(crate) struct Tasks(Runtime);
+
+impl Tasks {
+    pub(crate) fn new() -> io::Result<Self> {
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map(Self)
+    }
+}
+
+/// The loop's side of the API.
+pub(crate) struct Admin {
+    calls: mpsc::Receiver<Call>,
+    tasks: Handle,
+    routes: Routes,
+    access: Arc<Mutex<Access>>,
+    /// Waits for the result of the current query.
+    pub(crate) asker: Option<oneshot::Sender<Answers>>,
+}
+
+/// The capacity of the call queue. Tasks wait when it is full.
+const CALLS_MAX: usize = 8;
+
+/// The loop answers within microseconds, unless it is stalled.
+const LOOP_MAX: Duration = Duration::from_secs(5);
+
+impl Admin {
+    /// Starts to serve. Call this once the IPC sockets are bound: they prove that no other daemon is running. Clients can
+    /// connect as soon as it returns.
+    ///
+    /// # Errors
+    /// If a thread cannot be started. A socket that cannot be bound is tried again.
+    pub(crate) fn start(tasks: Tasks, config: &Config, history: HistoryWriter) -> io::Result<Self> {
+        let (caller, calls) = mpsc::channel(CALLS_MAX);
+        let (routes, access, handle) =
+            (Routes::new(Loop(caller), history), Arc::default(), tasks.0.handle().clone());
+        server::start_local(tasks, config.ipc.instance.as_deref(), routes.clone(), Arc::clone(&access))?;
+        if let Some(address) = config.observe.metrics_address {
+            server::start_network(address, routes.clone())?;
+        }
+        Ok(Self { calls, tasks: handle, routes, access, asker: None })
+    }
+
+    /// Sets which users may connect.
+    pub(crate) fn authorise(&self, access: &Access) {
+        self.access.lock().unwrap_or_else(PoisonError::into_inner).clone_from(access);
+    }
+
+    /// The next request of a task.
+    pub(crate) fn poll_call(&mut self, cx: &mut Context<'_>) -> Poll<Call> {
+        self.calls.poll_recv(cx).map(|call| call.expect("the routes have a sender"))
+    }
+
+    /// Completes this node's state as a member has asked. [`Call::Answer`] follows.
+    pub(crate) fn answer(&self, asked: Asked, state: NodeState) {
+        self.tasks.spawn(self.routes.members.clone().answer(asked, state));
+    }
+}
+
+/// The tasks' way to the loop.
+#[derive(Clone, Debug)]
+struct Loop(mpsc::Sender<Call>);
+
+impl Loop {
+    /// Waits for the reply to a call, however long that takes.
+    async fn call<T>(&self, call: impl FnOnce(oneshot::Sender<T>) -> Call) -> Result<T, Error> {
+        let (reply, replied) = oneshot::channel();
+        drop(self.0.send(call(reply)).await);
+        replied.await.map_err(|_| Error::new(ErrorKind::Busy, "the daemon is stopping"))
+    }
+
+    async fn state(&self) -> Result<(NodeState, EventCounts), Error> {
+        timeout(LOOP_MAX, self.call(Call::State)).await.unwrap_or_else(|_| Err(stalled()))
+    }
+}
+
+fn stalled() -> Error {
+    let text = "the daemon's main loop does not respond; check the load of this machine, and `journalctl -u corosync`";
+    Error::new(ErrorKind::Busy, text)
+}

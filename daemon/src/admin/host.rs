@@ -1,0 +1,167 @@
+//! The daemon's part of a node's state: its machine, its process and its files.
+
+use std::time::Instant;
+
+use config::{Config, TypedValue};
+use ipc::{
+    admin::{self, Client, Disk, Files, NodeState, Socket},
+    message::ServerStats,
+};
+use protocol::crypto::Fingerprint;
+use rustix::time::{ClockId, clock_gettime};
+use services::{
+    event::milliseconds,
+    executive::{Checked, SocketStats},
+};
+use tokio::sync::oneshot;
+
+use crate::{
+    clock::unix_ms,
+    reload::{Preview, Reload},
+    state_dir::{StateDir, Store},
+    sys,
+    worker::Worker,
+};
+
+/// What the loop needs for that part.
+#[derive(Debug)]
+pub(crate) struct Host {
+    started_ms: u64,
+    is_memory_locked: bool,
+    state_dir: StateDir,
+    checks: Worker,
+}
+
+/// The limits for the lines of a file check: their number in each list, and their length in bytes.
+const LINES_MAX: usize = 4;
+const LINE_BYTES_MAX: usize = 300;
+
+impl Host {
+    pub(crate) fn new(state_dir: StateDir, is_memory_locked: bool) -> Self {
+        Self { started_ms: unix_ms(), is_memory_locked, state_dir, checks: Worker::overtaking("check") }
+    }
+
+    /// Adds what the loop knows without waiting. Call this on its thread.
+    pub(crate) fn describe(
+        &self,
+        state: &mut NodeState,
+        running: &Config,
+        sockets: &SocketStats,
+        server: ServerStats,
+    ) {
+        let socket = |(link, is_open): (&protocol::links::LinkId, &bool)| Socket {
+            link: link.get(),
+            address: running.cluster.local.addresses.on(*link),
+            is_open: *is_open,
+        };
+        let clients = server.clients.into_iter().map(|client| Client {
+            id: client.client.0,
+            name: client.name.to_string(),
+            pid: client.pid,
+            service: client.service.to_string(),
+            requests: client.requests,
+            events: client.events,
+            unread_events: client.queued_events,
+            is_held: client.is_held,
+        });
+        let key = running.executive.links.cluster_key();
+        state.host = admin::Host {
+            time_ms: unix_ms(),
+            started_ms: self.started_ms,
+            cpu_ms: milliseconds(clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()),
+            is_real_time: running.system.sched_rr.then(sys::is_real_time),
+            is_memory_locked: Some(self.is_memory_locked),
+            sockets: sockets.links.iter().map(socket).collect(),
+            clients: clients.collect(),
+            clients_closed: server.closed,
+            state_dir: self.state_dir.path().display().to_string(),
+            config: admin::Config {
+                file: running.file.display().to_string(),
+                version: running.version(),
+                digest: running.executive.common_digest(),
+                key: (key != Fingerprint(0)).then(|| key.to_string()),
+                restart_needed: running.restart_needed().map(str::to_owned).collect(),
+            },
+            ..admin::Host::default()
+        };
+        for link in state.nodes.values_mut().flat_map(|node| &mut node.links) {
+            let unsent = sockets.unsent.iter().filter(|(to, _)| Some(to.address) == link.address);
+            link.unsent_packets = unsent.map(|(_, count)| count).sum();
+        }
+        add_names(state, running);
+    }
+
+    /// Starts the checks that may block forever.
+    pub(crate) fn check(
+        &self,
+        store: &Store,
+        reload: &Reload,
+        disk: oneshot::Sender<Disk>,
+        files: oneshot::Sender<Files>,
+    ) {
+        let (state_dir, preview) = (self.state_dir.clone(), reload.preview());
+        // That thread may hang without keeping descriptors that the next daemon needs.
+        store.run(move || drop(disk.send(check_disk(&state_dir))));
+        self.checks.run(move || drop(files.send(check_files(preview))));
+    }
+}
+
+fn add_names(state: &mut NodeState, running: &Config) {
+    state.cluster_name = Some(running.cluster.name.clone()).filter(|name| !name.is_empty());
+    state.nodes.values_mut().for_each(|node| node.is_removed = true);
+    for listed in &running.cluster.nodes {
+        let node = state.nodes.entry(listed.node.get()).or_default();
+        (node.is_removed, node.name) = (false, listed.is_named.then(|| listed.name.clone()));
+    }
+    if let Some(device) = state.quorum.as_mut().and_then(|quorum| quorum.device.as_mut())
+        && let Some((_, TypedValue::String(model))) =
+            running.cmap_entries().find(|(key, _)| *key == "quorum.device.model")
+    {
+        device.model = Some(model.clone());
+    }
+}
+
+/// Writes to the state directory, and measures that.
+#[expect(clippy::disallowed_methods, reason = "runs on the thread of the state directory")]
+fn check_disk(state_dir: &StateDir) -> Disk {
+    let began = Instant::now();
+    let written = state_dir.probe().map(|()| u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
+    Disk {
+        free_bytes: rustix::fs::statvfs(state_dir.path())
+            .ok()
+            .map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize)),
+        error: written.as_ref().err().map(ToString::to_string),
+        write_us: written.ok(),
+    }
+}
+
+/// Compares the files with the active configuration. Blocks on the disk and on name resolution.
+#[expect(clippy::disallowed_methods, reason = "runs on a worker")]
+fn check_files(preview: Preview) -> Files {
+    let (running, found) = preview();
+    let key = running.executive.links.cluster_key();
+    let key_file = running.key_file.metadata().ok().filter(|_| key != Fingerprint(0));
+    let files = Files {
+        next_file: config::next_file(&running.file, running.choice).map(|next| next.display().to_string()),
+        key_age_s: key_file.and_then(|file| Some(file.modified().ok()?.elapsed().ok()?.as_secs())),
+        ..Files::default()
+    };
+    match found {
+        Ok(candidate) => Files {
+            digest: Some(candidate.config.executive.common_digest()),
+            changes: limited(candidate.delta.lines()),
+            restart_changes: limited(candidate.delta.at_restart()),
+            has_other_key: candidate.config.executive.links.cluster_key() != key,
+            ..files
+        },
+        Err(Checked::Bad(lines)) => Files { errors: limited(lines), ..files },
+        // These apply to a file that a reload introduces.
+        Err(Checked::Good(_) | Checked::Unlisted) => files,
+    }
+}
+
+fn limited(mut lines: Vec<String>) -> Vec<String> {
+    lines.truncate(LINES_MAX);
+    lines.iter_mut().for_each(|line| line.truncate(line.floor_char_boundary(LINE_BYTES_MAX)));
+    lines
+}

@@ -1,0 +1,156 @@
+//! What each request does.
+
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::{
+    Method, Response, StatusCode,
+    header::{ACCEPT, CONTENT_TYPE, HeaderValue},
+    http::request::Parts,
+};
+use ipc::admin::{Error, ErrorKind, Health, NodeState, Wait};
+use serde::Serialize;
+use tokio::{sync::Mutex, time::Instant};
+
+use super::{
+    Caller, Loop,
+    members::Queries,
+    metrics::{Format, Metrics},
+};
+use crate::observe::HistoryWriter;
+
+/// What all requests share.
+#[derive(Clone)]
+pub(super) struct Routes {
+    main_loop: Loop,
+    pub(super) members: Queries,
+    public: Arc<Mutex<Option<Public>>>,
+}
+
+/// The answers that TCP clients can get. They are kept for a moment, so that strangers cannot keep the loop busy.
+struct Public {
+    taken: Instant,
+    health: Answer,
+    /// In both formats.
+    metrics: Result<[Bytes; 2], Error>,
+}
+
+const PUBLIC_AGE_MAX: Duration = Duration::from_millis(500);
+
+/// A response.
+#[derive(Clone, Debug)]
+pub(super) struct Answer {
+    pub(super) status: StatusCode,
+    content_type: &'static str,
+    pub(super) body: Bytes,
+}
+
+impl Routes {
+    pub(super) fn new(main_loop: Loop, history: HistoryWriter) -> Self {
+        Self { members: Queries::new(main_loop.clone(), history), main_loop, public: Arc::default() }
+    }
+
+    /// Answers a local client.
+    pub(super) async fn route(&self, caller: Caller, request: &Parts, _body: Bytes) -> Result<Answer, Error> {
+        match target(request) {
+            ("GET", "/v1/node") => Ok(Answer::json(&self.main_loop.state().await?.0)),
+            ("GET", "/v1/members") => self.members.clone().ask(caller.right, true, since(request)?).await,
+            ("GET", "/v1/history") => {
+                self.members.clone().ask(caller.right, false, since(request)?.or(Some(0))).await
+            }
+            _ => self.route_public(request).await,
+        }
+    }
+
+    /// Answers anybody.
+    pub(super) async fn route_public(&self, request: &Parts) -> Result<Answer, Error> {
+        let ("GET", path @ ("/metrics" | "/health")) = target(request) else {
+            let text = "no such request: GET /metrics or /health; on the Unix socket also /v1/node, /v1/members or /v1/history";
+            return Err(Error::new(ErrorKind::NotFound, text));
+        };
+        let mut public = self.public.lock().await;
+        let public = match &mut *public {
+            Some(public) if public.taken.elapsed() <= PUBLIC_AGE_MAX => public,
+            public => public.insert(self.take_public().await),
+        };
+        if path == "/health" {
+            return Ok(public.health.clone());
+        }
+        let format = Format::accepted(request.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()));
+        let body = public.metrics.clone()?[format as usize].clone();
+        Ok(Answer { status: StatusCode::OK, content_type: format.content_type(), body })
+    }
+
+    async fn take_public(&self) -> Public {
+        let taken = self.main_loop.state().await;
+        let health = match &taken {
+            Ok((state, _)) => health(state),
+            Err(error) => Health { is_healthy: false, reason: error.to_string() },
+        };
+        let status = if health.is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+        Public {
+            health: Answer { status, ..Answer::json(&health) },
+            metrics: taken.map(|(state, counts)| Metrics::of(&state, &counts).encode().map(Bytes::from)),
+            taken: Instant::now(),
+        }
+    }
+}
+
+fn health(state: &NodeState) -> Health {
+    let is_healthy = state.view.is_quorate;
+    let reason = match (&state.ring.waits_for, &state.quorum) {
+        _ if is_healthy => "quorate".to_owned(),
+        // Its text may name files.
+        (Some(Wait::Start { .. }), _) => "no quorum: the node is starting".to_owned(),
+        (Some(wait), _) => format!("no quorum: {wait}"),
+        (None, quorum) => {
+            format!("no quorum: {}", quorum.as_ref().and_then(|it| it.reason.as_deref()).unwrap_or("no ring"))
+        }
+    };
+    Health { is_healthy, reason }
+}
+
+/// Method and path. The server leaves out the body of a response to `HEAD`.
+fn target(request: &Parts) -> (&str, &str) {
+    (if request.method == Method::HEAD { "GET" } else { request.method.as_str() }, request.uri.path())
+}
+
+fn since(request: &Parts) -> Result<Option<u64>, Error> {
+    let value =
+        request.uri.query().unwrap_or_default().split('&').find_map(|pair| pair.strip_prefix("since_ms="));
+    let malformed = |_| Error::new(ErrorKind::BadRequest, "since_ms must be Unix time in milliseconds");
+    value.map(str::parse).transpose().map_err(malformed)
+}
+
+impl Answer {
+    pub(super) fn json(value: &impl Serialize) -> Self {
+        let mut body =
+            serde_json::to_vec(value).expect("the types of the API have no keys but numbers and strings");
+        body.push(b'\n');
+        Self { status: StatusCode::OK, content_type: "application/json", body: body.into() }
+    }
+}
+
+impl From<Error> for Answer {
+    fn from(error: Error) -> Self {
+        let status = match error.kind {
+            ErrorKind::BadRequest => StatusCode::BAD_REQUEST,
+            ErrorKind::Forbidden => StatusCode::FORBIDDEN,
+            ErrorKind::NotFound => StatusCode::NOT_FOUND,
+            ErrorKind::Refused => StatusCode::CONFLICT,
+            ErrorKind::Busy => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Failed | ErrorKind::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self { status, ..Self::json(&error) }
+    }
+}
+
+impl From<Answer> for Response<Full<Bytes>> {
+    fn from(answer: Answer) -> Self {
+        let mut response = Self::new(Full::new(answer.body));
+        *response.status_mut() = answer.status;
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(answer.content_type));
+        response
+    }
+}

@@ -1,0 +1,329 @@
+//! The sockets of the API, and the limits on their clients.
+//!
+//! A connection carries one request, and is a task with its own timeouts, so a silent or slow client blocks no other. If there
+//! are too many connections, the user or source address with the most loses one. Root has a separate limit. TCP has its own
+//! thread, whose CPU time is limited, because anybody can connect there.
+
+use std::{
+    convert::Infallible,
+    io::{self, Write},
+    net::SocketAddr,
+    os::{
+        fd::AsFd,
+        linux::net::SocketAddrExt,
+        unix::net::{SocketAddr as UnixAddress, UnixListener as StdUnixListener},
+    },
+    pin::Pin,
+    sync::{Arc, Mutex, PoisonError},
+    task::{Context, Poll, ready},
+    thread,
+    time::Duration,
+};
+
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use ipc::{
+    admin::{Error, ErrorKind, socket_name},
+    server::{close_untrusted, read_untrusted},
+};
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+use rustix::process::geteuid;
+use services::executive::{Access, ClientProcess, Right};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
+    net::{TcpListener, UnixListener, UnixStream},
+    sync::Notify,
+    time::{sleep, timeout},
+};
+use tracing::warn;
+
+use super::{
+    Caller, Tasks,
+    routes::{Answer, Routes},
+};
+use crate::net::{Connections, CpuBudget};
+
+/// A client must send the head of its request within this time, and then the body.
+const REQUEST_MAX: Duration = Duration::from_secs(2);
+
+/// A client must read the response within this time.
+const ANSWER_MAX: Duration = Duration::from_secs(30);
+
+/// The limits for a request, in bytes. A user who may not manage the cluster gets the smaller one for the body, too.
+const HEAD_BYTES_MAX: usize = 8 * 1024;
+const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// The connection limits for root, and for all other users together. Each connection can hold a history in memory.
+const ROOT_MAX: usize = 32;
+const USERS_MAX: usize = 8;
+
+/// The limit for TCP connections. They share one copy of the metrics.
+const NETWORK_MAX: usize = 64;
+
+/// Interval between attempts to bind an address, or to accept without a free descriptor.
+const RETRY: Duration = Duration::from_secs(5);
+
+/// Serves the Unix socket. `access`: the users and groups with rights, besides root and the daemon's own user.
+pub(super) fn start_local(
+    tasks: Tasks,
+    instance: Option<&str>,
+    routes: Routes,
+    access: Arc<Mutex<Access>>,
+) -> io::Result<()> {
+    let name = socket_name(instance);
+    let listener = bind(format!("@{name}"), UnixListener::from_std, move || {
+        let listener = StdUnixListener::bind_addr(&UnixAddress::from_abstract_name(&name)?)?;
+        listener.set_nonblocking(true).map(|()| listener)
+    });
+    spawn("admin", tasks, async move { serve_local(listener.await, routes, &access).await })
+}
+
+/// Serves the metrics and the health check on TCP.
+pub(super) fn start_network(address: SocketAddr, routes: Routes) -> io::Result<()> {
+    let listener = bind(address.to_string(), TcpListener::from_std, move || crate::net::listen_tcp(address));
+    spawn("metrics", Tasks::new()?, async move { serve_network(listener.await, routes).await })
+}
+
+async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Access>) {
+    let (mut root, mut users) = (Connections::new(ROOT_MAX), Connections::new(USERS_MAX));
+    let mut budget = CpuBudget::new();
+    loop {
+        let accepted = listener.accept().await;
+        // Responses have their own limits. Unauthorised users can cause only what follows.
+        budget.skip();
+        match accepted.map(|(stream, _)| (identify(&stream, access), stream)) {
+            Ok((Some(caller), stream)) => {
+                let connections = if caller.right == Right::Own { &mut root } else { &mut users };
+                connections
+                    .admit(caller.process.uid, serve(Untrusted(Some(stream)), routes.clone(), Some(caller)));
+            }
+            Ok((None, stream)) => forbid(stream),
+            Err(_) => sleep(RETRY).await,
+        }
+        budget.limit().await;
+    }
+}
+
+async fn serve_network(listener: TcpListener, routes: Routes) {
+    let (mut machines, mut budget) = (Connections::new(NETWORK_MAX), CpuBudget::new());
+    loop {
+        budget.limit().await;
+        match listener.accept().await {
+            Ok((stream, from)) => {
+                machines.admit(from.ip().to_canonical(), serve(stream, routes.clone(), None))
+            }
+            Err(_) => sleep(RETRY).await,
+        }
+    }
+}
+
+/// `None` if the client has no right.
+fn identify(stream: &UnixStream, access: &Mutex<Access>) -> Option<Caller> {
+    let peer = getsockopt(stream, PeerCredentials).ok()?;
+    let process =
+        ClientProcess { pid: u32::try_from(peer.pid()).unwrap_or(0), uid: peer.uid(), gid: peer.gid() };
+    let right =
+        access.lock().unwrap_or_else(PoisonError::into_inner).right_of(process, geteuid().as_raw())?;
+    Some(Caller { process, right })
+}
+
+/// Refuses a client without reading its request, so that it holds no connection.
+fn forbid(stream: UnixStream) {
+    let text = "this user may not ask the daemon: run the command as root, or add a uidgid section for the user with may = \
+                \"read\" and reload";
+    let Answer { status, body, .. } = Error::new(ErrorKind::Forbidden, text).into();
+    let head = format!(
+        "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
+        body.len()
+    );
+    let Ok(mut stream) = stream.into_std() else { return };
+    // The socket buffer has room for it.
+    let _ = stream.write_all(&[head.as_bytes(), &body].concat());
+    close_untrusted(stream.into());
+}
+
+/// Reads one request and responds. `caller` is `None` on TCP.
+async fn serve(stream: impl AsyncRead + AsyncWrite + Unpin, routes: Routes, caller: Option<Caller>) {
+    let answered = Arc::new(Notify::new());
+    let has_answer = Arc::clone(&answered);
+    let service = service_fn(move |request| {
+        let (routes, has_answer) = (routes.clone(), Arc::clone(&has_answer));
+        async move {
+            let answer = respond(&routes, caller, request).await.unwrap_or_else(Answer::from);
+            has_answer.notify_one();
+            Ok::<Response<Full<_>>, Infallible>(answer.into())
+        }
+    });
+    let mut http = http1::Builder::new();
+    http.keep_alive(false)
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_MAX)
+        .max_buf_size(HEAD_BYTES_MAX);
+    tokio::select! {
+        _ = http.serve_connection(TokioIo::new(stream), service) => {}
+        () = async { answered.notified().await; sleep(ANSWER_MAX).await; } => {}
+    }
+}
+
+async fn respond(
+    routes: &Routes,
+    caller: Option<Caller>,
+    request: Request<Incoming>,
+) -> Result<Answer, Error> {
+    let (request, body) = request.into_parts();
+    let Some(caller) = caller else { return routes.route_public(&request).await };
+    let bytes_max = if caller.right >= Right::Manage { BODY_BYTES_MAX } else { HEAD_BYTES_MAX };
+    let Ok(Ok(body)) = timeout(REQUEST_MAX, Limited::new(body, bytes_max).collect()).await else {
+        let text = format!(
+            "the body of a request must arrive within {REQUEST_MAX:?}, and have at most {bytes_max} bytes"
+        );
+        return Err(Error::new(ErrorKind::BadRequest, text));
+    };
+    routes.route(caller, &request, body.to_bytes()).await
+}
+
+/// The connection of a local client, which may send descriptors along that take long to close. `None` only while it is dropped.
+struct Untrusted(Option<UnixStream>);
+
+impl Untrusted {
+    fn stream(&mut self) -> Pin<&mut UnixStream> {
+        Pin::new(self.0.as_mut().expect("it is taken only on drop"))
+    }
+}
+
+impl AsyncRead for Untrusted {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let stream = self.stream();
+        loop {
+            ready!(stream.poll_read_ready(cx))?;
+            match stream
+                .try_io(Interest::READABLE, || read_untrusted(stream.as_fd(), into.initialize_unfilled()))
+            {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                read => return Poll::Ready(read.map(|bytes| into.advance(bytes))),
+            }
+        }
+    }
+}
+
+impl AsyncWrite for Untrusted {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.stream().poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.stream().poll_shutdown(cx)
+    }
+}
+
+impl Drop for Untrusted {
+    fn drop(&mut self) {
+        if let Some(Ok(stream)) = self.0.take().map(UnixStream::into_std) {
+            close_untrusted(stream.into());
+        }
+    }
+}
+
+/// Binds an address immediately. The future registers the socket with its runtime, or retries: the address may appear
+/// later than the daemon starts, or be in use.
+fn bind<S, T>(
+    address: String,
+    register: fn(S) -> io::Result<T>,
+    bind: impl Fn() -> io::Result<S>,
+) -> impl Future<Output = T> {
+    let first = bind();
+    async move {
+        match first.and_then(register) {
+            Ok(listener) => return listener,
+            Err(error) => warn!(address, %error, "cannot bind a socket of the admin API: retrying"),
+        }
+        loop {
+            sleep(RETRY).await;
+            if let Ok(listener) = bind().and_then(register) {
+                return listener;
+            }
+        }
+    }
+}
+
+fn spawn(name: &str, tasks: Tasks, server: impl Future<Output = ()> + Send + 'static) -> io::Result<()> {
+    thread::Builder::new().name(name.to_owned()).spawn(move || tasks.0.block_on(server)).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{io::IoSlice, mem::MaybeUninit, net, time::Instant};
+
+    use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg, sockopt};
+    use tokio::{
+        io::{AsyncReadExt, AsyncWriteExt},
+        net::TcpStream,
+    };
+
+    use super::*;
+    use crate::admin::tests::Daemon;
+
+    fn send_along(socket: &UnixStream, descriptor: &net::TcpStream) {
+        let descriptors = [descriptor.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut control = SendAncillaryBuffer::new(&mut space);
+        assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)), "there is room");
+        sendmsg(socket, &[IoSlice::new(b"x")], &mut control, SendFlags::empty()).expect("sent");
+    }
+
+    #[tokio::test]
+    async fn silent_connections_keep_no_other_waiting() {
+        let daemon = Daemon::new("silent", 1);
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let address = listener.local_addr().expect("an address");
+        tokio::spawn(serve_network(listener, daemon.admin.routes.clone()));
+        let begin = Instant::now();
+        let mut silent = Vec::new();
+        for _ in 0..2 * NETWORK_MAX {
+            silent.push(TcpStream::connect(address).await.expect("connected"));
+        }
+        let mut client = TcpStream::connect(address).await.expect("connected");
+        client.write_all(b"GET /v1/node HTTP/1.1\r\n\r\n").await.expect("sent");
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.expect("an answer");
+        assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
+        // One after the other, they would take twice as long.
+        let elapsed = begin.elapsed();
+        assert!(
+            elapsed < REQUEST_MAX * u32::try_from(NETWORK_MAX).expect("few"),
+            "it waited for {elapsed:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_descriptor_that_a_program_sends_along_keeps_no_other_waiting() {
+        const LINGER: Duration = Duration::from_secs(20);
+        // Its last bytes do not fit into the buffers, so closing it blocks for the linger time.
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
+        let lingering =
+            net::TcpStream::connect(listener.local_addr().expect("an address")).expect("connected");
+        lingering.set_nonblocking(true).expect("a mode");
+        while rustix::io::write(&lingering, &[0; 65_536]).is_ok() {}
+        lingering.set_nonblocking(false).expect("a mode");
+        sockopt::set_socket_linger(&lingering, Some(LINGER)).expect("an option");
+
+        let (client, server) = UnixStream::pair().expect("sockets");
+        send_along(&client, &lingering);
+        drop(lingering);
+        let begin = Instant::now();
+        let mut connection = Untrusted(Some(server));
+        connection.read(&mut [0; 8]).await.expect_err("the descriptor is not received");
+        drop(connection);
+        assert!(begin.elapsed() < LINGER / 2, "it waited for {:?}", begin.elapsed());
+        drop((client, listener));
+    }
+}

@@ -1,0 +1,3 @@
+//! What the admin API asks of the cluster.
+
+pub(crate) mod query;

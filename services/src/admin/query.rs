@@ -1,0 +1,446 @@
+//! The one way to ask all members something.
+//!
+//! The question is an ordered message, so all members take their states at the same position in the total order. Each sends
+//! its answer in parts, the next one when the last was delivered, so that long answers starve no other messages. This
+//! service does not interpret them.
+//!
+//! Whatever a member sends, a node holds at most one question of it, one answer for it, and [`ANSWER_BYTES_MAX`] from it.
+//!
+//! | bytes  | field  | note, with big-endian integers                      |
+//! |--------|--------|-----------------------------------------------------|
+//! | 0      | topic  | [`Topic::Query`]                                    |
+//! | 1      | kind   | 1 question, 2 part, 3 last part                     |
+//! | 2..10  | number | the asking node's counter                           |
+//! | 10     | flags  | of a question: 1 with checks, 2 with the history    |
+//! | 11..19 | age    | of a question: of the oldest event, in milliseconds |
+//! | 10..14 | to     | of a part: the node that has asked                  |
+//! | 14..   | answer | of a part: [`PART_BYTES`], or fewer in the last one |
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    time::Duration,
+};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use protocol::{
+    Instant, Member, NodeId,
+    ring::{Class, Guarantee},
+};
+
+use crate::node::{
+    effect::Effect,
+    outbox::{OrderedMessage, Outbox, Topic},
+};
+
+/// What an answer has besides the state of its node.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Question {
+    /// A test of the disk, and a check of the files.
+    pub with_checks: bool,
+    /// The history of this many milliseconds. It is an age, because the clocks of the nodes may differ.
+    pub history_ms: Option<u64>,
+}
+
+/// A question that this node must answer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Asked {
+    /// The node that asks. It may be this one.
+    pub by: NodeId,
+    /// Its number for this query.
+    pub number: u64,
+    /// The question.
+    pub question: Question,
+}
+
+/// The result of a query.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct Answers {
+    /// The whole answers, each in parts. This node's own is among them if the ring has delivered the question.
+    pub answers: BTreeMap<NodeId, Vec<Bytes>>,
+    /// The other members that were asked.
+    pub missing: Vec<NodeId>,
+}
+
+/// The longest answer that another node accepts, in bytes.
+pub const ANSWER_BYTES_MAX: usize = 32 * PART_BYTES;
+
+/// Bytes of an answer in one message.
+const PART_BYTES: usize = 32 * 1024;
+
+/// How long a node waits for the next part.
+const PART_MAX: Duration = Duration::from_secs(2);
+
+/// Both roles of one node: its own query, and its answers.
+#[derive(Debug)]
+pub(crate) struct Queries {
+    this: NodeId,
+    /// The members of the ring.
+    members: BTreeSet<NodeId>,
+    number: u64,
+    query: Option<Query>,
+    /// The nodes for which the daemon prepares an answer, each with its latest question if that is another one.
+    preparing: BTreeMap<NodeId, Option<Asked>>,
+    /// What is left to send of the answers.
+    uploads: VecDeque<(Asked, Bytes)>,
+    /// A part of this node waits for the token.
+    is_sending: bool,
+}
+
+/// The query of this node.
+#[derive(Debug)]
+struct Query {
+    /// The members whose answers are not whole yet, with the parts so far.
+    waiting: BTreeMap<NodeId, Vec<Bytes>>,
+    result: Answers,
+    until: Instant,
+}
+
+impl Queries {
+    pub(crate) fn new(this: NodeId) -> Self {
+        let (members, preparing, uploads) = Default::default();
+        Self { this, members, number: 0, query: None, preparing, uploads, is_sending: false }
+    }
+
+    /// Asks all members. The answers to an earlier query are dropped.
+    pub(crate) fn ask(&mut self, now: Instant, question: Question, out: &mut Outbox) {
+        self.number += 1;
+        let mut waiting = BTreeMap::new();
+        if self.members.len() > 1 {
+            waiting.extend(self.members.iter().map(|node| (*node, Vec::new())));
+            out.messages.push_back(QueryMessage::Question { number: self.number, question }.send());
+        }
+        self.query = Some(Query { waiting, result: Answers::default(), until: now + PART_MAX });
+        self.give_up(|_| false, out);
+    }
+
+    /// A ring of these members starts. What is in transit from members that stay comes in the new ring.
+    pub(crate) fn enter(&mut self, members: &[Member], out: &mut Outbox) {
+        self.members = members.iter().map(|member| member.node).collect();
+        self.uploads.retain(|(asked, _)| self.members.contains(&asked.by));
+        // They are not missing, because they are no members any more.
+        self.query.iter_mut().for_each(|query| query.waiting.retain(|node, _| self.members.contains(node)));
+        self.give_up(|_| false, out);
+    }
+
+    /// Handles a delivered message. `false`: it is malformed.
+    pub(crate) fn handle_message(
+        &mut self,
+        now: Instant,
+        sender: NodeId,
+        message: &Bytes,
+        out: &mut Outbox,
+    ) -> bool {
+        match decode(message) {
+            Some(QueryMessage::Question { number, question }) => {
+                if let Some(query) =
+                    self.query.as_mut().filter(|_| (sender, number) == (self.this, self.number))
+                {
+                    query.until = now + PART_MAX;
+                }
+                self.prepare(Asked { by: sender, number, question }, out);
+            }
+            Some(QueryMessage::Part { to, number, is_last, part }) => {
+                if sender == self.this {
+                    self.is_sending = false;
+                    self.send_next(out);
+                }
+                if (to, number) == (self.this, self.number) {
+                    self.on_part(Some(now), sender, part, is_last, out);
+                }
+            }
+            None => return false,
+        }
+        true
+    }
+
+    /// The daemon has prepared an answer.
+    pub(crate) fn handle_answer(&mut self, asked: Asked, answer: Bytes, out: &mut Outbox) {
+        if let Some(Some(later)) = self.preparing.remove(&asked.by) {
+            self.prepare(later, out);
+        } else if (asked.by, asked.number) == (self.this, self.number) {
+            self.on_part(None, self.this, answer, true, out);
+        } else if asked.by != self.this && self.members.contains(&asked.by) {
+            self.uploads.push_back((asked, answer));
+            self.send_next(out);
+        }
+    }
+
+    pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
+        if self.poll_timeout().is_some_and(|until| until <= now) {
+            self.give_up(|_| true, out);
+        }
+    }
+
+    pub(crate) fn poll_timeout(&self) -> Option<Instant> {
+        self.query.as_ref().map(|query| query.until)
+    }
+
+    fn prepare(&mut self, asked: Asked, out: &mut Outbox) {
+        self.uploads.retain(|(earlier, _)| earlier.by != asked.by);
+        if self.preparing.entry(asked.by).and_modify(|later| *later = Some(asked)).or_default().is_none() {
+            out.effects.push_back(Effect::Asked(asked));
+        }
+    }
+
+    /// `delivered`: when the ring has delivered the part, unless it is this node's own.
+    fn on_part(
+        &mut self,
+        delivered: Option<Instant>,
+        sender: NodeId,
+        part: Bytes,
+        is_last: bool,
+        out: &mut Outbox,
+    ) {
+        let Some(query) = &mut self.query else { return };
+        let Some(parts) = query.waiting.get_mut(&sender) else { return };
+        query.until = delivered.map_or(query.until, |now| now + PART_MAX);
+        parts.push(part);
+        let is_full = parts.len() * PART_BYTES >= ANSWER_BYTES_MAX;
+        if is_last {
+            query.result.answers.extend(query.waiting.remove_entry(&sender));
+        }
+        self.give_up(|node| node == sender && is_full, out);
+    }
+
+    /// Stops waiting for these members, and ends the query if no other is left.
+    fn give_up(&mut self, is_missing: impl Fn(NodeId) -> bool, out: &mut Outbox) {
+        if let Some(Query { waiting, result, .. }) = &mut self.query {
+            result.missing.extend(waiting.keys().filter(|node| is_missing(**node) && **node != self.this));
+            waiting.retain(|node, _| !is_missing(*node));
+        }
+        let ended = self.query.take_if(|query| query.waiting.is_empty());
+        out.effects.extend(ended.map(|query| Effect::Answers(query.result)));
+    }
+
+    /// Sends the next part, unless one is in transit. The askers take turns, so that none waits for a long answer to another.
+    fn send_next(&mut self, out: &mut Outbox) {
+        let Some((asked, mut rest)) = self.uploads.pop_front_if(|_| !self.is_sending) else { return };
+        let part = rest.split_to(rest.len().min(PART_BYTES));
+        let is_last = rest.is_empty();
+        self.uploads.extend((!is_last).then_some((asked, rest)));
+        self.is_sending = true;
+        out.messages
+            .push_back(QueryMessage::Part { to: asked.by, number: asked.number, is_last, part }.send());
+    }
+}
+
+/// A message of this topic.
+#[derive(Clone, Debug, Eq, PartialEq)]
+enum QueryMessage {
+    Question { number: u64, question: Question },
+    Part { to: NodeId, number: u64, is_last: bool, part: Bytes },
+}
+
+const KIND_QUESTION: u8 = 1;
+const KIND_PART: u8 = 2;
+const KIND_LAST: u8 = 3;
+
+const WITH_CHECKS: u8 = 1;
+const WITH_HISTORY: u8 = 2;
+
+impl QueryMessage {
+    /// Wraps the message for the ring. It waits like the messages of clients, and behind control messages.
+    fn send(self) -> OrderedMessage {
+        let mut head = BytesMut::new();
+        head.put_u8(Topic::Query as u8);
+        let body = match self {
+            Self::Question { number, question: Question { with_checks, history_ms } } => {
+                head.put_u8(KIND_QUESTION);
+                head.put_u64(number);
+                head.put_u8((u8::from(with_checks) * WITH_CHECKS) | history_ms.map_or(0, |_| WITH_HISTORY));
+                head.put_u64(history_ms.unwrap_or(0));
+                Bytes::new()
+            }
+            Self::Part { to, number, is_last, part } => {
+                head.put_u8(if is_last { KIND_LAST } else { KIND_PART });
+                head.put_u64(number);
+                head.put_u32(to.get());
+                part
+            }
+        };
+        let (class, guarantee) = (Class::Client, Guarantee::Agreed);
+        OrderedMessage { class, guarantee, origin: None, process: None, head: head.freeze(), body }
+    }
+}
+
+/// `None` if the message is malformed.
+fn decode(message: &Bytes) -> Option<QueryMessage> {
+    let mut rest: &[u8] = message;
+    rest.try_get_u8().ok()?; // The topic: the caller has dispatched on it.
+    let kind = rest.try_get_u8().ok()?;
+    let number = rest.try_get_u64().ok()?;
+    match kind {
+        KIND_QUESTION => {
+            let (flags, age) = (rest.try_get_u8().ok()?, rest.try_get_u64().ok()?);
+            let (with_checks, history_ms) =
+                (flags & WITH_CHECKS != 0, (flags & WITH_HISTORY != 0).then_some(age));
+            Some(QueryMessage::Question { number, question: Question { with_checks, history_ms } })
+        }
+        KIND_PART | KIND_LAST => {
+            let (to, is_last) = (NodeId::new(rest.try_get_u32().ok()?)?, kind == KIND_LAST);
+            let fits = rest.len() == PART_BYTES || is_last && rest.len() < PART_BYTES;
+            fits.then(|| QueryMessage::Part { to, number, is_last, part: message.slice_ref(rest) })
+        }
+        _ => None,
+    }
+}
+
+/// For the fuzz targets: decodes a message of this topic.
+#[cfg(fuzzing)]
+pub fn query_message(message: &Bytes) {
+    drop(decode(message));
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::BootId;
+
+    use super::*;
+
+    /// Nodes 1 to 3 in one ring. All messages are delivered in the order in which they are sent.
+    struct Members {
+        queries: Vec<Queries>,
+        effects: Vec<Vec<Effect>>,
+        queue: VecDeque<(NodeId, Bytes)>,
+    }
+
+    fn node(number: u32) -> NodeId {
+        NodeId::new(number).expect("not zero")
+    }
+
+    fn ring(nodes: &[u32]) -> Vec<Member> {
+        nodes.iter().map(|&number| Member { node: node(number), boot: BootId(number.into()) }).collect()
+    }
+
+    fn bytes(message: &OrderedMessage) -> Bytes {
+        [&message.head[..], &message.body[..]].concat().into()
+    }
+
+    impl Members {
+        /// Node 1 has asked.
+        fn new() -> Self {
+            let queries = (1..=3).map(|number| Queries::new(node(number))).collect();
+            let mut members = Self { queries, effects: vec![Vec::new(); 3], queue: VecDeque::new() };
+            (0..3).for_each(|at| members.with(at, |queries, out| queries.enter(&ring(&[1, 2, 3]), out)));
+            members.ask();
+            members
+        }
+
+        fn ask(&mut self) {
+            self.with(0, |queries, out| queries.ask(Instant::ZERO, Question::default(), out));
+        }
+
+        fn with(&mut self, at: usize, act: impl FnOnce(&mut Queries, &mut Outbox)) {
+            let mut out = Outbox::default();
+            act(&mut self.queries[at], &mut out);
+            self.queue.extend(out.messages.iter().map(|message| (self.queries[at].this, bytes(message))));
+            self.effects[at].extend(out.effects);
+        }
+
+        /// Delivers all messages. Each node answers with so many bytes, or not at all.
+        fn run(&mut self, lengths: [Option<usize>; 3]) {
+            loop {
+                for (at, length) in lengths.into_iter().enumerate() {
+                    while let Some(length) = length
+                        && let Some(Effect::Asked(asked)) =
+                            self.effects[at].pop_if(|it| matches!(it, Effect::Asked(_)))
+                    {
+                        self.with(at, |queries, out| {
+                            queries.handle_answer(asked, vec![0; length].into(), out)
+                        });
+                    }
+                }
+                let Some((sender, message)) = self.queue.pop_front() else { return };
+                for at in 0..3 {
+                    self.with(at, |queries, out| {
+                        assert!(queries.handle_message(Instant::ZERO, sender, &message, out))
+                    });
+                }
+            }
+        }
+
+        /// The length of each answer, and who is missing.
+        fn result(&self) -> (Vec<(u32, usize)>, Vec<u32>) {
+            let [Effect::Answers(result)] = &self.effects[0][..] else { panic!("{:?}", self.effects[0]) };
+            let length = |(node, parts): (&NodeId, &Vec<Bytes>)| (node.get(), parts.concat().len());
+            (
+                result.answers.iter().map(length).collect(),
+                result.missing.iter().map(|node| node.get()).collect(),
+            )
+        }
+    }
+
+    #[test]
+    fn all_members_send_their_answers_part_by_part() {
+        let mut members = Members::new();
+        members.run([Some(2 * ANSWER_BYTES_MAX), Some(3 * PART_BYTES + 5), Some(ANSWER_BYTES_MAX)]);
+        let lengths = vec![(1, 2 * ANSWER_BYTES_MAX), (2, 3 * PART_BYTES + 5), (3, ANSWER_BYTES_MAX)];
+        assert_eq!(members.result(), (lengths, vec![]));
+    }
+
+    #[test]
+    fn a_member_that_does_not_answer_is_named_and_one_that_is_lost_is_not_waited_for() {
+        for is_lost in [false, true] {
+            let mut members = Members::new();
+            members.run([Some(1), Some(0), None]);
+            let until = members.queries[0].poll_timeout().expect("it waits");
+            members.with(0, |queries, out| match is_lost {
+                true => queries.enter(&ring(&[1, 2]), out),
+                false => queries.handle_timeout(until, out),
+            });
+            assert_eq!(members.result(), (vec![(1, 1), (2, 0)], if is_lost { vec![] } else { vec![3] }));
+        }
+    }
+
+    #[test]
+    fn an_endless_answer_costs_only_itself() {
+        let mut members = Members::new();
+        members.run([Some(1), Some(ANSWER_BYTES_MAX + 1), Some(3)]);
+        assert_eq!(members.result(), (vec![(1, 1), (3, 3)], vec![2]));
+    }
+
+    #[test]
+    fn a_member_that_asks_all_the_time_has_one_answer_prepared_and_gets_the_latest() {
+        let mut members = Members::new();
+        (0..100).for_each(|_| members.ask());
+        members.run([None; 3]);
+        assert!(members.effects.iter().all(|effects| effects.len() == 1));
+        members.run([Some(1), Some(2), Some(3)]);
+        assert_eq!(members.result(), (vec![(1, 1), (2, 2), (3, 3)], vec![]));
+    }
+
+    #[test]
+    fn a_node_alone_has_nothing_to_wait_for() {
+        let mut members = Members::new();
+        members.with(0, |queries, out| {
+            queries.query = None;
+            queries.enter(&ring(&[1]), out);
+        });
+        members.ask();
+        assert_eq!(members.result(), (vec![], vec![]));
+    }
+
+    #[test]
+    fn bytes_are_where_the_table_says() {
+        let question = Question { with_checks: true, history_ms: Some(6) };
+        let part = |is_last| QueryMessage::Part {
+            to: node(2),
+            number: 5,
+            is_last,
+            part: Bytes::from_static(b"rows"),
+        };
+        for (message, expected, head) in [
+            (
+                QueryMessage::Question { number: 5, question },
+                &b"\x07\x01\0\0\0\0\0\0\0\x05\x03\0\0\0\0\0\0\0\x06"[..],
+                19,
+            ),
+            (part(true), b"\x07\x03\0\0\0\0\0\0\0\x05\0\0\0\x02rows", 14),
+        ] {
+            let encoded = bytes(&message.clone().send());
+            assert_eq!((&encoded[..], decode(&encoded)), (expected, Some(message)));
+            assert!((0..head).all(|length| decode(&encoded.slice(..length)).is_none()));
+        }
+        assert_eq!(decode(&bytes(&part(false).send())), None, "short parts could prolong a query");
+    }
+}

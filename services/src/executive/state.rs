@@ -1,0 +1,177 @@
+//! The part of a node's state for the admin API that comes from its ring and its links.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ipc::admin::{self, Cause, Counters, Damping, Link, Node, NodeState, Pause, Rejection, Traffic, Wait};
+use protocol::{
+    Instant, NodeId,
+    links::{self, LinkStatus, PeerStatus, Quality},
+    ring::FrameCounts,
+};
+
+use super::Executive;
+use crate::event::{self, REFUSAL_MAX, Reporter, client_ring, milliseconds};
+
+/// `outside`: what the node needs before it looks for a ring.
+pub(super) fn of(now: Instant, node: &Executive, reporter: &Reporter, outside: Option<&str>) -> NodeState {
+    let (ring, links, position) = (node.ring(), node.links(), reporter.position(now));
+    let members: Vec<u32> = reporter.members().iter().map(|member| member.node.get()).collect();
+    let mut nodes: BTreeMap<u32, Node> =
+        links.peers().map(|status| (status.node.get(), peer(now, &status, links, reporter))).collect();
+    nodes.insert(position.node, Node { run: Some(position.run), ..Node::default() });
+    for status in links.links() {
+        nodes.entry(status.node.get()).or_default().links.push(link(now, &status));
+    }
+    for &member in &members {
+        nodes.entry(member).or_default();
+    }
+    for wait in ring.damped(now) {
+        let damping = Damping { wait_ms: milliseconds(wait.until.since(now)), by: wait.by.get() };
+        nodes.entry(wait.node.get()).or_default().damped = Some(damping);
+    }
+    if let Some((awaited, until)) = ring.awaited() {
+        nodes.entry(awaited.get()).or_default().awaited_ms = Some(milliseconds(until.since(now)));
+    }
+    let waits_for = match outside {
+        Some(what) => Some(Wait::Start { what: what.to_owned() }),
+        None if !ring.is_operational() => Some(Wait::Ring),
+        None => {
+            ring.silent(now).map(|nodes| Wait::Token { nodes: nodes.into_iter().map(NodeId::get).collect() })
+        }
+    };
+    let (free_frames, queued_frames) = ring.queue_frames();
+    NodeState {
+        node: position.node,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        run: position.run,
+        monotonic_ms: milliseconds(now.since(Instant::ZERO)),
+        ring: admin::Ring {
+            id: position.ring.as_ref().map(client_ring),
+            members,
+            is_operational: ring.is_operational(),
+            waits_for,
+            token_timeout_ms: milliseconds(ring.token_timeout()),
+            peer_timeout_ms: milliseconds(links.peer_timeout()),
+            token_ms_ago: ring.stats().token_at.map(|at| milliseconds(now.since(at))),
+            token_interval_us: microseconds(ring.stats().token_interval),
+            token_hold_us: microseconds(ring.stats().token_held),
+            frame_bytes: ring.frame_bytes(),
+            queued_frames,
+            free_frames,
+            held_bytes: node.waiting_bytes(),
+        },
+        nodes,
+        counters: counters(now, node),
+        ..NodeState::default()
+    }
+}
+
+fn peer(now: Instant, status: &PeerStatus, links: &links::Links, reporter: &Reporter) -> Node {
+    let change = reporter.last_change(status.node);
+    let rejected = match status.refused.filter(|(_, at)| now.since(*at) < REFUSAL_MAX) {
+        Some((theirs, _)) => {
+            let ours = links.versions();
+            let text = format!(
+                "it speaks {theirs} of the protocol between nodes, and this node {ours}; upgrade the older of the two"
+            );
+            Some(Rejection { cause: Cause::OtherVersion, text })
+        }
+        None => {
+            reporter.refusal(now, status.node).map(|(cause, text)| Rejection { cause, text: text.to_owned() })
+        }
+    };
+    Node {
+        run: status.session.map(|boot| boot.0),
+        changed_ms_ago: change.map(|(at, _)| milliseconds(now.since(at))),
+        down: change.and_then(|(_, cause)| Some(event::down(cause?).0)),
+        rejected: rejected.filter(|_| status.session.is_none()),
+        is_poor: status.quality == Quality::Poor,
+        ..Node::default()
+    }
+}
+
+fn link(now: Instant, status: &LinkStatus) -> Link {
+    let (ago, counted) = (|at| milliseconds(now.since(at)), &status.traffic);
+    let traffic = |all: links::Traffic, ring: links::Traffic| Traffic {
+        packets: all.datagrams,
+        bytes: all.bytes,
+        ring_bytes: ring.bytes,
+    };
+    Link {
+        link: status.link.get(),
+        address: Some(status.address),
+        is_up: status.is_connected,
+        is_in_use: status.is_in_use,
+        changed_ms_ago: ago(status.since),
+        heard_ms_ago: status.heard.map(ago),
+        refused_ms_ago: status.refused.map(ago),
+        quality: match status.quality {
+            Quality::Good => admin::Quality::Good,
+            Quality::Doubtful => admin::Quality::Doubtful,
+            Quality::Suspect => admin::Quality::Suspect,
+            Quality::Poor => admin::Quality::Poor,
+        },
+        lost_from_percent: status.lost_from_percent,
+        lost_to_percent: status.lost_to_percent,
+        rtt_us: status.srtt.map(microseconds),
+        rtt_max_us: microseconds(counted.latency_max),
+        mtu_bytes: status.path_mtu,
+        frame_bytes: status.frame_bytes,
+        ups: counted.ups,
+        downs: counted.downs,
+        sent: traffic(counted.sent(), counted.sent_frames),
+        received: traffic(counted.received(), counted.received_frames),
+        unsent_packets: 0,
+    }
+}
+
+fn counters(now: Instant, node: &Executive) -> Counters {
+    let (own, ring, links) = (node.stats(), node.ring().stats(), node.links().stats());
+    let pause =
+        |(at, late)| Pause { lasted_ms: milliseconds(late), ended_ms_ago: milliseconds(now.since(at)) };
+    Counters {
+        pauses: own.pauses,
+        last_pause: own.last_pause.map(pause),
+        late_ms: milliseconds(own.late),
+        rings: ring.operational_entered,
+        gathers: ring.gather_entered,
+        consensus_timeouts: ring.consensus_timeouts,
+        token_losses: named(&[
+            ("operational", ring.operational_token_lost),
+            ("commit", ring.commit_token_lost),
+            ("recovery", ring.recovery_token_lost),
+        ]),
+        sent_frames: frames(&ring.sent),
+        received_frames: frames(&ring.received),
+        retransmitted_frames: ring.resent,
+        malformed_frames: own.frames_malformed,
+        unreachable_frames: links.unreachable,
+        dropped_messages: named(&[
+            ("unknown", own.messages.unknown),
+            ("unsynchronised", own.messages.unsynchronised),
+            ("unfit", own.messages.unfit),
+        ]),
+        sent_packets: links.sent.datagrams,
+        received_packets: links.received.datagrams,
+        dropped_packets: named(&links.dropped.by_reason()),
+    }
+}
+
+fn frames(counts: &FrameCounts) -> BTreeMap<String, u64> {
+    named(&[
+        ("token", counts.tokens),
+        ("regular", counts.regulars),
+        ("join", counts.joins),
+        ("commit_token", counts.commit_tokens),
+        ("merge_detect", counts.merge_detects),
+        ("hold_cancel", counts.hold_cancels),
+    ])
+}
+
+fn named(counts: &[(&str, u64)]) -> BTreeMap<String, u64> {
+    counts.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect()
+}
+
+fn microseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
+}
