@@ -32,11 +32,12 @@ use protocol::{
 use tracing::Level;
 use votes::{Obstacle, Reason};
 
+pub use self::words::verdict;
 use self::words::{gather, list, refusal};
 pub(crate) use self::{
     lateness::DELAY_MIN,
     reporter::{REFUSAL_MAX, Reporter},
-    words::{down, verdict},
+    words::down,
 };
 
 /// Something that happened to a node.

@@ -15,6 +15,7 @@ mod init;
 mod key;
 mod node;
 mod pause_expected;
+mod quorum;
 mod restart;
 mod snapshot;
 mod status;
@@ -29,23 +30,12 @@ use std::{
 
 use clap::{Parser, Subcommand};
 use corosync_client::{CsError, Error};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::{
-    bench::Bench,
-    config::Config,
-    convert::Convert,
-    history::History,
-    html_report::Report,
-    init::Init,
-    key::Key,
-    node::Node,
-    pause_expected::PauseExpected,
-    restart::Restart,
-    snapshot::Snapshot,
-    takeover::Takeover,
-    top::Top,
-    what_if::{Change, WhatIf},
+    bench::Bench, config::Config, convert::Convert, history::History, html_report::Report, init::Init,
+    key::Key, node::Node, pause_expected::PauseExpected, restart::Restart, snapshot::Snapshot,
+    takeover::Takeover, top::Top, what_if::WhatIf,
 };
 use crate::{Failure, last_reload, local_daemon::Daemon, say};
 
@@ -206,23 +196,8 @@ fn run(options: &Options) -> Result<Exit, Failure> {
             Ok(exit(snapshot.quorate))
         }
         Command::Quorum(Quorum::Force) => force::run(daemon, options.json),
-        Command::Quorum(Quorum::Explain) => {
-            let snapshot = Snapshot::take(daemon)?;
-            let explanation = what_if::explain(&snapshot)?;
-            print(
-                options.json,
-                &status::explain_json(&snapshot, &explanation),
-                &status::explain(&snapshot, &explanation),
-            )?;
-            Ok(exit(snapshot.quorate))
-        }
-        Command::Quorum(Quorum::WhatIf(what_if)) => {
-            let snapshot = Snapshot::take(daemon)?;
-            let change = Change::new(&snapshot, what_if)?;
-            let outcome = what_if::what_if(&snapshot, &change)?;
-            print(options.json, &status::what_if_json(&outcome), &status::what_if(&snapshot, &outcome))?;
-            Ok(exit(outcome.rest.verdict.is_quorate()))
-        }
+        Command::Quorum(Quorum::Explain) => quorum::explain(daemon, options.json),
+        Command::Quorum(Quorum::WhatIf(what_if)) => quorum::what_if(what_if, daemon, options.json),
     }
 }
 
@@ -230,8 +205,12 @@ fn exit(quorate: bool) -> Exit {
     if quorate { Exit::Done } else { Exit::NotQuorate }
 }
 
-fn print(as_json: bool, json: &Value, text: &str) -> io::Result<()> {
-    if as_json { writeln!(io::stdout(), "{json:#}") } else { write!(io::stdout(), "{text}") }
+fn print(as_json: bool, json: &impl serde::Serialize, text: &str) -> io::Result<()> {
+    if as_json {
+        writeln!(io::stdout(), "{}", serde_json::to_string_pretty(json)?)
+    } else {
+        write!(io::stdout(), "{text}")
+    }
 }
 
 /// Reloads the configuration on all nodes and waits for the result. If nodes have rejected it, prints their reasons.

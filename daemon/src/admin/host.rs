@@ -88,6 +88,7 @@ impl Host {
             let unsent = sockets.unsent.iter().filter(|(to, _)| Some(to.address) == link.address);
             link.unsent_packets = unsent.map(|(_, count)| count).sum();
         }
+        state.ring.window_frames = running.executive.ring.window_size as usize;
         add_names(state, running);
     }
 

@@ -103,6 +103,8 @@ pub struct Ring {
     pub token_hold_us: u64,
     /// The largest frame that reaches all members.
     pub frame_bytes: usize,
+    /// `totem.window_size`: how many frames all members together may send in one rotation.
+    pub window_frames: usize,
     /// Frames that wait for the token.
     pub queued_frames: usize,
     /// Room for more of them.

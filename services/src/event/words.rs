@@ -129,7 +129,8 @@ pub(super) const fn way(way: Way) -> (Cause, &'static str, &'static str) {
     }
 }
 
-pub(crate) const fn verdict(reason: Reason) -> Cause {
+/// Why there is quorum or none, as the admin API has it.
+pub const fn verdict(reason: Reason) -> Cause {
     match reason {
         Reason::Majority => Cause::Majority,
         Reason::TwoNode => Cause::TwoNode,

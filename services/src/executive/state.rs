@@ -59,6 +59,7 @@ pub(super) fn of(now: Instant, node: &Executive, reporter: &Reporter, outside: O
             queued_frames,
             free_frames,
             held_bytes: node.waiting_bytes(),
+            ..admin::Ring::default()
         },
         nodes,
         counters: counters(now, node),

@@ -13,7 +13,7 @@ use std::{
 };
 
 use clap::Args;
-use corosync_client::{CsError, Error};
+use corosync_client::{CsError, Error, admin::NodeState};
 use serde_json::{Value, json};
 
 use self::{
@@ -21,11 +21,7 @@ use self::{
     limit::{Limit, Meter},
     load::{Load, Streamed},
 };
-use super::{
-    Exit, print,
-    snapshot::{self, Snapshot},
-    top::amount,
-};
+use super::{Exit, print, top::amount};
 use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
@@ -58,15 +54,14 @@ struct Results {
 }
 
 pub(super) fn run(bench: &Bench, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let mut snapshot = Snapshot::take(daemon)?;
-    if !snapshot.quorate {
+    let state = daemon.admin().node()?;
+    if !state.view.is_quorate {
         return Err(Failure::new(
             "this node has no quorum: nothing is measured; see `corosyncctl quorum explain`",
         ));
     }
-    snapshot::add_links(daemon, &mut snapshot)?;
     let progress = Progress { is_shown: !as_json && io::stderr().is_terminal() };
-    let results = measure(bench, daemon, &snapshot, &progress);
+    let results = measure(bench, daemon, &state, &progress);
     progress.clear();
     let results = results?;
     print(as_json, &results.json(), &results.text())?;
@@ -76,14 +71,14 @@ pub(super) fn run(bench: &Bench, daemon: &Daemon, as_json: bool) -> Result<Exit,
 fn measure(
     bench: &Bench,
     daemon: &Daemon,
-    snapshot: &Snapshot,
+    state: &NodeState,
     progress: &Progress,
 ) -> Result<Results, Failure> {
     let time = |tenths| Duration::from_secs(bench.seconds.into()) * tenths / 10;
     let [round_trips, small, large] = PARTS.map(time);
     progress.show("checking that the cluster is idle");
     let guard = Guard::start(daemon)?;
-    let mut load = Load::start(daemon, in_flight_max(bench, daemon, snapshot)?).map_err(explain)?;
+    let mut load = Load::start(daemon, in_flight_max(bench, state)).map_err(explain)?;
 
     progress.show("measuring round trips");
     let round_trips = load.round_trips(SMALL, Instant::now() + round_trips, &guard)?;
@@ -93,19 +88,12 @@ fn measure(
     let meter = Meter::start(daemon)?;
     let large = load.stream(LARGE, Instant::now() + large, &guard)?;
     let limit = meter.stop(daemon, &large, bench.share)?;
-    Ok(Results { members: snapshot.members.len(), round_trips, small, large, limit })
+    Ok(Results { members: state.view.members.len(), round_trips, small, large, limit })
 }
 
 /// Maximum bytes in flight: a share of what all nodes together may send in one rotation of the token.
-fn in_flight_max(bench: &Bench, daemon: &Daemon, snapshot: &Snapshot) -> Result<usize, Failure> {
-    const WINDOW: u32 = 512;
-    const FRAME_BYTES: u32 = 1_400;
-    let window = snapshot::number(&daemon.cmap()?, "runtime.config.totem.window_size")?.unwrap_or(WINDOW);
-    let others = snapshot.nodes.iter().filter(|(node, _)| **node != snapshot.node);
-    let links = others.flat_map(|(_, node)| &node.links).filter(|link| link.is_connected);
-    let frame_bytes = links.map(|link| link.mtu).min().unwrap_or(FRAME_BYTES);
-    let bytes = u64::from(window) * u64::from(frame_bytes) * u64::from(bench.share) / 100;
-    Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
+fn in_flight_max(bench: &Bench, state: &NodeState) -> usize {
+    state.ring.window_frames.saturating_mul(state.ring.frame_bytes).saturating_mul(bench.share as usize) / 100
 }
 
 /// A read-only user cannot send.

@@ -21,6 +21,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 /// The cluster as this node sees it.
 #[derive(Clone, Debug)]
 pub(crate) struct Snapshot {
+    state: corosync_client::admin::NodeState,
     /// Nodeid of this node.
     pub(crate) node: u32,
     /// `totem.cluster_name`, if it is set.
@@ -126,6 +127,14 @@ impl Votes {
     }
 }
 
+impl std::ops::Deref for Snapshot {
+    type Target = corosync_client::admin::NodeState;
+
+    fn deref(&self) -> &Self::Target {
+        &self.state
+    }
+}
+
 impl Snapshot {
     /// Collects the data from the daemon.
     pub(crate) fn take(daemon: &Daemon) -> Result<Self, Failure> {
@@ -143,6 +152,7 @@ impl Snapshot {
             }
         }
         let mut snapshot = Self {
+            state: daemon.admin().node()?,
             node: daemon.cfg()?.local_get()?,
             cluster_name: text(&map, "totem.cluster_name")?,
             quorate,

@@ -1,15 +1,12 @@
 //! Formats the results as text and as JSON. Both have the same content.
 
-use std::{collections::BTreeSet, fmt::Write};
+use std::fmt::Write;
 
 use corosync_client::{quorum::RingId, votequorum::InfoFlags};
 use serde_json::{Value, json};
-use votes::{Reason, Verdict};
+use votes::Reason;
 
-use super::{
-    snapshot::{FlapWait, Link, Snapshot, Votes, state_name},
-    what_if::{Explanation, Outcome, Part},
-};
+use super::snapshot::{FlapWait, Link, Snapshot, Votes, state_name};
 
 /// Formats the ring, its nodes and links, and quorum.
 pub(crate) fn status(snapshot: &Snapshot) -> String {
@@ -112,102 +109,6 @@ pub(crate) fn status_json(snapshot: &Snapshot) -> Value {
     })
 }
 
-/// Formats the explanation of the present quorum state.
-pub(crate) fn explain(snapshot: &Snapshot, explanation: &Explanation) -> String {
-    let mut out = String::new();
-    line(&mut out, "Quorate", quorate(snapshot));
-    let (Some(votes), Some(verdict)) = (&snapshot.votes, explanation.verdict) else {
-        line(&mut out, "Why", NO_PROVIDER);
-        return out;
-    };
-    self::explanation(&mut out, votes, Some(verdict.reason));
-    line(&mut out, "Votes", &counted(verdict));
-    out.push('\n');
-    let seats = || votes.voter_sets.iter().flat_map(|set| set.seats());
-    for number in snapshot.nodes.keys().copied().chain(seats().map(|seat| seat.node)).collect::<BTreeSet<_>>()
-    {
-        let listed =
-            snapshot.nodes.get(&number).filter(|_| votes.voter_sets.is_empty()).map(|node| node.votes);
-        let count = seats().find(|seat| seat.node == number).map(|seat| seat.votes).or(listed);
-        let presence = match (snapshot.is_here(number), snapshot.nodes.contains_key(&number)) {
-            _ if lacks_vote(snapshot, number) => "present, but its vote does not count yet",
-            (true, _) => "present",
-            (false, false) => "missing; no longer listed, but still a voter",
-            (false, true) if count.is_none() => "missing; becomes a voter when it joins",
-            (false, true) => "missing",
-        };
-        let _ =
-            writeln!(out, "  {:<28} {:>4}  {presence}", snapshot.label(number), plural(count.unwrap_or(0)));
-    }
-    if votes.device_model.is_some() {
-        let _ =
-            writeln!(out, "  {:<28} {:>4}  {}", "device", plural(votes.device_votes), device_state(votes));
-    }
-    if !verdict.is_quorate() || !snapshot.quorate && votes.pending.is_none() {
-        out.push('\n');
-        let _ = writeln!(out, "{}", remedy(snapshot, explanation));
-    }
-    out
-}
-
-/// The same data as JSON.
-pub(crate) fn explain_json(snapshot: &Snapshot, explanation: &Explanation) -> Value {
-    json!({
-        "quorate": snapshot.quorate,
-        "provider": snapshot.votes.is_some(),
-        "reason": explanation.verdict.map_or_else(|| NO_PROVIDER.to_owned(), |verdict| verdict.reason.to_string()),
-        "reason_code": explanation.verdict.map_or("no_provider", |verdict| reason_code(verdict.reason)),
-        "verdict": explanation.verdict.map(verdict_json),
-        "votes": snapshot.votes.as_ref().map(votes_json),
-        "members": snapshot.members,
-        "missing": explanation.missing,
-        "would_suffice": explanation.sufficient,
-        "device_would_suffice": explanation.device_suffices,
-    })
-}
-
-/// Formats the result of `what-if`.
-pub(crate) fn what_if(snapshot: &Snapshot, outcome: &Outcome) -> String {
-    let mut out = String::new();
-    part(&mut out, snapshot, "Remaining nodes", &outcome.rest);
-    if let Some(lost) = &outcome.lost {
-        out.push('\n');
-        part(&mut out, snapshot, "Lost nodes, if they are only partitioned", lost);
-        if outcome.rest.verdict.is_quorate() && lost.verdict.is_quorate() {
-            let _ = writeln!(
-                out,
-                "\nBoth partitions would have quorum (split brain): only fencing prevents them from running the same services."
-            );
-        }
-    }
-    if outcome.later.is_some() {
-        let _ = writeln!(
-            out,
-            "\nlast_man_standing: after its window, expected_votes is reduced to the votes of the remaining nodes."
-        );
-    }
-    let _ = writeln!(out, "\nAssumptions:");
-    for assumption in &outcome.assumptions {
-        let _ = writeln!(out, "- {}", assumption.sentence());
-    }
-    out
-}
-
-/// The same data as JSON.
-pub(crate) fn what_if_json(outcome: &Outcome) -> Value {
-    json!({
-        "rest": part_json(&outcome.rest),
-        "lost": outcome.lost.as_ref().map(part_json),
-        "changes_later_by": outcome.later,
-        "assumptions": outcome.assumptions.iter().map(|it| json!({
-            "code": it.code(),
-            "says": it.sentence(),
-        })).collect::<Vec<_>>(),
-    })
-}
-
-const NO_PROVIDER: &str = "no quorum provider is configured, so every partition counts as quorate";
-
 /// The daemon's own explanation, and what it waits for. `calculated`: for a daemon that does not explain itself.
 fn explanation(out: &mut String, votes: &Votes, calculated: Option<Reason>) {
     if let Some(reason) = votes.reason.clone().or_else(|| calculated.map(|reason| reason.to_string())) {
@@ -233,77 +134,6 @@ fn explanation(out: &mut String, votes: &Votes, calculated: Option<Reason>) {
 
 fn lacks_vote(snapshot: &Snapshot, node: u32) -> bool {
     snapshot.votes.as_ref().is_some_and(|votes| votes.without_vote.contains(&node))
-}
-
-fn remedy(snapshot: &Snapshot, explanation: &Explanation) -> String {
-    let mut text = whose_return(snapshot, explanation);
-    text.push_str(
-        "\nIf all other nodes are certainly powered off, this command lets the members continue without them:\n  corosyncctl \
-         quorum force",
-    );
-    text
-}
-
-fn whose_return(snapshot: &Snapshot, explanation: &Explanation) -> String {
-    let mut enough: Vec<String> = explanation.sufficient.iter().map(|node| snapshot.label(*node)).collect();
-    if explanation.device_suffices {
-        enough.push("the vote of the quorum device".to_owned());
-    }
-    if !enough.is_empty() {
-        return format!("Any one of these would restore quorum: {}.", enough.join(", or "));
-    }
-    let missing: Vec<String> = explanation.missing.iter().map(|node| snapshot.label(*node)).collect();
-    if missing.is_empty() {
-        return "No configured node is missing.".to_owned();
-    }
-    format!("No single node would restore quorum. Missing: {}.", missing.join(", "))
-}
-
-fn part(out: &mut String, snapshot: &Snapshot, title: &str, part: &Part) {
-    let names: Vec<String> = part.members.iter().map(|node| snapshot.label(*node)).collect();
-    let _ = writeln!(out, "{title}: {}", names.join(", "));
-    line(out, "  Quorate", if part.verdict.is_quorate() { "yes" } else { "no" });
-    line(out, "  Why", &part.verdict.reason.to_string());
-    line(out, "  Votes", &counted(part.verdict));
-    if part.verdict.device_decides {
-        line(out, "  Device", "its vote would give quorum");
-    }
-}
-
-fn part_json(part: &Part) -> Value {
-    let mut value = verdict_json(part.verdict);
-    value["members"] = part.members.clone().into();
-    value["reason"] = part.verdict.reason.to_string().into();
-    value["reason_code"] = reason_code(part.verdict.reason).into();
-    value
-}
-
-fn verdict_json(verdict: Verdict) -> Value {
-    json!({
-        "quorate": verdict.is_quorate(),
-        "expected_votes": verdict.expected,
-        "total_votes": verdict.total,
-        "quorum": verdict.quorum,
-        "device_decides": verdict.device_decides,
-    })
-}
-
-/// The reason code in the JSON output.
-fn reason_code(reason: Reason) -> &'static str {
-    match reason {
-        Reason::Majority => "majority",
-        Reason::TwoNode => "two_node",
-        Reason::TieWon { .. } => "tie_won",
-        Reason::Master => "master_wins",
-        Reason::TooFew { .. } => "too_few",
-        Reason::TieLost { .. } => "tie_lost",
-        Reason::WaitingForAll { .. } => "waiting_for_all",
-        Reason::Nobody => "nobody",
-    }
-}
-
-fn counted(verdict: Verdict) -> String {
-    format!("{} present, {} expected, {} needed", verdict.total, verdict.expected, verdict.quorum)
 }
 
 fn plural(votes: u32) -> String {

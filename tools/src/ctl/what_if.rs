@@ -7,10 +7,10 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use clap::Args;
-use corosync_client::votequorum::InfoFlags;
+use corosync_client::admin::{self, NodeState, Quorum, QuorumOption};
+use serde::Serialize;
 use votes::{Device, DiskId, KnownSets, Rules, Seat, Verdict, Version, VoteReport, VoterSet, Wish, evaluate};
 
-use super::snapshot::{Snapshot, Votes};
 use crate::Failure;
 
 #[derive(Args, Debug)]
@@ -69,7 +69,8 @@ pub(crate) struct Outcome {
 }
 
 /// An assumption about something that this node does not know.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub(crate) enum Assumption {
     /// All losses occur at the same time and are permanent.
     AtOnce,
@@ -99,18 +100,6 @@ impl Assumption {
             Self::Noticed => "all nodes have detected the loss",
         }
     }
-
-    /// The code in the JSON output.
-    pub(crate) fn code(self) -> &'static str {
-        match self {
-            Self::AtOnce => "at_once",
-            Self::Connected => "connected",
-            Self::SameConfiguration => "same_configuration",
-            Self::Settled => "settled",
-            Self::DeviceStays => "device_stays",
-            Self::Noticed => "noticed",
-        }
-    }
 }
 
 /// A partition of the cluster with its verdict.
@@ -122,70 +111,69 @@ pub(crate) struct Part {
 
 impl Change {
     /// Finds the nodes that the options name, and checks that they can be lost or come back.
-    pub(crate) fn new(snapshot: &Snapshot, options: &WhatIf) -> Result<Self, Failure> {
-        let (lost, back) = (find_all(snapshot, &options.lost)?, find_all(snapshot, &options.back)?);
-        if let Some(node) = lost.iter().find(|node| !snapshot.is_here(**node)) {
-            return Err(Failure::new(format_args!("{} is already lost", snapshot.label(*node))));
+    pub(crate) fn new(state: &NodeState, options: &WhatIf) -> Result<Self, Failure> {
+        let (lost, back) = (find_all(state, &options.lost)?, find_all(state, &options.back)?);
+        if let Some(node) = lost.iter().find(|node| !state.is_member(**node)) {
+            return Err(Failure::new(format_args!("{} is already lost", state.label(*node))));
         }
-        if let Some(node) = back.iter().find(|node| snapshot.is_here(**node)) {
-            return Err(Failure::new(format_args!("{} is already a member", snapshot.label(*node))));
+        if let Some(node) = back.iter().find(|node| state.is_member(**node)) {
+            return Err(Failure::new(format_args!("{} is already a member", state.label(*node))));
         }
         let device = (options.device_lost || options.device_back).then_some(options.device_back);
-        if device.is_some() && snapshot.votes.as_ref().is_none_or(|votes| votes.device_model.is_none()) {
+        if device.is_some() && state.quorum.as_ref().is_none_or(|votes| votes.device.is_none()) {
             return Err(Failure::new("the configuration has no quorum device"));
         }
         Ok(Self { lost, back, device })
     }
 }
 
-fn find_all(snapshot: &Snapshot, names: &[String]) -> Result<BTreeSet<u32>, Failure> {
-    names.iter().map(|name| find(snapshot, name)).collect()
+fn find_all(state: &NodeState, names: &[String]) -> Result<BTreeSet<u32>, Failure> {
+    names.iter().map(|name| find(state, name)).collect()
 }
 
 /// Finds a node by name, or else by nodeid.
-pub(crate) fn find(snapshot: &Snapshot, name: &str) -> Result<u32, Failure> {
-    let by_name = snapshot.nodes.iter().find(|(_, node)| node.name.as_deref() == Some(name));
-    let by_number = || name.parse().ok().filter(|number| snapshot.nodes.contains_key(number));
+pub(crate) fn find(state: &NodeState, name: &str) -> Result<u32, Failure> {
+    let by_name = state.nodes.iter().find(|(_, node)| node.name.as_deref() == Some(name));
+    let by_number = || name.parse().ok().filter(|number| state.nodes.contains_key(number));
     by_name.map(|(number, _)| *number).or_else(by_number).ok_or_else(|| {
         Failure::new(format_args!("there is no node \"{}\" in the cluster", name.escape_debug()))
     })
 }
 
 /// Explains why there is quorum or not.
-pub(crate) fn explain(snapshot: &Snapshot) -> Result<Explanation, Failure> {
-    let sets = snapshot.votes.iter().flat_map(|votes| &votes.voter_sets);
-    let seated = sets.flat_map(|set| set.seats()).filter(|seat| seat.votes > 0).map(|seat| seat.node);
-    let listed = snapshot.nodes.iter().filter(|(_, node)| node.votes > 0).map(|(number, _)| *number);
-    let missing: BTreeSet<u32> = seated.chain(listed).filter(|node| !snapshot.is_here(*node)).collect();
+pub(crate) fn explain(state: &NodeState) -> Result<Explanation, Failure> {
+    let sets = voter_sets(state);
+    let seated = sets.iter().flat_map(|set| set.seats()).filter(|seat| seat.votes > 0).map(|seat| seat.node);
+    let listed = state.nodes.iter().filter(|(_, node)| node.votes > 0).map(|(number, _)| *number);
+    let missing: BTreeSet<u32> = seated.chain(listed).filter(|node| !state.is_member(*node)).collect();
     let missing = Vec::from_iter(missing);
-    let Some(votes) = &snapshot.votes else {
+    let Some(votes) = &state.quorum else {
         return Ok(Explanation { verdict: None, missing, sufficient: Vec::new(), device_suffices: false });
     };
-    let polling = Polling::new(snapshot, votes)?;
-    let verdict = evaluate(&polling.vote_reports(&snapshot.members, None));
+    let polling = Polling::new(state, votes)?;
+    let verdict = evaluate(&polling.vote_reports(&state.view.members, None));
     let mut sufficient = Vec::new();
     if !verdict.is_quorate() {
         let would_do = |node: &u32| {
-            let members: Vec<u32> = snapshot.members.iter().copied().chain([*node]).collect();
+            let members: Vec<u32> = state.view.members.iter().copied().chain([*node]).collect();
             evaluate(&polling.vote_reports(&members, None)).is_quorate()
         };
         sufficient.extend(missing.iter().copied().filter(would_do));
     }
-    let casts = votes.has(InfoFlags::QDEVICE_CAST_VOTE);
     let device_suffices = !verdict.is_quorate()
-        && votes.device_model.is_some()
-        && !casts
-        && evaluate(&polling.vote_reports(&snapshot.members, Some(true))).is_quorate();
+        && votes.device.as_ref().is_some_and(|device| !device.casts_vote)
+        && evaluate(&polling.vote_reports(&state.view.members, Some(true))).is_quorate();
     Ok(Explanation { verdict: Some(verdict), missing, sufficient, device_suffices })
 }
 
 /// Calculates quorum after a change.
-pub(crate) fn what_if(snapshot: &Snapshot, change: &Change) -> Result<Outcome, Failure> {
-    let Some(votes) = &snapshot.votes else {
+pub(crate) fn what_if(state: &NodeState, change: &Change) -> Result<Outcome, Failure> {
+    let Some(votes) = &state.quorum else {
         return Err(Failure::new("no quorum provider is configured, so every partition counts as quorate"));
     };
-    let polling = Polling::new(snapshot, votes)?;
-    let rest: Vec<u32> = snapshot
+    let polling = Polling::new(state, votes)?;
+    let rest: Vec<u32> = state
+        .view
         .members
         .iter()
         .filter(|node| !change.lost.contains(node))
@@ -203,10 +191,12 @@ pub(crate) fn what_if(snapshot: &Snapshot, change: &Change) -> Result<Outcome, F
     // The device votes for only one partition: if it votes for the remaining nodes, it does not vote for the lost
     // ones.
     let device = change.device;
-    let casts = device.unwrap_or(votes.has(InfoFlags::QDEVICE_CAST_VOTE));
+    let casts = device.unwrap_or(polling.device.casts_vote);
     let rest = part(rest, device);
-    let later = (rest.verdict.is_quorate() && !lost.is_empty() && votes.has(InfoFlags::LAST_MAN_STANDING))
-        .then_some("last_man_standing");
+    let later = (rest.verdict.is_quorate()
+        && !lost.is_empty()
+        && votes.options.contains(&QuorumOption::LastManStanding))
+    .then_some("last_man_standing");
     let lost = (!lost.is_empty()).then(|| part(lost, if casts { Some(false) } else { device }));
     let device_stays = casts && change.device.is_none();
     let assumptions = [
@@ -222,31 +212,35 @@ pub(crate) fn what_if(snapshot: &Snapshot, change: &Change) -> Result<Outcome, F
     Ok(Outcome { rest, lost, later, assumptions })
 }
 
+/// The voter sets in force, ascending.
+pub(crate) fn voter_sets(state: &NodeState) -> Vec<Arc<VoterSet>> {
+    let texts = state.quorum.iter().flat_map(|votes| &votes.voter_sets);
+    texts.filter_map(|text| text.parse().ok().map(Arc::new)).collect()
+}
+
 /// The data from which vote reports are built.
 struct Polling<'a> {
-    snapshot: &'a Snapshot,
-    votes: &'a Votes,
+    state: &'a NodeState,
+    votes: &'a Quorum,
+    device: admin::Device,
     known: KnownSets,
     file: Arc<VoterSet>,
 }
 
 impl<'a> Polling<'a> {
-    fn new(snapshot: &'a Snapshot, votes: &'a Votes) -> Result<Self, Failure> {
+    fn new(state: &'a NodeState, votes: &'a Quorum) -> Result<Self, Failure> {
         // Before the cluster is founded, the daemon counts by the files.
         let (files, mut pending): (Vec<_>, Vec<_>) =
-            votes.voter_sets.iter().cloned().partition(|set| set.version == Version::default());
+            voter_sets(state).into_iter().partition(|set| set.version == Version::default());
         let decided = (files.is_empty() && !pending.is_empty()).then(|| pending.remove(0));
-        let seats = snapshot.nodes.iter().map(|(&node, listed)| Seat {
-            node,
-            votes: listed.votes.max(1),
-            disk: None,
-        });
-        let rules = Rules { device_votes: votes.device_votes, ..Rules::default() };
+        let seats =
+            state.nodes.iter().map(|(&node, listed)| Seat { node, votes: listed.votes.max(1), disk: None });
+        let device = votes.device.clone().unwrap_or_default();
+        let rules = Rules { device_votes: device.votes, ..Rules::default() };
         let listed = VoterSet::new(seats.collect(), rules)
             .map_err(|error| Failure::new(format_args!("invalid votes: {error}")))?;
-        let file =
-            files.into_iter().next().unwrap_or_else(|| Arc::new(listed.expecting(votes.info.expected_votes)));
-        Ok(Self { snapshot, votes, known: KnownSets { decided, pending }, file })
+        let file = files.into_iter().next().unwrap_or_else(|| Arc::new(listed.expecting(votes.expected)));
+        Ok(Self { state, votes, device, known: KnownSets { decided, pending }, file })
     }
 
     /// The vote reports of these nodes. `device` is whether the device votes for them; `None` for its present state.
@@ -255,13 +249,14 @@ impl<'a> Polling<'a> {
     }
 
     fn vote_report(&self, node: u32, device: Option<bool>) -> VoteReport {
-        let quorate = self.snapshot.quorate && self.snapshot.is_here(node);
-        let registered = self.votes.has(InfoFlags::QDEVICE_REGISTERED);
-        let casts = device.unwrap_or(self.votes.has(InfoFlags::QDEVICE_CAST_VOTE));
-        let is_configured = self.votes.device_model.is_some();
-        let wait_for_all = self.votes.has(InfoFlags::WAIT_FOR_ALL);
+        let quorate = self.state.view.is_quorate && self.state.is_member(node);
+        let registered = self.device.name.is_some();
+        let casts = device.unwrap_or(self.device.casts_vote);
+        let is_configured = self.votes.device.is_some();
+        let wait_for_all = self.votes.options.contains(&QuorumOption::WaitForAll);
         let has_vote = !self.votes.without_vote.contains(&node);
-        let disk = self.votes.voter_sets.iter().find_map(|set| set.seat(node)?.disk).filter(|_| has_vote);
+        let mut sets = self.known.decided.iter().chain(&self.known.pending);
+        let disk = sets.find_map(|set| set.seat(node)?.disk).filter(|_| has_vote);
         VoteReport {
             node,
             disk: disk.unwrap_or(DiskId(0)),
@@ -279,7 +274,7 @@ impl<'a> Polling<'a> {
                 alive: casts,
                 polled: casts,
                 casts,
-                master_wins: self.votes.has(InfoFlags::QDEVICE_MASTER_WINS),
+                master_wins: self.device.master_wins,
             },
         }
     }
@@ -287,67 +282,22 @@ impl<'a> Polling<'a> {
 
 #[cfg(test)]
 mod tests {
-    use corosync_client::{
-        quorum::RingId,
-        votequorum::{Info, NodeState},
-    };
+    use corosync_client::admin::{Node, View};
     use votes::Reason;
 
     use super::*;
-    use crate::ctl::snapshot::Node;
 
-    /// A cluster of `nodes` nodes with one vote each; `members` are present.
-    fn cluster(nodes: u32, members: &[u32], flags: InfoFlags) -> Snapshot {
-        let expected_votes = nodes;
-        let total_votes = u32::try_from(members.len()).expect("few");
-        let quorate = total_votes > nodes / 2;
-        let node =
-            |number: u32| (number, Node { name: Some(format!("n{number}")), votes: 1, ..Node::default() });
-        let info = Info {
-            nodeid: 1,
-            state: NodeState::Member,
-            votes: 1,
-            expected_votes,
-            highest_expected: expected_votes,
-            total_votes,
-            quorum: nodes / 2 + 1,
-            flags: flags.with(InfoFlags::QUORATE, quorate),
-            qdevice_votes: 0,
-            qdevice_name: None,
-        };
-        Snapshot {
-            node: 1,
-            cluster_name: None,
-            quorate,
-            ring: RingId { nodeid: 1, seq: 8 },
-            members: members.to_vec(),
-            nodes: (1..=nodes).map(node).collect(),
-            votes: Some(Votes {
-                info,
-                reason: None,
-                pending: None,
-                waiting: None,
-                voter_sets: vec![voter_set(
-                    nodes,
-                    if flags.contains(InfoFlags::TWO_NODE) { " two_node=1" } else { "" },
-                )],
-                without_vote: Vec::new(),
-                device_model: None,
-                device_votes: 0,
-            }),
-            file: None,
-            restart_needed: Vec::new(),
-            waits_for: Vec::new(),
-        }
-    }
-
-    fn voter_set(nodes: u32, rules: &str) -> Arc<VoterSet> {
+    /// A cluster of `nodes` nodes with one vote each; `members` are present. `rules`: as in a voter set.
+    fn cluster(nodes: u32, members: &[u32], rules: &str, options: &[QuorumOption]) -> NodeState {
         let seats: Vec<String> = (1..=nodes).map(|node| format!("{node}:1:{node}")).collect();
-        Arc::new(format!("version=0.1{rules} {}", seats.join(" ")).parse().expect("a voter set"))
-    }
-
-    fn none() -> InfoFlags {
-        InfoFlags::default()
+        let voter_sets = vec![format!("version=0.1{rules} {}", seats.join(" "))];
+        NodeState {
+            node: 1,
+            view: View { is_quorate: members.len() > seats.len() / 2, ring: None, members: members.to_vec() },
+            nodes: (1..=nodes).map(|node| (node, Node { votes: 1, ..Node::default() })).collect(),
+            quorum: Some(Quorum { voter_sets, options: options.to_vec(), ..Quorum::default() }),
+            ..NodeState::default()
+        }
     }
 
     fn lose(nodes: &[u32]) -> Change {
@@ -360,32 +310,32 @@ mod tests {
 
     #[test]
     fn a_minority_is_told_whose_return_would_be_enough() {
-        let explanation = explain(&cluster(5, &[1, 2], none())).expect("votes that make sense");
+        let explanation = explain(&cluster(5, &[1, 2], "", &[])).expect("votes that make sense");
         assert_eq!(explanation.verdict.map(|verdict| verdict.reason), Some(Reason::TooFew { missing: 1 }));
         assert_eq!(explanation.missing, [3, 4, 5]);
         assert_eq!(explanation.sufficient, [3, 4, 5]);
-        let alone = explain(&cluster(5, &[1], none())).expect("votes that make sense");
+        let alone = explain(&cluster(5, &[1], "", &[])).expect("votes that make sense");
         assert_eq!(alone.sufficient, Vec::<u32>::new(), "no single one is enough");
     }
 
     #[test]
     fn a_majority_is_told_who_is_missing_and_needs_no_other_node() {
-        let explanation = explain(&cluster(3, &[1, 3], none())).expect("votes that make sense");
+        let explanation = explain(&cluster(3, &[1, 3], "", &[])).expect("votes that make sense");
         assert_eq!(explanation.verdict.map(|verdict| verdict.reason), Some(Reason::Majority));
         assert_eq!((explanation.missing, explanation.sufficient), (vec![2], vec![]));
     }
 
     #[test]
     fn without_a_provider_nothing_is_counted() {
-        let mut snapshot = cluster(3, &[1], none());
-        snapshot.votes = None;
-        assert!(explain(&snapshot).expect("nothing to count").verdict.is_none());
-        assert!(what_if(&snapshot, &lose(&[])).is_err());
+        let mut state = cluster(3, &[1], "", &[]);
+        state.quorum = None;
+        assert!(explain(&state).expect("nothing to count").verdict.is_none());
+        assert!(what_if(&state, &lose(&[])).is_err());
     }
 
     #[test]
     fn of_a_cluster_that_is_split_at_most_one_part_has_quorum() {
-        let five = cluster(5, &[1, 2, 3, 4, 5], none());
+        let five = cluster(5, &[1, 2, 3, 4, 5], "", &[]);
         let outcome = what_if(&five, &lose(&[4, 5])).expect("votes that make sense");
         assert_eq!(reasons(&outcome), (Reason::Majority, Some(Reason::TooFew { missing: 1 })));
         let outcome = what_if(&five, &lose(&[3, 4, 5])).expect("votes that make sense");
@@ -394,8 +344,7 @@ mod tests {
 
     #[test]
     fn a_tie_goes_to_the_side_of_the_node_that_decides() {
-        let mut four = cluster(4, &[1, 2, 3, 4], InfoFlags::AUTO_TIE_BREAKER);
-        four.votes.as_mut().expect("a provider").voter_sets = vec![voter_set(4, " tie_breaker=highest")];
+        let four = cluster(4, &[1, 2, 3, 4], " tie_breaker=highest", &[]);
         let outcome = what_if(&four, &lose(&[3, 4])).expect("votes that make sense");
         let lost = Reason::TieLost { holder: Some(4) };
         assert_eq!(reasons(&outcome), (lost, Some(Reason::TieWon { holder: 4 })));
@@ -403,21 +352,21 @@ mod tests {
 
     #[test]
     fn two_nodes_that_are_cut_off_from_each_other_both_have_quorum() {
-        let flags = InfoFlags::TWO_NODE.with(InfoFlags::WAIT_FOR_ALL, true);
-        let outcome = what_if(&cluster(2, &[1, 2], flags), &lose(&[2])).expect("votes that make sense");
+        let two = cluster(2, &[1, 2], " two_node=1", &[QuorumOption::WaitForAll]);
+        let outcome = what_if(&two, &lose(&[2])).expect("votes that make sense");
         assert_eq!(reasons(&outcome), (Reason::TwoNode, Some(Reason::TwoNode)));
     }
 
     #[test]
     fn a_device_keeps_one_side_and_never_both() {
-        let flags = InfoFlags::QDEVICE_REGISTERED
-            .with(InfoFlags::QDEVICE_ALIVE, true)
-            .with(InfoFlags::QDEVICE_CAST_VOTE, true);
-        let mut two = cluster(2, &[1, 2], flags);
-        let votes = two.votes.as_mut().expect("a provider");
-        (votes.info.expected_votes, votes.device_votes) = (3, 1);
-        votes.voter_sets = vec![voter_set(2, " device=1")];
-        votes.device_model = Some("net".to_owned());
+        let mut two = cluster(2, &[1, 2], " device=1", &[]);
+        let device = admin::Device {
+            name: Some("Qdevice".to_owned()),
+            votes: 1,
+            casts_vote: true,
+            ..Default::default()
+        };
+        two.quorum.as_mut().expect("a provider").device = Some(device);
         let outcome = what_if(&two, &lose(&[2])).expect("votes that make sense");
         assert_eq!(reasons(&outcome), (Reason::Majority, Some(Reason::TooFew { missing: 1 })));
         let without = Change { device: Some(false), ..lose(&[]) };
@@ -430,7 +379,7 @@ mod tests {
 
     #[test]
     fn nodes_that_come_back_bring_their_votes() {
-        let three = cluster(3, &[1], none());
+        let three = cluster(3, &[1], "", &[]);
         let change = Change { back: [2].into(), ..Change::default() };
         let outcome = what_if(&three, &change).expect("votes that make sense");
         assert_eq!(reasons(&outcome), (Reason::Majority, None));
@@ -438,7 +387,7 @@ mod tests {
 
     #[test]
     fn what_shrinks_later_is_said() {
-        let five = cluster(5, &[1, 2, 3, 4, 5], InfoFlags::LAST_MAN_STANDING);
+        let five = cluster(5, &[1, 2, 3, 4, 5], "", &[QuorumOption::LastManStanding]);
         assert_eq!(what_if(&five, &lose(&[5])).expect("good").later, Some("last_man_standing"));
         assert_eq!(what_if(&five, &lose(&[3, 4, 5])).expect("good").later, None);
         assert!(what_if(&five, &lose(&[1, 2, 3, 4, 5])).is_err(), "no node is left");

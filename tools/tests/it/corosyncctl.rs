@@ -156,7 +156,6 @@ fn quorum_is_explained_with_the_votes_that_are_missing() {
     assert!(text.contains("  node 3 \"gamma\"               1 vote   missing\n"), "{text}");
 
     daemon.quorate = false;
-    daemon.map.insert("nodelist.node.2.quorum_votes".to_owned(), Value::U32(1));
     let (code, value) = json(&mut daemon, &["quorum", "explain"]);
     assert_eq!(code, 3, "there is no quorum, whatever the arithmetic says");
     assert_eq!(value["quorate"], json!(false));
@@ -174,11 +173,12 @@ fn what_would_be_is_told_for_both_parts() {
     let (code, value) = json(&mut daemon, &["quorum", "what-if", "--lost", "1", "--back", "gamma"]);
     assert_eq!(code, 0);
     assert_eq!(value["rest"]["members"], json!([2, 3]));
-    assert_eq!(value["rest"]["reason_code"], json!("majority"));
+    assert_eq!(value["rest"]["cause"], json!("majority"));
     assert_eq!(value["lost"]["quorate"], json!(false));
-    let codes: Vec<_> =
-        value["assumptions"].as_array().expect("a list").iter().map(|it| &it["code"]).collect();
-    assert_eq!(codes, ["at_once", "connected", "same_configuration", "settled", "noticed"]);
+    assert_eq!(
+        value["assumptions"],
+        json!(["at_once", "connected", "same_configuration", "settled", "noticed"])
+    );
 }
 
 #[test]

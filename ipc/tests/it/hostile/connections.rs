@@ -31,7 +31,7 @@ fn clients_without_a_valid_hello_get_nothing() {
         let mut rest = Vec::new();
         let closed = stream.read_to_end(&mut rest);
         assert!(closed.is_ok() || closed.is_err_and(|e| e.kind() == std::io::ErrorKind::ConnectionReset));
-        assert_eq!(rest, [], "no answer");
+        assert_eq!(rest, b"", "no answer");
     }
     works(&good);
 }

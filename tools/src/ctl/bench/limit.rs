@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, fmt, fs, path::Path, time::Instant};
 
-use super::{
-    super::{doctor, top::Sample},
-    load::Streamed,
-};
+use corosync_client::admin::Members;
+
+use super::load::Streamed;
 use crate::{Failure, local_daemon::Daemon};
 
 /// What limits the throughput.
@@ -39,16 +38,8 @@ struct Observed {
 /// Counters before a measurement.
 pub(super) struct Meter {
     at: Instant,
-    sample: Sample,
     sent: BTreeMap<String, u64>,
-    daemons: BTreeMap<u32, Used>,
-}
-
-/// CPU time of a daemon, and its clock reading.
-#[derive(Clone, Copy, Debug)]
-struct Used {
-    cpu_ms: u64,
-    clock_ms: u64,
+    members: Members,
 }
 
 /// Above this share, an interface or a CPU is the bottleneck.
@@ -59,28 +50,28 @@ const RESENT: f64 = 0.01;
 
 impl Meter {
     pub(super) fn start(daemon: &Daemon) -> Result<Self, Failure> {
-        let daemons = used(daemon)?;
-        Ok(Self { sample: Sample::take(daemon)?, daemons, sent: sent(), at: Instant::now() })
+        Ok(Self { members: members(daemon)?, sent: sent(), at: Instant::now() })
     }
 
     /// Evaluates the measurement that has just ended.
     pub(super) fn stop(self, daemon: &Daemon, streamed: &Streamed, share: u32) -> Result<Limit, Failure> {
-        let (time, sent, daemons) = (self.at.elapsed(), sent(), used(daemon)?);
-        let sample = Sample::take(daemon)?;
+        let (time, sent, members) = (self.at.elapsed(), sent(), members(daemon)?);
         let interfaces = sent.into_iter().filter_map(|(name, bytes)| {
             let mbit = speed(&name)?;
             let bytes = bytes.checked_sub(*self.sent.get(&name)?)?;
             Some((name, mbit, bytes as f64 * 8.0 / 1e6 / mbit as f64 / time.as_secs_f64()))
         });
-        let cpus = daemons.into_iter().filter_map(|(node, now)| {
-            let before = self.daemons.get(&node)?;
-            let time = now.clock_ms.checked_sub(before.clock_ms).filter(|time| *time > 0)?;
-            let share = now.cpu_ms.checked_sub(before.cpu_ms)? as f64 / time as f64;
-            Some((sample.snapshot.label(node), share))
+        let cpus = members.states().filter_map(|now| {
+            let before = self.members.states().find(|before| before.run == now.run)?;
+            let time = now.monotonic_ms.checked_sub(before.monotonic_ms).filter(|time| *time > 0)?;
+            Some((now.label(now.node), now.host.cpu_ms.checked_sub(before.host.cpu_ms)? as f64 / time as f64))
         });
+        let (before, now) = (&self.members.local.counters, &members.local.counters);
+        let [frames_before, frames] =
+            [before, now].map(|it| it.sent_frames.get("regular").copied().unwrap_or(0));
         let observed = Observed {
-            frames: sample.ring.frames.saturating_sub(self.sample.ring.frames),
-            resent: sample.ring.resent.saturating_sub(self.sample.ring.resent),
+            frames: frames.saturating_sub(frames_before),
+            resent: now.retransmitted_frames.saturating_sub(before.retransmitted_frames),
             interfaces: interfaces.collect(),
             cpus: cpus.collect(),
             streamed: *streamed,
@@ -146,13 +137,9 @@ impl fmt::Display for Limit {
     }
 }
 
-/// CPU time of all daemons. Nodes that do not report it are left out.
-fn used(daemon: &Daemon) -> Result<BTreeMap<u32, Used>, Failure> {
-    let reports = doctor::reports(&daemon.cfg()?, &daemon.cmap()?)?;
-    let used = |(node, facts): (u32, doctor::Facts)| {
-        Some((node, Used { cpu_ms: facts.cpu_ms?, clock_ms: facts.clock_ms? }))
-    };
-    Ok(reports.into_iter().filter_map(used).collect())
+/// The states of all members, without a test of their disks, and without events.
+fn members(daemon: &Daemon) -> Result<Members, Failure> {
+    Ok(daemon.admin().history(u64::MAX)?)
 }
 
 /// Bytes that each interface of this node has sent.

@@ -1,0 +1,214 @@
+//! `corosyncctl quorum explain` and `quorum what-if`.
+
+use std::{collections::BTreeSet, fmt::Write};
+
+use corosync_client::admin::{Cause, Device, NodeState, Quorum, Wait};
+use serde::Serialize;
+use votes::Verdict;
+
+use super::{
+    Exit, print,
+    what_if::{self, Assumption, Change, Explanation, Outcome, Part, WhatIf},
+};
+use crate::{Failure, local_daemon::Daemon};
+
+/// The output of `explain --json`.
+#[derive(Serialize)]
+struct Explained<'a> {
+    quorate: bool,
+    quorum: Option<&'a Quorum>,
+    members: &'a [u32],
+    missing: &'a [u32],
+    would_suffice: &'a [u32],
+    device_would_suffice: bool,
+}
+
+/// The output of `what-if --json`.
+#[derive(Serialize)]
+struct Predicted<'a> {
+    rest: Counted<'a>,
+    lost: Option<Counted<'a>>,
+    changes_later_by: Option<&'static str>,
+    assumptions: &'a [Assumption],
+}
+
+/// A partition there, with the names of [`Quorum`].
+#[derive(Serialize)]
+struct Counted<'a> {
+    members: &'a [u32],
+    quorate: bool,
+    total: u32,
+    expected: u32,
+    needed: u32,
+    cause: Cause,
+    reason: String,
+    device_decides: bool,
+}
+
+impl<'a> From<&'a Part> for Counted<'a> {
+    fn from(Part { members, verdict }: &'a Part) -> Self {
+        let Verdict { reason, expected, total, quorum: needed, device_decides } = *verdict;
+        let (quorate, cause, reason) =
+            (reason.is_quorate(), services::event::verdict(reason), reason.to_string());
+        Self { members, quorate, total, expected, needed, cause, reason, device_decides }
+    }
+}
+
+pub(super) fn explain(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let state = daemon.admin().node()?;
+    let explanation = what_if::explain(&state)?;
+    let explained = Explained {
+        quorate: state.view.is_quorate,
+        quorum: state.quorum.as_ref(),
+        members: &state.view.members,
+        missing: &explanation.missing,
+        would_suffice: &explanation.sufficient,
+        device_would_suffice: explanation.device_suffices,
+    };
+    print(as_json, &explained, &explanation_text(&state, &explanation))?;
+    Ok(if explained.quorate { Exit::Done } else { Exit::NotQuorate })
+}
+
+pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let state = daemon.admin().node()?;
+    let outcome = what_if::what_if(&state, &Change::new(&state, options)?)?;
+    let predicted = Predicted {
+        rest: (&outcome.rest).into(),
+        lost: outcome.lost.as_ref().map(Counted::from),
+        changes_later_by: outcome.later,
+        assumptions: &outcome.assumptions,
+    };
+    print(as_json, &predicted, &outcome_text(&state, &outcome))?;
+    Ok(if predicted.rest.quorate { Exit::Done } else { Exit::NotQuorate })
+}
+
+fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
+    let mut out = String::new();
+    line(&mut out, "Quorate", if state.view.is_quorate { "yes" } else { "no" });
+    let (Some(quorum), Some(verdict)) = (&state.quorum, explanation.verdict) else {
+        line(&mut out, "Why", "no quorum provider is configured, so every partition counts as quorate");
+        return out;
+    };
+    line(&mut out, "Why", &quorum.reason.clone().unwrap_or_else(|| verdict.reason.to_string()));
+    if let Some(wait) = &state.ring.waits_for {
+        line(&mut out, "Pending", &wait.to_string());
+    }
+    if let Some(obstacle) = &quorum.obstacle {
+        line(&mut out, "Waiting", &format!("a change of the voters: {obstacle}"));
+    }
+    let sets = what_if::voter_sets(state);
+    for set in sets.iter().filter(|_| sets.len() > 1) {
+        let nodes: Vec<String> = set.seats().iter().map(|seat| seat.node.to_string()).collect();
+        line(
+            &mut out,
+            "Voters",
+            &format!("quorum is needed among nodes {} ({} votes)", nodes.join(", "), set.expected()),
+        );
+    }
+    line(&mut out, "Votes", &counted(verdict));
+    out.push('\n');
+    let seats = || sets.iter().flat_map(|set| set.seats());
+    for number in state.nodes.keys().copied().chain(seats().map(|seat| seat.node)).collect::<BTreeSet<_>>() {
+        let listed = state.nodes.get(&number).filter(|node| !node.is_removed);
+        let seated = seats().find(|seat| seat.node == number).map(|seat| seat.votes);
+        let count = seated.or(listed.filter(|_| sets.is_empty()).map(|node| node.votes));
+        let presence = match (state.is_member(number), listed.is_some()) {
+            _ if quorum.without_vote.contains(&number) => "present, but its vote does not count yet",
+            (true, _) => "present",
+            (false, false) if count.is_none() => continue,
+            (false, false) => "missing; no longer listed, but still a voter",
+            (false, true) if count.is_none() => "missing; becomes a voter when it joins",
+            (false, true) => "missing",
+        };
+        let _ = writeln!(out, "  {:<28} {:>4}  {presence}", state.label(number), plural(count.unwrap_or(0)));
+    }
+    if let Some(device) = &quorum.device {
+        let _ = writeln!(out, "  {:<28} {:>4}  {}", "device", plural(device.votes), device_state(device));
+    }
+    let is_pending =
+        matches!(state.ring.waits_for, Some(Wait::Start { .. } | Wait::Device | Wait::Leases { .. }));
+    if !verdict.is_quorate() || !state.view.is_quorate && !is_pending {
+        let _ = writeln!(
+            out,
+            "\n{}\nIf all other nodes are certainly powered off, this command lets the members continue without them:\n  \
+             corosyncctl quorum force",
+            whose_return(state, explanation)
+        );
+    }
+    out
+}
+
+fn outcome_text(state: &NodeState, outcome: &Outcome) -> String {
+    let mut out = String::new();
+    part(&mut out, state, "Remaining nodes", &outcome.rest);
+    if let Some(lost) = &outcome.lost {
+        out.push('\n');
+        part(&mut out, state, "Lost nodes, if they are only partitioned", lost);
+        if outcome.rest.verdict.is_quorate() && lost.verdict.is_quorate() {
+            let _ = writeln!(
+                out,
+                "\nBoth partitions would have quorum (split brain): only fencing prevents them from running the same services."
+            );
+        }
+    }
+    if outcome.later.is_some() {
+        let _ = writeln!(
+            out,
+            "\nlast_man_standing: after its window, expected_votes is reduced to the votes of the remaining nodes."
+        );
+    }
+    let _ = writeln!(out, "\nAssumptions:");
+    for assumption in &outcome.assumptions {
+        let _ = writeln!(out, "- {}", assumption.sentence());
+    }
+    out
+}
+
+fn whose_return(state: &NodeState, explanation: &Explanation) -> String {
+    let mut enough: Vec<String> = explanation.sufficient.iter().map(|node| state.label(*node)).collect();
+    if explanation.device_suffices {
+        enough.push("the vote of the quorum device".to_owned());
+    }
+    if !enough.is_empty() {
+        return format!("Any one of these would restore quorum: {}.", enough.join(", or "));
+    }
+    let missing: Vec<String> = explanation.missing.iter().map(|node| state.label(*node)).collect();
+    if missing.is_empty() {
+        return "No configured node is missing.".to_owned();
+    }
+    format!("No single node would restore quorum. Missing: {}.", missing.join(", "))
+}
+
+fn part(out: &mut String, state: &NodeState, title: &str, part: &Part) {
+    let names: Vec<String> = part.members.iter().map(|node| state.label(*node)).collect();
+    let _ = writeln!(out, "{title}: {}", names.join(", "));
+    line(out, "  Quorate", if part.verdict.is_quorate() { "yes" } else { "no" });
+    line(out, "  Why", &part.verdict.reason.to_string());
+    line(out, "  Votes", &counted(part.verdict));
+    if part.verdict.device_decides {
+        line(out, "  Device", "its vote would give quorum");
+    }
+}
+
+fn counted(verdict: Verdict) -> String {
+    format!("{} present, {} expected, {} needed", verdict.total, verdict.expected, verdict.quorum)
+}
+
+fn plural(votes: u32) -> String {
+    if votes == 1 { "1 vote ".to_owned() } else { format!("{votes} votes") }
+}
+
+fn device_state(device: &Device) -> &'static str {
+    match device {
+        Device { name: None, .. } => "corosync-qdevice is not running on this node",
+        Device { is_alive: false, .. } => "corosync-qdevice does not respond",
+        Device { casts_vote: false, .. } => "has no vote for this node",
+        Device { .. } => "votes for this node",
+    }
+}
+
+/// Adds a line such as `Quorate:   yes`.
+fn line(out: &mut String, name: &str, value: &str) {
+    // Writing to a string cannot fail.
+    let _ = writeln!(out, "{:<11}{value}", format!("{name}:"));
+}
