@@ -111,7 +111,7 @@ impl Connection {
     /// [`ConnectionError::Refused`], or a system call failed.
     pub fn open(instance: Option<&str>, service: Service) -> Result<Self, ConnectionError> {
         let name = socket_name(instance, service);
-        let stream = connect(&name, None)?;
+        let stream = connect(&name, &abstract_address(&name)?, None)?;
         let hello = Hello::USUAL.encode();
         if retry_on_intr(|| net::send(&stream, &hello, SendFlags::NOSIGNAL))? != hello.len() {
             return Err(ConnectionError::Disconnected);
@@ -163,17 +163,25 @@ impl Stream {
     }
 }
 
-/// Connects to an abstract socket of a daemon. `timeout` limits the wait for room in its accept queue.
+/// Connects to the socket of a daemon's admin API. `timeout` limits the wait for room in its accept queue.
 ///
 /// # Errors
 /// [`ConnectionError::NotRunning`], [`ConnectionError::Impostor`], or a system call failed: with `WouldBlock` after the timeout.
-pub fn connect(name: &str, timeout: Option<Duration>) -> Result<OwnedFd, ConnectionError> {
-    let address = abstract_address(name)?;
+pub fn connect_admin(name: &str, timeout: Duration) -> Result<OwnedFd, ConnectionError> {
+    // Unlike libqb's names, it is not padded.
+    connect(name, &net::SocketAddrUnix::new_abstract_name(name.as_bytes())?, Some(timeout))
+}
+
+fn connect(
+    name: &str,
+    address: &net::SocketAddrUnix,
+    timeout: Option<Duration>,
+) -> Result<OwnedFd, ConnectionError> {
     let stream = net::socket_with(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     net::sockopt::set_socket_timeout(&stream, net::sockopt::Timeout::Send, timeout)?;
     // A signal can interrupt `connect` only while the daemon's accept queue is full. A local socket then has no
     // connection in progress, so the call can be repeated.
-    match retry_on_intr(|| net::connect(&stream, &address)) {
+    match retry_on_intr(|| net::connect(&stream, address)) {
         Ok(()) => impostor::check(name, &stream).map(|()| stream),
         Err(Errno::CONNREFUSED) => Err(ConnectionError::NotRunning(name.to_owned())),
         Err(errno) => Err(errno.into()),

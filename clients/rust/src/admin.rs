@@ -123,7 +123,7 @@ impl Client {
         timeout: Duration,
     ) -> Result<T, ClientError> {
         let until = Instant::now() + timeout;
-        let stream = ipc::client::connect(&self.socket, Some(timeout)).map_err(|error| match error {
+        let stream = ipc::client::connect_admin(&self.socket, timeout).map_err(|error| match error {
             ConnectionError::NotRunning(socket) => ClientError::NotRunning { socket },
             ConnectionError::Impostor(impostor) => ClientError::Impostor(impostor),
             ConnectionError::System(error) if error.kind() == io::ErrorKind::WouldBlock => {

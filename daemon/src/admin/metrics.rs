@@ -272,8 +272,7 @@ impl Metrics {
         clients.clone().for_each(|client| *connected.entry(&client.service).or_default() += 1);
         self.add(Gauge, "clients", "Connected clients, by service.", by("service", &connected));
         let held = clients.clone().filter(|client| client.is_held).count();
-        let unread =
-            clients.map(|client| f64::from(client.unread_events)).fold(0.0, |sum, unread| sum + unread);
+        let unread = clients.map(|client| f64::from(client.unread_events)).sum();
         self.plain(
             Gauge,
             &[
@@ -290,9 +289,13 @@ impl Collector for Metrics {
             let mut family = encoder.encode_descriptor(name, help, None, *kind)?;
             for (labels, value) in samples {
                 let mut sample = family.encode_family(labels)?;
-                match kind {
-                    Counter => sample.encode_counter::<NoLabelSet, _, f64>(value, None)?,
-                    _ => sample.encode_gauge(value)?,
+                // Whole numbers are written without a fraction.
+                let whole = *value as u64;
+                match (kind, whole as f64 == *value) {
+                    (Counter, true) => sample.encode_counter::<NoLabelSet, _, f64>(&whole, None)?,
+                    (Counter, false) => sample.encode_counter::<NoLabelSet, _, f64>(value, None)?,
+                    (_, true) => sample.encode_gauge(&whole)?,
+                    (_, false) => sample.encode_gauge(value)?,
                 }
             }
         }
