@@ -23,7 +23,7 @@ use protocol::{
 };
 
 use crate::{
-    cfg::Cfg,
+    admin::Cfg,
     cmap::Cmap,
     dispatch::Services,
     node::{

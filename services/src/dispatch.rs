@@ -20,8 +20,7 @@ use tracing::{info, trace};
 use votes::Change;
 
 use crate::{
-    admin::query::Queries,
-    cfg::{self, Cfg, VoteFacts},
+    admin::{self, Cfg, VoteFacts, query::Queries},
     cmap::{self, Cmap, ConfigureReason, NodeStats, action::Action, well_known},
     cpg::{self, Cpg},
     evs::{self, Evs},
@@ -842,7 +841,7 @@ pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
         Request::Cpg(request) => cpg::ring_need(request),
         Request::Evs(request) => evs::ring_need(request),
-        Request::Cfg(request) => cfg::ring_need(request),
+        Request::Cfg(request) => admin::ring_need(request),
         Request::Cmap(request) => cmap::ring_need(request),
         Request::Votequorum(request) => votequorum::ring_need(request),
         Request::Quorum(_) | Request::Unknown => RingNeed::Nothing,

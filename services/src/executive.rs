@@ -57,7 +57,7 @@ pub use crate::{
     },
 };
 use crate::{
-    cfg::{
+    admin::{
         Cfg,
         config_sync::{self, ConfigSync},
     },

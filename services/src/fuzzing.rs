@@ -3,8 +3,10 @@
 use bytes::Bytes;
 
 pub use crate::{
-    admin::query::query_message, cfg::fuzzing::cfg_message, cpg::fuzzing::Joinlists,
-    evs::fuzzing::evs_message, node::sync::fuzzing::sync_message,
+    admin::{fuzzing::cfg_message, query::query_message},
+    cpg::fuzzing::Joinlists,
+    evs::fuzzing::evs_message,
+    node::sync::fuzzing::sync_message,
 };
 
 /// Decodes `vote_report` and `change`, and applies the change to the vote report.

@@ -23,7 +23,7 @@ use votes::{DeviceOptions, Options, StoredVotes, TieBreaker, Voter};
 
 use super::*;
 use crate::{
-    cfg::Cfg,
+    admin::Cfg,
     cmap::Cmap,
     dispatch::Services,
     node::{
