@@ -12,6 +12,7 @@ mod server;
 mod tests;
 
 use std::{
+    collections::BTreeMap,
     io,
     sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
@@ -20,8 +21,8 @@ use std::{
 
 use bytes::Bytes;
 use config::Config;
-use ipc::admin::{Disk, Error, ErrorKind, Files, NodeState};
-use services::executive::{Access, Answers, Asked, ClientProcess, Question, Right};
+use ipc::admin::{Command, Disk, Error, ErrorKind, Files, NodeState};
+use services::executive::{Access, Answers, Asked, ClientProcess, CommandId, Question, Right};
 use tokio::{
     runtime::{Handle, Runtime},
     sync::{mpsc, oneshot},
@@ -43,7 +44,14 @@ pub(crate) enum Call {
     Ask(Question, oneshot::Sender<Answers>),
     /// Send this node's answer to a member's question.
     Answer(Asked, Bytes),
+    /// Look up the value of a configuration key.
+    Setting(String, oneshot::Sender<Option<String>>),
+    /// Run a command of this process.
+    Command(ClientProcess, Command, Outcome),
 }
+
+/// Takes the outcome of a command to its client.
+type Outcome = oneshot::Sender<Result<(), Error>>;
 
 /// A local client that has some right.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +80,13 @@ pub(crate) struct Admin {
     access: Arc<Mutex<Access>>,
     /// Waits for the result of the current query.
     pub(crate) asker: Option<oneshot::Sender<Answers>>,
+    /// The commands without an outcome. Their clients may be gone.
+    commands: BTreeMap<CommandId, Outcome>,
+    last_command: CommandId,
 }
+
+/// The limit for those commands. Reloads wait for each other, and a client can disconnect and send another one.
+const COMMANDS_MAX: usize = 256;
 
 /// The capacity of the call queue. Tasks wait when it is full.
 const CALLS_MAX: usize = 8;
@@ -94,7 +108,15 @@ impl Admin {
         if let Some(address) = config.observe.metrics_address {
             server::start_network(address, routes.clone())?;
         }
-        Ok(Self { calls, tasks: handle, routes, access, asker: None })
+        Ok(Self {
+            calls,
+            tasks: handle,
+            routes,
+            access,
+            asker: None,
+            commands: BTreeMap::new(),
+            last_command: CommandId(0),
+        })
     }
 
     /// Sets which users may connect.
@@ -105,6 +127,34 @@ impl Admin {
     /// The next request of a task.
     pub(crate) fn poll_call(&mut self, cx: &mut Context<'_>) -> Poll<Call> {
         self.calls.poll_recv(cx).map(|call| call.expect("the routes have a sender"))
+    }
+
+    /// Registers a command. `None`: there are too many, and its client is told so.
+    pub(crate) fn begin(&mut self, outcome: Outcome) -> Option<CommandId> {
+        if self.commands.len() >= COMMANDS_MAX {
+            drop(outcome.send(Err(Error::new(ErrorKind::Busy, "too many commands are in progress"))));
+            return None;
+        }
+        self.last_command.0 += 1;
+        self.commands.insert(self.last_command, outcome);
+        Some(self.last_command)
+    }
+
+    /// Reports the outcome of a command to its client.
+    pub(crate) fn conclude(&mut self, command: CommandId, outcome: Result<(), Error>) {
+        drop(self.commands.remove(&command).map(|client| client.send(outcome)));
+    }
+
+    /// Waits until the outcomes so far are sent: that of a restart or a removal comes just before the daemon exits. Call this
+    /// after the loop.
+    pub(crate) fn finish(&self) {
+        let (done, is_done) = std::sync::mpsc::channel();
+        // The runtime has one thread, and a task that yields runs after those that were woken before.
+        self.tasks.spawn(async move {
+            tokio::task::yield_now().await;
+            done.send(())
+        });
+        let _ = is_done.recv_timeout(Duration::from_secs(1));
     }
 
     /// Completes this node's state as a member has asked. [`Call::Answer`] follows.

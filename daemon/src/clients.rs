@@ -194,7 +194,7 @@ impl AsFd for Clients {
 /// Logs a request that the client's user is not permitted to make.
 pub(crate) fn log_denial(denial: Denial, clients: &Clients) {
     let Denial { client, process: ClientProcess { pid, uid, gid }, call, has, needs, suppressed } = denial;
-    let name = clients.process(client).map_or("", |(_, name)| name.as_str());
+    let name = client.and_then(|client| clients.process(client)).map_or("", |(_, name)| name.as_str());
     if needs == Right::Own {
         warn!(process = ?name, pid, uid, gid, call, suppressed, "request refused: only root may do this");
         return;

@@ -103,6 +103,7 @@ impl<'a> Driver<'a> {
             left = self.turn(woken);
             if let Some(exit) = self.executor.shutdown.exit() {
                 self.executor.io.observer.end(exit);
+                self.executor.io.admin.finish();
                 self.executor.io.reload.finish();
                 return exit;
             }

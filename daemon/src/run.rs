@@ -174,9 +174,7 @@ fn start(
     let mut clock = Clock::new();
     let now = clock.now();
     let mut node = Executive::outside(config.executive.clone(), boot, now);
-    if manager.is_there() {
-        node.allow_restarts();
-    }
+    node.set_supervisor(manager.supervisor());
     node.configure(now, ConfigureReason::Start, entries);
     let system = config.system.clone();
     let mut reload = Reload::new(file.to_owned(), config);

@@ -13,11 +13,13 @@ use std::{
             net::{SocketAddr, UnixDatagram},
         },
     },
+    path::PathBuf,
     thread,
     time::Duration,
 };
 
-use tracing::warn;
+use services::executive::Supervisor;
+use tracing::{error, warn};
 
 /// The connection to the service manager, if the daemon was started by one.
 #[derive(Debug)]
@@ -42,10 +44,13 @@ impl Manager {
         Self { socket, watchdog: watchdog.map(Duration::from_micros) }
     }
 
-    /// Whether a service manager started the daemon. The unit file makes it restart the daemon after
-    /// [`Exit::Restart`](crate::cli::Exit).
-    pub(crate) fn is_there(&self) -> bool {
-        self.socket.is_some()
+    /// What starts the daemon again. The unit file makes a service manager do so after [`Exit::Restart`](crate::cli::Exit).
+    pub(crate) fn supervisor(&self) -> Supervisor {
+        match (&self.socket, restart_file()) {
+            (None, _) => Supervisor::None,
+            (Some(_), None) => Supervisor::Manager,
+            (Some(_), Some(_)) => Supervisor::ManagerOfPacemaker,
+        }
     }
 
     /// The interval at which [`alive`](Self::alive) must be called. `None` if the watchdog is off.
@@ -85,6 +90,21 @@ impl Manager {
         let Some((socket, manager)) = &self.socket else { return };
         // Errors are ignored: the node works without the service manager.
         let _ = socket.send_to_addr(message.as_bytes(), manager);
+    }
+}
+
+/// The file that makes `corosync-restart.service` restart the daemon together with pacemaker. The daemon itself can reach
+/// neither systemd nor pacemaker.
+pub(crate) fn restart_file() -> Option<PathBuf> {
+    std::env::var_os("COROSYNC_RESTART_FILE").map(PathBuf::from)
+}
+
+/// Creates that file, unless a restart is under way. Blocks on the disk.
+#[expect(clippy::disallowed_types, reason = "runs on a worker")]
+pub(crate) fn request_restart() {
+    let Some(path) = restart_file() else { return };
+    if let Err(error) = std::fs::OpenOptions::new().create(true).append(true).open(&path) {
+        error!(file = %path.display(), %error, "cannot request the restart under pacemaker");
     }
 }
 

@@ -40,13 +40,16 @@ macro_rules! words {
     };
 }
 
+mod command;
 mod event;
 mod host;
 mod state;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
-pub use self::{event::*, host::*, state::*};
+pub use self::{command::*, event::*, host::*, state::*};
 pub use crate::message::RingId;
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.
@@ -92,12 +95,15 @@ pub struct Error {
     pub kind: ErrorKind,
     /// For administrators: what is wrong, and what to do.
     pub message: String,
+    /// With [`ErrorKind::Rejected`]: the reasons, by the node that they concern.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub rejections: BTreeMap<u32, Vec<String>>,
 }
 
 impl Error {
     /// An error of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
+        Self { kind, message: message.into(), rejections: BTreeMap::new() }
     }
 }
 
@@ -112,6 +118,14 @@ words! {
         NotFound "not_found"
         /// The state of the cluster does not allow it. Nothing has changed.
         Refused "refused"
+        /// Nodes cannot use the configuration or the key. Nothing has changed.
+        Rejected "rejected"
+        /// There is no quorum, or the command would end it. Nothing has changed.
+        NoQuorum "no_quorum"
+        /// Another command of this kind is under way. Nothing has changed.
+        InProgress "in_progress"
+        /// The command may or may not have taken effect.
+        OutcomeUnknown "outcome_unknown"
         /// The daemon cannot do it now. The same request may succeed later.
         Busy "busy"
         /// It was attempted, and has failed.

@@ -23,7 +23,8 @@ use protocol::{
 };
 
 use crate::{
-    admin::Cfg,
+    admin::Admin,
+    cfg::Cfg,
     cmap::Cmap,
     dispatch::Services,
     node::{
@@ -97,7 +98,10 @@ impl Bus {
                 services: Services::new(
                     id,
                     self.boots,
-                    Cfg::new(&local_host(), &alone(id), Digest::default()),
+                    (
+                        Admin::new(&local_host(), &alone(id), Digest::default()),
+                        Cfg::new(&local_host(), &alone(id)),
+                    ),
                     Cmap::default(),
                     None,
                 ),

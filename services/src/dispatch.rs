@@ -5,10 +5,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use ipc::admin::{NodeState, View, Wait};
-use ipc::message::{
-    ClientId, CsError, Reply, Request, ServerStats, Service,
-    cmap::{Key, Value},
+use ipc::{
+    admin::{Command, Error, ErrorKind, NodeState, View, Wait},
+    message::{
+        ClientId, CsError, Reply, Request, ServerStats, Service,
+        cfg::Request as CfgRequest,
+        cmap::{Key, Value},
+    },
 };
 use protocol::{
     Instant, Member, NodeId, RingId,
@@ -20,13 +23,16 @@ use tracing::{info, trace};
 use votes::Change;
 
 use crate::{
-    admin::{self, Cfg, VoteFacts, query::Queries},
+    admin::{Admin, Dependents, Supervisor, VoteFacts, query::Queries},
+    cfg::{self, Cfg},
     cmap::{self, Cmap, ConfigureReason, NodeStats, action::Action, well_known},
     cpg::{self, Cpg},
     evs::{self, Evs},
     node::{
         counters::DroppedMessages,
-        effect::{Accounts, CheckId, Checked, ClientChange, Effect, KeyProposal, RecordId},
+        effect::{
+            Accounts, CheckId, Checked, ClientChange, ClientProcess, CommandId, Effect, KeyProposal, RecordId,
+        },
         installed_file::InstalledFile,
         outbox::{Outbox, RingNeed, Topic},
         rights::{Admission, Caller, Permission, Priority},
@@ -41,6 +47,7 @@ use crate::{
 /// Barrier and services of one node.
 #[derive(Debug)]
 pub(crate) struct Services {
+    admin: Admin,
     admission: Admission,
     barrier: Barrier,
     cfg: Cfg,
@@ -59,8 +66,15 @@ pub(crate) struct Services {
 
 impl Services {
     /// Services of a node that is in no configuration yet. `seed` makes iteration handles hard to guess.
-    pub(crate) fn new(node: NodeId, seed: u64, cfg: Cfg, cmap: Cmap, votequorum: Option<Votequorum>) -> Self {
+    pub(crate) fn new(
+        node: NodeId,
+        seed: u64,
+        (admin, cfg): (Admin, Cfg),
+        cmap: Cmap,
+        votequorum: Option<Votequorum>,
+    ) -> Self {
         Self {
+            admin,
             admission: Admission::default(),
             barrier: Barrier::new(node),
             cfg,
@@ -81,9 +95,9 @@ impl Services {
         Self { admission: Admission::new(accounts), ..self }
     }
 
-    /// Declares that a service manager restarts this daemon after [`Effect::Restart`].
-    pub(crate) fn allow_restarts(&mut self) {
-        self.cfg.allow_restarts();
+    /// Declares what starts this daemon again.
+    pub(crate) fn set_supervisor(&mut self, supervisor: Supervisor) {
+        self.admin.set_supervisor(supervisor);
     }
 
     /// Submits the votes that earlier incarnations of this node have stored.
@@ -108,7 +122,7 @@ impl Services {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.handle_stored(record, out);
         }
-        self.advance_cfg(now, out);
+        self.advance_admin(now, out);
     }
 
     /// Whether the sync of the current configuration is complete, and no other configuration is coming. Otherwise
@@ -145,7 +159,7 @@ impl Services {
             Configuration::Transitional { old, members, .. } => {
                 self.evs.handle_transitional(old, &members, out);
                 self.barrier.interrupt(&members);
-                self.cfg.interrupt(out);
+                self.admin.interrupt(out);
                 self.cpg.abort_sync();
                 if let Some(votequorum) = &mut self.votequorum {
                     votequorum.abort_sync(now);
@@ -154,7 +168,7 @@ impl Services {
             Configuration::Regular { ring, members } => {
                 self.evs.handle_regular(ring, &members, out);
                 // This also ends a sync that no transitional configuration has ended.
-                self.cfg.interrupt(out);
+                self.admin.interrupt(out);
                 self.cpg.abort_sync();
                 self.cmap.handle_ring(&members);
                 self.queries.enter(&members, out);
@@ -164,7 +178,7 @@ impl Services {
                 });
                 let cmap = self.cmap.begin_sync().map(|part| (Service::Cmap, part));
                 let cpg = self.cpg.begin_sync().into_iter().map(|part| (Service::Cpg, part));
-                let cfg = (Service::Cfg, self.cfg.begin_sync());
+                let cfg = (Service::Cfg, self.admin.begin_sync());
                 let parts = votes.into_iter().chain([cfg]).chain(cmap).chain(cpg);
                 self.barrier.begin(ring, members, parts, &mut out.messages);
                 self.barrier.start_deadline(now);
@@ -196,26 +210,26 @@ impl Services {
                 let fits = self.evs.handle_message(delivery.sender, &delivery.message, out);
                 self.dropped.unfit += u64::from(!fits);
             }
-            Some(Topic::Cfg) if self.barrier.admits_clients() => {
+            Some(Topic::Admin) if self.barrier.admits_clients() => {
                 let votes = self.votequorum.as_ref();
-                self.cfg
+                self.admin
                     .set_needed_for_quorum(|me| votes.is_some_and(|votes| !votes.keeps_quorum_without(me)));
-                self.cfg.set_dlm_use(self.cpg.dlm_use());
+                self.update_dependents();
                 let effectiveness = self.effectiveness();
                 let to = (self.cmap.map(), &mut *out);
                 let fits =
-                    self.cfg.handle_message(now, delivery.sender, &delivery.message, effectiveness, to);
+                    self.admin.handle_message(now, delivery.sender, &delivery.message, effectiveness, to);
                 self.dropped.unfit += u64::from(!fits);
                 self.settle_pause(out);
                 if let (Some(listed), Some(votequorum)) = (out.postponed.take(), &mut self.votequorum) {
                     votequorum.wish(now, &listed, out);
                     votequorum.write_keys(self.cmap.map());
                 }
-                self.advance_cfg(now, out);
+                self.advance_admin(now, out);
             }
-            Some(Topic::Cfg) => {
+            Some(Topic::Admin) => {
                 self.dropped.unsynchronised += 1;
-                self.cfg.handle_dropped(delivery.sender, &delivery.message);
+                self.admin.handle_dropped(delivery.sender, &delivery.message);
             }
             Some(Topic::Cmap) => {
                 let fits = self.cmap.handle_message(delivery.sender, &delivery.message);
@@ -239,9 +253,9 @@ impl Services {
 
     /// If a pause was announced just now, decides whether the members wait.
     fn settle_pause(&mut self, out: &mut Outbox) {
-        let Some(pause) = self.cfg.take_pause() else { return };
+        let Some(pause) = self.admin.take_pause() else { return };
         let can_wait = self.stands_without(pause.member.node);
-        if self.cfg.settle_pause(&pause, can_wait, self.cmap.map(), out) {
+        if self.admin.settle_pause(&pause, can_wait, self.cmap.map(), out) {
             out.pause = Some(pause);
         }
     }
@@ -254,7 +268,7 @@ impl Services {
 
     /// Ends the wait for a paused member.
     pub(crate) fn end_pause(&mut self) {
-        self.cfg.end_pause(self.cmap.map());
+        self.admin.end_pause(self.cmap.map());
     }
 
     /// A client has connected or disconnected.
@@ -285,6 +299,7 @@ impl Services {
             }
             ClientChange::Gone => {
                 self.admission.disconnect(client);
+                self.admin.disconnect(client);
                 self.cfg.disconnect(now, client, out);
                 self.cmap.disconnect(client);
                 self.cpg.disconnect(client, out);
@@ -371,6 +386,11 @@ impl Services {
         out: &mut Outbox,
     ) {
         match request {
+            Request::Cfg(CfgRequest::KillNode { nodeid, reason }) => {
+                self.admin.kill(client, nodeid, reason, out)
+            }
+            Request::Cfg(CfgRequest::ReloadConfig) => self.admin.reload(now, Some(client), out),
+            Request::Cfg(CfgRequest::Inspect) => self.admin.inspect(now, client, out),
             Request::Cfg(request) => {
                 self.cfg.set_dlm_use(self.cpg.dlm_use());
                 self.cfg.handle_request(now, client, request, out);
@@ -403,16 +423,61 @@ impl Services {
         }
     }
 
+    /// Whether a process has the right to a command.
+    ///
+    /// # Errors
+    /// It lacks the right.
+    pub(crate) fn permits_command(
+        &mut self,
+        now: Instant,
+        process: ClientProcess,
+        command: &Command,
+        out: &mut Outbox,
+    ) -> Result<(), Error> {
+        self.admission.check_command(now, process, command).map_err(|(error, denial)| {
+            out.effects.extend(denial.map(Effect::Denied));
+            error
+        })
+    }
+
+    /// Starts a command that [`Self::permits_command`] has permitted.
+    ///
+    /// # Errors
+    /// It is refused at once. Otherwise [`Effect::Outcome`] follows.
+    pub(crate) fn handle_command(
+        &mut self,
+        now: Instant,
+        id: CommandId,
+        command: Command,
+        out: &mut Outbox,
+    ) -> Result<(), Error> {
+        if command != Command::ForceQuorum {
+            return self.admin.handle_command(now, id, command, out);
+        }
+        let no_provider = Error::new(ErrorKind::Refused, "no quorum provider is configured");
+        let votequorum = self.votequorum.as_mut().ok_or(no_provider)?;
+        votequorum.check(&Change::Force).map_err(|code| match code {
+            CsError::TryAgain => Error::new(ErrorKind::Busy, "the membership is changing"),
+            _ => {
+                Error::new(ErrorKind::Refused, "quorum cannot be forced: `journalctl -u corosync` shows why")
+            }
+        })?;
+        votequorum.force(out);
+        out.conclude(id, Ok(()));
+        Ok(())
+    }
+
+    fn update_dependents(&mut self) {
+        self.admin.set_dependents(Dependents { trackers: self.cfg.trackers(), dlm: self.cpg.dlm_use() });
+    }
+
     /// Why an action that a client requests through cmap is impossible.
     fn objection(&self, request: &ipc::message::cmap::Request) -> Option<CsError> {
         match (self.cmap.requested(request)?, &self.votequorum) {
             (Action::ExpectedVotes(votes), Some(votequorum)) => {
                 votequorum.check(&Change::Expected(votes)).err()
             }
-            (Action::ForceQuorum, Some(votequorum)) => votequorum.check(&Change::Force).err(),
-            (Action::ExpectedVotes(_) | Action::CancelWaitForAll | Action::ForceQuorum, None) => {
-                Some(CsError::NotSupported)
-            }
+            (Action::ExpectedVotes(_) | Action::CancelWaitForAll, None) => Some(CsError::NotSupported),
             _ => None,
         }
     }
@@ -447,12 +512,6 @@ impl Services {
                         votequorum.cancel_wait_for_all(out);
                     }
                     self.cmap.map().set(well_known::CANCEL_WAIT_FOR_ALL, 0_u8);
-                }
-                Action::ForceQuorum => {
-                    if let Some(votequorum) = &mut self.votequorum {
-                        votequorum.force(out);
-                    }
-                    self.cmap.map().set(well_known::FORCE_QUORUM, 0_u8);
                 }
                 Action::ExpectedVotes(votes) => {
                     if let Some(votequorum) = &mut self.votequorum {
@@ -551,18 +610,18 @@ impl Services {
                 .map(|obstacle| obstacle.to_string()),
             _ => None,
         };
-        self.cfg.set_dlm_use(self.cpg.dlm_use());
-        self.cfg.handle_checked(check, checked, obstacle, out);
+        self.update_dependents();
+        self.admin.handle_checked(check, checked, obstacle, out);
     }
 
     /// This file and the cluster key in use are on the disk.
     pub(crate) fn keep_file(&mut self, now: Instant, file: InstalledFile, out: &mut Outbox) {
-        self.cfg.keep_file(file);
-        self.advance_cfg(now, out);
+        self.admin.keep_file(file);
+        self.advance_admin(now, out);
     }
 
-    /// Lets cfg take the steps that depend on the votes. New settings must be applied first.
-    fn advance_cfg(&mut self, now: Instant, out: &mut Outbox) {
+    /// Lets the admin service take the steps that depend on the votes. New settings must be applied first.
+    fn advance_admin(&mut self, now: Instant, out: &mut Outbox) {
         if !self.barrier.is_complete() || out.reconfigure.is_some() {
             return;
         }
@@ -576,33 +635,39 @@ impl Services {
             needs_force: votes.is_some_and(Votequorum::needs_force),
             voters: &votes.map(Votequorum::voters).unwrap_or_default(),
         };
-        self.cfg.set_dlm_use(self.cpg.dlm_use());
-        if self.cfg.advance(now, &facts, out)
+        self.update_dependents();
+        if self.admin.advance(now, &facts, out)
             && let Some(votequorum) = &mut self.votequorum
         {
             votequorum.force(out);
         }
     }
 
-    /// The daemon has generated a new cluster key for a client. `None`: the cluster has none.
+    /// The daemon has generated a new cluster key for a command. `None`: the cluster has none.
     pub(crate) fn handle_key(
         &mut self,
         now: Instant,
-        client: ClientId,
+        command: CommandId,
         key: Option<KeyProposal>,
         out: &mut Outbox,
     ) {
-        self.cfg.handle_key(now, client, key, out);
+        self.admin.handle_key(now, command, key, out);
     }
 
     /// The daemon has collected facts about this node.
     pub(crate) fn handle_inspected(&mut self, now: Instant, facts: String, out: &mut Outbox) {
-        self.cfg.handle_inspected(now, facts, self.cmap.map(), out);
+        self.admin.handle_inspected(now, facts, self.cmap.map(), out);
     }
 
     /// This node has changed to a cluster key without a reload.
     pub(crate) fn adopt_key(&mut self, settings: &ExecutiveSettings) {
-        self.cfg.adopt(settings, self.cmap.map());
+        self.admin.adopt(settings);
+    }
+
+    /// The value in use of a configuration key. cmap has it under `runtime.config` if it can differ from that of the file.
+    pub(crate) fn setting(&mut self, key: &str) -> Option<String> {
+        let map = self.cmap.map();
+        map.get(&format!("runtime.config.{key}")).or_else(|| map.get(key)).map(Value::to_string)
     }
 
     /// Adds the services' part to the state of this node.
@@ -627,7 +692,7 @@ impl Services {
 
     /// An administrator has requested a reload by a signal.
     pub(crate) fn reload(&mut self, now: Instant, out: &mut Outbox) {
-        self.cfg.reload(now, out);
+        self.admin.reload(now, None, out);
     }
 
     /// Applies new settings, at the position of the reload in the total order. `patience`: see
@@ -640,6 +705,7 @@ impl Services {
         out: &mut Outbox,
     ) {
         self.admission.reconfigure(settings.accounts);
+        self.admin.reconfigure(settings);
         self.cfg.reconfigure(settings);
         self.cmap.reconfigure(settings.addresses_by_node());
         // The quorum provider cannot be added or removed while the node runs.
@@ -648,7 +714,7 @@ impl Services {
             votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), patience, out);
             votequorum.write_keys(self.cmap.map());
         }
-        self.advance_cfg(now, out);
+        self.advance_admin(now, out);
     }
 
     /// Handles the timers that have expired.
@@ -656,7 +722,8 @@ impl Services {
     /// Returns whether the node's statistics must be refreshed, because a client tracks them.
     #[must_use = "a client waits for the statistics"]
     pub(crate) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) -> bool {
-        self.cfg.handle_timeout(now, self.cmap.map(), out);
+        self.cfg.decide_shutdown(now, out);
+        self.admin.handle_timeout(now, self.cmap.map(), out);
         self.queries.handle_timeout(now, out);
         self.overruns.handle_timeout(now);
         let devices = self.votequorum.as_ref().map(Votequorum::awaited_devices).unwrap_or_default();
@@ -724,7 +791,12 @@ impl Services {
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let votes = self.votequorum.as_ref().and_then(Votequorum::poll_timeout);
-        let others = [self.cfg.poll_timeout(), self.cmap.poll_timeout(), self.queries.poll_timeout()];
+        let others = [
+            self.admin.poll_timeout(),
+            self.cfg.poll_timeout(),
+            self.cmap.poll_timeout(),
+            self.queries.poll_timeout(),
+        ];
         others
             .into_iter()
             .chain([votes, self.barrier.poll_timeout(), self.overruns.poll_timeout()])
@@ -763,10 +835,10 @@ impl Services {
         self.announce_quorum(out);
         if let Some(completion) = &completion {
             self.cmap.activate(completion);
-            self.cfg.activate(now, completion, self.cmap.map(), out);
+            self.admin.activate(now, completion, self.cmap.map(), out);
             self.cpg.activate(completion, out);
         }
-        self.advance_cfg(now, out);
+        self.advance_admin(now, out);
     }
 
     fn announce_quorum(&mut self, out: &mut Outbox) {
@@ -780,7 +852,7 @@ impl Services {
 
     fn on_sync_message(&mut self, now: Instant, delivery: &Delivery, out: &mut Outbox) {
         match self.barrier.handle_message(delivery.sender, &delivery.message) {
-            SyncOutput::Part { service: Service::Cfg, data } => self.cfg.stage(delivery.sender, &data),
+            SyncOutput::Part { service: Service::Cfg, data } => self.admin.stage(delivery.sender, &data),
             SyncOutput::Part { service: Service::Cmap, data } => self.cmap.stage(delivery.sender, &data),
             SyncOutput::Part { service: Service::Votequorum, data } => {
                 if let Some(votequorum) = &mut self.votequorum {
@@ -841,7 +913,7 @@ pub(crate) fn ring_need(request: &Request) -> RingNeed {
     match request {
         Request::Cpg(request) => cpg::ring_need(request),
         Request::Evs(request) => evs::ring_need(request),
-        Request::Cfg(request) => admin::ring_need(request),
+        Request::Cfg(request) => cfg::ring_need(request),
         Request::Cmap(request) => cmap::ring_need(request),
         Request::Votequorum(request) => votequorum::ring_need(request),
         Request::Quorum(_) | Request::Unknown => RingNeed::Nothing,

@@ -75,6 +75,17 @@ impl DlmUse {
     }
 }
 
+impl From<&ipc::admin::NodeState> for DlmUse {
+    fn from(state: &ipc::admin::NodeState) -> Self {
+        let nodes: BTreeSet<u32> = state.dlm.nodes.iter().copied().collect();
+        Self {
+            runs_here: nodes.contains(&state.node),
+            nodes,
+            lockspaces: state.dlm.lockspaces.iter().cloned().collect(),
+        }
+    }
+}
+
 impl From<DlmUse> for ipc::admin::Dlm {
     fn from(dlm: DlmUse) -> Self {
         Self { nodes: Vec::from_iter(dlm.nodes), lockspaces: Vec::from_iter(dlm.lockspaces) }

@@ -21,9 +21,12 @@ mod user_window;
 use std::time::Duration;
 
 pub use ipc::message::ClientId;
-use ipc::message::{
-    CsError, Reply, Request, ServerStats,
-    cmap::{Key, Value},
+use ipc::{
+    admin::{Command, Error, ErrorKind},
+    message::{
+        CsError, Reply, Request, ServerStats,
+        cmap::{Key, Value},
+    },
 };
 use protocol::{
     Instant, Member, NodeId, RingId, RingSeq,
@@ -43,29 +46,34 @@ use self::{
     send_queue::{SendQueue, SendState},
     status_line::StatusLine,
 };
+use crate::{
+    admin::{
+        self, Admin,
+        config_sync::{self, ConfigSync},
+    },
+    cfg::Cfg,
+    cmap::{Cmap, NodeStats},
+    dispatch::{Services, has_reply, ring_need},
+    event::{EventPosition, NodeEvent, Reporter},
+    node::{outbox::Outbox, settings::Digest},
+    votequorum::{RingWatch, Votequorum, inquiry},
+};
 pub use crate::{
-    admin::query::{ANSWER_BYTES_MAX, Answers, Asked, Question},
+    admin::{
+        Supervisor,
+        query::{ANSWER_BYTES_MAX, Answers, Asked, Question},
+    },
     cmap::{ConfigureReason, SocketStats, right_to_set},
     node::{
         counters::{DroppedMessages, ExecutiveStats},
         effect::{
-            Access, Accounts, CheckId, Checked, ClientChange, ClientProcess, Denial, DisconnectCause, Done,
-            Effect, FileProposal, FlowControl, KeyProposal, Proposal, Received, RecordId, Right, Verbosity,
+            Access, Accounts, CheckId, Checked, ClientChange, ClientProcess, CommandId, Denial,
+            DisconnectCause, Done, Effect, FileProposal, FlowControl, KeyProposal, Proposal, Received,
+            RecordId, Right, Verbosity,
         },
         installed_file::{Agreement, InstalledFile},
         settings::{ExecutiveSettings, KEY_LASTING_BYTES},
     },
-};
-use crate::{
-    admin::{
-        Cfg,
-        config_sync::{self, ConfigSync},
-    },
-    cmap::{Cmap, NodeStats},
-    dispatch::{Services, has_reply},
-    event::{EventPosition, NodeEvent, Reporter},
-    node::{outbox::Outbox, settings::Digest},
-    votequorum::{RingWatch, Votequorum, inquiry},
 };
 
 /// The part of the node for which a timeout is due.
@@ -130,7 +138,8 @@ impl Executive {
         let addresses = settings.addresses_by_node();
         let cmap = Cmap::new(addresses.clone());
         let links = settings.usable_links();
-        let cfg = Cfg::new(&settings.addresses, &settings.links, Digest::of(&settings));
+        let admin = Admin::new(&settings.addresses, &settings.links, Digest::of(&settings));
+        let cfg = Cfg::new(&settings.addresses, &settings.links);
         let token_timeout = ring.token_timeout();
         let (this, cluster) = (Member { node, boot: boot.id }, settings.cluster_id());
         let mut votequorum =
@@ -145,7 +154,8 @@ impl Executive {
             send_queue: SendQueue::new(&settings.ring),
             away: false,
             ring,
-            services: Services::new(node, boot.seed, cfg, cmap, votequorum).with_accounts(settings.accounts),
+            services: Services::new(node, boot.seed, (admin, cfg), cmap, votequorum)
+                .with_accounts(settings.accounts),
             out: Outbox::default(),
             transmit_announced: false,
             ready: false,
@@ -192,10 +202,9 @@ impl Executive {
         self.settle(now);
     }
 
-    /// Lets clients restart this node ([`Effect::Restart`]). Call this only if a service manager
-    /// starts the daemon again.
-    pub fn allow_restarts(&mut self) {
-        self.services.allow_restarts();
+    /// Declares what starts the daemon again. Without that, clients cannot restart this node.
+    pub fn set_supervisor(&mut self, supervisor: Supervisor) {
+        self.services.set_supervisor(supervisor);
     }
 
     /// Submits the votes that earlier incarnations of this node have stored. If a quorum provider is configured, call
@@ -291,7 +300,9 @@ impl Executive {
         let state = self.send_state();
         if !self.services.permits(now, client, &request, &mut self.out) {
             // It is refused, regardless of the room in the ring's queue.
-        } else if has_reply(&request) && !self.send_queue.admits(client, &request, &self.ring, state) {
+        } else if has_reply(&request)
+            && !self.send_queue.admits(client, ring_need(&request), &self.ring, state)
+        {
             self.out.reply(client, Reply::Refused(CsError::TryAgain));
         } else {
             if self.services.wants_stats(now, client, &request) {
@@ -300,6 +311,28 @@ impl Executive {
             // A multicast has no reply, so it cannot be refused. The client may have sent it before it could know that
             // multicasts are held. Back-pressure queues it.
             self.services.handle_request(now, client, request, &mut self.out);
+        }
+        self.settle(now);
+    }
+
+    /// Handles a command of the admin API, if the process has the right. One [`Effect::Outcome`] or [`Effect::Invite`]
+    /// follows, unless the node stops before.
+    pub fn handle_command(&mut self, now: Instant, id: CommandId, process: ClientProcess, command: Command) {
+        /// All commands share the limit of one client.
+        const ADMIN: ClientId = ClientId(u64::MAX);
+        self.notice_pause(now);
+        self.watch(now);
+        let state = self.send_state();
+        let started = self.services.permits_command(now, process, &command, &mut self.out).and_then(|()| {
+            if state.is_leaving
+                || !self.send_queue.admits(ADMIN, admin::ring_need(&command), &self.ring, state)
+            {
+                return Err(Error::new(ErrorKind::Busy, "the ring takes no commands at present"));
+            }
+            self.services.handle_command(now, id, command, &mut self.out)
+        });
+        if started.is_err() {
+            self.out.conclude(id, started);
         }
         self.settle(now);
     }
@@ -334,9 +367,9 @@ impl Executive {
                 }
                 self.services.handle_checked(check, checked, &mut self.out);
             }
-            Done::KeyDrawn(client, key) => self.services.handle_key(now, client, key, &mut self.out),
+            Done::KeyDrawn(command, key) => self.services.handle_key(now, command, key, &mut self.out),
             Done::Answered(asked, answer) => {
-                self.services.queries.handle_answer(asked, answer, &mut self.out)
+                self.services.queries.handle_answer(asked, answer, &mut self.out);
             }
             Done::Inspected(facts) => self.services.handle_inspected(now, facts, &mut self.out),
         }
@@ -488,6 +521,11 @@ impl Executive {
     /// When the links switch to the addresses of the last reload. `None`: they use them already.
     pub fn next_move(&self) -> Option<Instant> {
         self.addresses.poll_timeout()
+    }
+
+    /// The value in use of a configuration key, also if it is a default.
+    pub fn setting(&mut self, key: &str) -> Option<String> {
+        self.services.setting(key)
     }
 
     /// The node's links, for their statistics.

@@ -5,6 +5,7 @@
 mod admit;
 mod bench;
 mod blame;
+mod command;
 mod config;
 mod convert;
 mod doctor;
@@ -29,7 +30,6 @@ use std::{
 };
 
 use clap::{Parser, Subcommand};
-use corosync_client::{CsError, Error};
 use serde_json::json;
 
 use self::{
@@ -37,7 +37,7 @@ use self::{
     key::Key, node::Node, pause_expected::PauseExpected, restart::Restart, snapshot::Snapshot,
     takeover::Takeover, top::Top, what_if::WhatIf,
 };
-use crate::{Failure, last_reload, local_daemon::Daemon, say};
+use crate::{Failure, local_daemon::Daemon, say};
 
 /// Inspect and manage the cluster.
 #[derive(Debug, Parser)]
@@ -182,7 +182,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Doctor => doctor::run(daemon, options.json),
         Command::Top(top) => top::run(top, daemon, options.json),
         Command::Bench(bench) => bench::run(bench, daemon, options.json),
-        Command::Reload => reload(daemon, options.json),
+        Command::Reload => command::reload(daemon, options.json),
         Command::Restart(restart) => restart::run(restart, daemon, options.json),
         Command::PauseExpected(pause) => pause_expected::run(pause, daemon, options.json),
         Command::Init(init) => init::run(init, daemon, options.json),
@@ -211,95 +211,4 @@ fn print(as_json: bool, json: &impl serde::Serialize, text: &str) -> io::Result<
     } else {
         write!(io::stdout(), "{text}")
     }
-}
-
-/// Reloads the configuration on all nodes and waits for the result. If nodes have rejected it, prints their reasons.
-fn reload(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    if let Err(error) = daemon.cfg()?.reload() {
-        let refused = "a node rejected its configuration: nothing has changed on any node";
-        let unknown = "some nodes may have applied their configuration: run `corosyncctl reload` again";
-        return tell_failure(daemon, &error, as_json, "reloaded", (refused, unknown));
-    }
-    let nodes = last_reload::waits_for(&daemon.cmap()?)?;
-    let text = if nodes.is_empty() {
-        "all nodes have applied their configuration".to_owned()
-    } else {
-        format!("all nodes have accepted their configuration; {}", status::waits_for(&nodes))
-    };
-    tell_applied(daemon, as_json, json!({ "reloaded": true, "waits_for": nodes }), (text, "this node"))
-}
-
-/// Prints that a configuration was applied, and what of it is not in effect yet. `who` needs the restart.
-fn tell_applied(
-    daemon: &Daemon,
-    as_json: bool,
-    mut json: serde_json::Value,
-    (mut text, who): (String, &str),
-) -> Result<Exit, Failure> {
-    let map = daemon.cmap()?;
-    let (keys, waiting) = (snapshot::restart_needed(&map)?, last_reload::votes_wait_for(&map)?);
-    if !keys.is_empty() {
-        text = format!("{text}; {who} needs a restart for {}", keys.join(", "));
-    }
-    if let Some(waiting) = &waiting {
-        text = format!("{text}\nthe new votes are not in effect yet: {waiting}");
-    }
-    (json["message"], json["restart_needed"], json["votes_wait_for"]) =
-        (json!(text), json!(keys), json!(waiting));
-    print(as_json, &json, &format!("{text}\n"))?;
-    Ok(Exit::Done)
-}
-
-/// Prints why a reload or a cluster-wide change has not succeeded. `done` is the JSON key for the action. `refused` is the text
-/// if nodes have rejected it, and `unknown` says what to do if the outcome is unknown.
-fn tell_failure(
-    daemon: &Daemon,
-    error: &Error,
-    as_json: bool,
-    done: &str,
-    (refused, unknown): (&str, &str),
-) -> Result<Exit, Failure> {
-    let cause = match error {
-        Error::Service(CsError::InvalidParam) => return tell_refusals(daemon, as_json, done, refused),
-        Error::Service(CsError::FailedOperation) => {
-            let reasons: Vec<String> =
-                last_reload::refusals(&daemon.cmap()?)?.into_values().flatten().collect();
-            let text = format!("nothing has changed: {}", reasons.join("; "));
-            return Err(Failure::with_code(text, Exit::NotQuorate as u8));
-        }
-        Error::Service(CsError::Busy) => {
-            return Err(Failure::new("another change is in progress: try again"));
-        }
-        Error::Service(CsError::Interrupt) => "not all nodes have confirmed the change",
-        Error::Disconnected => "the daemon has ended the connection",
-        error => return Err(daemon.failure(error, error)),
-    };
-    let text = format!("the outcome is unknown, because {cause}; {unknown}");
-    print(as_json, &json!({ done: null, "outcome": "unknown", "message": text }), &format!("{text}\n"))?;
-    Ok(Exit::Unknown)
-}
-
-/// Waits until clients are told that this partition has quorum. That takes until the leases of lost nodes have expired.
-fn await_quorum(daemon: &Daemon) -> Result<(), Failure> {
-    const LEASES_MAX: std::time::Duration = std::time::Duration::from_secs(120);
-    let (quorum, start) = (daemon.quorum()?, std::time::Instant::now());
-    while !quorum.quorate()? {
-        if start.elapsed() >= LEASES_MAX {
-            let text = "the change was made, but this partition still has no quorum: see `corosyncctl quorum explain`";
-            return Err(Failure::with_code(text, Exit::NotQuorate as u8));
-        }
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
-    Ok(())
-}
-
-/// Prints why the nodes have refused a reload. `done` is the JSON key for the action that did not happen.
-fn tell_refusals(daemon: &Daemon, as_json: bool, done: &str, text: &str) -> Result<Exit, Failure> {
-    let refusals = last_reload::refusals(&daemon.cmap()?)?;
-    print(
-        as_json,
-        &json!({ done: false, "message": text, "refused_by": refusals }),
-        &format!("{}{text}\n", last_reload::listed(&refusals)),
-    )?;
-    Ok(Exit::Config)
 }

@@ -1,4 +1,4 @@
-//! The result of the last reload, which the daemon publishes in cmap.
+//! The result of the last reload for `corosync-cfgtool`: libcfg returns only a code, and cmap has the rest.
 
 use std::{
     collections::BTreeMap,
@@ -25,12 +25,6 @@ pub(crate) fn refusals(map: &Client) -> Result<BTreeMap<u32, Vec<String>>, Error
         Some((node, value.as_str()?.lines().map(str::to_owned).collect()))
     };
     Ok(entries.iter().filter_map(|(key, value)| refusal(key.as_str(), value)).collect())
-}
-
-/// These reasons as text, each on a line with its node.
-pub(crate) fn listed(refusals: &BTreeMap<u32, Vec<String>>) -> String {
-    let lines = refusals.iter().flat_map(|(node, lines)| lines.iter().map(move |line| (node, line)));
-    lines.map(|(node, line)| format!("node {node}: {line}\n")).collect()
 }
 
 /// Removed nodes that are still running: the new configuration takes effect when corosync has stopped on them.

@@ -1,4 +1,4 @@
-//! The admin API: the state of this node and of all members, and their history.
+//! The admin API: the state of this node and of all members, their history, and commands to the cluster.
 //!
 //! Only this project's daemon has it. It is what `corosyncctl` uses. The client blocks, and needs no runtime.
 //!
@@ -25,7 +25,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Method, Request, client::conn::http1, header, rt::ReadBufCursor};
 pub use ipc::admin::*;
 use ipc::client::{ConnectionError, Impostor};
-use serde::{Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
 
 /// Sends requests to the local daemon, each over a new connection.
 #[derive(Clone, Debug)]
@@ -59,6 +59,9 @@ pub enum ClientError {
 
 /// How much longer a query of all members may take than a question to one node.
 const QUERY_MAX: Duration = Duration::from_secs(15);
+
+/// The same for a command. The daemon repeats a change up to five times if the membership changes.
+const COMMAND_MAX: Duration = Duration::from_secs(120);
 
 /// No answer of a daemon is longer.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -96,17 +99,31 @@ impl Client {
         self.query(&format!("/v1/history?since_ms={since_ms}"))
     }
 
-    /// Sends `body` as JSON, and waits for the answer for `timeout`.
+    /// The value that this node uses for a configuration key such as `totem.token`, also if it is a default.
     ///
     /// # Errors
     /// See [`ClientError`].
-    pub fn post<B: Serialize, T: DeserializeOwned>(
-        &self,
-        path: &str,
-        body: &B,
-        timeout: Duration,
-    ) -> Result<T, ClientError> {
-        self.request(Method::POST, path, serde_json::to_vec(body).map_err(failed)?, timeout)
+    pub fn setting(&self, key: &str) -> Result<Option<String>, ClientError> {
+        self.request(Method::GET, &format!("/v1/config/{key}"), Vec::new(), self.timeout)
+    }
+
+    /// Runs a command, and waits for its outcome. While the daemon is [busy](ErrorKind::Busy), the command is repeated until the
+    /// client's timeout.
+    ///
+    /// # Errors
+    /// See [`ClientError`] and [`Command`].
+    pub fn run(&self, command: &Command) -> Result<(), ClientError> {
+        let (body, until) = (serde_json::to_vec(command).map_err(failed)?, Instant::now() + self.timeout);
+        loop {
+            match self.request(Method::POST, "/v1/commands", body.clone(), self.timeout + COMMAND_MAX) {
+                Err(ClientError::Daemon(error))
+                    if error.kind == ErrorKind::Busy && Instant::now() < until =>
+                {
+                    std::thread::sleep(Duration::from_millis(50));
+                }
+                result => return result.map(|serde::de::IgnoredAny| ()),
+            }
+        }
     }
 
     fn query(&self, path: &str) -> Result<Members, ClientError> {

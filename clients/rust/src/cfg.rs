@@ -19,9 +19,7 @@ use crate::{
     service::{calls, clients},
 };
 
-pub use ipc::message::cfg::{
-    Event, Interface, Invitation, InvitationSecret, LinkStatus, NodeStatus, PAUSE_SECONDS_MAX, Shutdown,
-};
+pub use ipc::message::cfg::{Event, Interface, LinkStatus, NodeStatus, Shutdown};
 
 clients! {
     Cfg, "cfg", Event,
@@ -80,20 +78,6 @@ calls! {
     /// [`CsError::Busy`]: this connection already waits for a reload. [`CsError::Timeout`]: the ring did not deliver the request.
     fn reload() -> () = Ask::new(Request::ReloadConfig, |reply| command(reply, Command::ReloadConfig));
 
-    /// Rotates the cluster key on all nodes, and waits until all members have written it. The nodes also read their
-    /// configuration files, as in a [reload](Self::reload).
-    ///
-    /// `force`: the absent nodes are off. They keep the old key, and cannot rejoin until the key file is copied to them.
-    /// Without quorum, the members get it.
-    ///
-    /// # Errors
-    /// [`CsError::Interrupt`]: the outcome is unknown; when the nodes are connected again, all use the same key. With the
-    /// other codes, this request has changed nothing. [`CsError::FailedOperation`]: there is no quorum.
-    /// [`CsError::InvalidParam`]: a node is absent, or a configuration file is not valid; the logs say which.
-    /// [`CsError::NotSupported`]: the cluster has no key. [`CsError::Busy`]: a reload is in progress.
-    fn rotate_key(force: bool) -> ()
-        = Ask::new(Request::RotateKey { force }, |reply| command(reply, Command::RotateKey));
-
     /// Collects a health report from each member: version, clock, disk, packet loss and so on. Waits for up to two seconds.
     /// cmap then has a key `runtime.facts.NODEID` for each member that answered. A node that is not in a ring reports only
     /// itself.
@@ -101,59 +85,6 @@ calls! {
     /// # Errors
     /// [`CsError::InvalidParam`]: the daemon has no such request.
     fn inspect() -> () = Ask::new(Request::Inspect, |reply| command(reply, Command::Inspect));
-
-    /// Restarts the daemon of a member: it leaves the ring cleanly, and the service manager of its machine starts it again.
-    /// Waits until the member has agreed, not until it is back. Only one member restarts at a time.
-    ///
-    /// # Errors
-    /// [`CsError::Busy`]: a client on that node, such as pacemaker, must approve its shutdown.
-    /// [`CsError::NotSupported`]: no service manager would start it again. [`CsError::Exist`]: another restart is under way.
-    /// [`CsError::NotExist`]: the node is not a member. [`CsError::Timeout`]: it has not answered.
-    /// [`CsError::FailedOperation`]: the other members would have no quorum without it.
-    fn restart_node(nodeid: u32) -> () = Ask::new(Request::RestartNode { nodeid }, |reply| command(reply, Command::RestartNode));
-
-    /// Asks the members to end flap damping for a node, and to forget how often it was lost. Does not wait for the node to
-    /// join. The request is lost if the membership changes before it is delivered.
-    ///
-    /// # Errors
-    /// [`CsError::InvalidParam`]: the node id is 0.
-    fn admit_node(nodeid: u32) -> () = Ask::new(Request::AdmitNode { nodeid }, |reply| command(reply, Command::AdmitNode));
-
-    /// Announces that a member will be paused, for example for a live migration. The other members wait up to `seconds` for
-    /// it and keep membership and quorum. The pause can start when this call returns. 0 cancels the announcement. Only one
-    /// pause can be announced at a time.
-    ///
-    /// # Errors
-    /// [`CsError::FailedOperation`]: without the node, the others have no majority, so they will not wait.
-    /// [`CsError::Busy`]: they wait for another node. [`CsError::NotExist`]: the node is not a member, or there is nothing
-    /// to revoke. [`CsError::InvalidParam`]: more than ten minutes. [`CsError::Timeout`]: the ring did not deliver the
-    /// request.
-    fn expect_pause(nodeid: u32, seconds: u32) -> ()
-        = Ask::new(Request::ExpectPause { nodeid, seconds }, |reply| command(reply, Command::ExpectPause));
-
-    /// Replaces the configuration files of all nodes with this text, applies it, and waits until all members have written
-    /// it. `totem.config_version` must be higher in the new text than in the current one. Requires root.
-    ///
-    /// `force`: the absent nodes are off. If they are needed for quorum or for the change, they lose their votes.
-    ///
-    /// # Errors
-    /// [`CsError::Interrupt`]: the outcome is unknown; when the nodes are connected again, all have the same file. With the
-    /// other codes, all files stay as they are. [`CsError::FailedOperation`]: there is no quorum, or too few nodes are present
-    /// for this change of the votes.
-    /// [`CsError::InvalidParam`]: a node cannot use the text; the logs and the keys `config.reload_error.*` say why.
-    /// [`CsError::Busy`]: a reload is in progress.
-    fn replace_config(text: &str, force: bool) -> ()
-        = Ask::new(Request::ReplaceConfig { text: Bytes::copy_from_slice(text.as_bytes()), force },
-            |reply| command(reply, Command::ReplaceConfig));
-
-    /// Lets a new machine join through the local node, or revokes an earlier invitation for the same name. Requires root.
-    ///
-    /// # Errors
-    /// [`CsError::FailedOperation`]: the daemon cannot listen for the machine; the log says why. [`CsError::NotExist`]:
-    /// there is no invitation to revoke. [`CsError::Exist`]: it was already used.
-    /// [`CsError::Busy`]: too many invitations are open.
-    fn invite(invitation: &Invitation) -> ()
-        = Ask::new(Request::Invite(invitation.clone()), |reply| command(reply, Command::Invite));
 
     /// Reopens the log files of the local daemon, after they were rotated.
     ///

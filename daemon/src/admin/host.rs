@@ -1,6 +1,6 @@
 //! The daemon's part of a node's state: its machine, its process and its files.
 
-use std::time::Instant;
+use std::{path::PathBuf, time::Instant};
 
 use config::{Config, TypedValue};
 use ipc::{
@@ -19,7 +19,7 @@ use crate::{
     clock::unix_ms,
     reload::{Preview, Reload},
     state_dir::{StateDir, Store},
-    sys,
+    sys, systemd,
     worker::Worker,
 };
 
@@ -112,6 +112,7 @@ fn add_names(state: &mut NodeState, running: &Config) {
     state.nodes.values_mut().for_each(|node| node.is_removed = true);
     for listed in &running.cluster.nodes {
         let node = state.nodes.entry(listed.node.get()).or_default();
+        node.addresses = listed.addresses.iter().map(|(_, address)| address.ip()).collect();
         (node.is_removed, node.name) = (false, listed.is_named.then(|| listed.name.clone()));
     }
     if let Some(device) = state.quorum.as_mut().and_then(|quorum| quorum.device.as_mut())
@@ -142,7 +143,16 @@ fn check_files(preview: Preview) -> Files {
     let (running, found) = preview();
     let key = running.executive.links.cluster_key();
     let key_file = running.key_file.metadata().ok().filter(|_| key != Fingerprint(0));
+    // The service writes its failure before it removes the request.
+    let last_line = |path: PathBuf| {
+        let lines = config::text_of(&path).ok()?.lines().rev().map(str::to_owned).collect();
+        Some(limited(lines).into_iter().next().unwrap_or_default())
+    };
     let files = Files {
+        restart_step: systemd::restart_file().and_then(last_line),
+        restart_failure: systemd::restart_file()
+            .map(|path| path.with_extension("failed"))
+            .and_then(last_line),
         next_file: config::next_file(&running.file, running.choice).map(|next| next.display().to_string()),
         key_age_s: key_file.and_then(|file| Some(file.modified().ok()?.elapsed().ok()?.as_secs())),
         ..Files::default()

@@ -14,7 +14,7 @@ use serde::Serialize;
 use tokio::{sync::Mutex, time::Instant};
 
 use super::{
-    Caller, Loop,
+    Call, Caller, Loop,
     members::Queries,
     metrics::{Format, Metrics},
 };
@@ -36,6 +36,9 @@ struct Public {
     metrics: Result<[Bytes; 2], Error>,
 }
 
+/// A key follows this path.
+const CONFIG: &str = "/v1/config/";
+
 const PUBLIC_AGE_MAX: Duration = Duration::from_millis(500);
 
 /// A response.
@@ -52,12 +55,26 @@ impl Routes {
     }
 
     /// Answers a local client.
-    pub(super) async fn route(&self, caller: Caller, request: &Parts, _body: Bytes) -> Result<Answer, Error> {
+    pub(super) async fn route(&self, caller: Caller, request: &Parts, body: Bytes) -> Result<Answer, Error> {
         match target(request) {
             ("GET", "/v1/node") => Ok(Answer::json(&self.main_loop.state().await?.0)),
             ("GET", "/v1/members") => self.members.clone().ask(caller.right, true, since(request)?).await,
             ("GET", "/v1/history") => {
                 self.members.clone().ask(caller.right, false, since(request)?.or(Some(0))).await
+            }
+            ("GET", path) if path.starts_with(CONFIG) => {
+                let key = path[CONFIG.len()..].to_owned();
+                Ok(Answer::json(&self.main_loop.call(|reply| Call::Setting(key, reply)).await?))
+            }
+            ("POST", "/v1/commands") => {
+                let malformed =
+                    |error| Error::new(ErrorKind::BadRequest, format!("this is not a command: {error}"));
+                let command = serde_json::from_slice(&body).map_err(malformed)?;
+                let outcome =
+                    self.main_loop.call(|reply| Call::Command(caller.process, command, reply)).await;
+                outcome
+                    .unwrap_or_else(|stopping| Err(Error { kind: ErrorKind::OutcomeUnknown, ..stopping }))?;
+                Ok(Answer::json(&serde_json::Map::new()))
             }
             _ => self.route_public(request).await,
         }
@@ -66,7 +83,8 @@ impl Routes {
     /// Answers anybody.
     pub(super) async fn route_public(&self, request: &Parts) -> Result<Answer, Error> {
         let ("GET", path @ ("/metrics" | "/health")) = target(request) else {
-            let text = "no such request: GET /metrics or /health; on the Unix socket also /v1/node, /v1/members or /v1/history";
+            let text = "no such request: GET /metrics or /health; on the Unix socket also /v1/node, /v1/members, /v1/history or \
+                        /v1/config/KEY, and POST /v1/commands";
             return Err(Error::new(ErrorKind::NotFound, text));
         };
         let mut public = self.public.lock().await;
@@ -138,9 +156,13 @@ impl From<Error> for Answer {
             ErrorKind::BadRequest => StatusCode::BAD_REQUEST,
             ErrorKind::Forbidden => StatusCode::FORBIDDEN,
             ErrorKind::NotFound => StatusCode::NOT_FOUND,
-            ErrorKind::Refused => StatusCode::CONFLICT,
+            ErrorKind::Refused | ErrorKind::Rejected | ErrorKind::NoQuorum | ErrorKind::InProgress => {
+                StatusCode::CONFLICT
+            }
             ErrorKind::Busy => StatusCode::SERVICE_UNAVAILABLE,
-            ErrorKind::Failed | ErrorKind::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorKind::Failed | ErrorKind::OutcomeUnknown | ErrorKind::Unknown => {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         Self { status, ..Self::json(&error) }
     }

@@ -7,10 +7,6 @@ use std::{
 
 use config::{LogLevel, LoggingSettings};
 use ipc::admin::NodeState;
-use ipc::message::{
-    Reply,
-    cfg::{self, Command},
-};
 use protocol::Instant;
 use services::{
     Executive,
@@ -34,6 +30,8 @@ use crate::{
     reload::Reload,
     reload::{Source, Written},
     state_dir::Store,
+    systemd,
+    worker::Worker,
 };
 
 /// The I/O handles on which effects are carried out.
@@ -60,14 +58,23 @@ pub(super) struct Executor<'a> {
     pub(super) service: ServiceStatus,
     pub(super) shutdown: Shutdown,
     invitations: Invitations,
+    restarts: Worker,
     /// Effects that completed immediately, and that the node has not been told about yet.
     done: VecDeque<Done>,
 }
 
 impl<'a> Executor<'a> {
     pub(super) fn new(node: Executive, io: Handles<'a>, service: ServiceStatus) -> Self {
-        let invitations = Invitations::new();
-        Self { node, io, service, shutdown: Shutdown::default(), invitations, done: VecDeque::new() }
+        let (invitations, restarts) = (Invitations::new(), Worker::serial("restart"));
+        Self {
+            node,
+            io,
+            service,
+            shutdown: Shutdown::default(),
+            invitations,
+            restarts,
+            done: VecDeque::new(),
+        }
     }
 
     /// Carries out all effects of the node, in their order.
@@ -95,6 +102,7 @@ impl<'a> Executor<'a> {
             }
             Effect::StoreVotes { record, votes } => self.io.store.remember(record, votes),
             Effect::Reply { client, reply } => self.io.clients.reply(client, &reply),
+            Effect::Outcome(command, outcome) => self.io.admin.conclude(command, outcome),
             Effect::Notify { client, event } => self.io.clients.notify(client, &event),
             Effect::Disconnect { client, cause } => {
                 debug!(client = client.0, %cause, "disconnecting client");
@@ -147,11 +155,13 @@ impl<'a> Executor<'a> {
                 );
                 self.io.reload.retire();
             }
-            Effect::Invite(client, invitation) => {
-                self.invitations.ask(client, invitation, self.io.reload.running());
+            Effect::Invite(command, invitation) => {
+                if let Err(error) = self.invitations.ask(command, invitation, self.io.reload.running()) {
+                    self.io.admin.conclude(command, Err(error));
+                }
             }
-            Effect::DrawKey { client, force } => {
-                self.done.push_back(Done::KeyDrawn(client, self.io.reload.draw_key(force)));
+            Effect::DrawKey { command, force } => {
+                self.done.push_back(Done::KeyDrawn(command, self.io.reload.draw_key(force)));
             }
             Effect::KeyAdopted => {
                 if let Some(config) = self.io.reload.adopt_key() {
@@ -177,6 +187,12 @@ impl<'a> Executor<'a> {
             Effect::Restart => {
                 info!("leaving the ring to restart, as requested by corosyncctl restart");
                 self.shutdown.restart_after_leaving();
+            }
+            Effect::RestartUnderPacemaker => {
+                info!(
+                    "asking corosync-restart.service to restart this daemon and pacemaker, as requested by corosyncctl restart"
+                );
+                self.restarts.run(systemd::request_restart);
             }
             Effect::Killed { by, reason } => {
                 error!("Killed by node {by} : {reason}");
@@ -294,6 +310,12 @@ impl<'a> Executor<'a> {
                 self.io.admin.asker = Some(reply);
                 self.node.ask_members(now, question);
             }
+            Call::Setting(key, reply) => drop(reply.send(self.node.setting(&key))),
+            Call::Command(process, command, outcome) => {
+                if let Some(id) = self.io.admin.begin(outcome) {
+                    self.node.handle_command(now, id, process, command);
+                }
+            }
             Call::Answer(asked, answer) => self.node.handle_done(now, Done::Answered(asked, answer)),
         }
         self.carry_out(now);
@@ -331,9 +353,7 @@ impl<'a> Executor<'a> {
     fn take_invitation(&mut self, cx: &mut Context<'_>) -> bool {
         let Poll::Ready(Some(outcome)) = self.invitations.poll_outcome(cx) else { return false };
         match outcome {
-            InvitationOutcome::Reply(client, code) => {
-                self.io.clients.reply(client, &Reply::Cfg(cfg::Reply::Command(Command::Invite, code)));
-            }
+            InvitationOutcome::Reply(command, outcome) => self.io.admin.conclude(command, outcome),
             InvitationOutcome::Alarm(event) => self.io.observer.note_own(&event),
         }
         true

@@ -18,8 +18,8 @@ use std::{
 };
 
 use config::Config;
-use ipc::message::{ClientId, CsError, cfg::Invitation};
-use services::event::NodeEvent;
+use ipc::admin::{Error, ErrorKind, Invitation};
+use services::{event::NodeEvent, executive::CommandId};
 use throttle::Throttle;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -73,13 +73,13 @@ pub(crate) struct Invitations {
 }
 
 /// A client's request, and the addresses of this node.
-type InvitationRequest = (ClientId, Invitation, Vec<SocketAddr>);
+type InvitationRequest = (CommandId, Invitation, Vec<SocketAddr>);
 
 /// What the thread reports to the loop.
 #[derive(Debug)]
 pub(crate) enum InvitationOutcome {
     /// The result of a client's request.
-    Reply(ClientId, CsError),
+    Reply(CommandId, Result<(), Error>),
     /// An invitation was used a second time.
     Alarm(NodeEvent),
 }
@@ -90,20 +90,25 @@ impl Invitations {
         Self { requests: None, done, outcomes }
     }
 
-    /// Opens or revokes an invitation for a client. [`Self::poll_outcome`] has the result.
-    pub(crate) fn ask(&mut self, client: ClientId, invitation: Invitation, running: &Config) {
+    /// Opens or revokes an invitation. [`Self::poll_outcome`] has the result.
+    ///
+    /// # Errors
+    /// The thread cannot take the request.
+    pub(crate) fn ask(
+        &mut self,
+        command: CommandId,
+        invitation: Invitation,
+        running: &Config,
+    ) -> Result<(), Error> {
         if self.requests.as_ref().is_none_or(mpsc::Sender::is_closed) {
             let started = self.start(running);
             self.requests = started.inspect_err(|error| error!(%error, "cannot start the join thread")).ok();
         }
         let own = running.cluster.local.bound.iter().map(|(_, address)| address).collect();
-        let code = match &self.requests {
-            Some(requests) if requests.try_send((client, invitation, own)).is_ok() => return,
-            Some(_) => CsError::Busy,
-            None => CsError::FailedOperation,
-        };
-        // A client has one request at a time, and gets another answer to the next one.
-        let _ = self.done.try_send(InvitationOutcome::Reply(client, code));
+        let requests = self.requests.as_ref().ok_or_else(cannot_listen)?;
+        requests
+            .try_send((command, invitation, own))
+            .map_err(|_| Error::new(ErrorKind::Busy, "too many invitations at once"))
     }
 
     pub(crate) fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<Option<InvitationOutcome>> {
@@ -160,9 +165,9 @@ impl Inviter {
             tokio::select! {
                 biased;
                 request = requests.recv() => {
-                    let Some((client, invitation, own)) = request else { return };
-                    let code = self.ledger().on_request(invitation, || listen(&mut listeners, &own));
-                    let _ = self.done.send(InvitationOutcome::Reply(client, code)).await;
+                    let Some((command, invitation, own)) = request else { return };
+                    let outcome = self.ledger().on_request(invitation, || listen(&mut listeners, &own));
+                    let _ = self.done.send(InvitationOutcome::Reply(command, outcome)).await;
                 }
                 () = sleep_until(expiry.unwrap_or_else(Instant::now).into()), if expiry.is_some() => {}
                 (stream, from) = accept(&mut listeners, &mut budget) => {
@@ -272,19 +277,33 @@ struct Issued {
 
 impl Ledger {
     /// `listen` opens the port, and returns whether that has worked.
-    fn on_request(&mut self, invitation: Invitation, listen: impl FnOnce() -> bool) -> CsError {
+    fn on_request(&mut self, invitation: Invitation, listen: impl FnOnce() -> bool) -> Result<(), Error> {
         let Invitation { seconds, secret, name, addresses } = invitation;
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-            return CsError::InvalidParam;
+            return Err(Error::new(ErrorKind::BadRequest, format!("{name:?} is not a valid node name")));
         }
         let open = || self.issued.iter().filter(|(_, issued)| issued.used.is_none());
         let earlier = open().find(|(_, issued)| issued.name == name).map(|(id, _)| *id);
+        let refused = |message: String| Err(Error::new(ErrorKind::Refused, message));
         match (seconds, earlier) {
             (0, Some(_)) => info!(node = name, "invitation revoked"),
-            (0, None) if self.issued.values().any(|issued| issued.name == name) => return CsError::Exist,
-            (0, None) => return CsError::NotExist,
-            (_, None) if open().count() >= OPEN_MAX => return CsError::Busy,
-            _ if !listen() => return CsError::FailedOperation,
+            (0, None) if self.issued.values().any(|issued| issued.name == name) => {
+                return refused(format!(
+                    "the invitation for {name} was already used; \"invitation used\" in this node's log shows when and from \
+                     where. If that was not you, consider the cluster key known: disconnect that machine, run `corosyncctl \
+                     node remove {name}`, copy a new key from corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
+                ));
+            }
+            (0, None) => {
+                return refused(format!(
+                    "this node has no open invitation for {name}: it has expired, whether used or not, or was issued by \
+                     another node"
+                ));
+            }
+            (_, None) if open().count() >= OPEN_MAX => {
+                return refused("too many invitations are open: revoke one".to_owned());
+            }
+            _ if !listen() => return Err(cannot_listen()),
             _ => info!(node = name, seconds, "created a single-use invitation for a new node"),
         }
         self.issued.retain(|id, _| Some(*id) != earlier);
@@ -292,7 +311,7 @@ impl Ledger {
             let issued = Issued {
                 name,
                 credential: Box::new(Credential::new(&secret.0)),
-                addresses: addresses.split_whitespace().map(str::to_owned).collect(),
+                addresses,
                 until: Instant::now() + Duration::from_secs(seconds.into()),
                 used: None,
                 hellos: VecDeque::new(),
@@ -300,7 +319,7 @@ impl Ledger {
             };
             self.issued.insert(issued.credential.id, issued);
         }
-        CsError::Ok
+        Ok(())
     }
 
     fn expire(&mut self, now: Instant) {
@@ -328,6 +347,12 @@ impl Ledger {
             warn!(%address, %error, suppressed, "closed a connection to the join port");
         }
     }
+}
+
+fn cannot_listen() -> Error {
+    let message = "the daemon cannot listen for the new machine; `journalctl -u corosync` shows why. Check whether another \
+                   process is using the TCP port with the same number as the cluster's UDP port";
+    Error::new(ErrorKind::Failed, message)
 }
 
 /// Listens on these addresses and no others: TCP, with the port numbers of the links. Returns whether any of them works.

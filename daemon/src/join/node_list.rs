@@ -5,8 +5,7 @@
 use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use config::edit::{ConfigText, ListedNode};
-use corosync_client::{Error, cfg, cmap};
-use ipc::message::CsError;
+use corosync_client::admin::{Client, ClientError, Command, Error, ErrorKind, list_rejections};
 
 use super::wire::{Addresses, Answer, Welcome};
 
@@ -53,30 +52,19 @@ impl NodeList {
     /// Replaces the configuration of all nodes, as a client of this daemon.
     fn distribute(&self, text: &str) -> Result<(), String> {
         const BUSY_MAX: Duration = Duration::from_secs(10);
-        let instance = self.instance.as_deref();
-        let told = |error: Error| error.to_string();
-        let client = cfg::Client::connect(instance).map_err(told)?;
-        match client.with_busy_timeout(BUSY_MAX).replace_config(text, false) {
-            Ok(()) => Ok(()),
-            Err(Error::Service(CsError::FailedOperation)) => {
-                Err("the cluster has no quorum for this change; run `corosyncctl quorum explain` there"
-                    .to_owned())
+        let command = Command::ReplaceConfig { text: text.to_owned(), force: false };
+        Client::new(self.instance.as_deref(), BUSY_MAX).run(&command).map_err(|error| match error {
+            ClientError::Daemon(Error { kind: ErrorKind::NoQuorum, .. }) => {
+                "the cluster has no quorum for this change; run `corosyncctl quorum explain` there".to_owned()
             }
-            Err(Error::Service(CsError::Interrupt)) => {
-                Err("not all nodes have confirmed the new node list, so it may or \
-                may not have this machine: run this command again when the nodes are connected"
-                    .to_owned())
+            ClientError::Daemon(Error { kind: ErrorKind::OutcomeUnknown, .. }) => {
+                "not all nodes have confirmed the new node list, so it may or may not have this machine: run this command \
+                 again when the nodes are connected"
+                    .to_owned()
             }
-            Err(Error::Service(CsError::InvalidParam)) => {
-                let reasons = cmap::Client::connect(instance)
-                    .and_then(|map| map.get("config.reload_error_message"))
-                    .ok()
-                    .and_then(|value| value.as_str().map(str::to_owned));
-                Err(reasons
-                    .unwrap_or_else(|| "the nodes refused the new node list; see their logs".to_owned()))
-            }
-            Err(error) => Err(format!("the node list cannot be changed: {error}")),
-        }
+            ClientError::Daemon(Error { kind: ErrorKind::Rejected, rejections, .. }) => list_rejections(&rejections).trim_end().to_owned(),
+            error => format!("the node list cannot be changed: {error}"),
+        })
     }
 }
 

@@ -1,6 +1,10 @@
 //! What a node knows of the cluster.
 
-use std::{collections::BTreeMap, fmt, net::SocketAddr};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::{IpAddr, SocketAddr},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -234,6 +238,8 @@ pub struct Node {
     pub name: Option<String>,
     /// The node list no longer has it, but it is still a member or a voter.
     pub is_removed: bool,
+    /// Its addresses in the node list, by ascending link.
+    pub addresses: Vec<IpAddr>,
     /// Its votes in force, or else those of the file. 0 without a quorum provider.
     pub votes: u32,
     /// It is a member, and has reported that the quorum device votes for it.

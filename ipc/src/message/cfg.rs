@@ -7,8 +7,6 @@ mod tests;
 
 use std::net::IpAddr;
 
-use bytes::Bytes;
-
 use super::CsError;
 
 pub(super) use decode::{decode, decode_event, decode_reply};
@@ -65,65 +63,6 @@ pub enum Request {
     /// Id 110, which corosync does not have: all members report facts about themselves. The reply is sent once all have
     /// reported, or after one or two seconds at the latest. The facts are then in cmap, as `runtime.facts.NODEID`.
     Inspect,
-    /// Id 111, which corosync does not have: a member will be paused for a while, and the others wait for it. The reply is
-    /// sent when all members know.
-    ExpectPause {
-        /// The member.
-        nodeid: u32,
-        /// Maximum time that the others wait for it, up to [`PAUSE_SECONDS_MAX`]. 0 cancels an earlier announcement.
-        seconds: u32,
-    },
-    /// Id 120, which corosync does not have: a member leaves the ring, and its daemon starts again. The reply is sent
-    /// when the member has agreed.
-    RestartNode {
-        /// The member.
-        nodeid: u32,
-    },
-    /// Id 121, which corosync does not have: the members end flap damping for a node. The reply is sent at once.
-    AdmitNode {
-        /// The node that waits.
-        nodeid: u32,
-    },
-    /// Id 100, which corosync does not have: all nodes switch to a new cluster key. The reply is sent once all have
-    /// switched.
-    RotateKey {
-        /// The absent nodes are off, so quorum is not needed. They keep the old key.
-        force: bool,
-    },
-    /// Id 101, which corosync does not have: all nodes replace their configuration files with this text, and apply it.
-    /// The reply is sent once all have installed it.
-    ReplaceConfig {
-        /// The new text, in the syntax of the current files.
-        text: Bytes,
-        /// The absent nodes are off, so quorum is not needed.
-        force: bool,
-    },
-    /// Id 102, which corosync does not have: creates or revokes an invitation for a new machine to join through this
-    /// node.
-    Invite(Invitation),
-}
-
-/// Permission for one new machine to become a node.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Invitation {
-    /// How long it is valid, in seconds. 0 revokes an earlier invitation for the same name.
-    pub seconds: u32,
-    /// The secret that the joining machine must know.
-    pub secret: InvitationSecret,
-    /// The name of the node, without a line break.
-    pub name: String,
-    /// The node's addresses, space-separated, starting with link 0. If empty, the machine reports them.
-    pub addresses: String,
-}
-
-/// The secret of an [`Invitation`]. It is never printed.
-#[derive(Clone, Copy, Default, Eq, PartialEq)]
-pub struct InvitationSecret(pub [u8; 16]);
-
-impl std::fmt::Debug for InvitationSecret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("InvitationSecret(..)")
-    }
 }
 
 impl Request {
@@ -139,12 +78,6 @@ impl Request {
             Self::TrackStart { .. } => Command::TrackStart,
             Self::TrackStop => Command::TrackStop,
             Self::Inspect => Command::Inspect,
-            Self::ExpectPause { .. } => Command::ExpectPause,
-            Self::RestartNode { .. } => Command::RestartNode,
-            Self::AdmitNode { .. } => Command::AdmitNode,
-            Self::RotateKey { .. } => Command::RotateKey,
-            Self::ReplaceConfig { .. } => Command::ReplaceConfig,
-            Self::Invite(_) => Command::Invite,
             Self::RingStatusGet | Self::GetNodeAddrs { .. } | Self::LocalGet | Self::NodeStatusGet { .. } => {
                 return None;
             }
@@ -198,23 +131,11 @@ pub enum Command {
     TrackStop,
     /// Id 110.
     Inspect,
-    /// Id 111.
-    ExpectPause,
-    /// Id 120.
-    RestartNode,
-    /// Id 121.
-    AdmitNode,
-    /// Id 100.
-    RotateKey,
-    /// Id 101.
-    ReplaceConfig,
-    /// Id 102.
-    Invite,
 }
 
 impl Command {
     /// All commands, in the order of their ids.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 9] = [
         Self::RingReenable,
         Self::KillNode,
         Self::TryShutdown,
@@ -223,13 +144,7 @@ impl Command {
         Self::ReopenLogFiles,
         Self::TrackStart,
         Self::TrackStop,
-        Self::RotateKey,
-        Self::ReplaceConfig,
-        Self::Invite,
         Self::Inspect,
-        Self::ExpectPause,
-        Self::RestartNode,
-        Self::AdmitNode,
     ];
 
     /// The id of the reply, which differs from that of the request.
@@ -243,13 +158,7 @@ impl Command {
             Self::ReopenLogFiles => 15,
             Self::TrackStart => 2,
             Self::TrackStop => 3,
-            Self::RotateKey => id::ROTATE_KEY,
-            Self::ReplaceConfig => id::REPLACE_CONFIG,
-            Self::Invite => id::INVITE,
             Self::Inspect => id::INSPECT,
-            Self::ExpectPause => id::EXPECT_PAUSE,
-            Self::RestartNode => id::RESTART_NODE,
-            Self::AdmitNode => id::ADMIT_NODE,
         }
     }
 }
@@ -285,9 +194,6 @@ pub enum Event {
 
 /// Longest reason of a [`Request::KillNode`] in bytes, without its terminating zero.
 pub const REASON_BYTES_MAX: usize = 255;
-
-/// The longest pause that [`Request::ExpectPause`] can announce, in seconds.
-pub const PAUSE_SECONDS_MAX: u32 = 600;
 
 /// Largest number of links in a [`Reply::RingStatusGet`].
 pub const INTERFACES_MAX: usize = 16;
@@ -357,13 +263,7 @@ mod id {
     pub(super) const NODE_STATUS_GET: i32 = 9;
     pub(super) const TRACK_START: i32 = 10;
     pub(super) const TRACK_STOP: i32 = 11;
-    pub(super) const ROTATE_KEY: i32 = 100;
-    pub(super) const REPLACE_CONFIG: i32 = 101;
-    pub(super) const INVITE: i32 = 102;
     pub(super) const INSPECT: i32 = 110;
-    pub(super) const EXPECT_PAUSE: i32 = 111;
-    pub(super) const RESTART_NODE: i32 = 120;
-    pub(super) const ADMIT_NODE: i32 = 121;
 
     pub(super) const EVENT_SHUTDOWN_TEST: i32 = 10;
 
@@ -382,13 +282,6 @@ mod kill_node {
     /// Longest text in bytes, with its terminating zero.
     pub(super) const REASON_BYTES: usize = super::REASON_BYTES_MAX + 1;
     pub(super) const BYTES: usize = 288;
-}
-
-/// The offsets in a [`Request::Invite`]. The name follows as text, then a line break and the addresses.
-mod invite {
-    pub(super) const SECONDS: usize = 16;
-    pub(super) const SECRET: usize = 24;
-    pub(super) const TEXT: usize = 40;
 }
 
 /// The offsets of the texts in a ring status, and the size of each text with its terminating zero.

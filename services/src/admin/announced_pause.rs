@@ -11,18 +11,16 @@
 //! [`protocol::ring::Ring::expect_pause`]. The members wait only if nobody else can have quorum meanwhile
 //! ([`votes::VoteState::stands_without`]). Only the last announcement applies.
 
-use ipc::message::{
-    ClientId, CsError, Reply as AnyReply,
-    cfg::{Command, PAUSE_SECONDS_MAX, Reply},
-};
+use ipc::admin::{Error, ErrorKind, PAUSE_SECONDS_MAX};
 use protocol::{Instant, Member, NodeId};
 use tracing::warn;
 
-use super::{message::CfgMessage, published};
+use super::{message::AdminMessage, published};
 use crate::{
     cmap::Map,
     event::NodeEvent,
     node::{
+        effect::CommandId,
         outbox::{ExpectedPause, Outbox},
         time_limits::ANSWER_MAX,
     },
@@ -41,7 +39,7 @@ pub(super) struct PauseAnnouncements {
 /// A request of a client of this node that has no answer yet.
 #[derive(Debug)]
 struct PendingPause {
-    client: ClientId,
+    command: CommandId,
     target: Member,
     until: Instant,
 }
@@ -50,32 +48,28 @@ impl PauseAnnouncements {
     /// Announces the pause of a member. The reply follows.
     ///
     /// # Errors
-    /// `InvalidParam`: the pause is too long. `Busy`: the members wait for another one, or a client of this node is
-    /// announcing a pause at this moment. `NotExist`: there is nothing to revoke.
+    /// The pause is too long, the members wait for another one, or there is nothing to cancel.
     pub(super) fn ask(
         &mut self,
         now: Instant,
-        client: ClientId,
+        command: CommandId,
         (target, seconds): (Member, u32),
         out: &mut Outbox,
-    ) -> Result<(), CsError> {
+    ) -> Result<(), Error> {
         if seconds > PAUSE_SECONDS_MAX {
-            return Err(CsError::InvalidParam);
+            return Err(Error::new(ErrorKind::BadRequest, format!("the maximum is {PAUSE_SECONDS_MAX} s")));
         }
         if seconds == 0 && self.awaited != Some(target) {
-            return Err(CsError::NotExist);
+            return Err(Error::new(ErrorKind::Refused, "there is no announcement to revoke"));
         }
         if self.pending.is_some() || self.awaited.is_some_and(|awaited| awaited != target) {
-            return Err(CsError::Busy);
+            let message = "the cluster is already waiting for another node (see `corosyncctl status`), or another client \
+                           is announcing a pause";
+            return Err(Error::new(ErrorKind::InProgress, message));
         }
-        self.pending = Some(PendingPause { client, target, until: now + ANSWER_MAX });
-        out.messages.push_back(CfgMessage::ExpectPause { target, seconds }.send());
+        self.pending = Some(PendingPause { command, target, until: now + ANSWER_MAX });
+        out.messages.push_back(AdminMessage::ExpectPause { target, seconds }.send());
         Ok(())
-    }
-
-    /// Removes a client whose connection is gone. The announcement stays in effect.
-    pub(super) fn forget(&mut self, client: ClientId) {
-        self.pending.take_if(|pending| pending.client == client);
     }
 
     /// An announcement was delivered. It waits for [`settle`](Self::settle).
@@ -112,7 +106,9 @@ impl PauseAnnouncements {
             }
         }
         if pause.by == me {
-            let answer = if takes_effect { CsError::Ok } else { CsError::FailedOperation };
+            let needed =
+                "without it, they have no majority of all votes. A pause will be treated as a node failure";
+            let answer = if takes_effect { Ok(()) } else { Err(Error::new(ErrorKind::NoQuorum, needed)) };
             self.reply(answer, out, |target| target == pause.member);
         }
         takes_effect
@@ -126,13 +122,14 @@ impl PauseAnnouncements {
 
     /// A ring is synchronised. An announcement that has not been delivered before must be repeated: the member may be lost.
     pub(super) fn on_ring(&mut self, out: &mut Outbox) {
-        self.reply(CsError::TryAgain, out, |_| true);
+        self.reply(Err(Error::new(ErrorKind::Busy, "the membership has changed")), out, |_| true);
     }
 
     /// Ends a request that the ring has not delivered in time.
     pub(super) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
         if self.pending.as_ref().is_some_and(|pending| pending.until <= now) {
-            self.reply(CsError::Timeout, out, |_| true);
+            let message = "the ring has not delivered the announcement in time";
+            self.reply(Err(Error::new(ErrorKind::Failed, message)), out, |_| true);
         }
     }
 
@@ -142,9 +139,9 @@ impl PauseAnnouncements {
     }
 
     /// Answers the waiting client, if it has announced the pause of such a member.
-    fn reply(&mut self, answer: CsError, out: &mut Outbox, is_it: impl Fn(Member) -> bool) {
+    fn reply(&mut self, answer: Result<(), Error>, out: &mut Outbox, is_it: impl Fn(Member) -> bool) {
         if let Some(pending) = self.pending.take_if(|pending| is_it(pending.target)) {
-            out.reply(pending.client, AnyReply::Cfg(Reply::Command(Command::ExpectPause, answer)));
+            out.conclude(pending.command, answer);
         }
     }
 }

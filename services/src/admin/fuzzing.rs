@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::{
     config_sync::Note,
-    message::{CfgMessage, LINES_BYTES_MAX},
+    message::{AdminMessage, LINES_BYTES_MAX},
 };
 
 /// Decodes an ordered message or a frame about configuration files, encodes it again, and decodes the result. Both
@@ -13,9 +13,9 @@ pub fn cfg_message(bytes: &Bytes) {
     if let Ok(note) = Note::decode(bytes) {
         assert_eq!(Note::decode(&note.encode()), Ok(note));
     }
-    let Ok(ordered) = CfgMessage::decode(bytes) else { return };
+    let Ok(ordered) = AdminMessage::decode(bytes) else { return };
     // If there are very many lines, the encoder replaces the last ones by their number. Then the values differ.
     if bytes.len() < LINES_BYTES_MAX / 4 {
-        assert_eq!(CfgMessage::decode(&ordered.send().head), Ok(ordered));
+        assert_eq!(AdminMessage::decode(&ordered.send().head), Ok(ordered));
     }
 }

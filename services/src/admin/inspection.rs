@@ -19,7 +19,7 @@ use ipc::message::{
 };
 use protocol::{Instant, NodeId};
 
-use super::{message::CfgMessage, published};
+use super::{message::AdminMessage, published};
 use crate::{
     cmap::Map,
     node::{effect::Effect, outbox::Outbox},
@@ -74,7 +74,7 @@ impl Inspection {
         if is_alone {
             out.effects.push_back(Effect::Inspect);
         } else {
-            out.messages.push_back(CfgMessage::Inspect.send());
+            out.messages.push_back(AdminMessage::Inspect.send());
         }
         self.round = Some(InspectionRound {
             clients: BTreeSet::from([client]),

@@ -1,10 +1,10 @@
-//! cfg's ordered messages, with the commands that daemons send to each other: the messages of [`Topic::Cfg`].
+//! The commands that daemons send to each other: the messages of [`Topic::Admin`].
 //!
 //! Integers are big-endian. Texts are UTF-8 and extend to the end of the message.
 //!
 //! | bytes  | field    | note                                                       |
 //! |--------|----------|------------------------------------------------------------|
-//! | 0      | topic    | [`Topic::Cfg`]                                             |
+//! | 0      | topic    | [`Topic::Admin`]                                           |
 //! | 1      | kind     | 1 kill, 2 reload, 3 good, 4 bad, 5 no quorum, 6 absent,    |
 //! |        |          | 7 state, 8 inspect, 9 facts,                               |
 //! |        |          | 10 expected pause, 12 restart, 13 answer to a restart,     |
@@ -21,7 +21,8 @@
 //! | 2..6   | node     | the node that must restart                                 |
 //! | 6..14  | boot     | its incarnation                                            |
 //! |        |          | *answer*, of the node that must restart                    |
-//! | 2      | result   | the number of a [`CsError`], `CS_OK` if it restarts        |
+//! | 2      | result   | 0 agreed, 1 not the first, 2 needed for quorum, 3 refused  |
+//! | 3..    | reason   | of a refusal: a text                                       |
 //! |        |          | *admit*                                                    |
 //! | 2..6   | node     | the node whose flap damping ends                           |
 //! |        |          | *inspect* has no more fields                               |
@@ -44,7 +45,7 @@
 //! | ..     | values   | the common settings, one line `name = value` for each      |
 //! | 30..   | lines    | in *bad*: a text of at most [`LINES_BYTES_MAX`]            |
 //! | 30..   | reason   | in *no quorum*: a text                                     |
-//! |        |          | *state*; cfg's part of the sync has the same fields        |
+//! |        |          | *state*; the part of the sync has the same fields          |
 //! | 2..26  | settings | the digest of the settings in use, 8 bytes each            |
 //! | 26..34 | key      | the fingerprint of the key in use                          |
 //! | 34..42 | stored   | the fingerprint of the key in the key file                 |
@@ -57,7 +58,7 @@
 //! | 89..   | nodes    | 4 bytes each                                               |
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
-use ipc::message::{CsError, cfg::REASON_BYTES_MAX};
+use ipc::message::cfg::REASON_BYTES_MAX;
 use protocol::{
     BootId, Member, NodeId, RingId, RingSeq,
     crypto::Fingerprint,
@@ -79,7 +80,7 @@ pub(super) const FACTS_BYTES_MAX: usize = 8 * 1024;
 
 /// A decoded message.
 #[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) enum CfgMessage {
+pub(super) enum AdminMessage {
     /// The daemon of this incarnation must exit immediately. A later incarnation of the node is not affected.
     Kill {
         /// Node and incarnation.
@@ -97,7 +98,7 @@ pub(super) enum CfgMessage {
     /// This member must leave the ring and start again.
     Restart(Member),
     /// Whether the sender, which was requested to restart, does so.
-    RestartAnswer(CsError),
+    RestartAnswer(RestartAnswer),
     /// All members must end flap damping for this node.
     Admit(NodeId),
     /// All members must report facts about themselves.
@@ -120,6 +121,18 @@ pub(super) enum CfgMessage {
     },
     /// The sender's state has changed.
     State(MemberState),
+}
+
+/// Whether a member restarts.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(super) enum RestartAnswer {
+    Agreed,
+    /// Another member is restarting.
+    Second,
+    /// The others need it for quorum.
+    Needed,
+    /// The text gives the reason and the way out.
+    Refused(String),
 }
 
 /// What a member uses, and what it has on its disk.
@@ -161,7 +174,7 @@ pub(super) enum CheckVerdict {
 
 /// Why a message was dropped.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
-pub(super) enum CfgMessageError {
+pub(super) enum AdminMessageError {
     #[error("message is truncated")]
     Truncated,
     #[error("unknown message kind {0}")]
@@ -170,7 +183,7 @@ pub(super) enum CfgMessageError {
     NoNode,
 }
 
-impl From<TryGetError> for CfgMessageError {
+impl From<TryGetError> for AdminMessageError {
     fn from(_: TryGetError) -> Self {
         Self::Truncated
     }
@@ -195,7 +208,7 @@ const PROPOSAL_KEY_FORCED: u8 = 1;
 const PROPOSAL_FILE: u8 = 2;
 const PROPOSAL_FILE_FORCED: u8 = 3;
 
-impl CfgMessage {
+impl AdminMessage {
     /// Wraps the message for the ring. A verdict is sent as a safe message: a node that acts on the last verdict then
     /// knows that all members hold it. The same holds for a pause: it may begin as soon as its announcement is delivered.
     pub(super) fn send(&self) -> OrderedMessage {
@@ -215,7 +228,7 @@ impl CfgMessage {
 
     fn encode(&self) -> Bytes {
         let mut bytes = BytesMut::new();
-        bytes.put_u8(Topic::Cfg as u8);
+        bytes.put_u8(Topic::Admin as u8);
         match self {
             Self::Kill { target, reason } => {
                 bytes.put_u8(KIND_KILL);
@@ -236,7 +249,14 @@ impl CfgMessage {
             }
             Self::RestartAnswer(answer) => {
                 bytes.put_u8(KIND_RESTART_ANSWER);
-                bytes.put_u8(u8::try_from(*answer as i32).unwrap_or(u8::MAX));
+                let (result, reason) = match answer {
+                    RestartAnswer::Agreed => (0, ""),
+                    RestartAnswer::Second => (1, ""),
+                    RestartAnswer::Needed => (2, ""),
+                    RestartAnswer::Refused(reason) => (3, cut(reason, LINES_BYTES_MAX)),
+                };
+                bytes.put_u8(result);
+                bytes.put_slice(reason.as_bytes());
             }
             Self::Admit(node) => {
                 bytes.put_u8(KIND_ADMIT);
@@ -298,8 +318,8 @@ impl CfgMessage {
         bytes.freeze()
     }
 
-    /// Decodes a message of [`Topic::Cfg`].
-    pub(super) fn decode(message: &Bytes) -> Result<Self, CfgMessageError> {
+    /// Decodes a message of [`Topic::Admin`].
+    pub(super) fn decode(message: &Bytes) -> Result<Self, AdminMessageError> {
         let mut rest: &[u8] = message;
         rest.try_get_u8()?; // The topic: the caller has dispatched on it.
         let kind = rest.try_get_u8()?;
@@ -316,10 +336,12 @@ impl CfgMessage {
             KIND_RESTART => {
                 Self::Restart(Member { node: node(rest.try_get_u32()?)?, boot: BootId(rest.try_get_u64()?) })
             }
-            KIND_RESTART_ANSWER => {
-                let answer = CsError::from_number(rest.try_get_u8()?.into());
-                Self::RestartAnswer(answer.unwrap_or(CsError::FailedOperation))
-            }
+            KIND_RESTART_ANSWER => Self::RestartAnswer(match rest.try_get_u8()? {
+                0 => RestartAnswer::Agreed,
+                1 => RestartAnswer::Second,
+                2 => RestartAnswer::Needed,
+                _ => RestartAnswer::Refused(cut(&String::from_utf8_lossy(rest), LINES_BYTES_MAX).to_owned()),
+            }),
             KIND_ADMIT => Self::Admit(node(rest.try_get_u32()?)?),
             KIND_INSPECT => Self::Inspect,
             KIND_FACTS => Self::Facts(cut(&String::from_utf8_lossy(rest), FACTS_BYTES_MAX).to_owned()),
@@ -368,7 +390,7 @@ impl CfgMessage {
                 };
                 Self::CheckVerdict { round, verdict }
             }
-            kind => return Err(CfgMessageError::UnknownKind(kind)),
+            kind => return Err(AdminMessageError::UnknownKind(kind)),
         })
     }
 }
@@ -385,7 +407,7 @@ impl MemberState {
     }
 
     /// Ignores what a later version has appended.
-    pub(super) fn decode(mut rest: &[u8]) -> Result<Self, CfgMessageError> {
+    pub(super) fn decode(mut rest: &[u8]) -> Result<Self, AdminMessageError> {
         let mut number = || rest.try_get_u64();
         let settings = Digest::from_parts([number()?, number()?, number()?]);
         let (key, stored_key) = (Fingerprint(number()?), Fingerprint(number()?));
@@ -397,8 +419,8 @@ impl MemberState {
     }
 }
 
-fn node(number: u32) -> Result<NodeId, CfgMessageError> {
-    NodeId::new(number).ok_or(CfgMessageError::NoNode)
+fn node(number: u32) -> Result<NodeId, AdminMessageError> {
+    NodeId::new(number).ok_or(AdminMessageError::NoNode)
 }
 
 fn put_nodes(nodes: &[NodeId], bytes: &mut BytesMut) {
@@ -407,7 +429,7 @@ fn put_nodes(nodes: &[NodeId], bytes: &mut BytesMut) {
     nodes.iter().take(count.into()).for_each(|node| bytes.put_u32(node.get()));
 }
 
-fn take_nodes(rest: &mut &[u8]) -> Result<Vec<NodeId>, CfgMessageError> {
+fn take_nodes(rest: &mut &[u8]) -> Result<Vec<NodeId>, AdminMessageError> {
     (0..rest.try_get_u16()?).map(|_| node(rest.try_get_u32()?)).collect()
 }
 
@@ -445,36 +467,39 @@ mod tests {
         RoundId { ring, by: node(5), number: 6 }
     }
 
-    fn bad(lines: &[String]) -> CfgMessage {
-        CfgMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Bad(lines.to_vec()) }
+    fn bad(lines: &[String]) -> AdminMessage {
+        AdminMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Bad(lines.to_vec()) }
     }
 
     #[test]
     fn bytes_are_where_the_table_says() {
         let target = Member { node: node(0x0a0b), boot: BootId(7) };
-        let kill = CfgMessage::Kill { target, reason: "why".into() };
+        let kill = AdminMessage::Kill { target, reason: "why".into() };
         assert_eq!(kill.encode()[..], *b"\x04\x01\0\0\x0a\x0b\0\0\0\0\0\0\0\x07why");
-        let (restart, answer) = (CfgMessage::Restart(target), CfgMessage::RestartAnswer(CsError::Busy));
+        let (restart, answer) = (
+            AdminMessage::Restart(target),
+            AdminMessage::RestartAnswer(RestartAnswer::Refused("why".into())),
+        );
         assert_eq!(restart.encode()[..], *b"\x04\x0c\0\0\x0a\x0b\0\0\0\0\0\0\0\x07");
-        assert_eq!(answer.encode()[..], *b"\x04\x0d\x0a");
-        assert_eq!(CfgMessage::Admit(node(0x0a0b)).encode()[..], *b"\x04\x0e\0\0\x0a\x0b");
-        let pause = CfgMessage::ExpectPause { target, seconds: 30 };
+        assert_eq!(answer.encode()[..], *b"\x04\x0d\x03why");
+        assert_eq!(AdminMessage::Admit(node(0x0a0b)).encode()[..], *b"\x04\x0e\0\0\x0a\x0b");
+        let pause = AdminMessage::ExpectPause { target, seconds: 30 };
         assert_eq!(pause.encode()[..], *b"\x04\x0a\0\0\x0a\x0b\0\0\0\0\0\0\0\x07\0\0\0\x1e");
         assert_eq!(pause.send().guarantee, Guarantee::Safe);
-        let (inspect, facts) = (CfgMessage::Inspect, CfgMessage::Facts("version 1\n".to_owned()));
+        let (inspect, facts) = (AdminMessage::Inspect, AdminMessage::Facts("version 1\n".to_owned()));
         assert_eq!(inspect.encode()[..], *b"\x04\x08");
         assert_eq!(facts.encode()[..], *b"\x04\x09version 1\n");
-        let reload = CfgMessage::Reload { number: 9, proposal: None };
+        let reload = AdminMessage::Reload { number: 9, proposal: None };
         assert_eq!(reload.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09");
         let key = KeyProposal { wrapped: Bytes::from_static(b"secret"), force: true };
-        let rotation = CfgMessage::Reload { number: 9, proposal: Some(Proposal::Key(key)) };
+        let rotation = AdminMessage::Reload { number: 9, proposal: Some(Proposal::Key(key)) };
         assert_eq!(rotation.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09\x01secret");
         let file = Proposal::File(FileProposal {
             text: Bytes::from_static(b"[totem]"),
             base: [1, 2, 3],
             force: true,
         });
-        let distribution = CfgMessage::Reload { number: 9, proposal: Some(file) };
+        let distribution = AdminMessage::Reload { number: 9, proposal: Some(file) };
         let base = b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03";
         let head = b"\x04\x02\0\0\0\0\0\0\0\x09\x03";
         assert_eq!(distribution.encode()[..], [&head[..], base, b"[totem]"].concat());
@@ -482,21 +507,21 @@ mod tests {
         let head = b"\0\0\0\0\0\0\x01\x02\0\0\0\x03\0\0\0\x04\0\0\0\x05\0\0\0\0\0\0\0\x06";
         let values = [("a", "1"), ("b", "2 ms")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         let common = CommonSettings { nodes: vec![node(1), node(0x0203)], values: values.into() };
-        let good = CfgMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Good(common) };
+        let good = AdminMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Good(common) };
         let common = b"\0\x02\0\0\0\x01\0\0\x02\x03a = 1\nb = 2 ms\n";
         assert_eq!(good.encode()[..], [&b"\x04\x03"[..], head, common].concat());
         assert_eq!(good.send().guarantee, Guarantee::Safe);
         let lines = ["f:1:2: a".to_owned(), "f:3:4: b".to_owned()];
         assert_eq!(bad(&lines).encode()[..], [&b"\x04\x04"[..], head, b"f:1:2: a\nf:3:4: b\n"].concat());
 
-        let verdict = |verdict| CfgMessage::CheckVerdict { round: round(), verdict };
+        let verdict = |verdict| AdminMessage::CheckVerdict { round: round(), verdict };
         let no_quorum = verdict(CheckVerdict::NoQuorum("why".to_owned()));
         assert_eq!(no_quorum.encode()[..], [&b"\x04\x05"[..], head, b"why"].concat());
         let absent = verdict(CheckVerdict::Absent(vec![node(3)]));
         assert_eq!(absent.encode()[..], [&b"\x04\x06"[..], head, b"\0\x01\0\0\0\x03"].concat());
 
         let agreement = Some(Agreement { forced: 0, seq: 8, rep: 9, round: 10 });
-        let state = CfgMessage::State(MemberState {
+        let state = AdminMessage::State(MemberState {
             settings: Digest::from_parts([1, 2, 3]),
             key: Fingerprint(4),
             stored_key: Fingerprint(5),
@@ -527,22 +552,26 @@ mod tests {
             state,
         ];
         for message in others.into_iter().chain([kill, good, bad(&lines), bad(&[])]) {
-            assert_eq!(CfgMessage::decode(&message.encode()), Ok(message));
+            assert_eq!(AdminMessage::decode(&message.encode()), Ok(message));
         }
     }
 
     #[test]
     fn what_is_too_short_or_unknown_is_named() {
         let common = CommonSettings { nodes: vec![node(1)], ..CommonSettings::default() };
-        let bytes = CfgMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Good(common) }.encode();
+        let bytes =
+            AdminMessage::CheckVerdict { round: round(), verdict: CheckVerdict::Good(common) }.encode();
         for len in 1..bytes.len() {
-            assert_eq!(CfgMessage::decode(&bytes.slice(..len)), Err(CfgMessageError::Truncated), "{len}");
+            assert_eq!(AdminMessage::decode(&bytes.slice(..len)), Err(AdminMessageError::Truncated), "{len}");
         }
-        let decode = |bytes: &'static [u8]| CfgMessage::decode(&Bytes::from_static(bytes));
-        assert_eq!(decode(b"\x04\x0f"), Err(CfgMessageError::UnknownKind(15)));
+        let decode = |bytes: &'static [u8]| AdminMessage::decode(&Bytes::from_static(bytes));
+        assert_eq!(decode(b"\x04\x0f"), Err(AdminMessageError::UnknownKind(15)));
         let later = b"\x04\x02\0\0\0\0\0\0\0\x09\x04what";
-        assert_eq!(decode(later), Ok(CfgMessage::Reload { number: 9, proposal: Some(Proposal::Unknown(4)) }));
-        assert_eq!(decode(&[4, 1, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1]), Err(CfgMessageError::NoNode));
+        assert_eq!(
+            decode(later),
+            Ok(AdminMessage::Reload { number: 9, proposal: Some(Proposal::Unknown(4)) })
+        );
+        assert_eq!(decode(&[4, 1, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1]), Err(AdminMessageError::NoNode));
     }
 
     #[test]
@@ -550,8 +579,8 @@ mod tests {
         let lines: Vec<String> = (0..10_000).map(|number| format!("line {number}")).collect();
         let message = bad(&lines).encode();
         assert!(message.len() <= 30 + LINES_BYTES_MAX, "{}", message.len());
-        let Ok(CfgMessage::CheckVerdict { verdict: CheckVerdict::Bad(told), .. }) =
-            CfgMessage::decode(&message)
+        let Ok(AdminMessage::CheckVerdict { verdict: CheckVerdict::Bad(told), .. }) =
+            AdminMessage::decode(&message)
         else {
             panic!("a verdict");
         };

@@ -1,4 +1,4 @@
-//! Writes the result of a reload to cmap, where clients can read it.
+//! Writes the result of a reload to cmap, for clients of libcfg such as `corosync-cfgtool -R`.
 //!
 //! | key                           | type   | value                                                                  |
 //! |-------------------------------|--------|------------------------------------------------------------------------|
@@ -14,9 +14,6 @@
 //!
 //! `runtime.pause_expected.NODEID` (u32) exists while the others wait for a member whose pause was announced
 //! ([`super::announced_pause`]). It is the announced time in seconds.
-//!
-//! `runtime.totem.key.NODEID` (string) is the fingerprint of the cluster key that a member used when this node last heard of
-//! it. It does not exist for a cluster without a key.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +24,7 @@ use ipc::message::{
     CsError,
     cmap::{Key, Value},
 };
-use protocol::{NodeId, crypto::Fingerprint};
+use protocol::NodeId;
 
 use crate::cmap::{Map, well_known};
 
@@ -74,13 +71,6 @@ pub(super) fn postponed(map: &mut Map, nodes: &str) {
     forget(map);
     map.set(WAITS_FOR, text(nodes));
     map.set(well_known::RELOAD_STATUS, CsError::Ok as i32);
-}
-
-/// Writes the fingerprint of the cluster key that a node uses.
-pub(super) fn key(map: &mut Map, node: NodeId, fingerprint: Fingerprint) {
-    if let (true, Ok(key)) = (fingerprint != Fingerprint(0), Key::new(format!("runtime.totem.key.{node}"))) {
-        map.set(key, fingerprint.to_string());
-    }
 }
 
 /// Writes what a node has reported about itself.

@@ -34,17 +34,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ipc::message::{ClientId, cfg::Command};
+use ipc::admin::{Error, ErrorKind};
 use protocol::{Instant, NodeId, RingId, mutant};
 
 use super::{
-    message::{CfgMessage, CheckVerdict, RoundId},
-    settlement::{Goal, Unconfirmed, VoteFacts},
+    message::{AdminMessage, CheckVerdict, RoundId},
+    settlement::{Goal, UNCONFIRMED, Unconfirmed, VoteFacts},
 };
 use crate::node::{
     effect::{CheckId, Checked, Effect, Proposal},
     installed_file::Agreement,
-    outbox::Outbox,
+    outbox::{Outbox, Requester},
     settings::{CommonSettings, ExecutiveSettings},
     time_limits::ANSWER_MAX,
 };
@@ -77,7 +77,7 @@ pub(super) struct Reload {
     asked: Option<PendingReload>,
     /// The clients of this node's next request. They arrived after the round for the current one began, or the current one
     /// has a proposal.
-    next: Option<Vec<ClientId>>,
+    next: Option<Vec<Requester>>,
     round: Option<ReloadRound>,
     /// Requests that were delivered and wait for a round, by node.
     queued: BTreeMap<NodeId, Delivered>,
@@ -105,7 +105,7 @@ struct PendingReload {
     number: u64,
     proposal: Option<Proposal>,
     /// The clients that wait for the result. A signal, or a client that has disconnected, is not among them.
-    clients: Vec<ClientId>,
+    clients: Vec<Requester>,
     progress: RequestProgress,
     /// How often it was sent.
     attempts: u8,
@@ -152,9 +152,7 @@ struct ReloadRound {
 #[derive(Debug)]
 pub(super) struct Finished {
     /// The local clients that wait for the reply.
-    pub(super) clients: Vec<ClientId>,
-    /// Their command.
-    pub(super) command: Command,
+    pub(super) requesters: Vec<Requester>,
     /// The node that sent the request.
     pub(super) by: NodeId,
     pub(super) outcome: ReloadOutcome,
@@ -182,36 +180,39 @@ pub(super) enum ReloadOutcome {
 }
 
 impl Reload {
-    /// Requests a reload for a client, or for a signal. `false`: the client already waits for one, or this node has another
-    /// request in progress and this one has a proposal.
+    /// Requests a reload for a client, or for a signal.
+    ///
+    /// # Errors
+    /// The client already waits for one, or this node has another request in progress and this one has a proposal.
     pub(super) fn ask(
         &mut self,
         now: Instant,
-        client: Option<ClientId>,
+        client: Option<Requester>,
         proposal: Option<Proposal>,
         out: &mut Outbox,
-    ) -> bool {
+    ) -> Result<(), Error> {
+        let busy = || Err(Error::new(ErrorKind::InProgress, "another change is in progress: try again"));
         let mut waiting =
             self.asked.iter().flat_map(|asked| &asked.clients).chain(self.next.iter().flatten());
         if client.is_some_and(|client| waiting.any(|&other| other == client)) {
-            return false;
+            return busy();
         }
         match &mut self.asked {
             None => self.send(now, (client.into_iter().collect(), proposal), out),
-            Some(_) if proposal.is_some() => return false,
+            Some(_) if proposal.is_some() => return busy(),
             // The files are read later, so they already have what this client wants to apply.
             Some(asked) if asked.proposal.is_none() && asked.progress != RequestProgress::Checking => {
                 asked.clients.extend(client);
             }
             Some(_) => self.next.get_or_insert_default().extend(client),
         }
-        true
+        Ok(())
     }
 
     fn send(
         &mut self,
         now: Instant,
-        (clients, proposal): (Vec<ClientId>, Option<Proposal>),
+        (clients, proposal): (Vec<Requester>, Option<Proposal>),
         out: &mut Outbox,
     ) {
         let progress = RequestProgress::Interrupted;
@@ -222,7 +223,7 @@ impl Reload {
     fn attempt(&mut self, now: Instant, asked: PendingReload, out: &mut Outbox) {
         self.requests += 1;
         let (number, progress) = (self.requests, RequestProgress::Sent { until: now + ANSWER_MAX });
-        out.messages.push_back(CfgMessage::Reload { number, proposal: asked.proposal.clone() }.send());
+        out.messages.push_back(AdminMessage::Reload { number, proposal: asked.proposal.clone() }.send());
         self.asked = Some(PendingReload { number, progress, attempts: asked.attempts + 1, ..asked });
     }
 
@@ -236,7 +237,7 @@ impl Reload {
     }
 
     /// Removes a client that has disconnected. Its reload continues.
-    pub(super) fn forget(&mut self, client: ClientId) {
+    pub(super) fn forget(&mut self, client: Requester) {
         let lists = [self.asked.as_mut().map(|asked| &mut asked.clients), self.next.as_mut()];
         lists.into_iter().flatten().for_each(|clients| clients.retain(|other| *other != client));
     }
@@ -446,7 +447,8 @@ impl Reload {
         let has_left =
             self.leaving.iter().any(|node| !members.contains(node) && !votes.voters.contains(node));
         if has_left && self.staying.first() == Some(&me) && !std::mem::replace(&mut self.is_resumed, true) {
-            self.ask(now, None, None, out);
+            // Only a client or a proposal can be refused.
+            let _ = self.ask(now, None, None, out);
         }
     }
 
@@ -477,7 +479,7 @@ impl Reload {
     fn speak(&mut self, verdict: CheckVerdict, out: &mut Outbox) {
         let Some(round) = &mut self.round else { return };
         round.until = None;
-        out.messages.push_back(CfgMessage::CheckVerdict { round: round.id, verdict }.send());
+        out.messages.push_back(AdminMessage::CheckVerdict { round: round.id, verdict }.send());
     }
 }
 
@@ -501,22 +503,32 @@ impl Finished {
         });
         let is_in_doubt = !outcome.is_good() && asked.as_ref().is_some_and(|asked| asked.is_in_doubt);
         let outcome = if is_in_doubt { ReloadOutcome::InDoubt } else { outcome };
-        let command = match asked.as_ref().and_then(|asked| asked.proposal.as_ref()) {
-            Some(Proposal::Key(_)) => Command::RotateKey,
-            Some(Proposal::File(_)) => Command::ReplaceConfig,
-            Some(Proposal::Unknown(_)) | None => Command::ReloadConfig,
-        };
-        Self {
-            clients: asked.map(|asked| asked.clients).unwrap_or_default(),
-            command,
-            by,
-            outcome,
-            unconfirmed,
-        }
+        Self { requesters: asked.map(|asked| asked.clients).unwrap_or_default(), by, outcome, unconfirmed }
     }
 }
 
 impl ReloadOutcome {
+    /// What the clients are told.
+    pub(super) fn result(&self) -> Result<(), Error> {
+        let error = |kind, message: &str| Err(Error::new(kind, message));
+        match self {
+            Self::Applied(_) | Self::Postponed(_) => Ok(()),
+            Self::Refused(reasons) => Err(Error {
+                rejections: reasons.iter().map(|(node, lines)| (node.get(), lines.clone())).collect(),
+                ..Error::new(ErrorKind::Rejected, "nothing has changed on any node")
+            }),
+            Self::NoQuorum(_, reason) => {
+                error(ErrorKind::NoQuorum, &format!("nothing has changed: {reason}"))
+            }
+            Self::InDoubt => error(ErrorKind::OutcomeUnknown, UNCONFIRMED),
+            Self::Interrupted => error(ErrorKind::Busy, "the membership keeps changing"),
+            Self::GivenUp => error(
+                ErrorKind::Failed,
+                "nothing has changed: the ring has not delivered the request in time",
+            ),
+        }
+    }
+
     fn is_good(&self) -> bool {
         matches!(self, Self::Applied(_) | Self::Postponed(_))
     }

@@ -10,23 +10,60 @@
 //! All members receive the requests in the same order. From the first one until that member is back, or a minute later, no
 //! other member agrees. So two members never restart at the same time, however many clients request it. Nor does a member
 //! agree if the others would have no quorum without it, counting the quorum device only if it votes for one of them.
+//!
+//! Under pacemaker, the member does not leave by itself. A service of its machine puts pacemaker into maintenance mode, and
+//! restarts both: see `packaging/restart-under-pacemaker`.
 
 use std::time::Duration;
 
-use ipc::message::{
-    ClientId, CsError, Reply as AnyReply,
-    cfg::{Command, Reply},
-};
+use ipc::admin::{Error, ErrorKind};
 use protocol::{Instant, Member, NodeId};
 
-use super::message::CfgMessage;
-use crate::node::{outbox::Outbox, time_limits::ANSWER_MAX};
+use super::message::{AdminMessage, RestartAnswer};
+use crate::{
+    dlm::DlmUse,
+    node::{
+        effect::{CommandId, Effect},
+        outbox::Outbox,
+        time_limits::ANSWER_MAX,
+    },
+};
+
+/// What starts a daemon again.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Supervisor {
+    /// Nothing does.
+    #[default]
+    None,
+    /// A service manager does, after [`Effect::Restart`].
+    Manager,
+    /// It can also restart pacemaker with the daemon, after [`Effect::RestartUnderPacemaker`].
+    ManagerOfPacemaker,
+}
+
+/// The clients that would be harmed if the daemon stopped.
+#[derive(Debug, Default)]
+pub(crate) struct Dependents {
+    /// The number of clients that must approve a shutdown. Pacemaker has one.
+    pub(crate) trackers: usize,
+    pub(crate) dlm: DlmUse,
+}
+
+impl Dependents {
+    /// Why a command must not stop this node.
+    pub(super) fn objection_to_stop(&self) -> Option<String> {
+        const TRACKED: &str = "clients on this node, such as pacemaker, must approve a shutdown: stop them first \
+                               (`systemctl stop pacemaker`), or stop the whole node";
+        (self.trackers > 0).then(|| TRACKED.to_owned()).or_else(|| self.dlm.objection_to_stop())
+    }
+}
 
 /// One member's record of restarts.
 #[derive(Debug, Default)]
 pub(super) struct Restarts {
-    /// Whether a service manager restarts this daemon.
-    is_possible: bool,
+    pub(super) supervisor: Supervisor,
+    /// This node has agreed to a restart that includes pacemaker.
+    is_under_pacemaker: bool,
     /// Whether the other members would have no quorum without this one, at this position in the total order.
     pub(super) is_needed: bool,
     pending: Option<PendingRestart>,
@@ -37,7 +74,7 @@ pub(super) struct Restarts {
 /// A request of a client of this node that has no answer yet.
 #[derive(Debug)]
 struct PendingRestart {
-    client: ClientId,
+    command: CommandId,
     target: Member,
     until: Instant,
 }
@@ -45,80 +82,91 @@ struct PendingRestart {
 /// After this time, another member may restart even if the last one is not back.
 const AWAY_MAX: Duration = Duration::from_secs(60);
 
-impl Restarts {
-    /// Declares that a service manager restarts this daemon when it exits for a restart.
-    pub(super) fn allow(&mut self) {
-        self.is_possible = true;
-    }
+const SECOND: &str = "another node is restarting. Wait until it is back";
 
+impl Restarts {
     /// Requests that a member restarts. The reply follows.
     ///
     /// # Errors
-    /// `Exist`: a client of this node already waits for a restart.
+    /// A client of this node already waits for a restart.
     pub(super) fn ask(
         &mut self,
         now: Instant,
-        client: ClientId,
+        command: CommandId,
         target: Member,
         out: &mut Outbox,
-    ) -> Result<(), CsError> {
+    ) -> Result<(), Error> {
         if self.pending.is_some() {
-            return Err(CsError::Exist);
+            return Err(Error::new(ErrorKind::InProgress, SECOND));
         }
-        self.pending = Some(PendingRestart { client, target, until: now + ANSWER_MAX });
-        out.messages.push_back(CfgMessage::Restart(target).send());
+        self.pending = Some(PendingRestart { command, target, until: now + ANSWER_MAX });
+        out.messages.push_back(AdminMessage::Restart(target).send());
         Ok(())
     }
 
-    /// Removes a client whose connection is gone. The restart continues.
-    pub(super) fn forget(&mut self, client: ClientId) {
-        self.pending.take_if(|pending| pending.client == client);
-    }
-
-    /// Handles a delivered request for a member of the ring. `objects`: clients of this node would be harmed if it
-    /// stopped.
+    /// Handles a delivered request for a member of the ring.
     pub(super) fn on_request(
         &mut self,
         now: Instant,
         target: Member,
-        (me, objects): (NodeId, bool),
+        (me, dependents): (NodeId, &Dependents),
         out: &mut Outbox,
     ) {
-        let is_first = self.away.is_none_or(|(_, until)| until <= now);
+        // A restart under pacemaker may fail before the member has left. It can then be repeated at once.
+        let is_first = self.away.is_none_or(|(away, until)| until <= now || away == target);
         if is_first {
             self.away = Some((target, now + AWAY_MAX));
         }
         if target.node != me {
             return;
         }
-        let answer = if !is_first {
-            CsError::Exist
-        } else if self.is_needed {
-            CsError::FailedOperation
-        } else if objects {
-            CsError::Busy
-        } else if !self.is_possible {
-            CsError::NotSupported
-        } else {
-            CsError::Ok
+        let refused = |reason: &str| RestartAnswer::Refused(reason.to_owned());
+        let answer = match (self.supervisor, dependents.trackers) {
+            _ if !is_first => RestartAnswer::Second,
+            _ if self.is_needed => RestartAnswer::Needed,
+            (Supervisor::ManagerOfPacemaker, 0 | 1) | (Supervisor::Manager, 0) => RestartAnswer::Agreed,
+            (Supervisor::None, 0) => {
+                refused("no service manager would start its daemon again. Restart the daemon there")
+            }
+            _ => refused(
+                "a client such as pacemaker must approve its shutdown. Move its resources away, and run `systemctl \
+                 restart corosync` there",
+            ),
         };
-        out.messages.push_back(CfgMessage::RestartAnswer(answer).send());
+        let answer = match (answer, dependents.dlm.objection_to_stop()) {
+            (RestartAnswer::Agreed | RestartAnswer::Refused(_), Some(reason)) => {
+                RestartAnswer::Refused(reason)
+            }
+            (answer, _) => answer,
+        };
+        if answer == RestartAnswer::Agreed {
+            self.is_under_pacemaker = dependents.trackers > 0;
+        }
+        out.messages.push_back(AdminMessage::RestartAnswer(answer).send());
     }
 
-    /// Handles a delivered answer. Returns whether this node has agreed, and must leave now.
-    pub(super) fn on_answer(
-        &mut self,
-        sender: NodeId,
-        answer: CsError,
-        me: NodeId,
-        out: &mut Outbox,
-    ) -> bool {
-        // `Exist` belongs to a later request than the one that counts.
-        if !matches!(answer, CsError::Ok | CsError::Exist) {
+    /// Handles a delivered answer. If this node has agreed, it restarts now.
+    pub(super) fn on_answer(&mut self, sender: NodeId, answer: RestartAnswer, me: NodeId, out: &mut Outbox) {
+        // `Second` belongs to a later request than the one that counts.
+        if !matches!(answer, RestartAnswer::Agreed | RestartAnswer::Second) {
             self.away.take_if(|(away, _)| away.node == sender);
         }
-        self.reply(sender, answer, out);
-        sender == me && answer == CsError::Ok
+        let restarts = sender == me && answer == RestartAnswer::Agreed;
+        let result = match answer {
+            RestartAnswer::Agreed => Ok(()),
+            RestartAnswer::Second => Err(Error::new(ErrorKind::InProgress, SECOND)),
+            RestartAnswer::Needed => {
+                Err(Error::new(ErrorKind::NoQuorum, "the cluster would have no quorum without it"))
+            }
+            RestartAnswer::Refused(reason) => Err(Error::new(ErrorKind::Refused, reason)),
+        };
+        self.reply(sender, result, out);
+        if restarts && self.is_under_pacemaker {
+            out.effects.push_back(Effect::RestartUnderPacemaker);
+        } else if restarts {
+            out.effects.push_back(Effect::Restart);
+            out.leave = true;
+        }
     }
 
     /// A ring of these members is synchronised.
@@ -129,14 +177,15 @@ impl Restarts {
         // The member has left, and its answer is lost.
         let target = self.pending.as_ref().map(|pending| pending.target);
         if let Some(target) = target.filter(|target| !members.contains(target)) {
-            self.reply(target.node, CsError::Ok, out);
+            self.reply(target.node, Ok(()), out);
         }
     }
 
     /// Ends a request that no member has answered in time.
     pub(super) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
         if let Some(pending) = self.pending.as_ref().filter(|pending| pending.until <= now) {
-            self.reply(pending.target.node, CsError::Timeout, out);
+            let message = "it has not answered in time. See `corosyncctl doctor`";
+            self.reply(pending.target.node, Err(Error::new(ErrorKind::Failed, message)), out);
         }
     }
 
@@ -146,9 +195,9 @@ impl Restarts {
     }
 
     /// Answers the client that waits for this node's restart.
-    fn reply(&mut self, node: NodeId, answer: CsError, out: &mut Outbox) {
+    fn reply(&mut self, node: NodeId, answer: Result<(), Error>, out: &mut Outbox) {
         if let Some(pending) = self.pending.take_if(|pending| pending.target.node == node) {
-            out.reply(pending.client, AnyReply::Cfg(Reply::Command(Command::RestartNode, answer)));
+            out.conclude(pending.command, answer);
         }
     }
 }

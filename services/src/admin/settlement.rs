@@ -13,20 +13,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ipc::message::{
-    ClientId, CsError, Reply as AnyReply,
-    cfg::{Command, Reply},
-};
+use ipc::admin::{Error, ErrorKind};
 use protocol::{Instant, NodeId, RingId, crypto::Fingerprint, mutant};
 use tracing::warn;
 
-use super::message::{CfgMessage, CheckVerdict, MemberState};
+use super::message::{AdminMessage, CheckVerdict, MemberState};
 use crate::node::{
     effect::Proposal,
     installed_file::{Agreement, InstalledFile},
-    outbox::Outbox,
+    outbox::{Outbox, Requester},
     time_limits::ANSWER_MAX,
 };
+
+/// Why the outcome of a command is unknown.
+pub(super) const UNCONFIRMED: &str = "not all nodes have confirmed the change";
 
 /// The members' reports, and the commands that wait for them.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ pub(super) struct Settlement {
 /// A command of this node that some member has applied, or may have.
 #[derive(Debug)]
 pub(super) struct Unconfirmed {
-    pub(super) clients: Vec<ClientId>,
+    pub(super) clients: Vec<Requester>,
     pub(super) goal: Goal,
     /// The ring that has checked it.
     pub(super) ring: RingId,
@@ -99,7 +99,7 @@ impl Settlement {
     pub(super) fn report(&mut self, out: &mut Outbox) {
         if self.reported != self.own {
             self.reported = self.own.clone();
-            out.messages.push_back(CfgMessage::State(self.own.clone()).send());
+            out.messages.push_back(AdminMessage::State(self.own.clone()).send());
         }
     }
 
@@ -129,11 +129,6 @@ impl Settlement {
         self.commands.push((command, now + ANSWER_MAX));
     }
 
-    /// Removes a client that has disconnected.
-    pub(super) fn forget(&mut self, client: ClientId) {
-        self.commands.iter_mut().for_each(|(command, _)| command.clients.retain(|other| *other != client));
-    }
-
     /// Answers the commands whose outcome the reports show. Returns whether quorum must be forced now.
     pub(super) fn confirm(
         &mut self,
@@ -152,16 +147,16 @@ impl Settlement {
             // Force is a statement about the nodes that were absent from that ring, not from a later one.
             let may_force = command.force && command.ring == ring;
             if mutant!(SuccessUnconfirmed) {
-                command.answer(CsError::Ok, out);
+                command.succeed(out);
                 continue;
             } else if may_force && removed.is_some() && needs_force {
                 forces |= !std::mem::replace(&mut command.has_forced, true);
             } else if !may_force && !votes.is_quorate() {
-                command.answer(CsError::Interrupt, out);
+                command.give_up(out);
                 continue;
             } else if removed.is_some_and(|removed| !removed.iter().any(|node| self.is_needed(*node, votes)))
             {
-                command.answer(CsError::Ok, out);
+                command.succeed(out);
                 continue;
             }
             self.commands.push((command, until));
@@ -245,7 +240,7 @@ impl Settlement {
     /// Answers the commands that have waited too long.
     pub(super) fn handle_timeout(&mut self, now: Instant, out: &mut Outbox) {
         for (command, _) in self.commands.extract_if(.., |(_, until)| *until <= now) {
-            command.answer(CsError::Interrupt, out);
+            command.give_up(out);
         }
     }
 
@@ -256,19 +251,21 @@ impl Settlement {
 }
 
 impl Unconfirmed {
-    fn answer(self, error: CsError, out: &mut Outbox) {
-        let (command, what) = match self.goal {
-            Goal::File(_) => (Command::ReplaceConfig, "configuration"),
-            Goal::Key(_) => (Command::RotateKey, "cluster key"),
+    fn succeed(self, out: &mut Outbox) {
+        self.clients.into_iter().for_each(|client| out.conclude(client, Ok(())));
+    }
+
+    fn give_up(self, out: &mut Outbox) {
+        let what = match self.goal {
+            Goal::File(_) => "configuration",
+            Goal::Key(_) => "cluster key",
         };
-        if error != CsError::Ok {
-            warn!(
-                "not all nodes have confirmed the new {what}: when they are connected again, either all of them use it \
-                 or none does"
-            );
-        }
+        warn!(
+            "not all nodes have confirmed the new {what}: when they are connected again, either all of them use it or none \
+             does"
+        );
         for client in self.clients {
-            out.reply(client, AnyReply::Cfg(Reply::Command(command, error)));
+            out.conclude(client, Err(Error::new(ErrorKind::OutcomeUnknown, UNCONFIRMED)));
         }
     }
 }

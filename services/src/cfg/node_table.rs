@@ -1,9 +1,6 @@
 //! Addresses of the nodes and state of the links to them, for requests that are answered from local data.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-};
+use std::{collections::BTreeMap, net::IpAddr};
 
 use ipc::message::{
     CsError,
@@ -12,12 +9,11 @@ use ipc::message::{
 use protocol::{
     NodeId,
     links::{Addresses, LinkId, LinkSettings},
-    mutant,
 };
 
 /// All configured nodes, as this node sees them.
 #[derive(Debug)]
-pub(crate) struct NodeTable {
+pub(super) struct NodeTable {
     node: NodeId,
     addresses: Addresses,
     peers: BTreeMap<NodeId, PeerLinks>,
@@ -38,7 +34,7 @@ const LOOPBACK_MTU: u32 = 65_535;
 
 impl NodeTable {
     /// The local node, reached at `addresses`, and its peers. All links start as disconnected.
-    pub(crate) fn new(addresses: &Addresses, links: &LinkSettings) -> Self {
+    pub(super) fn new(addresses: &Addresses, links: &LinkSettings) -> Self {
         let peer = |addresses: &Addresses| {
             let link = |(link, address): (_, std::net::SocketAddr)| {
                 (link, LinkState { address: address.ip(), frame_bytes: None })
@@ -53,28 +49,12 @@ impl NodeTable {
     }
 
     /// The local node.
-    pub(crate) fn node(&self) -> NodeId {
+    pub(super) fn node(&self) -> NodeId {
         self.node
     }
 
-    /// The addresses of the local node.
-    pub(crate) fn own_addresses(&self) -> &Addresses {
-        &self.addresses
-    }
-
-    /// The other nodes of the node list, and these.
-    pub(crate) fn peers_and(&self, more: &BTreeSet<NodeId>) -> Vec<NodeId> {
-        self.peers
-            .keys()
-            .filter(|node| !more.contains(node))
-            .chain(more)
-            .filter(|node| !mutant!(KeyWithoutVoters) || self.peers.contains_key(node))
-            .copied()
-            .collect()
-    }
-
     /// Replaces the list of nodes. A link keeps its state, even if it gets another address: it stays connected.
-    pub(crate) fn reconfigure(&mut self, addresses: &Addresses, links: &LinkSettings) {
+    pub(super) fn reconfigure(&mut self, addresses: &Addresses, links: &LinkSettings) {
         let before = std::mem::replace(self, Self::new(addresses, links));
         for (node, peer) in before.peers {
             let Some(now) = self.peers.get_mut(&node) else { continue };
@@ -87,14 +67,14 @@ impl NodeTable {
     }
 
     /// Records the state of a link: the largest frame that it carries, or that it is not connected.
-    pub(crate) fn handle_link(&mut self, node: NodeId, link: LinkId, frame_bytes: Option<usize>) {
+    pub(super) fn handle_link(&mut self, node: NodeId, link: LinkId, frame_bytes: Option<usize>) {
         if let Some(link) = self.peers.get_mut(&node).and_then(|peer| peer.get_mut(&link)) {
             link.frame_bytes = frame_bytes.map(|bytes| u32::try_from(bytes).unwrap_or(u32::MAX));
         }
     }
 
     /// The addresses of a node. 0 stands for the local node.
-    pub(crate) fn addresses(&self, nodeid: u32) -> Result<Vec<IpAddr>, CsError> {
+    pub(super) fn addresses(&self, nodeid: u32) -> Result<Vec<IpAddr>, CsError> {
         match NodeId::new(nodeid).filter(|node| *node != self.node) {
             None => Ok(self.addresses.iter().map(|(_, address)| address.ip()).collect()),
             Some(node) => {
@@ -105,7 +85,7 @@ impl NodeTable {
     }
 
     /// Status of the links that this node has.
-    pub(crate) fn interfaces(&self) -> Vec<Interface> {
+    pub(super) fn interfaces(&self) -> Vec<Interface> {
         let interface = |(link, address): (LinkId, std::net::SocketAddr)| {
             let status = |peer: &PeerLinks| match peer.get(&link) {
                 // corosync's digits: bit 0 is "enabled", bit 1 is "connected".
@@ -123,7 +103,7 @@ impl NodeTable {
     }
 
     /// Status of the links to a node. Links that only one of the two nodes has are left out.
-    pub(crate) fn status(&self, nodeid: u32, version: u32) -> Result<NodeStatus, CsError> {
+    pub(super) fn status(&self, nodeid: u32, version: u32) -> Result<NodeStatus, CsError> {
         if version != NodeStatus::VERSION {
             return Err(CsError::NotSupported);
         }

@@ -15,11 +15,11 @@ use ipc::message::{ClientId, cfg::Shutdown};
 use protocol::Instant;
 
 /// Default time for the answers of tracking clients: corosync's default of `cfg.shutdown_timeout`.
-pub(crate) const TIMEOUT: Duration = Duration::from_millis(5_000);
+pub(super) const TIMEOUT: Duration = Duration::from_millis(5_000);
 
 /// A shutdown request that waits for answers.
 #[derive(Debug)]
-pub(crate) struct ShutdownPoll {
+pub(super) struct ShutdownPoll {
     asker: ClientId,
     /// The node stops even if clients object. It only gives them time to answer.
     regardless: bool,
@@ -31,18 +31,18 @@ pub(crate) struct ShutdownPoll {
 
 /// The result of a shutdown request.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct ShutdownDecision {
+pub(super) struct ShutdownDecision {
     /// The client that requested the shutdown.
-    pub(crate) asker: ClientId,
+    pub(super) asker: ClientId,
     /// Whether the node stops.
-    pub(crate) stops: bool,
+    pub(super) stops: bool,
     /// Number of clients that objected or did not answer in time.
-    pub(crate) objections: usize,
+    pub(super) objections: usize,
 }
 
 impl ShutdownPoll {
     /// A request of `asker`. `others` are the tracking clients; the asker itself is not asked.
-    pub(crate) fn new(
+    pub(super) fn new(
         asker: ClientId,
         kind: Shutdown,
         others: impl IntoIterator<Item = ClientId>,
@@ -53,24 +53,24 @@ impl ShutdownPoll {
     }
 
     /// Clients that have not answered yet.
-    pub(crate) fn waiting(&self) -> &BTreeSet<ClientId> {
+    pub(super) fn waiting(&self) -> &BTreeSet<ClientId> {
         &self.waiting
     }
 
     /// The client that requested the shutdown.
-    pub(crate) fn asker(&self) -> ClientId {
+    pub(super) fn asker(&self) -> ClientId {
         self.asker
     }
 
     /// Records an answer. `false`: the client was not asked, or has already answered.
-    pub(crate) fn answer(&mut self, client: ClientId, agrees: bool) -> bool {
+    pub(super) fn answer(&mut self, client: ClientId, agrees: bool) -> bool {
         let asked = self.waiting.remove(&client);
         self.objections += usize::from(asked && !agrees);
         asked
     }
 
     /// The result, if all clients have answered or the timeout has expired.
-    pub(crate) fn decision(&self, now: Instant) -> Option<ShutdownDecision> {
+    pub(super) fn decision(&self, now: Instant) -> Option<ShutdownDecision> {
         if !self.waiting.is_empty() && now < self.until {
             return None;
         }
@@ -79,7 +79,7 @@ impl ShutdownPoll {
     }
 
     /// When missing answers become objections.
-    pub(crate) fn until(&self) -> Instant {
+    pub(super) fn until(&self) -> Instant {
         self.until
     }
 }

@@ -22,13 +22,8 @@ const RESERVED: [&str; 10] = [
 ];
 
 /// Keys that clients may set nevertheless, but not delete. The node acts on each.
-const COMMANDS: [&str; 5] = [
-    "logging.debug",
-    "quorum.cancel_wait_for_all",
-    "quorum.expected_votes",
-    "quorum.force",
-    "runtime.force_gather",
-];
+const COMMANDS: [&str; 4] =
+    ["logging.debug", "quorum.cancel_wait_for_all", "quorum.expected_votes", "runtime.force_gather"];
 
 /// A key that clients may delete, too: the default applies then.
 const SHUTDOWN_TIMEOUT: &str = "cfg.shutdown_timeout";

@@ -24,8 +24,6 @@ pub(crate) enum Action {
     LogLevel(Verbosity),
     /// Cancel `wait_for_all` on all nodes.
     CancelWaitForAll,
-    /// Make the members the voter set.
-    ForceQuorum,
     /// Set the expected votes on all nodes.
     ExpectedVotes(u32),
     /// Set how long clients may take to object to a shutdown. `None`: the default.
@@ -38,7 +36,6 @@ pub(super) fn requested(key: &str, value: &Value) -> Option<Action> {
     let is = |known: &Key| key == known.as_str();
     match value {
         Value::U8(1) if is(&well_known::CANCEL_WAIT_FOR_ALL) => Some(Action::CancelWaitForAll),
-        Value::U8(1) if is(&well_known::FORCE_QUORUM) => Some(Action::ForceQuorum),
         Value::U32(votes) if is(&well_known::EXPECTED_VOTES) => Some(Action::ExpectedVotes(*votes)),
         value if is(&well_known::FORCE_GATHER) => (value.as_str() == Some("yes")).then_some(Action::Gather),
         value if is(&well_known::LOGGING_DEBUG) => match value.as_str()? {
@@ -70,7 +67,7 @@ pub(super) fn accepts(key: &str, value: &Value) -> bool {
     let is = |known: &Key| key == known.as_str();
     if is(&well_known::EXPECTED_VOTES) || is(&well_known::SHUTDOWN_TIMEOUT) {
         matches!(value, Value::U32(_))
-    } else if is(&well_known::CANCEL_WAIT_FOR_ALL) || is(&well_known::FORCE_QUORUM) {
+    } else if is(&well_known::CANCEL_WAIT_FOR_ALL) {
         matches!(value, Value::U8(_))
     } else if is(&well_known::FORCE_GATHER) {
         matches!(value.as_str(), Some("yes" | "no"))
@@ -86,7 +83,7 @@ pub(super) fn accepts(key: &str, value: &Value) -> bool {
 /// Whether a change of this key affects all nodes. Then it is sent through the ring, and refused if the ring's queue is
 /// full.
 pub(super) fn is_ordered(key: &[u8]) -> bool {
-    [well_known::CANCEL_WAIT_FOR_ALL, well_known::EXPECTED_VOTES, well_known::FORCE_QUORUM]
+    [well_known::CANCEL_WAIT_FOR_ALL, well_known::EXPECTED_VOTES]
         .iter()
         .any(|ordered| ordered.as_str().as_bytes() == key)
 }

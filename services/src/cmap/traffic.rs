@@ -57,7 +57,7 @@ impl Traffic {
             Topic::Sync => (sync::part_of(message)?, 0),
             Topic::Cpg => (Service::Cpg, *message.get(1)?),
             Topic::Votequorum => (Service::Votequorum, *message.get(1)?),
-            Topic::Cfg => (Service::Cfg, *message.get(1)?),
+            Topic::Admin => (Service::Cfg, *message.get(1)?),
             Topic::Evs => (Service::Evs, *message.get(1)?),
             Topic::Cmap => (Service::Cmap, *message.get(1)?),
             // These belong to no service that clients connect to.

@@ -9,9 +9,6 @@ pub(crate) const CONFIG_VERSION: Key = Key::constant("totem.config_version");
 /// The `u8` value 1 cancels `wait_for_all` on all nodes.
 pub(crate) const CANCEL_WAIT_FOR_ALL: Key = Key::constant("quorum.cancel_wait_for_all");
 
-/// The `u8` value 1 states that the absent nodes are off: see [`votes::Change::Force`].
-pub(crate) const FORCE_QUORUM: Key = Key::constant("quorum.force");
-
 /// The value "yes" makes the node form its ring again.
 pub(crate) const FORCE_GATHER: Key = Key::constant("runtime.force_gather");
 

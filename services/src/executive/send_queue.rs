@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ipc::message::{ClientId, Request};
+use ipc::message::ClientId;
 use protocol::{
     Instant,
     ring::{Class, Ring, RingSettings},
@@ -14,7 +14,7 @@ use super::{
     user_window::UserWindows,
 };
 use crate::{
-    dispatch::{Services, ring_need},
+    dispatch::Services,
     node::{
         effect::{ClientChange, Effect, FlowControl},
         outbox::{OrderedMessage, Outbox, RingNeed},
@@ -65,15 +65,8 @@ impl SendQueue {
         self.clients_released = false;
     }
 
-    /// Whether the ring can take the messages that this request would send.
-    pub(super) fn admits(
-        &mut self,
-        client: ClientId,
-        request: &Request,
-        ring: &Ring,
-        node: SendState,
-    ) -> bool {
-        let need = ring_need(request);
+    /// Whether the ring can take the messages of a request.
+    pub(super) fn admits(&mut self, client: ClientId, need: RingNeed, ring: &Ring, node: SendState) -> bool {
         let ready = match need {
             RingNeed::Nothing => return true,
             RingNeed::Multicast => {

@@ -1,7 +1,10 @@
 //! The interface to the daemon: the effects that a node emits, and the inputs that it takes.
 
 use bytes::Bytes;
-use ipc::message::{ClientId, Event, Reply, Service, cfg::Invitation};
+use ipc::{
+    admin::{self, Invitation},
+    message::{ClientId, Event, Reply, Service},
+};
 use protocol::{NodeId, RingSeq, links::LinkAddress};
 
 pub use crate::node::rights::{Access, Accounts, ClientProcess, Denial, Right};
@@ -42,7 +45,7 @@ pub enum Done {
     /// [`Effect::Check`], [`Effect::CheckKey`] or [`Effect::CheckFile`]: the configuration was checked.
     Checked(CheckId, Checked),
     /// [`Effect::DrawKey`]: a new cluster key, or `None` if the cluster has no key.
-    KeyDrawn(ClientId, Option<KeyProposal>),
+    KeyDrawn(CommandId, Option<KeyProposal>),
     /// [`Effect::Asked`]: this node's answer.
     Answered(Asked, Bytes),
     /// [`Effect::Inspect`]: facts about this node and its machine, one line `name value` for each.
@@ -90,6 +93,10 @@ impl Proposal {
         )
     }
 }
+
+/// Identifies a command of the admin API. The daemon chooses it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct CommandId(pub u64);
 
 /// Identifies a check of the configuration. Numbers are unique within one incarnation.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -189,6 +196,8 @@ pub enum Effect {
         /// The answer.
         reply: Reply,
     },
+    /// Report the outcome of a command. Its client may be gone.
+    Outcome(CommandId, Result<(), admin::Error>),
     /// Send a client an event.
     Notify {
         /// The client.
@@ -252,13 +261,12 @@ pub enum Effect {
     TakeFile(Bytes, Agreement),
     /// A quorate ring has agreed on this node's file: store the agreement with the digest.
     RecordAgreement(InstalledFile),
-    /// Let a new machine join, or revoke that, and answer the client with
-    /// [`Command::Invite`](ipc::message::cfg::Command).
-    Invite(ClientId, Invitation),
-    /// Generate a new cluster key for this client, and submit [`Done::KeyDrawn`].
+    /// Let a new machine join, or revoke that, and report the outcome of this command. No [`Effect::Outcome`] follows.
+    Invite(CommandId, Invitation),
+    /// Generate a new cluster key for this command, and submit [`Done::KeyDrawn`].
     DrawKey {
-        /// The client.
-        client: ClientId,
+        /// The command.
+        command: CommandId,
         /// To be copied into the [`KeyProposal`].
         force: bool,
     },
@@ -283,6 +291,8 @@ pub enum Effect {
     /// The node is leaving, because a client has requested that it restarts. When it has left, exit so that the service
     /// manager starts the daemon again.
     Restart,
+    /// A client has requested that the node restarts, and pacemaker runs here: ask the service manager to restart both.
+    RestartUnderPacemaker,
     /// Exit immediately, without leaving the ring: a client on another node has requested it.
     Killed {
         /// That node.

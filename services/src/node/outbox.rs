@@ -6,7 +6,10 @@ use std::{
 };
 
 use bytes::Bytes;
-use ipc::message::{ClientId, Reply};
+use ipc::{
+    admin::{Error, ErrorKind},
+    message::{ClientId, CsError, Reply, cfg},
+};
 use protocol::{
     Member, NodeId, RingId,
     links::Addresses,
@@ -16,7 +19,7 @@ use protocol::{
 use crate::{
     event::NodeEvent,
     node::{
-        effect::{DisconnectCause, Effect},
+        effect::{CommandId, DisconnectCause, Effect},
         installed_file::InstalledFile,
         settings::ExecutiveSettings,
     },
@@ -33,7 +36,7 @@ pub(crate) enum Topic {
     /// Votes.
     Votequorum = 3,
     /// Commands to all daemons.
-    Cfg = 4,
+    Admin = 4,
     /// Extended virtual synchrony for clients.
     Evs = 5,
     /// Versions of the nodes' configurations.
@@ -51,7 +54,7 @@ impl Topic {
             1 => Some(Self::Sync),
             2 => Some(Self::Cpg),
             3 => Some(Self::Votequorum),
-            4 => Some(Self::Cfg),
+            4 => Some(Self::Admin),
             5 => Some(Self::Evs),
             6 => Some(Self::Cmap),
             7 => Some(Self::Query),
@@ -119,6 +122,34 @@ pub(crate) struct ExpectedPause {
     pub(crate) lasts: Duration,
 }
 
+/// Who waits for the outcome of a command.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Requester {
+    /// A client of the admin API.
+    Admin(CommandId),
+    /// A client of libcfg. Its command is a reload.
+    Cfg(ClientId),
+}
+
+impl From<CommandId> for Requester {
+    fn from(command: CommandId) -> Self {
+        Self::Admin(command)
+    }
+}
+
+/// The outcome of a reload as libcfg reports it.
+pub(crate) fn cs_error(outcome: &Result<(), Error>) -> CsError {
+    match outcome.as_ref().map_err(|error| error.kind) {
+        Ok(()) => CsError::Ok,
+        Err(ErrorKind::Rejected) => CsError::InvalidParam,
+        Err(ErrorKind::OutcomeUnknown) => CsError::Interrupt,
+        Err(ErrorKind::InProgress) => CsError::Busy,
+        Err(ErrorKind::Busy) => CsError::TryAgain,
+        Err(ErrorKind::Failed) => CsError::Timeout,
+        Err(_) => CsError::FailedOperation,
+    }
+}
+
 /// Output of the services that is not handled yet.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
@@ -152,6 +183,19 @@ impl Outbox {
     /// Answers a request.
     pub(crate) fn reply(&mut self, client: ClientId, reply: Reply) {
         self.effects.push_back(Effect::Reply { client, reply });
+    }
+
+    /// Reports the outcome of a command.
+    pub(crate) fn conclude(&mut self, requester: impl Into<Requester>, outcome: Result<(), Error>) {
+        match requester.into() {
+            Requester::Admin(command) => self.effects.push_back(Effect::Outcome(command, outcome)),
+            Requester::Cfg(client) => {
+                self.reply(
+                    client,
+                    Reply::Cfg(cfg::Reply::Command(cfg::Command::ReloadConfig, cs_error(&outcome))),
+                );
+            }
+        }
     }
 
     /// Sends a client an event.

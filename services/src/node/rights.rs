@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use ipc::message::{ClientId, Request, cfg, cmap, cpg, evs, quorum, votequorum};
+use ipc::{
+    admin::{Command, Error, ErrorKind},
+    message::{ClientId, Request, cfg, cmap, cpg, evs, quorum, votequorum},
+};
 use protocol::Instant;
 use throttle::Throttle;
 
@@ -98,8 +101,8 @@ impl ClientProcess {
 /// A request was refused, because the client's user lacks the right.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Denial {
-    /// The client.
-    pub client: ClientId,
+    /// The client. `None`: one of the admin API.
+    pub client: Option<ClientId>,
     /// Its process.
     pub process: ClientProcess,
     /// The library call that sends such a request.
@@ -226,8 +229,41 @@ impl Admission {
         if has >= needs {
             return Permission::Granted;
         }
-        let denial = |suppressed| Denial { client, process, call, has, needs, suppressed };
+        let denial = |suppressed| Denial { client: Some(client), process, call, has, needs, suppressed };
         Permission::Denied(self.denials.admit(now, call).map(denial))
+    }
+
+    /// Decides whether a process may send a command of the admin API.
+    ///
+    /// # Errors
+    /// What the process is told, and the denial to log, at most once a second for each command.
+    pub(crate) fn check_command(
+        &mut self,
+        now: Instant,
+        process: ClientProcess,
+        command: &Command,
+    ) -> Result<(), (Error, Option<Denial>)> {
+        let (needs, call) = match command {
+            Command::Reload => (Right::Manage, "corosyncctl reload"),
+            Command::RotateKey { .. } => (Right::Manage, "corosyncctl key rotate"),
+            Command::Restart { .. } => (Right::Manage, "corosyncctl restart"),
+            Command::ExpectPause { .. } => (Right::Manage, "corosyncctl pause-expected"),
+            Command::Admit { .. } => (Right::Manage, "corosyncctl node admit"),
+            Command::ForceQuorum => (Right::Manage, "corosyncctl quorum force"),
+            Command::ReplaceConfig { .. } => (Right::Own, "corosyncctl config"),
+            Command::Invite(_) | Command::Revoke { .. } => (Right::Own, "corosyncctl node add"),
+        };
+        let has = self.right_of(process).unwrap_or(Right::Read);
+        let message = match command {
+            _ if has >= needs => return Ok(()),
+            Command::ReplaceConfig { .. } => "only root may change the configuration",
+            _ if needs == Right::Own => "only root may add nodes",
+            _ => {
+                "this user may not do that: set may = \"manage\" in its uidgid section, or run the command as root"
+            }
+        };
+        let denial = |suppressed| Denial { client: None, process, call, has, needs, suppressed };
+        Err((Error::new(ErrorKind::Forbidden, message), self.denials.admit(now, call).map(denial)))
     }
 
     fn caller(&self, process: ClientProcess, right: Right) -> Caller {
@@ -256,7 +292,7 @@ pub(crate) fn raise(rights: &mut BTreeMap<u32, Right>, id: u32, right: Right) {
 /// Requests that only end what the client itself has started need no more than [`Right::Read`]. The server handles the
 /// buffers of `cpg_zcb_alloc` and `cpg_zcb_free` itself: they are the client's own files.
 pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
-    use Right::{Manage, Own, Read, Use};
+    use Right::{Manage, Read, Use};
     // cmap itself refuses a key that no client can write.
     let to_write = |key: &cmap::Name| key.as_str().and_then(right_to_set).unwrap_or(Manage);
     match request {
@@ -273,13 +309,7 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             cfg::Request::TryShutdown { .. } => (Manage, "corosync_cfg_try_shutdown"),
             cfg::Request::KillNode { .. } => (Manage, "corosync_cfg_kill_node"),
             cfg::Request::RingReenable => (Manage, "corosync_cfg_ring_reenable"),
-            cfg::Request::ExpectPause { .. } => (Manage, "corosyncctl pause-expected"),
-            cfg::Request::RestartNode { .. } => (Manage, "corosyncctl restart"),
-            cfg::Request::AdmitNode { .. } => (Manage, "corosyncctl node admit"),
             cfg::Request::ReloadConfig => (Manage, "corosync_cfg_reload_config"),
-            cfg::Request::RotateKey { .. } => (Manage, "corosyncctl key rotate"),
-            cfg::Request::ReplaceConfig { .. } => (Own, "corosyncctl config"),
-            cfg::Request::Invite(_) => (Own, "corosyncctl node add"),
             cfg::Request::ReopenLogFiles => (Manage, "corosync_cfg_reopen_log_files"),
         },
         Request::Cmap(request) => match request {

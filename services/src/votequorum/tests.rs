@@ -23,7 +23,8 @@ use votes::{DeviceOptions, Options, StoredVotes, TieBreaker, Voter};
 
 use super::*;
 use crate::{
-    admin::Cfg,
+    admin::Admin,
+    cfg::Cfg,
     cmap::Cmap,
     dispatch::Services,
     node::{
@@ -118,7 +119,8 @@ impl Cluster {
         self.boots += 1;
         let id = NodeId::new(node).expect("not zero");
         let (settings, _) = Options { node, ..self.options.clone() }.check().expect("options that fit");
-        let cfg = Cfg::new(&crate::bus::local_host(), &crate::bus::alone(id), Digest::default());
+        let (host, links) = (crate::bus::local_host(), crate::bus::alone(id));
+        let cfg = (Admin::new(&host, &links, Digest::default()), Cfg::new(&host, &links));
         let votes = Votequorum::new(
             settings,
             Member { node: id, boot: BootId(self.boots) },

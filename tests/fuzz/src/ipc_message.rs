@@ -200,17 +200,6 @@ fn cfg_requests() -> [cfg::Request; 19] {
         cfg::Request::NodeStatusGet { nodeid: 1, version: 1 },
         cfg::Request::TrackStart { flags: 0 },
         cfg::Request::TrackStop,
-        cfg::Request::RotateKey { force: true },
         cfg::Request::Inspect,
-        cfg::Request::ExpectPause { nodeid: 1, seconds: 30 },
-        cfg::Request::RestartNode { nodeid: 1 },
-        cfg::Request::AdmitNode { nodeid: 1 },
-        cfg::Request::ReplaceConfig { text: Bytes::from_static(b"[totem]"), force: false },
-        cfg::Request::Invite(cfg::Invitation {
-            seconds: 9,
-            secret: cfg::InvitationSecret::default(),
-            name: "n".to_owned(),
-            addresses: String::new(),
-        }),
     ]
 }

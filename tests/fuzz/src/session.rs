@@ -125,11 +125,7 @@ impl Node {
                         | Request::Cfg(
                             cfg::Request::TryShutdown { .. }
                                 | cfg::Request::ReloadConfig
-                                | cfg::Request::RotateKey { .. }
                                 | cfg::Request::Inspect
-                                | cfg::Request::ExpectPause { .. }
-                                | cfg::Request::ReplaceConfig { .. }
-                                | cfg::Request::Invite(_)
                         )
                 );
                 let before = self.owed.get(&client).copied().unwrap_or(0);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ipc::message::{Request, cfg};
+use ipc::admin::Command;
 use sim::{
     admission, effort, seed,
     world::{Options, Seed, World},
@@ -153,7 +153,7 @@ fn all_nodes_know_the_same_wait_after_a_rolling_restart_and_a_command_ends_it() 
         assert_eq!(wait.node.get(), 1);
         assert!(wait.until.since(now).abs_diff(left) < secs(1), "{wait:?} at {now}, and {left:?} are left");
     }
-    world.ask("c", Request::Cfg(cfg::Request::AdmitNode { nodeid: 1 }));
+    world.command(world.index("c"), Command::Admit { node: 1 });
     world.run_until_rings(&[&NAMES], secs(1));
     flap(&mut world, 1);
     world.run_until_rings(&[&NAMES], secs(1));

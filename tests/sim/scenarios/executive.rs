@@ -9,6 +9,7 @@ mod removal;
 
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
+use ipc::admin::{Command, ErrorKind};
 use ipc::message::{
     ClientId, CsError, Event, Reply, Request, Service, cfg,
     cmap::{Key, Value},
@@ -148,6 +149,13 @@ impl Net {
         });
     }
 
+    /// Root sends a command of the admin API.
+    fn administer(&mut self, node: u32, command: Command) {
+        self.with(node, |executive, now| {
+            executive.handle_command(now, CommandId(1), ClientProcess::ROOT, command)
+        });
+    }
+
     fn member(&mut self, node: u32, client: u64) {
         self.connect(node, client);
         self.ask(node, client, join());
@@ -182,6 +190,13 @@ fn statuses(effects: &[Effect]) -> Vec<&str> {
         if let Effect::Status(status) = effect { Some(status) } else { None }
     }
     effects.iter().filter_map(status).collect()
+}
+
+fn outcome(effects: &[Effect]) -> Option<Result<(), ErrorKind>> {
+    effects.iter().find_map(|effect| match effect {
+        Effect::Outcome(_, outcome) => Some(outcome.clone().map_err(|error| error.kind)),
+        _ => None,
+    })
 }
 
 fn flows(effects: &[Effect]) -> Vec<FlowControl> {

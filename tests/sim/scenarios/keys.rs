@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use ipc::message::{Request, cfg};
+use ipc::{
+    admin::Command,
+    message::{Request, cfg},
+};
 use protocol::{
     crypto::{ClusterKey, Fingerprint, Protection},
     ring::Guarantee,
@@ -44,7 +47,9 @@ fn reload(world: &mut World, name: &str) {
 
 /// Starts a change to a key that this node draws.
 fn rotate(world: &mut World, name: &str, force: bool) {
-    let refused = world.ask(name, Request::Cfg(cfg::Request::RotateKey { force }));
+    let command = world.command(world.index(name), Command::RotateKey { force });
+    world.run_for(Duration::from_millis(1));
+    let refused = world.machines.outcomes.get(&command);
     assert!(refused.is_none(), "{refused:?}");
 }
 

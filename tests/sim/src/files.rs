@@ -79,18 +79,21 @@ impl ConfigFile {
         let head =
             [self.serial, self.version, self.token_tenths, self.tie as u8, self.last_man_standing.into()];
         let votes = self.votes.map(|votes| votes.unwrap_or(u8::MAX));
-        [&head[..], &votes].concat().repeat(COPIES).into()
+        let digits: Vec<String> = head.iter().chain(&votes).map(|byte| format!("{byte:02x}")).collect();
+        digits.concat().repeat(COPIES).into()
     }
 
     /// Reads a text. Fails the test if it is put together from two files.
     fn of(text: &[u8]) -> Self {
+        let digits = std::str::from_utf8(text).expect("a file is text");
+        let byte = |at: usize| u8::from_str_radix(&digits[2 * at..][..2], 16).expect("two digits");
         let file = Self {
-            serial: text[0],
-            version: text[1],
-            token_tenths: text[2],
-            tie: [Tie::Nobody, Tie::Lowest, Tie::Highest][usize::from(text[3])],
-            last_man_standing: text[4] == 1,
-            votes: std::array::from_fn(|machine| Some(text[5 + machine]).filter(|votes| *votes != u8::MAX)),
+            serial: byte(0),
+            version: byte(1),
+            token_tenths: byte(2),
+            tie: [Tie::Nobody, Tie::Lowest, Tie::Highest][usize::from(byte(3))],
+            last_man_standing: byte(4) == 1,
+            votes: std::array::from_fn(|machine| Some(byte(5 + machine)).filter(|votes| *votes != u8::MAX)),
         };
         assert!(file.text() == text, "a node has received a mixture of two files");
         file
@@ -446,6 +449,6 @@ fn bad(why: &str) -> Checked {
 }
 
 /// How often a text repeats the file's content.
-const COPIES: usize = 150;
+const COPIES: usize = 75;
 const AGREEMENTS_MAX: usize = 4;
 const LAST_MAN_STANDING_WINDOW: Duration = Duration::from_secs(2);

@@ -102,8 +102,8 @@ pub enum ClientInput {
     Gone(ClientId),
     /// An operator's client connects to votequorum, sends one request and disconnects.
     Operator(Request),
-    /// A client connects, sends one request and waits for the reply.
-    Command(ClientId, Request),
+    /// A command of the admin API.
+    Command(services::executive::CommandId, ipc::admin::Command),
     /// [`LISTENER`] connects and subscribes to quorum changes.
     Listener,
 }
@@ -120,11 +120,8 @@ impl ClientInput {
     /// The client that the input belongs to.
     pub fn client(&self) -> ClientId {
         match self {
-            Self::Joined(client)
-            | Self::Request(client, ..)
-            | Self::Command(client, _)
-            | Self::Gone(client) => *client,
-            Self::Operator(_) => OPERATOR,
+            Self::Joined(client) | Self::Request(client, ..) | Self::Gone(client) => *client,
+            Self::Operator(_) | Self::Command(..) => OPERATOR,
             Self::Listener => LISTENER,
         }
     }

@@ -209,7 +209,7 @@ fn reload(daemon: &Daemon) -> Result<u8, Failure> {
         }
         // Without the reasons, this is the message of corosync's tool.
         let refusals = daemon.cmap().and_then(|map| last_reload::refusals(&map)).unwrap_or_default();
-        let message = format!("{}\n{}", refused.message, last_reload::listed(&refusals));
+        let message = format!("{}\n{}", refused.message, corosync_client::admin::list_rejections(&refusals));
         Failure { message: message.trim_end().to_owned(), ..refused }
     })?;
     // The reload has succeeded, whatever this finds.

@@ -6,25 +6,24 @@ use std::{
     ffi::OsStr,
     fs::{self, OpenOptions},
     io::{self, IsTerminal as _, Write as _},
+    net::{IpAddr, ToSocketAddrs as _},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
-    process::Command,
-    thread,
-    time::{Duration, Instant},
+    process,
+    time::Duration,
 };
 
 use clap::{Args, Subcommand};
 use config::edit::{ConfigText, EditError, ListedNode};
-use corosync_client::{CsError, Error, cmap};
-use serde_json::json;
+use corosync_client::admin::{Command, Node, NodeState};
+use serde::Serialize;
 
-use super::{Exit, await_quorum, print, snapshot::Snapshot, tell_applied, tell_failure};
-use crate::{
-    Failure,
-    local_daemon::Daemon,
-    node_list::{Node, Nodes, nodes, text},
-    say,
+use super::{
+    Exit,
+    command::{self, Outcome, Report},
+    print,
 };
+use crate::{Failure, local_daemon::Daemon, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
@@ -67,6 +66,20 @@ pub(crate) struct Force {
     pub(crate) is_set: bool,
 }
 
+/// The output of `config show`.
+#[derive(Serialize)]
+struct Shown<'a> {
+    file: &'a Path,
+    text: &'a str,
+}
+
+/// The output of `config get`.
+#[derive(Serialize)]
+struct Setting<'a> {
+    key: &'a str,
+    value: &'a str,
+}
+
 /// How long a removed node may take to leave.
 const LEAVE_MAX: Duration = Duration::from_secs(3);
 
@@ -74,7 +87,7 @@ pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exi
     let (mut file, force) = match config {
         Config::Show => {
             let File { path, text, .. } = File::read(daemon)?;
-            print(as_json, &json!({ "file": path, "text": text.as_str() }), text.as_str())?;
+            print(as_json, &Shown { file: &path, text: text.as_str() }, text.as_str())?;
             return Ok(Exit::Done);
         }
         Config::Get { key } => return get(daemon, key, as_json),
@@ -96,22 +109,14 @@ pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exi
     }
 }
 
-/// Prints the value in use. The daemon publishes it under `runtime.config` if it can differ from that of the file.
+/// Prints the value in use.
 fn get(daemon: &Daemon, key: &str, as_json: bool) -> Result<Exit, Failure> {
     config::edit::check_key(key).map_err(refused)?;
-    let map = daemon.cmap()?;
-    for name in [format!("runtime.config.{key}"), key.to_owned()] {
-        match map.get(&name) {
-            Ok(value) => {
-                let value = value.to_string();
-                print(as_json, &json!({ "key": key, "value": value }), &format!("{value}\n"))?;
-                return Ok(Exit::Done);
-            }
-            Err(Error::Service(CsError::NotExist)) => {}
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Err(Failure::new(format_args!("{key} is not set; corosync.toml(5) describes what applies then")))
+    let unset =
+        || Failure::new(format_args!("{key} is not set; corosync.toml(5) describes what applies then"));
+    let value = daemon.admin().setting(key)?.ok_or_else(unset)?;
+    print(as_json, &Setting { key, value: &value }, &format!("{value}\n"))?;
+    Ok(Exit::Done)
 }
 
 /// A change that the text does not allow.
@@ -126,12 +131,8 @@ pub(super) struct File {
     pub(super) text: ConfigText,
     /// The text without the changes.
     before: ConfigText,
-    /// The version that the daemon uses.
-    version: u64,
-    /// The id of this node.
-    node: u32,
-    /// The daemon's active node list.
-    running: Nodes,
+    /// The daemon's state when the file was read.
+    pub(super) state: NodeState,
     /// The node that the change removes.
     pub(super) removed: Option<u32>,
 }
@@ -139,15 +140,8 @@ pub(super) struct File {
 impl File {
     /// Reads the file.
     pub(super) fn read(daemon: &Daemon) -> Result<Self, Failure> {
-        let map = daemon.cmap()?;
-        let path = text(&map, "runtime.config.file")?.map(PathBuf::from).ok_or_else(|| {
-            Failure::new("the daemon does not report its configuration file: restart it, so that its version matches this tool")
-        })?;
-        let version = match map.get("totem.config_version") {
-            Ok(cmap::Value::U64(version)) => version,
-            Ok(_) | Err(Error::Service(CsError::NotExist)) => 0,
-            Err(error) => return Err(error.into()),
-        };
+        let state = daemon.admin().node()?;
+        let (path, version) = (PathBuf::from(&state.host.config.file), state.host.config.version);
         let text = config::text_of(&path)
             .map_err(|error| Failure::new(format_args!("cannot read {}: {error}", path.display())))?;
         let text = ConfigText::new(&text, &path).map_err(refused)?;
@@ -164,8 +158,7 @@ impl File {
                 Exit::Config as u8,
             ));
         }
-        let (node, running) = (daemon.cfg()?.local_get()?, nodes(&map)?);
-        Ok(Self { path, before: text.clone(), text, version, node, running, removed: None })
+        Ok(Self { path, before: text.clone(), text, state, removed: None })
     }
 
     /// The index and id of a node in the list, looked up by name or id.
@@ -193,12 +186,16 @@ impl File {
 
     /// The id of a node. If the file omits it, the daemon has computed it from the address.
     fn number(&self, listed: &ListedNode) -> Option<u32> {
-        let is_same = |node: &Node| {
-            let mut addresses = node.addresses.values();
-            listed.name.is_some() && listed.name == node.name
-                || addresses.any(|address| listed.addresses.values().any(|other| other == address))
+        let computed = || {
+            let resolved =
+                listed.addresses.values().flat_map(|address| (address.as_str(), 0).to_socket_addrs());
+            let addresses: Vec<IpAddr> = resolved.flatten().map(|address| address.ip()).collect();
+            let is_same = |node: &Node| {
+                listed.name.is_some() && listed.name == node.name
+                    || node.addresses.iter().any(|it| addresses.contains(it))
+            };
+            self.state.nodes.iter().find(|(_, node)| is_same(node)).map(|(nodeid, _)| *nodeid)
         };
-        let computed = || self.running.iter().find(|(_, node)| is_same(node)).map(|(nodeid, _)| *nodeid);
         listed.nodeid.or_else(computed)
     }
 
@@ -207,22 +204,18 @@ impl File {
     fn lacking_member(&self, daemon: &Daemon) -> Result<Option<String>, Failure> {
         let listed: Vec<Option<u32>> =
             self.text.nodes().iter().map(|node| self.number(node)).chain([self.removed]).collect();
-        let lacking = || self.running.keys().copied().filter(|nodeid| !listed.contains(&Some(*nodeid)));
-        let until = Instant::now() + LEAVE_MAX;
-        while lacking().next().is_some() {
-            let snapshot = Snapshot::take(daemon)?;
-            let Some(nodeid) = lacking().find(|nodeid| snapshot.is_here(*nodeid)) else { break };
-            if Instant::now() >= until {
-                return Ok(Some(format!(
-                    "the new file does not list {}, which is running: nothing has changed. Put it back into the file, or \
-                     stop corosync there first. `corosyncctl node remove {nodeid}` removes a listed node from the \
-                     cluster; a nodeid cannot change while the node runs",
-                    snapshot.label(nodeid)
-                )));
-            }
-            thread::sleep(Duration::from_millis(50));
-        }
-        Ok(None)
+        let is_lacking = |(id, node): &(&u32, &Node)| !node.is_removed && !listed.contains(&Some(**id));
+        let lacking: Vec<u32> = self.state.nodes.iter().filter(is_lacking).map(|(id, _)| *id).collect();
+        let member = |state: &NodeState| lacking.iter().copied().find(|node| state.is_member(*node));
+        let state = command::wait(daemon, LEAVE_MAX, |state| member(state).is_none())?;
+        Ok(member(&state).map(|nodeid| {
+            format!(
+                "the new file does not list {}, which is running: nothing has changed. Put it back into the file, or stop \
+                 corosync there first. `corosyncctl node remove {nodeid}` removes a listed node from the cluster; a nodeid \
+                 cannot change while the node runs",
+                state.label(nodeid)
+            )
+        }))
     }
 
     /// Prints what to do if the changes include local settings. Each node would keep its own.
@@ -249,37 +242,41 @@ impl File {
         if self.text == self.before {
             let text =
                 "the file already has these settings: nothing has changed. To apply it: `corosyncctl reload`";
-            print(as_json, &json!({ "applied": false, "message": text }), &format!("{text}\n"))?;
-            return Ok(Some(Exit::Done));
+            return Report::new(Outcome::Unchanged, text).print(as_json).map(Some);
         }
         if let Some(reason) = self.lacking_member(daemon)? {
             super::complain(as_json, &reason);
             return Ok(Some(Exit::Config));
         }
-        self.text.raise_version(self.version).map_err(refused)?;
+        self.text.raise_version(self.state.host.config.version).map_err(refused)?;
         // A text without this node is not valid here. The other nodes check it.
-        let stays = self.removed != Some(self.node);
+        let stays = self.removed != Some(self.state.node);
         if stays && let Some(exit) = self.check(&self.text, as_json)? {
             return Ok(Some(exit));
         }
         if let Some(exit) = self.refuse_local(as_json) {
             return Ok(Some(exit));
         }
-        match daemon.cfg()?.replace_config(self.text.as_str(), force.is_set) {
+        match daemon
+            .admin()
+            .run(&Command::ReplaceConfig { text: self.text.as_str().to_owned(), force: force.is_set })
+        {
             // The daemon of a removed node is stopping.
-            Ok(()) if force.is_set && stays => await_quorum(daemon).map(|()| None),
+            Ok(()) if force.is_set && stays => command::await_quorum(daemon).map(|()| None),
             Ok(()) => Ok(None),
-            Err(Error::Service(CsError::Access)) => {
-                Err(Failure::new("only root may change the configuration"))
-            }
             Err(error) => {
-                let refused = "the new configuration was rejected: nothing has changed on any node";
                 let unknown = format!(
                     "when the nodes are connected again, they settle on one file by themselves: then see whether {} has \
                      the change, and repeat the command if not",
                     self.path.display()
                 );
-                tell_failure(daemon, &error, as_json, "applied", (refused, &unknown)).map(Some)
+                command::tell_failure(
+                    daemon,
+                    error,
+                    ("the new configuration was rejected", &unknown),
+                    as_json,
+                )
+                .map(Some)
             }
         }
     }
@@ -287,7 +284,7 @@ impl File {
     /// The configuration in use, as this node reads it.
     pub(super) fn config(&self) -> Result<config::Config, Failure> {
         let problem = |problems: config::Diagnostics| Failure::with_code(problems, Exit::Config as u8);
-        self.before.clone().check_as(self.node, self.directory()).map_err(problem)
+        self.before.clone().check_as(self.state.node, self.directory()).map_err(problem)
     }
 
     fn directory(&self) -> &Path {
@@ -297,14 +294,16 @@ impl File {
     /// Checks a text as the daemon on this node would. Prints what is wrong, and warnings that the text in use does not
     /// cause.
     pub(super) fn check(&self, text: &ConfigText, as_json: bool) -> Result<Option<Exit>, Failure> {
-        let check = |text: &ConfigText| text.clone().check_as(self.node, self.directory());
+        let check = |text: &ConfigText| text.clone().check_as(self.state.node, self.directory());
         match check(text) {
             Err(problems) => {
+                let message = "the new configuration is not valid: nothing has changed";
                 if as_json {
-                    let list: Vec<String> = problems.iter().map(ToString::to_string).collect();
-                    writeln!(io::stdout(), "{:#}", json!({ "applied": false, "errors": list }))?;
+                    let rejections =
+                        [(self.state.node, problems.iter().map(ToString::to_string).collect())].into();
+                    Report { rejections, ..Report::new(Outcome::Rejected, message) }.print(true)?;
                 }
-                say(&format!("{problems}\nthe new configuration is not valid: nothing has changed"));
+                say(&format!("{problems}\n{message}"));
                 Ok(Some(Exit::Config))
             }
             Ok(config) => {
@@ -322,7 +321,7 @@ impl File {
 
 /// Prints that a change was made, and what of it is not in effect yet.
 pub(super) fn report(daemon: &Daemon, as_json: bool, text: &str) -> Result<Exit, Failure> {
-    tell_applied(daemon, as_json, json!({ "applied": true }), (text.to_owned(), "each node"))
+    command::tell_applied(daemon, text, "each node", as_json)
 }
 
 /// Lets the administrator edit a copy of the file, and distributes it to all nodes. The copy is kept if the nodes reject
@@ -330,7 +329,7 @@ pub(super) fn report(daemon: &Daemon, as_json: bool, text: &str) -> Result<Exit,
 fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     // The daemon would refuse only after the administrator has made the edits.
-    if !force.is_set && !daemon.quorum()?.quorate()? {
+    if !force.is_set && !file.state.view.is_quorate {
         let text = "this partition has no quorum: start the absent nodes, or if they are certainly powered off, retry with --force";
         return Err(Failure::with_code(text, Exit::NotQuorate as u8));
     }
@@ -382,7 +381,7 @@ fn run_editor(draft: &Path) -> Result<(), Failure> {
     let mut command = set.unwrap_or_else(|| "vi".into());
     command.push(" \"$1\"");
     // The variable may contain options.
-    let status = Command::new("sh").arg("-c").arg(&command).arg("sh").arg(draft).status();
+    let status = process::Command::new("sh").arg("-c").arg(&command).arg("sh").arg(draft).status();
     match status {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => {

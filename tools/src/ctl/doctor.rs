@@ -22,7 +22,6 @@ use self::{
     cluster_facts::Cluster,
     finding::{Finding, Level},
 };
-pub(super) use self::{cluster_facts::reports, facts::Facts};
 use super::{Exit, key::words, print, snapshot::label};
 use crate::{Failure, local_daemon::Daemon};
 

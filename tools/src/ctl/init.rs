@@ -13,7 +13,7 @@ use nix::{ifaddrs::getifaddrs, net::if_::InterfaceFlags};
 use protocol::crypto::ClusterKey;
 use serde_json::json;
 
-use super::{Exit, await_quorum, config::refused, print};
+use super::{Exit, command::await_quorum, config::refused, print};
 use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]

@@ -1,7 +1,6 @@
 //! `corosyncctl key`: replaces the cluster key on all nodes, and shows which key each node uses.
 
 use std::{
-    collections::BTreeMap,
     fmt::Write,
     path::{Path, PathBuf},
     thread,
@@ -10,15 +9,15 @@ use std::{
 
 use clap::Subcommand;
 use config::keyfile;
-use corosync_client::{CsError, Error, cmap};
-use serde_json::{Value, json};
+use corosync_client::admin::{Cause, ClientError, Command, Error, ErrorKind, NodeState};
+use serde::Serialize;
 
 use super::{
-    Exit, await_quorum, print,
-    snapshot::{self, Snapshot},
-    tell_failure,
+    Exit,
+    command::{self, Outcome, Report},
+    print,
 };
-use crate::{Failure, local_daemon::Daemon, node_list::text, say};
+use crate::{Failure, local_daemon::Daemon, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Key {
@@ -48,122 +47,119 @@ pub(super) fn run(key: &Key, daemon: &Daemon, as_json: bool) -> Result<Exit, Fai
         Key::Rotate { force } => rotate(daemon, *force, as_json),
         Key::Status => {
             let status = Status::take(daemon)?;
-            print(as_json, &status.json(), &status.text())?;
-            Ok(if status.problems().is_empty() { Exit::Done } else { Exit::Config })
+            print(as_json, &status, &status.text())?;
+            Ok(if status.problems.is_empty() { Exit::Done } else { Exit::Config })
         }
     }
 }
 
 fn rotate(daemon: &Daemon, force: bool, as_json: bool) -> Result<Exit, Failure> {
+    let admin = daemon.admin();
+    let is_readable = admin.setting("totem.crypto_cipher")?.is_some_and(|cipher| cipher == "none");
     // A script may come here while the removal of a node is still being settled.
-    let (cfg, until) = (daemon.cfg()?, Instant::now() + daemon.timeout());
-    let rotated = loop {
-        match cfg.rotate_key(force) {
-            Err(Error::Service(CsError::Busy)) if Instant::now() < until => {
-                thread::sleep(Duration::from_millis(50));
-            }
-            result => break result,
-        }
-    };
-    match rotated {
-        Ok(()) => {
-            if force {
-                await_quorum(daemon)?;
-            }
-            if text(&daemon.cmap()?, "totem.crypto_cipher")?.is_some_and(|cipher| cipher == "none") {
-                say(
-                    "totem.crypto_cipher is none: anyone who has the former key and has recorded the traffic also has the new \
-                     key. To shut such a machine out, copy a new key file to all nodes over ssh, and run `corosyncctl reload`.",
-                );
-            }
-            let text = "all nodes of the ring use the new cluster key";
-            print(as_json, &json!({ "rotated": true, "message": text }), &format!("{text}\n"))?;
-            Ok(Exit::Done)
-        }
-        Err(Error::Service(CsError::NotSupported)) => Err(Failure::new(
-            "the cluster has no key: create one with corosync-keygen, and copy it to all nodes",
-        )),
-        Err(error) => {
-            let refused = "the cluster key was not rotated: nothing has changed on any node";
+    let until = Instant::now() + daemon.timeout();
+    while let Err(error) = admin.run(&Command::RotateKey { force }) {
+        if !matches!(error, ClientError::Daemon(Error { kind: ErrorKind::InProgress, .. }))
+            || Instant::now() >= until
+        {
             let unknown = "when the nodes are connected again, they settle on one key by themselves, so do not copy key \
                            files: `corosyncctl key status` shows the keys";
-            tell_failure(daemon, &error, as_json, "rotated", (refused, unknown))
+            return command::tell_failure(
+                daemon,
+                error,
+                ("the cluster key was not rotated", unknown),
+                as_json,
+            );
         }
+        thread::sleep(Duration::from_millis(50));
     }
+    if force {
+        command::await_quorum(daemon)?;
+    }
+    if is_readable {
+        say(
+            "totem.crypto_cipher is none: anyone who has the former key and has recorded the traffic also has the new key. To \
+             shut such a machine out, copy a new key file to all nodes over ssh, and run `corosyncctl reload`.",
+        );
+    }
+    Report::new(Outcome::Applied, "all nodes of the ring use the new cluster key").print(as_json)
 }
 
-/// The keys of the nodes, as this node knows them.
-#[derive(Debug)]
+/// The keys of the nodes.
+#[derive(Debug, Serialize)]
 struct Status {
-    snapshot: Snapshot,
-    /// Fingerprints of the keys in use.
-    keys: BTreeMap<u32, String>,
+    /// Of the key that this node uses.
+    fingerprint: Option<String>,
+    nodes: Vec<NodeKey>,
     file: File,
+    /// What is wrong, each with the remedy.
+    problems: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct NodeKey {
+    nodeid: u32,
+    #[serde(skip)]
+    label: String,
+    member: bool,
+    fingerprint: Option<String>,
+    /// The key of packets from its address that this node has rejected recently: `former` or `unknown`.
+    rejected_key: Option<&'static str>,
 }
 
 /// This node's key file.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 struct File {
     path: PathBuf,
-    /// The fingerprint of its key, or why it cannot be read.
-    key: Result<String, String>,
+    fingerprint: Option<String>,
+    /// Why it cannot be read.
+    error: Option<String>,
     /// Time since it was changed.
-    age: Option<Duration>,
+    age_seconds: Option<u64>,
 }
 
 impl Status {
     fn take(daemon: &Daemon) -> Result<Self, Failure> {
-        const PREFIX: &str = "runtime.totem.key.";
-        let mut snapshot = Snapshot::take(daemon)?;
-        snapshot::add_links(daemon, &mut snapshot)?;
-        let map = daemon.cmap()?;
-        let entries = map.entries(PREFIX)?;
-        let key = |(name, value): &(cmap::Key, cmap::Value)| {
-            let node: u32 = name.as_str().strip_prefix(PREFIX)?.parse().ok()?;
-            Some((node, value.as_str()?.to_owned())).filter(|(node, _)| snapshot.is_here(*node))
-        };
-        let keys = entries.iter().filter_map(key).collect();
-        let path = text(&map, "totem.keyfile")?.unwrap_or_else(|| keyfile::NAME.to_owned());
-        let name = snapshot.cluster_name.clone().unwrap_or_default();
-        let file = File::read(Path::new(DIRECTORY).join(path), &name);
-        Ok(Self { snapshot, keys, file })
+        let members = daemon.admin().members(None)?;
+        let local = &members.local;
+        let key = |state: &NodeState| state.host.config.key.clone();
+        let nodes = local.nodes.iter().map(|(&nodeid, node)| NodeKey {
+            nodeid,
+            label: local.label(nodeid),
+            member: local.is_member(nodeid),
+            fingerprint: members.states().find(|state| state.node == nodeid).and_then(key),
+            rejected_key: match node.rejected.as_ref().map(|rejection| rejection.cause) {
+                Some(Cause::FormerKey) => Some("former"),
+                Some(Cause::OtherKey) => Some("unknown"),
+                _ => None,
+            },
+        });
+        let path = daemon.admin().setting("totem.keyfile")?.unwrap_or_else(|| keyfile::NAME.to_owned());
+        let file =
+            File::read(Path::new(DIRECTORY).join(path), local.cluster_name.as_deref().unwrap_or_default());
+        let status = Self { fingerprint: key(local), nodes: nodes.collect(), file, problems: Vec::new() };
+        Ok(Self { problems: status.find_problems(), ..status })
     }
 
-    fn own(&self) -> Option<&String> {
-        self.keys.get(&self.snapshot.node)
-    }
-
-    /// The key of packets from a node's address that this node has rejected recently: `former` or `unknown`.
-    fn rejected_key(&self, node: u32) -> Option<&'static str> {
-        match self.snapshot.nodes.get(&node)?.rejected_cause.as_deref()? {
-            "former_key" => Some("former"),
-            "other_key" => Some("unknown"),
-            _ => None,
-        }
-    }
-
-    /// What is wrong, each with the remedy.
-    fn problems(&self) -> Vec<String> {
-        let Some(own) = self.own() else { return Vec::new() };
+    fn find_problems(&self) -> Vec<String> {
+        let Some(own) = &self.fingerprint else { return Vec::new() };
+        let differs = |key: &Option<String>| key.as_ref().is_some_and(|key| key != own);
         let mut problems = Vec::new();
-        if self.keys.values().any(|key| key != own) {
+        if self.nodes.iter().any(|node| differs(&node.fingerprint)) {
             problems.push(
                 "The nodes use different keys, and cannot reconnect after a restart: if that lasts, copy one key file to all \
                  nodes and run `corosyncctl reload`."
                     .to_owned(),
             );
         }
-        for (node, key) in
-            self.snapshot.nodes.keys().filter_map(|&node| Some((node, self.rejected_key(node)?)))
-        {
+        for (label, key) in self.nodes.iter().filter_map(|node| Some((&node.label, node.rejected_key?))) {
             problems.push(format!(
-                "Packets from the address of {} use {} {key} cluster key, and are rejected. If you trust that node, copy the \
+                "Packets from the address of {label} use {} {key} cluster key, and are rejected. If you trust that node, copy the \
                  key file of the quorate nodes to the others and run `corosyncctl reload` there; if not, remove it.",
-                self.snapshot.label(node),
                 if key == "former" { "a" } else { "an" },
             ));
         }
-        if self.file.key.as_ref().is_ok_and(|key| key != own) {
+        if differs(&self.file.fingerprint) {
             problems.push(format!(
                 "{} differs from the key in use: copy it to all nodes and run `corosyncctl reload`, or copy the \
                  file of another node to this one.",
@@ -174,41 +170,26 @@ impl Status {
     }
 
     fn text(&self) -> String {
-        let Some(own) = self.own() else {
-            return "The cluster has no key, or this node is not in a ring yet.\n".to_owned();
-        };
+        let Some(own) = &self.fingerprint else { return "The cluster has no key.\n".to_owned() };
         let mut out = format!("Key in use: {own}\n");
-        let age = self.file.age.map(|age| format!(", changed {} ago", words(age))).unwrap_or_default();
-        let error = self.file.key.as_ref().err().map(|error| format!(" ({error})")).unwrap_or_default();
+        let age =
+            self.file.age_seconds.map(|age| format!(", changed {} ago", words(Duration::from_secs(age))));
+        let error = self.file.error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
         // Writing to a string cannot fail.
-        let _ = writeln!(out, "Key file:   {}{age}{error}\n", self.file.path.display());
-        for node in self.snapshot.nodes.keys() {
-            let key = self.keys.get(node).map_or("not in the ring", String::as_str);
-            let _ = writeln!(out, "  {:<28} {key}", self.snapshot.label(*node));
+        let _ = writeln!(out, "Key file:   {}{}{error}\n", self.file.path.display(), age.unwrap_or_default());
+        for node in &self.nodes {
+            let unknown = if node.member { "has not answered" } else { "not in the ring" };
+            let _ = writeln!(
+                out,
+                "  {:<28} {}",
+                node.label,
+                node.fingerprint.as_deref().unwrap_or(unknown).escape_debug()
+            );
         }
-        for problem in self.problems() {
+        for problem in &self.problems {
             let _ = writeln!(out, "\n{problem}");
         }
         out
-    }
-
-    fn json(&self) -> Value {
-        json!({
-            "fingerprint": self.own(),
-            "nodes": self.snapshot.nodes.keys().map(|node| json!({
-                "nodeid": node,
-                "member": self.snapshot.is_here(*node),
-                "fingerprint": self.keys.get(node),
-                "rejected_key": self.rejected_key(*node),
-            })).collect::<Vec<_>>(),
-            "file": {
-                "path": self.file.path,
-                "fingerprint": self.file.key.as_ref().ok(),
-                "error": self.file.key.as_ref().err(),
-                "age_seconds": self.file.age.map(|age| age.as_secs()),
-            },
-            "problems": self.problems(),
-        })
     }
 }
 
@@ -217,8 +198,10 @@ impl File {
         let key = keyfile::fingerprint(&path, cluster_name);
         let changed = path.metadata().and_then(|metadata| metadata.modified()).ok();
         Self {
-            key: key.map(|key| key.to_string()).map_err(|error| error.to_string()),
-            age: changed.and_then(|changed| SystemTime::now().duration_since(changed).ok()),
+            fingerprint: key.as_ref().ok().map(ToString::to_string),
+            error: key.err().map(|error| error.to_string()),
+            age_seconds: changed
+                .and_then(|changed| Some(SystemTime::now().duration_since(changed).ok()?.as_secs())),
             path,
         }
     }

@@ -1,28 +1,25 @@
 //! `corosyncctl node`: lists, adds, removes, readdresses and renames nodes in a running cluster.
 
 use std::{
-    collections::BTreeSet,
-    thread,
-    time::{Duration, Instant},
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+    time::Duration,
 };
 
 use clap::Subcommand;
 use config::{edit::ListedNode, invitation::InvitationLine};
-use corosync_client::{
-    CsError, Error,
-    cfg::{Invitation, InvitationSecret},
-};
-use serde_json::json;
+use corosync_client::admin::{Command, Invitation, InvitationSecret, NodeState};
+use serde::Serialize;
 use zeroize::Zeroizing;
 
 use super::{
     Exit, admit,
+    command::{self, Outcome, Report},
     config::{File, Force, refused, report},
     history::printable,
     print,
-    snapshot::Snapshot,
 };
-use crate::{Failure, local_daemon::Daemon, node_list, say};
+use crate::{Failure, local_daemon::Daemon, say};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Node {
@@ -85,6 +82,24 @@ pub(crate) enum Node {
     },
 }
 
+/// A row of `node list`.
+#[derive(Serialize)]
+struct Listed<'a> {
+    nodeid: u32,
+    name: Option<&'a str>,
+    member: bool,
+    votes: u32,
+    addresses: &'a [IpAddr],
+}
+
+/// The output of `node add`.
+#[derive(Serialize)]
+struct Invited<'a> {
+    invitation: &'a str,
+    valid_seconds: u32,
+    addresses: Vec<SocketAddr>,
+}
+
 /// How long to wait until a removed node has left and the others use the new list.
 const REMOVAL_MAX: Duration = Duration::from_secs(10);
 
@@ -117,27 +132,21 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
 }
 
 fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let (snapshot, listed) = (Snapshot::take(daemon)?, node_list::nodes(&daemon.cmap()?)?);
+    let state = daemon.admin().node()?;
     let mut rows = vec![["ID", "NAME", "STATE", "VOTES", "ADDRESSES"].map(str::to_owned)];
-    let mut json = Vec::new();
-    for (&id, node) in &snapshot.nodes {
-        let addresses: Vec<&str> = listed
-            .get(&id)
-            .into_iter()
-            .flat_map(|node| node.addresses.values().map(String::as_str))
-            .collect();
-        let (is_member, name) = (snapshot.is_here(id), node.name.as_deref());
-        let state = if id == snapshot.node {
-            "this node"
-        } else if is_member {
-            "member"
-        } else {
-            "not in the ring"
+    let mut listed = Vec::new();
+    for (&nodeid, node) in &state.nodes {
+        let (member, name) = (state.is_member(nodeid), node.name.as_deref());
+        let place = match member {
+            _ if nodeid == state.node => "this node",
+            true => "member",
+            false => "not in the ring",
         };
+        let addresses: Vec<String> = node.addresses.iter().map(IpAddr::to_string).collect();
         let cells =
-            [&id.to_string(), name.unwrap_or("-"), state, &node.votes.to_string(), &addresses.join(" ")];
+            [&nodeid.to_string(), name.unwrap_or("-"), place, &node.votes.to_string(), &addresses.join(" ")];
         rows.push(cells.map(printable));
-        json.push(json!({ "nodeid": id, "name": name, "member": is_member, "votes": node.votes, "addresses": addresses }));
+        listed.push(Listed { nodeid, name, member, votes: node.votes, addresses: &node.addresses });
     }
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
     let line = |row: &[String; 5]| {
@@ -145,7 +154,7 @@ fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}", width(at))).collect();
         cells.join("  ").trim_end().to_owned() + "\n"
     };
-    print(as_json, &json!({ "nodes": json }), &rows.iter().map(line).collect::<String>())?;
+    print(as_json, &BTreeMap::from([("nodes", listed)]), &rows.iter().map(line).collect::<String>())?;
     Ok(Exit::Done)
 }
 
@@ -166,7 +175,7 @@ fn add(
     let file = File::read(daemon)?;
     let known = file.find(name).ok();
     if let Some((_, Some(nodeid))) = known
-        && Snapshot::take(daemon)?.is_here(nodeid)
+        && file.state.is_member(nodeid)
     {
         return Err(Failure::new(format_args!("{name} is already a member of the cluster")));
     }
@@ -184,17 +193,13 @@ fn add(
         seconds,
         secret: InvitationSecret(*secret),
         name: name.to_owned(),
-        addresses: addresses.join(" "),
+        addresses: addresses.to_vec(),
     };
-    invite(daemon, &invitation)?;
+    command::run(daemon, &Command::Invite(invitation), "")?;
     let text = line.to_text();
     let ports: BTreeSet<u16> = line.addresses.iter().map(|(_, address)| address.port()).collect();
     let ports: Vec<String> = ports.iter().map(u16::to_string).collect();
-    let json = json!({
-        "invitation": text,
-        "valid_seconds": seconds,
-        "addresses": line.addresses.iter().map(|(_, address)| address.to_string()).collect::<Vec<_>>(),
-    });
+    let addresses = line.addresses.iter().map(|(_, address)| *address).collect();
     // Scripts and `ssh` need the invitation alone.
     if !as_json {
         say(&format!(
@@ -204,7 +209,7 @@ fn add(
             words(seconds)
         ));
     }
-    print(as_json, &json, &format!("{text}\n"))?;
+    print(as_json, &Invited { invitation: &text, valid_seconds: seconds, addresses }, &format!("{text}\n"))?;
     Ok(Exit::Done)
 }
 
@@ -233,46 +238,15 @@ fn dry_run(
 }
 
 fn revoke(daemon: &Daemon, name: &str, as_json: bool) -> Result<Exit, Failure> {
-    let invitation = Invitation {
-        seconds: 0,
-        secret: InvitationSecret::default(),
-        name: name.to_owned(),
-        addresses: String::new(),
-    };
-    invite(daemon, &invitation)?;
-    let text = format!("the invitation for {name} was revoked");
-    print(as_json, &json!({ "revoked": true, "message": text }), &format!("{text}\n"))?;
-    Ok(Exit::Done)
-}
-
-fn invite(daemon: &Daemon, invitation: &Invitation) -> Result<(), Failure> {
-    let name = &invitation.name;
-    daemon.cfg()?.invite(invitation).map_err(|error| match error {
-        Error::Service(CsError::NotExist) => Failure::new(format_args!(
-            "this node has no open invitation for {name}: it has expired, whether used or not, or was issued by another node"
-        )),
-        Error::Service(CsError::Exist) => Failure::new(format_args!(
-            "the invitation for {name} was already used; \"invitation used\" in this node's log shows when and from where. If that \
-             was not you, consider the cluster key known: disconnect that machine, run `corosyncctl node remove {name}`, copy a new key from \
-             corosync-keygen to all nodes over SSH, and run `corosyncctl reload`"
-        )),
-        Error::Service(CsError::InvalidParam) => Failure::new(format_args!("{name:?} is not a valid node name")),
-        Error::Service(CsError::Busy) => Failure::new("too many invitations are open: revoke one"),
-        Error::Service(CsError::Access) => Failure::new("only root may add nodes"),
-        Error::Service(CsError::FailedOperation) => Failure::new(
-            "the daemon cannot listen for the new machine; `journalctl -u corosync` shows why. Check whether another \
-             process is using the TCP port with the same number as the cluster's UDP port",
-        ),
-        error => daemon.failure(&error, &error),
-    })
+    command::run(daemon, &Command::Revoke { name: name.to_owned() }, "")?;
+    Report::new(Outcome::Applied, format!("the invitation for {name} was revoked")).print(as_json)
 }
 
 fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let mut file = File::read(daemon)?;
     let (index, nodeid) = file.find(name)?;
-    let snapshot = Snapshot::take(daemon)?;
-    let member = nodeid.filter(|nodeid| snapshot.is_here(*nodeid));
-    if member.is_some() && snapshot.members.len() == 1 {
+    let (own, member) = (file.state.node, nodeid.filter(|nodeid| file.state.is_member(*nodeid)));
+    if member.is_some() && file.state.view.members.len() == 1 {
         return Err(Failure::new(format_args!(
             "{name} is the only member here: stop its daemon instead, with `systemctl disable --now corosync`"
         )));
@@ -282,8 +256,13 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
     if let Some(exit) = file.distribute(daemon, force, as_json)? {
         return Ok(exit);
     }
-    if let Some(nodeid) = member.filter(|nodeid| *nodeid != snapshot.node) {
-        wait_until_gone(daemon, nodeid)?;
+    let is_listed = |state: &NodeState, nodeid| state.nodes.get(&nodeid).is_some_and(|node| !node.is_removed);
+    if let Some(nodeid) = member.filter(|nodeid| *nodeid != own)
+        && is_listed(&command::wait(daemon, REMOVAL_MAX, |state| !is_listed(state, nodeid))?, nodeid)
+    {
+        return Err(Failure::new(format_args!(
+            "node {nodeid} is still running: the new list applies when its daemon has stopped; `corosyncctl status` shows this"
+        )));
     }
     if !as_json {
         say(
@@ -291,28 +270,11 @@ fn remove(daemon: &Daemon, name: &str, force: Force, as_json: bool) -> Result<Ex
              may be hostile, disconnect it first.",
         );
     }
-    if member == Some(snapshot.node) {
+    if member == Some(own) {
         // The local daemon is stopping and no longer responds.
-        let text = "this node was removed from the cluster";
-        print(as_json, &json!({ "applied": true, "message": text }), &format!("{text}\n"))?;
-        return Ok(Exit::Done);
+        return Report::new(Outcome::Applied, "this node was removed from the cluster").print(as_json);
     }
     report(daemon, as_json, &format!("{name} was removed from the cluster"))
-}
-
-/// Waits until this node's daemon no longer lists the node.
-fn wait_until_gone(daemon: &Daemon, nodeid: u32) -> Result<(), Failure> {
-    let until = Instant::now() + REMOVAL_MAX;
-    while node_list::nodes(&daemon.cmap()?)?.contains_key(&nodeid) {
-        if Instant::now() >= until {
-            return Err(Failure::new(format_args!(
-                "node {nodeid} is still running: the new list applies when its daemon has stopped; `corosyncctl status` \
-                 shows this"
-            )));
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
-    Ok(())
 }
 
 /// Parses a time such as `90s`, `10m` or `2h`.

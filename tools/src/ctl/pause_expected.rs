@@ -1,10 +1,13 @@
 //! `corosyncctl pause-expected`: announces that a node will be paused, so that the others wait for it.
 
 use clap::Args;
-use corosync_client::{CsError, Error, cfg::PAUSE_SECONDS_MAX};
-use serde_json::json;
+use corosync_client::admin::{Command, PAUSE_SECONDS_MAX};
 
-use super::{Exit, node, print, snapshot::Snapshot, what_if};
+use super::{
+    Exit,
+    command::{self, Outcome, Report},
+    node, what_if,
+};
 use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
@@ -19,38 +22,17 @@ pub(crate) struct PauseExpected {
 }
 
 pub(super) fn run(pause: &PauseExpected, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let snapshot = Snapshot::take(daemon)?;
-    let named = pause.node.as_deref().map(|name| what_if::find(&snapshot, name)).transpose()?;
-    let (nodeid, seconds) = (named.unwrap_or(snapshot.node), pause.seconds);
-    let label = snapshot.label(nodeid);
-    daemon.cfg()?.expect_pause(nodeid, seconds).map_err(|error| refusal(daemon, &label, &error))?;
+    let state = daemon.admin().node()?;
+    let named = pause.node.as_deref().map(|name| what_if::find(&state, name)).transpose()?;
+    let (node, seconds) = (named.unwrap_or(state.node), pause.seconds);
+    let label = state.label(node);
+    let context = if seconds == 0 { "nothing has changed for" } else { "the others will not wait for" };
+    command::run(daemon, &Command::ExpectPause { node, seconds }, &format!("{context} {label}: "))?;
     let text = match seconds {
         0 => format!("pause cancelled: the other nodes no longer wait for {label}"),
         _ => format!("ready to pause: the other nodes will wait up to {seconds} s for {label}"),
     };
-    let json = json!({ "nodeid": nodeid, "seconds": seconds, "message": text });
-    print(as_json, &json, &format!("{text}\n"))?;
-    Ok(Exit::Done)
-}
-
-fn refusal(daemon: &Daemon, label: &str, error: &Error) -> Failure {
-    let why = match error {
-        Error::Service(CsError::FailedOperation) => {
-            let text = format!(
-                "the others will not wait for {label}: without it, they have no majority of all votes. A pause will be \
-                 treated as a node failure"
-            );
-            return Failure::with_code(text, Exit::NotQuorate as u8);
-        }
-        Error::Service(CsError::Busy) => {
-            "the cluster is already waiting for another node (see `corosyncctl status`), or another client is announcing a \
-             pause"
-        }
-        Error::Service(CsError::NotExist) => "it is not in the ring, or there is no announcement to revoke",
-        Error::Service(CsError::InvalidParam) => "the daemon is too old for this command",
-        error => return daemon.failure(error, error),
-    };
-    Failure::new(format_args!("nothing has changed for {label}: {why}"))
+    Report::new(Outcome::Applied, text).print(as_json)
 }
 
 /// Parses a time such as `30s` or `2m`, or `0s`.

@@ -225,13 +225,6 @@ pub(crate) fn restart_needed(map: &cmap::Client) -> Result<Vec<String>, Error> {
     Ok(keys.iter().flat_map(|keys| keys.split(", ")).map(str::to_owned).collect())
 }
 
-/// The member for which the others wait, because its pause was announced.
-pub(crate) fn awaited(map: &cmap::Client) -> Result<Option<u32>, Error> {
-    const PREFIX: &str = "runtime.pause_expected.";
-    let entries = map.entries(PREFIX)?;
-    Ok(entries.iter().find_map(|(key, _)| key.as_str().strip_prefix(PREFIX)?.parse().ok()))
-}
-
 /// Adds the links to all configured nodes, and their announced pauses and waits.
 pub(crate) fn add_links(daemon: &Daemon, snapshot: &mut Snapshot) -> Result<(), Failure> {
     let cfg = daemon.cfg()?;

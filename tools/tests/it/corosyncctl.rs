@@ -2,7 +2,10 @@
 
 use std::{fs, process::Output};
 
-use ipc::message::{CsError, Request, cfg, cmap::Value};
+use ipc::{
+    admin::{Command, Error, ErrorKind, Files, InvitationSecret},
+    message::cmap::Value,
+};
 use serde_json::json;
 
 use crate::{
@@ -83,8 +86,6 @@ ID  NAME   STATE            VOTES  ADDRESSES
     assert_eq!(json(&mut daemon, &["node", "list"]).1["nodes"][2]["member"], json!(false));
 
     assert_eq!(outcome(&run(&mut daemon, &["config", "get", "totem.token"])).1, "1000\n");
-    daemon.map.insert("runtime.config.totem.token".to_owned(), Value::U32(1650));
-    assert_eq!(outcome(&run(&mut daemon, &["config", "get", "totem.token"])).1, "1650\n");
     assert_eq!(outcome(&run(&mut daemon, &["config", "get", "totem.transport"])).1, "knet\n");
     let (code, _, said) = outcome(&run(&mut daemon, &["config", "get", "totem.tokn"]));
     assert!(code == 8 && said.contains("did you mean"), "{said}");
@@ -203,35 +204,32 @@ fn nodes_that_are_not_there_cannot_be_lost() {
 fn a_reload_ends_as_the_cluster_says() {
     let mut daemon = Daemon::new("ctl_reload");
     let (code, value) = json(&mut daemon, &["reload"]);
-    assert_eq!((code, &value["reloaded"]), (0, &json!(true)));
-    daemon.map.insert("config.restart_needed".to_owned(), "totem.netmtu, system.state_dir".into());
-    for command in ["reload", "status"] {
-        let (_, value) = json(&mut daemon, &[command]);
-        assert_eq!(value["restart_needed"], json!(["totem.netmtu", "system.state_dir"]), "{command}");
-    }
-    daemon.map.insert("config.reload_waits_for".to_owned(), "2, 3".into());
-    for command in ["reload", "status"] {
-        let (_, text, _) = outcome(&run(&mut daemon, &[command]));
-        assert!(text.contains("has stopped on the removed nodes: 2, 3"), "{text}");
-        let (_, value) = json(&mut daemon, &[command]);
-        assert_eq!(value["waits_for"], json!([2, 3]), "{command}");
-    }
-    daemon.answer = CsError::InvalidParam;
-    daemon.map.insert("config.reload_error.2".to_owned(), "f:1:2: no\nf:3:4: nor this".into());
+    assert_eq!((code, &value["outcome"]), (0, &json!("applied")));
+    daemon.admin.local.host.config.restart_needed =
+        vec!["totem.netmtu".to_owned(), "system.state_dir".to_owned()];
+    daemon.admin.local.removal_waits_for = vec![2, 3];
+    let (_, value) = json(&mut daemon, &["reload"]);
+    assert_eq!(value["restart_needed"], json!(["totem.netmtu", "system.state_dir"]));
+    assert_eq!(value["waits_for"], json!([2, 3]));
+    let (_, text, _) = outcome(&run(&mut daemon, &["reload"]));
+    assert!(text.contains("has stopped on the removed nodes: 2, 3"), "{text}");
+
+    let rejections = [(2, vec!["f:1:2: no".to_owned(), "f:3:4: nor this".to_owned()])].into();
+    daemon.outcome =
+        Err(Error { rejections, ..Error::new(ErrorKind::Rejected, "nothing has changed on any node") });
     let (code, value) = json(&mut daemon, &["reload"]);
-    assert_eq!((code, &value["reloaded"]), (8, &json!(false)));
-    assert_eq!(value["refused_by"], json!({ "2": ["f:1:2: no", "f:3:4: nor this"] }));
+    assert_eq!((code, &value["outcome"]), (8, &json!("rejected")));
+    assert_eq!(value["rejections"], json!({ "2": ["f:1:2: no", "f:3:4: nor this"] }));
     let (code, said, _) = outcome(&run(&mut daemon, &["reload"]));
     let expected = "node 2: f:1:2: no\nnode 2: f:3:4: nor this\na node rejected its configuration: nothing has \
                     changed on any node\n";
     assert_eq!((code, said.as_str()), (8, expected));
-    daemon.answer = CsError::TryAgain;
+    daemon.outcome = Err(Error::new(ErrorKind::Busy, "no ring"));
     let (code, _, said) = outcome(&run(&mut daemon, &["reload", "--timeout", "0"]));
-    assert!(code == 6 && said.contains("still busy after 0 s: "), "{code}: {said}");
-    daemon.answer = CsError::NoResources;
+    assert!(code == 6 && said.contains("still busy after 0 s: no ring"), "{code}: {said}");
+    daemon.outcome = Err(Error::new(ErrorKind::Unknown, "a later reason"));
     let (code, _, said) = outcome(&run(&mut daemon, &["reload"]));
-    assert_eq!(code, 1);
-    assert!(said.starts_with("corosyncctl: the service answered"), "{said}");
+    assert_eq!((code, said.as_str()), (1, "corosyncctl: a later reason\n"));
 }
 
 #[test]
@@ -324,27 +322,22 @@ fn with_file(name: &str) -> (Daemon, tempfile::TempDir, std::path::PathBuf) {
     let node = |number| format!("[[nodelist.node]]\nnodeid = {number}\nring0_addr = \"127.0.0.{number}\"\n");
     let text = format!("[totem]\ntoken = 1000  # usual\nconfig_version = 4\n{}{}", node(1), node(2));
     fs::write(&file, text).expect("the directory is ours");
-    daemon.map.insert("runtime.config.file".to_owned(), file.to_string_lossy().as_ref().into());
-    daemon.map.insert("totem.config_version".to_owned(), Value::U64(4));
+    let config = &mut daemon.admin.local.host.config;
+    (config.file, config.version) = (file.to_string_lossy().into_owned(), 4);
     (daemon, directory, file)
 }
 
 /// The texts that the tool has sent to all nodes.
 fn sent(daemon: &Daemon) -> Vec<String> {
-    let text = |request: &Request| match request {
-        Request::Cfg(cfg::Request::ReplaceConfig { text, .. }) => {
-            Some(String::from_utf8_lossy(text).into_owned())
-        }
-        _ => None,
-    };
-    daemon.commands.iter().filter_map(text).collect()
+    let text = |command| if let Command::ReplaceConfig { text, .. } = command { Some(text) } else { None };
+    daemon.received().into_iter().filter_map(text).collect()
 }
 
 #[test]
 fn a_key_is_set_with_a_new_version_and_the_rest_stays() {
     let (mut daemon, _directory, file) = with_file("ctl_config");
     let (code, value) = json(&mut daemon, &["config", "set", "totem.token", "2000"]);
-    assert_eq!((code, &value["applied"]), (0, &json!(true)), "{value}");
+    assert_eq!((code, &value["outcome"]), (0, &json!("applied")), "{value}");
     let before = fs::read_to_string(file).expect("the tool writes no file");
     let wanted = before.replace("token = 1000", "token = 2000").replace("version = 4", "version = 5");
     assert_eq!(sent(&daemon), [wanted]);
@@ -369,27 +362,26 @@ fn a_key_is_set_with_a_new_version_and_the_rest_stays() {
     assert_eq!(sent(&daemon).len(), 1);
     assert_eq!(outcome(&run(&mut daemon, &["config", "unset", "totem.token", "--force"])).0, 0);
     assert!(!sent(&daemon)[1].contains("token = "), "{:?}", sent(&daemon));
-    let last = daemon.commands.last();
-    assert!(matches!(last, Some(Request::Cfg(cfg::Request::ReplaceConfig { force: true, .. }))), "{last:?}");
+    let last = daemon.received().pop();
+    assert!(matches!(last, Some(Command::ReplaceConfig { force: true, .. })), "{last:?}");
 }
 
 #[test]
 fn a_change_says_whether_it_was_refused_or_waits_or_its_outcome_is_unknown() {
     let (mut daemon, _directory, _file) = with_file("ctl_outcome");
     let set = ["config", "set", "totem.token", "2000"].as_slice();
-    daemon.map.insert("runtime.quorum.waiting".to_owned(), "node 3 must return".into());
+    daemon.admin.local.quorum.as_mut().expect("a provider").obstacle = Some("node 3 must return".to_owned());
     for arguments in [set, &["reload"]] {
         let (code, value) = json(&mut daemon, arguments);
         assert_eq!((code, &value["votes_wait_for"]), (0, &json!("node 3 must return")), "{value}");
     }
-    daemon.map.insert("config.reload_error.1".to_owned(), "no quorum: retry with --force".into());
-    for (arguments, done) in [(set, "applied"), (&["key", "rotate"], "rotated")] {
-        daemon.answer = CsError::FailedOperation;
+    for arguments in [set, &["key", "rotate"]] {
+        daemon.outcome = Err(Error::new(ErrorKind::NoQuorum, "no quorum: retry with --force"));
         let (code, _, said) = outcome(&run(&mut daemon, arguments));
         assert!(code == 3 && said.contains("retry with --force"), "{code} {said}");
-        daemon.answer = CsError::Interrupt;
+        daemon.outcome = Err(Error::new(ErrorKind::OutcomeUnknown, "a node is lost"));
         let (code, value) = json(&mut daemon, arguments);
-        assert_eq!((code, value.get(done), &value["outcome"]), (5, Some(&json!(null)), &json!("unknown")));
+        assert_eq!((code, &value["outcome"]), (5, &json!("unknown")));
         assert!(!value.to_string().contains("nothing has changed"), "{value}");
     }
 }
@@ -404,17 +396,15 @@ fn a_new_machine_gets_one_line_and_scripts_get_nothing_else() {
         "{line}"
     );
     assert!(said.contains("expires in 10 minutes") && said.contains("TCP port 5405"), "{said}");
-    let Some(Request::Cfg(cfg::Request::Invite(invitation))) = daemon.commands.last() else {
-        panic!("{line}")
-    };
+    let Some(Command::Invite(invitation)) = daemon.received().pop() else { panic!("{line}") };
     assert_eq!((invitation.seconds, invitation.name.as_str()), (600, "delta"));
-    assert_ne!(invitation.secret, cfg::InvitationSecret::default());
+    assert_ne!(invitation.secret, InvitationSecret::default());
 
     let (code, _, said) = outcome(&run(&mut daemon, &["node", "add", "delta", "127.0.0.2"]));
     assert!(code == 8 && said.contains("already used by"), "{code} {said}");
     let (code, _, said) = outcome(&run(&mut daemon, &["node", "move", "delta", "127.0.0.9"]));
     assert!(code == 1 && said.contains("there is no node \"delta\""), "{code} {said}");
-    daemon.answer = CsError::NotExist;
+    daemon.outcome = Err(Error::new(ErrorKind::Refused, "no open invitation for delta"));
     let (code, _, said) = outcome(&run(&mut daemon, &["node", "revoke", "delta"]));
     assert!(code == 1 && said.contains("no open invitation for delta"), "{code} {said}");
 }
@@ -422,14 +412,25 @@ fn a_new_machine_gets_one_line_and_scripts_get_nothing_else() {
 #[test]
 fn a_node_that_the_others_need_for_quorum_is_not_restarted() {
     let mut daemon = Daemon::new("ctl_restart");
-    daemon.map.insert("runtime.facts.2".to_owned(), "version 1.0.0".into());
-    daemon.answer = CsError::FailedOperation;
+    daemon.admin.others[0].host.files = Some(Files::default());
+    daemon.outcome = Err(Error::new(ErrorKind::NoQuorum, ""));
     for arguments in [["restart", "beta"], ["restart", "--rolling"]] {
         let (code, _, said) = outcome(&run(&mut daemon, &arguments));
         assert!(code == 3 && said.contains("would have no quorum without node 2 \"beta\""), "{code} {said}");
     }
-    daemon.commands.clear();
     let (code, _, said) = outcome(&run(&mut daemon, &["restart", "gamma"]));
     assert!(code == 1 && said.contains("node 3 \"gamma\" is not in the ring"), "{code} {said}");
-    assert!(daemon.commands.is_empty());
+    assert_eq!(daemon.received().len(), 2);
+
+    daemon.admin.others[0].host.files = Some(Files { has_other_key: true, ..Files::default() });
+    let (code, _, said) = outcome(&run(&mut daemon, &["restart", "beta"]));
+    assert!(code == 1 && said.contains("differs from the key in use"), "{code} {said}");
+
+    daemon.admin.others[0].host.files = Some(Files::default());
+    daemon.admin.local.nodes.remove(&3);
+    let (code, _, said) = outcome(&run(&mut daemon, &["restart", "--rolling"]));
+    assert!(
+        code == 3 && said.contains("needs a quorum device") && !said.contains("missing"),
+        "{code} {said}"
+    );
 }

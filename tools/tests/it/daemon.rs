@@ -32,7 +32,9 @@ pub(crate) struct Daemon {
     pub(crate) map: BTreeMap<String, Value>,
     /// What the admin API answers, except for `quorate`.
     pub(crate) admin: Members,
-    served: Arc<Mutex<Members>>,
+    /// The outcome of all its commands.
+    pub(crate) outcome: Result<(), admin::Error>,
+    served: Arc<Mutex<Served>>,
     pub(crate) quorate: bool,
     pub(crate) device: Option<votequorum::DeviceName>,
     /// The node that has registered it.
@@ -60,6 +62,7 @@ impl Daemon {
         server.set_accepting(true);
         Self {
             admin: Members { local: state(1), others: vec![state(2)], missing: Vec::new() },
+            outcome: Ok(()),
             served: serve_admin(&instance),
             server,
             instance,
@@ -77,12 +80,20 @@ impl Daemon {
     /// Runs a tool and answers its requests until it ends.
     pub(crate) fn tool(&mut self, program: &str, arguments: &[&str]) -> Output {
         self.admin.local.view.is_quorate = self.quorate;
-        self.served.lock().expect("no panic").clone_from(&self.admin);
+        let mut served = self.served.lock().expect("no panic");
+        (served.members, served.outcome, served.map) =
+            (self.admin.clone(), self.outcome.clone().err(), self.map.clone());
+        drop(served);
         let tool = Running::start(program, &self.instance, arguments);
         self.serve(tool)
     }
 
-    /// The same, with this standard input.
+    /// The commands that the admin API has received.
+    pub(crate) fn received(&self) -> Vec<admin::Command> {
+        self.served.lock().expect("no panic").commands.clone()
+    }
+
+    /// Runs a tool with this standard input.
     pub(crate) fn tool_with(&mut self, program: &str, arguments: &[&str], input: &[u8]) -> Output {
         let mut tool = Running::start(program, &self.instance, arguments);
         tool.child.stdin.take().expect("a pipe").write_all(input).expect("the tool reads");
@@ -238,21 +249,39 @@ impl Daemon {
     }
 }
 
-/// Answers the queries of the admin API with what the result holds.
-fn serve_admin(instance: &str) -> Arc<Mutex<Members>> {
+/// What the thread of the admin API answers, and has received.
+#[derive(Default)]
+struct Served {
+    members: Members,
+    outcome: Option<admin::Error>,
+    map: BTreeMap<String, Value>,
+    commands: Vec<admin::Command>,
+}
+
+fn serve_admin(instance: &str) -> Arc<Mutex<Served>> {
     let address = SocketAddr::from_abstract_name(admin::socket_name(Some(instance))).expect("a short name");
     let (listener, served) = (UnixListener::bind_addr(&address).expect("the name is ours"), Arc::default());
-    let members: Arc<Mutex<Members>> = Arc::clone(&served);
+    let shared: Arc<Mutex<Served>> = Arc::clone(&served);
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            let head: String = lines.take_while(|line| !line.is_empty()).collect();
-            let members = members.lock().expect("no panic");
-            let body = match head.starts_with("GET /v1/node ") {
-                true => serde_json::to_string(&members.local),
-                false => serde_json::to_string(&*members),
+            let mut reader = BufReader::new(&stream);
+            let head: String =
+                (&mut reader).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+            let (mut served, mut status) = (shared.lock().expect("no panic"), "200 OK");
+            let body = match head.split(' ').nth(1).unwrap_or_default() {
+                "/v1/node" => serde_json::to_string(&served.members.local),
+                "/v1/commands" => {
+                    let command = serde_json::Deserializer::from_reader(reader).into_iter().next();
+                    served.commands.push(command.expect("a body").expect("a command"));
+                    status = if served.outcome.is_some() { "409 Conflict" } else { status };
+                    serde_json::to_string(&served.outcome)
+                }
+                path => match path.strip_prefix("/v1/config/") {
+                    Some(key) => serde_json::to_string(&served.map.get(key).map(Value::to_string)),
+                    None => serde_json::to_string(&served.members),
+                },
             };
-            drop(write!(stream, "HTTP/1.1 200 OK\r\n\r\n{}", body.expect("JSON")));
+            drop(write!(stream, "HTTP/1.1 {status}\r\n\r\n{}", body.expect("JSON")));
         }
     });
     served
@@ -270,7 +299,18 @@ fn state(own: u32) -> NodeState {
         };
         let links = (0..2).filter(|_| id != own).map(link).collect();
         let run = (id != 3).then_some(id.into());
-        (id, admin::Node { name: Some(name.to_owned()), votes: 1, run, links, ..admin::Node::default() })
+        let addresses = vec![[10, 77, 0, id as u8].into()];
+        (
+            id,
+            admin::Node {
+                name: Some(name.to_owned()),
+                addresses,
+                votes: 1,
+                run,
+                links,
+                ..admin::Node::default()
+            },
+        )
     };
     NodeState {
         node: own,

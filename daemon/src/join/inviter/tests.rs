@@ -2,7 +2,7 @@
 
 use std::sync::mpsc as blocking;
 
-use ipc::message::cfg::InvitationSecret;
+use ipc::admin::InvitationSecret;
 use protocol::crypto::ClusterKey;
 use tokio::net::TcpSocket;
 
@@ -41,12 +41,13 @@ impl Host {
         Self { inviter, address, _reserved: reserved, requests, outcomes, begun, delay: Some(delay) }
     }
 
-    async fn ask(&mut self, seconds: u32, secret: u8, name: &str) -> CsError {
+    /// Returns the message of a refusal; it is empty after a success.
+    async fn ask(&mut self, seconds: u32, secret: u8, name: &str) -> String {
         let (secret, name) = (InvitationSecret([secret; 16]), name.to_owned());
-        let invitation = Invitation { seconds, secret, name, addresses: String::new() };
-        self.requests.send((ClientId(1), invitation, vec![self.address])).await.unwrap();
+        let invitation = Invitation { seconds, secret, name, addresses: Vec::new() };
+        self.requests.send((CommandId(1), invitation, vec![self.address])).await.unwrap();
         match self.outcomes.recv().await.unwrap() {
-            InvitationOutcome::Reply(_, code) => code,
+            InvitationOutcome::Reply(_, outcome) => outcome.err().unwrap_or_default().message,
             InvitationOutcome::Alarm(alarm) => panic!("{alarm:?}"),
         }
     }
@@ -54,14 +55,14 @@ impl Host {
     /// A node that has invited delta with the secret 1.
     async fn with_invitation() -> Self {
         let mut host = Self::start();
-        assert_eq!(host.ask(3_600, 1, "delta").await, CsError::Ok);
+        assert_eq!(host.ask(3_600, 1, "delta").await, "");
         host
     }
 
     async fn end(&mut self, how: End) {
         match how {
-            End::Revoked => assert_eq!(self.ask(0, 0, "delta").await, CsError::Ok),
-            End::Replaced => assert_eq!(self.ask(3_600, 2, "delta").await, CsError::Ok),
+            End::Revoked => assert_eq!(self.ask(0, 0, "delta").await, ""),
+            End::Replaced => assert_eq!(self.ask(3_600, 2, "delta").await, ""),
             End::Expired => {
                 self.inviter.ledger().issued.values_mut().for_each(|it| it.until = Instant::now());
             }
@@ -117,20 +118,20 @@ impl Greeted {
 #[tokio::test]
 async fn an_invitation_is_renewed_and_revoked_and_the_port_closes() {
     let mut host = Host::start();
-    assert_eq!(host.ask(0, 0, "delta").await, CsError::NotExist);
-    assert_eq!(host.ask(3_600, 1, "delta").await, CsError::Ok);
+    assert!(host.ask(0, 0, "delta").await.contains("no open invitation"));
+    assert_eq!(host.ask(3_600, 1, "delta").await, "");
     host.end(End::Replaced).await;
     assert!(host.greet(2, 1).await.is_none() && host.greet(2, 2).await.is_some());
     host.end(End::Revoked).await;
     // The second answer comes after the first turn of the listener's loop has ended.
-    assert_eq!(host.ask(0, 0, "delta").await, CsError::NotExist);
+    assert!(host.ask(0, 0, "delta").await.contains("no open invitation"));
     assert!(host.connect(2).await.is_err(), "no port is open without an invitation");
 
     for number in (0..).take(OPEN_MAX) {
-        assert_eq!(host.ask(3_600, number, &number.to_string()).await, CsError::Ok);
+        assert_eq!(host.ask(3_600, number, &number.to_string()).await, "");
     }
-    assert_eq!(host.ask(3_600, 99, "one more").await, CsError::Busy);
-    assert_eq!(host.ask(3_600, 99, "two\nlines").await, CsError::InvalidParam);
+    assert!(host.ask(3_600, 99, "one more").await.contains("too many"));
+    assert!(host.ask(3_600, 99, "two\nlines").await.contains("not a valid"));
 }
 
 #[tokio::test]
@@ -174,7 +175,7 @@ async fn the_second_of_two_simultaneous_users_raises_an_alarm_that_names_the_fir
     assert!(host.begun.is_empty());
 
     // Neither a revocation nor a new invitation hides the first use.
-    assert_eq!(host.ask(0, 0, "delta").await, CsError::Exist);
+    assert!(host.ask(0, 0, "delta").await.contains("already used"));
     host.end(End::Replaced).await;
     assert_eq!(host.greet(3, 1).await.unwrap().finish().await.unwrap_err(), told);
 }

@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use bytes::Bytes;
 
 use super::{
-    ADDRESS_BYTES, Event, INTERFACES_MAX, Interface, Invitation, InvitationSecret, LinkStatus, NodeStatus,
-    REASON_BYTES_MAX, Reply, Request, beginning, family, id, invite, kill_node, ring_status,
+    ADDRESS_BYTES, Event, INTERFACES_MAX, Interface, LinkStatus, NodeStatus, REASON_BYTES_MAX, Reply,
+    Request, beginning, family, id, kill_node, ring_status,
 };
 use crate::message::{CsError, Incoming, MessageError, fields::Fields};
 
@@ -34,17 +34,6 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
         id::TRACK_START => Request::TrackStart { flags: fields.need(24)?.u8(16) },
         id::TRACK_STOP => Request::TrackStop,
         id::INSPECT => Request::Inspect,
-        id::EXPECT_PAUSE => {
-            let fields = fields.need(32)?;
-            Request::ExpectPause { nodeid: fields.u32(16), seconds: fields.u32(24) }
-        }
-        id::RESTART_NODE => Request::RestartNode { nodeid: fields.need(24)?.u32(16) },
-        id::ADMIT_NODE => Request::AdmitNode { nodeid: fields.need(24)?.u32(16) },
-        id::ROTATE_KEY => Request::RotateKey { force: fields.need(24)?.u32(16) == 1 },
-        id::REPLACE_CONFIG => {
-            Request::ReplaceConfig { force: fields.need(24)?.u32(16) == 1, text: message.slice(24..) }
-        }
-        id::INVITE => Request::Invite(invitation_in(fields.need(invite::TEXT)?, message.len())),
         _ => return Ok(Incoming::Request(crate::message::Request::Unknown)),
     };
     Ok(Incoming::Request(crate::message::Request::Cfg(request)))
@@ -88,19 +77,6 @@ fn reason_in(fields: Fields<'_>) -> Result<String, MessageError> {
         return Err(MessageError::Value { id: fields.id, field: "length of a reason", value });
     }
     Ok(cut(fields.text(kill_node::REASON, bytes.into()), REASON_BYTES_MAX))
-}
-
-/// The invitation in a message of this length.
-fn invitation_in(fields: Fields<'_>, bytes: usize) -> Invitation {
-    let text = fields.text(invite::TEXT, bytes.saturating_sub(invite::TEXT));
-    let (name, addresses) = text.split_once('\n').unwrap_or((&text, ""));
-    let secret = fields.bytes(invite::SECRET, 16).first_chunk().copied().unwrap_or_default();
-    Invitation {
-        seconds: fields.u32(invite::SECONDS),
-        secret: InvitationSecret(secret),
-        name: name.to_owned(),
-        addresses: addresses.to_owned(),
-    }
 }
 
 fn interfaces_in(fields: Fields<'_>) -> Vec<Interface> {

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use super::{
-    ADDRESS_BYTES, Event, INTERFACES_MAX, Interface, Invitation, LinkStatus, NodeStatus, Reply, Request,
-    beginning, family, id, invite, kill_node, ring_status,
+    ADDRESS_BYTES, Event, INTERFACES_MAX, Interface, LinkStatus, NodeStatus, Reply, Request, beginning,
+    family, id, kill_node, ring_status,
 };
 use crate::message::{
     CsError, Encode, RESPONSE_HEADER_BYTES, Sink, bare,
@@ -24,16 +24,9 @@ impl Encode for Request {
             Self::TryShutdown { .. }
             | Self::ReplyToShutdown { .. }
             | Self::GetNodeAddrs { .. }
-            | Self::TrackStart { .. }
-            | Self::RestartNode { .. }
-            | Self::AdmitNode { .. }
-            | Self::RotateKey { .. } => 24,
-            Self::NodeStatusGet { .. } | Self::ExpectPause { .. } => 32,
+            | Self::TrackStart { .. } => 24,
+            Self::NodeStatusGet { .. } => 32,
             Self::KillNode { .. } => kill_node::BYTES,
-            Self::ReplaceConfig { text, .. } => 24 + text.len(),
-            Self::Invite(Invitation { name, addresses, .. }) => {
-                invite::TEXT + name.len() + 1 + addresses.len()
-            }
         }
     }
 
@@ -56,24 +49,6 @@ impl Encode for Request {
             Self::TrackStart { flags } => put_number(id::TRACK_START, (*flags).into(), sink),
             Self::TrackStop => put_bare(id::TRACK_STOP, sink),
             Self::Inspect => put_bare(id::INSPECT, sink),
-            Self::ExpectPause { nodeid, seconds } => {
-                Fixed::<32>::request(id::EXPECT_PAUSE, 32).u32(16, *nodeid).u32(24, *seconds).put(sink);
-            }
-            Self::RestartNode { nodeid } => put_number(id::RESTART_NODE, *nodeid, sink),
-            Self::AdmitNode { nodeid } => put_number(id::ADMIT_NODE, *nodeid, sink),
-            Self::RotateKey { force } => put_number(id::ROTATE_KEY, u32::from(*force), sink),
-            Self::ReplaceConfig { text, force } => {
-                let bytes = self.encoded_bytes();
-                Fixed::<24>::request(id::REPLACE_CONFIG, bytes).u32(16, u32::from(*force)).put(sink);
-                sink.put(text);
-            }
-            Self::Invite(Invitation { seconds, secret, name, addresses }) => {
-                Fixed::<{ invite::TEXT }>::request(id::INVITE, self.encoded_bytes())
-                    .u32(invite::SECONDS, *seconds)
-                    .bytes(invite::SECRET, &secret.0)
-                    .put(sink);
-                [name.as_bytes(), b"\n", addresses.as_bytes()].into_iter().for_each(|part| sink.put(part));
-            }
         }
     }
 }

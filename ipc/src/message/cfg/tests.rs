@@ -33,24 +33,7 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
         (Fixture::request(9, 32).u32(16, 3).u32(24, 1), Request::NodeStatusGet { nodeid: 3, version: 1 }),
         (Fixture::request(10, 24).bytes(16, &[9]), Request::TrackStart { flags: 9 }),
         (Fixture::request(11, 16), Request::TrackStop),
-        (Fixture::request(100, 24).u32(16, 1), Request::RotateKey { force: true }),
-        (
-            Fixture::request(101, 32).u32(16, 1).bytes(24, b"[totem]\n"),
-            Request::ReplaceConfig { text: Bytes::from_static(b"[totem]\n"), force: true },
-        ),
-        (
-            Fixture::request(102, 58).u32(16, 60).bytes(24, &[7; 16]).bytes(40, b"delta\n10.0.0.4 ::4"),
-            Request::Invite(Invitation {
-                seconds: 60,
-                secret: InvitationSecret([7; 16]),
-                name: "delta".into(),
-                addresses: "10.0.0.4 ::4".into(),
-            }),
-        ),
         (Fixture::request(110, 16), Request::Inspect),
-        (Fixture::request(111, 32).u32(16, 3).u32(24, 30), Request::ExpectPause { nodeid: 3, seconds: 30 }),
-        (Fixture::request(120, 24).u32(16, 3), Request::RestartNode { nodeid: 3 }),
-        (Fixture::request(121, 24).u32(16, 3), Request::AdmitNode { nodeid: 3 }),
     ];
     for (fixture, request) in cases {
         assert_eq!(fixture.decode(Service::Cfg), Ok(asked(request.clone())));
@@ -105,9 +88,7 @@ fn an_id_that_the_service_does_not_have_is_unknown() {
 
 #[test]
 fn requests_shorter_than_their_structure_are_refused() {
-    for (id, bytes) in
-        [(2, 280), (3, 16), (4, 16), (5, 16), (9, 24), (10, 16), (100, 16), (102, 24), (111, 24), (120, 16)]
-    {
+    for (id, bytes) in [(2, 280), (3, 16), (4, 16), (5, 16), (9, 24), (10, 16)] {
         let have = bytes as usize;
         let error = Fixture::request(id, bytes).decode(Service::Cfg).expect_err("too short");
         assert!(matches!(error, MessageError::Truncated { have: had, .. } if had == have), "{id}: {error}");
@@ -182,7 +163,7 @@ fn a_node_status_that_cannot_be_given_is_short_and_has_a_version() {
 
 #[test]
 fn each_command_s_answer_has_its_own_id() {
-    let ids = [1, 8, 9, 13, 14, 15, 2, 3, 100, 101, 102, 110, 111, 120];
+    let ids = [1, 8, 9, 13, 14, 15, 2, 3, 110];
     for (command, id) in Command::ALL.into_iter().zip(ids) {
         let reply = Reply::Command(command, CsError::NotSupported);
         assert_eq!(encoded(&reply), Fixture::response(id, 24, 19).0, "{command:?}");

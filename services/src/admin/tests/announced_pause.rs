@@ -6,38 +6,38 @@ use super::*;
 
 /// What has become of an announcement.
 struct Outcome {
-    replies: Vec<(u64, CsError)>,
+    replies: Vec<Result<(), ErrorKind>>,
     events: Vec<NodeEvent>,
     takes_effect: bool,
 }
 
 /// Node 2 in a ring of nodes 1 to 3, with its cmap.
 struct Member2 {
-    cfg: Cfg,
+    admin: Admin,
     map: Map,
 }
 
 impl Member2 {
     fn new() -> Self {
-        let mut cfg = service();
-        activate(&mut cfg, &completion(&[1, 2, 3]));
-        Self { cfg, map: Map::default() }
+        let mut admin = service();
+        activate(&mut admin, &completion(&[1, 2, 3]));
+        Self { admin, map: Map::default() }
     }
 
     /// A client of this node announces a pause. Returns its reply, if there is one already, and the messages.
-    fn announce(&mut self, nodeid: u32, seconds: u32) -> (Option<CsError>, Vec<Bytes>) {
-        let out = ask(&mut self.cfg, CLIENT, Request::ExpectPause { nodeid, seconds });
-        let reply = errors(&out).pop().map(|(_, error)| error);
+    fn announce(&mut self, nodeid: u32, seconds: u32) -> (Option<Result<(), ErrorKind>>, Vec<Bytes>) {
+        let out = run(&mut self.admin, Command::ExpectPause { node: nodeid, seconds });
+        let reply = outcomes(&out).pop();
         (reply, out.messages.into_iter().map(|message| message.head).collect())
     }
 
     fn deliver(&mut self, sender: u32, message: &Bytes, can_wait: bool) -> Outcome {
         let mut out = Outbox::default();
         let to = (&mut self.map, &mut out);
-        assert!(self.cfg.handle_message(at(0), node(sender), message, Effectiveness::Certain, to));
-        let pause = self.cfg.take_pause().expect("a pause was announced");
-        let takes_effect = self.cfg.settle_pause(&pause, can_wait, &mut self.map, &mut out);
-        Outcome { replies: errors(&out), events: out.events, takes_effect }
+        assert!(self.admin.handle_message(at(0), node(sender), message, Effectiveness::Certain, to));
+        let pause = self.admin.take_pause().expect("a pause was announced");
+        let takes_effect = self.admin.settle_pause(&pause, can_wait, &mut self.map, &mut out);
+        Outcome { replies: outcomes(&out), events: out.events, takes_effect }
     }
 
     /// The keys that name the awaited member.
@@ -49,7 +49,7 @@ impl Member2 {
 
 fn announcement(nodeid: u32, seconds: u32) -> Bytes {
     let target = Member { node: node(nodeid), boot: BootId(u64::from(nodeid) + 100) };
-    CfgMessage::ExpectPause { target, seconds }.send().head
+    AdminMessage::ExpectPause { target, seconds }.send().head
 }
 
 #[test]
@@ -59,7 +59,7 @@ fn a_client_is_answered_when_all_members_have_the_announcement() {
     assert_eq!((reply, messages.as_slice()), (None, &[announcement(3, 30)][..]));
     let outcome = member.deliver(2, &messages[0], true);
     assert!(outcome.takes_effect);
-    assert_eq!(outcome.replies, [(CLIENT.0, CsError::Ok)]);
+    assert_eq!(outcome.replies, [Ok(())]);
     let lasts = Duration::from_secs(30);
     assert_eq!(outcome.events, [NodeEvent::PauseExpected { node: node(3), lasts }]);
     assert_eq!(member.keys(), [("runtime.pause_expected.3".to_owned(), Value::U32(30))]);
@@ -68,14 +68,14 @@ fn a_client_is_answered_when_all_members_have_the_announcement() {
     assert!(renewed.takes_effect && renewed.events.is_empty());
     assert_eq!(member.keys(), [("runtime.pause_expected.3".to_owned(), Value::U32(60))]);
 
-    assert_eq!(member.announce(1, 30).0, Some(CsError::Busy), "one at a time");
-    assert_eq!(member.announce(1, 0).0, Some(CsError::NotExist), "nobody waits for that node");
+    assert_eq!(member.announce(1, 30).0, Some(Err(ErrorKind::InProgress)), "one at a time");
+    assert_eq!(member.announce(1, 0).0, Some(Err(ErrorKind::Refused)), "nobody waits for that node");
     let (reply, messages) = member.announce(3, 0);
     assert_eq!((reply, messages.as_slice()), (None, &[announcement(3, 0)][..]));
     let outcome = member.deliver(2, &messages[0], false);
     assert!(outcome.takes_effect, "the end of a wait needs no majority");
-    assert_eq!(outcome.replies, [(CLIENT.0, CsError::Ok)]);
-    member.cfg.end_pause(&mut member.map);
+    assert_eq!(outcome.replies, [Ok(())]);
+    member.admin.end_pause(&mut member.map);
     assert!(member.keys().is_empty());
     assert_eq!(member.announce(1, 30).0, None);
 }
@@ -86,7 +86,7 @@ fn the_others_do_not_wait_for_a_node_that_they_need() {
     let (_, messages) = member.announce(3, 30);
     let outcome = member.deliver(2, &messages[0], false);
     assert!(!outcome.takes_effect && outcome.events.is_empty());
-    assert_eq!(outcome.replies, [(CLIENT.0, CsError::FailedOperation)]);
+    assert_eq!(outcome.replies, [Err(ErrorKind::NoQuorum)]);
     assert!(member.keys().is_empty());
 }
 
@@ -95,7 +95,7 @@ fn the_announcement_of_another_node_answers_no_client_here() {
     let mut member = Member2::new();
     let (_, messages) = member.announce(3, 30);
     assert!(member.deliver(1, &announcement(3, 20), true).replies.is_empty());
-    assert_eq!(member.deliver(2, &messages[0], true).replies, [(CLIENT.0, CsError::Ok)]);
+    assert_eq!(member.deliver(2, &messages[0], true).replies, [Ok(())]);
     assert_eq!(
         member.keys(),
         [("runtime.pause_expected.3".to_owned(), Value::U32(30))],
@@ -106,16 +106,16 @@ fn the_announcement_of_another_node_answers_no_client_here() {
 #[test]
 fn what_cannot_be_announced_is_refused_at_once() {
     let mut member = Member2::new();
-    assert_eq!(member.announce(9, 30).0, Some(CsError::NotExist));
-    assert_eq!(member.announce(3, PAUSE_SECONDS_MAX + 1).0, Some(CsError::InvalidParam));
-    assert_eq!(member.announce(3, 0).0, Some(CsError::NotExist));
+    assert_eq!(member.announce(9, 30).0, Some(Err(ErrorKind::Refused)));
+    assert_eq!(member.announce(3, PAUSE_SECONDS_MAX + 1).0, Some(Err(ErrorKind::BadRequest)));
+    assert_eq!(member.announce(3, 0).0, Some(Err(ErrorKind::Refused)));
     // An earlier incarnation is no member.
     let mut old = announcement(3, 30).to_vec();
     old[13] ^= 1;
     let mut out = Outbox::default();
     let to = (&mut member.map, &mut out);
-    assert!(member.cfg.handle_message(at(0), node(1), &old.into(), Effectiveness::Certain, to));
-    assert_eq!(member.cfg.take_pause(), None);
+    assert!(member.admin.handle_message(at(0), node(1), &old.into(), Effectiveness::Certain, to));
+    assert_eq!(member.admin.take_pause(), None);
 }
 
 #[test]
@@ -125,12 +125,12 @@ fn a_client_is_answered_although_the_ring_does_not_deliver_its_announcement() {
         assert_eq!(member.announce(3, 30).1.len(), 1);
         let mut out = Outbox::default();
         if is_lost {
-            member.cfg.activate(at(1), &completion(&[1, 2]), &mut member.map, &mut out);
+            member.admin.activate(at(1), &completion(&[1, 2]), &mut member.map, &mut out);
         } else {
-            assert_eq!(member.cfg.poll_timeout(), Some(at(10_000)));
-            member.cfg.handle_timeout(at(10_000), &mut member.map, &mut out);
+            assert_eq!(member.admin.poll_timeout(), Some(at(10_000)));
+            member.admin.handle_timeout(at(10_000), &mut member.map, &mut out);
         }
-        assert_eq!(errors(&out), [(CLIENT.0, if is_lost { CsError::TryAgain } else { CsError::Timeout })]);
-        assert_eq!(member.cfg.poll_timeout(), None);
+        assert_eq!(outcomes(&out), [Err(if is_lost { ErrorKind::Busy } else { ErrorKind::Failed })]);
+        assert_eq!(member.admin.poll_timeout(), None);
     }
 }

@@ -1,6 +1,6 @@
 //! Reloads on several nodes. The test orders their messages.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{collections::VecDeque, net::SocketAddr};
 
 use protocol::ring::RingSettings;
 
@@ -14,7 +14,7 @@ const OTHER: ClientId = ClientId(8);
 
 /// The services of nodes that are in one ring.
 struct Cluster {
-    nodes: BTreeMap<u32, (Cfg, Outbox)>,
+    nodes: BTreeMap<u32, (Admin, Outbox)>,
     now: Instant,
     /// The votes, as all nodes see them.
     quorate: bool,
@@ -74,10 +74,8 @@ impl Cluster {
         let mut nodes = BTreeMap::new();
         for number in 1..=3 {
             let own = settings(number, 3, 1_000);
-            let mut cfg = Cfg::new(&own.addresses, &own.links, Digest::of(&own));
-            cfg.connect(ASKER);
-            cfg.connect(OTHER);
-            nodes.insert(number, (cfg, Outbox::default()));
+            let admin = Admin::new(&own.addresses, &own.links, Digest::of(&own));
+            nodes.insert(number, (admin, Outbox::default()));
         }
         let mut this = Self {
             nodes,
@@ -104,15 +102,15 @@ impl Cluster {
         completion.survivors.retain(|member| survivors.contains(&member.node.get()));
         let mut parts = Vec::new();
         for &number in members {
-            self.with(number, |cfg, out| {
-                cfg.interrupt(out);
-                parts.push((node(number), cfg.begin_sync()));
+            self.with(number, |admin, out| {
+                admin.interrupt(out);
+                parts.push((node(number), admin.begin_sync()));
             });
         }
         for &number in members {
-            self.with(number, |cfg, out| {
-                parts.iter().for_each(|(sender, part)| cfg.stage(*sender, part));
-                cfg.activate(at(0), &completion, &mut Map::default(), out);
+            self.with(number, |admin, out| {
+                parts.iter().for_each(|(sender, part)| admin.stage(*sender, part));
+                admin.activate(at(0), &completion, &mut Map::default(), out);
             });
             self.advance(number);
         }
@@ -129,8 +127,8 @@ impl Cluster {
             needs_force: self.needs_force,
             voters,
         };
-        let (cfg, out) = self.nodes.get_mut(&number).expect("it is there");
-        if cfg.advance(self.now, &votes, out) {
+        let (admin, out) = self.nodes.get_mut(&number).expect("it is there");
+        if admin.advance(self.now, &votes, out) {
             self.forced.push(number);
         }
     }
@@ -138,7 +136,7 @@ impl Cluster {
     /// The checks of all nodes find good files.
     fn find_good(&mut self, check: u64) {
         for number in 1..=3 {
-            self.with(number, |cfg, out| cfg.handle_checked(CheckId(check), good(number), None, out));
+            self.with(number, |admin, out| admin.handle_checked(CheckId(check), good(number), None, out));
         }
     }
 
@@ -148,7 +146,7 @@ impl Cluster {
         self.form(&[1, 2], 2);
         self.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
-            self.with(number, |cfg, out| cfg.handle_checked(CheckId(2), short(number), None, out));
+            self.with(number, |admin, out| admin.handle_checked(CheckId(2), short(number), None, out));
         }
         self.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
@@ -162,13 +160,13 @@ impl Cluster {
 
     fn ask_as(&mut self, number: u32, client: ClientId) {
         let now = self.now;
-        self.with(number, |cfg, out| cfg.handle_request(now, client, Request::ReloadConfig, out));
+        self.with(number, |admin, out| admin.reload(now, Some(client), out));
     }
 
     /// The daemon of a node has generated a new cluster key for the client.
     fn rotate(&mut self, number: u32, force: bool) {
         let (now, key) = (self.now, KeyProposal { wrapped: Bytes::from_static(b"a key"), force });
-        self.with(number, |cfg, out| cfg.handle_key(now, ASKER, Some(key), out));
+        self.with(number, |admin, out| admin.handle_key(now, COMMAND, Some(key), out));
     }
 
     /// A client of the node replaces the configuration files of all nodes.
@@ -177,15 +175,15 @@ impl Cluster {
     }
 
     fn replace_with(&mut self, number: u32, force: bool) {
-        let (now, text) = (self.now, Bytes::from_static(b"a file"));
-        self.with(number, |cfg, out| {
-            cfg.handle_request(now, ASKER, Request::ReplaceConfig { text, force }, out);
+        let (now, text) = (self.now, "a file".to_owned());
+        self.with(number, |admin, out| {
+            start(admin, now, Command::ReplaceConfig { text, force }, out);
         });
     }
 
-    fn with(&mut self, number: u32, act: impl FnOnce(&mut Cfg, &mut Outbox)) {
-        let (cfg, out) = self.nodes.get_mut(&number).expect("it is there");
-        act(cfg, out);
+    fn with(&mut self, number: u32, act: impl FnOnce(&mut Admin, &mut Outbox)) {
+        let (admin, out) = self.nodes.get_mut(&number).expect("it is there");
+        act(admin, out);
     }
 
     /// Orders all pending messages and delivers them to the nodes in `at`.
@@ -197,8 +195,8 @@ impl Cluster {
             .collect();
         for (sender, message) in said {
             for number in at {
-                let (cfg, out) = self.nodes.get_mut(number).expect("it is there");
-                assert!(cfg.handle_message(
+                let (admin, out) = self.nodes.get_mut(number).expect("it is there");
+                assert!(admin.handle_message(
                     self.now,
                     node(sender),
                     &message.head,
@@ -236,7 +234,11 @@ impl Cluster {
                 Effect::Retire => "retire".to_owned(),
                 Effect::Apply(CheckId(id)) => format!("apply {id}"),
                 Effect::DropCheck(CheckId(id)) => format!("forget {id}"),
-                Effect::Reply { reply: AnyReply::Cfg(Reply::Command(_, error)), .. } => error.to_string(),
+                Effect::Reply { reply: Reply::Cfg(ipc::message::cfg::Reply::Command(_, error)), .. } => {
+                    error.to_string()
+                }
+                Effect::Outcome(_, Err(Error { kind: ErrorKind::Refused, message, .. })) => message,
+                Effect::Outcome(_, outcome) => cs_error(&outcome).to_string(),
                 other => panic!("{other:?}"),
             })
             .collect();
@@ -255,7 +257,7 @@ impl Cluster {
         self.order();
         for (number, checked) in (1..).zip(found) {
             assert_eq!(self.take(number).last().map(String::as_str), Some("check 1"));
-            self.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
+            self.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
         }
     }
 }
@@ -285,6 +287,22 @@ fn one_bad_file_keeps_everything_as_it_is_everywhere() {
 }
 
 #[test]
+fn a_command_gets_the_reasons_of_each_node() {
+    let mut cluster = Cluster::new();
+    cluster.with(1, |admin, out| start(admin, at(0), Command::Reload, out));
+    cluster.order();
+    for (number, checked) in [(1, good(1)), (2, bad("no")), (3, bad("nor this"))] {
+        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
+    }
+    cluster.order();
+    let Some(Effect::Outcome(COMMAND, Err(error))) = cluster.nodes[&1].1.effects.back() else {
+        panic!("no outcome")
+    };
+    assert_eq!(error.kind, ErrorKind::Rejected);
+    assert_eq!(error.rejections, [(2, vec!["no".to_owned()]), (3, vec!["nor this".to_owned()])].into());
+}
+
+#[test]
 fn files_that_differ_are_refused_although_each_is_good() {
     let mut cluster = Cluster::new();
     let other = |nodes, token_ms| Checked::Good(Box::new(settings(3, nodes, token_ms)));
@@ -308,8 +326,9 @@ fn a_request_that_a_change_of_the_membership_interrupts_is_repeated() {
     // The verdicts of the earlier round are delivered, too, and do not count.
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     for number in [1, 2] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), bad("of the old check"), None, out));
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(2), good(number), None, out));
+        cluster
+            .with(number, |admin, out| admin.handle_checked(CheckId(1), bad("of the old check"), None, out));
+        cluster.with(number, |admin, out| admin.handle_checked(CheckId(2), good(number), None, out));
     }
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     assert_eq!(cluster.take(1), ["check 2", "apply 2", "CS_OK", "token 2000"]);
@@ -367,7 +386,9 @@ fn requests_that_come_during_a_round_share_the_next_one() {
         let told = cluster.take(asker);
         assert_eq!(told[told.len() - 3..], ["apply 2", "CS_OK", "token 2000"], "node {asker}");
     }
-    assert!(cluster.nodes.values().all(|(cfg, out)| cfg.poll_timeout().is_none() && out.messages.is_empty()));
+    assert!(
+        cluster.nodes.values().all(|(admin, out)| admin.poll_timeout().is_none() && out.messages.is_empty())
+    );
 }
 
 #[test]
@@ -405,8 +426,8 @@ fn a_list_that_waits_applies_although_the_lowest_node_has_restarted_meanwhile() 
     assert_eq!(cluster.take(2), ["keep 1"]);
     // The new incarnation of node 1 does not know that a list waits.
     let own = settings(1, 2, 1_000);
-    let cfg = Cfg::new(&own.addresses, &own.links, Digest::of(&own));
-    cluster.nodes.insert(1, (cfg, Outbox::default()));
+    let admin = Admin::new(&own.addresses, &own.links, Digest::of(&own));
+    cluster.nodes.insert(1, (admin, Outbox::default()));
     cluster.form_with(&[1, 2, 3], 2, &[2, 3]);
     cluster.form(&[1, 2], 3);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
@@ -441,12 +462,12 @@ fn a_node_that_cannot_check_in_time_says_so() {
     cluster.ask(1);
     cluster.order();
     for number in [1, 3] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), None, out));
+        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), good(number), None, out));
     }
     assert_eq!(cluster.nodes[&2].0.poll_timeout(), Some(at(10_000)));
-    cluster.with(2, |cfg, out| cfg.handle_timeout(at(10_000), &mut Map::default(), out));
+    cluster.with(2, |admin, out| admin.handle_timeout(at(10_000), &mut Map::default(), out));
     // The result of the late check is ignored.
-    cluster.with(2, |cfg, out| cfg.handle_checked(CheckId(1), good(2), None, out));
+    cluster.with(2, |admin, out| admin.handle_checked(CheckId(1), good(2), None, out));
     assert_eq!(cluster.nodes[&2].1.messages.len(), 1);
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1", "forget 1", "CS_ERR_INVALID_PARAM"]);
@@ -456,11 +477,11 @@ fn a_node_that_cannot_check_in_time_says_so() {
 fn a_request_that_is_not_ordered_in_time_is_given_up_and_never_applied() {
     let mut cluster = Cluster::new();
     cluster.ask(1);
-    cluster.with(1, |cfg, out| cfg.handle_timeout(at(10_000), &mut Map::default(), out));
+    cluster.with(1, |admin, out| admin.handle_timeout(at(10_000), &mut Map::default(), out));
     assert_eq!(cluster.take(1), ["CS_ERR_TIMEOUT"]);
     cluster.order();
     for number in [2, 3] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), None, out));
+        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), good(number), None, out));
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["forget 1"]);
@@ -471,7 +492,7 @@ fn a_request_that_is_not_ordered_in_time_is_given_up_and_never_applied() {
 fn an_asker_that_goes_away_changes_nothing_for_the_others() {
     let mut cluster = Cluster::new();
     cluster.round([good(1), good(2), good(3)]);
-    cluster.with(1, |cfg, out| cfg.disconnect(at(0), ASKER, out));
+    cluster.with(1, |admin, _| admin.disconnect(ASKER));
     cluster.order();
     assert_eq!(cluster.take(1), ["apply 1", "token 2000"]);
 }
@@ -479,7 +500,7 @@ fn an_asker_that_goes_away_changes_nothing_for_the_others() {
 #[test]
 fn a_signal_reloads_as_a_client_does() {
     let mut cluster = Cluster::new();
-    cluster.with(2, |cfg, out| cfg.reload(at(0), out));
+    cluster.with(2, |admin, out| admin.reload(at(0), None, out));
     cluster.order();
     for number in 1..=3 {
         assert_eq!(cluster.take(number), ["check 1"]);
@@ -512,7 +533,9 @@ fn a_new_cluster_key_has_a_round_of_its_own() {
     cluster.find_good(4);
     cluster.order();
     assert_eq!(cluster.take(3), ["apply 4", "CS_OK", "token 2000"]);
-    assert!(cluster.nodes.values().all(|(cfg, out)| cfg.poll_timeout().is_none() && out.messages.is_empty()));
+    assert!(
+        cluster.nodes.values().all(|(admin, out)| admin.poll_timeout().is_none() && out.messages.is_empty())
+    );
 }
 
 #[test]
@@ -526,7 +549,7 @@ fn a_key_is_not_replaced_while_a_listed_node_is_absent_unless_that_is_allowed() 
         cluster.rotate(1, force);
         cluster.order_at(&[1, 2], Effectiveness::Certain);
         for number in [1, 2] {
-            cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), good(number), None, out));
+            cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), good(number), None, out));
         }
         cluster.order_at(&[1, 2], Effectiveness::Certain);
         assert_eq!(cluster.take(1), expected);
@@ -542,7 +565,7 @@ fn a_key_that_a_loss_interrupts_is_not_replaced_without_the_lost_node() {
     cluster.form(&[1, 2], 2);
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     for number in [1, 2] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(2), good(number), None, out));
+        cluster.with(number, |admin, out| admin.handle_checked(CheckId(2), good(number), None, out));
     }
     cluster.order_at(&[1, 2], Effectiveness::Certain);
     let told = ["check 1 with a key", "forget 1", "forget 2", "CS_ERR_INVALID_PARAM"];
@@ -552,8 +575,8 @@ fn a_key_that_a_loss_interrupts_is_not_replaced_without_the_lost_node() {
 #[test]
 fn a_cluster_without_a_key_gets_none() {
     let mut cluster = Cluster::new();
-    cluster.with(1, |cfg, out| cfg.handle_key(at(0), ASKER, None, out));
-    assert_eq!(cluster.take(1), ["CS_ERR_NOT_SUPPORTED"]);
+    cluster.with(1, |admin, out| admin.handle_key(at(0), COMMAND, None, out));
+    assert!(matches!(&cluster.take(1)[..], [said] if said.starts_with("the cluster has no key")));
 }
 
 #[test]
@@ -593,7 +616,7 @@ fn removing_node_3() -> Cluster {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, short(1)), (2, short(2)), (3, Checked::Unlisted)] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
+        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1 with a file", "keep 1"]);
@@ -611,15 +634,16 @@ fn a_member_that_a_new_file_lacks_leaves_and_then_the_file_applies() {
 fn a_change_that_is_refused_while_a_member_leaves_does_not_keep_that_member_in_the_list() {
     let refuse = |cluster: &mut Cluster, check| {
         for number in [1, 2] {
-            cluster
-                .with(number, |cfg, out| cfg.handle_checked(CheckId(check), bad("an older text"), None, out));
+            cluster.with(number, |admin, out| {
+                admin.handle_checked(CheckId(check), bad("an older text"), None, out)
+            });
         }
     };
     let mut cluster = removing_node_3();
     cluster.replace(1);
     cluster.order();
     refuse(&mut cluster, 2);
-    cluster.with(3, |cfg, out| cfg.handle_checked(CheckId(2), good(3), None, out));
+    cluster.with(3, |admin, out| admin.handle_checked(CheckId(2), good(3), None, out));
     cluster.order();
     assert_eq!(cluster.take(1), ["check 2 with a file", "forget 2", "CS_ERR_INVALID_PARAM"]);
     cluster.form(&[1, 2], 2);
@@ -649,14 +673,11 @@ fn a_change_that_is_refused_while_a_member_leaves_does_not_keep_that_member_in_t
 #[test]
 fn a_node_whose_clients_want_to_be_asked_is_not_removed() {
     let mut cluster = Cluster::new();
-    cluster.with(3, |cfg, out| {
-        cfg.handle_request(at(0), OTHER, Request::TrackStart { flags: 0 }, out);
-    });
-    cluster.take(3);
+    cluster.with(3, |admin, _| admin.dependents.trackers = 1);
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, short(1)), (2, short(2)), (3, Checked::Unlisted)] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
+        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]);
@@ -670,7 +691,7 @@ fn a_new_file_does_not_remove_most_of_the_members() {
     cluster.replace(1);
     cluster.order();
     for (number, checked) in [(1, alone), (2, Checked::Unlisted), (3, Checked::Unlisted)] {
-        cluster.with(number, |cfg, out| cfg.handle_checked(CheckId(1), checked, None, out));
+        cluster.with(number, |admin, out| admin.handle_checked(CheckId(1), checked, None, out));
     }
     cluster.order();
     assert_eq!(cluster.take(1), ["check 1 with a file", "forget 1", "CS_ERR_INVALID_PARAM"]);

@@ -3,44 +3,50 @@
 use std::collections::VecDeque;
 
 use super::*;
+use crate::dlm::DlmUse;
+
+type Outcomes = Vec<(u32, Result<(), ErrorKind>)>;
 
 /// Nodes 1 to 3 in a ring. Each has a client, and messages are delivered to all members in the order in which they are sent.
 struct Ring {
-    members: Vec<Cfg>,
+    members: Vec<Admin>,
     now: Instant,
+    /// The nodes that have asked for a restart under pacemaker.
+    delegated: Vec<u32>,
 }
 
 impl Ring {
     fn new() -> Self {
         let member = |number: u32| {
-            let mut cfg = Cfg::new(&own(), &links(number, &[]), Digest::default());
-            cfg.connect(CLIENT);
-            cfg.allow_restarts();
-            activate(&mut cfg, &completion(&[1, 2, 3]));
-            cfg
+            let mut admin = Admin::new(&own(), &links(number, &[]), Digest::default());
+            admin.set_supervisor(Supervisor::Manager);
+            activate(&mut admin, &completion(&[1, 2, 3]));
+            admin
         };
-        Self { members: (1..=3).map(member).collect(), now: at(0) }
+        Self { members: (1..=3).map(member).collect(), now: at(0), delegated: Vec::new() }
     }
 
-    fn member(&mut self, number: u32) -> &mut Cfg {
+    fn member(&mut self, number: u32) -> &mut Admin {
         &mut self.members[number as usize - 1]
     }
 
     /// Clients request restarts at the same time: each pair is a node and the node that it names. Returns the replies, and
     /// the nodes that leave for a restart.
-    fn restart(&mut self, requests: &[(u32, u32)]) -> (Vec<(u32, CsError)>, Vec<u32>) {
+    fn restart(&mut self, requests: &[(u32, u32)]) -> (Outcomes, Vec<u32>) {
         let (now, mut queue) = (self.now, VecDeque::new());
-        let (mut replies, mut leaving) = (Vec::new(), Vec::new());
+        let (mut replies, mut leaving, mut delegated) = (Vec::new(), Vec::new(), Vec::new());
         let mut take = |number: u32, out: Outbox, queue: &mut VecDeque<_>| {
-            replies.extend(errors(&out).into_iter().map(|(_, error)| (number, error)));
+            replies.extend(outcomes(&out).into_iter().map(|outcome| (number, outcome)));
             let restarts = out.effects.iter().any(|effect| matches!(effect, Effect::Restart));
             assert_eq!(restarts, out.leave);
             leaving.extend(restarts.then_some(number));
+            let delegates = out.effects.iter().any(|effect| matches!(effect, Effect::RestartUnderPacemaker));
+            delegated.extend(delegates.then_some(number));
             queue.extend(out.messages.into_iter().map(|message| (number, message.head)));
         };
         for &(from, nodeid) in requests {
             let mut out = Outbox::default();
-            self.member(from).handle_request(now, CLIENT, Request::RestartNode { nodeid }, &mut out);
+            start(self.member(from), now, Command::Restart { node: nodeid }, &mut out);
             take(from, out, &mut queue);
         }
         while let Some((from, message)) = queue.pop_front() {
@@ -53,6 +59,7 @@ impl Ring {
                 take(number, out, &mut queue);
             }
         }
+        self.delegated.append(&mut delegated);
         (replies, leaving)
     }
 
@@ -62,7 +69,7 @@ impl Ring {
         for member in ring.members.iter_mut().filter(|member| Some(member.node.get()) == restarted) {
             member.boot.0 += 1_000;
         }
-        self.members.iter_mut().for_each(|cfg| activate(cfg, &ring));
+        self.members.iter_mut().for_each(|admin| activate(admin, &ring));
     }
 }
 
@@ -70,17 +77,13 @@ impl Ring {
 fn of_two_that_are_requested_at_once_only_the_first_restarts() {
     let mut ring = Ring::new();
     let (replies, leaving) = ring.restart(&[(1, 2), (3, 1)]);
-    assert_eq!((replies, leaving), (vec![(1, CsError::Ok), (3, CsError::Exist)], vec![2]));
+    assert_eq!((replies, leaving), (vec![(1, Ok(())), (3, Err(ErrorKind::InProgress))], vec![2]));
     // Node 2 is away.
     ring.form(&[1, 3], None);
-    assert_eq!(ring.restart(&[(1, 3)]), (vec![(1, CsError::Exist)], vec![]));
-    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, CsError::NotExist)], vec![]));
+    assert_eq!(ring.restart(&[(1, 3)]), (vec![(1, Err(ErrorKind::InProgress))], vec![]));
+    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::Refused))], vec![]));
     ring.form(&[1, 2, 3], Some(2));
-    assert_eq!(
-        ring.restart(&[(1, 1)]),
-        (vec![(1, CsError::Ok)], vec![1]),
-        "it may be the program's own node"
-    );
+    assert_eq!(ring.restart(&[(1, 1)]), (vec![(1, Ok(()))], vec![1]), "it may be the program's own node");
 }
 
 #[test]
@@ -89,7 +92,7 @@ fn a_member_that_never_comes_back_is_waited_for_one_minute() {
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
     ring.form(&[1, 3], None);
     ring.now = at(59_000);
-    assert_eq!(ring.restart(&[(1, 3)]).0, [(1, CsError::Exist)]);
+    assert_eq!(ring.restart(&[(1, 3)]).0, [(1, Err(ErrorKind::InProgress))]);
     ring.now = at(60_000);
     assert_eq!(ring.restart(&[(1, 3)]).1, [3]);
 }
@@ -98,18 +101,42 @@ fn a_member_that_never_comes_back_is_waited_for_one_minute() {
 fn a_member_that_must_not_stop_or_would_not_come_back_stays() {
     let mut ring = Ring::new();
     ring.member(2).restarts = Restarts::default();
-    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, CsError::NotSupported)], vec![]));
-    ring.member(3).clients.insert(CLIENT, ShutdownTracking::On);
-    assert_eq!(ring.restart(&[(1, 3)]), (vec![(1, CsError::Busy)], vec![]), "pacemaker wants to be asked");
+    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::Refused))], vec![]));
+    ring.member(3).dependents.trackers = 1;
+    assert_eq!(
+        ring.restart(&[(1, 3)]),
+        (vec![(1, Err(ErrorKind::Refused))], vec![]),
+        "pacemaker wants to be asked"
+    );
     assert_eq!(ring.restart(&[(2, 1)]).1, [1], "a refusal keeps no other member from a restart");
+}
+
+#[test]
+fn a_member_under_pacemaker_leaves_its_restart_to_the_service_manager() {
+    let mut ring = Ring::new();
+    ring.member(2).set_supervisor(Supervisor::ManagerOfPacemaker);
+    let dlm = DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]);
+    for dependents in [Dependents { trackers: 2, ..Dependents::default() }, Dependents { trackers: 1, dlm }] {
+        ring.member(2).set_dependents(dependents);
+        assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::Refused))], vec![]));
+    }
+    ring.member(2).set_dependents(Dependents { trackers: 1, ..Dependents::default() });
+    // The first attempt fails before the daemon stops.
+    for _ in 0..2 {
+        assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Ok(()))], vec![]));
+        assert_eq!(ring.restart(&[(1, 3)]).0, [(1, Err(ErrorKind::InProgress))]);
+    }
+    assert_eq!(ring.delegated, [2, 2]);
+    ring.member(2).set_dependents(Dependents::default());
+    assert_eq!(ring.restart(&[(1, 2)]).1, [2], "without pacemaker");
 }
 
 #[test]
 fn a_member_with_dlm_controld_stays() {
     let mut ring = Ring::new();
-    ring.member(2).set_dlm_use(DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]));
-    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, CsError::Busy)], vec![]));
-    ring.member(2).set_dlm_use(DlmUse::default());
+    ring.member(2).dependents.dlm = DlmUse::of(2, [(b"dlm:controld\0".as_slice(), 2)]);
+    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::Refused))], vec![]));
+    ring.member(2).dependents.dlm = DlmUse::default();
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
 }
 
@@ -117,7 +144,7 @@ fn a_member_with_dlm_controld_stays() {
 fn a_member_that_the_others_need_for_quorum_stays() {
     let mut ring = Ring::new();
     ring.member(2).set_needed_for_quorum(|_| true);
-    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, CsError::FailedOperation)], vec![]));
+    assert_eq!(ring.restart(&[(1, 2)]), (vec![(1, Err(ErrorKind::NoQuorum))], vec![]));
     ring.member(2).set_needed_for_quorum(|_| false);
     assert_eq!(ring.restart(&[(1, 2)]).1, [2]);
 }
@@ -125,18 +152,18 @@ fn a_member_that_the_others_need_for_quorum_stays() {
 #[test]
 fn a_client_is_answered_although_the_member_does_not_answer() {
     for leaves in [false, true] {
-        let mut cfg = service();
-        activate(&mut cfg, &completion(&[1, 2, 3]));
-        let out = ask(&mut cfg, CLIENT, Request::RestartNode { nodeid: 3 });
+        let mut admin = service();
+        activate(&mut admin, &completion(&[1, 2, 3]));
+        let out = run(&mut admin, Command::Restart { node: 3 });
         assert_eq!(out.messages.len(), 1);
         let (mut map, mut out) = (Map::default(), Outbox::default());
         if leaves {
-            cfg.activate(at(1), &completion(&[1, 2]), &mut map, &mut out);
+            admin.activate(at(1), &completion(&[1, 2]), &mut map, &mut out);
         } else {
-            assert_eq!(cfg.poll_timeout(), Some(at(10_000)));
-            cfg.handle_timeout(at(10_000), &mut map, &mut out);
+            assert_eq!(admin.poll_timeout(), Some(at(10_000)));
+            admin.handle_timeout(at(10_000), &mut map, &mut out);
         }
-        assert_eq!(errors(&out), [(CLIENT.0, if leaves { CsError::Ok } else { CsError::Timeout })]);
-        assert_eq!(cfg.poll_timeout(), None);
+        assert_eq!(outcomes(&out), [if leaves { Ok(()) } else { Err(ErrorKind::Failed) }]);
+        assert_eq!(admin.poll_timeout(), None);
     }
 }

@@ -80,8 +80,7 @@ fn every_request_of_every_service_needs_its_right() {
             let Some(request) = request(service, id) else { continue };
             let needs = match (service, id) {
                 (Service::Cfg, 0 | 5 | 6 | 9 | 11 | 110) => Right::Read,
-                (Service::Cfg, 1..=4 | 7 | 8 | 10 | 100 | 111 | 120 | 121) => Right::Manage,
-                (Service::Cfg, 101 | 102) => Right::Own,
+                (Service::Cfg, 1..=4 | 7 | 8 | 10) => Right::Manage,
                 (Service::Cmap, 2 | 4..=9) => Right::Read,
                 (Service::Cmap, 0 | 1 | 3) => Right::Manage,
                 (Service::Cpg, 1 | 3..=8) => Right::Read,
@@ -100,6 +99,47 @@ fn every_request_of_every_service_needs_its_right() {
             assert!(!is_refused(service, &request, 0, 1000), "root may send {request:?}");
         }
     }
+}
+
+#[test]
+fn every_command_needs_its_right() {
+    for (command, needs) in [
+        (Command::Reload, Right::Manage),
+        (Command::RotateKey { force: false }, Right::Manage),
+        (Command::Restart { node: 1 }, Right::Manage),
+        (Command::ExpectPause { node: 1, seconds: 1 }, Right::Manage),
+        (Command::Admit { node: 1 }, Right::Manage),
+        (Command::ForceQuorum, Right::Manage),
+        (Command::ReplaceConfig { text: String::new(), force: false }, Right::Own),
+        (Command::Invite(ipc::admin::Invitation::default()), Right::Own),
+        (Command::Revoke { name: String::new() }, Right::Own),
+    ] {
+        // The last user has no right at all, as after a reload that has overtaken its request.
+        for (right, uid) in USERS.into_iter().chain([(Right::Own, 0), (Right::Read, 1234)]) {
+            let (mut single, process) = (node(), ClientProcess { pid: 4711, uid, gid: 1000 });
+            single.with(|node, now| node.handle_command(now, CommandId(1), process, command.clone()));
+            let effects = single.take();
+            let is_refused = matches!(
+                &effects[..],
+                [
+                    Effect::Denied(_),
+                    Effect::Outcome(CommandId(1), Err(Error { kind: ErrorKind::Forbidden, .. }))
+                ]
+            );
+            assert_eq!(is_refused, right < needs, "{command:?} of user {uid}: {effects:?}");
+        }
+    }
+}
+
+#[test]
+fn a_setting_is_the_value_in_use() {
+    let mut single = node();
+    let entry = |key: &str, value: u32| (Key::new(key.to_owned()).unwrap(), Value::from(value));
+    let entries =
+        vec![entry("totem.token", 1000), entry("runtime.config.totem.token", 1650), entry("totem.join", 50)];
+    single.with(|node, now| node.configure(now, ConfigureReason::Reload, entries));
+    let values = ["totem.token", "totem.join", "totem.hold"].map(|key| single.executive.setting(key));
+    assert_eq!(values, [Some("1650".to_owned()), Some("50".to_owned()), None]);
 }
 
 #[test]
@@ -217,7 +257,7 @@ fn refusals_are_reported_once_a_second_with_their_number() {
     let program = ClientProcess { pid: 4711, uid: 1002, gid: 1000 };
     let (has, needs) = (Right::Use, Right::Manage);
     let first = Denial {
-        client: CLIENT,
+        client: Some(CLIENT),
         process: program,
         call: "corosync_cfg_reload_config",
         has,

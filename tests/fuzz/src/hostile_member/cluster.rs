@@ -10,9 +10,7 @@ use protocol::{
 };
 use services::{
     Executive,
-    executive::{
-        Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, Received,
-    },
+    executive::{Checked, ClientChange, ClientProcess, Done, Effect, ExecutiveSettings, Received},
 };
 
 use super::lies::Known;
@@ -354,7 +352,7 @@ fn result_of(effect: Effect, index: usize) -> Option<Done> {
             };
             Done::Checked(check, checked)
         }
-        Effect::DrawKey { client, .. } => Done::KeyDrawn(client, None),
+        Effect::DrawKey { command, .. } => Done::KeyDrawn(command, None),
         // It takes three messages.
         Effect::Asked(asked) => Done::Answered(asked, vec![b'x'; 80_000].into()),
         Effect::Inspect => Done::Inspected("a fact\n".to_owned()),

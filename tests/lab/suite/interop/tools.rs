@@ -153,7 +153,6 @@ fn cmapctl_lists_the_keys_that_it_lists_with_corosync() {
         "runtime.services.votequorum.9.",
         "runtime.quorum.",
         "runtime.config.file",
-        "runtime.totem.key.",
         "logging.debug",
     ];
     assert_in_some_trial(|| {

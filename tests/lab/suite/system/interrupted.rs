@@ -3,7 +3,7 @@
 
 use std::{fs, process::Stdio, time::Duration};
 
-use corosync_client::{CsError, Error, cfg};
+use corosync_client::admin::{Client, ClientError, Command, Error, ErrorKind};
 use lab::{Cluster, Ended, Flavour, HANG, NodeNumber, Spec, eventually, sandbox, system_tests};
 
 use super::nodes::{ctl, prepare, start_nodes, succeed, wait_config, wait_members};
@@ -150,9 +150,12 @@ fn a_node_without_quorum_changes_its_file_only_by_force() {
     // As from a tool that has seen quorum just before the partition.
     let before = file(&cluster, 3);
     let text = before.replace("token = 1000", "token = 1500\nconfig_version = 1");
-    let replace = || cfg::Client::connect(None)?.with_busy_timeout(HANG).replace_config(&text, false);
+    let replace = || Client::new(None, HANG).run(&Command::ReplaceConfig { text, force: false });
     let answer = cluster.network().node(3).enter(replace);
-    assert!(matches!(answer, Err(Error::Service(CsError::FailedOperation))), "{answer:?}");
+    assert!(
+        matches!(answer, Err(ClientError::Daemon(Error { kind: ErrorKind::NoQuorum, .. }))),
+        "{answer:?}"
+    );
     for command in [
         ["config", "set", "totem.token", "1500"].as_slice(),
         &["key", "rotate"],

@@ -9,7 +9,11 @@ use std::{
     process::Output,
 };
 
-use corosync_client::{Error, cpg::Client};
+use corosync_client::{
+    Error,
+    admin::{self, ClientError, Command, ErrorKind},
+    cpg::Client,
+};
 use ipc::{
     client::{Connection, Sent, Urgency},
     message::{CsError, Service},
@@ -74,7 +78,7 @@ fn every_request_beyond_a_users_right_is_refused() {
     // Requests by their ids. `executive::tests::rights` shows that there are no others, apart from those without a reply.
     const NEED_USE: [(Service, &[u8]); 2] = [(Service::Cpg, &[0, 12]), (Service::Evs, &[0, 2, 3])];
     const NEED_MORE: [(Service, &[u8]); 3] = [
-        (Service::Cfg, &[1, 2, 3, 4, 7, 8, 10, 100, 101, 102]),
+        (Service::Cfg, &[1, 2, 3, 4, 7, 8, 10]),
         (Service::Cmap, &[0, 1, 3]),
         (Service::Votequorum, &[1, 2, 5, 6, 7, 8, 9]),
     ];
@@ -90,6 +94,17 @@ fn every_request_beyond_a_users_right_is_refused() {
                 }
             }
         });
+    }
+    let replace = Command::ReplaceConfig { text: String::new(), force: false };
+    let commands = [Command::Admit { node: 1 }, replace, Command::Invite(admin::Invitation::default())];
+    for (right, expected) in [("read", [true; 3]), ("use", [true; 3]), ("manage", [false, true, true])] {
+        grant(&cluster, right);
+        let are_forbidden = cluster.network().node(1).enter(|| {
+            become_user(OUTSIDER);
+            let outcomes = commands.each_ref().map(|command| admin::Client::new(None, HANG).run(command));
+            outcomes.map(|outcome| matches!(outcome, Err(ClientError::Daemon(error)) if error.kind == ErrorKind::Forbidden))
+        });
+        assert_eq!(are_forbidden, expected, "{right}");
     }
     let works =
         cluster.network().node(1).enter(|| Client::connect(None).and_then(|client| client.local_get()));

@@ -387,12 +387,12 @@ fn a_node_is_killed_from_another_one() {
 }
 
 /// Nodes with quorum. Node 1 announces a pause of the last one, and it follows. Returns the answer to the announcement.
-fn announced(nodes: u32, pause: Duration) -> (Net, Option<CsError>) {
+fn announced(nodes: u32, pause: Duration) -> (Net, Option<Result<(), ErrorKind>>) {
     let mut net = Net::administered_as(nodes, |node, nodes| voting(node, nodes, Duration::from_secs(1)));
     net.run_for(Duration::from_secs(4));
-    net.command(1, cfg::Request::ExpectPause { nodeid: nodes, seconds: 30 });
+    net.administer(1, Command::ExpectPause { node: nodes, seconds: 30 });
     net.run_for(Duration::from_millis(300));
-    let answer = answered(&net.take(1), cfg::Command::ExpectPause);
+    let answer = outcome(&net.take(1));
     net.events.clear();
     net.pause(nodes, pause);
     net.run_for(Duration::from_secs(5));
@@ -402,7 +402,7 @@ fn announced(nodes: u32, pause: Duration) -> (Net, Option<CsError>) {
 #[test]
 fn an_announced_pause_costs_no_membership_change_and_the_others_keep_quorum() {
     let (net, answer) = announced(3, Duration::from_secs(25));
-    assert_eq!(answer, Some(CsError::Ok));
+    assert_eq!(answer, Some(Ok(())));
     let node_3 = NodeId::new(3).unwrap();
     for node in 1..=3 {
         let events: Vec<_> =
@@ -425,7 +425,7 @@ fn an_announced_pause_costs_no_membership_change_and_the_others_keep_quorum() {
 #[test]
 fn the_others_do_not_wait_where_they_need_the_node_for_quorum() {
     let (mut net, answer) = announced(2, Duration::from_secs(10));
-    assert_eq!(answer, Some(CsError::FailedOperation));
+    assert_eq!(answer, Some(Err(ErrorKind::NoQuorum)));
     let has_new_ring =
         net.events.iter().any(|(id, event)| *id == 1 && matches!(event, NodeEvent::Ring { .. }));
     assert!(has_new_ring, "{:?}", net.events);

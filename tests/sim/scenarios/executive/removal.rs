@@ -83,27 +83,9 @@ fn a_node_that_was_cut_off_does_not_change_the_configuration_alone() {
     net.run_for(Duration::from_secs(3));
     // The node has not noticed yet that it is alone.
     net.isolate(1);
-    let text = "a new file".into();
-    net.with(1, |executive, now| {
-        executive.handle_client(now, ADMIN, ClientChange::Joined(Service::Cfg, ClientProcess::ROOT));
-        executive.handle_request(
-            now,
-            ADMIN,
-            Request::Cfg(cfg::Request::ReplaceConfig { text, force: false }),
-        );
-    });
-    let mut answer = None;
-    for _ in 0..100 {
-        net.run_for(Duration::from_millis(100));
-        for effect in net.take(1) {
-            match effect {
-                Effect::CheckFile(..) => panic!("the file was stored without quorum"),
-                Effect::Reply { reply: Reply::Cfg(cfg::Reply::Command(_, error)), .. } => {
-                    answer = Some(error);
-                }
-                _ => {}
-            }
-        }
-    }
-    assert_eq!(answer, Some(CsError::FailedOperation), "{} is told", ADMIN.0);
+    net.administer(1, Command::ReplaceConfig { text: "a new file".into(), force: false });
+    net.run_for(Duration::from_secs(10));
+    let effects = net.take(1);
+    assert!(!effects.iter().any(|effect| matches!(effect, Effect::CheckFile(..))), "stored without quorum");
+    assert_eq!(outcome(&effects), Some(Err(ErrorKind::NoQuorum)));
 }

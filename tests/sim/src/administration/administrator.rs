@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use ipc::message::{ClientId, CsError, Reply, Request, cfg, cmap};
+use ipc::admin::{self, ErrorKind};
 use protocol::{Instant, RingId};
+use services::executive::CommandId;
 
 use super::{Change, Command, ForceBy, HandEdit, Plan, Step, Tally, Then, checks::QuorumWatch};
 use crate::{
@@ -54,7 +55,7 @@ pub(super) struct Made {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Issued {
     pub(super) name: &'static str,
-    pub(super) client: ClientId,
+    pub(super) id: CommandId,
     /// The file that it proposes.
     pub(super) file: Option<ConfigFile>,
     /// `None` while it waits.
@@ -194,9 +195,9 @@ impl Administrator {
     /// Runs a command. `None` if it makes no sense on this machine.
     pub(super) fn run(&mut self, on: usize, command: Command) -> Option<()> {
         match command {
-            Command::Reload => self.issue("reload", on, cfg::Request::ReloadConfig, None),
+            Command::Reload => self.issue("reload", on, admin::Command::Reload, None),
             Command::RotateKey => {
-                self.issue("key rotate", on, cfg::Request::RotateKey { force: false }, None);
+                self.issue("key rotate", on, admin::Command::RotateKey { force: false }, None);
             }
             Command::Replace => {
                 let file = self.file(on)?;
@@ -238,7 +239,8 @@ impl Administrator {
         self.running(on).filter(|running| running.version <= file.version)?;
         joiner.inspect(|joiner| self.may_join[*joiner] = true);
         let file = self.make(ConfigFile { version: file.version + 1, ..file }, false);
-        self.issue(name, on, cfg::Request::ReplaceConfig { text: file.text(), force }, Some((file, joiner)));
+        let text = String::from_utf8(file.text().to_vec()).expect("the file is text");
+        self.issue(name, on, admin::Command::ReplaceConfig { text, force }, Some((file, joiner)));
         Some(())
     }
 
@@ -246,7 +248,7 @@ impl Administrator {
         &mut self,
         name: &'static str,
         on: usize,
-        request: cfg::Request,
+        request: admin::Command,
         file: Option<(ConfigFile, Option<usize>)>,
     ) {
         let (life, cuts) = (self.world.nodes()[on].life, self.world.machines.struck.len());
@@ -256,7 +258,7 @@ impl Administrator {
         let incomplete = self.world.history.rings.installed_last(on).filter(|_| lacks_nodes);
         let needs_quorum = matches!(
             request,
-            cfg::Request::ReplaceConfig { force: false, .. } | cfg::Request::RotateKey { force: false }
+            admin::Command::ReplaceConfig { force: false, .. } | admin::Command::RotateKey { force: false }
         );
         let inquorate = self
             .world
@@ -264,11 +266,11 @@ impl Administrator {
             .rings
             .installed_last(on)
             .filter(|_| needs_quorum && self.is_whole(on) && !self.is_quorate(on));
-        let client = self.world.command(on, Request::Cfg(request));
+        let id = self.world.command(on, request);
         let (file, joiner) = (file.map(|(file, _)| file), file.and_then(|(_, joiner)| joiner));
         self.issued.push(Issued {
             name,
-            client,
+            id,
             file,
             report: None,
             incomplete,
@@ -282,14 +284,14 @@ impl Administrator {
 
     fn read_replies(&mut self) {
         for index in 0..self.issued.len() {
-            let Issued { name, client, file, report: None, inquorate, on, life, joiner, cuts, .. } =
+            let Issued { name, id, file, report: None, inquorate, on, life, joiner, cuts, .. } =
                 self.issued[index]
             else {
                 continue;
             };
-            let report = match self.world.machines.replies.get(&client) {
-                Some(Reply::Cfg(cfg::Reply::Command(_, CsError::Ok))) => Report::Applied,
-                Some(Reply::Cfg(cfg::Reply::Command(_, CsError::Interrupt))) => Report::Unknown,
+            let report = match self.world.machines.outcomes.get(&id) {
+                Some(Ok(())) => Report::Applied,
+                Some(Err(error)) if error.kind == ErrorKind::OutcomeUnknown => Report::Unknown,
                 Some(_) => Report::Refused,
                 None if self.world.nodes()[on].life != life => Report::Unknown,
                 None => continue,
@@ -446,9 +448,7 @@ impl Administrator {
             self.wait_for(FORCE_MAX * 2, |this| !is_removal || report(this).is_some());
             let has_votes = members.iter().all(|member| self.has_votes(*member));
             if !is_removal || report(self) != Some(Report::Applied) {
-                let (key, value) = ("quorum.force", cmap::Value::U8(1));
-                self.world
-                    .command(on, Request::Cmap(cmap::Request::Set { key: key.into(), value: Ok(value) }));
+                self.world.command(on, admin::Command::ForceQuorum);
             }
             if self.wait_for(FORCE_MAX, |this| this.world.quorate_in(on).is_some()) {
                 self.wait(Duration::from_millis(200));

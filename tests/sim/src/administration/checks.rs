@@ -133,9 +133,8 @@ impl Administrator {
             |key: &Fingerprint| machines.drawn.values().find(|(_, new)| new == key).map(|(old, _)| *old);
         let keys: Vec<_> = std::iter::successors(Some(files::fingerprint(last_key)), earlier).collect();
         let mut wrong = Vec::new();
-        for (number, Issued { name, client, file, report, incomplete, .. }) in self.issued.iter().enumerate()
-        {
-            let key = machines.drawn.get(client).map(|(_, new)| new);
+        for (number, Issued { name, id, file, report, incomplete, .. }) in self.issued.iter().enumerate() {
+            let key = machines.drawn.get(id).map(|(_, new)| new);
             let what = file.map(|file| file.to_string()).or(key.map(ToString::to_string)).unwrap_or_default();
             let was_used = file.is_some_and(|file| machines.files_used.contains(&file.serial))
                 || key.is_some_and(|key| machines.keys_used.contains(key));

@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use ipc::message::{ClientId, Reply, Request};
+use ipc::admin::{self, Command};
 use protocol::{Instant, crypto::Fingerprint};
-use services::executive::{Checked, Done, Effect, Executive, ExecutiveSettings, KeyProposal};
+use services::executive::{Checked, CommandId, Done, Effect, Executive, ExecutiveSettings, KeyProposal};
 use votes::{DiskId, StoredVotes};
 
 use super::{Event, World};
@@ -24,10 +24,10 @@ use crate::{
 pub struct Machines {
     /// The machines, in the order of the nodes.
     pub all: Vec<Machine>,
-    /// The replies to [commands](World::command).
-    pub replies: BTreeMap<ClientId, Reply>,
+    /// The outcomes of [commands](World::command).
+    pub outcomes: BTreeMap<CommandId, Result<(), admin::Error>>,
     /// For each command that has drawn a key: the key in use at that time, and the new one.
-    pub drawn: BTreeMap<ClientId, (Fingerprint, Fingerprint)>,
+    pub drawn: BTreeMap<CommandId, (Fingerprint, Fingerprint)>,
     /// The serials of all files that a daemon has used or written to its configuration file.
     pub files_used: BTreeSet<u8>,
     /// All keys that a daemon has used.
@@ -168,15 +168,17 @@ impl World {
         self.boot(index);
     }
 
-    /// A new client sends a request to a running node, and stays connected. The reply appears in
-    /// [`Machines::replies`].
-    pub fn command(&mut self, index: usize, request: Request) -> ClientId {
+    /// Root sends a command to a running node. Its outcome appears in [`Machines::outcomes`].
+    pub fn command(&mut self, index: usize, command: Command) -> CommandId {
         self.machines.commands += 1;
-        let client = ClientId(COMMANDS + self.machines.commands);
-        self.nodes[index].inputs.push_back(ClientInput::Command(client, request));
+        let id = CommandId(self.machines.commands);
+        // It does not wait behind the requests of a busy client.
+        let inputs = &mut self.nodes[index].inputs;
+        let earlier = inputs.iter().take_while(|input| matches!(input, ClientInput::Command(..))).count();
+        inputs.insert(earlier, ClientInput::Command(id, command));
         self.wants_turn(index);
         self.pass(index, Stage::Request);
-        client
+        id
     }
 
     /// Lets a fault strike at a stage, if a node reaches that soon.
@@ -275,11 +277,6 @@ impl World {
             return Some(effect);
         };
         let (job, stage) = match effect {
-            Effect::Reply { client, reply } if (COMMANDS..2 * COMMANDS).contains(&client.0) => {
-                self.log(index, || format!("answers a command: {reply:?}"));
-                self.machines.replies.insert(client, reply);
-                return None;
-            }
             Effect::Check(check) => (Job::Check(check, Source::Files), Stage::Check),
             Effect::CheckKey(check, key) => (Job::Check(check, Source::Key(key)), Stage::Check),
             Effect::CheckFile(check, file, agreement) => {
@@ -305,12 +302,12 @@ impl World {
                 self.pass(index, Stage::Apply);
                 return None;
             }
-            Effect::DrawKey { client, force } => {
+            Effect::DrawKey { command, force } => {
                 let present = &daemon.running.key;
                 let key = files::draw_key(&mut self.rng, Some(present));
                 let proposal = KeyProposal { wrapped: files::wrap(present, &key).into(), force };
-                self.machines.drawn.insert(client, (files::fingerprint(present), files::fingerprint(&key)));
-                self.nodes[index].done.push_back(Done::KeyDrawn(client, Some(proposal)));
+                self.machines.drawn.insert(command, (files::fingerprint(present), files::fingerprint(&key)));
+                self.nodes[index].done.push_back(Done::KeyDrawn(command, Some(proposal)));
                 return None;
             }
             Effect::KeyAdopted => {
@@ -412,8 +409,6 @@ impl World {
     }
 }
 
-/// The clients of commands have the ids above this one.
-const COMMANDS: u64 = 1 << 40;
 /// The time after which a daemon repeats a write that has failed. A real one begins with less, and backs off.
 const INSTALL_RETRY: Duration = Duration::from_secs(1);
 /// How long a cut waits for its stage.

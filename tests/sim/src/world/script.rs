@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use ipc::message::{ClientId, Request, cfg, votequorum};
+use ipc::{
+    admin::Command,
+    message::{ClientId, Request, votequorum},
+};
 use protocol::{Instant, ring::Guarantee};
 
 use super::{Options, Release, Seed, World};
@@ -143,8 +146,8 @@ impl World {
     /// An operator on the node `on` announces a pause of a node. The others wait for it for so many seconds at most.
     #[track_caller]
     pub fn expect_pause(&mut self, on: &str, name: &str, seconds: u32) {
-        let nodeid = self.nodes[self.index(name)].identity.id.get();
-        self.operate(on, Request::Cfg(cfg::Request::ExpectPause { nodeid, seconds }));
+        let node = self.nodes[self.index(name)].identity.id.get();
+        self.command(self.index(on), Command::ExpectPause { node, seconds });
     }
 
     #[track_caller]

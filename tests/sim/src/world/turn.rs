@@ -190,10 +190,8 @@ impl World {
                     executive.handle_request(now, OPERATOR, request);
                     executive.handle_client(now, OPERATOR, ClientChange::Gone);
                 }
-                ClientInput::Command(client, request) => {
-                    let joined = ClientChange::Joined(service_of(&request), ClientProcess::ROOT);
-                    executive.handle_client(now, client, joined);
-                    executive.handle_request(now, client, request);
+                ClientInput::Command(id, command) => {
+                    executive.handle_command(now, id, ClientProcess::ROOT, command)
                 }
                 ClientInput::Listener => {
                     executive.handle_client(
@@ -285,6 +283,10 @@ impl World {
                     self.log(index, || format!("stores {votes:?}"));
                     self.store(index, Write::Votes(record, votes));
                 }
+                Effect::Outcome(command, outcome) => {
+                    self.log(index, || format!("answers a command: {outcome:?}"));
+                    assert!(self.machines.outcomes.insert(command, outcome).is_none(), "a second outcome");
+                }
                 Effect::Reply { client: LISTENER, .. } => {}
                 Effect::Notify { client: LISTENER, event } => self.nodes[index].hear(&event),
                 Effect::Disconnect { client: LISTENER, .. } => self.nodes[index].quorate_view = None,
@@ -327,10 +329,10 @@ impl World {
                 }
                 Effect::Inspect => self.nodes[index].done.push_back(Done::Inspected(String::new())),
                 // A simulated key is a single number, see `Identity::key`.
-                Effect::DrawKey { client, force } => {
+                Effect::DrawKey { command, force } => {
                     let next = self.nodes[index].identity.key.wrapping_add(1);
                     let offer = KeyProposal { wrapped: vec![next].into(), force };
-                    self.nodes[index].done.push_back(Done::KeyDrawn(client, Some(offer)));
+                    self.nodes[index].done.push_back(Done::KeyDrawn(command, Some(offer)));
                 }
                 Effect::CheckKey(check, offer) => {
                     let key = offer.wrapped.first().copied();
@@ -364,8 +366,11 @@ impl World {
                 | Effect::TakeFile(..)
                 | Effect::RecordAgreement(_)
                 | Effect::Invite(..) => {}
-                // No simulated test stops a node through the cfg service.
-                Effect::DropCheck(_) | Effect::ReopenLogs | Effect::Restart => {}
+                // No simulated test stops a node by a command.
+                Effect::DropCheck(_)
+                | Effect::ReopenLogs
+                | Effect::Restart
+                | Effect::RestartUnderPacemaker => {}
                 // No simulated client collects histories, and events were handled above.
                 Effect::Asked(_) | Effect::Answers(_) | Effect::Event(..) => {}
                 Effect::Leaving => {}

@@ -91,15 +91,6 @@ impl Facts {
         facts
     }
 
-    /// Why the node would not rejoin its ring if its daemon restarted now, judging by its files.
-    pub(crate) fn obstacle(&self) -> Option<String> {
-        if let Some(error) = self.errors.first() {
-            return Some(format!("its configuration file cannot be used: {error}"));
-        }
-        let has_other_key = self.changes.iter().any(|change| change.starts_with(KEY_CHANGE));
-        has_other_key.then(|| "its key file differs from the key in use".to_owned())
-    }
-
     fn add(&mut self, name: &str, value: &str) {
         let text = || Some(value.to_owned());
         let number = || value.parse().ok();
@@ -191,15 +182,5 @@ mod tests {
             ..Facts::default()
         };
         assert_eq!(facts, expected);
-    }
-
-    #[test]
-    fn a_node_whose_files_are_wrong_would_not_come_back() {
-        let obstacle = |report| Facts::parse(report).obstacle();
-        assert_eq!(obstacle("change totem.token changes from 1000 ms to 3000 ms\n"), None);
-        let error = obstacle("error f:1:2: no\nerror f:3:4: nor this\n");
-        assert_eq!(error.as_deref(), Some("its configuration file cannot be used: f:1:2: no"));
-        let key = obstacle("change totem.keyfile changes from the key in use to another key\n");
-        assert!(key.is_some_and(|key| key.contains("differs from the key in use")));
     }
 }

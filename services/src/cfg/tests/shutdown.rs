@@ -98,9 +98,9 @@ fn silence_is_a_no_after_the_timeout() {
     reply(&mut cfg, A, true);
     assert_eq!(cfg.poll_timeout(), Some(at(5_000)));
     let mut out = Outbox::default();
-    cfg.handle_timeout(at(4_999), &mut Map::default(), &mut out);
+    cfg.decide_shutdown(at(4_999), &mut out);
     assert!(out.effects.is_empty());
-    cfg.handle_timeout(at(5_000), &mut Map::default(), &mut out);
+    cfg.decide_shutdown(at(5_000), &mut out);
     assert_eq!((errors(&out), out.leave), (vec![(1, CsError::Busy)], false));
     assert_eq!(cfg.poll_timeout(), None);
 }
