@@ -35,7 +35,7 @@ fi
 /usr/libexec/corosync/after-install || :
 
 %preun
-if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now corosync.service || :; fi
+if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now corosync.service corosync-restart.path || :; fi
 
 %postun
 if [ "$1" -eq 0 ]; then
@@ -48,6 +48,8 @@ fi
 /usr/sbin/corosync*
 /usr/libexec/corosync
 /usr/lib/systemd/system/corosync.service
+/usr/lib/systemd/system/corosync-restart.path
+/usr/lib/systemd/system/corosync-restart.service
 /usr/lib/systemd/system/run-corosync-ipc.mount
 /usr/lib/sysctl.d/05-corosync.conf
 /usr/share/bash-completion/completions/corosyncctl

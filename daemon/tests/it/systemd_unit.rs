@@ -15,8 +15,18 @@ fn systemd_finds_nothing_wrong_with_the_units() {
     fs::write(&file, unit.replace(installed, &format!("ExecStart={here} "))).expect("written");
     let mount = directory.path().join("run-corosync-ipc.mount");
     fs::write(&mount, include_str!("../../../packaging/run-corosync-ipc.mount")).expect("written");
-    let verified =
-        Command::new("systemd-analyze").args(["verify", "--man=no"]).args([&file, &mount]).output();
+    let (path, restart) =
+        (file.with_file_name("corosync-restart.path"), file.with_file_name("corosync-restart.service"));
+    fs::write(&path, include_str!("../../../packaging/corosync-restart.path")).expect("written");
+    let unit = include_str!("../../../packaging/corosync-restart.service");
+    let packaging =
+        fs::canonicalize(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging")).expect("it exists");
+    fs::write(&restart, unit.replace("/usr/libexec/corosync", &packaging.to_string_lossy()))
+        .expect("written");
+    let verified = Command::new("systemd-analyze")
+        .args(["verify", "--man=no"])
+        .args([&file, &mount, &path, &restart])
+        .output();
     match verified {
         Ok(output) => {
             let said = String::from_utf8_lossy(&output.stderr).into_owned();

@@ -12,6 +12,7 @@ mod package;
 mod pcs;
 mod proxmox;
 mod qdevice;
+mod rolling_restart;
 mod rust_corosync;
 mod takeover;
 mod tools;
@@ -28,6 +29,7 @@ pub(crate) fn tests() -> Vec<Test> {
         pcs::tests(),
         proxmox::tests(),
         qdevice::tests(),
+        rolling_restart::tests(),
         rust_corosync::tests(),
         takeover::tests(),
         tools::tests(),
