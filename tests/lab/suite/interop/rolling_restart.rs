@@ -7,7 +7,7 @@ use lab::{NodeNumber, containers::Containers, sandbox, system_tests};
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
     let mut tests = system_tests![[Machines(&[])] resources_keep_running_and_the_maintenance_ends];
-    // They take a quarter of an hour. `tests/run restarts` runs them.
+    // They take ten minutes. `tests/run restarts` runs them.
     if env::var_os(ROUNDS).is_some() {
         tests.extend(system_tests![
             [Machines(&[])] many_rolling_restarts_of_which_half_are_killed,
@@ -66,14 +66,17 @@ fn many_rolling_restarts_of_which_half_are_killed() {
 }
 
 fn the_maintenance_lasts_until_the_node_is_back() {
-    let cluster = Cluster::boot();
-    cluster.nodes.run(2, REFUSE_START);
-    cluster.nodes.run(1, "corosyncctl restart node2 >/dev/null 2>&1 &");
-    cluster.nodes.wait(2, "systemctl is-failed corosync");
+    let mut cluster = Cluster::boot();
+    let fail_restart = |nodes: &Containers| {
+        nodes.run(2, REFUSE_START);
+        nodes.run(1, "corosyncctl restart node2 >/dev/null 2>&1 &");
+        nodes.wait(2, "systemctl is-failed corosync");
+    };
+    fail_restart(&cluster.nodes);
     cluster.nodes.run(2, "systemctl kill --signal KILL corosync-restart");
     cluster.nodes.wait(1, "crm_mon -1 | grep -q 'OFFLINE.*node2' && timeout 5 crmadmin -S $(crmadmin -Dq 2>&1) | grep -q S_IDLE");
     cluster.nodes.run(1, IS_IN_MAINTENANCE);
-    cluster.nodes.run(2, "rm /run/refuse && systemctl start corosync");
+    cluster.nodes.run(2, "rm /etc/refuse && systemctl start corosync");
     cluster.check();
 
     // A refusal of the node's service reaches the tool.
@@ -81,6 +84,16 @@ fn the_maintenance_lasts_until_the_node_is_back() {
     let report = cluster.nodes.run(1, "! corosyncctl restart node3");
     assert!(report.contains("another setting of maintenance-mode"), "{report}");
     cluster.check();
+    cluster.nodes.run(1, "crm_attribute --name maintenance-mode --delete && corosyncctl restart node3");
+
+    // The node loses its power in the middle.
+    fail_restart(&cluster.nodes);
+    cluster.nodes.run(2, "rm /etc/refuse && systemctl enable corosync");
+    cluster.nodes.cut_power(2);
+    cluster.nodes.run(1, IS_IN_MAINTENANCE);
+    cluster.nodes.power_on(&[2]);
+    cluster.nodes.wait(2, &format!("[ ! -e {REQUEST} ]"));
+    cluster.nodes.run(1, "! cibadmin --query | grep corosync-restart");
 }
 
 struct Cluster {
@@ -138,9 +151,9 @@ const IS_SUPERVISED: &str = r#"
 
 /// Makes the daemon's next start fail for good, as a configuration that only the former release accepts would.
 const REFUSE_START: &str = r#"
-    touch /run/refuse
+    touch /etc/refuse
     mkdir -p /etc/systemd/system/corosync.service.d
-    printf '[Service]\nRestart=no\nExecStartPre=+/usr/bin/test ! -e /run/refuse\n' >/etc/systemd/system/corosync.service.d/refuse.conf
+    printf '[Service]\nRestart=no\nExecStartPre=/usr/bin/test ! -e /etc/refuse\n' >/etc/systemd/system/corosync.service.d/refuse.conf
     systemctl daemon-reload
 "#;
 
