@@ -37,7 +37,7 @@ mod trace;
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use tracing::{debug, info};
+use tracing::debug;
 
 use self::{
     cause::Step,
@@ -693,7 +693,7 @@ impl Ring {
                 {
                     common.installed.ring = recovery.retransmitter.ring();
                 }
-                info!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
+                debug!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), ?cause, "entering GATHER");
                 (self.pending, self.roll_call.drain) = (None, None);
                 self.roll_call.end_wait(common);
@@ -730,7 +730,7 @@ impl Ring {
                 if common.installed.members.len() == 1 {
                     common.trace.meet(Point::Alone);
                 }
-                info!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
+                debug!(ring.rep = %common.installed.ring.rep, ring.seq = %common.installed.ring.seq,
                     members = common.installed.members.len(), "entering OPERATIONAL");
                 let mut operational = Operational::new(common, retransmitter);
                 self.roll_call.begin(common);

@@ -19,7 +19,7 @@ use protocol::{
     ring::{Configuration, Delivery},
     wire::Stake,
 };
-use tracing::{info, trace};
+use tracing::{debug, trace};
 use votes::Change;
 
 use crate::{
@@ -863,7 +863,7 @@ impl Services {
             // The other services have no state to exchange.
             SyncOutput::Nothing | SyncOutput::Part { .. } => {}
             SyncOutput::Completed(completion) => {
-                info!(
+                debug!(
                     ring.rep = %completion.ring.rep,
                     ring.seq = %completion.ring.seq,
                     members = completion.members.len(),

@@ -15,8 +15,8 @@ use tracing_subscriber::{
 
 use super::{escape::escape, journal};
 
-/// Formats a log line: `2026-11-20T12:03:18.123Z  INFO ring: entering GATHER ring.seq=4`. The journal adds its own
-/// time, so it gets `<6>ring: entering GATHER ring.seq=4`.
+/// Formats a log line: `2026-11-20T12:03:18.123Z DEBUG ring: entering GATHER ring.seq=4`. The journal adds its own
+/// time, so it gets `<7>ring: entering GATHER ring.seq=4`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Line {
     pub(super) prefix: Prefix,
