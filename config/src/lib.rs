@@ -81,24 +81,12 @@ pub fn text_of(path: &Path) -> io::Result<String> {
     read_text(path)
 }
 
-/// Reads and checks a configuration file for a reload. If the daemon chose the file by default, this differs from [`load`] in
-/// two cases. A `corosync.conf` that was changed after the `corosync.toml` in use is an error: otherwise, the program that
-/// has changed it would believe that the cluster has the change. So is a [`successor`].
+/// Reads and checks a configuration file for a reload.
 ///
 /// # Errors
-/// As for [`load`].
+/// As for [`load`], and a [`conflicting_file`].
 pub fn load_for_reload(path: &Path, choice: FileChoice) -> Result<Config, Diagnostics> {
-    if let Some(problem) = successor(path, choice) {
-        return Err(problem);
-    }
-    if choice == FileChoice::Found
-        && let Some(other) = newer_conf(path)
-    {
-        let mut report = Report::default();
-        report.error(&start_of(&other), format!("{OTHER_FILE}: nothing is reloaded; {WHAT_TO_DO}"));
-        return Err(Diagnostics::from(report));
-    }
-    load(path)
+    conflicting_file(path, choice).map_or_else(|| load(path), Err)
 }
 
 /// The `corosync.toml` that has appeared beside a `corosync.conf` in use: the next start reads it. `choice`: how the daemon
@@ -109,15 +97,22 @@ pub fn next_file(path: &Path, choice: FileChoice) -> Option<PathBuf> {
     is_read.then_some(next)
 }
 
-/// The problem with a `corosync.conf` in use if there is a [`next_file`]: it would undo changes made to the old file.
-pub fn successor(path: &Path, choice: FileChoice) -> Option<Diagnostics> {
-    let next = next_file(path, choice)?;
+/// Why the file in use must be neither reloaded nor replaced, if the daemon chose it by default.
+///
+/// A [`next_file`] would undo the change. And a program that has changed a `corosync.conf` after the `corosync.toml` in use
+/// would believe that the cluster has its change; a new `corosync.toml` would hide that.
+pub fn conflicting_file(path: &Path, choice: FileChoice) -> Option<Diagnostics> {
     let mut report = Report::default();
-    report.error(
-        &start_of(&next),
-        "the daemon still uses corosync.conf, and switches to this file at its next restart: nothing changes until then; \
-         restart the nodes one at a time, or remove this file",
-    );
+    if let Some(next) = next_file(path, choice) {
+        report.error(
+            &start_of(&next),
+            "the daemon still uses corosync.conf, and switches to this file at its next restart: nothing changes until \
+             then; restart the nodes one at a time, or remove this file",
+        );
+    } else {
+        let other = newer_conf(path).filter(|_| choice == FileChoice::Found)?;
+        report.error(&start_of(&other), format!("{OTHER_FILE}: nothing is reloaded; {WHAT_TO_DO}"));
+    }
     Some(Diagnostics::from(report))
 }
 

@@ -419,6 +419,7 @@ fn of_two_files_the_one_that_is_not_read_must_not_be_the_newer_one() {
     assert!(stale(&load(&native).unwrap_or_else(|problems| panic!("{problems}"))), "a start only warns");
     let refused = reload(&native).expect_err("a program has changed the wrong file").to_string();
     assert!(refused.contains("corosync.conf:1:1: this file was changed after corosync.toml"), "{refused}");
+    assert!(crate::conflicting_file(&native, FileChoice::Found).is_some(), "nor may it be replaced");
     assert!(
         load_for_reload(&native, FileChoice::Named).is_ok(),
         "the other file can be that of another daemon"

@@ -38,7 +38,7 @@ fn check(
     if !text.lists(&running.cluster.local) {
         return Err(Checked::Unlisted);
     }
-    if let Some(found) = config::successor(file, running.choice) {
+    if let Some(found) = config::conflicting_file(file, running.choice) {
         return Err(Checked::Bad(problems(&found)));
     }
     let mut kept = kept.map_err(|error| refuse(error.to_string()))?;
