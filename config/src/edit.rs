@@ -68,6 +68,20 @@ pub fn check_key(key: &str) -> Result<(), EditError> {
     home(key).map(drop)
 }
 
+/// Checks the name for a new or renamed node. Pacemaker and the shell need it as one word; a file may have any name.
+///
+/// # Errors
+/// See [`EditError`].
+pub fn check_node_name(name: &str) -> Result<(), EditError> {
+    if name.is_empty() || name.contains(|letter: char| letter.is_whitespace() || letter.is_control()) {
+        return Err(EditError::Value(format!(
+            "{} cannot be a node name: use one word, such as its host name",
+            quoted(name)
+        )));
+    }
+    Ok(())
+}
+
 /// A temporary file in the directory of a new node.
 pub const SCRATCH_FILE: &str = ".new-node";
 
@@ -152,11 +166,23 @@ impl ConfigText {
         self.put(section.path, 0, name, Some(&written))
     }
 
-    /// Removes a key, so that its default applies. Does nothing if the file does not have it.
+    /// Removes a key, or a section with all its keys, so that the defaults apply. Does nothing if the file does not have it.
     ///
     /// # Errors
     /// See [`EditError`].
     pub fn unset(&mut self, key: &str) -> Result<(), EditError> {
+        if is_section(key) && !is_repeated(key) {
+            let text = outline::without(&self.text, &self.parts(), &[key.to_owned()].into());
+            let inside = format!("{key}.");
+            let mut edited = self.clone();
+            edited
+                .accept(text, key, |statements| statements.retain(|(name, ..)| !name.starts_with(&inside)))?;
+            if edited.parts().iter().any(|part| part.path == key) {
+                return Err(EditError::Layout(key.to_owned()));
+            }
+            *self = edited;
+            return Ok(());
+        }
         let (section, name) = home(key)?;
         self.put(section.path, 0, name, None)
     }
@@ -529,6 +555,9 @@ impl ConfigText {
 
 /// The section and the name of a key that the table of keys has, or that other programs read.
 fn home(key: &str) -> Result<(&'static Section, &str), EditError> {
+    if is_section(key) {
+        return Err(EditError::Value(format!("{} is a section: name one of its keys", quoted(key))));
+    }
     let (path, name) = key.rsplit_once('.').unwrap_or(("", key));
     let sections = keys::ROOT.all();
     let unknown = |hint: Option<String>| EditError::Unknown {
@@ -551,6 +580,10 @@ fn home(key: &str) -> Result<(&'static Section, &str), EditError> {
         return Err(EditError::Repeated(section.header()));
     }
     Ok((section, name))
+}
+
+fn is_section(path: &str) -> bool {
+    !path.is_empty() && keys::ROOT.all().iter().any(|section| section.path == path)
 }
 
 fn full_name(path: &str, name: &str) -> String {

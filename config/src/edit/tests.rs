@@ -147,6 +147,27 @@ fn a_key_is_removed_with_its_line() {
 }
 
 #[test]
+fn a_section_is_removed_with_its_keys_and_subsections_but_cannot_be_set() {
+    for before in [toml(), conf()] {
+        let mut text = before.clone();
+        for (key, value) in [("quorum.device.model", "net"), ("quorum.device.net.host", "q")] {
+            text.set(key, value).expect("a known key");
+        }
+        let refusal = text.set("quorum.device", "net").expect_err("it has no value").to_string();
+        assert_eq!(refusal, "\"quorum.device\" is a section: name one of its keys");
+        text.unset("quorum.device").expect("a section");
+        assert_eq!(text, before);
+    }
+}
+
+#[test]
+fn a_new_node_name_is_one_word() {
+    let is_accepted = ["delta", "d-4.example.org", "del ta", "del\tta", ""]
+        .map(|name| super::check_node_name(name).is_ok());
+    assert_eq!(is_accepted, [true, true, false, false, false]);
+}
+
+#[test]
 fn nodes_are_read_in_the_order_of_the_file() {
     let names = |text: &ConfigText| {
         text.nodes().into_iter().map(|node| (node.nodeid, node.name.unwrap_or_default())).collect::<Vec<_>>()

@@ -125,6 +125,7 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
         Node::Rename { name, new_name, force } => {
             let mut file = File::read(daemon)?;
             let index = file.numbered(name)?;
+            config::edit::check_node_name(new_name).map_err(refused)?;
             file.text.change_node(index, "name", Some(new_name)).map_err(refused)?;
             finish(file, daemon, *force, as_json, &format!("{name} was renamed to {new_name}"))
         }
@@ -174,6 +175,9 @@ fn add(
 ) -> Result<Exit, Failure> {
     let file = File::read(daemon)?;
     let known = file.find(name).ok();
+    if known.is_none() {
+        config::edit::check_node_name(name).map_err(refused)?;
+    }
     if let Some((_, Some(nodeid))) = known
         && file.state.is_member(nodeid)
     {
