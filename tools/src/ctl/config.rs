@@ -337,6 +337,12 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
     let draft = file.path.with_file_name(format!("edit.{name}"));
     let shown = draft.display();
     let failed = |error: io::Error| Failure::new(format_args!("{shown}: {error}"));
+    // An edit that was interrupted before any change leaves a draft that is worth nothing. A running edit has it locked.
+    if fs::File::open(&draft).is_ok_and(|left| left.try_lock().is_ok())
+        && config::text_of(&draft).is_ok_and(|left| left == file.before.as_str())
+    {
+        fs::remove_file(&draft).map_err(failed)?;
+    }
     let mut copy =
         OpenOptions::new().write(true).create_new(true).mode(0o600).open(&draft).map_err(|error| {
             if error.kind() == io::ErrorKind::AlreadyExists {
@@ -346,8 +352,7 @@ fn edit(daemon: &Daemon, force: Force, as_json: bool) -> Result<Exit, Failure> {
             }
             failed(error)
         })?;
-    copy.write_all(file.before.as_str().as_bytes()).map_err(failed)?;
-    drop(copy);
+    copy.lock().and_then(|()| copy.write_all(file.before.as_str().as_bytes())).map_err(failed)?;
     let exit = loop {
         run_editor(&draft)?;
         let edited = config::text_of(&draft).map_err(failed)?;

@@ -292,6 +292,9 @@ fn a_change_is_applied_everywhere_or_nowhere() {
         assert!(!text.contains("config_version"), "node {number}: {text}");
     }
 
+    // What a hangup in the editor leaves.
+    let config = cluster.node(2).config();
+    fs::copy(config, config.with_file_name("edit.corosync.toml")).expect("copy a configuration");
     let mut command = cluster.command(2, sandbox::program("corosyncctl"));
     let editor = "sed -i s/1000/1500/";
     let output = command.args(["config", "edit"]).env("EDITOR", editor).env_remove("VISUAL").output();
