@@ -78,8 +78,8 @@ enum JoinError {
     #[error(transparent)]
     Invitation(#[from] InvitationError),
     #[error(
-        "{} already contains a cluster configuration. To leave that cluster, repeat the command with --force; the old \
-         files are kept as backups",
+        "{} already contains a cluster configuration, and `corosync join` belongs on the new machine. If this is the new \
+         machine and it should leave its cluster, repeat the command with --force; the old files are kept as backups",
         .0.display()
     )]
     Occupied(PathBuf),
