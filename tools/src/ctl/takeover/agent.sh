@@ -151,6 +151,11 @@ check() {
     elif [ -e $file ]; then
         echo "note corosync reads corosync.conf: what was changed in $file has to be changed there, too"
     fi
+    [ "$1" = new ] || for file in /etc/corosync/uidgid.d/*; do
+        if [ -f "$file" ] && { [ "${file##*.}" = toml ] || grep -q '^[[:space:]]*may[[:space:]]*:' "$file"; }; then
+            echo "fault corosync cannot read $file: move it out of that directory; corosync gives a user all rights or none"
+        fi
+    done
     plan=$(apt-get --simulate --allow-downgrades install "$workdir/$1.deb" 2>&1) ||
         echo "$plan" | sed -n 's/^ .*Depends: /fault the package needs /p; s/^E: /fault apt: /p'
     echo "$plan" | sed -n 's/^Remv \([^ ]*\).*/fault the package would remove \1/p'
