@@ -18,15 +18,47 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     system_tests![
         [] an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out,
         [Machines(&[])] the_commands_of_the_guide_do_what_it_says,
+        [Machines(DEVICE_PACKAGES)] the_commands_for_two_nodes_do_what_the_guide_says,
+        [Machines(PACEMAKER_PACKAGES)] the_commands_for_a_virtual_ip_do_what_the_guide_says,
     ]
 }
 
 fn the_commands_of_the_guide_do_what_it_says() {
-    let machines = Containers::boot(4, 2, &[]);
-    machines.run_on(&[1, 2, 3, 4], "cp /opt/ours.deb /root/corosync_1_amd64.deb");
-    let mut reader = Reader { machines, editor: String::new(), said: String::new(), faults: Vec::new() };
+    follow(GUIDE, Containers::boot(4, 2, &[]), 4);
+}
+
+fn the_commands_for_two_nodes_do_what_the_guide_says() {
+    let machines = Containers::boot(3, 1, DEVICE_PACKAGES);
+    let key = machines.run(
+        1,
+        "mkdir -m 700 /root/.ssh; cd /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f id_ed25519; cat *.pub",
+    );
+    machines.run(1, "echo StrictHostKeyChecking no >/root/.ssh/config");
+    let allow = format!("mkdir -p /root/.ssh; echo '{}' >/root/.ssh/authorized_keys", key.trim());
+    let serve = "ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key; systemctl start ssh";
+    machines.run_on(&[1, 2, 3], &format!("{allow}; {serve}"));
+    follow(include_str!("../../../../docs/guide/two-nodes.md"), machines, 2);
+}
+
+fn the_commands_for_a_virtual_ip_do_what_the_guide_says() {
+    follow(
+        include_str!("../../../../docs/guide/pacemaker.md"),
+        Containers::boot(3, 1, PACEMAKER_PACKAGES),
+        3,
+    );
+}
+
+const DEVICE_PACKAGES: &[&str] = &["corosync-qdevice", "corosync-qnetd", "openssh-client", "openssh-server"];
+const PACEMAKER_PACKAGES: &[&str] = &["pcs", "resource-agents"];
+
+/// Types the commands of these pages. `each#` means the first `nodes` machines.
+fn follow(pages: &str, machines: Containers, nodes: NodeNumber) {
+    let each: Vec<_> = (1..=nodes).collect();
+    machines.run_on(&each, "cp /opt/ours.deb /root/corosync_1_amd64.deb");
+    let mut reader =
+        Reader { machines, each, editor: String::new(), said: String::new(), faults: Vec::new() };
     let (mut section, mut begin, mut commands) = (String::new(), Instant::now(), 0);
-    for item in items(&of_these_machines(GUIDE)) {
+    for item in items(&of_these_machines(pages)) {
         match item {
             Item::Section(title) => {
                 if commands > 0 {
@@ -138,6 +170,7 @@ fn complete(command: &str, said: &str) -> String {
 /// Types the commands.
 struct Reader {
     machines: Containers,
+    each: Vec<NodeNumber>,
     editor: String,
     /// The last answer.
     said: String,
@@ -148,9 +181,11 @@ impl Reader {
     /// Runs a command on one machine or on all, and compares what it says. The state of a cluster may need some seconds until it
     /// is as the guide shows it.
     fn run(&mut self, place: &str, command: &str, answer: Option<&[String]>) {
-        let numbers: Vec<NodeNumber> = number(place).map_or_else(|| (1..=4).collect(), |number| vec![number]);
+        let numbers: Vec<NodeNumber> = number(place).map_or_else(|| self.each.clone(), |number| vec![number]);
         let shows = ["status", "history", "key status"].map(|word| format!("corosyncctl {word}"));
-        let is_repeatable = shows.iter().any(|show| command.starts_with(show));
+        let of_pacemaker = ["pcs status", "crm_resource --resource vip --locate", "ip -brief address show"];
+        let mut shows = shows.iter().map(String::as_str).chain(of_pacemaker);
+        let is_repeatable = shows.any(|show| command.starts_with(show));
         let mut last = Vec::new();
         let mut attempt = || {
             last = self.say(&numbers, command);
