@@ -454,7 +454,7 @@ for root; do
 done
 exec systemd-nspawn --boot --register=no --keep-unit --settings=no --link-journal=no --resolv-conf=off --timezone=off \
     --console=pipe --machine="node$number" --network-namespace-path="$network" --directory="$directory/node$number" \
-    -- --unit=multi-user.target
+    --capability=CAP_NET_ADMIN -- --unit=multi-user.target
 "#;
 
 /// Removes the nodes' files and control groups. [`CGROUP_ROOTS`] follow.
