@@ -77,7 +77,11 @@ fn run_node((file, choice): (&Path, FileChoice), launch: &mut Launch) -> Exit {
         }
     };
     // The history thread finds out later how the previous run ended, and must not delay this line.
-    let started = NodeEvent::Started { version: env!("CARGO_PKG_VERSION"), previous: PreviousRun::None };
+    let started = NodeEvent::Started {
+        version: env!("CARGO_PKG_VERSION"),
+        previous: PreviousRun::None,
+        last_seen_ms: None,
+    };
     log::log_event(&started.facts(), None, 0);
     info!(
         node = %config.cluster.local.node,

@@ -43,13 +43,14 @@ macro_rules! words {
 mod command;
 mod event;
 mod host;
+mod network;
 mod state;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::{command::*, event::*, host::*, state::*};
+pub use self::{command::*, event::*, host::*, network::*, state::*};
 pub use crate::message::RingId;
 
 /// The name of the API's abstract Unix socket. `instance` is `system.ipc_instance`.

@@ -294,7 +294,7 @@ impl Links {
         }
         let (claim, rest) = Claim::open(local, source, sealed).map_err(|error| at.err().unwrap_or(error))?;
         if let Ok(at) = at {
-            peer.links[at].heard = Some(local.now);
+            peer.links[at].on_claim(local);
         }
         let was_up = peer.is_up();
         let result = peer.on_claim(local, claim, rest);
@@ -672,6 +672,11 @@ impl Links {
     /// The silence after which a peer is down.
     pub const fn peer_timeout(&self) -> std::time::Duration {
         self.local.timeouts.silence
+    }
+
+    /// How long a silent peer is kept.
+    pub const fn detection(&self) -> FailureDetection {
+        self.local.timeouts.detection
     }
 
     /// Whether a peer with a proven session has a connected link that is not in use.

@@ -19,7 +19,7 @@ use std::{
 
 pub use ipc::admin::EventKind;
 use ipc::{
-    admin::{Cause, Event},
+    admin::{Cause, Event, LocalLink},
     message::ProcessName,
 };
 use protocol::{
@@ -49,6 +49,8 @@ pub enum NodeEvent {
         version: &'static str,
         /// How the previous run ended.
         previous: PreviousRun,
+        /// When it was last known to be running, in Unix time.
+        last_seen_ms: Option<u64>,
     },
     /// The daemon is exiting.
     Stopped {
@@ -126,6 +128,8 @@ pub enum NodeEvent {
         /// Whether another link has a socket.
         has_other_links: bool,
     },
+    /// What the kernel says about this node's end of a link has changed.
+    Network(LocalLink),
     /// A link has been losing packets for several seconds.
     Losses {
         /// The peer.
@@ -509,7 +513,9 @@ impl NodeEvent {
     pub fn facts(&self) -> EventFacts {
         use EventKind as Kind;
         match self {
-            Self::Started { version, previous } => started(version, *previous),
+            Self::Started { version, previous, last_seen_ms } => {
+                started(version, *previous).with(|event| event.last_seen_ms = *last_seen_ms)
+            }
             Self::Stopped { cause, status } => stopped(*cause, *status),
             Self::Ring { members, joined, lost, cause } => ring(members, joined, lost, *cause),
             Self::QuorumLost { reason: Some(reason) } => {
@@ -569,6 +575,7 @@ impl NodeEvent {
                     "waiting outside the ring"
                 })
             }
+            Self::Network(local) => network(local),
             Self::Losses { node, link, percent: [from, to] } => {
                 let text = format!("packet loss on link {link}: {from} % from node {node} and {to} % to it");
                 let facts = EventFacts::new(Kind::Losses, text).about(&[*node]).on(*link).because(Cause::Losses).warns();
@@ -579,14 +586,20 @@ impl NodeEvent {
                 EventFacts::new(Kind::LossesOver, text).about(&[*node]).on(*link)
             }
             Self::PeerPoor { node, percent: [from, to], rtt } => {
-                let text = format!("node {node} loses most packets or responds late, so the ring avoids it");
+                // Loss and round-trip time are measured on the packets that arrive. If none does, they look good.
+                let (what, figures) = if *from.max(to) >= POOR_PERCENT_MIN {
+                    ("loses many packets", format!("{from} % loss from it, {to} % to it"))
+                } else {
+                    ("answers late or not at all", format!("round-trip time of earlier answers {} ms", rtt.as_millis()))
+                };
+                let text = format!("node {node} {what}, so the ring avoids it");
                 EventFacts::new(Kind::PeerPoor, text)
                     .losing([*from, *to])
                     .lasting(*rtt)
                     .about(&[*node])
                     .because(Cause::PoorLink)
                     .warns()
-                    .note(format!("{from} % loss from it, {to} % to it, round-trip time {} ms", rtt.as_millis()))
+                    .note(figures)
                     .note("it stays outside the ring while the others have quorum without it")
                     .note("check its load, interfaces, cables and switch ports")
             }
@@ -720,6 +733,22 @@ impl NodeEvent {
             }
         }
     }
+}
+
+/// Less packet loss cannot be the reason why a link is poor.
+const POOR_PERCENT_MIN: u32 = 10;
+
+fn network(LocalLink { link, address, interface, fault }: &LocalLink) -> EventFacts {
+    let interface = interface.as_ref().map(|name| format!(" on {}", name.escape_debug())).unwrap_or_default();
+    let end = format!("this node's end of link {link} ({address}{interface})");
+    let facts = match fault {
+        None => EventFacts::new(EventKind::Network, format!("{end} can send again")),
+        Some(fault) => EventFacts::new(EventKind::Network, format!("{end} cannot send: {fault}"))
+            .with(|event| event.nodes = fault.nodes().to_vec())
+            .because(fault.cause())
+            .warns(),
+    };
+    facts.with(|event| event.link = Some(*link))
 }
 
 fn started(version: &str, previous: PreviousRun) -> EventFacts {
@@ -859,6 +888,14 @@ mod tests {
         assert_eq!(facts.text, "new ring of nodes 1 and 2, without node 3: node 3 is unreachable");
         assert!(facts.is_warning);
         assert_eq!((&facts.nodes[..], facts.cause, facts.by), (&[3][..], Some(Cause::Unreachable), Some(3)));
+    }
+
+    #[test]
+    fn a_poor_peer_is_described_by_the_figures_that_make_it_poor() {
+        let facts = |percent| NodeEvent::PeerPoor { node: node(3), percent, rtt: Duration::ZERO }.facts();
+        assert_eq!(facts([0, 0]).text, "node 3 answers late or not at all, so the ring avoids it");
+        assert!(!facts([0, 0]).notes.concat().contains('%'));
+        assert_eq!(facts([55, 0]).notes[0], "55 % loss from it, 0 % to it");
     }
 
     #[test]

@@ -676,6 +676,9 @@ impl Executive {
     }
 
     fn watch(&mut self, now: Instant) {
+        if let Some(visits) = self.ring.visits() {
+            self.pause_detector.on_visits(visits, self.pause_wait.is_announced());
+        }
         self.pause_wait.watch(now, &self.ring, &mut self.services, &mut self.out);
         self.links.handle_rotation(now, self.ring.rotation());
         let ring = RingWatch { operational: self.ring.is_operational(), visits: self.ring.visits() };

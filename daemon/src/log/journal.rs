@@ -85,6 +85,7 @@ pub(crate) const fn message_id(kind: EventKind) -> &'static str {
         EventKind::LinkDown => "92b78259ad4a44cbae2661f7bf721da9",
         EventKind::PathMtu => "cdeca2f3d49648ce9393a6099136fb75",
         EventKind::NoSocket => "d06c2f6932cb41deb49595b21ca3d44a",
+        EventKind::Network => "b83e5f1a07c24d69a5d1e4c92f6b7083",
         EventKind::Losses => "bdd85b28ba7441768a9bcb59223ea724",
         EventKind::LossesOver => "bdb5b782291c4b1d8f2fed90b7080b65",
         EventKind::PeerPoor => "5a4bb1a2cf624dd18395e263c3b27d8e",

@@ -71,6 +71,9 @@ const PIECE_BYTES: usize = 16 * 1024;
 /// The longest row that is read.
 const ROW_BYTES_MAX: u64 = 64 * 1024;
 
+/// The file beside the segments that shows when the daemon last ran.
+const ALIVE: &str = "alive";
+
 impl HistoryFiles {
     pub(super) fn new(directory: PathBuf, bytes_max: u64) -> Self {
         Self { directory, bytes_max }
@@ -166,6 +169,21 @@ impl HistoryFiles {
             let mut rows = end.split_inclusive(|byte| *byte == b'\n').rev();
             rows.find(|row| row.ends_with(b"}\n") && time_of(row).is_some()).map(<[u8]>::to_vec)
         })
+    }
+
+    /// Records that this run still lasts. The file is overwritten in place, so that it is never empty.
+    pub(super) fn mark_alive(&self, run: u64, uptime_ms: u64) -> io::Result<()> {
+        let mut file =
+            File::options().write(true).create(true).truncate(false).open(self.directory.join(ALIVE))?;
+        file.write_all(format!("{run:020} {uptime_ms:020}").as_bytes())
+    }
+
+    /// The uptime and the Unix time at the last sign of life of this run, in milliseconds.
+    pub(super) fn last_alive(&self, run: u64) -> Option<(u64, u64)> {
+        let (file, mut text) = (File::open(self.directory.join(ALIVE)).ok()?, String::new());
+        let time = file.metadata().ok()?.modified().ok()?.duration_since(std::time::UNIX_EPOCH).ok()?;
+        file.take(ROW_BYTES_MAX).read_to_string(&mut text).ok()?;
+        Some((text.strip_prefix(&format!("{run:020} "))?.parse().ok()?, services::event::milliseconds(time)))
     }
 
     /// The numbers of the segments, ascending.

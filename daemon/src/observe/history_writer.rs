@@ -56,8 +56,8 @@ const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The retry interval after a failed write.
 const RETRY: Duration = Duration::from_secs(10);
 
-/// Interval between checks of the wall clock while idle.
-const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval between checks of the wall clock, and marks that the daemon runs. The length of an outage is known to within this.
+const ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long the daemon waits for the disk when it exits.
 const END_MAX: Duration = Duration::from_millis(300);
@@ -87,6 +87,7 @@ impl HistoryWriter {
             is_synced: true,
             refused: None,
             time: TimeOfDay::new(),
+            has_begun: false,
         };
         thread::Builder::new().name("history".to_owned()).spawn(move || {
             sys::separate_descriptors();
@@ -147,25 +148,29 @@ struct WriterThread {
     /// When a write last failed.
     refused: Option<Instant>,
     time: TimeOfDay,
+    /// The files belong to this run.
+    has_begun: bool,
 }
 
 impl WriterThread {
     /// Records the start, and how the previous run ended according to its last row.
     fn begin(&mut self) {
-        let previous =
-            match self.history.last_row().and_then(|row| serde_json::from_slice::<Event>(&row).ok()) {
-                None => PreviousRun::None,
-                Some(row) if row.kind == EventKind::Stopped => PreviousRun::Stopped,
-                Some(row) if row.time_ms < unix_ms().saturating_sub(milliseconds(uptime())) => {
-                    PreviousRun::MachineRestarted
-                }
-                Some(_) => PreviousRun::Crashed,
-            };
-        self.add_at(
-            NodeEvent::Started { version: env!("CARGO_PKG_VERSION"), previous },
-            self.position,
-            self.started_ms,
-        );
+        let last = self.history.last_row().and_then(|row| serde_json::from_slice::<Event>(&row).ok());
+        let alive = last.as_ref().and_then(|row| self.history.last_alive(row.run));
+        // The uptime shows a reboot even if the clock has gone back meanwhile.
+        let has_rebooted = |row: &Event| {
+            let ((then, time_ms), now) = (alive.unwrap_or((0, row.time_ms)), milliseconds(uptime()));
+            now < then || time_ms < unix_ms().saturating_sub(now)
+        };
+        let previous = match &last {
+            None => PreviousRun::None,
+            Some(row) if row.kind == EventKind::Stopped => PreviousRun::Stopped,
+            Some(row) if has_rebooted(row) => PreviousRun::MachineRestarted,
+            Some(_) => PreviousRun::Crashed,
+        };
+        let (version, last_seen_ms) = (env!("CARGO_PKG_VERSION"), alive.map(|(_, time_ms)| time_ms));
+        self.add_at(NodeEvent::Started { version, previous, last_seen_ms }, self.position, self.started_ms);
+        self.has_begun = true;
     }
 
     /// Records an event that this thread has detected just now.
@@ -184,6 +189,10 @@ impl WriterThread {
     fn work(&mut self, requests: &Receiver<Request>) {
         let mut told = 0;
         loop {
+            if self.has_begun {
+                // Without this, the end of the run is only known less exactly.
+                let _ = self.history.mark_alive(self.position.run, milliseconds(uptime()));
+            }
             let request = requests.recv_timeout(self.wait());
             // Before the next row, so that readers know where the shifted timestamps start.
             if let Some(by_ms) = self.time.look() {
@@ -232,7 +241,7 @@ impl WriterThread {
         match (self.unwritten.is_empty(), self.is_synced) {
             (false, _) => RETRY,
             (true, false) => SYNC_DELAY,
-            (true, true) => CLOCK_CHECK_INTERVAL,
+            (true, true) => ALIVE_INTERVAL,
         }
     }
 
@@ -311,6 +320,19 @@ mod tests {
         let told = rows(&third);
         assert_eq!(told.len(), 4);
         assert!(told[3].contains("\"started\"") && !told[3].contains("cause"), "{told:?}");
+    }
+
+    #[test]
+    fn a_reboot_is_recognised_by_the_uptime_although_the_clock_has_gone_back() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let history = HistoryFiles::new(directory.path().join("state/history"), 1 << 20);
+        let last =
+            NodeEvent::DeviceVotes.row(EventPosition { run: 7, ..EventPosition::default() }, unix_ms());
+        history.append(&line(&last)).1.expect("written");
+        history.mark_alive(7, u64::MAX).expect("written");
+        let started: Event = serde_json::from_str(&rows(&start(&directory))[1]).expect("a row");
+        assert_eq!(started.cause, Some(ipc::admin::Cause::MachineRestart));
+        assert!(started.last_seen_ms.is_some_and(|time| time + 1_000 >= last.time_ms), "{started:?}");
     }
 
     #[test]

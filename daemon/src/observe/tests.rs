@@ -29,7 +29,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
     let (address, time) = ("192.0.2.9:5405".parse().expect("an address"), Duration::from_secs(1));
     let (peer_link, files) = (PeerLink { node, link, address: Some(address) }, StoredFiles::State);
     vec![
-        NodeEvent::Started { version: "1.0", previous: PreviousRun::Crashed },
+        NodeEvent::Started { version: "1.0", previous: PreviousRun::Crashed, last_seen_ms: None },
         Exit::DuplicateNode.event(),
         NodeEvent::Ring { members: vec![node], joined: Vec::new(), lost: Vec::new(), cause: None },
         NodeEvent::QuorumLost { reason: None },
@@ -43,6 +43,12 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::LinkDown(peer_link),
         NodeEvent::PathMtu { node, link, mtu: 1_420, before: 1_500 },
         NodeEvent::NoSocket { link, address, cause: SocketObstacle::NoAddress, has_other_links: false },
+        NodeEvent::Network(ipc::admin::LocalLink {
+            link: 0,
+            address: address.ip(),
+            interface: Some("eth0".to_owned()),
+            fault: Some(ipc::admin::NetworkFault::NoCarrier),
+        }),
         NodeEvent::Losses { node, link, percent: [30, 0] },
         NodeEvent::LossesOver(node, link),
         NodeEvent::PeerPoor { node, percent: [80, 0], rtt: time },

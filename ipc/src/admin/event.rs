@@ -56,6 +56,9 @@ pub struct Event {
     /// The step of the clock; negative if it was set back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_moved_ms: Option<i64>,
+    /// When the previous run was last known to be running: Unix time by its clock.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_seen_ms: Option<u64>,
     /// The event as a sentence, from the node's point of view.
     pub text: String,
 }
@@ -63,7 +66,7 @@ pub struct Event {
 words! {
     /// The kinds of [`Event`]. Their words never change, because alert rules and scripts contain them.
     EventKind {
-        /// The daemon started. Causes: none, `crash`, `machine_restart`, for how the previous run ended.
+        /// The daemon started. Causes: none, `crash`, `machine_restart`, for how the previous run ended; with `last_seen_ms`.
         Started "started"
         /// The daemon exits.
         Stopped "stopped"
@@ -85,6 +88,8 @@ words! {
         /// With `mtu_bytes`.
         PathMtu "path_mtu"
         NoSocket "no_socket"
+        /// This host's end of `link` has a [fault](super::NetworkFault), perhaps for `nodes` only. Without a cause: no longer.
+        Network "network"
         /// With `lost_percent`.
         Losses "losses"
         LossesOver "losses_over"
@@ -153,6 +158,8 @@ words! {
         RingEnded "ring_ended"
         // The way in which frames still arrive.
         Offload "offload" AllLinks "all_links" SmallPackets "small_packets" OtherMembers "other_members"
+        // Why a host cannot send. Also `no_address`.
+        InterfaceDown "interface_down" NoCarrier "no_carrier" NoRoute "no_route" Filtered "filtered"
         // Others.
         NoAddress "no_address" Configuration "configuration" PathMtu "path_mtu" Losses "losses"
         Flapping "flapping" Announced "announced" SlowMachine "slow_machine" SlowToken "slow_token"

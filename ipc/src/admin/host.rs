@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use super::LocalLink;
+
 /// The machine of a node.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
@@ -20,6 +22,8 @@ pub struct Host {
     pub is_memory_locked: Option<bool>,
     /// Its own end of each link.
     pub sockets: Vec<Socket>,
+    /// What its kernel says about them. Empty if that is not known.
+    pub network: Vec<LocalLink>,
     /// Its clients. A node does not tell them to other nodes.
     pub clients: Vec<Client>,
     /// Connections of clients that have ended.

@@ -99,6 +99,8 @@ pub struct Ring {
     pub token_timeout_ms: u64,
     /// The silence after which a peer is down.
     pub peer_timeout_ms: u64,
+    /// `totem.failure_detection` is `compatible`.
+    pub is_compatible: bool,
     /// When the token last arrived.
     pub token_ms_ago: Option<u64>,
     /// The time of a rotation, smoothed.
@@ -296,8 +298,12 @@ pub struct Link {
     pub is_in_use: bool,
     /// When it last went up or down, or was configured.
     pub changed_ms_ago: u64,
-    /// When the last authentic packet arrived. If that is recent on a link that is down, only one direction works.
+    /// When the last authentic packet arrived.
     pub heard_ms_ago: Option<u64>,
+    /// Why it stayed down while packets were arriving, until then: `one_way` or `base_size_lost`.
+    pub failure: Option<Cause>,
+    /// It has been losing packets for several seconds.
+    pub is_lossy: bool,
     /// When the other machine last answered "port unreachable": no daemon listens there, or a firewall rejects packets.
     pub refused_ms_ago: Option<u64>,
     /// Its quality.
@@ -363,6 +369,10 @@ pub struct Counters {
     pub last_pause: Option<Pause>,
     /// The sum of all scheduling delays, except those of a few milliseconds.
     pub late_ms: u64,
+    /// The longest pause of the daemon or wait for the token, except in announced pauses.
+    pub longest_delay_ms: u64,
+    /// For how long that was measured: the time in rings with other nodes.
+    pub observed_ms: u64,
     /// Rings that were installed.
     pub rings: u64,
     /// How often the membership protocol was started.

@@ -189,7 +189,7 @@ pub(super) struct Timeouts {
     grace: Duration,
     /// End of the last pause of this node.
     pub(super) resumed: Instant,
-    detection: FailureDetection,
+    pub(super) detection: FailureDetection,
 }
 
 impl Timeouts {

@@ -37,12 +37,14 @@ pub(super) struct Link {
     /// While the link is not connected: how often the peer proved that it is alive, without proof that the path carries
     /// the base size.
     narrow: u32,
+    /// While the link is not connected: how many link frames of the peer have arrived without a long gap.
+    unanswered: u32,
     /// The result of the last path MTU discovery.
     mtu_found: Option<usize>,
     /// Time at which the link was last connected or disconnected.
     since: Instant,
     /// When the last authentic datagram arrived, and the last "port unreachable". Only for administrators.
-    pub(super) heard: Option<Instant>,
+    heard: Option<Instant>,
     pub(super) refused: Option<Instant>,
 }
 
@@ -65,6 +67,9 @@ pub(super) struct Remote {
 /// small one sometimes gets through first.
 const NARROW_MIN: u32 = 8;
 
+/// A peer that is not connected sends several hellos within this many heartbeat intervals.
+const GAP_HEARTBEATS: u32 = 20;
+
 impl Link {
     /// A link that is not connected; its first hello is due now.
     pub(super) fn new(now: Instant, node: NodeId, to: LinkAddress) -> Self {
@@ -79,6 +84,7 @@ impl Link {
             attempts: Attempts::new(now),
             traffic: LinkTraffic::default(),
             narrow: 0,
+            unanswered: 0,
             mtu_found: None,
             since: now,
             heard: None,
@@ -278,6 +284,14 @@ impl Link {
         counter.count(1, local.post(self.node, self.to, &frame, bytes));
     }
 
+    /// Records an authentic link frame, with or without a session.
+    pub(super) fn on_claim(&mut self, local: &Endpoint) {
+        let gap = self.heard.replace(local.now).map(|before| local.now.since(before));
+        let continues = gap.is_some_and(|gap| gap < local.timeouts.heartbeat * GAP_HEARTBEATS);
+        self.unanswered =
+            if continues && !self.is_connected() { self.unanswered.saturating_add(1) } else { 0 };
+    }
+
     /// Records an authentic datagram of the proven session.
     pub(super) fn hear(&mut self, local: &mut Endpoint) {
         self.heard = Some(local.now);
@@ -389,6 +403,12 @@ impl Link {
             is_in_use,
             since: self.since,
             heard: self.heard,
+            failure: (self.unanswered >= NARROW_MIN && !self.is_connected()).then_some(if self.narrow > 0 {
+                DownCause::BaseSizeLost
+            } else {
+                DownCause::OneWay
+            }),
+            is_lossy: self.estimator.is_lossy(),
             refused: self.refused,
             srtt: self.health.as_ref().and_then(Health::rtt),
             quality: self.estimator.quality(),

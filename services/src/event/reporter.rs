@@ -102,6 +102,7 @@ impl Reporter {
         match *event {
             LinkEvent::PeerUp(Member { node, .. }) => {
                 self.peers.insert(node, (now, None));
+                self.refusals.remove(&node);
                 let address = to(node).find(|status| status.is_connected).map(|status| status.address);
                 Some(NodeEvent::PeerUp { node, address })
             }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::Instant;
+use protocol::{Instant, ring::Visits};
 
 use crate::{event::DELAY_MIN, node::counters::ExecutiveStats};
 
@@ -13,9 +13,10 @@ pub(super) struct PauseDetector {
     latest: Instant,
     /// How long the other members wait for the token.
     token_timeout: Duration,
-    pauses: u64,
-    late: Duration,
-    last_pause: Option<(Instant, Duration)>,
+    /// The last visit of the token that was counted.
+    visit: Instant,
+    /// The counters of delays and pauses. All others are zero.
+    stats: ExecutiveStats,
 }
 
 /// The consequence of a delay.
@@ -31,7 +32,7 @@ pub(super) enum DelayKind {
 
 impl PauseDetector {
     pub(super) fn new(now: Instant, token_timeout: Duration) -> Self {
-        Self { latest: now, token_timeout, pauses: 0, late: Duration::ZERO, last_pause: None }
+        Self { latest: now, token_timeout, visit: now, stats: ExecutiveStats::default() }
     }
 
     pub(super) fn set_token_timeout(&mut self, token_timeout: Duration) {
@@ -48,21 +49,29 @@ impl PauseDetector {
     /// Counts a timeout that is `late`. `is_announced`: the cluster expected this node to be paused.
     pub(super) fn record(&mut self, now: Instant, late: Duration, is_announced: bool) -> DelayKind {
         if late >= DELAY_MIN {
-            self.late += late;
+            self.stats.late += late;
         }
         if late < self.token_timeout / 2 {
             return DelayKind::Jitter;
         }
-        self.pauses = self.pauses.wrapping_add(1);
+        self.stats.pauses = self.stats.pauses.wrapping_add(1);
         if !is_announced {
-            self.last_pause = Some((now, late));
+            self.stats.last_pause = Some((now, late));
+            self.stats.longest_delay = self.stats.longest_delay.max(late);
         }
         if late > self.token_timeout { DelayKind::LongPause } else { DelayKind::ShortPause }
     }
 
-    /// The counters of delays and pauses. All others are zero.
-    pub(super) fn stats(&self) -> ExecutiveStats {
-        let Self { pauses, late, last_pause, .. } = *self;
-        ExecutiveStats { pauses, late, last_pause, ..ExecutiveStats::default() }
+    /// Counts the last rotation of the token. It includes every pause of a member and every delay of the network that the
+    /// ring has survived.
+    pub(super) fn on_visits(&mut self, Visits { previous, last }: Visits, is_announced: bool) {
+        if std::mem::replace(&mut self.visit, last) != last && !is_announced {
+            self.stats.observed += last.since(previous);
+            self.stats.longest_delay = self.stats.longest_delay.max(last.since(previous));
+        }
+    }
+
+    pub(super) const fn stats(&self) -> ExecutiveStats {
+        self.stats
     }
 }

@@ -23,6 +23,11 @@ impl PauseWait {
         self.awaited.is_some_and(|(pause, _)| pause.member.node == node)
     }
 
+    /// Whether a pause of any member was announced.
+    pub(super) const fn is_announced(&self) -> bool {
+        self.awaited.is_some()
+    }
+
     /// A message was delivered. It may have announced the pause of a member, or revoked that; or votes have changed, and
     /// without that member the others have no majority any more.
     pub(super) fn on_delivery(

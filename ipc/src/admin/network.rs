@@ -1,0 +1,78 @@
+//! What the kernel says about this node's end of each link.
+
+use std::{fmt, net::IpAddr};
+
+use serde::{Deserialize, Serialize};
+
+use super::Cause;
+
+/// This node's end of one link.
+#[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
+pub struct LocalLink {
+    /// The number of the link.
+    pub link: u8,
+    /// The address that the daemon binds.
+    pub address: IpAddr,
+    /// The interface that has this address, or last had it.
+    pub interface: Option<String>,
+    /// What is wrong on this host. `None` proves nothing about the network behind the interface, or about a filter for
+    /// incoming packets.
+    pub fault: Option<NetworkFault>,
+}
+
+/// Why this host cannot send on a link. Only the first one that applies is reported.
+#[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case", tag = "kind")]
+pub enum NetworkFault {
+    /// The interface is administratively down.
+    InterfaceDown,
+    /// The interface has no carrier.
+    NoCarrier,
+    /// No interface has the address.
+    NoAddress,
+    /// There is no route to some peers.
+    NoRoute {
+        /// These peers.
+        nodes: Vec<u32>,
+    },
+    /// This host's packet filter has refused packets to some peers within the last seconds.
+    Filtered {
+        /// These peers.
+        nodes: Vec<u32>,
+    },
+}
+
+impl NetworkFault {
+    /// The cause in an event.
+    pub fn cause(&self) -> Cause {
+        match self {
+            Self::InterfaceDown => Cause::InterfaceDown,
+            Self::NoCarrier => Cause::NoCarrier,
+            Self::NoAddress => Cause::NoAddress,
+            Self::NoRoute { .. } => Cause::NoRoute,
+            Self::Filtered { .. } => Cause::Filtered,
+        }
+    }
+
+    /// The peers that it concerns. Empty: all.
+    pub fn nodes(&self) -> &[u32] {
+        match self {
+            Self::InterfaceDown | Self::NoCarrier | Self::NoAddress => &[],
+            Self::NoRoute { nodes } | Self::Filtered { nodes } => nodes,
+        }
+    }
+}
+
+impl fmt::Display for NetworkFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (text, nodes) = match self {
+            Self::InterfaceDown => return f.write_str("the interface is down"),
+            Self::NoCarrier => return f.write_str("the interface has no carrier"),
+            Self::NoAddress => return f.write_str("no interface has the address"),
+            Self::NoRoute { nodes } => ("there is no route", nodes),
+            Self::Filtered { nodes } => ("the local packet filter blocks packets", nodes),
+        };
+        let nodes: Vec<String> = nodes.iter().map(|node| format!("node {node}")).collect();
+        write!(f, "{text} to {}", nodes.join(", "))
+    }
+}
