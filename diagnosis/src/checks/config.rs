@@ -1,0 +1,145 @@
+//! Checks that all nodes have the same configuration, key and version, in use and in their files.
+
+use std::collections::BTreeSet;
+
+use ipc::admin::{Files, NodeState};
+
+use crate::{
+    Action::{Configure, RestartDaemon},
+    Cause, Finding, Problem,
+    Severity::{Critical, Note, Warning},
+    duration,
+    incidents::DAY_MS,
+    timeline::{Timeline, ms},
+};
+
+const RELOAD: &str = "corosyncctl reload";
+const ROTATE: &str = "corosyncctl key rotate";
+
+/// The remedy if the active files differ: no reload would accept them. Changes are refused until this is fixed, because each
+/// could undo what was edited on another node.
+const CHOOSE: &str = "corosyncctl config set totem.config_version NUMBER, with a higher number than now, on a node with \
+ the correct file: it is copied to all nodes";
+
+/// The nodes whose files were checked.
+fn checked<'a>(timeline: &Timeline<'a>) -> impl Iterator<Item = (&'a NodeState, &'a Files)> {
+    timeline.states().filter_map(|state| Some((state, state.host.files.as_ref()?)))
+}
+
+/// Checks the active settings and the files.
+pub(super) fn files(timeline: &Timeline<'_>) -> Vec<Finding> {
+    let differ = checked(timeline).filter_map(|(_, files)| files.digest).collect::<BTreeSet<_>>().len() > 1;
+    let mut findings = Vec::new();
+    for (index, section) in ["nodelist", "totem", "quorum"].into_iter().enumerate() {
+        let odd = outliers(timeline, |state| state.host.config.digest[index]);
+        let text = format!("the running configuration differs from the other nodes in section {section}");
+        let problem = Problem::new(Cause::ConfigDiffers, odd, text)
+            .remedy(Configure, if differ { CHOOSE } else { RELOAD });
+        findings.extend((!problem.nodes.is_empty()).then(|| problem.is(Warning)));
+    }
+    let next = || checked(timeline).filter(|(_, files)| files.errors.is_empty() && files.next_file.is_some());
+    if let Some(file) = next().find_map(|(_, files)| files.next_file.as_ref()) {
+        let text =
+            format!("{file} takes effect at the next restart; configuration changes are refused until then");
+        let ids: Vec<String> = next().map(|(state, _)| state.node.to_string()).collect();
+        let problem = Problem::new(Cause::NextFile, next().map(|(state, _)| state.node), text);
+        findings.push(
+            problem.remedy(RestartDaemon, format!("corosyncctl restart {}", ids.join(" "))).is(Warning),
+        );
+    }
+    for (state, files) in checked(timeline) {
+        let new = |cause, text: String| Problem::new(cause, [state.node], text);
+        if let Some(error) = files.errors.first() {
+            let problem = new(Cause::BadFile, format!("its configuration file cannot be used: {error}"));
+            findings.push(
+                problem
+                    .remedy_there(Configure, "corosync -t shows the line: fix it, then: corosyncctl reload")
+                    .is(Critical),
+            );
+        }
+        if let Some(keys) = files.restart_changes.first().or(state.host.config.restart_needed.first()) {
+            let problem = new(
+                Cause::RestartNeeded,
+                format!("changes in its configuration file take effect when it restarts: {keys}"),
+            );
+            findings.push(problem.remedy_there(RestartDaemon, "systemctl restart corosync").is(Note));
+        }
+        let mut changes = files.changes.iter().filter(|_| files.next_file.is_none());
+        let Some(change) = changes.find(|change| !change.starts_with("totem.keyfile ")) else { continue };
+        let problem = if differ && files.digest != Some(state.host.config.digest) {
+            let key =
+                change.split(' ').next().filter(|key| key.contains('.') && !key.starts_with("nodelist"));
+            let remedy = key.map_or("make the files identical on all nodes, then: corosyncctl reload".to_owned(), |key| {
+                format!("corosyncctl config set {key} VALUE, on a node whose file has a different value: that file is copied to all nodes")
+            });
+            new(
+                Cause::FileDiffers,
+                format!("its configuration file differs from those of other nodes: {change}"),
+            )
+            .remedy(Configure, remedy)
+        } else {
+            new(
+                Cause::NotApplied,
+                format!("changes in the configuration file have not been applied: {change}"),
+            )
+            .remedy(Configure, RELOAD)
+        };
+        findings.push(problem.is(Warning));
+    }
+    findings
+}
+
+/// The cluster key: in use, in the files, and its age.
+pub(super) fn keys(timeline: &Timeline<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let odd = outliers(timeline, |state| state.host.config.key.clone());
+    if !odd.is_empty() {
+        let text = "the cluster key differs from the other nodes: they cannot reconnect after a restart";
+        findings.push(Problem::new(Cause::KeyDiffers, odd, text).remedy(Configure, ROTATE).is(Critical));
+    } else if timeline.facts.members.local.host.config.key.is_none() {
+        let text = "packets between the nodes are neither encrypted nor authenticated";
+        let remedy =
+            "corosync-keygen; copy the key to all nodes, set totem.crypto_cipher, and restart all nodes";
+        findings.push(Problem::new(Cause::NoKey, [], text).remedy(Configure, remedy).is(Warning));
+    }
+    for (state, _) in checked(timeline).filter(|(_, files)| files.has_other_key) {
+        let text = "its key file differs from the key in use: it cannot rejoin after a restart";
+        findings.push(
+            Problem::new(Cause::KeyFileDiffers, [state.node], text).remedy(Configure, ROTATE).is(Warning),
+        );
+    }
+    // A file can also be newer than its key, for example after a copy.
+    let age = checked(timeline).filter_map(|(_, files)| files.key_age_s).max().map_or(0, ms) * 1_000;
+    if age > 365 * DAY_MS {
+        let text = format!("the cluster key has not been rotated for {}", duration(age));
+        findings.push(Problem::new(Cause::OldKey, [], text).remedy(Configure, ROTATE).is(Note));
+    }
+    findings
+}
+
+/// Nodes with an older daemon than others.
+pub(super) fn versions(timeline: &Timeline<'_>) -> Vec<Finding> {
+    let numbers = |state: &&NodeState| -> Vec<u64> {
+        state.version.split(['.', '-', '+']).map_while(|part| part.parse().ok()).collect()
+    };
+    let Some(newest) = timeline.states().max_by_key(numbers) else { return Vec::new() };
+    let finding = |state: &NodeState| {
+        let text = format!("runs version {}, while other nodes run {}", state.version, newest.version);
+        // Often the node only needs a restart.
+        let remedy =
+            format!("install version {} if it is not there yet; systemctl restart corosync", newest.version);
+        Problem::new(Cause::OldVersion, [state.node], text).remedy_there(RestartDaemon, remedy).is(Warning)
+    };
+    timeline.states().filter(|state| numbers(state) < numbers(&newest)).map(finding).collect()
+}
+
+/// The nodes whose value differs from that of most nodes. In a tie, the value of the lowest node id wins.
+fn outliers<T: Eq>(timeline: &Timeline<'_>, value: impl Fn(&NodeState) -> T) -> Vec<u32> {
+    let values: Vec<(u32, T)> = timeline.states().map(|state| (state.node, value(state))).collect();
+    let count = |value: &T| values.iter().filter(|(_, other)| other == value).count();
+    let usual = values
+        .iter()
+        .max_by_key(|(node, value)| (count(value), std::cmp::Reverse(*node)))
+        .map(|(_, value)| value);
+    values.iter().filter(|(_, value)| Some(value) != usual).map(|(node, _)| *node).collect()
+}

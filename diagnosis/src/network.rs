@@ -1,0 +1,455 @@
+//! The symptoms of paths between nodes.
+//!
+//! The loss of a peer proves little: its daemon, its machine or the network may have failed. So the times are taken out in
+//! which something else explains it. The rest is a fault of the network only if the peer is known to have been running.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ipc::admin::{self, Event, EventKind as Kind, NodeState, Quality};
+
+use crate::{
+    Cause, Measure,
+    symptom::{RECONNECT_MS, SLACK_MS, Symptom},
+    timeline::{HELLO_MAX_MS, OPEN, Row, Span, Timeline, heard, is_refused, ms},
+};
+
+/// A time in which a node had no connection to a peer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Loss<'a> {
+    pub(crate) node: u32,
+    pub(crate) peer: u32,
+    /// When the fault began at the latest, and when the node noticed it.
+    pub(crate) start: i64,
+    pub(crate) seen: i64,
+    pub(crate) end: i64,
+    /// `None`: there was no connection before.
+    pub(crate) cause: Option<admin::Cause>,
+    pub(crate) event: Option<&'a Event>,
+}
+
+/// Packet loss below this is not held against a direction.
+const LOST_PERCENT_MIN: u32 = 3;
+
+/// Within this time, a daemon corrects a path MTU that was too low.
+const MTU_RETRIED_MS: i64 = 15_000;
+
+/// A daemon measures packet loss for this long before it reports it.
+const MEASURED_MS: i64 = 5_000;
+
+/// All times without a connection, including those from the start of a run.
+pub(crate) fn losses<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
+    let lost = |node, peer, cause, seen: i64, end, event| {
+        let waited = match cause {
+            Some(
+                admin::Cause::Silent
+                | admin::Cause::Unreachable
+                | admin::Cause::OneWay
+                | admin::Cause::BaseSizeLost,
+            ) => timeline.timeout,
+            _ => 0,
+        };
+        Loss { node, peer, start: seen - waited, seen, end, cause, event }
+    };
+    let spans = timeline.spans(Kind::PeerDown, |span, event| span.is_ended_by(&[Kind::PeerUp], event));
+    let mut losses: Vec<Loss<'a>> = spans
+        .iter()
+        .map(|Span { row, about, end }| lost(row.node, *about, row.cause, row.at, *end, Some(row.event)))
+        .collect();
+    for state in timeline.states() {
+        for (&peer, known) in state.nodes.iter().filter(|(_, known)| !known.links.is_empty()) {
+            let mut is_recorded = false;
+            for (rows, end) in timeline.runs(state.node) {
+                let first = rows
+                    .iter()
+                    .find(|row| matches!(row.kind, Kind::PeerUp | Kind::PeerDown) && row.nodes == [peer]);
+                let never = (rows[0].ring.is_none() && first.is_none()).then_some(end);
+                let until = first.filter(|first| first.kind == Kind::PeerUp).map(|up| up.at).or(never);
+                losses.extend(until.map(|until| lost(state.node, peer, None, rows[0].at, until, None)));
+                is_recorded = end == OPEN && (first.is_some() || never.is_some());
+            }
+            if known.run.is_none() && !is_recorded {
+                let ago = known.changed_ms_ago.or(known.links.iter().map(|link| link.changed_ms_ago).min());
+                losses.push(lost(state.node, peer, known.down, timeline.now - ago.map_or(0, ms), OPEN, None));
+            }
+        }
+    }
+    // A node that was removed from the configuration is not missed.
+    let is_listed =
+        |loss: &Loss<'_>| timeline.state(loss.node).is_none_or(|state| state.nodes.contains_key(&loss.peer));
+    losses.retain(|loss| loss.cause != Some(admin::Cause::Reconfigured) || loss.end == OPEN);
+    losses.retain(|loss| loss.end != OPEN || is_listed(loss));
+    losses
+}
+
+/// Adds the symptoms of paths to those of single nodes, and removes those that others explain.
+pub(crate) fn add_symptoms<'a>(
+    timeline: &Timeline<'a>,
+    losses: &[Loss<'a>],
+    present: &[Symptom<'a>],
+    symptoms: &mut Vec<Symptom<'a>>,
+) {
+    symptoms.extend(reports(timeline));
+    let mut lost = Vec::new();
+    for loss in losses {
+        let is_explained_now = !obstacles(timeline, loss, present).is_empty();
+        for part in unexplained(loss, &obstacles(timeline, loss, symptoms)) {
+            if part.end != OPEN || !is_explained_now {
+                lost.extend(classify(timeline, part, losses, symptoms));
+            }
+        }
+    }
+    symptoms.append(&mut lost);
+    let all = symptoms.clone();
+    symptoms.retain(|symptom| !all.iter().any(|other| explains(timeline, other, symptom)));
+}
+
+/// What daemons have reported about paths, except the loss of a peer.
+fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
+    let until = |kind, ends: &[Kind]| timeline.spans(kind, |span, event| span.is_ended_by(ends, event));
+    let outward =
+        |cause, span: &Span<'a>| Symptom::of(cause, [span.row.node, span.about], span.row, span.end);
+    let mut symptoms = Vec::new();
+    for span in until(Kind::Rejected, &[Kind::PeerUp, Kind::Rejected]) {
+        let peer = timeline.state(span.row.node).and_then(|state| state.nodes.get(&span.about));
+        let end = if span.end == OPEN && peer.is_none_or(|peer| peer.rejected.is_none()) {
+            span.row.at
+        } else {
+            span.end
+        };
+        let symptom = Symptom::of(Cause::Rejected, [span.about, span.row.node], span.row, end);
+        symptoms.push(Symptom { detail: span.row.cause, ..symptom });
+    }
+    for span in until(Kind::AddressTaken, &[Kind::PeerUp]) {
+        symptoms.push(Symptom {
+            start: span.row.at - 2 * timeline.timeout,
+            ..outward(Cause::AddressTaken, &span)
+        });
+    }
+    for span in until(Kind::LinkDown, &[Kind::LinkUp, Kind::PeerDown]) {
+        // The other links may be about to follow.
+        if span.end.min(timeline.now) - span.row.at > timeline.timeout || !is_lost_soon(timeline, &span) {
+            symptoms
+                .push(Symptom { start: span.row.at - timeline.timeout, ..outward(Cause::LinkDown, &span) });
+        }
+    }
+    for span in until(Kind::PathMtu, &[Kind::PathMtu]) {
+        let lower = span
+            .row
+            .mtu_bytes
+            .filter(|[before, after]| after < before)
+            .map(|[_, after]| Measure::Bytes(after));
+        let symptom = Symptom { measure: lower, ..outward(Cause::PathMtu, &span) };
+        let links = timeline.state(span.row.node).into_iter().flat_map(NodeState::links);
+        let mut links = links.filter(|(peer, link)| *peer == span.about && Some(link.link) == span.row.link);
+        let is_confirmed = span.end.min(timeline.now) - span.row.at > MTU_RETRIED_MS
+            || symptom.is_open() && links.any(|(_, link)| is_clean(link));
+        symptoms.extend((lower.is_some() && (is_confirmed || symptom.is_narrowest())).then_some(symptom));
+    }
+    let instants =
+        |kind| timeline.spans(kind, |_, _| true).into_iter().map(|span| Span { end: span.row.at, ..span });
+    let lossy = until(Kind::Losses, &[Kind::LossesOver, Kind::PeerDown]).into_iter();
+    for span in lossy.chain(instants(Kind::PeerPoor)).chain(instants(Kind::SlowToken)) {
+        // Without redundant links, a report about the peer is one about its link.
+        let links = timeline
+            .state(span.row.node)
+            .and_then(|state| state.nodes.get(&span.about))
+            .map(|peer| &peer.links[..]);
+        let link = if let Some([only]) = links { Some(only.link) } else { span.row.link };
+        let measured = if span.row.kind == Kind::Losses { MEASURED_MS } else { timeline.timeout };
+        let symptom = Symptom { start: span.row.at - measured, link, ..outward(Cause::Latency, &span) };
+        let rtt = span.row.lasted_ms.map(ms).filter(|_| span.about != span.row.node);
+        symptoms.extend(degraded(timeline, symptom, span.row.lost_percent.unwrap_or_default(), rtt));
+    }
+    for row in timeline.rows(Kind::SelectiveLoss) {
+        let &[sender, receiver] = &row.nodes[..] else { continue };
+        symptoms.push(Symptom::of(Cause::SelectiveLoss, [sender, receiver], row, row.at));
+    }
+    for row in timeline.rows(Kind::Stalled) {
+        let paths =
+            row.members.iter().flat_map(|holder| row.event.nodes.iter().map(|lacking| [*holder, *lacking]));
+        symptoms.extend(paths.map(|path| Symptom::of(Cause::SelectiveLoss, path, row, row.at)));
+    }
+    symptoms
+}
+
+/// Whether a link loses no packets at random. Otherwise the search for its MTU can end too low.
+fn is_clean(link: &admin::Link) -> bool {
+    link.is_up && link.lost_from_percent.max(link.lost_to_percent) == 0 && link.quality == Quality::Good
+}
+
+/// Whether the peer was lost at the end of the span, or may still be.
+fn is_lost_soon(timeline: &Timeline<'_>, span: &Span<'_>) -> bool {
+    let is_it = |row: Row<'_>| row.node == span.row.node && row.at == span.end;
+    span.end == OPEN || timeline.rows(Kind::PeerDown).any(is_it)
+}
+
+/// The packet loss in each direction of the path of `latency`, or else that symptom if the round trip is long.
+fn degraded<'a>(
+    timeline: &Timeline<'_>,
+    latency: Symptom<'a>,
+    lost: [u32; 2],
+    rtt: Option<i64>,
+) -> Vec<Symptom<'a>> {
+    let directions = [(latency.to, latency.from), (latency.from, latency.to)].into_iter().zip(lost);
+    let lossy =
+        directions.filter(|(_, percent)| *percent >= LOST_PERCENT_MIN).map(|((from, to), percent)| Symptom {
+            cause: Cause::PacketLoss,
+            from,
+            to,
+            measure: Some(Measure::Percent(percent)),
+            ..latency.clone()
+        });
+    let lossy: Vec<_> = lossy.collect();
+    if lossy.is_empty() && rtt.is_some_and(|rtt| rtt >= timeline.timeout / 8) { vec![latency] } else { lossy }
+}
+
+/// The symptoms of paths in the present states.
+pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
+    let mut symptoms = Vec::new();
+    let links = || timeline.states().flat_map(NodeState::links).map(|(_, link)| link);
+    let widest: BTreeMap<u8, usize> = links()
+        .filter_map(|link| Some((link.link, link.mtu_bytes?)))
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .collect();
+    for state in timeline.states() {
+        for (&id, peer) in &state.nodes {
+            let new = |cause, path| Symptom::new(cause, path, timeline.now, OPEN);
+            symptoms.extend(peer.rejected.as_ref().map(|rejected| Symptom {
+                detail: Some(rejected.cause),
+                remark: Some(rejected.text.clone()),
+                ..new(Cause::Rejected, [id, state.node])
+            }));
+            let connected = peer.changed_ms_ago.map_or(OPEN, ms);
+            for link in peer.links.iter().filter(|_| peer.run.is_some()) {
+                let on_link = |cause| Symptom { link: Some(link.link), ..new(cause, [state.node, id]) };
+                // Links come up one after the other, and the search for their MTU takes time.
+                let is_settled =
+                    connected.min(ms(link.changed_ms_ago)) > RECONNECT_MS.max(timeline.timeout + SLACK_MS);
+                if !link.is_up {
+                    symptoms.extend(is_settled.then(|| on_link(Cause::LinkDown)));
+                } else if link.is_lossy || link.quality == Quality::Poor {
+                    let (lost, rtt) = (
+                        [link.lost_from_percent, link.lost_to_percent],
+                        link.rtt_us.map(|us| ms(us / 1_000)),
+                    );
+                    symptoms.extend(degraded(timeline, on_link(Cause::Latency), lost, rtt));
+                }
+                if is_clean(link) && is_settled && link.mtu_bytes < widest.get(&link.link).copied() {
+                    symptoms.push(Symptom {
+                        measure: link.mtu_bytes.map(Measure::Bytes),
+                        ..on_link(Cause::PathMtu)
+                    });
+                }
+            }
+        }
+    }
+    symptoms
+}
+
+/// The symptoms that rule out a connection during a loss, by their start.
+fn obstacles(timeline: &Timeline<'_>, loss: &Loss<'_>, symptoms: &[Symptom<'_>]) -> Vec<(i64, i64, Cause)> {
+    let is_then = |symptom: &&Symptom<'_>| {
+        symptom.start - SLACK_MS <= loss.end
+            && symptom.covers(symptom.start.max(loss.seen), RECONNECT_MS + timeline.timeout)
+    };
+    let near = || {
+        symptoms
+            .iter()
+            .filter(|symptom| symptom.separates() && symptom.is_between([loss.node, loss.peer]))
+            .filter(is_then)
+    };
+    // A fault of one link explains the loss only together with faults of all others.
+    let links = timeline
+        .state(loss.node)
+        .and_then(|state| state.nodes.get(&loss.peer))
+        .map_or(1, |peer| peer.links.len());
+    let are_all_links = near().filter_map(|symptom| symptom.link).collect::<BTreeSet<_>>().len() >= links;
+    let mut found: Vec<_> = near().filter(|symptom| symptom.link.is_none() || are_all_links).collect();
+    if are_all_links && links > 1 {
+        let last = found.iter().filter(|symptom| symptom.link.is_some()).map(|symptom| symptom.start).max();
+        found.retain(|symptom| symptom.link.is_none() || Some(symptom.start) == last);
+    }
+    let mut found: Vec<_> =
+        found.into_iter().map(|symptom| (symptom.start, symptom.end, symptom.cause)).collect();
+    found.sort_unstable();
+    found
+}
+
+/// The parts of a loss that the obstacles do not explain.
+fn unexplained<'a>(loss: &Loss<'a>, obstacles: &[(i64, i64, Cause)]) -> Vec<Loss<'a>> {
+    let (mut parts, mut rest) = (Vec::new(), *loss);
+    for &(start, end, cause) in obstacles {
+        let is_pause = matches!(cause, Cause::Paused | Cause::Awaited);
+        let is_later = match cause {
+            Cause::Paused | Cause::Awaited | Cause::Stopped | Cause::Exited => start - SLACK_MS > rest.seen,
+            // A node that was fenced has recorded the cut before its end.
+            Cause::Crashed | Cause::Rebooted | Cause::Restarted => start - SLACK_MS > rest.start,
+            // The host's faults and rejected packets are noticed later than the loss that they cause.
+            _ => start - RECONNECT_MS > rest.seen,
+        };
+        if is_later && is_pause && end + RECONNECT_MS < rest.end {
+            continue;
+        }
+        parts.extend(is_later.then_some(Loss { end: start, ..rest }));
+        let start = end.max(rest.start);
+        rest = Loss {
+            start,
+            seen: start,
+            cause: rest.cause.and(Some(admin::Cause::Silent)),
+            event: None,
+            ..rest
+        };
+    }
+    parts.extend((rest.start < rest.end).then_some(rest));
+    parts
+}
+
+/// What an unexplained loss shows.
+fn classify<'a>(
+    timeline: &Timeline<'a>,
+    mut loss: Loss<'a>,
+    losses: &[Loss<'a>],
+    known: &[Symptom<'a>],
+) -> Vec<Symptom<'a>> {
+    let (outward, inward) = ([loss.node, loss.peer], [loss.peer, loss.node]);
+    let symptom = |cause, path, loss: &Loss<'a>| Symptom {
+        event: loss.event,
+        ..Symptom::new(cause, path, loss.start, loss.end)
+    };
+    let is_brief = |loss: &Loss<'_>| {
+        loss.event.is_none() && loss.end.min(timeline.now) - loss.start <= RECONNECT_MS + timeline.timeout
+    };
+    let partial = |cause| match cause {
+        Some(admin::Cause::OneWay) => Some(Cause::OneWay),
+        Some(admin::Cause::BaseSizeLost) => Some(Cause::PathMtu),
+        _ => None,
+    };
+    let mut symptoms = Vec::new();
+    let mut is_closed = loss.cause == Some(admin::Cause::Unreachable);
+    if let Some(state) = timeline.state(loss.node).filter(|_| loss.end == OPEN) {
+        let links = state.links().filter(|(peer, _)| *peer == loss.peer);
+        let (failure, ago) = (links.filter_map(|(_, link)| link.failure).max(), heard(state, loss.peer));
+        let is_heard = ago.is_some_and(|ago| ago <= HELLO_MAX_MS);
+        match (partial(loss.cause), partial(failure).filter(|_| is_heard), ago) {
+            // What arrived when the peer was lost has stopped arriving.
+            (Some(cause), None, Some(ago)) if !is_heard => {
+                let end = loss.seen.max(timeline.now - ago);
+                symptoms.push(symptom(cause, outward, &Loss { end, ..loss }));
+                loss = Loss { start: end, seen: end, cause: Some(admin::Cause::Silent), event: None, ..loss };
+            }
+            (None, Some(_), _) => loss.cause = failure,
+            _ => {}
+        }
+        is_closed = is_refused(state, loss.peer);
+    }
+    if let Some(cause) = partial(loss.cause) {
+        symptoms.extend((!is_brief(&loss)).then(|| symptom(cause, outward, &loss)));
+    } else if let Some(since) = running_since(timeline, &loss, losses, known) {
+        if since > loss.seen {
+            (loss.start, loss.event) = (since, None);
+        }
+        symptoms.extend((!is_brief(&loss)).then(|| symptom(Cause::Disconnected, inward, &loss)));
+    } else if !is_brief(&loss) && (loss.cause.is_some() || loss.end == OPEN) {
+        symptoms.push(symptom(if is_closed { Cause::PortClosed } else { Cause::Silent }, inward, &loss));
+    }
+    symptoms
+}
+
+/// Since when the lost peer was certainly running, until the end of the loss: by its own events, or because another node has
+/// kept its connection to it.
+fn running_since(
+    timeline: &Timeline<'_>,
+    loss: &Loss<'_>,
+    losses: &[Loss<'_>],
+    known: &[Symptom<'_>],
+) -> Option<i64> {
+    let end = loss.end.min(timeline.now);
+    let watches_since = |node| {
+        let state = timeline.state(node)?;
+        let before_first = if state.events_omitted { OPEN } else { -OPEN };
+        let run = timeline.runs(node).enumerate().filter(|(_, (rows, _))| rows[0].at < end).last();
+        let Some((index, (rows, until))) = run else {
+            let is_older = timeline.runs(node).next().is_none_or(|(rows, _)| rows[0].ring.is_some());
+            return is_older.then_some(before_first).filter(|since| *since < end);
+        };
+        let since =
+            if index == 0 && rows[0].ring.is_some() { rows[0].at.min(before_first) } else { rows[0].at };
+        (until >= end || node == loss.peer && until >= loss.seen - SLACK_MS).then_some(since)
+    };
+    if timeline.logs.contains_key(&loss.peer) {
+        return watches_since(loss.peer).filter(|since| *since <= loss.seen || *since < end - RECONNECT_MS);
+    }
+    let witness = |node: u32| {
+        let lost =
+            losses.iter().filter(|other| (other.node, other.peer) == (node, loss.peer) && other.start < end);
+        // A node that is paused, or whose link is poor, notices a silence late.
+        let doubts = known.iter().filter(|other| other.is_between([node, loss.peer]) && other.start < end);
+        let doubts = doubts
+            .filter(|other| other.is_outage() || other.cause == Cause::PacketLoss)
+            .map(|other| other.end);
+        let since = lost.map(|other| other.end).chain(doubts).fold(watches_since(node)?, i64::max);
+        let peer = timeline.state(node)?.nodes.get(&loss.peer)?;
+        (end - since.max(loss.seen) >= timeline.timeout * if peer.is_poor { 5 } else { 2 }).then_some(since)
+    };
+    timeline.logs.keys().copied().filter(|node| *node != loss.node).filter_map(witness).min()
+}
+
+/// Whether `symptom` is a mere consequence of `other`.
+pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &Symptom<'_>) -> bool {
+    use Cause::{
+        DeviceNoVote, Disconnected, Duplicate, Latency, LinkDown, OneWay, PacketLoss, PathMtu, Rejected,
+        SelectiveLoss, Silent,
+    };
+    let near = RECONNECT_MS + 2 * timeline.timeout;
+    let is_open = other.is_open() && symptom.is_open();
+    if !is_open && (other.start - MEASURED_MS - near > symptom.start || other.end + near < symptom.start) {
+        return false;
+    }
+    let is_same_link = other.link.is_none() || symptom.link.is_none() || other.link == symptom.link;
+    let is_on_path = is_same_link && other.is_between([symptom.from, symptom.to]);
+    let is_short = symptom.end.min(timeline.now) - symptom.start < near;
+    let overlaps = other.start < symptom.end && symptom.start < other.end;
+    match (symptom.cause, other.cause) {
+        (Rejected, Duplicate) => {
+            other.from == symptom.from && symptom.detail == Some(admin::Cause::OtherAddress)
+        }
+        (OneWay, PathMtu) | (Disconnected | Silent, OneWay | PathMtu) => {
+            is_on_path && other.separates() && overlaps && (other.is_open() || !symptom.is_open())
+        }
+        (Silent, Cause::PortClosed) => {
+            other.from == symptom.from && overlaps && other.end >= symptom.end - near
+        }
+        // The probes that measure packet loss are that large, too.
+        (PacketLoss | Latency | LinkDown, PathMtu) if other.is_narrowest() => is_on_path,
+        (PathMtu, _) if symptom.is_narrowest() && other.is_narrowest() => {
+            is_on_path && symptom.measure.is_some() && other.measure.is_none()
+        }
+        (OneWay | Disconnected | Silent | LinkDown, PacketLoss) => is_on_path && is_short,
+        (LinkDown, _) => is_on_path && other.separates() && overlaps && (is_short || other.link.is_some()),
+        (PacketLoss | Latency, _) => {
+            is_on_path
+                && other.separates()
+                && other.cause < Rejected
+                && overlaps
+                && other.start <= symptom.start + MEASURED_MS
+        }
+        (PathMtu, PacketLoss) => is_on_path && !symptom.is_narrowest(),
+        (PathMtu, _) => {
+            is_on_path
+                && symptom.measure.is_some()
+                && is_short
+                && (other.separates() || other.cause == LinkDown)
+        }
+        (SelectiveLoss, cause) => {
+            (other.involves(symptom.from) || other.involves(symptom.to))
+                && (Cause::Interface..=Silent).contains(&cause)
+                && cause != SelectiveLoss
+        }
+        // The device votes for one partition only.
+        (DeviceNoVote, _) => {
+            other.separates() && other.covers(symptom.start, near) && symptom.end <= other.end + near
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,286 @@
+//! Incidents, their effects, and the clocks.
+
+use admin::Cause::{Asked, Crash, Crashed, MachineRestart, OneWay, Silent, Unreachable};
+
+use super::*;
+use crate::NoDaemon;
+
+fn at(cause: Cause, nodes: &[u32], peers: &[u32]) -> (Cause, Vec<u32>, Vec<u32>) {
+    (cause, nodes.to_vec(), peers.to_vec())
+}
+
+#[test]
+fn a_quiet_time_has_no_incidents_and_all_nodes_have_answered() {
+    let mut cluster = Cluster::new(3);
+    cluster.0.iter_mut().for_each(|state| state.events.clear());
+    let diagnosis = cluster.diagnose();
+    assert_eq!((diagnosis.findings, diagnosis.incidents), (vec![], vec![]));
+    assert_eq!(diagnosis.notes, ["Event logs from nodes 1, 2 and 3."]);
+}
+
+#[test]
+fn a_silence_has_no_cause_until_the_node_is_back_and_tells_it() {
+    let silent = || {
+        let mut cluster = Cluster::new(3);
+        cluster.lose(10.0, &[1, 2], &[3], Silent);
+        assert_eq!(cluster.incidents(), [at(Cause::Silent, &[3], &[1, 2])]);
+        assert_eq!(cluster.findings(), [(Cause::Silent, Severity::Warning, vec![3])]);
+        cluster
+    };
+    for (previous, cause) in [(Crash, Cause::Crashed), (MachineRestart, Cause::Rebooted)] {
+        let mut cluster = silent();
+        cluster.start(3, 300.0, Some(previous));
+        cluster.heal(301.0);
+        assert_eq!(cluster.incidents(), [at(cause, &[3], &[])]);
+    }
+    let mut cut = silent();
+    cut.lose(10.0, &[3], &[1, 2], Silent);
+    cut.heal(40.0);
+    let text =
+        "the network between node 3 and nodes 1 and 2 was down, although corosync was running on both sides";
+    assert_eq!(cut.story(), [text, "the ring of node 1 was without node 3 for 30 s"]);
+}
+
+#[test]
+fn a_paused_node_has_had_no_quorum_since_its_lease_expired() {
+    let mut cluster = Cluster::new(3);
+    cluster.lose(10.0, &[1, 2], &[3], Silent);
+    cluster.pause(3, 9.0, 14.0);
+    cluster.add(3, 23.0, Kind::QuorumLost, &[], None);
+    cluster.lose(23.0, &[3], &[1, 2], Silent);
+    cluster.heal(23.03);
+    cluster.add(3, 23.04, Kind::QuorumGained, &[], None);
+    assert_eq!(cluster.incidents(), [at(Cause::Paused, &[3], &[])]);
+    assert_eq!(cluster.story()[2], "node 3 had no quorum for 13 s");
+}
+
+#[test]
+fn an_effect_belongs_to_what_came_before_it() {
+    let mut cluster = Cluster::new(2);
+    cluster.add(2, 10.0, Kind::Stopped, &[], Some(Asked));
+    cluster.lose(10.0, &[1], &[2], Unreachable);
+    cluster.add(1, 10.0, Kind::QuorumLost, &[], None);
+    cluster.add(1, 11.0, Kind::ClientCutOff, &[], None);
+    cluster.start(2, 12.5, None);
+    cluster.heal(12.6);
+    cluster.add(1, 12.6, Kind::QuorumGained, &[], None);
+    cluster.add(1, 14.0, Kind::Stopped, &[], Some(admin::Cause::Restart));
+    cluster.start(1, 14.2, None);
+    cluster.heal(14.3);
+    let incidents = cluster.diagnose().incidents;
+    let told: Vec<_> = incidents
+        .iter()
+        .map(|it| (it.problem.text.as_str(), it.effects.last().map(|effect| effect.text.as_str())))
+        .collect();
+    let restarted = ("corosync on node 1 was restarted by corosyncctl restart", None);
+    assert_eq!(
+        told,
+        [
+            restarted,
+            ("node 1: what", None),
+            ("corosync on node 2 was stopped", Some("node 1 had no quorum for 2.6 s"))
+        ]
+    );
+}
+
+#[test]
+fn a_one_way_cut_names_only_its_own_path() {
+    let mut cluster = Cluster::new(3);
+    cluster.add(3, 10.0, Kind::PeerDown, &[1], Some(Silent));
+    cluster.add(1, 11.0, Kind::PeerDown, &[3], Some(OneWay));
+    cluster.ring(10.1, &[2], &[]);
+    (cluster.peer(1, 3).run, cluster.peer(3, 1).run) = (None, None);
+    cluster.peer(1, 3).links[0].heard_ms_ago = Some(100);
+    assert_eq!(cluster.findings(), [(Cause::OneWay, Severity::Warning, vec![1])]);
+    cluster.heal(30.0);
+    assert_eq!(
+        cluster.story(),
+        ["packets from node 1 to node 3 were lost, while packets in the other direction arrived"]
+    );
+}
+
+#[test]
+fn a_node_that_another_one_still_reaches_is_running() {
+    let mut cluster = Cluster::new(3);
+    cluster.add(1, 10.0, Kind::PeerDown, &[3], Some(Silent));
+    (cluster.peer(1, 3).run, cluster.on(1).view.members) = (None, vec![1, 2]);
+    assert_eq!(cluster.incidents(), [at(Cause::Disconnected, &[3], &[1])]);
+}
+
+#[test]
+fn a_flapping_cable_is_one_incident_and_other_cables_are_others() {
+    let mut cluster = Cluster::new(3);
+    for start in [10.0, 16.0, 22.0, 28.0] {
+        cluster.cut(start, &[3], &[1, 2]);
+        cluster.heal(start + 2.0);
+    }
+    cluster.add(1, 30.0, Kind::Damped, &[3], None).lasted_ms = Some(19_000);
+    let story = cluster.story();
+    assert!(story[0].ends_with("(4 times in 21 s)"), "{story:?}");
+    assert_eq!(story[1], "the ring of node 1 was without node 3 for 8.0 s in total");
+    assert!(story[2].starts_with("flap damping set a wait of up to 19 s for node 3"), "{story:?}");
+    cluster.cut(34.0, &[2], &[1, 3]);
+    cluster.heal(36.0);
+    assert_eq!(
+        cluster.incidents(),
+        [at(Cause::Disconnected, &[2], &[1, 3]), at(Cause::Disconnected, &[3], &[1, 2])]
+    );
+}
+
+#[test]
+fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_longest_counts() {
+    let mut cluster = Cluster::new(3);
+    for (start, lasts) in [(10.0, 5.0), (40.0, 14.0), (90.0, 6.0)] {
+        (1..=3).for_each(|node| cluster.pause(node, start, lasts));
+    }
+    assert_eq!(
+        cluster.story(),
+        ["all nodes were paused at the same moment, for up to 14 s (3 times in 86 s)"]
+    );
+    let remedy = remedies(&cluster.facts(1));
+    assert!(remedy.contains("their host") && remedy.ends_with("totem.token 21000"), "{remedy}");
+}
+
+#[test]
+fn an_announced_pause_is_no_fault_unless_it_lasts_longer() {
+    let paused = |lasts| {
+        let mut cluster = Cluster::new(3);
+        cluster.add(3, 5.0, Kind::PauseExpected, &[3], None).lasted_ms = Some(30_000);
+        cluster.pause(3, 6.0, lasts);
+        cluster.add(3, 6.0 + lasts, Kind::PauseOver, &[3], None);
+        cluster
+    };
+    assert_eq!((paused(20.0).incidents(), paused(20.0).findings()), (vec![], vec![]));
+    assert_eq!(paused(40.0).story(), ["node 3 was paused for 40 s, longer than announced"]);
+}
+
+#[test]
+fn a_loss_of_power_of_all_is_one_outage_with_its_length_although_a_clock_jumps() {
+    let mut cluster = Cluster::new(3);
+    cluster.on(1).host.time_ms += HOUR_MS;
+    for (node, at) in [(1, 700.0), (2, 702.0), (3, 701.0)] {
+        cluster.start(node, at, Some(MachineRestart)).last_seen_ms = Some(EPOCH_MS + ms(100.0));
+    }
+    cluster.heal(702.5);
+    assert_eq!(
+        cluster.story(),
+        ["nodes 1, 2 and 3 rebooted or lost power", "no node was running for about 10 min 0 s"]
+    );
+    assert_eq!((cluster.incidents().len(), cluster.diagnose().unconfirmed_before_ms), (1, None));
+}
+
+#[test]
+fn a_clock_that_goes_back_and_is_right_after_a_restart_moves_no_event() {
+    let mut cluster = Cluster::new(3);
+    cluster.on(3).host.time_ms -= HOUR_MS;
+    cluster.add(3, 20.0, Kind::ClockSet, &[], None);
+    cluster.add(3, 30.0, Kind::Stopped, &[], Some(Asked));
+    cluster.on(3).host.time_ms += HOUR_MS;
+    cluster.start(3, 40.0, None);
+    cluster.heal(41.0);
+    let diagnosis = cluster.diagnose();
+    let times: Vec<u64> = diagnosis
+        .events
+        .iter()
+        .filter(|event| event.node == 3)
+        .map(|event| event.time_ms - EPOCH_MS)
+        .collect();
+    assert_eq!(times, [1_000, 20_000, 30_000, 40_000, 41_000, 41_000, 41_000]);
+    assert!(diagnosis.notes[1].ends_with("node 3 are up to 60 min 0 s earlier."), "{:?}", diagnosis.notes);
+}
+
+#[test]
+fn a_recent_crash_or_dropped_client_is_a_finding_for_a_while() {
+    for (at, is_recent) in [(NOW - 60.0, true), (20.0, false)] {
+        let mut cluster = Cluster::new(3);
+        cluster.add(2, at, Kind::ClientCutOff, &[], None);
+        cluster.lose(at, &[1, 2], &[3], Crashed);
+        cluster.start(3, at + 1.0, Some(Crash));
+        cluster.heal(at + 1.2);
+        let expected = [
+            (Cause::Crashed, Severity::Warning, vec![3]),
+            (Cause::ClientDropped, Severity::Warning, vec![2]),
+        ];
+        assert_eq!(cluster.findings(), expected[..if is_recent { 2 } else { 0 }]);
+        assert!(!remedies(&cluster.facts(1)).contains("systemctl start"));
+    }
+}
+
+#[test]
+fn a_bad_link_is_named_with_the_node_that_its_paths_have_in_common() {
+    let cases: [(&[(u32, u32)], &str); 3] = [
+        (&[(1, 3), (2, 3), (3, 1)], "between node 3 and nodes 1 and 2"),
+        (&[(1, 3)], "between node 3 and node 1"),
+        (&[(1, 3), (2, 3), (2, 1)], "between all nodes"),
+    ];
+    for (paths, place) in cases {
+        let mut cluster = Cluster::new(3);
+        paths
+            .iter()
+            .for_each(|&(node, peer)| cluster.add(node, 10.0, Kind::LinkDown, &[peer], None).link = Some(1));
+        assert_eq!(cluster.story(), [format!("link 1 {place} is down; another link carries the traffic")]);
+    }
+}
+
+#[test]
+fn other_reports_are_named_once_with_their_node() {
+    for (kind, detail, about, cause) in [
+        (Kind::ClockSet, None, &[][..], Cause::ClockSet),
+        (Kind::Slow, None, &[], Cause::SlowMachine),
+        (Kind::DiskFailed, Some(admin::Cause::Disk), &[], Cause::StateDir),
+        (Kind::NoSocket, None, &[], Cause::NoSocket),
+        (Kind::DeviceLost, Some(admin::Cause::NoVote), &[], Cause::DeviceNoVote),
+        (Kind::Stopped, Some(admin::Cause::PortTaken), &[], Cause::Exited),
+        (Kind::InvitationReused, None, &[], Cause::InvitationReused),
+        (Kind::ReloadRefused, None, &[2], Cause::ReloadRefused),
+    ] {
+        let mut cluster = Cluster::new(3);
+        cluster.add(2, 10.0, kind, about, detail);
+        assert_eq!(cluster.incidents(), [at(cause, &[2], &[])]);
+    }
+    let mut twins = Cluster::new(3);
+    twins.add(1, 10.0, Kind::Rejected, &[3], Some(admin::Cause::OtherAddress));
+    (1..=2).for_each(|node| twins.add(node, 10.3, Kind::DuplicateNode, &[3], None).is_warning = true);
+    assert_eq!(twins.incidents(), [at(Cause::Duplicate, &[3], &[])]);
+    let mut stall = Cluster::new(3);
+    (1..=3).for_each(|node| stall.add(node, 10.0, Kind::Stalled, &[3], None).members = vec![1]);
+    stall.ring(10.1, &[1, 2], &[3]);
+    assert_eq!(stall.incidents(), [at(Cause::SelectiveLoss, &[1], &[3])]);
+}
+
+#[test]
+fn without_a_daemon_the_own_log_is_judged() {
+    let mut cluster = Cluster::new(3);
+    cluster.cut(10.0, &[1], &[2, 3]);
+    cluster.add(1, 50.0, Kind::Stopped, &[], Some(Asked));
+    let local = NodeState { node: 1, events: cluster.on(1).events.clone(), ..NodeState::default() };
+    let facts =
+        Facts { no_daemon: Some(NoDaemon::default()), ..Members { local, ..Members::default() }.into() };
+    let causes: Vec<Cause> =
+        diagnose(&facts).incidents.iter().map(|incident| incident.problem.cause).collect();
+    assert_eq!(causes, [Cause::Stopped, Cause::Silent]);
+    assert_eq!(brief(&facts), [(Cause::NoDaemon, Severity::Critical, vec![])]);
+}
+
+#[test]
+fn events_that_make_no_sense_cause_no_panic() {
+    let mut seed = 1_u64;
+    let mut draw = |end: usize| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        usize::try_from(seed >> 40).unwrap() % end
+    };
+    for _ in 0..200 {
+        let mut cluster = Cluster::new(3);
+        for _ in 0..60 {
+            let (kind, cause) = (Kind::ALL[draw(Kind::ALL.len())], admin::Cause::ALL.get(draw(40)).copied());
+            let [node, about, other] = [(); 3].map(|()| [1, 2, 3][draw(3)]);
+            let [time, lasted, run] = [(); 3].map(|()| [0, 1, 5_000, 900_000, u64::MAX][draw(5)]);
+            let event = cluster.add(node, 0.0, kind, &[about, other][..draw(3)], cause);
+            (event.monotonic_ms, event.time_ms, event.run, event.lasted_ms) =
+                (time, lasted, run % 2, Some(lasted));
+            (event.members, event.by, event.last_seen_ms) = (vec![other], Some(about), Some(time));
+            (event.lost_percent, event.mtu_bytes) = (Some([u32::MAX, 0]), Some([usize::MAX, 0]));
+        }
+        cluster.diagnose();
+    }
+}
