@@ -10,6 +10,7 @@ mod calm;
 mod control;
 mod crash;
 mod determinism;
+mod diagnosis;
 mod disk;
 mod executive;
 mod expected_pause;

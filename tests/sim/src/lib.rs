@@ -13,6 +13,7 @@ pub mod disk;
 pub mod effort;
 pub mod files;
 pub mod history;
+pub mod incidents;
 pub mod invariants;
 pub mod liveness;
 pub mod network;

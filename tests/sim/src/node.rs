@@ -160,6 +160,8 @@ pub struct Node {
     pub identity: Identity,
     /// The running node. It is boxed, because it is moved out and in at every turn.
     pub executive: Option<Box<Executive>>,
+    /// The machine is switched on, with or without a running node.
+    pub is_powered: bool,
     /// Counts the starts. Events for an earlier incarnation are ignored.
     pub life: u64,
     /// The addresses of its sockets, one for each link.
@@ -249,6 +251,7 @@ impl Node {
             addresses: identity.addresses.clone(),
             identity,
             executive: None,
+            is_powered: true,
             life: 0,
             clock,
             latest: Instant::ZERO,

@@ -17,7 +17,7 @@ use protocol::{
     ring::{Boot, TraceEvent},
 };
 use services::{
-    event::NodeEvent,
+    event::{EventPosition, NodeEvent},
     executive::{Done, Executive},
 };
 
@@ -282,6 +282,8 @@ pub struct World {
     pub(crate) frames_delivered: u64,
     /// What each node has reported about frames that did not arrive, with its index.
     pub repairs: Vec<(usize, NodeEvent)>,
+    /// If this is set, all events of the nodes are added, each with the node's index and the true time.
+    pub node_events: Option<Vec<(usize, Instant, EventPosition, NodeEvent)>>,
     /// By the index of the node.
     progress: BTreeMap<usize, progress::NodeProgress>,
     traps: Vec<Action>,
@@ -337,6 +339,7 @@ impl World {
             records: Vec::new(),
             frames_delivered: 0,
             repairs: Vec::new(),
+            node_events: None,
             progress: BTreeMap::new(),
             traps: Vec::new(),
             merges: Merges::default(),
@@ -503,6 +506,14 @@ impl World {
         }
     }
 
+    /// Switches a machine on or off. One that is off sends no crash notice, and no "port unreachable".
+    pub fn set_powered(&mut self, index: usize, is_powered: bool) {
+        self.nodes[index].is_powered = is_powered;
+        if !is_powered {
+            self.nodes[index].crash_notice.clear();
+        }
+    }
+
     /// Pauses a node's process. Datagrams and requests wait until it continues.
     pub fn pause_node(&mut self, index: usize, duration: Duration) {
         let until = self.now + duration;
@@ -604,7 +615,7 @@ impl World {
                 if self.nodes[to].executive.is_some() {
                     self.nodes[to].receive(packet);
                     self.wants_turn(to);
-                } else if self.options.closed_ports && self.machines.all.get(to).is_none_or(|to| !to.is_off) {
+                } else if self.options.closed_ports && self.nodes[to].is_powered {
                     self.refuse(to, packet);
                 }
             }

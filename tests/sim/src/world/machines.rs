@@ -51,8 +51,6 @@ pub struct Machine {
     pub files: Files,
     /// `None` while its daemon does not run.
     pub daemon: Option<Reloader>,
-    /// It is switched off, and does not even answer with "port unreachable".
-    pub is_off: bool,
     /// The administrator keeps it switched off.
     pub is_fenced: bool,
 }
@@ -115,7 +113,7 @@ pub enum Fault {
 impl World {
     /// Gives each node a machine with these files.
     pub fn set_files(&mut self, files: impl IntoIterator<Item = Files>) {
-        let machine = |files| Machine { files, daemon: None, is_off: false, is_fenced: false };
+        let machine = |files| Machine { files, daemon: None, is_fenced: false };
         self.machines.all = files.into_iter().map(machine).collect();
         self.machines.identities = self.nodes.iter().map(|node| node.identity.clone()).collect();
     }
@@ -128,7 +126,8 @@ impl World {
         let daemon = Reloader::new(index, running.clone(), &machine.files);
         let file = daemon.file.clone();
         let proposed = daemon.proposed.clone().map(|key| Loaded { key, ..running.clone() });
-        (machine.daemon, machine.is_off) = (Some(daemon), false);
+        machine.daemon = Some(daemon);
+        self.set_powered(index, true);
         let settings = self.settings_of(index, &running);
         let proposed = proposed.map(|proposed| self.settings_of(index, &proposed));
         self.start_with(index, |boot, now| {
@@ -143,8 +142,7 @@ impl World {
     /// Switches a machine off.
     pub fn power_off(&mut self, index: usize) {
         self.machines.last_fault = self.now;
-        self.machines.all[index].is_off = true;
-        self.nodes[index].crash_notice.clear();
+        self.set_powered(index, false);
         self.stop(index, End::Crashed);
     }
 

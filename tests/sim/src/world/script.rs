@@ -150,8 +150,9 @@ impl World {
         self.command(self.index(on), Command::ExpectPause { node, seconds });
     }
 
+    /// An operator sends a request to a node, and does not wait for the reply.
     #[track_caller]
-    pub(super) fn operate(&mut self, name: &str, request: Request) {
+    pub fn operate(&mut self, name: &str, request: Request) {
         let index = self.index(name);
         // The server reads clients in turn, so an operator's request does not wait behind a busy client's requests.
         self.nodes[index].inputs.push_front(ClientInput::Operator(request));

@@ -53,13 +53,18 @@ impl Timing {
 
     /// The daemon's defaults for this number of nodes (`config`, section totem).
     pub fn of_daemon(nodes: usize) -> Self {
+        Self::of_token(nodes, Duration::from_millis(1000))
+    }
+
+    /// The same if only `totem.token` is set.
+    pub fn of_token(nodes: usize, token: Duration) -> Self {
         let above_two = u32::try_from(nodes.saturating_sub(2)).expect("few nodes");
-        let token_timeout = Duration::from_millis(1000) + above_two * Duration::from_millis(125);
+        let token_timeout = token + above_two * Duration::from_millis(125);
         let token_retransmit = token_timeout * 10 / 42;
         let token_hold = (token_retransmit * 8 / 10).saturating_sub(Duration::from_millis(10));
         Self {
             token_hold: token_hold.max(token_retransmit / 2).min(Duration::from_millis(180)),
-            peer_timeout: Duration::from_millis(1000),
+            peer_timeout: token,
             ..Self::for_token(token_timeout)
         }
     }

@@ -246,7 +246,10 @@ impl World {
         }
         while let Some(effect) = executive.poll_effect() {
             // What a node reports changes nothing, so it does not count as an effect between two crashes.
-            if let Effect::Event(_, event) = &effect {
+            if let Effect::Event(position, event) = &effect {
+                if let Some(events) = &mut self.node_events {
+                    events.push((index, self.now, *position, (**event).clone()));
+                }
                 self.log(index, || event.facts().text.clone());
                 if matches!(**event, NodeEvent::Remedied(_) | NodeEvent::Stalled { .. }) {
                     self.repairs.push((index, (**event).clone()));

@@ -1,0 +1,142 @@
+//! The diagnosis against the truth. `FROM` and `SEEDS` choose the incidents; with `EVENTS=1`, a failure lists all events.
+
+use diagnosis::{Action, Cause, Diagnosis, Facts, Measure, Problem, diagnose};
+use sim::incidents::{Fault, FaultKind, Plan, Trial, play};
+
+#[test]
+fn random_incidents_get_their_true_cause_and_nothing_false() {
+    let number = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
+    let (from, seeds) = (number("FROM").unwrap_or(0), number("SEEDS").unwrap_or(24));
+    let tally = play(from..from + seeds, &diagnose);
+    println!("{}\n{tally}", tally.misses.join("\n"));
+    assert!(tally.false_statements.is_empty(), "{}", tally.false_statements.join("\n"));
+    assert!(tally.percent() >= if seeds < 1_000 { 90.0 } else { 95.0 }, "too few true causes");
+}
+
+fn problems(diagnosis: &mut Diagnosis) -> impl Iterator<Item = &mut Problem> {
+    let findings = diagnosis.findings.iter_mut().map(|finding| &mut finding.problem);
+    findings.chain(diagnosis.incidents.iter_mut().map(|incident| &mut incident.problem))
+}
+
+#[test]
+fn the_checker_notices_each_kind_of_false_statement() {
+    let one_way = Fault { paths: [(1, 3)].into(), ..Fault::new(FaultKind::Cut, [], 8_000, 9_000) };
+    let cable = Fault { paths: [(1, 3), (3, 1), (2, 3), (3, 2)].into(), ..one_way.clone() };
+    let pause = Fault::new(FaultKind::Pause, [3], 8_000, 9_000);
+    let lies: [(&str, &Fault, fn(&mut Diagnosis)); 12] = [
+        ("a healthy node", &pause, |it| problems(it).for_each(|problem| problem.nodes.extend([1]))),
+        ("a healthy path", &one_way, |it| {
+            problems(it)
+                .filter(|problem| problem.cause == Cause::OneWay)
+                .for_each(|problem| problem.nodes.extend([2]))
+        }),
+        ("the wrong direction", &one_way, |it| {
+            problems(it).for_each(|problem| {
+                if problem.cause == Cause::OneWay {
+                    std::mem::swap(&mut problem.nodes, &mut problem.peers)
+                }
+            })
+        }),
+        ("a guess", &pause, |it| {
+            problems(it)
+                .filter(|problem| problem.cause == Cause::Silent)
+                .for_each(|problem| problem.cause = Cause::Disconnected)
+        }),
+        ("a wrong length", &pause, |it| {
+            problems(it)
+                .filter(|problem| problem.cause == Cause::Paused)
+                .for_each(|problem| problem.measure = Some(Measure::Milliseconds(4_000)))
+        }),
+        ("an early start", &cable, |it| {
+            it.incidents.iter_mut().for_each(|incident| incident.start_ms -= 3_000)
+        }),
+        ("an early end", &cable, |it| {
+            it.incidents
+                .iter_mut()
+                .for_each(|incident| incident.end_ms = incident.end_ms.map(|end| end - 3_000))
+        }),
+        ("no end", &cable, |it| it.incidents.iter_mut().for_each(|incident| incident.end_ms = None)),
+        ("a wrong count", &cable, |it| it.incidents.iter_mut().for_each(|incident| incident.count += 1)),
+        ("an effect before its cause", &cable, |it| {
+            it.incidents
+                .iter_mut()
+                .flat_map(|incident| &mut incident.effects)
+                .for_each(|effect| effect.start_ms -= 3_000)
+        }),
+        ("an effect that is too short", &pause, |it| {
+            it.incidents
+                .iter_mut()
+                .flat_map(|incident| &mut incident.effects)
+                .for_each(|effect| effect.lasted_ms = 0)
+        }),
+        ("the start of a running daemon", &cable, |it| {
+            for problem in problems(it).filter(|problem| problem.cause == Cause::Silent) {
+                problem.remedy.iter_mut().for_each(|remedy| {
+                    (remedy.action, remedy.on) = (Action::StartDaemon, problem.nodes.clone())
+                });
+            }
+        }),
+    ];
+    let play = |fault: &Fault, lie: fn(&mut Diagnosis)| {
+        let mut tally = sim::incidents::Tally::default();
+        let lying = |facts: &Facts| {
+            let mut diagnosis = diagnose(facts);
+            lie(&mut diagnosis);
+            diagnosis
+        };
+        tally.play(1, Plan { name: "planted", faults: vec![fault.clone()], ..Plan::healthy(3) }, &lying);
+        tally
+    };
+    for fault in [&one_way, &cable, &pause] {
+        let honest = play(fault, |_| {});
+        assert_eq!([honest.false_statements, honest.misses].concat(), [""; 0]);
+        let vague = play(fault, |it| problems(it).for_each(|problem| problem.cause = Cause::Unexplained));
+        assert_eq!(vague.scored[1], 0, "an answer that is always true does not score");
+    }
+    for (name, fault, lie) in lies {
+        assert!(!play(fault, lie).false_statements.is_empty(), "{name} is not noticed");
+    }
+}
+
+#[test]
+fn the_proposed_timeout_survives_what_was_measured_and_fails_over_as_much_sooner_as_promised() {
+    const LOSS: i64 = 40_000;
+    // Returns the advice before a machine is lost, and the time from that loss until the others have quorum without it.
+    let play = |timeout, pause| {
+        let pauses = (0..9).map(|round| {
+            Fault::new(FaultKind::Pause, [1 + round % 3], 8_000 + 3_050 * i64::from(round), pause)
+        });
+        let faults = pauses.chain([Fault::new(FaultKind::PowerLoss, [3], LOSS, 60_000)]).collect();
+        let mut trial = Trial::new(timeout as u64, Plan { timeout, faults, ..Plan::healthy(3) });
+        trial.run_until(8_000);
+        let rings = trial.collect(1).members.local.counters.rings;
+        trial.run_until(LOSS);
+        let advice = |facts: &Facts| {
+            diagnose(facts)
+                .findings
+                .into_iter()
+                .find(|finding| finding.problem.cause == Cause::FasterFailover)
+        };
+        let mut facts = trial.collect(1);
+        assert_eq!(facts.members.local.counters.rings, rings, "a timeout of {timeout} ms is too short");
+        assert!((30_000..=40_000).contains(&facts.members.local.counters.observed_ms));
+        assert_eq!(advice(&facts), None, "half a minute proves nothing");
+        facts.members.local.counters.observed_ms = 86_400_000;
+        let has_failed_over = |now: &i64| {
+            trial.run_until(*now);
+            let view = trial.collect(1).members.local.view;
+            view.is_quorate && view.members == [1, 2]
+        };
+        (
+            advice(&facts).and_then(|finding| finding.problem.measure),
+            (LOSS..LOSS + 20_000).step_by(50).find(has_failed_over).expect("a failover") - LOSS,
+        )
+    };
+    for pause in [100, 400, 900] {
+        let (Some(Measure::Milliseconds(safe)), before) = play(5_000, pause) else { panic!("no advice") };
+        assert!((2 * pause..=2 * pause + 600).contains(&safe), "{safe} ms for pauses of {pause} ms");
+        let (again, after) = play(safe, pause);
+        assert_eq!(again, None);
+        assert!((before - after - (5_000 - safe)).abs() <= 300, "from {before} to {after} ms with {safe} ms");
+    }
+}

@@ -1,0 +1,423 @@
+//! Holds every typed statement of a diagnosis against the injected faults, and against the true states of the nodes.
+
+use diagnosis::{Action, Cause, Diagnosis, Effect, EffectKind, Facts, Incident, Measure, Problem};
+use ipc::admin::NetworkFault;
+
+use super::{
+    plan::{Fault, FaultKind as Kind, TICK},
+    trial::{ALIVE_MS, DEVICE_TIMEOUT_MS, Sample, Trial},
+};
+
+/// A time may be wrong by this much: a silence is noticed only after the timeout, and an idle ring holds its token.
+const ERROR_MS: i64 = 1_300;
+
+/// Nodes need this long to notice the end of a fault, and to connect again.
+const LAG_MS: i64 = 3_500;
+
+/// Packet loss and the path MTU are measured over time, so their end is noticed later.
+const MEASURED_LAG_MS: i64 = 35_000;
+
+type Checked = Result<(), String>;
+
+macro_rules! ensure {
+    ($condition:expr, $($message:tt)*) => {
+        if !$condition {
+            return Err(format!($($message)*));
+        }
+    };
+}
+
+/// The truth, as one diagnosis must reflect it.
+struct Checker<'a> {
+    trial: &'a Trial,
+    facts: &'a Facts,
+    diagnosis: &'a Diagnosis,
+}
+
+/// The time that a statement is about. `None`: it does not say when it began, or says that it continues.
+#[derive(Clone, Copy)]
+struct Period {
+    start: Option<i64>,
+    end: Option<i64>,
+}
+
+/// Returns the first false statement.
+pub(super) fn check(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis) -> Checked {
+    let checker = Checker { trial, facts, diagnosis };
+    for incident in &diagnosis.incidents {
+        checker.incident(incident).map_err(|error| format!("incident \"{}\": {error}", incident.problem))?;
+    }
+    for finding in &diagnosis.findings {
+        // A finding that continues is about the present. Its start is that of an incident, which was checked above.
+        let start = finding.start_ms.filter(|_| finding.end_ms.is_some());
+        let checked = checker.problem(&finding.problem, checker.period(start, finding.end_ms), 1);
+        checked
+            .and_then(|_| checker.remedy(&finding.problem))
+            .map_err(|error| format!("finding \"{}\": {error}", finding.problem))?;
+    }
+    Ok(())
+}
+
+/// The paths that a problem blames.
+pub(super) fn paths(problem: &Problem) -> impl Iterator<Item = (u32, u32)> {
+    problem
+        .nodes
+        .iter()
+        .flat_map(|from| problem.peers.iter().map(move |to| (*from, *to)))
+        .filter(|(from, to)| from != to)
+}
+
+impl Checker<'_> {
+    fn time(&self, ms: i64) -> i64 {
+        ms - self.diagnosis.now_ms + self.trial.now
+    }
+
+    /// Nothing can tell for how long a machine was off if its clock was set meanwhile, unless other clocks outvote it. Times
+    /// from before that are exempt, if the diagnosis marks them.
+    fn is_unknowable(&self, ms: i64) -> bool {
+        let faults = || self.trial.plan.faults.iter();
+        let was_off = |step: &Fault| {
+            let is_off = |fault: &Fault| {
+                (fault.halts() || fault.kind == Kind::WrongKey)
+                    && (fault.start - ALIVE_MS..=fault.end + LAG_MS).contains(&step.start)
+            };
+            faults().any(|fault| is_off(fault) && fault.nodes.is_superset(&step.nodes))
+        };
+        let is_marked = self.diagnosis.unconfirmed_before_ms.is_some_and(|before| ms <= before);
+        is_marked && faults().any(|step| matches!(step.kind, Kind::ClockStep(_)) && was_off(step))
+    }
+
+    /// Neither can a node that was frozen tell for how long, without the events of another one.
+    fn has_lost_time(&self) -> bool {
+        let is_frozen = |node| {
+            self.trial.plan.faults.iter().any(|fault| {
+                fault.kind == Kind::Freeze && fault.start < self.trial.now && fault.nodes.contains(&node)
+            })
+        };
+        self.facts.members.states().all(|state| is_frozen(state.node))
+    }
+
+    fn period(&self, start: Option<i64>, end: Option<i64>) -> Option<Period> {
+        let is_exempt = start.is_some_and(|start| self.is_unknowable(start) || self.has_lost_time());
+        (!is_exempt)
+            .then(|| Period { start: start.map(|ms| self.time(ms)), end: end.map(|ms| self.time(ms)) })
+    }
+
+    fn incident(&self, incident: &Incident) -> Checked {
+        let period = self.period(Some(incident.start_ms), incident.end_ms);
+        ensure!(incident.end_ms.is_none_or(|end| incident.start_ms <= end), "it ends before it starts");
+        let began = self.problem(&incident.problem, period, incident.count)?;
+        self.remedy(&incident.problem)?;
+        for effect in &incident.effects {
+            ensure!(effect.start_ms >= incident.start_ms, "\"{}\" precedes it", effect.text);
+            if period.is_some() {
+                self.effect(effect, began, incident.count)
+                    .map_err(|error| format!("\"{}\": {error}", effect.text))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks what, where and when. Returns when the first fault that it describes has begun.
+    fn problem(&self, problem: &Problem, period: Option<Period>, count: u32) -> Result<i64, String> {
+        let (now, cause) = (self.trial.now, problem.cause);
+        if let Some(is_true) = self.state(problem, period) {
+            ensure!(is_true, "it is not so");
+            return Ok(0);
+        }
+        let is_measured = matches!(cause, Cause::PacketLoss | Cause::PathMtu | Cause::SlowMachine);
+        let lag = if is_measured { MEASURED_LAG_MS } else { LAG_MS };
+        let early = match cause {
+            Cause::Crashed | Cause::Rebooted => ALIVE_MS + TICK,
+            Cause::PacketLoss => 5_000,
+            _ => ERROR_MS,
+        };
+        let (start, end) =
+            period.map_or((0, now), |period| (period.start.unwrap_or(now), period.end.unwrap_or(now)));
+        // A node that is back cannot be seen to be back if another fault hides it.
+        let is_hidden = |fault: &Fault| {
+            let mut others = self.trial.plan.faults.iter().filter(|other| {
+                other.kind != fault.kind || other.paths != fault.paths || other.nodes != fault.nodes
+            });
+            fault.halts()
+                && others.any(|other| {
+                    !matches!(other.kind, Kind::ClockStep(_))
+                        && other.start <= fault.end + lag
+                        && end <= other.end + lag
+                })
+        };
+        let mut faults: Vec<&Fault> = Vec::new();
+        let places: Vec<(u32, u32)> = if problem.peers.is_empty() {
+            problem.nodes.iter().map(|node| (*node, *node)).collect()
+        } else {
+            paths(problem).collect()
+        };
+        ensure!(!places.is_empty(), "it has no place");
+        for place in places {
+            for link in problem.link.map_or(0..self.trial.plan.links, |link| link..link + 1) {
+                let is_then = |fault: &&Fault| {
+                    fault.start <= end + TICK
+                        && fault.start < now
+                        && (start <= fault.end + lag || is_hidden(fault))
+                };
+                let all = self.trial.plan.faults.iter().filter(is_then);
+                let before = faults.len();
+                faults.extend(all.filter(|fault| self.fits(problem, fault, place, link)));
+                ensure!(
+                    faults.len() > before,
+                    "no such fault is at {place:?} on link {link} from {start} to {end}"
+                );
+            }
+        }
+        let was_off =
+            |node: &u32| self.samples(*node, start - LAG_MS, end).iter().any(|sample| sample.run.is_none());
+        let has_restarted = faults.iter().any(|fault| fault.kind == Kind::WrongKey);
+        ensure!(
+            cause != Cause::PortClosed || has_restarted || problem.nodes.iter().all(was_off),
+            "its port was open"
+        );
+        let first = faults.iter().map(|fault| fault.start).min().unwrap_or(0);
+        let last = faults.iter().map(|fault| fault.end).max().unwrap_or(0);
+        self.measure(problem, &faults)?;
+        let Some(period) = period else { return Ok(first) };
+        ensure!(
+            period.start.is_none_or(|start| start >= first - early),
+            "it began at {first}, not at {start}"
+        );
+        ensure!(
+            end <= last + lag || faults.iter().any(|fault| is_hidden(fault)),
+            "it ended at {last}, not at {end}"
+        );
+        let is_steady = |fault: &&Fault| fault.halts() || fault.cuts();
+        let mut times: Vec<i64> = faults.iter().map(|fault| fault.start).collect();
+        times.sort_unstable();
+        times.dedup();
+        ensure!(
+            count as usize <= times.len() || !faults.iter().all(is_steady) || !self.is_alone(&faults),
+            "it happened {} times",
+            times.len()
+        );
+        // Another fault can delay the first sign of this one, or hide its end.
+        if faults.iter().all(is_steady)
+            && self.is_alone(&faults)
+            && !is_measured
+            && cause != Cause::SelectiveLoss
+        {
+            let begins = times.iter().any(|time| (-early..=LAG_MS).contains(&(start - time)));
+            ensure!(period.start.is_none() || begins, "nothing began at {start}");
+            let ends = faults.iter().any(|fault| (-ERROR_MS..=lag).contains(&(end - fault.end)));
+            ensure!(period.end.is_none() || ends, "nothing ended at {end}");
+        }
+        Ok(first)
+    }
+
+    /// Whether there are no other faults than these and their repetitions.
+    fn is_alone(&self, faults: &[&Fault]) -> bool {
+        let is_same = |other: &Fault| {
+            faults.iter().all(|fault| {
+                (&fault.kind, &fault.nodes, &fault.paths) == (&other.kind, &other.nodes, &other.paths)
+            })
+        };
+        self.trial.plan.faults.iter().all(|other| is_same(other) || matches!(other.kind, Kind::ClockStep(_)))
+    }
+
+    /// Whether the problem describes this fault, at one node or on one path.
+    fn fits(&self, problem: &Problem, fault: &Fault, (from, to): (u32, u32), link: u8) -> bool {
+        let is_here = fault.nodes.contains(&from);
+        let (out, back) = (fault.is_on((from, to), link), fault.is_on((to, from), link));
+        let severs = fault.cuts() || matches!(fault.kind, Kind::Loss(_) | Kind::Mtu(..576));
+        match (problem.cause, &fault.kind) {
+            (Cause::Crashed, Kind::Crash)
+            | (Cause::Stopped, Kind::Stop | Kind::WrongKey)
+            | (Cause::Rebooted, Kind::PowerLoss)
+            | (Cause::Restarted, Kind::Crash | Kind::PowerLoss | Kind::Stop | Kind::WrongKey)
+            | (Cause::Paused, Kind::Pause | Kind::Freeze)
+            | (Cause::SlowMachine, Kind::Slow)
+            | (Cause::ClientDropped, Kind::ClientDropped)
+            | (Cause::ClockSet, Kind::ClockStep(_)) => is_here,
+            (Cause::Interface | Cause::PacketFilter, Kind::Local(local)) => {
+                let is_filter = matches!(local, NetworkFault::Filtered { .. });
+                is_here
+                    && is_filter == (problem.cause == Cause::PacketFilter)
+                    && fault.link.is_none_or(|own| own == link)
+                    && (from == to || out)
+            }
+            (Cause::Rejected | Cause::Silent | Cause::PortClosed, Kind::WrongKey) => {
+                is_here || fault.nodes.contains(&to)
+            }
+            (Cause::Silent | Cause::PortClosed | Cause::RingWaits, _) if fault.halts() => is_here,
+            (Cause::RingWaits, _) => fault.involves(from),
+            (Cause::Silent | Cause::PortClosed, _) => out && severs,
+            (Cause::Disconnected | Cause::LinkDown, _) => (out || back) && severs,
+            // Some packets must have come back.
+            (Cause::OneWay, _) => out && severs && !(back && fault.cuts()),
+            (Cause::PacketLoss, _) => severs && (out || back && !problem.is_one_way),
+            (Cause::PathMtu, Kind::Mtu(_)) | (Cause::SelectiveLoss, _) => out || back,
+            _ => false,
+        }
+    }
+
+    fn measure(&self, problem: &Problem, faults: &[&Fault]) -> Checked {
+        let is_right = |fault: &&Fault| match (problem.measure, &fault.kind) {
+            (Some(Measure::Milliseconds(ms)), Kind::Pause | Kind::Freeze) => {
+                (-600..=TICK).contains(&(ms - (fault.end - fault.start)))
+            }
+            (Some(Measure::Percent(percent)), Kind::Loss(per_mille)) => percent <= per_mille / 10 + 30,
+            (Some(Measure::Bytes(bytes)), Kind::Mtu(mtu)) => bytes <= (*mtu).max(576),
+            _ => true,
+        };
+        ensure!(faults.iter().any(is_right), "{:?} is wrong", problem.measure);
+        Ok(())
+    }
+
+    fn samples(&self, node: u32, start: i64, end: i64) -> &[Sample] {
+        let samples = &self.trial.hosts[node as usize - 1].samples;
+        let index = |time: i64| usize::try_from(time / TICK).unwrap_or(0).min(samples.len());
+        &samples[index(start)..index(end + TICK).max(index(start))]
+    }
+
+    /// Whether a statement about a state is true. `None`: it is about a fault.
+    fn state(&self, problem: &Problem, period: Option<Period>) -> Option<bool> {
+        let (trial, local) = (self.trial, &self.facts.members.local);
+        let (start, end) = period.map_or((0, trial.now), |period| {
+            (period.start.unwrap_or(trial.now), period.end.unwrap_or(trial.now))
+        });
+        let is_quorate = trial.world.quorate_in(local.node as usize - 1).is_some();
+        let was_disturbed = trial.plan.faults.iter().any(|fault| {
+            fault.start <= period.map_or(end, |_| start + ERROR_MS)
+                && !matches!(fault.kind, Kind::ClockStep(_))
+        });
+        let each = |is_so: &dyn Fn(u32) -> bool| {
+            !problem.nodes.is_empty() && problem.nodes.iter().all(|node| is_so(*node))
+        };
+        let device = |node, vote: Option<bool>| {
+            self.samples(node, start - DEVICE_TIMEOUT_MS - ERROR_MS, end)
+                .iter()
+                .any(|sample| sample.device == vote)
+        };
+        let error = |node: u32| trial.hosts[node as usize - 1].clock_error;
+        Some(match problem.cause {
+            Cause::NoQuorum => !is_quorate,
+            Cause::FragileQuorum => is_quorate,
+            Cause::Outside => each(&|node| !local.ring.members.contains(&node)),
+            Cause::Damped => was_disturbed && each(&|node| local.nodes[&node].damped.is_some()),
+            Cause::NoAnswer => each(&|node| self.facts.members.missing.contains(&node)),
+            Cause::Unexplained => was_disturbed,
+            Cause::RingWaits if problem.nodes.is_empty() => was_disturbed,
+            Cause::DeviceNoVote => each(&|node| device(node, Some(false))),
+            Cause::DeviceClient => each(&|node| {
+                let is_then = |fault: &&Fault| {
+                    fault.start <= end && start <= fault.end + LAG_MS && fault.nodes.contains(&node)
+                };
+                // A paused machine pauses corosync-qdevice, too.
+                let mut faults = trial.plan.faults.iter().filter(is_then);
+                device(node, None) || faults.any(|fault| matches!(fault.kind, Kind::DeviceHung | Kind::Pause))
+            }),
+            Cause::Clocks => {
+                let Some(Measure::Milliseconds(by)) = problem.measure else { return Some(false) };
+                let errors = || self.facts.members.states().map(|state| error(state.node));
+                let is_outvoted =
+                    |node| errors().filter(|other| error(node) - other == by).count() * 2 > errors().count();
+                each(&is_outvoted)
+                    || problem.nodes.len() == errors().count()
+                        && errors().max()? - errors().min()? == by
+                        && by > 0
+            }
+            _ => return None,
+        })
+    }
+
+    fn remedy(&self, problem: &Problem) -> Checked {
+        let Some(remedy) = &problem.remedy else { return Ok(()) };
+        ensure!(
+            remedy.on.iter().all(|node| problem.nodes.contains(node) || problem.peers.contains(node)),
+            "the remedy is elsewhere"
+        );
+        let was_off = |node: &u32| {
+            self.samples(*node, self.trial.now - LAG_MS - ERROR_MS, self.trial.now)
+                .iter()
+                .any(|sample| sample.run.is_none())
+        };
+        let is_fit = match remedy.action {
+            Action::Investigate | Action::Wait => true,
+            Action::StartDaemon => remedy
+                .on
+                .iter()
+                .all(|node| was_off(node) && self.facts.members.states().all(|state| state.node != *node)),
+            Action::RestartDaemon => false,
+            Action::FixNetwork => {
+                problem.cause <= Cause::PacketFilter
+                    || (Cause::OneWay..=Cause::LinkDown).contains(&problem.cause)
+            }
+            Action::FixHost => matches!(problem.cause, Cause::Paused | Cause::SlowMachine | Cause::Clocks),
+            Action::FixClient => problem.cause == Cause::ClientDropped,
+            Action::FixDevice => problem.cause == Cause::DeviceClient,
+            Action::Admit => problem.cause == Cause::Damped,
+            Action::Configure => matches!(problem.cause, Cause::Rejected | Cause::FragileQuorum),
+        };
+        ensure!(is_fit, "nothing needs \"{remedy}\"");
+        ensure!(
+            remedy.action == Action::StartDaemon
+                || !remedy.text.contains("systemctl start corosync;")
+                    && !remedy.text.ends_with("start corosync")
+                || problem.cause == Cause::Rejected,
+            "it starts a daemon"
+        );
+        Ok(())
+    }
+
+    /// `began`: when the cause has begun. `count`: how often it has occurred.
+    fn effect(&self, effect: &Effect, began: i64, count: u32) -> Checked {
+        let (start, now) = (self.time(effect.start_ms), self.trial.now);
+        for &node in &effect.nodes {
+            let (observer, is_so): (u32, &dyn Fn(&Sample) -> bool) = match effect.kind {
+                EffectKind::NoQuorum => (node, &|sample| sample.run.is_some() && !sample.is_quorate),
+                EffectKind::OutOfRing(of) => {
+                    (of, &|sample| sample.run.is_some() && !sample.members.contains(&node))
+                }
+                EffectKind::Outage => {
+                    let is_off = |time: &i64| {
+                        effect.nodes.iter().all(|node| {
+                            self.samples(*node, *time, *time).iter().all(|sample| sample.run.is_none())
+                        })
+                    };
+                    let lasted =
+                        (0..now / TICK).map(|tick| tick * TICK).filter(is_off).map(|_| TICK).sum::<i64>();
+                    ensure!(
+                        (-ERROR_MS..=ALIVE_MS + ERROR_MS).contains(&(effect.lasted_ms - lasted)),
+                        "it lasted {lasted} ms"
+                    );
+                    continue;
+                }
+                EffectKind::Damped => continue,
+            };
+            ensure!(start + 500 >= began, "it began at {start}, before its cause at {began}");
+            let samples = self.samples(observer, start - 500, now);
+            let ms = |samples: usize| i64::try_from(samples).expect("few samples") * TICK;
+            let (total, error) =
+                (ms(samples.iter().filter(|sample| is_so(sample)).count()), ERROR_MS * i64::from(count));
+            ensure!(effect.lasted_ms <= total + error, "it lasted at most {total} ms");
+            // A daemon that has ended without a record knows of the time until its last event only.
+            let from_start = self.samples(observer, start + 500, now);
+            let (stretch, run) = (
+                from_start.iter().take_while(|sample| is_so(sample)).count(),
+                from_start.first().and_then(|sample| sample.run),
+            );
+            let has_ended = from_start.iter().take(stretch + 1).any(|sample| sample.run != run);
+            let is_one = self.samples(observer, start + TICK, start + 500).iter().all(is_so);
+            ensure!(
+                has_ended || !is_one || effect.lasted_ms >= ms(stretch) - ERROR_MS,
+                "it lasted at least {} ms",
+                ms(stretch)
+            );
+            ensure!(
+                !effect.is_ongoing
+                    || samples.iter().rev().take(2).any(is_so)
+                    || effect.lasted_ms < 500
+                    || count > 1,
+                "it is over"
+            );
+        }
+        Ok(())
+    }
+}
