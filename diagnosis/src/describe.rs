@@ -83,10 +83,14 @@ fn of_nodes(
         ),
         (Cause::Interface, detail) => {
             let (has, is) = (tense("has", "had"), tense("is", "was"));
+            let state = timeline.states().find(|state| group.nodes.contains(&state.node));
+            let own = state.and_then(|state| state.host.network.iter().find(|own| own.link == link));
+            let up = format!(
+                "ip link set {} up",
+                own.and_then(|own| own.interface.as_deref()).unwrap_or("DEVICE")
+            );
             let (what, fix) = match detail {
-                Some(Detail::InterfaceDown) => {
-                    (format!("its interface {is} down"), "ip -br link; ip link set DEVICE up")
-                }
+                Some(Detail::InterfaceDown) => (format!("its interface {is} down"), up.as_str()),
                 Some(Detail::NoCarrier) => (
                     format!("its interface {has} no carrier"),
                     "ip -br link; check its cable and its switch port",
@@ -99,7 +103,9 @@ fn of_nodes(
                     "ip -br addr; restore the address, a restart is not needed",
                 ),
             };
-            (format!("link {link} of {who} {is} down: {what}"), while_open(FixNetwork, fix))
+            // A bad cable is still bad when the carrier is back.
+            let remedy = there(FixNetwork, fix).filter(|_| is_now || detail == Some(Detail::NoCarrier));
+            (format!("link {link} of {who} {is} down: {what}"), remedy)
         }
         (Cause::Stopped, Some(Detail::Restart)) => {
             (format!("corosync on {who} was restarted by corosyncctl restart"), None)

@@ -119,8 +119,18 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
     let (ago, problem) = (timeline.now - incident.end_ms?, &incident.problem);
     let severity = match problem.cause {
         Paused if problem.measure < Some(Measure::Milliseconds(timeline.timeout)) => Severity::Note,
-        Paused | Crashed | Rebooted | Restarted | Exited | ClientDropped | SlowMachine | Duplicate
-        | InvitationReused => Severity::Warning,
+        Paused
+        | Crashed
+        | Rebooted
+        | Restarted
+        | Exited
+        | ClientDropped
+        | SlowMachine
+        | Duplicate
+        | InvitationReused
+        | Cause::ClockSet
+        | Cause::ReloadRefused
+        | Cause::SelectiveLoss => Severity::Warning,
         cause if cause.is_planned() || cause > Cause::DeviceNoVote => return None,
         _ if incident.count >= OFTEN => Severity::Warning,
         _ if incident.effects.is_empty() => return None,

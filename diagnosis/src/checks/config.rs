@@ -49,7 +49,14 @@ pub(super) fn files(timeline: &Timeline<'_>) -> Vec<Finding> {
     }
     for (state, files) in checked(timeline) {
         let new = |cause, text: String| Problem::new(cause, [state.node], text);
-        if let Some(error) = files.errors.first() {
+        // A node finds itself in the node list by its address, so without that any file has an error.
+        let lacks_address = !state.host.network.is_empty()
+            && state
+                .host
+                .network
+                .iter()
+                .all(|own| own.fault.as_ref().is_some_and(|fault| fault.nodes().is_empty()));
+        if let Some(error) = files.errors.first().filter(|_| !lacks_address) {
             let problem = new(Cause::BadFile, format!("its configuration file cannot be used: {error}"));
             findings.push(
                 problem
