@@ -8,6 +8,7 @@ mod endpoint;
 mod errors;
 mod filter;
 mod limits;
+mod monitor;
 mod open;
 mod receive;
 mod send;
@@ -29,6 +30,7 @@ use tracing::{debug, warn};
 pub(crate) use self::endpoint::Endpoint;
 pub(crate) use self::errors::Reason;
 pub(crate) use self::limits::{Connections, CpuBudget};
+pub(crate) use self::monitor::{Filtered, Monitor};
 pub(crate) use self::open::{bind_udp, bind_udp_for, listen_tcp};
 pub(crate) use self::receive::{Pending, Receiver};
 use self::{
@@ -131,6 +133,11 @@ impl Socket {
             warn!(%error, "cannot attach the packet filter: packets that do not belong to the cluster will cost more \
                 CPU time");
         }
+    }
+
+    /// Notes there which destinations the host's packet filter refuses.
+    pub(crate) fn report_to(&mut self, filtered: &Filtered) {
+        self.log.filtered = filtered.clone();
     }
 
     /// Reads a bounded number of entries from the error queue.

@@ -28,6 +28,7 @@ use crate::{
     driver::{Driver, Handles, Network, Signals, Startup, Wakeup},
     inspector::Inspector,
     log::{self, Log},
+    net::Monitor,
     observe::Observer,
     reload::Reload,
     scheduling,
@@ -161,6 +162,8 @@ fn start(
     let id = BootId(random()?);
     let observer = Observer::start(&config, id)
         .map_err(|error| StartError::System("cannot start the history thread", error))?;
+    let monitor = Monitor::start(&config)
+        .map_err(|error| StartError::System("cannot start the network monitor", error))?;
     // The state is read only after the IPC sockets are bound: they prove that no earlier incarnation still writes to
     // the directory.
     let clients = Clients::bind(&config.ipc, config.quorum.is_some())?;
@@ -171,7 +174,7 @@ fn start(
     // keep the crash notifier's socket open.
     let crash_notifier = CrashNotifier::start();
     let inspector = Inspector::new(state.clone());
-    let (network, startup) = (Network::new(&config), Startup::new(&config, state));
+    let (network, startup) = (Network::new(&config, monitor), Startup::new(&config, state));
     // The stored ring sequence replaces this one.
     let boot = Boot { id, seed: random()?, entropy: cluster_key::entropy, ring_seq: RingSeq::default() };
     let entries = cmap_keys::of(&config);

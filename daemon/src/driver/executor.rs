@@ -10,7 +10,7 @@ use ipc::admin::NodeState;
 use protocol::Instant;
 use services::{
     Executive,
-    event::StoredFiles,
+    event::{NodeEvent, StoredFiles},
     executive::{CheckId, Checked, ConfigureReason, Done, Effect, Verbosity},
 };
 use tracing::{debug, error, info, warn};
@@ -270,6 +270,7 @@ impl<'a> Executor<'a> {
             self.take_report(now, cx),
             self.take_written(now, cx),
             self.take_invitation(cx),
+            self.take_network(cx),
             self.io.crash_notifier.poll_started(cx),
         ];
         if found.contains(&true) {
@@ -327,6 +328,7 @@ impl<'a> Executor<'a> {
         let (mut state, io) = (self.node.state(now), &self.io);
         io.host.describe(&mut state, io.reload.running(), &io.network.figures(), io.clients.figures());
         io.observer.describe(&mut state);
+        state.host.network.clone_from(&io.network.monitor.links);
         state
     }
 
@@ -335,6 +337,13 @@ impl<'a> Executor<'a> {
         let Poll::Ready(report) = self.io.inspector.poll_report(cx) else { return false };
         self.node.handle_done(now, Done::Inspected(report));
         self.carry_out(now);
+        true
+    }
+
+    /// The kernel says something new about this node's links.
+    fn take_network(&mut self, cx: &mut Context<'_>) -> bool {
+        let Some(changed) = self.io.network.monitor.poll_changes(cx) else { return false };
+        changed.into_iter().for_each(|link| self.io.observer.note_own(&NodeEvent::Network(link)));
         true
     }
 

@@ -9,13 +9,14 @@ use tracing::warn;
 use super::sockets::Sockets;
 use crate::{
     cluster_key,
-    net::{Endpoint, Pending, SocketOptions},
+    net::{Endpoint, Monitor, Pending, SocketOptions},
 };
 
 /// The open sockets, and those that are still to be bound.
 pub(crate) struct Network {
     pub(super) endpoint: Endpoint,
     pub(super) sockets: Sockets,
+    pub(super) monitor: Monitor,
     options: SocketOptions,
     /// The cluster's tag in all packets.
     cluster_tag: u16,
@@ -24,10 +25,11 @@ pub(crate) struct Network {
 
 impl Network {
     /// No socket is open yet.
-    pub(crate) fn new(config: &Config) -> Self {
+    pub(crate) fn new(config: &Config, monitor: Monitor) -> Self {
         Self {
             endpoint: Endpoint::new(),
             sockets: Sockets::new(config.cluster.local.bound.clone()),
+            monitor,
             options: options(config),
             cluster_tag: cluster_key::cluster_tag(config),
             receive_errors: Throttle::default(),
@@ -39,11 +41,13 @@ impl Network {
         self.sockets.open(now, &mut self.endpoint, |socket| {
             socket.configure(self.options);
             socket.filter(self.cluster_tag);
+            socket.report_to(&self.monitor.filtered);
         });
     }
 
     /// Sets the options of current and future sockets.
     pub(super) fn configure(&mut self, config: &Config) {
+        self.monitor.configure(config);
         if self.options != options(config) {
             self.options = options(config);
             self.endpoint.configure(self.options);

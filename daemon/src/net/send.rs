@@ -8,11 +8,11 @@ use std::{
     time::Instant,
 };
 
-use nix::ifaddrs::getifaddrs;
 use protocol::links::{LinkAddress, LinkSettings, Recipient, Recipients, Transmit};
 use throttle::Throttle;
 use tracing::warn;
 
+use super::monitor::{Filtered, interfaces};
 use crate::sys::{Message, PerMessage};
 
 /// Maximum size of one message: the largest UDP payload, without the IPv6 and UDP headers.
@@ -47,6 +47,7 @@ pub(super) struct SendLog {
     pub(super) lost: [u64; SendFailure::COUNT],
     /// The same by destination, for at most [`PEERS_MAX`] of them.
     pub(super) peers: BTreeMap<SocketAddr, u64>,
+    pub(super) filtered: Filtered,
     failures: Throttle<Instant, usize>,
 }
 
@@ -232,6 +233,9 @@ impl SendLog {
 
     pub(super) fn lost(&mut self, to: SocketAddr, error: &io::Error, count: usize) {
         let failure = SendFailure::of(error);
+        if failure == SendFailure::Filtered {
+            self.filtered.note(to);
+        }
         self.count(to, count);
         let lost = &mut self.lost[failure as usize];
         *lost = lost.saturating_add(count as u64);
@@ -243,15 +247,7 @@ impl SendLog {
 
 /// The name of the interface that has this address.
 fn interface_of(address: IpAddr) -> Option<String> {
-    let address_of = |interface: &nix::ifaddrs::InterfaceAddress| {
-        let storage = interface.address.as_ref()?;
-        let v4 = storage.as_sockaddr_in().map(|address| IpAddr::V4(address.ip()));
-        v4.or_else(|| storage.as_sockaddr_in6().map(|address| IpAddr::V6(address.ip())))
-    };
-    let mut interfaces = getifaddrs().ok()?;
-    interfaces
-        .find(|interface| address_of(interface) == Some(address))
-        .map(|interface| interface.interface_name)
+    Some(interfaces().ok()?.into_iter().find(|interface| interface.address == Some(address))?.name)
 }
 
 #[cfg(test)]
