@@ -4,7 +4,7 @@ use std::{path::PathBuf, time::Instant};
 
 use config::{Config, TypedValue};
 use ipc::{
-    admin::{self, Client, Disk, Files, NodeState, Socket},
+    admin::{self, Disk, Files, LocalClient, NodeState, Socket},
     message::ServerStats,
 };
 use protocol::crypto::Fingerprint;
@@ -54,7 +54,7 @@ impl Host {
             address: running.cluster.local.addresses.on(*link),
             is_open: *is_open,
         };
-        let clients = server.clients.into_iter().map(|client| Client {
+        let clients = server.clients.into_iter().map(|client| LocalClient {
             id: client.client.0,
             name: client.name.to_string(),
             pid: client.pid,

@@ -69,7 +69,7 @@ impl Daemon {
         let host =
             Host::new(StateDir::new(&self.config.system.state_dir, self.config.cluster.local.node), false);
         host.describe(&mut state, &self.config, &sockets, ServerStats::default());
-        state.host.clients.push(ipc::admin::Client::default());
+        state.host.clients.push(ipc::admin::LocalClient::default());
         self.observer.describe(&mut state);
         (state, self.observer.counts())
     }

@@ -25,7 +25,7 @@ pub struct Host {
     /// What its kernel says about them. Empty if that is not known.
     pub network: Vec<LocalLink>,
     /// Its clients. A node does not tell them to other nodes.
-    pub clients: Vec<Client>,
+    pub clients: Vec<LocalClient>,
     /// Connections of clients that have ended.
     pub clients_closed: u64,
     /// Clients that were disconnected because they broke a rule.
@@ -66,7 +66,7 @@ pub struct Socket {
 /// A connection of a local client.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
-pub struct Client {
+pub struct LocalClient {
     /// Identifies the connection within one run of the daemon.
     pub id: u64,
     /// The name of its process, escaped.
