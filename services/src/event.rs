@@ -556,7 +556,7 @@ impl NodeEvent {
                 EventFacts::new(Kind::LinkUp, text).about(&[*node]).on(*link).detail("address", *address)
             }
             Self::LinkDown(PeerLink { node, link, address }) => {
-                let text = format!("link {link} to node {node} is down, but another link still reaches the node");
+                let text = format!("link {link} to node {node} is down");
                 let facts = EventFacts::new(Kind::LinkDown, text).about(&[*node]).on(*link).warns();
                 facts.detail("address", *address).note("check interfaces, cables and switch ports")
             }

@@ -83,7 +83,7 @@ words! {
         PeerDown "peer_down"
         /// An additional link is up.
         LinkUp "link_up"
-        /// A link is down, and another one still reaches the node.
+        /// A link is down, and another one to the node is not, or not yet.
         LinkDown "link_down"
         /// With `mtu_bytes`.
         PathMtu "path_mtu"
