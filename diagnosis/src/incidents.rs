@@ -278,8 +278,12 @@ impl Group<'_> {
             return false;
         }
         let (own, other) = (self.paths(), later.paths());
+        // A node that is cut off is not a part of a fault among all nodes.
+        let is_alike = (self.nodes == self.peers) == (later.nodes == later.peers);
         let may_be_part = symptom.cause == Cause::Paused
-            || !self.peers.is_empty() && !matches!(symptom.cause, Cause::Silent | Cause::PortClosed);
+            || is_alike
+                && !self.peers.is_empty()
+                && !matches!(symptom.cause, Cause::Silent | Cause::PortClosed);
         own == other || may_be_part && (own.is_subset(&other) || own.is_superset(&other))
     }
 }
