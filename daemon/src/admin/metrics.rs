@@ -3,9 +3,13 @@
 //! Names and units follow the Prometheus conventions. They are stable, because `packaging/grafana` and `packaging/alerts`
 //! use them.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
-use ipc::admin::{Link, NodeState};
+use diagnosis::{Facts, Finding, diagnose};
+use ipc::admin::{Link, Members, NodeState};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, NoLabelSet, prometheus_text, text},
@@ -58,6 +62,7 @@ impl Metrics {
     pub(super) fn of(state: &NodeState, counts: &EventCounts) -> Self {
         let mut metrics = Self::default();
         metrics.node(state, counts);
+        metrics.findings(state);
         metrics.ring(state);
         metrics.counters(state);
         metrics.links(state);
@@ -140,6 +145,26 @@ impl Metrics {
             let help = "Whether the quorum device votes for this node.";
             self.plain(Gauge, &[("quorum_device_votes", help, device.casts_vote.into())]);
         }
+    }
+
+    /// What the diagnosis makes of this node's own facts. The alert rules judge nothing themselves.
+    fn findings(&mut self, state: &NodeState) {
+        let members = Members { local: state.clone(), ..Members::default() };
+        let mut found = BTreeSet::new();
+        for Finding { severity, problem, .. } in diagnose(&Facts { members, ..Facts::default() }).findings {
+            let about = |node: Option<u32>| {
+                vec![
+                    ("cause", problem.cause.code().to_owned()),
+                    ("severity", severity.to_string()),
+                    ("node", node.map(|node| node.to_string()).unwrap_or_default()),
+                    ("name", node.and_then(|node| state.name(node)).unwrap_or_default().to_owned()),
+                ]
+            };
+            found.extend(problem.nodes.iter().map(|&node| about(Some(node))));
+            found.extend(problem.nodes.is_empty().then(|| about(None)));
+        }
+        let help = "A problem that this node sees, by cause, severity and affected node.";
+        self.add(Gauge, "finding", help, found.into_iter().map(|labels| (labels, 1.0)));
     }
 
     fn ring(&mut self, state: &NodeState) {
