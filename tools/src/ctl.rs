@@ -4,12 +4,14 @@
 
 mod admit;
 mod bench;
-mod blame;
 mod command;
 mod config;
 mod convert;
 mod doctor;
+mod facts;
+mod findings;
 mod force;
+mod help;
 mod history;
 mod html_report;
 mod init;
@@ -18,8 +20,8 @@ mod node;
 mod pause_expected;
 mod quorum;
 mod restart;
-mod snapshot;
 mod status;
+mod style;
 mod takeover;
 mod top;
 mod what_if;
@@ -29,19 +31,19 @@ use std::{
     process::ExitCode,
 };
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use serde_json::json;
 
 use self::{
     bench::Bench, config::Config, convert::Convert, history::History, html_report::Report, init::Init,
-    key::Key, node::Node, pause_expected::PauseExpected, restart::Restart, snapshot::Snapshot,
-    takeover::Takeover, top::Top, what_if::WhatIf,
+    key::Key, node::Node, pause_expected::PauseExpected, restart::Restart, takeover::Takeover, top::Top,
+    what_if::WhatIf,
 };
 use crate::{Failure, local_daemon::Daemon, say};
 
 /// Inspect and manage the cluster.
 #[derive(Debug, Parser)]
-#[command(name = "corosyncctl", version, after_help = EXIT_STATUS)]
+#[command(name = "corosyncctl", version)]
 struct Options {
     #[command(subcommand)]
     command: Command,
@@ -62,14 +64,16 @@ enum Command {
     Doctor,
     /// Monitor nodes, links, traffic and clients in real time.
     Top(Top),
-    /// Measure node-to-node latency and throughput. Stops if other clients are sending.
+    /// Measure node-to-node latency and throughput.
+    ///
+    /// Stops if other clients are sending.
     Bench(Bench),
-    /// Explain the quorum state, simulate node failures, or force quorum.
+    /// Explain quorum, simulate node failures, or force quorum.
     #[command(subcommand)]
     Quorum(Quorum),
-    /// Show recent incidents with their causes, and the merged event log of all nodes.
+    /// Show incidents with their causes, and the events of all nodes.
     History(History),
-    /// Export the history as a self-contained HTML page with a timeline.
+    /// Export the history as an HTML page with a timeline.
     Report(Report),
     /// Generate shell completions.
     Completions {
@@ -78,26 +82,30 @@ enum Command {
     },
     /// Reload the configuration files on all nodes, atomically.
     Reload,
-    /// Restart the daemons one node at a time, for example for a rolling upgrade.
+    /// Restart the daemons one at a time, for a rolling upgrade.
     Restart(Restart),
-    /// Announce a node pause, such as a live migration, so that it does not cause a failover.
+    /// Announce a node pause, such as a live migration.
+    ///
+    /// The other nodes wait for it, so that it does not cause a failover.
     PauseExpected(PauseExpected),
-    /// Create a new cluster with this machine as its first node: write the key and the configuration, and start the daemon.
+    /// Create a new cluster with this machine as its first node.
+    ///
+    /// Writes the key and the configuration, and starts the daemon.
     Init(Init),
-    /// List, add, remove, readdress, rename or admit nodes in a running cluster.
+    /// List, add, remove, readdress, rename or admit nodes.
     #[command(subcommand)]
     Node(Node),
-    /// Show the configuration, or change it on all nodes, atomically.
+    /// Show the configuration, or change it on all nodes at once.
     #[command(subcommand)]
     Config(Config),
     /// Rotate the cluster key, or show which key each node uses.
     #[command(subcommand)]
     Key(Key),
-    /// Convert corosync.conf to corosync.toml, and list all differences.
+    /// Convert corosync.conf to corosync.toml.
     Convert(Convert),
-    /// Migrate a running cluster from corosync, or roll back, without stopping resources.
+    /// Migrate a running cluster from corosync, or roll back.
     ///
-    /// Requires ssh access as root to all nodes.
+    /// Resources keep running. Requires ssh access as root to all nodes.
     Takeover(Takeover),
 }
 
@@ -116,19 +124,6 @@ enum Quorum {
     Force,
 }
 
-const EXIT_STATUS: &str = "\
-Exit status:
-  0   success; `status`, `quorum`: quorate
-  1   failure; `takeover`: all nodes still run the previous daemon
-  2   invalid command line
-  3   `status`, `quorum`: not quorate; `node`, `config`, `key`, `restart`, `pause-expected`: refused to protect quorum
-  4   `takeover`: some nodes are unreachable and will finish on their own
-  5   `node`, `config`, `key rotate`, `reload`: the outcome is unknown
-  6   the daemon is busy, for example because the node has not joined a ring
-  8   invalid configuration or failed precondition, nothing was changed; `key status`: the keys differ
-  10  `doctor`: warnings, but nothing critical
-  11  `doctor`: at least one critical finding";
-
 /// Exit status of a command that has printed its result.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Exit {
@@ -144,7 +139,8 @@ enum Exit {
 
 /// Runs the tool with the arguments of this process.
 pub fn main() -> ExitCode {
-    let options = Options::parse();
+    let matches = help::grouped(Options::command()).get_matches();
+    let options = Options::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     match run(&options) {
         Ok(exit) => ExitCode::from(exit as u8),
         Err(Failure { message, code }) => {
@@ -170,7 +166,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Convert(convert) => convert::run(convert, options.json),
         Command::Takeover(takeover) => takeover::run(takeover, options.json),
         Command::Completions { shell } => {
-            let mut command = <Options as clap::CommandFactory>::command();
+            let mut command = Options::command();
             // It panics if it cannot write.
             let mut text = Vec::new();
             clap_complete::generate(*shell, &mut command, "corosyncctl", &mut text);
@@ -189,12 +185,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Node(node) => node::run(node, daemon, options.json),
         Command::Config(config) => config::run(config, daemon, options.json),
         Command::Key(key) => key::run(key, daemon, options.json),
-        Command::Status => {
-            let mut snapshot = Snapshot::take(daemon)?;
-            snapshot::add_links(daemon, &mut snapshot)?;
-            print(options.json, &status::status_json(&snapshot), &status::status(&snapshot))?;
-            Ok(exit(snapshot.quorate))
-        }
+        Command::Status => status::run(daemon, options.json),
         Command::Quorum(Quorum::Force) => force::run(daemon, options.json),
         Command::Quorum(Quorum::Explain) => quorum::explain(daemon, options.json),
         Command::Quorum(Quorum::WhatIf(what_if)) => quorum::what_if(what_if, daemon, options.json),
@@ -209,6 +200,6 @@ fn print(as_json: bool, json: &impl serde::Serialize, text: &str) -> io::Result<
     if as_json {
         writeln!(io::stdout(), "{}", serde_json::to_string_pretty(json)?)
     } else {
-        write!(io::stdout(), "{text}")
+        write!(anstream::stdout(), "{text}")
     }
 }

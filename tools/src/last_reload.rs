@@ -27,15 +27,6 @@ pub(crate) fn refusals(map: &Client) -> Result<BTreeMap<u32, Vec<String>>, Error
     Ok(entries.iter().filter_map(|(key, value)| refusal(key.as_str(), value)).collect())
 }
 
-/// Removed nodes that are still running: the new configuration takes effect when corosync has stopped on them.
-///
-/// # Errors
-/// The errors of [`Client::get`].
-pub(crate) fn waits_for(map: &Client) -> Result<Vec<u32>, Error> {
-    let nodes = text(map, "config.reload_waits_for")?;
-    Ok(nodes.iter().flat_map(|nodes| nodes.split(", ")).filter_map(|node| node.parse().ok()).collect())
-}
-
 /// Waits for the end of a change of the votes, and returns what the votes of the file still wait for, if anything.
 ///
 /// # Errors

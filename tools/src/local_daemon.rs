@@ -15,7 +15,7 @@ pub(crate) struct Daemon {
     #[arg(long, global = true, value_name = "NAME")]
     instance: Option<String>,
 
-    /// How long to wait for a busy daemon, for example one that has not joined a ring yet.
+    /// How long to wait for a busy daemon.
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10)]
     timeout: u32,
 }

@@ -108,10 +108,7 @@ pub(super) fn tell_applied(daemon: &Daemon, done: &str, who: &str, as_json: bool
     let (waits_for, restart_needed) = (state.removal_waits_for, state.host.config.restart_needed);
     let mut message = done.to_owned();
     if !waits_for.is_empty() {
-        let nodes = waits_for.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
-        message = format!(
-            "{message}; the new node list takes effect when corosync has stopped on the removed nodes: {nodes}"
-        );
+        message = format!("{message}; {}", super::status::waits_for(&waits_for));
     }
     if !restart_needed.is_empty() {
         message = format!("{message}; {who} needs a restart for {}", restart_needed.join(", "));

@@ -1,168 +1,72 @@
-//! `corosyncctl doctor`: checks cluster health and suggests fixes.
-//!
-//! Each member reports its own state ([`facts`]), and pure functions derive findings from the reports ([`checks`]). If the
-//! local daemon is not running, the command only looks for the reason ([`local`]).
+//! `corosyncctl doctor`: all findings of the diagnosis, with their evidence and remedies.
 
-mod checks;
-mod cluster_facts;
-mod facts;
-mod finding;
-mod local;
-mod pacemaker;
+use diagnosis::{Facts, Finding, Names, Severity, diagnose};
+use serde::Serialize;
 
-use std::{
-    fmt::Write as _,
-    time::{Duration, Instant},
+use super::{
+    Exit,
+    facts::{Scope, gather},
+    findings::{age, details, headline},
+    print,
+    style::{Text, Tone, plain},
 };
-
-use corosync_client::Error;
-use serde_json::{Value, json};
-
-use self::{
-    cluster_facts::Cluster,
-    finding::{Finding, Level},
-};
-use super::{Exit, key::words, print, snapshot::label};
 use crate::{Failure, local_daemon::Daemon};
 
-/// How long to wait for a daemon or for pacemaker. Short, because the command is interactive.
-const ANSWER_SECONDS: u32 = 2;
+/// How long to wait for the daemon, which itself waits two seconds for the other members.
+const ANSWER_SECONDS: u32 = 5;
 
-/// What was found.
-struct Diagnosis {
-    /// `None`: no daemon runs on this node.
-    cluster: Option<Cluster>,
-    /// Most severe first.
+#[derive(Serialize)]
+struct Checkup {
+    /// The highest one of all findings.
+    severity: Option<Severity>,
     findings: Vec<Finding>,
+    /// The nodes whose states were judged.
+    reported: Vec<u32>,
+    names: Names,
 }
 
 pub(super) fn run(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let diagnosis = Diagnosis::new(&daemon.within(ANSWER_SECONDS))?;
-    print(as_json, &diagnosis.json(), &diagnosis.text())?;
-    Ok(match diagnosis.worst() {
-        None | Some(Level::Note) => Exit::Done,
-        Some(Level::Warning) => Exit::Warned,
-        Some(Level::Critical) => Exit::Critical,
+    let facts = gather(&daemon.within(ANSWER_SECONDS), Scope::Everything)?;
+    let diagnosis = diagnose(&facts);
+    let checkup = Checkup {
+        severity: diagnosis.findings.iter().map(|finding| finding.severity).max(),
+        findings: diagnosis.findings,
+        reported: facts
+            .members
+            .states()
+            .filter(|_| facts.no_daemon.is_none())
+            .map(|state| state.node)
+            .collect(),
+        names: diagnosis.names,
+    };
+    print(as_json, &checkup, &text(&checkup.findings, &facts).to_string())?;
+    Ok(match checkup.severity {
+        None | Some(Severity::Note) => Exit::Done,
+        Some(Severity::Warning) => Exit::Warned,
+        Some(Severity::Critical) => Exit::Critical,
     })
 }
 
-impl Diagnosis {
-    fn new(daemon: &Daemon) -> Result<Self, Failure> {
-        let until = Instant::now() + Duration::from_secs(ANSWER_SECONDS.into());
-        let cfg = match daemon.cfg() {
-            Ok(cfg) => cfg,
-            Err(error @ (Error::NotRunning(_) | Error::NotReady | Error::System(_))) => {
-                return Ok(Self { cluster: None, findings: local::findings(daemon, &error) });
-            }
-            Err(error) => return Err(error.into()),
-        };
-        let answer = pacemaker::ask();
-        let mut cluster = Cluster::collect(daemon, &cfg)?;
-        let wait = until.saturating_duration_since(Instant::now());
-        cluster.pacemaker = pacemaker::finish(&answer, wait);
-        let findings = checks::findings(&cluster);
-        Ok(Self { cluster: Some(cluster), findings })
+fn text(findings: &[Finding], facts: &Facts) -> Text {
+    let mut text = Text::default();
+    for finding in findings {
+        text.line(headline(finding));
+        details(&mut text, 10, &finding.problem, [].into_iter());
+        text.gap();
     }
-
-    fn worst(&self) -> Option<Level> {
-        self.findings.iter().map(|finding| finding.level).max()
+    if facts.no_daemon.is_some() {
+        text.line([plain("The other nodes were not checked: run `corosyncctl doctor` on one of them.")]);
+        return text;
     }
-
-    fn label(&self, node: u32) -> String {
-        self.cluster.as_ref().map_or_else(|| label(node, None), |cluster| cluster.label(node))
+    let (local, states) = (&facts.members.local, facts.members.states());
+    let mut summary = format!("{} of {} nodes have reported.", states.clone().count(), local.nodes.len());
+    let key_age = states.filter_map(|state| state.host.files.as_ref()?.key_age_s).max();
+    if let Some((key, seconds)) = local.host.config.key.as_ref().zip(key_age) {
+        summary += &format!(" Cluster key {key}, changed {} ago.", age(seconds.saturating_mul(1_000)));
     }
-
-    fn text(&self) -> String {
-        // Writing to a string cannot fail.
-        let mut out = String::new();
-        for finding in &self.findings {
-            let nodes: Vec<String> = finding.nodes.iter().map(|&node| self.label(node)).collect();
-            let concerned = if nodes.is_empty() { String::new() } else { format!("{}: ", nodes.join(", ")) };
-            let _ = writeln!(out, "{:<9} {concerned}{}", finding.level.name(), finding.text);
-            let _ = writeln!(out, "{:<9} -> {}{}", "", self.run_on(finding), finding.remedy);
-        }
-        if !self.findings.is_empty() {
-            out.push('\n');
-        }
-        let Some(cluster) = &self.cluster else {
-            let _ =
-                writeln!(out, "The other nodes were not checked: run `corosyncctl doctor` on one of them.");
-            return out;
-        };
-        let (reported, all) = (cluster.facts().count(), cluster.nodes.len());
-        let _ = write!(out, "{reported} of {all} nodes have reported.");
-        if let Some((key, age)) = cluster.key() {
-            let _ = write!(out, " Cluster key {key}, changed {} ago.", words(Duration::from_secs(age)));
-        }
-        out.push_str(if self.findings.is_empty() { " No problems found.\n" } else { "\n" });
-        out
+    text.line([plain(summary)]);
+    if findings.iter().all(|finding| finding.severity == Severity::Note) {
+        text.line([Tone::Good.of("No problems found.")]);
     }
-
-    /// Where to run the command of a finding. Empty: here.
-    fn run_on(&self, finding: &Finding) -> String {
-        let own = self.cluster.as_ref().map(|cluster| cluster.own);
-        match finding.nodes.iter().collect::<Vec<_>>()[..] {
-            _ if !finding.is_local => String::new(),
-            [node] if Some(*node) == own => String::new(),
-            [node] => format!("on {}: ", self.label(*node)),
-            _ => "on each of them: ".to_owned(),
-        }
-    }
-
-    fn json(&self) -> Value {
-        let finding = |finding: &Finding| {
-            json!({
-                "level": finding.level.name(),
-                "code": finding.code,
-                "nodes": finding.nodes,
-                "text": finding.text,
-                "remedy": finding.remedy,
-                "run_on": finding.is_local.then_some(&finding.nodes),
-            })
-        };
-        let cluster = self.cluster.as_ref();
-        let nodes = cluster.iter().flat_map(|cluster| &cluster.nodes).map(|(number, node)| {
-            json!({
-                "nodeid": number,
-                "name": node.name,
-                "member": node.is_member,
-                "reported": node.facts.is_some(),
-            })
-        });
-        let key = cluster.and_then(Cluster::key);
-        json!({
-            "level": self.worst().map_or("good", Level::name),
-            "findings": self.findings.iter().map(finding).collect::<Vec<Value>>(),
-            "nodeid": cluster.map(|cluster| cluster.own),
-            "nodes": nodes.collect::<Vec<Value>>(),
-            "key": key.map(|(fingerprint, age)| json!({ "fingerprint": fingerprint, "age_seconds": age })),
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_finding_says_where_and_what_to_run() {
-        let own = Finding::new(Level::Critical, "a", "it is broken", "fix it").at(1);
-        let other = Finding::new(Level::Warning, "b", "it is slow", "speed it up").at(2);
-        let all = Finding::new(Level::Note, "c", "all is old", "renew all");
-        let cluster = Cluster { own: 1, ..Cluster::default() };
-        let diagnosis = Diagnosis { cluster: Some(cluster), findings: vec![own, other, all] };
-        let expected = "\
-critical  node 1: it is broken
-          -> fix it
-warning   node 2: it is slow
-          -> on node 2: speed it up
-note      all is old
-          -> renew all
-
-0 of 0 nodes have reported.
-";
-        assert_eq!(diagnosis.text(), expected);
-        assert_eq!(diagnosis.worst(), Some(Level::Critical));
-        assert_eq!(diagnosis.json()["findings"][1]["run_on"], json!([2]));
-    }
+    text
 }

@@ -2,28 +2,22 @@
 //!
 //! The local daemon collects the logs. If it is not running, only this node's log is read, from the state directory.
 
-mod degradations;
-mod explain;
-mod fetch;
-mod incidents;
-mod merge_logs;
-
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fmt::Write,
-    io::{self, Write as _},
-    path::PathBuf,
-    thread,
-    time::Duration,
-};
+use std::{collections::BTreeSet, io::Write as _, path::PathBuf, thread, time::Duration};
 
 use clap::Args;
-use jiff::{Span, Timestamp, ZonedDateTime, civil, tz::TimeZone};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use corosync_client::admin::Event;
+use diagnosis::{Diagnosis, Facts, Incident, Names, diagnose};
+use jiff::{Span, Timestamp, ZonedDateTime, civil};
+use serde::Serialize;
 
-use super::{Exit, print};
-use crate::{Failure, local_daemon::Daemon, node_list, say};
+use super::{
+    Exit,
+    facts::{Scope, gather},
+    findings::{count, details, event_line, local_time},
+    print,
+    style::{Text, Tone, plain},
+};
+use crate::{Failure, local_daemon::Daemon, say};
 
 #[derive(Args, Debug)]
 pub(super) struct History {
@@ -45,296 +39,173 @@ pub(super) struct Period {
     /// Show events since this time: `today`, `yesterday`, `30m`, `7d`, `1 hour ago`, or a local time such as `05:40`
     /// or `2026-11-20 02:00`.
     #[arg(long, value_name = "TIME", default_value = "yesterday", value_parser = time)]
-    since: Timestamp,
+    pub(super) since: Timestamp,
 
     /// The state directory to read if the daemon is not running.
     #[arg(long, value_name = "DIRECTORY", default_value = "/var/lib/corosync")]
     state_dir: PathBuf,
 }
 
-/// One event, as a daemon has written it. Daemons of other versions may add fields.
-#[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
-#[serde(default)]
-pub(super) struct Row {
-    /// Milliseconds since 1970.
-    pub(super) time: i64,
-    /// The node that recorded it.
-    pub(super) on: u32,
-    /// The ring that was installed last, for example `1.4c`.
-    pub(super) ring: Option<String>,
-    /// The number of messages delivered in this ring before the event.
-    pub(super) message: u64,
-    /// The kind of event.
-    pub(super) kind: String,
-    /// Whether an administrator should act.
-    pub(super) warning: bool,
-    /// The nodes that the event concerns. For a ring: the members of the previous ring that it lacks.
-    pub(super) nodes: Vec<u32>,
-    pub(super) link: Option<u8>,
-    /// The cause in one word.
-    pub(super) cause: Option<String>,
-    /// For a ring: its members.
-    pub(super) members: Vec<u32>,
-    /// For a pause: its duration.
-    pub(super) lasted_ms: Option<i64>,
-    /// For a wall-clock step: how far the clock moved forward, in milliseconds.
-    pub(super) clock_moved_ms: Option<i64>,
-    /// The event as a sentence without its subject.
-    pub(super) text: String,
-}
-
-impl Row {
-    pub(super) fn cause(&self) -> &str {
-        self.cause.as_deref().unwrap_or_default()
+impl Period {
+    /// The facts, and their diagnosis with the incidents and events of this period.
+    pub(super) fn take(&self, daemon: &Daemon) -> Result<(Facts, Diagnosis), Failure> {
+        let facts = self.gather(daemon, self.since.checked_sub(LEAD_IN).unwrap_or(self.since))?;
+        let (mut diagnosis, since) = (diagnose(&facts), self.since.as_millisecond());
+        diagnosis.incidents.retain(|incident| incident.end_ms.is_none_or(|end| end >= since));
+        diagnosis.events.retain(|event| event.time_ms.cast_signed() >= since);
+        Ok((facts, diagnosis))
     }
 
-    /// The event as these nodes have seen it.
-    fn line(&self, names: &Names, nodes: &[u32]) -> String {
-        format!("{}  {}: {}", shown(self.time, "%H:%M:%S%.3f"), names.list(nodes), printable(&self.text))
+    fn gather(&self, daemon: &Daemon, since: Timestamp) -> Result<Facts, Failure> {
+        gather(daemon, Scope::History { since, state_dir: &self.state_dir })
     }
 }
 
-/// A failure with its cause and effects.
-#[derive(Clone, Debug, Eq, PartialEq, Serialize)]
-pub(super) struct Incident {
-    /// When it began, in milliseconds since 1970.
-    pub(super) time: i64,
-    /// The nodes where it started.
-    pub(super) nodes: Vec<u32>,
-    /// The cause in one word.
-    pub(super) cause: String,
-    /// The cause in a sentence.
-    pub(super) text: String,
-    /// Its consequences, as sentences.
-    pub(super) effects: Vec<String>,
-}
-
-/// The names of nodes, as far as they are known.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Names(BTreeMap<u32, String>);
-
-impl Names {
-    /// `node 3 (gamma)`.
-    pub(super) fn label(&self, node: u32) -> String {
-        format!("node {}", self.short(node))
-    }
-
-    /// `node 3 (gamma)`, `nodes 1 (alpha) and 2 (beta)`.
-    pub(super) fn list<'a>(&self, nodes: impl IntoIterator<Item = &'a u32>) -> String {
-        let nodes: Vec<String> = nodes.into_iter().map(|&node| self.short(node)).collect();
-        match nodes.as_slice() {
-            [] => "no node".to_owned(),
-            [node] => format!("node {node}"),
-            [others @ .., last] => format!("nodes {} and {last}", others.join(", ")),
-        }
-    }
-
-    /// Adds node names to a sentence from another node that mentions nodes by id.
-    pub(super) fn complete(&self, text: &str) -> String {
-        let text = printable(text);
-        let (mut out, mut rest) = (String::new(), text.as_str());
-        while let Some(offset) = rest.find(NODE) {
-            let (before, after) = rest.split_at(offset + NODE.len());
-            let digits = after.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(after.len());
-            let (number, later) = after.split_at(digits);
-            out += before;
-            out += &number.parse().map_or_else(|_| number.to_owned(), |node| self.short(node));
-            rest = later;
-        }
-        out + rest
-    }
-
-    fn short(&self, node: u32) -> String {
-        self.0.get(&node).map_or_else(|| node.to_string(), |name| format!("{node} ({name})"))
-    }
-}
-
-/// The text that precedes a node id in a sentence.
-const NODE: &str = "node ";
-
-/// The merged history of the cluster.
-#[derive(Debug)]
-pub(super) struct Timeline {
-    pub(super) since: Timestamp,
-    until: Option<Timestamp>,
-    pub(super) names: Names,
-    /// Newest first.
-    pub(super) incidents: Vec<Incident>,
-    /// In order.
-    pub(super) rows: Vec<Row>,
-    /// Why event logs are missing, in sentences.
-    pub(super) notes: Vec<String>,
-}
-
-impl Timeline {
-    /// Fetches and merges the event logs of all nodes.
-    pub(super) fn take(period: &Period, daemon: &Daemon) -> Result<Self, Failure> {
-        let logs = fetch::logs(period.since.as_millisecond(), &period.state_dir, daemon.instance())?;
-        // Without a daemon, only node ids are known.
-        let nodes = daemon.cmap().ok().and_then(|map| node_list::nodes(&map).ok()).unwrap_or_default();
-        let named = nodes.into_iter().filter_map(|(node, settings)| Some((node, settings.name?)));
-        let names = Names(named.collect());
-        let mut notes = logs.notes(&names);
-        let (rows, clocks) = merge_logs::merge(logs.rows);
-        notes.extend(clocks.into_iter().map(|(node, ahead)| {
-            let (by, way) = (duration(ahead.abs()), if ahead > 0 { "ahead" } else { "behind" });
-            format!("The clock of {} was {by} {way}. Its times are corrected here.", names.label(node))
-        }));
-        Ok(Self {
-            since: period.since,
-            until: None,
-            incidents: incidents::incidents(&rows, &names),
-            names,
-            rows,
-            notes,
-        })
-    }
-
-    fn text(&self) -> String {
-        let mut out = String::new();
-        let minute = |time: Timestamp| shown(time.as_millisecond(), "%Y-%m-%d %H:%M");
-        let since = minute(self.since)
-            + &self.until.map(|until| format!(" until {}", minute(until))).unwrap_or_default();
-        // Writing to a string cannot fail.
-        let _ = match self.incidents.len() {
-            0 => writeln!(out, "No incidents since {since}."),
-            1 => writeln!(out, "One incident since {since}:"),
-            count => writeln!(out, "{count} incidents since {since}, newest first:"),
-        };
-        for incident in self.incidents.iter().take(INCIDENTS_SHOWN) {
-            let _ = writeln!(out, "\n{}  {}", shown(incident.time, "%Y-%m-%d %H:%M:%S"), incident.text);
-            for effect in &incident.effects {
-                let _ = writeln!(out, "                     {effect}");
-            }
-        }
-        if let Some(more) = self.incidents.len().checked_sub(INCIDENTS_SHOWN).filter(|more| *more > 0) {
-            let _ = writeln!(out, "\n... and {more} older ones; use --json to see all.");
-        }
-        let notes: String = self.notes.iter().map(|note| format!("\n{note}")).collect();
-        if !notes.is_empty() {
-            let _ = writeln!(out, "{notes}");
-        }
-        out + &self.listing()
-    }
-
-    /// All events in order. An event that several nodes saw at the same time is shown as one line.
-    fn listing(&self) -> String {
-        let (mut out, mut day) = (String::new(), String::new());
-        let mut rows = self.rows.iter().peekable();
-        while let Some(row) = rows.next() {
-            let mut nodes = vec![row.on];
-            while let Some(next) = rows.next_if(|next| is_same(row, next) && !nodes.contains(&next.on)) {
-                nodes.push(next.on);
-            }
-            let today = shown(row.time, "%A, %Y-%m-%d");
-            if today != day {
-                let _ = writeln!(out, "\n{today}");
-                day = today;
-            }
-            let _ = writeln!(out, "{}", row.line(&self.names, &nodes));
-        }
-        out
-    }
-
-    fn json(&self) -> Value {
-        json!({
-            "since": self.since.to_string(),
-            "incidents": self.incidents,
-            "notes": self.notes,
-            "events": self.rows,
-        })
-    }
+/// The part of a diagnosis that is about the past.
+#[derive(Serialize)]
+struct Timeline {
+    since_ms: i64,
+    until_ms: Option<i64>,
+    names: Names,
+    incidents: Vec<Incident>,
+    notes: Vec<String>,
+    events: Vec<Event>,
 }
 
 /// Incidents that are shown as text.
 const INCIDENTS_SHOWN: usize = 20;
 
-/// Identical rows from several nodes within this time are merged into one line.
-const SAME_MS: i64 = 2_000;
+/// Identical events of several nodes within this time are one line.
+const SAME_MS: u64 = 2_000;
+
+/// Events of this time before a period are judged, too, because they may have its causes.
+const LEAD_IN: Duration = Duration::from_secs(3_600);
 
 /// How often `--follow` asks for new events. Each time, all members read their event logs.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
 
-/// It also sees the events of a node whose clock is this many milliseconds behind.
-const FOLLOW_MARGIN_MS: i64 = 600_000;
+/// It also sees the events of a node whose clock is this far behind.
+const FOLLOW_MARGIN: Duration = Duration::from_secs(600);
 
 pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let since = Timestamp::now().as_millisecond() - FOLLOW_MARGIN_MS;
-    let recent = || fetch::logs(since, &history.period.state_dir, daemon.instance()).map(|logs| logs.rows);
+    let since = Timestamp::now() - FOLLOW_MARGIN;
+    let recent = || {
+        Ok(history
+            .period
+            .gather(daemon, since)?
+            .members
+            .states()
+            .flat_map(|state| state.events.clone())
+            .collect())
+    };
     // An event between the two queries is shown twice rather than never.
     let known = history.follow.then(recent).transpose()?;
-    let mut timeline = Timeline::take(&history.period, daemon)?;
-    if let Some(until) = history.until.map(Timestamp::as_millisecond) {
+    let Diagnosis { names, mut incidents, notes, mut events, .. } = history.period.take(daemon)?.1;
+    let until_ms = history.until.map(Timestamp::as_millisecond);
+    if let Some(until) = until_ms {
         // An incident keeps its later effects.
-        timeline.incidents.retain(|incident| incident.time <= until);
-        timeline.rows.retain(|row| row.time <= until);
+        incidents.retain(|incident| incident.start_ms <= until);
+        events.retain(|event| event.time_ms.cast_signed() <= until);
     }
-    timeline.until = history.until;
+    let timeline = Timeline {
+        since_ms: history.period.since.as_millisecond(),
+        until_ms,
+        names,
+        incidents,
+        notes,
+        events,
+    };
     if !(as_json && history.follow) {
-        print(as_json, &timeline.json(), &timeline.text())?;
+        print(as_json, &timeline, &timeline.text().to_string())?;
     }
-    known.map_or(Ok(Exit::Done), |known| follow(known, recent, &timeline.names, as_json))
+    known.map_or(Ok(Exit::Done), |known: Vec<Event>| follow(&known, recent, &timeline.names, as_json))
 }
 
-/// Prints each row once that is not `known`, with the time of its own node. Ends only if it cannot write.
+impl Timeline {
+    fn text(&self) -> Text {
+        let mut text = Text::default();
+        let minute = |time| local_time(time, "%Y-%m-%d %H:%M");
+        let until = self.until_ms.map(|until| format!(" until {}", minute(until)));
+        let since = minute(self.since_ms) + &until.unwrap_or_default();
+        text.line([match self.incidents.len() {
+            0 => Tone::Good.of(format_args!("No incidents since {since}.")),
+            number => plain(format_args!("{} since {since}, newest first:", count(number, "incident"))),
+        }]);
+        for Incident { start_ms, problem, effects, .. } in self.incidents.iter().take(INCIDENTS_SHOWN) {
+            let tone = if problem.cause.is_planned() { Tone::Strong } else { Tone::Bad };
+            let time = local_time(*start_ms, "%Y-%m-%d %H:%M:%S  ");
+            text.gap();
+            text.line([plain(&time), tone.of(sentence(&problem.text))]);
+            details(&mut text, time.len(), problem, effects.iter().map(|effect| effect.text.as_str()));
+        }
+        text.gap();
+        if let Some(more @ 1..) = self.incidents.len().checked_sub(INCIDENTS_SHOWN) {
+            text.line([plain(format_args!("... and {more} older ones; use --json to see all."))]);
+        }
+        self.notes.iter().for_each(|note| text.line([plain(note)]));
+        self.list_events(&mut text);
+        text.0.pop_if(|line| line.is_empty());
+        text
+    }
+
+    /// Adds all events in order. An event that several nodes saw at the same time is one line.
+    fn list_events(&self, text: &mut Text) {
+        let (mut events, mut day) = (self.events.iter().peekable(), String::new());
+        while let Some(event) = events.next() {
+            let mut nodes = vec![event.node];
+            let is_same =
+                |next: &Event| next.text == event.text && next.time_ms.abs_diff(event.time_ms) <= SAME_MS;
+            while let Some(next) = events.next_if(|next| is_same(next) && !nodes.contains(&next.node)) {
+                nodes.push(next.node);
+            }
+            nodes.sort_unstable();
+            let today = local_time(event.time_ms.cast_signed(), "%A, %Y-%m-%d");
+            if today != day {
+                text.gap();
+                text.line([Tone::Strong.of(&today)]);
+                day = today;
+            }
+            text.line(event_line(event, &self.names, &nodes));
+        }
+    }
+}
+
+/// Prints each event once that is not `known`, with the time of its own node. Ends only if it cannot write.
 fn follow(
-    known: Vec<Row>,
-    recent: impl Fn() -> Result<Vec<Row>, Failure>,
+    known: &[Event],
+    recent: impl Fn() -> Result<Vec<Event>, Failure>,
     names: &Names,
     as_json: bool,
 ) -> Result<Exit, Failure> {
-    let (mut known, mut has_failed) = (BTreeSet::from_iter(known), false);
+    let identity = |event: &Event| (event.node, event.run, event.monotonic_ms, event.text.clone());
+    let (mut known, mut has_failed) = (known.iter().map(identity).collect::<BTreeSet<_>>(), false);
     loop {
         thread::sleep(FOLLOW_INTERVAL);
         // The daemon may be restarting.
-        let mut rows = recent().inspect(|_| has_failed = false).unwrap_or_else(|failure| {
+        let mut events = recent().inspect(|_| has_failed = false).unwrap_or_else(|failure| {
             if !std::mem::replace(&mut has_failed, true) {
                 say(&format!("corosyncctl: {}; trying again", failure.message));
             }
             Vec::new()
         });
-        rows.retain(|row| known.insert(row.clone()));
-        rows.sort_by_key(|row| row.time);
-        for row in rows {
-            let line = if as_json { json!(row).to_string() } else { row.line(names, &[row.on]) };
-            writeln!(io::stdout(), "{line}")?;
+        events.retain(|event| known.insert(identity(event)));
+        events.sort_by_key(|event| event.time_ms);
+        for event in events {
+            let json = || serde_json::to_string(&event).unwrap_or_default() + "\n";
+            let line = if as_json {
+                json()
+            } else {
+                Text(vec![event_line(&event, names, &[event.node])]).to_string()
+            };
+            write!(anstream::stdout(), "{line}")?;
         }
     }
 }
 
-fn is_same(row: &Row, next: &Row) -> bool {
-    next.text == row.text && next.time - row.time <= SAME_MS
-}
-
-/// A local time. An out-of-range time is shown as a number.
-pub(super) fn shown(milliseconds: i64, format: &str) -> String {
-    match Timestamp::from_millisecond(milliseconds) {
-        Ok(time) => time.to_zoned_datetime(TimeZone::system()).strftime(format).to_string(),
-        Err(_) => milliseconds.to_string(),
-    }
-}
-
-/// A time span in the two largest units that matter.
-pub(super) fn duration(milliseconds: i64) -> String {
-    let seconds = milliseconds / 1_000;
-    match seconds {
-        0..10 => format!("{}.{} s", seconds, milliseconds % 1_000 / 100),
-        10..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min {} s", seconds / 60, seconds % 60),
-        7_200..172_800 => format!("{} h {} min", seconds / 3_600, seconds / 60 % 60),
-        _ => format!("{} days", seconds / 86_400),
-    }
-}
-
-/// Removes control characters: the text comes from other nodes and must not inject terminal escapes.
-pub(super) fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
-}
-
-/// Capitalises the first letter.
-fn capital(text: &str) -> String {
+/// A text of the diagnosis with a capital letter and a full stop.
+pub(super) fn sentence(text: &str) -> String {
     let mut letters = text.chars();
-    letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).chain(['.']).collect()
 }
 
 /// Parses the options `--since` and `--until`.
@@ -359,6 +230,8 @@ fn time_at(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
 
 #[cfg(test)]
 mod tests {
+    use jiff::tz::TimeZone;
+
     use super::*;
 
     #[test]
@@ -375,18 +248,5 @@ mod tests {
         assert_eq!(since("05:40").as_deref(), Some("2026-11-20T05:40:00Z"));
         assert_eq!(since("23:10:05").as_deref(), Some("2026-11-19T23:10:05Z"));
         assert_eq!(["last week", "5x", "", "2000000000d"].map(since), [None, None, None, None]);
-    }
-
-    #[test]
-    fn nodes_in_a_sentence_get_their_names() {
-        let names = Names([(3, "gamma".to_owned())].into());
-        assert_eq!(names.complete("node 3 and node 4, this node"), "node 3 (gamma) and node 4, this node");
-        assert_eq!(names.complete("the node 3"), "the node 3 (gamma)");
-    }
-
-    #[test]
-    fn durations_have_units_that_fit() {
-        let shown = [700, 12_345, 303_000, 7_800_000, 400_000_000].map(duration);
-        assert_eq!(shown, ["0.7 s", "12 s", "5 min 3 s", "2 h 10 min", "4 days"]);
     }
 }

@@ -16,8 +16,8 @@ use super::{
     Exit, admit,
     command::{self, Outcome, Report},
     config::{File, Force, refused, report},
-    history::printable,
     print,
+    style::{Text, Tone, heading, plain},
 };
 use crate::{Failure, local_daemon::Daemon, say};
 
@@ -134,28 +134,28 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
 
 fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let state = daemon.admin().node()?;
-    let mut rows = vec![["ID", "NAME", "STATE", "VOTES", "ADDRESSES"].map(str::to_owned)];
+    let mut rows = vec![heading(&["ID", "NAME", "STATE", "VOTES", "ADDRESSES"])];
     let mut listed = Vec::new();
     for (&nodeid, node) in &state.nodes {
         let (member, name) = (state.is_member(nodeid), node.name.as_deref());
         let place = match member {
-            _ if nodeid == state.node => "this node",
-            true => "member",
-            false => "not in the ring",
+            _ if nodeid == state.node => plain("this node"),
+            true => Tone::Good.of("member"),
+            false => Tone::Bad.of("not in the ring"),
         };
         let addresses: Vec<String> = node.addresses.iter().map(IpAddr::to_string).collect();
-        let cells =
-            [&nodeid.to_string(), name.unwrap_or("-"), place, &node.votes.to_string(), &addresses.join(" ")];
-        rows.push(cells.map(printable));
+        rows.push(vec![
+            plain(nodeid),
+            plain(name.unwrap_or("-")),
+            place,
+            plain(node.votes),
+            plain(addresses.join(" ")),
+        ]);
         listed.push(Listed { nodeid, name, member, votes: node.votes, addresses: &node.addresses });
     }
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let line = |row: &[String; 5]| {
-        let cells: Vec<_> =
-            row.iter().enumerate().map(|(at, cell)| format!("{cell:0$}", width(at))).collect();
-        cells.join("  ").trim_end().to_owned() + "\n"
-    };
-    print(as_json, &BTreeMap::from([("nodes", listed)]), &rows.iter().map(line).collect::<String>())?;
+    let mut text = Text::default();
+    text.table(rows);
+    print(as_json, &BTreeMap::from([("nodes", listed)]), &text.to_string())?;
     Ok(Exit::Done)
 }
 

@@ -2,12 +2,16 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use corosync_client::admin::{Cause, Device, NodeState, Quorum, Wait};
+use corosync_client::admin::{Cause, NodeState, Quorum, Wait};
 use serde::Serialize;
 use votes::Verdict;
 
 use super::{
-    Exit, print,
+    Exit,
+    findings::count,
+    print,
+    status::{device, field, verdict_rows},
+    style::{Text, Tone, plain},
     what_if::{self, Assumption, Change, Explanation, Outcome, Part, WhatIf},
 };
 use crate::{Failure, local_daemon::Daemon};
@@ -83,48 +87,45 @@ pub(super) fn what_if(options: &WhatIf, daemon: &Daemon, as_json: bool) -> Resul
 }
 
 fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
-    let mut out = String::new();
-    line(&mut out, "Quorate", if state.view.is_quorate { "yes" } else { "no" });
+    let (mut text, mut rows) = (Text::default(), verdict_rows(state));
     let (Some(quorum), Some(verdict)) = (&state.quorum, explanation.verdict) else {
-        line(&mut out, "Why", "no quorum provider is configured, so every partition counts as quorate");
-        return out;
+        rows.push(field(
+            "Why",
+            plain("no quorum provider is configured, so every partition counts as quorate"),
+        ));
+        text.table(rows);
+        return text.to_string();
     };
-    line(&mut out, "Why", &quorum.reason.clone().unwrap_or_else(|| verdict.reason.to_string()));
-    if let Some(wait) = &state.ring.waits_for {
-        line(&mut out, "Pending", &wait.to_string());
-    }
-    if let Some(obstacle) = &quorum.obstacle {
-        line(&mut out, "Waiting", &format!("a change of the voters: {obstacle}"));
-    }
     let sets = what_if::voter_sets(state);
     for set in sets.iter().filter(|_| sets.len() > 1) {
         let nodes: Vec<String> = set.seats().iter().map(|seat| seat.node.to_string()).collect();
-        line(
-            &mut out,
-            "Voters",
-            &format!("quorum is needed among nodes {} ({} votes)", nodes.join(", "), set.expected()),
-        );
+        let voters = format!("quorum is needed among nodes {} ({} votes)", nodes.join(", "), set.expected());
+        rows.push(field("Voters", plain(voters)));
     }
-    line(&mut out, "Votes", &counted(verdict));
-    out.push('\n');
+    text.table(rows.into_iter().chain([field("Votes", plain(counted(verdict)))]));
+    text.gap();
+    let mut rows = Vec::new();
     let seats = || sets.iter().flat_map(|set| set.seats());
     for number in state.nodes.keys().copied().chain(seats().map(|seat| seat.node)).collect::<BTreeSet<_>>() {
         let listed = state.nodes.get(&number).filter(|node| !node.is_removed);
         let seated = seats().find(|seat| seat.node == number).map(|seat| seat.votes);
-        let count = seated.or(listed.filter(|_| sets.is_empty()).map(|node| node.votes));
+        let votes = seated.or(listed.filter(|_| sets.is_empty()).map(|node| node.votes));
         let presence = match (state.is_member(number), listed.is_some()) {
             _ if quorum.without_vote.contains(&number) => "present, but its vote does not count yet",
             (true, _) => "present",
-            (false, false) if count.is_none() => continue,
+            (false, false) if votes.is_none() => continue,
             (false, false) => "missing; no longer listed, but still a voter",
-            (false, true) if count.is_none() => "missing; becomes a voter when it joins",
+            (false, true) if votes.is_none() => "missing; becomes a voter when it joins",
             (false, true) => "missing",
         };
-        let _ = writeln!(out, "  {:<28} {:>4}  {presence}", state.label(number), plural(count.unwrap_or(0)));
+        let tone = if state.is_member(number) { Tone::Plain } else { Tone::Bad };
+        let (label, votes) =
+            (format!("  {}", state.label(number)), count(votes.unwrap_or(0) as usize, "vote"));
+        rows.push(vec![plain(label), plain(votes), tone.of(presence)]);
     }
-    if let Some(device) = &quorum.device {
-        let _ = writeln!(out, "  {:<28} {:>4}  {}", "device", plural(device.votes), device_state(device));
-    }
+    rows.extend(quorum.device.iter().map(|it| vec![plain("  device"), device(it)]));
+    text.table(rows);
+    let mut out = text.to_string();
     let is_pending =
         matches!(state.ring.waits_for, Some(Wait::Start { .. } | Wait::Device | Wait::Leases { .. }));
     if !verdict.is_quorate() || !state.view.is_quorate && !is_pending {
@@ -192,19 +193,6 @@ fn part(out: &mut String, state: &NodeState, title: &str, part: &Part) {
 
 fn counted(verdict: Verdict) -> String {
     format!("{} present, {} expected, {} needed", verdict.total, verdict.expected, verdict.quorum)
-}
-
-fn plural(votes: u32) -> String {
-    if votes == 1 { "1 vote ".to_owned() } else { format!("{votes} votes") }
-}
-
-fn device_state(device: &Device) -> &'static str {
-    match device {
-        Device { name: None, .. } => "corosync-qdevice is not running on this node",
-        Device { is_alive: false, .. } => "corosync-qdevice does not respond",
-        Device { casts_vote: false, .. } => "has no vote for this node",
-        Device { .. } => "votes for this node",
-    }
 }
 
 /// Adds a line such as `Quorate:   yes`.

@@ -13,10 +13,11 @@ use std::{
 
 use clap::Args;
 use corosync_client::admin::{ClientError, Command, Error, ErrorKind, Files, Members, NodeState};
+use diagnosis::printable;
 use serde::Serialize;
 use services::dlm::DlmUse;
 
-use super::{Exit, command, history::printable, print, what_if};
+use super::{Exit, command, print, what_if};
 use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]

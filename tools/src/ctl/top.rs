@@ -1,6 +1,5 @@
-//! `corosyncctl top`: a live view of members, links, traffic and local clients.
+//! `corosyncctl top`: a live view of quorum, links, traffic, local clients and the latest events.
 
-mod sample;
 mod screen;
 mod view;
 
@@ -13,8 +12,8 @@ use std::{
 use clap::Args;
 
 use self::view::View;
-pub(super) use self::{sample::Sample, view::amount};
-use super::{Exit, print};
+pub(super) use self::view::amount;
+use super::{Exit, print, status};
 use crate::{Failure, local_daemon::Daemon};
 
 #[derive(Args, Debug)]
@@ -36,19 +35,18 @@ fn interval(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(top: &Top, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
-    let mut before = Sample::take(daemon)?;
+    let (mut before, _) = status::take(daemon)?;
+    let mut next = || {
+        let view = View::new(&before, status::take(daemon)?);
+        before = view.state.clone();
+        Ok::<_, Failure>(view)
+    };
     if top.once || as_json || !io::stdout().is_terminal() {
         thread::sleep(top.interval);
-        let view = View::new(&before, &Sample::take(daemon)?);
-        print(as_json, &view.json(), &view.text())?;
-        return Ok(Exit::Done);
+        let view = next()?;
+        print(as_json, &view, &view.text(80, 100).to_string())?;
+    } else {
+        screen::run(top.interval, next)?;
     }
-    let next = || {
-        let now = Sample::take(daemon)?;
-        let view = View::new(&before, &now);
-        before = now;
-        Ok(view)
-    };
-    screen::run(top.interval, next)?;
     Ok(Exit::Done)
 }

@@ -2,10 +2,7 @@
 
 use std::{fs, process::Output};
 
-use ipc::{
-    admin::{Command, Error, ErrorKind, Files, InvitationSecret},
-    message::cmap::Value,
-};
+use ipc::admin::{self, Command, Error, ErrorKind, Files, InvitationSecret};
 use serde_json::json;
 
 use crate::{
@@ -29,48 +26,54 @@ fn json(daemon: &mut Daemon, arguments: &[&str]) -> (i32, serde_json::Value) {
 #[test]
 fn a_status_names_ring_votes_and_links() {
     let mut daemon = Daemon::new("ctl_status");
-    let figures =
-        [("in_use", Value::U8(1)), ("latency_ave", Value::U32(240)), ("state_seconds", Value::U32(8_000))];
-    for (name, value) in figures {
-        daemon.map.insert(format!("stats.knet.node2.link0.{name}"), value);
+    let state = &mut daemon.admin.local;
+    let node = state.nodes.get_mut(&2).expect("it is listed");
+    (node.links[0].is_in_use, node.links[0].rtt_us, node.links[0].changed_ms_ago) =
+        (true, Some(240), 8_000_000);
+    (node.links[1].lost_from_percent, node.links[1].quality) = (12, admin::Quality::Poor);
+    let rejected =
+        admin::Rejection { cause: admin::Cause::OtherKey, text: "the node has another cluster key".into() };
+    state.nodes.get_mut(&3).expect("it is listed").rejected = Some(rejected);
+    let device = admin::Device { model: Some("net".into()), votes: 1, ..admin::Device::default() };
+    state.quorum.as_mut().expect("there is a provider").device = Some(device);
+    state.host.config.file = "/etc/corosync/corosync.toml".into();
+    for (link, fault) in [(0, None), (1, Some(admin::NetworkFault::NoCarrier))] {
+        let address = std::net::IpAddr::from([10, 77 + link, 0, 1]);
+        state.host.sockets.push(admin::Socket { link, address: Some((address, 5405).into()), is_open: true });
+        state.host.network.push(admin::LocalLink {
+            link,
+            address,
+            interface: Some(format!("eth{link}")),
+            fault,
+        });
     }
-    for (name, value) in [("rx_lost_percent", Value::U32(12)), ("quality", "poor".into())] {
-        daemon.map.insert(format!("stats.knet.node2.link1.{name}"), value);
-    }
-    daemon.map.insert("stats.knet.node1.link1.connected".to_owned(), Value::U8(0));
-    daemon.map.insert("stats.knet.node3.rejected".to_owned(), "the node has another cluster key".into());
-    daemon.map.insert("runtime.config.file".to_owned(), "/etc/corosync/corosync.toml".into());
     let (code, text, said) = outcome(&run(&mut daemon, &["status"]));
     assert_eq!((code, said.as_str()), (0, ""));
     for line in [
-        "This node: node 1 \"alpha\"",
-        "Ring:      1.11",
-        "Quorate:   yes",
-        "Votes:     2 present, 3 expected, 2 needed",
-        "Config:    /etc/corosync/corosync.toml",
-        "  node 1 \"alpha\"               member, this node",
-        "    link 0 10.77.0.1           open",
-        "    link 1 10.78.0.1           no socket: the address is missing or in use; see the log",
-        "  node 2 \"beta\"                member",
-        "    link 0 10.77.0.2           connected, in use, mtu 1446, 0.2 ms, for 2 h",
-        "    link 1 10.78.0.2           connected, mtu 1446, packet loss 12 % in, 0 % out, \
-         quality poor",
-        "  node 3 \"gamma\"               not in the ring",
-        "    its packets are dropped: the node has another cluster key",
-        "    link 1 10.78.0.3           not connected",
+        "This node:  node 1 \"alpha\"",
+        "Ring:       2 of 3 nodes",
+        "Quorate:    yes",
+        "Votes:      2 present, 3 expected, 2 needed",
+        "Device:     corosync-qdevice is not running on this node (model net, 1 vote)",
+        "Config:     /etc/corosync/corosync.toml",
+        "  node 1 \"alpha\"      member, this node",
+        "    link 0 10.77.0.1  open on eth0",
+        "    link 1 10.78.0.1  eth1: the interface has no carrier",
+        "  node 2 \"beta\"       member",
+        "    link 0 10.77.0.2  connected, in use, 0.2 ms, for 2 h",
+        "    link 1 10.78.0.2  connected, for 0 s, packet loss 12 % in, 0 % out, quality poor",
+        "  node 3 \"gamma\"      not in the ring, its packets are dropped: the node has another cluster key",
+        "    link 1 10.78.0.3  not connected, for 0 s",
     ] {
         assert!(text.lines().any(|found| found == line), "{line}\n{text}");
     }
+    assert!(text.lines().any(|line| line.starts_with("warning") && line.contains("carrier")), "{text}");
     let (code, value) = json(&mut daemon, &["status"]);
-    assert_eq!(code, 0);
-    assert_eq!(value["members"], json!([1, 2]));
-    assert_eq!(value["nodes"][2]["member"], json!(false));
-    assert_eq!(value["votes"]["expected_votes"], json!(3));
-    let link = &value["nodes"][1]["links"][0];
     assert_eq!(
-        (&link["in_use"], &link["latency_us"], &link["quality"]),
-        (&json!(true), &json!(240), &json!(null))
+        (code, &value["view"]["members"], &value["quorum"]["expected"]),
+        (0, &json!([1, 2]), &json!(3))
     );
+    assert!(value["findings"].as_array().is_some_and(|findings| !findings.is_empty()), "{value}");
 }
 
 #[test]
@@ -95,46 +98,43 @@ ID  NAME   STATE            VOTES  ADDRESSES
 #[test]
 fn a_diagnosis_names_the_nodes_and_what_to_run() {
     let mut daemon = Daemon::new("ctl_doctor");
-    let full = "version 1.0.0\nstate_dir /state\nstate_error No space left on device\n";
-    for (node, report) in [(1, "version 1.0.0\nlocked yes\n"), (2, full)] {
-        daemon.map.insert(format!("runtime.facts.{node}"), report.into());
-    }
+    let host = &mut daemon.admin.others[0].host;
+    host.state_dir = "/state".into();
+    host.disk = Some(admin::Disk { error: Some("No space left on device".into()), ..admin::Disk::default() });
     let (code, text, said) = outcome(&run(&mut daemon, &["doctor"]));
     assert_eq!((code, said.as_str()), (11, ""), "{text}");
-    let first = "critical  node 2 \"beta\": cannot write to the state directory /state: No space left on device\n          \
-                 -> on node 2 \"beta\": df -h /state;";
-    assert!(text.starts_with(first), "{text}");
-    assert!(text.contains("warning   node 3 \"gamma\": not in the ring"), "{text}");
+    assert!(text.starts_with("critical  ") && text.contains("No space left on device\n"), "{text}");
+    assert!(text.contains("\n          -> on node 2 (beta): df -h /state;"), "{text}");
     assert!(text.ends_with("\n2 of 3 nodes have reported.\n"), "{text}");
 
     let (code, value) = json(&mut daemon, &["doctor"]);
-    assert_eq!((code, &value["level"]), (11, &json!("critical")));
+    assert_eq!((code, &value["severity"]), (11, &json!("critical")));
     let finding = &value["findings"][0];
-    assert_eq!((&finding["code"], &finding["nodes"]), (&json!("state_dir"), &json!([2])));
+    assert_eq!((&finding["cause"], &finding["nodes"]), (&json!("state_dir"), &json!([2])));
 }
 
 #[test]
 fn one_table_shows_the_members_and_the_programs() {
     let mut daemon = Daemon::new("ctl_top");
-    for (name, value) in
-        [("procname", "attrd".into()), ("requests", Value::U64(7)), ("queued", Value::U32(3))]
-    {
-        daemon.map.insert(format!("stats.ipcs.service2.4711.0x7f.{name}"), value);
-    }
-    daemon.map.insert("internal_configuration.service.2.name".to_owned(), "corosync_cpg".into());
+    let (name, service) = ("attrd".into(), "cpg".into());
+    let client =
+        admin::LocalClient { name, pid: 4711, service, unread_events: 3, ..admin::LocalClient::default() };
+    daemon.admin.local.host.clients.push(client);
     let (code, text, said) = outcome(&run(&mut daemon, &["top", "--once", "--interval", "0.1"]));
     assert_eq!((code, said.as_str()), (0, ""));
     for line in [
-        "cluster (no name): 2 of 3 nodes, quorate",
-        "node 1 \"alpha\"  -     -          this node      -        0 %   0 B",
-        "node 2 \"beta\"   0     10.77.0.2  connected      -        0 %   0 B",
-        "node 3 \"gamma\"  1     10.78.0.3  not connected  -        0 %   0 B",
+        "Votes:    2 present, 3 expected, 2 needed",
+        "2 beta   0     10.77.0.2  connected  -        0 %   0 B   0 B",
+        "3 gamma  1     10.78.0.3  not connected",
         "attrd   4711  cpg      0           0         3",
     ] {
         assert!(text.lines().any(|found| found == line), "{line}\n{text}");
     }
     let (_, value) = json(&mut daemon, &["top", "--interval", "0.1"]);
-    assert_eq!((&value["members"], &value["clients"][0]["pid"]), (&json!([1, 2]), &json!(4711)));
+    assert_eq!(
+        (&value["view"]["members"], &value["host"]["clients"][0]["pid"]),
+        (&json!([1, 2]), &json!(4711))
+    );
 }
 
 #[test]
@@ -153,8 +153,8 @@ fn quorum_is_explained_with_the_votes_that_are_missing() {
     let mut daemon = Daemon::new("ctl_explain");
     let (code, text, _) = outcome(&run(&mut daemon, &["quorum", "explain"]));
     assert_eq!(code, 0);
-    assert!(text.contains("Why:       a majority of the votes is present\n"), "{text}");
-    assert!(text.contains("  node 3 \"gamma\"               1 vote   missing\n"), "{text}");
+    assert!(text.contains("Why:      a majority of the votes is present\n"), "{text}");
+    assert!(text.contains("  node 3 \"gamma\"  1 vote  missing\n"), "{text}");
 
     daemon.quorate = false;
     let (code, value) = json(&mut daemon, &["quorum", "explain"]);
@@ -237,9 +237,12 @@ fn without_a_daemon_it_says_so() {
     let tool = start(TOOL, &["status", "--instance", "no_such_instance", "--json"]);
     let (code, text, said) = outcome(&tool.wait_with_output().expect("our child"));
     assert_eq!(code, 1);
-    assert!(said.contains("no daemon listens"), "{said}");
+    assert!(said.contains("the daemon is not running"), "{said}");
     let value: serde_json::Value = serde_json::from_str(&text).expect("JSON");
-    assert!(value["error"].as_str().is_some_and(|error| error.contains("no daemon listens")), "{value}");
+    assert!(
+        value["error"].as_str().is_some_and(|error| error.contains("the daemon is not running")),
+        "{value}"
+    );
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn names(program: &str) -> Vec<String> {
     let mut in_commands = false;
     for line in text.lines() {
         if !line.starts_with(' ') {
-            in_commands = line.starts_with("Commands:");
+            in_commands = ["Inspect:", "Configure:", "Maintain:", "Install and migrate:"].contains(&line);
         } else if in_commands {
             names.extend(line.split_whitespace().next().filter(|name| *name != "help").map(str::to_owned));
         } else if line.trim_start().starts_with('-') {

@@ -89,7 +89,7 @@ fn a_lost_device_no_longer_counts_as_a_vote() {
     qnetd.kill();
     wait_votes(&mut watches, 2);
     if cluster.spec().flavour == Flavour::Ours {
-        wait_incident(&cluster, killed, &["the quorum device no longer votes for this node"]);
+        wait_incident(&cluster, killed, &["the quorum device does not vote for"]);
         wait_metric(&cluster, 1, "corosync_quorum_device_votes 0");
     }
     // Two of three votes are enough, one is not.

@@ -244,7 +244,7 @@ fn a_key_that_needs_a_restart_holds_up_no_reload() {
     }
     let status = cluster.run_on(2, sandbox::program("corosyncctl"), ["status"]).stdout;
     let status = String::from_utf8_lossy(&status);
-    assert!(status.contains("Restart:   needed on this node for totem.window_size\n"), "{status}");
+    assert!(status.contains(" needed on this node for totem.window_size\n"), "{status}");
 
     // A node that has the new value and nodes that wait for it agree on the next reload.
     let joins = |cluster: &Cluster| value(cluster, 1, "runtime.members.3.join_count");

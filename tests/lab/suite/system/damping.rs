@@ -29,9 +29,8 @@ fn a_damped_node_is_shown_with_its_wait_and_a_command_admits_it() {
         let seen = eventually(HANG, || {
             let asked = Instant::now();
             let status = ctl(&cluster, 1, &["status"]);
-            let seconds = status
-                .split_once("lost repeatedly or in a stall, waits ")
-                .and_then(|(_, rest)| rest.split_once(' '));
+            let seconds =
+                status.split_once("flap damping: waits ").and_then(|(_, rest)| rest.split_once(' '));
             let seconds = seconds.map(|(seconds, _)| seconds.parse::<u64>().expect("seconds"));
             seconds.or((!status.contains("not in the ring")).then_some(0)).map(|seconds| (asked, seconds))
         });
@@ -60,7 +59,7 @@ fn is_shown_and_admitted(cluster: &Cluster, end: Instant) -> bool {
         let is_shown = || ctl(cluster, number, arguments).contains(text).then_some(());
         eventually(end.saturating_duration_since(Instant::now()), is_shown).is_some()
     };
-    shows(3, &["status"], "to end that on node")
+    shows(3, &["status"], "this node, flap damping: waits")
         && shows(2, &["doctor"], "corosyncctl node admit 3")
         && shows(3, &["doctor"], "flap damping keeps it out of the ring")
         && shows(3, &["node", "admit", "3"], "this node itself waits for admission")

@@ -39,7 +39,8 @@ fn each_fault_is_found_with_its_node() {
     let began = Instant::now();
     let mut diagnosis = doctor(&cluster, 1).1;
     println!("the diagnosis took {} ms", began.elapsed().as_millis());
-    let faults = ["file_differs", "link_loses", "state_dir", "silent", "absent", "clocks", "config_differs"];
+    let faults =
+        ["file_differs", "packet_loss", "state_dir", "no_answer", "silent", "clocks", "config_differs"];
     // A busy node can be silent for a moment.
     let is_healthy = eventually(HANG, || {
         diagnosis = doctor(&cluster, 1).1;
@@ -52,7 +53,7 @@ fn each_fault_is_found_with_its_node() {
 
     cluster.node_mut(3).break_state(StateFault::Full);
     let found = wait_finding(&cluster, "state_dir", 3);
-    assert_eq!(found["level"], "critical", "{found:#}");
+    assert_eq!(found["severity"], "critical", "{found:#}");
     cluster.node_mut(3).fix_state(StateFault::Full);
 
     // Where the system refuses this priority, the finding is there from the start.
@@ -62,7 +63,7 @@ fn each_fault_is_found_with_its_node() {
     wait_finding(&cluster, "no_real_time", 1);
 
     cluster.network().lose_of(2, 15);
-    wait_finding(&cluster, "link_loses", 2);
+    wait_finding(&cluster, "packet_loss", 2);
 }
 
 fn a_node_without_a_daemon_and_one_without_a_ring_are_diagnosed() {
@@ -74,7 +75,7 @@ fn a_node_without_a_daemon_and_one_without_a_ring_are_diagnosed() {
     let (code, there) = doctor(&cluster, 2);
     assert_eq!(code, Some(11), "{there:#}");
     assert!(codes(&there).contains(&"no_daemon"), "{there:#}");
-    wait_finding(&cluster, "absent", 2);
+    wait_finding(&cluster, "stopped", 2);
     wait_finding_of_all(&cluster, 1, "fragile_quorum");
 
     cluster.network().set_interface(0, 2, false);
@@ -100,6 +101,10 @@ fn a_user_who_may_only_read_gets_the_same_diagnosis() {
         (reported(&diagnosis) == 3).then_some(())
     });
     assert!(is_whole.is_some(), "{diagnosis:#}");
+    for (command, field) in [("status", "view"), ("history", "events")] {
+        let answer = parse(&cluster.run_on(1, "setpriv", [&as_user[..6], &[command, "--json"]].concat())).1;
+        assert!(!answer[field].is_null(), "{answer:#}");
+    }
 }
 
 fn the_members_and_what_they_send_are_shown() {
@@ -107,12 +112,19 @@ fn the_members_and_what_they_send_are_shown() {
     wait_whole(&cluster);
     let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--once", "--interval", "0.5"]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(text.starts_with("cluster test: 3 of 3 nodes, "), "{text}");
-    for line in ["node 1 \"node1\"", "node 2 \"node2\"", "node 3 \"node3\"", "CLIENT"] {
+    for line in [
+        "3 of 3 nodes",
+        "Quorate:",
+        "1 node1",
+        "2 node2",
+        "3 node3",
+        "CLIENT",
+        "new ring of nodes 1, 2 and 3",
+    ] {
         assert!(text.contains(line), "{line}: {text}");
     }
     let (code, view) = parse(&cluster.run_on(1, sandbox::program("corosyncctl"), ["top", "--json"]));
-    assert_eq!((code, &view["members"]), (Some(0), &serde_json::json!([1, 2, 3])));
+    assert_eq!((code, &view["view"]["members"]), (Some(0), &serde_json::json!([1, 2, 3])));
 }
 
 fn the_round_trip_of_bench_rises_with_the_network_delay() {
@@ -173,8 +185,7 @@ fn wait_whole(cluster: &Cluster) {
 
 /// The number of nodes that have reported.
 fn reported(diagnosis: &Value) -> usize {
-    let nodes = diagnosis["nodes"].as_array().into_iter().flatten();
-    nodes.filter(|node| node["reported"] == true).count()
+    diagnosis["reported"].as_array().map_or(0, Vec::len)
 }
 
 fn parse(output: &Output) -> (Option<i32>, Value) {
@@ -187,12 +198,12 @@ fn findings(diagnosis: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn codes(diagnosis: &Value) -> Vec<&str> {
-    findings(diagnosis).filter_map(|finding| finding["code"].as_str()).collect()
+    findings(diagnosis).filter_map(|finding| finding["cause"].as_str()).collect()
 }
 
 /// The nodes that findings with this code name.
 fn nodes(diagnosis: &Value, code: &str) -> Vec<u64> {
-    let named = findings(diagnosis).filter(|finding| finding["code"] == code);
+    let named = findings(diagnosis).filter(|finding| finding["cause"] == code);
     named.flat_map(|finding| finding["nodes"].as_array()).flatten().filter_map(Value::as_u64).collect()
 }
 
@@ -200,7 +211,7 @@ fn nodes(diagnosis: &Value, code: &str) -> Vec<u64> {
 fn wait_finding(cluster: &Cluster, code: &str, node: u64) -> Value {
     let found = eventually(HANG, || {
         let (_, diagnosis) = doctor(cluster, 1);
-        findings(&diagnosis).find(|finding| finding["code"] == code && names(finding, node)).cloned()
+        findings(&diagnosis).find(|finding| finding["cause"] == code && names(finding, node)).cloned()
     });
     found.unwrap_or_else(|| panic!("no {code} of node {node}: {:#}", doctor(cluster, 1).1))
 }

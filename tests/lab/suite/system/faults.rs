@@ -109,7 +109,7 @@ fn the_first_lines_of_the_history_name_cause_and_node_of_each_fault_and_a_metric
 fn network(trial: &mut Trial) {
     let link = Fault {
         name: "one of two links is cut",
-        words: &["ink 0 of node 2 (node2) failed"],
+        words: &["link 0 of node 2 (node2) is down"],
         sample: (1, "corosync_link_up{node=\"2\",link=\"0\"}"),
     };
     trial.play(&link, |cluster| cluster.network().set_interface(0, 2, false));
@@ -117,7 +117,7 @@ fn network(trial: &mut Trial) {
 
     let narrow = Fault {
         name: "a path carries smaller packets",
-        words: &["of node 3 (node3) has a smaller path MTU"],
+        words: &["link 0 between node 3 (node3) and", "a reduced path MTU"],
         sample: (1, "corosync_last_event_timestamp_seconds{kind=\"path_mtu\",node=\"3\",cause=\"path_mtu\"}"),
     };
     // An idle ring has no large packets that could be lost.
@@ -138,7 +138,7 @@ fn network(trial: &mut Trial) {
 
     let one_way = Fault {
         name: "one direction is cut",
-        words: &["ackets passed from nodes", "to node 2 (node2), but not back"],
+        words: &["packets from node 2 (node2) to nodes", "in the other direction arrive"],
         sample: (1, "corosync_last_event_timestamp_seconds{kind=\"peer_down\",node=\"2\",cause=\"silent\"}"),
     };
     trial.play(&one_way, |cluster| {
@@ -154,7 +154,7 @@ fn network(trial: &mut Trial) {
 
     let cable = Fault {
         name: "the cable is cut",
-        words: &["othing was received from node 3 (node3)"],
+        words: &["nothing arrives from node 3 (node3)"],
         sample: (1, "corosync_peer_up{node=\"3\"}"),
     };
     let injected = trial.play(&cable, |cluster| {
@@ -163,11 +163,11 @@ fn network(trial: &mut Trial) {
         wait_metric(cluster, 3, "corosync_ring_members 1");
     });
     trial.heal(NODES);
-    wait_incident(&trial.cluster, injected, &["ode 3 (node3) was cut off"]);
+    wait_incident(&trial.cluster, injected, &["the network between node 3 (node3) and", "was down"]);
 
     let address = Fault {
         name: "another machine has the address",
-        words: &["ackets to node 2 (node2) did not arrive: another machine answers at its address"],
+        words: &["to node 2 (node2) do not arrive: another machine answers at that address"],
         sample: (
             1,
             "corosync_last_event_timestamp_seconds{kind=\"address_taken\",node=\"2\",cause=\"address_taken\"}",
@@ -223,7 +223,7 @@ fn machines(trial: &mut Trial) {
 
     let gone = Fault {
         name: "a machine loses its power",
-        words: &["othing was received from node 3 (node3)", "power failure"],
+        words: &["nothing arrives from node 3 (node3)", "power failure"],
         sample: (1, "corosync_ring_member{node=\"3\"}"),
     };
     trial.play(&gone, |cluster| {
@@ -296,7 +296,7 @@ fn outsiders(trial: &mut Trial) {
 
     let key = Fault {
         name: "a node has another key",
-        words: &["ackets from node 4 (node4) are rejected", "a different cluster key"],
+        words: &["packets from node 4 (node4) to", "the cluster keys differ"],
         sample: (1, "corosync_dropped_packets_total{reason=\"other_key\"}"),
     };
     let right = fs::read(trial.cluster.node(4).directory().join("authkey")).expect("read a key");
@@ -324,7 +324,7 @@ fn outsiders(trial: &mut Trial) {
 
     let removed = Fault {
         name: "a removed node runs again",
-        words: &["ackets from node 4 are rejected", "it is not in the node list"],
+        words: &["packets from node 4 to", "the sender is not in the node list"],
         sample: (1, "corosync_dropped_packets_total{reason=\"unknown_sender\"}"),
     };
     trial.play(&removed, |cluster| {
@@ -367,7 +367,7 @@ fn outsiders(trial: &mut Trial) {
 fn partition(trial: &mut Trial) {
     let quorum = Fault {
         name: "quorum is lost by a partition",
-        words: &["ode 1 (node1) received nothing from nodes 2 (node2) and 3 (node3)"],
+        words: &["nothing arrives from nodes 2 (node2) and 3 (node3) at node 1 (node1)"],
         sample: (1, "corosync_quorate"),
     };
     let injected = trial.play(&quorum, |cluster| {
@@ -377,11 +377,7 @@ fn partition(trial: &mut Trial) {
         (1..=3).for_each(|number| wait_metric(cluster, number, "corosync_ring_members 1"));
     });
     trial.heal(3);
-    wait_incident(
-        &trial.cluster,
-        injected,
-        &["o packets passed between node 1 (node1) and", "the network was partitioned"],
-    );
+    wait_incident(&trial.cluster, injected, &["the network between all nodes was down"]);
 }
 
 /// Lets a daemon run for a tenth of the time, until it has noticed that.

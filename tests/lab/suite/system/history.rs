@@ -49,7 +49,7 @@ pub(crate) fn wait_incident(cluster: &Cluster, since: SystemTime, words: &[&str]
     }
 }
 
-/// Waits until the history on node 1 has an incident that began at `since` or later, and whose cause has all these words.
+/// Waits until the history on node 1 has an incident that was not over at `since`, and whose cause has all these words.
 /// Returns that cause. Other incidents may follow it, because a busy machine causes some at any moment.
 pub(crate) fn find_incident(cluster: &Cluster, since: SystemTime, words: &[&str]) -> Result<String, String> {
     let history = |arguments: &[&str]| cluster.run_on(1, sandbox::program("corosyncctl"), arguments).stdout;
@@ -57,7 +57,7 @@ pub(crate) fn find_incident(cluster: &Cluster, since: SystemTime, words: &[&str]
     let found = eventually(HANG, || {
         let history: serde_json::Value = serde_json::from_slice(&history(&["history", "--json"])).ok()?;
         let incidents = history["incidents"].as_array()?.iter();
-        let new = incidents.filter(|it| it["time"].as_u64().is_some_and(|ms| u128::from(ms) >= since_ms));
+        let new = incidents.filter(|it| it["end_ms"].as_u64().is_none_or(|ms| u128::from(ms) >= since_ms));
         let mut causes = new.filter_map(|it| it["text"].as_str());
         causes.find(|cause| words.iter().all(|word| cause.contains(word))).map(str::to_owned)
     });
@@ -138,7 +138,7 @@ fn a_history_is_there_without_its_daemon_and_a_page_shows_it() {
     let output = cluster.run_on(1, &tool, [Path::new("history"), Path::new("--state-dir"), &state]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
-        text.contains("Corosync is not running here") && text.contains("new ring of nodes 1, 2 and 3"),
+        text.contains("this node's event log only") && text.contains("new ring of nodes 1, 2 and 3"),
         "{text}"
     );
 }
@@ -156,8 +156,8 @@ fn dashboard_and_alert_rules_use_metrics_of_a_real_daemon() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging").join(file);
         let used = names(&fs::read_to_string(path).expect("text"));
         let missing: Vec<_> = used.difference(&there).collect();
-        // There are no clients here, and no quorum device.
-        let absent = ["corosync_clients", "corosync_quorum_device_votes"];
+        // There are no clients here, and there may be no findings.
+        let absent = ["corosync_clients", "corosync_finding"];
         assert!(missing.iter().all(|name| absent.contains(&name.as_str())), "{file} uses {missing:?}");
     }
 }

@@ -494,7 +494,7 @@ pub(super) fn wait_members(cluster: &Cluster, numbers: &[NodeNumber]) {
     let members = |number: NodeNumber| {
         let output = cluster.run_on(number, sandbox::program("corosyncctl"), ["status", "--json"]);
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
-        let members = status["members"].as_array()?.iter().filter_map(serde_json::Value::as_u64);
+        let members = status["view"]["members"].as_array()?.iter().filter_map(serde_json::Value::as_u64);
         Some(members.collect::<Vec<u64>>())
     };
     let wanted: Vec<u64> = numbers.iter().map(|number| u64::from(*number)).collect();
@@ -510,7 +510,7 @@ pub(super) fn wait_members(cluster: &Cluster, numbers: &[NodeNumber]) {
 fn ring(cluster: &Cluster) -> serde_json::Value {
     let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["status", "--json"]);
     let status: serde_json::Value = serde_json::from_slice(&output.stdout).expect("the status of a ring");
-    status["ring"].clone()
+    status["view"]["ring"].clone()
 }
 
 /// Waits until the configuration file of a node is as it should be. A daemon applies a change before it has written it.

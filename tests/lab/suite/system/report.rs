@@ -49,6 +49,7 @@ fn the_page_works_in_a_browser_without_a_network_and_its_picture_can_be_zoomed()
     let result: Value = serde_json::from_str(result.expect("the script has ended")).expect("JSON");
     println!("{result:#}");
     assert_eq!(result["requests"], serde_json::json!([]), "the page needs no other file");
+    assert_eq!(result["colours"]["bars"], result["colours"]["legend"], "bars have the colours of the legend");
     let width = |step: &str| result[step]["width"].as_f64().expect("a number");
     let times = |step: &str| result[step]["times"].as_str().expect("a text");
     let is_near = |one: f64, other: f64| (one / other - 1.0).abs() < 0.01;
@@ -56,13 +57,13 @@ fn the_page_works_in_a_browser_without_a_network_and_its_picture_can_be_zoomed()
     assert_eq!(times("all"), times("whole"), "another one shows all again");
     assert!(is_near(width("wheel"), 1.3 * width("whole")), "the wheel zooms");
     assert!(is_near(width("drag"), width("wheel")) && times("drag") != times("wheel"), "dragging moves");
-    assert!(width("show") > 2.0 * width("drag"), "the button of an incident shows its minute");
+    assert!(width("show") > 2.0 * width("drag"), "the button of an incident shows its time");
 }
 
 /// Does what a reader does, and writes what follows into the page. `picture` and `ticks` are those of the page's own script.
 const USE: &str = r#"
 const state = () => ({
-  width: Number(document.querySelector("rect.paused").getAttribute("width")),
+  width: parseFloat(document.querySelector("rect.paused").getAttribute("width")),
   times: ticks.map((tick) => tick.textContent).join(),
 });
 const steps = { whole: state() };
@@ -78,6 +79,12 @@ picture.dispatchEvent(new PointerEvent("pointermove", { buttons: 1, movementX: -
 steps.drag = state();
 document.querySelector("[data-at]").click();
 steps.show = state();
+const colours = (selector, property) =>
+  ["quorum", "paused", "ring"].map((name) => getComputedStyle(document.querySelector(selector(name)))[property]);
+steps.colours = {
+  bars: colours((name) => `rect.${name}`, "fill"),
+  legend: colours((name) => `.legend .${name} i`, "backgroundColor"),
+};
 steps.requests = performance.getEntriesByType("resource").map((entry) => entry.name);
 const result = document.createElement("pre");
 result.id = "result";

@@ -123,7 +123,8 @@ fn one_command_restarts_all_nodes_one_after_the_other() {
     let are_together = || {
         let output = cluster.run_on(1, sandbox::program("corosyncctl"), ["status", "--json"]);
         let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
-        (status["members"] == serde_json::json!([1, 2, 3]) && status["quorate"] == true).then_some(())
+        (status["view"]["members"] == serde_json::json!([1, 2, 3]) && status["view"]["is_quorate"] == true)
+            .then_some(())
     };
     assert!(eventually(HANG, are_together).is_some(), "{}", cluster.node(1).log());
 

@@ -4,7 +4,8 @@ const picture = document.getElementById("picture");
 const shapes = [...picture.querySelectorAll("[data-from]")];
 const ticks = [...picture.querySelectorAll("[data-tick]")];
 const whole = [Number(picture.dataset.begin), Number(picture.dataset.end)];
-const WIDTH = 1000;
+// Positions are in per cent of the width.
+const WIDTH = 100;
 let shown = [...whole];
 
 function draw() {
@@ -13,15 +14,13 @@ function draw() {
     const left = Math.max((shape.dataset.from - shown[0]) * scale, -5);
     const right = Math.min((shape.dataset.to - shown[0]) * scale, WIDTH + 5);
     shape.style.display = right < 0 || left > WIDTH ? "none" : "";
-    shape.setAttribute("x", left);
-    shape.setAttribute("width", Math.max(right - left, Number(shape.dataset.least)));
+    shape.setAttribute("x", `${left}%`);
+    shape.setAttribute("width", `${Math.max(right - left, 0.2)}%`);
   }
   for (const tick of ticks) {
-    const time = new Date(shown[0] + (shown[1] - shown[0]) * tick.dataset.tick);
-    const two = (number) => String(number).padStart(2, "0");
-    const day = `${two(time.getMonth() + 1)}-${two(time.getDate())} `;
-    const fine = shown[1] - shown[0] < 60000 ? `.${String(time.getMilliseconds()).padStart(3, "0")}` : "";
-    tick.textContent = `${day}${two(time.getHours())}:${two(time.getMinutes())}:${two(time.getSeconds())}${fine}`;
+    const time = shown[0] + tick.dataset.tick / scale + Number(picture.dataset.offset);
+    const digits = shown[1] - shown[0] < 10000 ? 23 : 19;
+    tick.textContent = new Date(time).toISOString().slice(5, digits).replace("T", " ");
   }
 }
 
@@ -54,7 +53,9 @@ for (const button of document.querySelectorAll("[data-zoom]")) {
   button.addEventListener("click", () => zoom(Number(button.dataset.zoom)));
 }
 for (const button of document.querySelectorAll("[data-at]")) {
-  button.addEventListener("click", () => show(button.dataset.at - 15000, Number(button.dataset.at) + 45000));
+  const [at, until] = [Number(button.dataset.at), Number(button.dataset.until)];
+  const margin = (until - at) / 5 + 2000;
+  button.addEventListener("click", () => show(at - margin, until + margin));
 }
 document.getElementById("all").addEventListener("click", () => show(...whole));
 draw();

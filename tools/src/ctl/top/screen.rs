@@ -7,11 +7,13 @@ use ratatui::{
     crossterm::event::{self, Event, KeyCode, KeyModifiers},
     layout::{Constraint, Layout},
     style::Stylize as _,
-    text::Line,
-    widgets::{Paragraph, Row, Table},
+    text::{Line, Span, Text},
 };
 
-use super::view::{self, View};
+use super::{
+    super::style::{self, Tone},
+    view::View,
+};
 use crate::Failure;
 
 /// Shows the next view after each interval, until the user quits. A failure, such as a daemon that restarts, is shown and
@@ -65,30 +67,22 @@ fn wait(interval: Duration) -> std::io::Result<Wait> {
 }
 
 fn draw(frame: &mut Frame<'_>, shown: &Result<View, Failure>) {
-    let view = match shown {
-        Ok(view) => view,
-        Err(failure) => {
-            let text = format!("{}\n\nRetrying. Press q to quit.", failure.message);
-            return frame.render_widget(Paragraph::new(text), frame.area());
-        }
+    let [main, foot] = Layout::vertical([Constraint::Min(0), Constraint::Length(1)]).areas(frame.area());
+    let (width, height) = (main.width.into(), main.height.into());
+    let text = match shown {
+        Ok(view) => view.text(width, height),
+        Err(failure) => style::Text(vec![vec![Tone::Bad.of(format_args!("{}; retrying", failure.message))]])
+            .wrapped(width),
     };
-    let (nodes, clients) = (view.nodes(), view.clients());
-    let rows =
-        |table: &view::Table| Constraint::Length(u16::try_from(table.rows.len() + 2).unwrap_or(u16::MAX));
-    let head = Constraint::Length(u16::try_from(view.summary.len() + 1).unwrap_or(u16::MAX));
-    let heights = [head, rows(&nodes), Constraint::Min(0), Constraint::Length(1)];
-    let [head, middle, rest, foot] = Layout::vertical(heights).areas(frame.area());
-    let summary: Vec<Line<'_>> = view.summary.iter().map(|line| Line::from(line.as_str())).collect();
-    frame.render_widget(Paragraph::new(summary), head);
-    frame.render_widget(widget(&nodes), middle);
-    frame.render_widget(widget(&clients), rest);
+    let span = |style::Span { text, tone }| match tone {
+        Tone::Plain => Span::raw(text),
+        Tone::Strong => text.bold(),
+        Tone::Faint => text.dim(),
+        Tone::Good => text.green(),
+        Tone::Warning => text.yellow(),
+        Tone::Bad => text.red().bold(),
+    };
+    let lines = text.0.into_iter().map(|line| line.into_iter().map(span).collect::<Line<'_>>());
+    frame.render_widget(lines.collect::<Text<'_>>(), main);
     frame.render_widget(Line::from("q: quit").dim(), foot);
-}
-
-fn widget(table: &view::Table) -> Table<'_> {
-    let widths =
-        table.widths().into_iter().map(|width| Constraint::Length(u16::try_from(width).unwrap_or(u16::MAX)));
-    let rows = table.rows.iter().map(|row| Row::new(row.iter().map(String::as_str)));
-    let heading = Row::new(table.heading.iter().copied()).bold();
-    Table::new(rows, widths).header(heading).column_spacing(2)
 }

@@ -1,227 +1,187 @@
-//! What `top` shows: the difference of two samples, as text, as JSON and as tables for the terminal.
+//! What `top` shows: a node's state, with the rates since its previous state.
 
-use serde_json::{Value, json};
+use std::net::SocketAddr;
 
-use super::{
-    super::snapshot::{self, Snapshot},
-    sample::{Bytes, Client, Sample},
+use corosync_client::admin::{Counters, Link, LocalClient, NodeState, Quality};
+use diagnosis::{Diagnosis, Finding, Names};
+use serde::Serialize;
+
+use super::super::{
+    findings::{event_line, headlines},
+    status::{field, latency, own_end, summary},
+    style::{Span, Text, Tone, heading, plain},
 };
 
-/// The state of the cluster, with rates per second.
-#[derive(Clone, Debug)]
+#[derive(Debug, Serialize)]
 pub(super) struct View {
-    /// The lines above the tables.
-    pub(super) summary: Vec<String>,
+    #[serde(flatten)]
+    pub(super) state: NodeState,
+    findings: Vec<Finding>,
+    per_second: Rates,
+}
+
+#[derive(Debug, Serialize)]
+struct Rates {
     tokens: f64,
     frames: f64,
-    resent: f64,
-    snapshot: Snapshot,
-    links: Vec<LinkRow>,
-    clients: Vec<ClientRow>,
+    retransmitted_frames: f64,
+    /// In the order of [`NodeState::links`].
+    links: Vec<LinkRates>,
+    /// The busiest first.
+    clients: Vec<ClientRates>,
 }
 
-/// A link to another node, or this node itself.
-#[derive(Clone, Debug)]
-struct LinkRow {
+#[derive(Debug, Serialize)]
+struct LinkRates {
     node: u32,
-    /// Number and address of the link. `None` for a node without links, and for this node.
-    link: Option<(usize, String)>,
-    state: &'static str,
-    latency_us: u32,
-    lost_percent: u32,
-    /// Bytes of messages and tokens that the node sends per second.
-    sends: f64,
+    link: u8,
+    received_bytes: f64,
+    sent_bytes: f64,
 }
 
-#[derive(Clone, Debug)]
-struct ClientRow {
-    client: Client,
+#[derive(Debug, Serialize)]
+struct ClientRates {
+    client: LocalClient,
     requests: f64,
     events: f64,
 }
 
-/// Cells under their headings.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub(super) struct Table {
-    pub(super) heading: Vec<&'static str>,
-    pub(super) rows: Vec<Vec<String>>,
-}
-
-/// Maximum number of clients shown; the busiest come first.
-const CLIENTS_MAX: usize = 40;
-
 impl View {
-    pub(super) fn new(before: &Sample, now: &Sample) -> Self {
-        let time = now.at.saturating_duration_since(before.at);
-        let rate = |before, now| Sample::rate(before, now, time);
-        let (ring, earlier) = (now.ring, before.ring);
-        let [tokens, frames, resent] = [
-            rate(earlier.tokens, ring.tokens),
-            rate(earlier.frames, ring.frames),
-            rate(earlier.resent, ring.resent),
-        ];
-        let clients = now.clients.iter().map(|(connection, client)| {
-            // A new connection has no rate yet.
-            let known = before.clients.get(connection).unwrap_or(client);
-            ClientRow {
-                requests: rate(known.requests, client.requests),
-                events: rate(known.events, client.events),
-                client: client.clone(),
+    pub(super) fn new(before: &NodeState, (state, diagnosis): (NodeState, Diagnosis)) -> Self {
+        // What is new, or counts from zero again after a restart, has no rate yet.
+        let before = if before.run == state.run { before } else { &state };
+        let seconds = state.monotonic_ms.saturating_sub(before.monotonic_ms).max(1) as f64 / 1_000.0;
+        let rate = |before: u64, now: u64| now.saturating_sub(before) as f64 / seconds;
+        let counter = |of: fn(&Counters) -> Option<&u64>| {
+            let [before, now] = [before, &state].map(|state| of(&state.counters).copied().unwrap_or(0));
+            rate(before, now)
+        };
+        let link = |(node, link): (u32, &Link)| {
+            let known = before
+                .nodes
+                .get(&node)
+                .and_then(|known| known.links.iter().find(|old| old.link == link.link));
+            let known = known.unwrap_or(link);
+            let received_bytes = rate(known.received.bytes, link.received.bytes);
+            LinkRates {
+                node,
+                link: link.link,
+                received_bytes,
+                sent_bytes: rate(known.sent.bytes, link.sent.bytes),
             }
-        });
-        let mut clients: Vec<ClientRow> = clients.collect();
-        clients.sort_by(|one, other| {
-            let traffic = |row: &ClientRow| row.requests + row.events;
-            traffic(other).total_cmp(&traffic(one)).then(one.client.pid.cmp(&other.client.pid))
-        });
-        clients.truncate(CLIENTS_MAX);
-        Self {
-            summary: vec![
-                members(&now.snapshot),
-                format!("token {tokens:.0}/s, frames sent {frames:.0}/s, retransmitted {resent:.0}/s"),
-            ],
-            tokens,
-            frames,
-            resent,
-            links: links(before, now),
+        };
+        let client = |client: &LocalClient| {
+            let known = before.host.clients.iter().find(|old| old.id == client.id).unwrap_or(client);
+            let (requests, events) =
+                (rate(known.requests, client.requests), rate(known.events, client.events));
+            ClientRates { client: client.clone(), requests, events }
+        };
+        let mut clients: Vec<ClientRates> = state.host.clients.iter().map(client).collect();
+        clients.sort_by(|one, other| (other.requests + other.events).total_cmp(&(one.requests + one.events)));
+        let per_second = Rates {
+            tokens: counter(|counters| counters.received_frames.get("token")),
+            frames: counter(|counters| counters.sent_frames.get("regular")),
+            retransmitted_frames: counter(|counters| Some(&counters.retransmitted_frames)),
+            links: state.links().map(link).collect(),
             clients,
-            snapshot: now.snapshot.clone(),
-        }
+        };
+        Self { state, findings: diagnosis.findings, per_second }
     }
 
-    /// The links to all nodes.
-    pub(super) fn nodes(&self) -> Table {
-        let row = |row: &LinkRow| {
-            let (number, address) = row.link.clone().map_or_else(
-                || ("-".to_owned(), "-".to_owned()),
-                |(number, address)| (number.to_string(), address),
-            );
-            let latency = match row.latency_us {
-                0 => "-".to_owned(),
-                latency => format!("{:.1} ms", f64::from(latency) / 1_000.0),
-            };
+    /// The screen for a terminal of this size. The clients stand beside the nodes if there is room, and share what is left with
+    /// the latest events.
+    pub(super) fn text(&self, width: usize, height: usize) -> Text {
+        let Rates { tokens, frames, retransmitted_frames, .. } = self.per_second;
+        let traffic =
+            format!("{tokens:.0} tokens/s, {frames:.0} frames/s sent, {retransmitted_frames:.0} resent");
+        let mut text = Text::default();
+        let is_needed = |row: &Vec<Span>| match row.first().map(|name| name.text.as_str()) {
+            Some("This node:") => false,
+            Some("Why:") => !self.state.view.is_quorate,
+            _ => true,
+        };
+        text.table(
+            summary(&self.state).into_iter().filter(is_needed).chain([field("Traffic", plain(traffic))]),
+        );
+        text.0.append(&mut headlines(&self.findings).at_most(height / 7).0);
+        text.gap();
+        // At least three events have room, below a gap and their heading.
+        let room = height.saturating_sub(text.0.len() + 5);
+        let (mut nodes, clients) = (self.nodes().at_most(room.saturating_sub(3)), self.clients());
+        let left = nodes.width() + 4;
+        if left + clients.width() <= width {
+            nodes.put_beside(left, clients.at_most(nodes.0.len().max(room / 2)));
+        } else {
+            nodes.gap();
+            let rest = room.saturating_sub(nodes.0.len());
+            nodes.0.append(&mut clients.at_most((rest / 2).max(3)).0);
+        }
+        text.0.append(&mut nodes.0);
+        text.gap();
+        text.line(heading(&["LATEST EVENTS"]));
+        let events = self.state.events.iter().rev().take(height.saturating_sub(text.0.len()).max(1));
+        text.0.extend(events.map(|event| event_line(event, &Names::default(), &[])));
+        text
+    }
+
+    fn nodes(&self) -> Text {
+        let state = &self.state;
+        let start = |node: u32, link: u8, address: Option<SocketAddr>| {
+            let name = state.name(node).map_or_else(|| node.to_string(), |name| format!("{node} {name}"));
             vec![
-                snapshot::label(row.node, self.name(row.node)),
-                number,
-                address,
-                row.state.to_owned(),
-                latency,
-                format!("{} %", row.lost_percent),
-                amount(row.sends),
+                plain(name),
+                plain(link),
+                plain(address.map(|address| address.ip().to_string()).unwrap_or_default()),
             ]
         };
-        Table {
-            heading: vec!["NODE", "LINK", "ADDRESS", "STATE", "LATENCY", "LOSS", "SENT/S"],
-            rows: self.links.iter().map(row).collect(),
-        }
+        // One row is enough for this node, unless its other links have faults.
+        let own = state.host.sockets.iter().enumerate().filter_map(|(index, socket)| {
+            let fault = Some(own_end(state, socket)).filter(|end| end.tone != Tone::Plain);
+            let end = fault.or_else(|| (index == 0).then(|| plain("this node")))?;
+            Some([start(state.node, socket.link, socket.address), vec![end]].concat())
+        });
+        let others = state.links().zip(&self.per_second.links).map(|((node, link), rates)| {
+            let mut row = start(node, link.link, link.address);
+            row.push(link_state(link, state.is_member(node)));
+            if link.is_up {
+                let loss = format!("{} %", link.lost_from_percent.max(link.lost_to_percent));
+                let rtt = link.rtt_us.map_or_else(|| "-".to_owned(), latency);
+                row.extend([rtt, loss, amount(rates.received_bytes), amount(rates.sent_bytes)].map(plain));
+            }
+            row
+        });
+        let mut text = Text::default();
+        let names = heading(&["NODE", "LINK", "ADDRESS", "STATE", "LATENCY", "LOSS", "IN/S", "OUT/S"]);
+        text.table([names].into_iter().chain(own).chain(others));
+        text
     }
 
-    /// The clients of this node.
-    pub(super) fn clients(&self) -> Table {
-        let row = |row: &ClientRow| {
-            vec![
-                row.client.name.escape_debug().to_string(),
-                row.client.pid.to_string(),
-                row.client.service.clone(),
-                format!("{:.0}", row.requests),
-                format!("{:.0}", row.events),
-                row.client.unread.to_string(),
-            ]
+    fn clients(&self) -> Text {
+        let row = |ClientRates { client, requests, events }: &ClientRates| {
+            let unread =
+                if client.unread_events > 0 { Tone::Warning } else { Tone::Plain }.of(client.unread_events);
+            let rates = [requests, events].map(|rate| plain(format_args!("{rate:.0}")));
+            [plain(&client.name), plain(client.pid), plain(&client.service)]
+                .into_iter()
+                .chain(rates)
+                .chain([unread])
+                .collect()
         };
-        Table {
-            heading: vec!["CLIENT", "PID", "SERVICE", "REQUESTS/S", "EVENTS/S", "UNREAD"],
-            rows: self.clients.iter().map(row).collect(),
-        }
-    }
-
-    pub(super) fn text(&self) -> String {
-        format!("{}\n\n{}\n{}", self.summary.join("\n"), self.nodes().text(), self.clients().text())
-    }
-
-    pub(super) fn json(&self) -> Value {
-        let link = |row: &LinkRow| {
-            json!({
-                "nodeid": row.node,
-                "name": self.name(row.node),
-                "link": row.link.as_ref().map(|(number, _)| number),
-                "address": row.link.as_ref().map(|(_, address)| address),
-                "state": row.state,
-                "latency_us": row.latency_us,
-                "lost_percent": row.lost_percent,
-                "sent_bytes_per_second": row.sends,
-            })
-        };
-        let client = |row: &ClientRow| {
-            json!({
-                "name": row.client.name,
-                "pid": row.client.pid,
-                "service": row.client.service,
-                "requests_per_second": row.requests,
-                "events_per_second": row.events,
-                "unread_events": row.client.unread,
-            })
-        };
-        json!({
-            "quorate": self.snapshot.quorate,
-            "members": self.snapshot.members,
-            "tokens_per_second": self.tokens,
-            "frames_per_second": self.frames,
-            "retransmitted_per_second": self.resent,
-            "links": self.links.iter().map(link).collect::<Vec<Value>>(),
-            "clients": self.clients.iter().map(client).collect::<Vec<Value>>(),
-        })
-    }
-
-    fn name(&self, node: u32) -> Option<&str> {
-        self.snapshot.nodes.get(&node)?.name.as_deref()
+        let mut text = Text::default();
+        let names = heading(&["CLIENT", "PID", "SERVICE", "REQUESTS/S", "EVENTS/S", "UNREAD"]);
+        text.table([names].into_iter().chain(self.per_second.clients.iter().map(row)));
+        text
     }
 }
 
-fn members(snapshot: &Snapshot) -> String {
-    let name = snapshot.cluster_name.as_deref().unwrap_or("(no name)");
-    let quorum = if snapshot.quorate { "quorate" } else { "NO QUORUM" };
-    let (members, all) = (snapshot.members.len(), snapshot.nodes.len());
-    format!("cluster {}: {members} of {all} nodes, {quorum}", name.escape_debug())
-}
-
-fn links(before: &Sample, now: &Sample) -> Vec<LinkRow> {
-    let time = now.at.saturating_duration_since(before.at);
-    let rates = |node: u32, link: usize| {
-        let bytes = now.links.get(&(node, link)).copied().unwrap_or_default();
-        let earlier: Bytes = before.links.get(&(node, link)).copied().unwrap_or(bytes);
-        let rate = |before, now| Sample::rate(before, now, time);
-        (rate(earlier.received, bytes.received), rate(earlier.sent, bytes.sent))
-    };
-    let mut rows = Vec::new();
-    for (&number, node) in &now.snapshot.nodes {
-        let presence = if now.snapshot.is_here(number) { "member" } else { "not in the ring" };
-        let alone =
-            LinkRow { node: number, link: None, state: presence, latency_us: 0, lost_percent: 0, sends: 0.0 };
-        if number == now.snapshot.node {
-            // It sends the same to each node, so the fastest link shows it.
-            let sends = now.links.keys().map(|&(node, link)| rates(node, link).1).fold(0.0, f64::max);
-            rows.push(LinkRow { state: "this node", sends, ..alone });
-            continue;
-        }
-        if node.links.is_empty() {
-            rows.push(alone);
-            continue;
-        }
-        rows.extend(node.links.iter().map(|link| LinkRow {
-            link: Some((link.number, link.destination.to_string())),
-            state: match (link.is_connected, now.snapshot.is_here(number)) {
-                (false, _) => "not connected",
-                (true, false) => "not in the ring",
-                (true, true) if link.is_in_use => "in use",
-                (true, true) => "connected",
-            },
-            latency_us: link.latency_us,
-            lost_percent: link.lost_from_percent.max(link.lost_to_percent),
-            sends: rates(number, link.number).0,
-            ..alone.clone()
-        }));
+fn link_state(link: &Link, is_member: bool) -> Span {
+    match link {
+        Link { is_up: false, .. } => Tone::Bad.of("not connected"),
+        _ if !is_member => Tone::Bad.of("not in the ring"),
+        Link { quality, .. } if *quality != Quality::Good => Tone::Warning.of(quality),
+        Link { is_in_use: true, .. } => Tone::Good.of("in use"),
+        _ => Tone::Good.of("connected"),
     }
-    rows
 }
 
 /// Formats a byte count with its unit.
@@ -231,36 +191,36 @@ pub(crate) fn amount(bytes: f64) -> String {
     fits.map_or_else(|| format!("{bytes:.0} B"), |(size, unit)| format!("{:.1} {unit}", bytes / size))
 }
 
-impl Table {
-    /// The width of each column.
-    pub(super) fn widths(&self) -> Vec<usize> {
-        let widest = |column: usize| {
-            let cells = self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
-            cells.chain(self.heading.get(column).map(|name| name.len())).max().unwrap_or(0)
-        };
-        (0..self.heading.len()).map(widest).collect()
-    }
-
-    fn text(&self) -> String {
-        let widths = self.widths();
-        let line = |cells: Vec<&str>| {
-            let cells = cells.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-            format!("{}\n", cells.collect::<Vec<_>>().join("  ").trim_end())
-        };
-        let rows = self.rows.iter().map(|row| line(row.iter().map(String::as_str).collect()));
-        std::iter::once(line(self.heading.clone())).chain(rows).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use corosync_client::admin::{Event, Node};
+
     use super::*;
 
     #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let row = |cells: [&str; 2]| cells.map(str::to_owned).to_vec();
-        let table = Table { heading: vec!["A", "LONG"], rows: vec![row(["one", "1"]), row(["b", "2"])] };
-        assert_eq!(table.text(), "A    LONG\none  1\nb    2\n");
+    fn a_rate_needs_two_states_of_one_run() {
+        let state = |run, monotonic_ms, retransmitted_frames| {
+            let counters = Counters { retransmitted_frames, ..Counters::default() };
+            NodeState { run, monotonic_ms, counters, ..NodeState::default() }
+        };
+        let rate = |now| {
+            View::new(&state(1, 1_000, 100), (now, Diagnosis::default())).per_second.retransmitted_frames
+        };
+        assert_eq!([rate(state(1, 3_000, 150)), rate(state(2, 3_000, 150))], [25.0, 0.0]);
+    }
+
+    #[test]
+    fn a_small_terminal_has_the_latest_events_of_a_large_cluster() {
+        let node = Node { links: vec![Link::default(); 2], ..Node::default() };
+        let events = vec![Event { text: "the latest event".to_owned(), ..Event::default() }];
+        let mut state = NodeState {
+            nodes: (1..=32).map(|id| (id, node.clone())).collect(),
+            events,
+            ..NodeState::default()
+        };
+        state.host.clients = vec![LocalClient::default(); 50];
+        let text = View::new(&state, (state.clone(), Diagnosis::default())).text(80, 23);
+        assert!(text.0.len() <= 23 && text.to_string().contains("the latest event"), "{text}");
     }
 
     #[test]

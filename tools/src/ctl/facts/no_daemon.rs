@@ -1,0 +1,81 @@
+//! Finds out why the local daemon does not answer.
+
+use std::{path::Path, sync::mpsc, thread, time::Duration};
+
+use config::Severity;
+use corosync_client::{Error, admin::ClientError};
+use diagnosis::NoDaemon;
+
+use crate::{local_daemon::Daemon, node_list::text};
+
+/// The service's configuration directory.
+const DIRECTORY: &str = "/etc/corosync";
+
+/// Timeout for checking the file. Name servers may not answer.
+const CHECK_MAX: Duration = Duration::from_secs(1);
+
+/// Maximum number of configuration errors to list.
+const ERRORS_MAX: usize = 4;
+
+/// `error`: why the request has failed.
+pub(super) fn reasons(daemon: &Daemon, error: &ClientError) -> NoDaemon {
+    let mut reasons = match error {
+        ClientError::NotRunning { .. } => listener(daemon),
+        error => NoDaemon { error: Some(error.to_string()), ..NoDaemon::default() },
+    };
+    // Other users cannot read the key, and would report that as a fault.
+    if daemon.is_the_systems() && rustix::process::geteuid().is_root() {
+        (reasons.file_errors, reasons.may_wait) = check(Path::new(DIRECTORY));
+    }
+    reasons
+}
+
+/// Nothing listens on the admin socket. This finds out whether something else serves corosync's clients.
+pub(super) fn listener(daemon: &Daemon) -> NoDaemon {
+    // Only this daemon has that key.
+    let error = match daemon.cmap().and_then(|map| text(&map, "runtime.config.file")) {
+        Err(Error::NotRunning(_)) => None,
+        Ok(None) => return NoDaemon { original: Some(String::new()), ..NoDaemon::default() },
+        Ok(Some(_)) => Some("the daemon serves its clients, but not its admin socket".to_owned()),
+        Err(error) => Some(error.to_string()),
+    };
+    NoDaemon { error, ..NoDaemon::default() }
+}
+
+/// The first errors that `corosync -t` prints, and whether a daemon would wait for a name or an address.
+fn check(directory: &Path) -> (Vec<String>, bool) {
+    let ((sender, receiver), directory) = (mpsc::channel(), directory.to_owned());
+    thread::spawn(move || sender.send(config::load(&config::find(&directory)).err()));
+    match receiver.recv_timeout(CHECK_MAX) {
+        Ok(None) => (Vec::new(), false),
+        Ok(Some(problems)) => {
+            let errors = problems.iter().filter(|problem| problem.severity == Severity::Error);
+            (errors.take(ERRORS_MAX).map(ToString::to_string).collect(), problems.may_pass())
+        }
+        // A name server does not answer. The daemon needs the same answer.
+        Err(_) => (Vec::new(), true),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn what_the_daemon_waits_for_is_no_fault_of_the_file() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let may_wait = |more: &str| {
+            let text = format!(
+                "[totem]\ncrypto_cipher = \"none\"\ncrypto_hash = \"none\"\ninsecure_cleartext = true\n{more}\n\
+                 [[nodelist.node]]\nnodeid = 1\nname = \"another machine\"\nring0_addr = \"192.0.2.1\"\n"
+            );
+            fs::write(directory.path().join("corosync.toml"), text).expect("the directory is ours");
+            // A busy machine can miss the time limit.
+            let mut results = std::iter::repeat_with(|| check(directory.path())).take(30);
+            results.find(|(errors, _)| !errors.is_empty()).map(|(errors, may_wait)| (errors.len(), may_wait))
+        };
+        assert_eq!([may_wait(""), may_wait("version = 1")], [Some((1, true)), Some((2, false))]);
+    }
+}
