@@ -233,6 +233,12 @@ impl Network {
         self.node(number).enter(|| ip(&format!("link set eth{link} {state}\n")));
     }
 
+    /// Plugs a node's cable on link 0 in or pulls it, so that its interface has a carrier or not.
+    pub fn set_cable(&self, number: NodeNumber, is_plugged: bool) {
+        let state = if is_plugged { "up" } else { "down" };
+        self.switch.enter(|| ip(&format!("link set {} {state}\n", port(0, number))));
+    }
+
     /// Makes a node's own firewall reject the cluster's packets in both directions, or ends that. [`heal`](Self::heal)
     /// does not end it.
     pub fn set_rejecting(&self, number: NodeNumber, is_rejecting: bool) {

@@ -18,6 +18,7 @@ mod failover;
 mod faults;
 pub(crate) mod history;
 mod hostile;
+mod incidents;
 mod interrupted;
 mod keys;
 mod links;
@@ -50,6 +51,7 @@ pub(crate) fn tests() -> Vec<Test> {
         admin::tests(),
         history::tests(),
         hostile::tests(),
+        incidents::tests(),
         interrupted::tests(),
         keys::tests(),
         links::tests(),
