@@ -11,7 +11,7 @@ mod cmap;
 mod congestion;
 mod control;
 mod damping;
-mod doctor;
+pub(crate) mod doctor;
 mod evs;
 mod examples;
 mod failover;

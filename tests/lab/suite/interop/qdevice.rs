@@ -9,7 +9,10 @@ use lab::{
     sandbox, system_tests,
 };
 
-use crate::system::history::{wait_incident, wait_metric};
+use crate::system::{
+    doctor::wait_finding,
+    history::{wait_incident, wait_metric},
+};
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{Libquorum, Qdevice};
@@ -91,6 +94,7 @@ fn a_lost_device_no_longer_counts_as_a_vote() {
     if cluster.spec().flavour == Flavour::Ours {
         wait_incident(&cluster, killed, &["the quorum device does not vote for"]);
         wait_metric(&cluster, 1, "corosync_quorum_device_votes 0");
+        wait_finding(&cluster, "device_no_vote", 2);
     }
     // Two of three votes are enough, one is not.
     assert!(watches.iter_mut().all(|watch| watch.info().quorate));

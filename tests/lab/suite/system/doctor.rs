@@ -13,10 +13,11 @@ use lab::{
 use serde_json::Value;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
-    use sandbox::Need::Libcpg;
+    use sandbox::Need::{DebianCorosync, Libcpg};
     system_tests![
         [] each_fault_is_found_with_its_node,
         [] a_node_without_a_daemon_and_one_without_a_ring_are_diagnosed,
+        [DebianCorosync] the_original_corosync_is_not_taken_for_a_daemon_that_is_down,
         [] a_user_who_may_only_read_gets_the_same_diagnosis,
         [] the_members_and_what_they_send_are_shown,
         [] the_round_trip_of_bench_rises_with_the_network_delay,
@@ -82,6 +83,13 @@ fn a_node_without_a_daemon_and_one_without_a_ring_are_diagnosed() {
     cluster.start_node(2);
     // Its interface is down, but has the address. So the node is alone, and without quorum.
     wait_finding_of_all(&cluster, 2, "no_quorum");
+}
+
+fn the_original_corosync_is_not_taken_for_a_daemon_that_is_down() {
+    let cluster = Cluster::start(Spec { flavour: Flavour::Debian, nodes: 1, ..Spec::default() });
+    wait_finding_of_all(&cluster, 1, "not_taken_over");
+    let advice = doctor(&cluster, 1).1.to_string();
+    assert!(advice.contains("takeover --check") && !advice.contains("systemctl"), "{advice}");
 }
 
 fn a_user_who_may_only_read_gets_the_same_diagnosis() {
@@ -208,7 +216,7 @@ fn nodes(diagnosis: &Value, code: &str) -> Vec<u64> {
 }
 
 /// Waits until node 1 finds this fault at a node. Returns the finding.
-fn wait_finding(cluster: &Cluster, code: &str, node: u64) -> Value {
+pub(crate) fn wait_finding(cluster: &Cluster, code: &str, node: u64) -> Value {
     let found = eventually(HANG, || {
         let (_, diagnosis) = doctor(cluster, 1);
         findings(&diagnosis).find(|finding| finding["cause"] == code && names(finding, node)).cloned()
