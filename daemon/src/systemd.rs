@@ -14,12 +14,13 @@ use std::{
         },
     },
     path::PathBuf,
-    thread,
     time::Duration,
 };
 
 use services::executive::Supervisor;
 use tracing::{error, warn};
+
+use crate::worker::Worker;
 
 /// The connection to the service manager, if the daemon was started by one.
 #[derive(Debug)]
@@ -64,11 +65,17 @@ impl Manager {
         let Some((socket, manager)) = &self.socket else { return };
         let Err(error) = socket.send_to_addr(READY, manager) else { return };
         let manager = manager.clone();
-        let wait = move || UnixDatagram::unbound()?.send_to_addr(READY, &manager);
-        let is_full = error.kind() == io::ErrorKind::WouldBlock;
-        if !is_full || thread::Builder::new().name("ready".to_owned()).spawn(wait).is_err() {
-            warn!(%error, "cannot notify the service manager that the node is ready");
-        }
+        Worker::serial("ready").run(move || {
+            let sent = match error.kind() {
+                io::ErrorKind::WouldBlock => {
+                    UnixDatagram::unbound().and_then(|socket| socket.send_to_addr(READY, &manager))
+                }
+                _ => Err(error),
+            };
+            if let Err(error) = sent {
+                warn!(%error, "cannot notify the service manager that the node is ready");
+            }
+        });
     }
 
     /// Sets the line that `systemctl status` shows.

@@ -7,18 +7,18 @@ use std::{
     io::Read,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     sync::mpsc,
-    thread,
 };
+
+use crate::worker::Worker;
 
 /// Starts to look up the user who has bound this address. That takes a thread, because any user can hold the lock of `/proc`.
 pub(super) fn look_up(address: SocketAddr) -> mpsc::Receiver<Option<u32>> {
     let (sender, user) = mpsc::channel();
-    let run = move || {
+    // Without a thread, the channel is closed, and the user is unknown.
+    Worker::serial("port").run(move || {
         ipc::server::leave_descriptors(&[]);
         let _ = sender.send(user_of(address));
-    };
-    // Without a thread, the channel is closed, and the user is unknown.
-    let _ = thread::Builder::new().name("port".to_owned()).spawn(run);
+    });
     user
 }
 
