@@ -11,7 +11,11 @@ use hyper::{
 };
 use ipc::admin::{Error, ErrorKind, Health, NodeState, Wait};
 use serde::Serialize;
-use tokio::{sync::Mutex, time::Instant};
+use services::executive::Right;
+use tokio::{
+    sync::Mutex,
+    time::{Instant, sleep},
+};
 
 use super::{
     Call, Caller, Loop,
@@ -26,6 +30,8 @@ pub(super) struct Routes {
     main_loop: Loop,
     pub(super) members: Queries,
     public: Arc<Mutex<Option<Public>>>,
+    /// Held for [`USER_INTERVAL`] before each request of a user other than root.
+    pace: Arc<Mutex<()>>,
 }
 
 /// The answers that TCP clients can get. They are kept for a moment, so that strangers cannot keep the loop busy.
@@ -41,6 +47,9 @@ const CONFIG: &str = "/v1/config/";
 
 const PUBLIC_AGE_MAX: Duration = Duration::from_millis(500);
 
+/// Taking the state of a large cluster costs the loop a millisecond or two.
+const USER_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A response.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
@@ -51,11 +60,20 @@ pub(super) struct Answer {
 
 impl Routes {
     pub(super) fn new(main_loop: Loop, history: HistoryWriter) -> Self {
-        Self { members: Queries::new(main_loop.clone(), history), main_loop, public: Arc::default() }
+        Self {
+            members: Queries::new(main_loop.clone(), history),
+            main_loop,
+            public: Arc::default(),
+            pace: Arc::default(),
+        }
     }
 
     /// Answers a local client.
     pub(super) async fn route(&self, caller: Caller, request: &Parts, body: Bytes) -> Result<Answer, Error> {
+        if caller.right < Right::Own {
+            let _turn = self.pace.lock().await;
+            sleep(USER_INTERVAL).await;
+        }
         match target(request) {
             ("GET", "/v1/node") => Ok(Answer::json(&self.main_loop.state().await?.0)),
             ("GET", "/v1/members") => self.members.clone().ask(caller.right, true, since(request)?).await,

@@ -189,6 +189,25 @@ fn a_query_has_the_history_and_does_not_wait_for_checks_that_hang() {
 }
 
 #[test]
+fn other_users_than_root_cannot_keep_the_loop_busy() {
+    let daemon = Daemon::new("pace", 1);
+    let (routes, tasks, began) =
+        (daemon.admin.routes.clone(), daemon.admin.tasks.clone(), std::time::Instant::now());
+    let ask = |_| {
+        let (routes, caller) = (routes.clone(), Caller { process: ClientProcess::ROOT, right: Right::Read });
+        let (request, ()) = hyper::Request::get("/any").body(()).expect("a request").into_parts();
+        tasks.spawn(
+            async move { routes.route(caller, &request, Bytes::new()).await.expect_err("no such path") },
+        )
+    };
+    let asked: Vec<_> = (0..50).map(ask).collect();
+    for task in asked {
+        tasks.block_on(task).expect("no panic");
+    }
+    assert!(began.elapsed() >= Duration::from_millis(500), "{:?}", began.elapsed());
+}
+
+#[test]
 fn the_queries_of_other_users_than_root_are_spaced() {
     let mut daemon = Daemon::new("rest", 1);
     let (queries, tasks) = (daemon.admin.routes.members.clone(), daemon.admin.tasks.clone());

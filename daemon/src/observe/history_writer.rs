@@ -216,6 +216,8 @@ impl WriterThread {
                     }
                     self.write();
                 }
+                // Reads that nobody waits for any more would fill the queue.
+                Ok(Request::Read { reply, .. }) if reply.is_closed() => {}
                 Ok(Request::Read { since, bytes_max, reply }) => {
                     let mut log = self.history.read(since, bytes_max);
                     log.rows.extend_from_slice(self.unwritten.as_bytes());
