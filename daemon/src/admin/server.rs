@@ -5,8 +5,9 @@
 //! thread, whose CPU time is limited, because anybody can connect there.
 
 use std::{
+    collections::VecDeque,
     convert::Infallible,
-    io::{self, Write},
+    io,
     net::SocketAddr,
     os::{
         fd::AsFd,
@@ -28,7 +29,10 @@ use ipc::{
     server::{close_untrusted, read_untrusted},
 };
 use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
-use rustix::process::geteuid;
+use rustix::{
+    net::{SendFlags, Shutdown, send, shutdown},
+    process::geteuid,
+};
 use services::executive::{Access, ClientProcess, Right};
 use tokio::{
     io::{AsyncRead, AsyncWrite, Interest, ReadBuf},
@@ -87,7 +91,7 @@ pub(super) fn start_network(address: SocketAddr, routes: Routes) -> io::Result<(
 
 async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Access>) {
     let (mut root, mut users) = (Connections::new(ROOT_MAX), Connections::new(USERS_MAX));
-    let mut budget = CpuBudget::new();
+    let (mut budget, mut refused) = (CpuBudget::new(), VecDeque::new());
     loop {
         let accepted = listener.accept().await;
         // Responses have their own limits. Unauthorised users can cause only what follows.
@@ -98,7 +102,11 @@ async fn serve_local(listener: UnixListener, routes: Routes, access: &Mutex<Acce
                 connections
                     .admit(caller.process.uid, serve(Untrusted(Some(stream)), routes.clone(), Some(caller)));
             }
-            Ok((None, stream)) => forbid(stream),
+            Ok((None, stream)) => {
+                // If it were closed at once, curl would fail to send its request, and not read the reason.
+                refused.truncate(USERS_MAX - 1);
+                refused.push_front(forbid(stream));
+            }
             Err(_) => sleep(RETRY).await,
         }
         budget.limit().await;
@@ -128,8 +136,8 @@ fn identify(stream: &UnixStream, access: &Mutex<Access>) -> Option<Caller> {
     Some(Caller { process, right })
 }
 
-/// Refuses a client without reading its request, so that it holds no connection.
-fn forbid(stream: UnixStream) {
+/// Refuses a client without reading its request.
+fn forbid(stream: UnixStream) -> Untrusted {
     let text = "this user may not ask the daemon: run the command as root, or add a uidgid section for the user with may = \
                 \"read\" and reload";
     let Answer { status, body, .. } = Error::new(ErrorKind::Forbidden, text).into();
@@ -137,10 +145,10 @@ fn forbid(stream: UnixStream) {
         "HTTP/1.1 {status}\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
-    let Ok(mut stream) = stream.into_std() else { return };
     // The socket buffer has room for it.
-    let _ = stream.write_all(&[head.as_bytes(), &body].concat());
-    close_untrusted(stream.into());
+    let _ = send(&stream, &[head.as_bytes(), &body].concat(), SendFlags::NOSIGNAL);
+    let _ = shutdown(&stream, Shutdown::Write);
+    Untrusted(Some(stream))
 }
 
 /// Reads one request and responds. `caller` is `None` on TCP.
@@ -263,7 +271,7 @@ fn spawn(name: &str, tasks: Tasks, server: impl Future<Output = ()> + Send + 'st
 mod tests {
     use std::{io::IoSlice, mem::MaybeUninit, net, time::Instant};
 
-    use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg, sockopt};
+    use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, sendmsg, sockopt};
     use tokio::{
         io::{AsyncReadExt, AsyncWriteExt},
         net::TcpStream,

@@ -160,8 +160,9 @@ fn metrics_and_history_need_a_right() {
         let address = SocketAddr::from_abstract_name("corosync-admin").expect("a short name");
         let mut stream = UnixStream::connect_addr(&address).expect("it listens");
         let mut answer = String::new();
-        // The daemon reads nothing from an outsider.
-        drop(stream.write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes()));
+        stream
+            .write_all(format!("GET {path} HTTP/1.1\r\n\r\n").as_bytes())
+            .expect("also an outsider can send");
         let read = stream.read_to_string(&mut answer);
         println!("{path}: {read:?}, {:?}", answer.lines().next());
         answer.split(' ').nth(1).unwrap_or_default().to_owned()
