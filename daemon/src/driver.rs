@@ -26,7 +26,6 @@
 
 mod executor;
 mod intake;
-mod loop_facts;
 mod network;
 mod port;
 mod service_status;

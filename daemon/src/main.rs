@@ -16,7 +16,6 @@ mod cmap_keys;
 mod crash_notifier;
 mod demo;
 mod driver;
-mod inspector;
 mod join;
 mod log;
 mod net;

@@ -26,7 +26,6 @@ use crate::{
     cluster_key, cmap_keys,
     crash_notifier::CrashNotifier,
     driver::{Driver, Handles, Network, Signals, Startup, Wakeup},
-    inspector::Inspector,
     log::{self, Log},
     net::Monitor,
     observe::Observer,
@@ -173,7 +172,6 @@ fn start(
     // Must come after the threads that write to disks. A thread that hangs on a disk survives even SIGKILL, and must not
     // keep the crash notifier's socket open.
     let crash_notifier = CrashNotifier::start();
-    let inspector = Inspector::new(state.clone());
     let (network, startup) = (Network::new(&config, monitor), Startup::new(&config, state));
     // The stored ring sequence replaces this one.
     let boot = Boot { id, seed: random()?, entropy: cluster_key::entropy, ring_seq: RingSeq::default() };
@@ -189,19 +187,8 @@ fn start(
     if let Some(settings) = reload.stored_proposal() {
         node.propose_key(now, &settings);
     }
-    let handles = Handles {
-        network,
-        clients,
-        store,
-        reload,
-        inspector,
-        admin,
-        host,
-        observer,
-        crash_notifier,
-        launch,
-        log,
-    };
+    let handles =
+        Handles { network, clients, store, reload, admin, host, observer, crash_notifier, launch, log };
     let driver = Driver::new(node, handles, manager, clock, startup, signals, wakeup);
     // Must come after all helper threads are started: they keep normal priority.
     scheduling::apply(&system);

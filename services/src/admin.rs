@@ -8,7 +8,6 @@ mod announced_pause;
 pub(crate) mod config_sync;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
-mod inspection;
 mod message;
 mod published;
 pub(crate) mod query;
@@ -35,7 +34,6 @@ use tracing::{info, trace, warn};
 pub use self::restart::Supervisor;
 use self::{
     announced_pause::PauseAnnouncements,
-    inspection::Inspection,
     message::{AdminMessage, MemberState},
     reload::{Delivered, Finished, Reload, ReloadOutcome},
     restart::Restarts,
@@ -63,7 +61,6 @@ pub(crate) struct Admin {
     peers: Vec<NodeId>,
     dependents: Dependents,
     reload: Reload,
-    inspection: Inspection,
     restarts: Restarts,
     pauses: PauseAnnouncements,
     /// The configuration whose sync completed last.
@@ -103,7 +100,6 @@ impl Admin {
             peers: links.peers.iter().map(|peer| peer.node).collect(),
             dependents: Dependents::default(),
             reload: Reload::default(),
-            inspection: Inspection::default(),
             restarts: Restarts::default(),
             pauses: PauseAnnouncements::default(),
             ring: None,
@@ -131,7 +127,6 @@ impl Admin {
     /// Removes a client of libcfg whose connection is gone. Its reload continues.
     pub(crate) fn disconnect(&mut self, client: ClientId) {
         self.reload.forget(Requester::Cfg(client));
-        self.inspection.forget(client);
     }
 
     /// Ends a reload that is in progress, because the configuration of the ring ends.
@@ -235,7 +230,6 @@ impl Admin {
     pub(crate) fn handle_timeout(&mut self, now: Instant, map: &mut Map, out: &mut Outbox) {
         let finished = self.reload.handle_timeout(now, self.node, out);
         self.on_finished(now, finished, map, out);
-        self.inspection.handle_timeout(now, self.node, map, out);
         self.settlement.handle_timeout(now, out);
         self.restarts.handle_timeout(now, out);
         self.pauses.handle_timeout(now, out);
@@ -243,8 +237,7 @@ impl Admin {
 
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        let (reload, inspection) = (self.reload.poll_timeout(), self.inspection.poll_timeout());
-        let others = [reload, inspection, self.restarts.poll_timeout(), self.pauses.poll_timeout()];
+        let others = [self.reload.poll_timeout(), self.restarts.poll_timeout(), self.pauses.poll_timeout()];
         others.into_iter().chain([self.settlement.poll_timeout()]).flatten().min()
     }
 }
@@ -308,12 +301,6 @@ impl Admin {
         if let (Err(error), Some(requester)) = (self.reload.ask(now, requester, None, out), requester) {
             out.conclude(requester, Err(error));
         }
-    }
-
-    /// Collects the facts of all members for a client.
-    pub(crate) fn inspect(&mut self, now: Instant, client: ClientId, out: &mut Outbox) {
-        let members = self.members();
-        self.inspection.ask(now, client, (self.node, &members), out);
     }
 
     /// Sends a new cluster key to all nodes. `None`: the cluster has none.
@@ -392,14 +379,6 @@ impl Admin {
                 out.events.push(NodeEvent::Admitted { node, by: sender });
                 None
             }
-            AdminMessage::Inspect => {
-                out.effects.push_back(Effect::Inspect);
-                None
-            }
-            AdminMessage::Facts(facts) => {
-                self.inspection.handle_facts(now, (sender, &facts), map, out);
-                None
-            }
             AdminMessage::Reload { number, proposal } => {
                 let brings = match &proposal {
                     None => "nothing",
@@ -440,19 +419,13 @@ impl Admin {
     /// Decides about an announced pause. `can_wait`: without the member, the others keep quorum, and nobody else can have
     /// it.
     /// Returns whether the announcement takes effect.
-    pub(crate) fn settle_pause(
-        &mut self,
-        pause: &ExpectedPause,
-        can_wait: bool,
-        map: &mut Map,
-        out: &mut Outbox,
-    ) -> bool {
-        self.pauses.settle(pause, can_wait, self.node, (map, out))
+    pub(crate) fn settle_pause(&mut self, pause: &ExpectedPause, can_wait: bool, out: &mut Outbox) -> bool {
+        self.pauses.settle(pause, can_wait, self.node, out)
     }
 
     /// Ends the wait for a paused member.
-    pub(crate) fn end_pause(&mut self, map: &mut Map) {
-        self.pauses.on_over(map);
+    pub(crate) fn end_pause(&mut self) {
+        self.pauses.on_over();
     }
 
     /// Sends this node's verdict, after the daemon has checked the configuration file. `obstacle`: why its votes cannot
@@ -473,15 +446,6 @@ impl Admin {
         };
         let checked = objection.map_or(checked, |line| Checked::Bad(vec![line]));
         self.reload.on_checked(check, checked, obstacle, out);
-    }
-
-    /// Takes the facts that the daemon has collected about this node, and sends them to the other members. They are used
-    /// even if no ring delivers them.
-    pub(crate) fn handle_inspected(&mut self, now: Instant, facts: String, map: &mut Map, out: &mut Outbox) {
-        self.inspection.handle_facts(now, (self.node, &facts), map, out);
-        if self.ring.is_some() {
-            out.messages.push_back(AdminMessage::Facts(facts).send());
-        }
     }
 
     fn on_kill(&self, by: NodeId, target: Member, reason: String, out: &mut Outbox) -> bool {

@@ -154,7 +154,7 @@ impl Cfg {
                 out.reply(client, AnyReply::Cfg(Reply::Command(Command::ReplyToShutdown, error)));
                 return self.on_answer(now, client, agrees, out);
             }
-            Request::KillNode { .. } | Request::ReloadConfig | Request::Inspect => {
+            Request::KillNode { .. } | Request::ReloadConfig => {
                 unreachable!("the admin service handles {request:?}")
             }
             Request::ReopenLogFiles => {

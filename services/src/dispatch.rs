@@ -255,7 +255,7 @@ impl Services {
     fn settle_pause(&mut self, out: &mut Outbox) {
         let Some(pause) = self.admin.take_pause() else { return };
         let can_wait = self.stands_without(pause.member.node);
-        if self.admin.settle_pause(&pause, can_wait, self.cmap.map(), out) {
+        if self.admin.settle_pause(&pause, can_wait, out) {
             out.pause = Some(pause);
         }
     }
@@ -268,7 +268,7 @@ impl Services {
 
     /// Ends the wait for a paused member.
     pub(crate) fn end_pause(&mut self) {
-        self.admin.end_pause(self.cmap.map());
+        self.admin.end_pause();
     }
 
     /// A client has connected or disconnected.
@@ -390,7 +390,6 @@ impl Services {
                 self.admin.kill(client, nodeid, reason, out)
             }
             Request::Cfg(CfgRequest::ReloadConfig) => self.admin.reload(now, Some(client), out),
-            Request::Cfg(CfgRequest::Inspect) => self.admin.inspect(now, client, out),
             Request::Cfg(request) => {
                 self.cfg.set_dlm_use(self.cpg.dlm_use());
                 self.cfg.handle_request(now, client, request, out);
@@ -652,11 +651,6 @@ impl Services {
         out: &mut Outbox,
     ) {
         self.admin.handle_key(now, command, key, out);
-    }
-
-    /// The daemon has collected facts about this node.
-    pub(crate) fn handle_inspected(&mut self, now: Instant, facts: String, out: &mut Outbox) {
-        self.admin.handle_inspected(now, facts, self.cmap.map(), out);
     }
 
     /// This node has changed to a cluster key without a reload.

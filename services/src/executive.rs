@@ -371,7 +371,6 @@ impl Executive {
             Done::Answered(asked, answer) => {
                 self.services.queries.handle_answer(asked, answer, &mut self.out);
             }
-            Done::Inspected(facts) => self.services.handle_inspected(now, facts, &mut self.out),
         }
         self.settle(now);
     }
@@ -837,7 +836,6 @@ impl Executive {
             ring: &self.ring,
             links: &self.links,
             sockets: &self.sockets,
-            reporter: &self.reporter,
             waiting_bytes: self.send_queue.waiting_bytes(),
             stats: self.stats(),
         };

@@ -78,13 +78,6 @@ calls! {
     /// [`CsError::Busy`]: this connection already waits for a reload. [`CsError::Timeout`]: the ring did not deliver the request.
     fn reload() -> () = Ask::new(Request::ReloadConfig, |reply| command(reply, Command::ReloadConfig));
 
-    /// Collects a health report from each member: version, clock, disk, packet loss and so on. Waits for up to two seconds.
-    /// cmap then has a key `runtime.facts.NODEID` for each member that answered. A node that is not in a ring reports only
-    /// itself.
-    ///
-    /// # Errors
-    /// [`CsError::InvalidParam`]: the daemon has no such request.
-    fn inspect() -> () = Ask::new(Request::Inspect, |reply| command(reply, Command::Inspect));
 
     /// Reopens the log files of the local daemon, after they were rotated.
     ///

@@ -15,7 +15,7 @@ use services::{
 };
 use tracing::{debug, error, info, warn};
 
-use super::{loop_facts, network::Network, service_status::ServiceStatus, shutdown::Shutdown};
+use super::{network::Network, service_status::ServiceStatus, shutdown::Shutdown};
 use crate::{
     admin::{Admin, Call, Host},
     background::Launch,
@@ -23,7 +23,6 @@ use crate::{
     clients::{self, Clients},
     clock, cluster_key, cmap_keys,
     crash_notifier::CrashNotifier,
-    inspector::Inspector,
     join::{InvitationOutcome, Invitations},
     log::{self, Log},
     observe::Observer,
@@ -40,7 +39,6 @@ pub(crate) struct Handles<'a> {
     pub(crate) clients: Clients,
     pub(crate) store: Store,
     pub(crate) reload: Reload,
-    pub(crate) inspector: Inspector,
     pub(crate) admin: Admin,
     pub(crate) host: Host,
     pub(crate) observer: Observer,
@@ -170,11 +168,6 @@ impl<'a> Executor<'a> {
             }
             Effect::Apply(check) => self.apply(now, check),
             Effect::DropCheck(check) => self.io.reload.forget(check),
-            Effect::Inspect => {
-                let facts =
-                    loop_facts::collect(now, &self.node, &self.io.network.sockets, self.io.reload.running());
-                self.io.inspector.start(facts, &self.io.store, &self.io.reload);
-            }
             Effect::ReopenLogs => {
                 info!("reopening the log");
                 self.io.log.reopen();
@@ -267,7 +260,6 @@ impl<'a> Executor<'a> {
             self.take_checked(now, cx),
             self.take_call(now, cx),
             self.io.observer.take_news(cx),
-            self.take_report(now, cx),
             self.take_written(now, cx),
             self.take_invitation(cx),
             self.take_network(cx),
@@ -330,14 +322,6 @@ impl<'a> Executor<'a> {
         io.observer.describe(&mut state);
         state.host.network.clone_from(&io.network.monitor.links);
         state
-    }
-
-    /// A report about this node is complete.
-    fn take_report(&mut self, now: Instant, cx: &mut Context<'_>) -> bool {
-        let Poll::Ready(report) = self.io.inspector.poll_report(cx) else { return false };
-        self.node.handle_done(now, Done::Inspected(report));
-        self.carry_out(now);
-        true
     }
 
     /// The kernel says something new about this node's links.

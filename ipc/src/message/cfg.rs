@@ -60,9 +60,6 @@ pub enum Request {
     },
     /// Id 11: no longer ask this client.
     TrackStop,
-    /// Id 110, which corosync does not have: all members report facts about themselves. The reply is sent once all have
-    /// reported, or after one or two seconds at the latest. The facts are then in cmap, as `runtime.facts.NODEID`.
-    Inspect,
 }
 
 impl Request {
@@ -77,7 +74,6 @@ impl Request {
             Self::ReopenLogFiles => Command::ReopenLogFiles,
             Self::TrackStart { .. } => Command::TrackStart,
             Self::TrackStop => Command::TrackStop,
-            Self::Inspect => Command::Inspect,
             Self::RingStatusGet | Self::GetNodeAddrs { .. } | Self::LocalGet | Self::NodeStatusGet { .. } => {
                 return None;
             }
@@ -129,13 +125,11 @@ pub enum Command {
     TrackStart,
     /// Id 11.
     TrackStop,
-    /// Id 110.
-    Inspect,
 }
 
 impl Command {
     /// All commands, in the order of their ids.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 8] = [
         Self::RingReenable,
         Self::KillNode,
         Self::TryShutdown,
@@ -144,7 +138,6 @@ impl Command {
         Self::ReopenLogFiles,
         Self::TrackStart,
         Self::TrackStop,
-        Self::Inspect,
     ];
 
     /// The id of the reply, which differs from that of the request.
@@ -158,7 +151,6 @@ impl Command {
             Self::ReopenLogFiles => 15,
             Self::TrackStart => 2,
             Self::TrackStop => 3,
-            Self::Inspect => id::INSPECT,
         }
     }
 }
@@ -263,7 +255,6 @@ mod id {
     pub(super) const NODE_STATUS_GET: i32 = 9;
     pub(super) const TRACK_START: i32 = 10;
     pub(super) const TRACK_STOP: i32 = 11;
-    pub(super) const INSPECT: i32 = 110;
 
     pub(super) const EVENT_SHUTDOWN_TEST: i32 = 10;
 

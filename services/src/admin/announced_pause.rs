@@ -15,9 +15,8 @@ use ipc::admin::{Error, ErrorKind, PAUSE_SECONDS_MAX};
 use protocol::{Instant, Member, NodeId};
 use tracing::warn;
 
-use super::{message::AdminMessage, published};
+use super::message::AdminMessage;
 use crate::{
-    cmap::Map,
     event::NodeEvent,
     node::{
         effect::CommandId,
@@ -89,7 +88,7 @@ impl PauseAnnouncements {
         pause: &ExpectedPause,
         can_wait: bool,
         me: NodeId,
-        (map, out): (&mut Map, &mut Outbox),
+        out: &mut Outbox,
     ) -> bool {
         let (node, lasts) = (pause.member.node, pause.lasts);
         let takes_effect = lasts.is_zero() || can_wait;
@@ -99,7 +98,6 @@ impl PauseAnnouncements {
                 "announced pause of node {node} refused: the other nodes have no majority without it"
             );
         } else if !lasts.is_zero() {
-            published::pause(map, Some((node, lasts)));
             // An announcement can be renewed repeatedly. That is one event.
             if self.awaited.replace(pause.member) != Some(pause.member) {
                 out.events.push(NodeEvent::PauseExpected { node, lasts });
@@ -115,9 +113,8 @@ impl PauseAnnouncements {
     }
 
     /// Ends the wait for the paused member.
-    pub(super) fn on_over(&mut self, map: &mut Map) {
+    pub(super) fn on_over(&mut self) {
         self.awaited = None;
-        published::pause(map, None);
     }
 
     /// A ring is synchronised. An announcement that has not been delivered before must be repeated: the member may be lost.

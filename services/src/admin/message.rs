@@ -6,7 +6,7 @@
 //! |--------|----------|------------------------------------------------------------|
 //! | 0      | topic    | [`Topic::Admin`]                                           |
 //! | 1      | kind     | 1 kill, 2 reload, 3 good, 4 bad, 5 no quorum, 6 absent,    |
-//! |        |          | 7 state, 8 inspect, 9 facts,                               |
+//! |        |          | 7 state,                                                   |
 //! |        |          | 10 expected pause, 12 restart, 13 answer to a restart,     |
 //! |        |          | 14 admit                                                   |
 //! |        |          | *kill*                                                     |
@@ -25,9 +25,6 @@
 //! | 3..    | reason   | of a refusal: a text                                       |
 //! |        |          | *admit*                                                    |
 //! | 2..6   | node     | the node whose flap damping ends                           |
-//! |        |          | *inspect* has no more fields                               |
-//! |        |          | *facts*                                                    |
-//! | 2..    | lines    | a text of at most [`FACTS_BYTES_MAX`]                      |
 //! |        |          | *reload*                                                   |
 //! | 2..10  | number   | the sender's counter of reload requests                    |
 //! | 10     | proposal | only with a proposal: 0 a new cluster key, 2 a new         |
@@ -75,9 +72,6 @@ use crate::node::{
 /// Maximum size in bytes of the lines in one verdict. The last line then gives the number of lines that were left out.
 pub(super) const LINES_BYTES_MAX: usize = 32 * 1024;
 
-/// Maximum size in bytes of the facts of one node.
-pub(super) const FACTS_BYTES_MAX: usize = 8 * 1024;
-
 /// A decoded message.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum AdminMessage {
@@ -101,10 +95,6 @@ pub(super) enum AdminMessage {
     RestartAnswer(RestartAnswer),
     /// All members must end flap damping for this node.
     Admit(NodeId),
-    /// All members must report facts about themselves.
-    Inspect,
-    /// Facts about the sender.
-    Facts(String),
     /// All nodes must check their configuration files.
     Reload {
         /// The sender's counter of reload requests.
@@ -190,8 +180,6 @@ impl From<TryGetError> for AdminMessageError {
 }
 
 const KIND_KILL: u8 = 1;
-const KIND_INSPECT: u8 = 8;
-const KIND_FACTS: u8 = 9;
 const KIND_PAUSE: u8 = 10;
 const KIND_RESTART: u8 = 12;
 const KIND_RESTART_ANSWER: u8 = 13;
@@ -261,11 +249,6 @@ impl AdminMessage {
             Self::Admit(node) => {
                 bytes.put_u8(KIND_ADMIT);
                 bytes.put_u32(node.get());
-            }
-            Self::Inspect => bytes.put_u8(KIND_INSPECT),
-            Self::Facts(lines) => {
-                bytes.put_u8(KIND_FACTS);
-                bytes.put_slice(cut(lines, FACTS_BYTES_MAX).as_bytes());
             }
             Self::Reload { number, proposal } => {
                 bytes.put_u8(KIND_RELOAD);
@@ -343,8 +326,6 @@ impl AdminMessage {
                 _ => RestartAnswer::Refused(cut(&String::from_utf8_lossy(rest), LINES_BYTES_MAX).to_owned()),
             }),
             KIND_ADMIT => Self::Admit(node(rest.try_get_u32()?)?),
-            KIND_INSPECT => Self::Inspect,
-            KIND_FACTS => Self::Facts(cut(&String::from_utf8_lossy(rest), FACTS_BYTES_MAX).to_owned()),
             KIND_RELOAD => {
                 let number = rest.try_get_u64()?;
                 let proposal = match rest.split_first() {
@@ -486,9 +467,6 @@ mod tests {
         let pause = AdminMessage::ExpectPause { target, seconds: 30 };
         assert_eq!(pause.encode()[..], *b"\x04\x0a\0\0\x0a\x0b\0\0\0\0\0\0\0\x07\0\0\0\x1e");
         assert_eq!(pause.send().guarantee, Guarantee::Safe);
-        let (inspect, facts) = (AdminMessage::Inspect, AdminMessage::Facts("version 1\n".to_owned()));
-        assert_eq!(inspect.encode()[..], *b"\x04\x08");
-        assert_eq!(facts.encode()[..], *b"\x04\x09version 1\n");
         let reload = AdminMessage::Reload { number: 9, proposal: None };
         assert_eq!(reload.encode()[..], *b"\x04\x02\0\0\0\0\0\0\0\x09");
         let key = KeyProposal { wrapped: Bytes::from_static(b"secret"), force: true };
@@ -538,19 +516,7 @@ mod tests {
         let rest = b"\x01\0\0\0\0\0\0\0\0\0\0\0\x08\0\0\0\x09\0\0\0\x0a\0\x01\0\0\0\x0b";
         assert_eq!(state.encode()[..], [&b"\x04\x07"[..], &numbers, rest].concat());
 
-        let others = [
-            pause,
-            restart,
-            answer,
-            inspect,
-            facts,
-            reload,
-            rotation,
-            distribution,
-            no_quorum,
-            absent,
-            state,
-        ];
+        let others = [pause, restart, answer, reload, rotation, distribution, no_quorum, absent, state];
         for message in others.into_iter().chain([kill, good, bad(&lines), bad(&[])]) {
             assert_eq!(AdminMessage::decode(&message.encode()), Ok(message));
         }

@@ -8,17 +8,8 @@
 //! | `config.reload_waits_for`     | string | running nodes that the new node list lacks; it applies when they stop  |
 //!
 //! The reasons exist only if the last reload was refused.
-//!
-//! `runtime.facts.NODEID` (string) is what a member has reported about itself in the last inspection
-//! ([`super::inspection`]).
-//!
-//! `runtime.pause_expected.NODEID` (u32) exists while the others wait for a member whose pause was announced
-//! ([`super::announced_pause`]). It is the announced time in seconds.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::collections::BTreeMap;
 
 use ipc::message::{
     CsError,
@@ -30,12 +21,6 @@ use crate::cmap::{Map, well_known};
 
 /// Prefix of the keys for single nodes.
 const ERROR_PREFIX: &str = "config.reload_error.";
-
-/// Prefix of the keys with the facts of single nodes.
-const FACTS_PREFIX: &str = "runtime.facts.";
-
-/// Prefix of the key with an announced pause.
-const PAUSE_PREFIX: &str = "runtime.pause_expected.";
 
 const ERROR_MESSAGE: Key = Key::constant("config.reload_error_message");
 
@@ -71,35 +56,6 @@ pub(super) fn postponed(map: &mut Map, nodes: &str) {
     forget(map);
     map.set(WAITS_FOR, text(nodes));
     map.set(well_known::RELOAD_STATUS, CsError::Ok as i32);
-}
-
-/// Writes what a node has reported about itself.
-pub(super) fn facts(map: &mut Map, node: NodeId, facts: &str) {
-    if let Ok(key) = Key::new(format!("{FACTS_PREFIX}{node}")) {
-        map.set(key, text(facts));
-    }
-}
-
-/// Deletes the facts of all nodes but these: they are from an earlier inspection.
-pub(super) fn forget_facts(map: &mut Map, except: &BTreeSet<NodeId>) {
-    let is_kept = |key: &str| except.iter().any(|node| key == format!("{FACTS_PREFIX}{node}"));
-    let keys = map.iter(FACTS_PREFIX).map(|(key, _)| key.clone());
-    let old: Vec<Key> = keys.filter(|key| !is_kept(key.as_str())).collect();
-    for key in old {
-        map.delete(key.as_str());
-    }
-}
-
-/// Writes which member the others wait for, and for how long at most. `None`: there is none.
-pub(super) fn pause(map: &mut Map, pause: Option<(NodeId, Duration)>) {
-    let old: Vec<Key> = map.iter(PAUSE_PREFIX).map(|(key, _)| key.clone()).collect();
-    for key in old {
-        map.delete(key.as_str());
-    }
-    let Some((node, lasts)) = pause else { return };
-    if let Ok(key) = Key::new(format!("{PAUSE_PREFIX}{node}")) {
-        map.set(key, u32::try_from(lasts.as_secs()).unwrap_or(u32::MAX));
-    }
 }
 
 /// Deletes what earlier reloads have written.

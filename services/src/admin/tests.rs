@@ -6,7 +6,6 @@ use super::*;
 use crate::cfg::tests::{CLIENT, at, errors, ip, links, node, own};
 
 mod announced_pause;
-mod inspection;
 mod reload;
 mod restart;
 

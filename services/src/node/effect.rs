@@ -48,8 +48,6 @@ pub enum Done {
     KeyDrawn(CommandId, Option<KeyProposal>),
     /// [`Effect::Asked`]: this node's answer.
     Answered(Asked, Bytes),
-    /// [`Effect::Inspect`]: facts about this node and its machine, one line `name value` for each.
-    Inspected(String),
 }
 
 /// A new cluster key that is proposed to all nodes.
@@ -280,9 +278,6 @@ pub enum Effect {
     Apply(CheckId),
     /// The result of this check is not needed any more.
     DropCheck(CheckId),
-    /// Collect facts about this node and its machine off the event loop, and submit [`Done::Inspected`], within half a
-    /// second. If that is in progress already, the facts that come then are enough.
-    Inspect,
     /// Open the log files again: they may have been rotated.
     ReopenLogs,
     /// The node is leaving, because [`Executive::leave`](crate::Executive::leave) was called or a client has requested

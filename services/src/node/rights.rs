@@ -302,7 +302,6 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
             cfg::Request::GetNodeAddrs { .. } => (Read, "corosync_cfg_get_node_addrs"),
             cfg::Request::LocalGet => (Read, "corosync_cfg_local_get"),
             cfg::Request::TrackStop => (Read, "corosync_cfg_trackstop"),
-            cfg::Request::Inspect => (Read, "corosyncctl doctor"),
             // A tracking client can object to a shutdown.
             cfg::Request::TrackStart { .. } => (Manage, "corosync_cfg_trackstart"),
             cfg::Request::ReplyToShutdown { .. } => (Manage, "corosync_cfg_replyto_shutdown"),

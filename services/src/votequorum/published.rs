@@ -2,7 +2,7 @@
 
 use ipc::{
     admin::{Device, NodeState, Quorum, QuorumOption, Wait},
-    message::cmap::{Key, Value},
+    message::cmap::Key,
 };
 use protocol::{Instant, NodeId};
 use votes::{NodeVotes, Verdict, VoteState};
@@ -111,7 +111,6 @@ impl QuorumKeys<'_> {
         const QUORATE: Key = Key::constant("runtime.quorum.quorate");
         const REASON: Key = Key::constant("runtime.quorum.reason");
         const MISSING: Key = Key::constant("runtime.quorum.missing_votes");
-        const VOTER_SETS: Key = Key::constant("runtime.quorum.voter_sets");
         const WITHOUT_VOTE: Key = Key::constant("runtime.quorum.without_vote");
         const OBSTACLE: Key = Key::constant("runtime.quorum.waiting");
         const CHANGING: Key = Key::constant("runtime.quorum.changing");
@@ -143,12 +142,6 @@ impl QuorumKeys<'_> {
             map.set(REASON, verdict.reason.to_string().as_str());
             map.set(MISSING, verdict.quorum.saturating_sub(verdict.total));
             let tally = vote_state.tally();
-            let sets: Vec<String> = tally.sets().iter().map(ToString::to_string).collect();
-            // Clients cannot read a longer value. Tools then count by the node list.
-            map.set(
-                VOTER_SETS,
-                Some(sets.join("\n")).filter(|text| text.len() < Value::BYTES_MAX).unwrap_or_default(),
-            );
             map.set(
                 WITHOUT_VOTE,
                 tally.without_vote().iter().map(u32::to_string).collect::<Vec<_>>().join(" "),

@@ -200,6 +200,5 @@ fn cfg_requests() -> [cfg::Request; 19] {
         cfg::Request::NodeStatusGet { nodeid: 1, version: 1 },
         cfg::Request::TrackStart { flags: 0 },
         cfg::Request::TrackStop,
-        cfg::Request::Inspect,
     ]
 }

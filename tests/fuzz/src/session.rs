@@ -96,8 +96,7 @@ impl Node {
     fn request(&mut self, place: usize, service: Service, client: ClientId, input: &mut Input<'_>) {
         let (id, shape) = (input.u8(), input.u8());
         let mut bytes = vec![0; 16];
-        // cfg has requests of its own from 100 on.
-        bytes[0] = if id < 0xf0 { id % 16 } else { 100 + id % 16 };
+        bytes[0] = id % 16;
         bytes.extend_from_slice(input.chunk());
         if shape & 0x80 == 0 {
             // Long enough for the fixed part of every request, and sometimes for a large payload.
@@ -125,7 +124,6 @@ impl Node {
                         | Request::Cfg(
                             cfg::Request::TryShutdown { .. }
                                 | cfg::Request::ReloadConfig
-                                | cfg::Request::Inspect
                         )
                 );
                 let before = self.owed.get(&client).copied().unwrap_or(0);

@@ -117,8 +117,7 @@ impl Daemon {
             && let Some(command) = request.command()
         {
             self.commands.push(Request::Cfg(request.clone()));
-            let answer = if command == cfg::Command::Inspect { CsError::Ok } else { self.answer };
-            return Reply::Cfg(cfg::Reply::Command(command, answer));
+            return Reply::Cfg(cfg::Reply::Command(command, self.answer));
         }
         match request {
             Request::Cfg(request) => Reply::Cfg(cfg_reply(&request)),

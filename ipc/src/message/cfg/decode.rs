@@ -33,7 +33,6 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
         }
         id::TRACK_START => Request::TrackStart { flags: fields.need(24)?.u8(16) },
         id::TRACK_STOP => Request::TrackStop,
-        id::INSPECT => Request::Inspect,
         _ => return Ok(Incoming::Request(crate::message::Request::Unknown)),
     };
     Ok(Incoming::Request(crate::message::Request::Cfg(request)))

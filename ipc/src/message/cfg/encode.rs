@@ -19,7 +19,6 @@ impl Encode for Request {
             | Self::LocalGet
             | Self::ReloadConfig
             | Self::ReopenLogFiles
-            | Self::Inspect
             | Self::TrackStop => 16,
             Self::TryShutdown { .. }
             | Self::ReplyToShutdown { .. }
@@ -48,7 +47,6 @@ impl Encode for Request {
             }
             Self::TrackStart { flags } => put_number(id::TRACK_START, (*flags).into(), sink),
             Self::TrackStop => put_bare(id::TRACK_STOP, sink),
-            Self::Inspect => put_bare(id::INSPECT, sink),
         }
     }
 }

@@ -33,7 +33,6 @@ fn requests_are_read_at_corosyncs_offsets_and_padding_is_ignored() {
         (Fixture::request(9, 32).u32(16, 3).u32(24, 1), Request::NodeStatusGet { nodeid: 3, version: 1 }),
         (Fixture::request(10, 24).bytes(16, &[9]), Request::TrackStart { flags: 9 }),
         (Fixture::request(11, 16), Request::TrackStop),
-        (Fixture::request(110, 16), Request::Inspect),
     ];
     for (fixture, request) in cases {
         assert_eq!(fixture.decode(Service::Cfg), Ok(asked(request.clone())));
@@ -163,7 +162,7 @@ fn a_node_status_that_cannot_be_given_is_short_and_has_a_version() {
 
 #[test]
 fn each_command_s_answer_has_its_own_id() {
-    let ids = [1, 8, 9, 13, 14, 15, 2, 3, 110];
+    let ids = [1, 8, 9, 13, 14, 15, 2, 3];
     for (command, id) in Command::ALL.into_iter().zip(ids) {
         let reply = Reply::Command(command, CsError::NotSupported);
         assert_eq!(encoded(&reply), Fixture::response(id, 24, 19).0, "{command:?}");

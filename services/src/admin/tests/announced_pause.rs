@@ -1,6 +1,4 @@
-//! Announced pauses: who gets which answer, and what cmap says.
-
-use ipc::message::cmap::Value;
+//! Announced pauses: who gets which answer.
 
 use super::*;
 
@@ -36,14 +34,8 @@ impl Member2 {
         let to = (&mut self.map, &mut out);
         assert!(self.admin.handle_message(at(0), node(sender), message, Effectiveness::Certain, to));
         let pause = self.admin.take_pause().expect("a pause was announced");
-        let takes_effect = self.admin.settle_pause(&pause, can_wait, &mut self.map, &mut out);
+        let takes_effect = self.admin.settle_pause(&pause, can_wait, &mut out);
         Outcome { replies: outcomes(&out), events: out.events, takes_effect }
-    }
-
-    /// The keys that name the awaited member.
-    fn keys(&self) -> Vec<(String, Value)> {
-        let keys = self.map.iter("runtime.pause_expected.");
-        keys.map(|(key, value)| (key.as_str().to_owned(), value.clone())).collect()
     }
 }
 
@@ -62,11 +54,9 @@ fn a_client_is_answered_when_all_members_have_the_announcement() {
     assert_eq!(outcome.replies, [Ok(())]);
     let lasts = Duration::from_secs(30);
     assert_eq!(outcome.events, [NodeEvent::PauseExpected { node: node(3), lasts }]);
-    assert_eq!(member.keys(), [("runtime.pause_expected.3".to_owned(), Value::U32(30))]);
 
     let renewed = member.deliver(1, &announcement(3, 60), true);
     assert!(renewed.takes_effect && renewed.events.is_empty());
-    assert_eq!(member.keys(), [("runtime.pause_expected.3".to_owned(), Value::U32(60))]);
 
     assert_eq!(member.announce(1, 30).0, Some(Err(ErrorKind::InProgress)), "one at a time");
     assert_eq!(member.announce(1, 0).0, Some(Err(ErrorKind::Refused)), "nobody waits for that node");
@@ -75,8 +65,7 @@ fn a_client_is_answered_when_all_members_have_the_announcement() {
     let outcome = member.deliver(2, &messages[0], false);
     assert!(outcome.takes_effect, "the end of a wait needs no majority");
     assert_eq!(outcome.replies, [Ok(())]);
-    member.admin.end_pause(&mut member.map);
-    assert!(member.keys().is_empty());
+    member.admin.end_pause();
     assert_eq!(member.announce(1, 30).0, None);
 }
 
@@ -87,7 +76,6 @@ fn the_others_do_not_wait_for_a_node_that_they_need() {
     let outcome = member.deliver(2, &messages[0], false);
     assert!(!outcome.takes_effect && outcome.events.is_empty());
     assert_eq!(outcome.replies, [Err(ErrorKind::NoQuorum)]);
-    assert!(member.keys().is_empty());
 }
 
 #[test]
@@ -95,12 +83,8 @@ fn the_announcement_of_another_node_answers_no_client_here() {
     let mut member = Member2::new();
     let (_, messages) = member.announce(3, 30);
     assert!(member.deliver(1, &announcement(3, 20), true).replies.is_empty());
-    assert_eq!(member.deliver(2, &messages[0], true).replies, [Ok(())]);
-    assert_eq!(
-        member.keys(),
-        [("runtime.pause_expected.3".to_owned(), Value::U32(30))],
-        "the last one counts"
-    );
+    let own = member.deliver(2, &messages[0], true);
+    assert_eq!((own.replies, own.takes_effect), (vec![Ok(())], true), "the last one counts");
 }
 
 #[test]

@@ -13,10 +13,7 @@ use protocol::{
 };
 
 use super::super::well_known;
-use crate::{
-    event::{REFUSAL_MAX, Reporter},
-    node::counters::ExecutiveStats,
-};
+use crate::node::counters::ExecutiveStats;
 
 /// The sources of a node's statistics.
 #[derive(Clone, Copy, Debug)]
@@ -25,8 +22,6 @@ pub(crate) struct NodeStats<'a> {
     pub(crate) ring: &'a Ring,
     pub(crate) links: &'a Links,
     pub(crate) sockets: &'a SocketStats,
-    /// Tracks the nodes whose packets are rejected.
-    pub(crate) reporter: &'a Reporter,
     /// Bytes that wait for room in the ring's queue.
     pub(crate) waiting_bytes: usize,
     pub(crate) stats: ExecutiveStats,
@@ -141,26 +136,6 @@ impl StatsSnapshot {
                 node.sockets.unsent(to),
             );
             self.quality(prefix, now, &link);
-        }
-        for peer in links.peers().filter(|peer| peer.session.is_none()) {
-            let prefix = &format!("stats.knet.node{}", peer.node);
-            if let Some((theirs, _)) = peer.refused.filter(|(_, at)| now.since(*at) < REFUSAL_MAX) {
-                let ours = links.versions();
-                let text = format!("it speaks {theirs} of the protocol between nodes, and this node {ours}");
-                self.value(prefix, "refused", text.as_str());
-            } else if let Some((cause, why)) = node.reporter.refusal(now, peer.node) {
-                self.value(prefix, "rejected_cause", cause.name());
-                self.value(prefix, "rejected", why);
-            }
-        }
-        for damped in node.ring.damped(now) {
-            let prefix = &format!("stats.knet.node{}", damped.node);
-            self.value(
-                prefix,
-                "damped_ms",
-                u32::try_from(damped.until.since(now).as_millis()).unwrap_or(u32::MAX),
-            );
-            self.value(prefix, "damped_by", damped.by.get());
         }
         let (sent, received) = (links.stats().sent.datagrams, links.stats().received.datagrams);
         let sealed = |count: u64| if links.is_protected() { count } else { 0 };

@@ -79,7 +79,7 @@ fn every_request_of_every_service_needs_its_right() {
         for id in 0..=i32::from(u16::MAX) {
             let Some(request) = request(service, id) else { continue };
             let needs = match (service, id) {
-                (Service::Cfg, 0 | 5 | 6 | 9 | 11 | 110) => Right::Read,
+                (Service::Cfg, 0 | 5 | 6 | 9 | 11) => Right::Read,
                 (Service::Cfg, 1..=4 | 7 | 8 | 10) => Right::Manage,
                 (Service::Cmap, 2 | 4..=9) => Right::Read,
                 (Service::Cmap, 0 | 1 | 3) => Right::Manage,

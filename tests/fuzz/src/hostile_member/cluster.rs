@@ -355,7 +355,6 @@ fn result_of(effect: Effect, index: usize) -> Option<Done> {
         Effect::DrawKey { command, .. } => Done::KeyDrawn(command, None),
         // It takes three messages.
         Effect::Asked(asked) => Done::Answered(asked, vec![b'x'; 80_000].into()),
-        Effect::Inspect => Done::Inspected("a fact\n".to_owned()),
         _ => return None,
     })
 }

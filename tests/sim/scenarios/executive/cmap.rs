@@ -230,17 +230,17 @@ fn each_link_has_all_figures_that_corosync_has() {
 }
 
 #[test]
-fn the_map_says_why_packets_of_a_node_are_dropped_until_it_is_connected() {
-    const KEY: &str = "stats.knet.node2.rejected";
+fn the_state_says_why_packets_of_a_node_are_dropped_until_it_is_connected() {
+    let rejected = |net: &Net| net.executive(1).state(net.now()).nodes[&2].rejected.clone().map(|it| it.text);
     let mut net = world(2);
-    assert_eq!(net.get(B, KEY), None);
+    assert_eq!(rejected(&net), None);
     for cluster in ["other", "test"] {
         let mut settings = settings(2, 2);
         settings.links.cluster_name = cluster.to_owned();
         net.start(2, settings);
         net.run_for(Duration::from_secs(20));
         let why = (cluster == "other").then(|| "the node has a different totem.cluster_name".into());
-        assert_eq!(net.get(B, KEY), why);
+        assert_eq!(rejected(&net), why);
     }
 }
 

@@ -330,7 +330,6 @@ impl World {
                     self.nodes[index].done.push_back(Done::Checked(check, Checked::Good(settings)));
                     self.nodes[index].changes_key = false;
                 }
-                Effect::Inspect => self.nodes[index].done.push_back(Done::Inspected(String::new())),
                 // A simulated key is a single number, see `Identity::key`.
                 Effect::DrawKey { command, force } => {
                     let next = self.nodes[index].identity.key.wrapping_add(1);
