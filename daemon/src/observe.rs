@@ -41,6 +41,8 @@ pub(crate) struct Observer {
     /// The position of the last event, with the present time. Events of the daemon itself get it.
     position: EventPosition,
     state_dir: PathBuf,
+    /// The nodes that have names.
+    names: BTreeMap<u32, String>,
     /// The parts of the state directory that cannot be written, with the error and when it was logged.
     unwritten: BTreeMap<StoredFiles, (String, std::time::Instant)>,
     /// Clients that were disconnected for misbehaving.
@@ -94,6 +96,7 @@ impl Observer {
             has_dropped: false,
             position,
             state_dir: config.system.state_dir.clone(),
+            names: names(config),
             unwritten: BTreeMap::new(),
             cut_off_count: 0,
             cut_offs_suppressed: 0,
@@ -109,6 +112,11 @@ impl Observer {
         self.writer.clone()
     }
 
+    /// Updates the node names after a reload.
+    pub(crate) fn configure(&mut self, config: &Config) {
+        self.names = names(config);
+    }
+
     /// A turn of the loop starts.
     pub(crate) const fn set_time(&mut self, now: Instant) {
         self.position.at = now;
@@ -120,7 +128,7 @@ impl Observer {
         let facts = event.facts();
         let row = facts.row(position, unix_ms());
         self.writer.keep(row.clone());
-        self.log_and_count(&facts, row);
+        self.log_and_count(facts, row);
     }
 
     /// Like [`Self::note`], for an event of the daemon itself.
@@ -128,7 +136,9 @@ impl Observer {
         self.note(self.position, event);
     }
 
-    fn log_and_count(&mut self, facts: &EventFacts, row: Event) {
+    fn log_and_count(&mut self, mut facts: EventFacts, row: Event) {
+        let names: Option<_> = row.nodes.iter().map(|node| self.names.get(node).cloned()).collect();
+        facts.names = names.unwrap_or_default();
         let suppressed = match row.kind {
             // With a short token timeout, an overloaded machine has many pauses per second.
             EventKind::Paused => self.pauses.admit(std::time::Instant::now(), ()),
@@ -136,7 +146,7 @@ impl Observer {
             _ => Some(0),
         };
         if let Some(suppressed) = suppressed {
-            log_event(facts, self.position.ring, suppressed);
+            log_event(&facts, self.position.ring, suppressed);
         }
         self.count(row);
     }
@@ -203,7 +213,7 @@ impl Observer {
             News::Disk(error) => self.note_disk(StoredFiles::History, error.as_deref()),
             // The start was logged before the history was read.
             News::Kept(NodeEvent::Started { .. }, row) => self.count(*row),
-            News::Kept(event, row) => self.log_and_count(&event.facts(), *row),
+            News::Kept(event, row) => self.log_and_count(event.facts(), *row),
         }
         true
     }
@@ -218,6 +228,16 @@ impl Observer {
     pub(crate) fn counts(&self) -> EventCounts {
         self.counts.clone()
     }
+}
+
+fn names(config: &Config) -> BTreeMap<u32, String> {
+    config
+        .cluster
+        .nodes
+        .iter()
+        .filter(|node| node.is_named)
+        .map(|node| (node.node.get(), node.name.clone()))
+        .collect()
 }
 
 #[cfg(test)]

@@ -425,6 +425,8 @@ pub struct EventFacts {
     pub level: Level,
     /// Details and remedies. The log line has them after the text; the history omits them.
     pub notes: Vec<String>,
+    /// The names of the nodes that it concerns, for the log line. The daemon adds them.
+    pub names: Vec<String>,
 }
 
 impl Deref for EventFacts {
@@ -441,6 +443,7 @@ impl EventFacts {
             event: Event { kind, text: text.into(), ..Event::default() },
             level: Level::INFO,
             notes: Vec::new(),
+            names: Vec::new(),
         }
     }
 

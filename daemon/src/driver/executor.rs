@@ -210,6 +210,7 @@ impl<'a> Executor<'a> {
         let Some((config, delta)) = self.io.reload.apply(check) else { return };
         self.change_log(config.logging.clone());
         self.io.network.configure(&config);
+        self.io.observer.configure(&config);
         // Until the move, the other nodes use the old addresses.
         let until = self.node.next_move().unwrap_or(now);
         self.io.network.sockets.change(now, config.cluster.local.bound.clone(), until);

@@ -12,15 +12,16 @@ pub(crate) fn log_event(facts: &EventFacts, ring: Option<RingId>, suppressed: u6
     let node = (!nodes.is_empty()).then(|| display(nodes.join(",")));
     let (event, link) = (display(facts.kind), facts.link.map(display));
     let (ring, cause) = (ring.map(display), facts.cause.map(display));
+    let name = (!facts.names.is_empty()).then(|| display(facts.names.join(",")));
     let suppressed = (suppressed > 0).then_some(suppressed);
     let text = facts.notes.iter().fold(facts.text.clone(), |text, note| text + "; " + note);
     // The target and the level of a `tracing` call must be constants.
     macro_rules! log {
         ($target:literal) => {
             match facts.level {
-                Level::ERROR => error!(target: $target, event, node, link, ring, cause, suppressed, "{text}"),
-                Level::WARN => warn!(target: $target, event, node, link, ring, cause, suppressed, "{text}"),
-                _ => info!(target: $target, event, node, link, ring, cause, suppressed, "{text}"),
+                Level::ERROR => error!(target: $target, event, node, link, ring, cause, name, suppressed, "{text}"),
+                Level::WARN => warn!(target: $target, event, node, link, ring, cause, name, suppressed, "{text}"),
+                _ => info!(target: $target, event, node, link, ring, cause, name, suppressed, "{text}"),
             }
         };
     }

@@ -14,7 +14,9 @@ use super::*;
 /// The configuration of the first of so many nodes.
 pub(crate) fn configure(directory: &Path, nodes: u32) -> Config {
     let file = directory.join("corosync.toml");
-    let node = |node| format!("[[nodelist.node]]\nnodeid = {node}\nring0_addr = \"127.0.0.{node}\"\n");
+    let node = |node| {
+        format!("[[nodelist.node]]\nnodeid = {node}\nname = \"n{node}\"\nring0_addr = \"127.0.0.{node}\"\n")
+    };
     let nodes: String = (1..=nodes).map(node).collect();
     let text = format!(
         "[quorum]\nprovider = \"corosync_votequorum\"\n[system]\nlocal_nodeid = 1\nstate_dir = \"state\"\n{nodes}"
@@ -106,6 +108,7 @@ fn each_kind_of_event_is_one_journal_entry_with_its_message_id() {
         let [entry] = &entries[..] else { panic!("{event:?} is logged as {entries:#?}") };
         let ids: Vec<_> = entry.lines().filter_map(|line| line.strip_prefix("MESSAGE_ID=")).collect();
         assert_eq!(ids, [crate::log::message_id(*kind)], "{entry}");
+        assert_eq!(entry.contains("\nNODE=2\n"), entry.contains("\nNAME=n2\n"), "{entry}");
         assert!(ids[0].len() == 32 && seen.insert(ids[0].to_owned()), "{kind}");
         assert!(entry.contains(&format!("\nMESSAGE=event: {}", event.facts().text)), "{entry}");
     }
