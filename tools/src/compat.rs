@@ -4,4 +4,5 @@ pub mod cfgtool;
 pub mod cmapctl;
 pub mod cpgtool;
 pub mod keygen;
+mod last_reload;
 pub mod quorumtool;

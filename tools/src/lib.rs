@@ -7,7 +7,6 @@
 
 pub mod compat;
 pub mod ctl;
-mod last_reload;
 mod local_daemon;
 mod node_list;
 

@@ -18,7 +18,8 @@ use corosync_client::{
 use serde_json::json;
 
 use self::link_status::{LinkFilter, Node};
-use crate::{Failure, last_reload, local_daemon::Daemon, node_list};
+use super::last_reload;
+use crate::{Failure, local_daemon::Daemon, node_list};
 
 /// Shows links and nodes as the daemon on this node sees them, and sends commands to daemons.
 #[derive(Debug, Parser)]
