@@ -53,7 +53,7 @@ pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut
             {
                 Some(known) => {
                     (known.lasted_ms, known.is_ongoing) =
-                        (known.lasted_ms + effect.lasted_ms, span.end == OPEN)
+                        (known.lasted_ms + effect.lasted_ms, span.end == OPEN);
                 }
                 None => incident.effects.push(Effect { is_ongoing: span.end == OPEN, ..effect }),
             }

@@ -387,7 +387,7 @@ impl Services {
     ) {
         match request {
             Request::Cfg(CfgRequest::KillNode { nodeid, reason }) => {
-                self.admin.kill(client, nodeid, reason, out)
+                self.admin.kill(client, nodeid, reason, out);
             }
             Request::Cfg(CfgRequest::ReloadConfig) => self.admin.reload(now, Some(client), out),
             Request::Cfg(request) => {

@@ -808,7 +808,7 @@ fn ring(members: &[NodeId], joined: &[NodeId], lost: &[NodeId], cause: Option<Ga
         .about(lost)
         .warns_if(!lost.is_empty() && word != Some(Cause::Left));
     facts.with(|event| {
-        (event.cause, event.by, event.members, event.joined) = (word, by, numbers(members), numbers(joined))
+        (event.cause, event.by, event.members, event.joined) = (word, by, numbers(members), numbers(joined));
     })
 }
 

@@ -119,7 +119,7 @@ async fn serve_network(listener: TcpListener, routes: Routes) {
         budget.limit().await;
         match listener.accept().await {
             Ok((stream, from)) => {
-                machines.admit(from.ip().to_canonical(), serve(stream, routes.clone(), None))
+                machines.admit(from.ip().to_canonical(), serve(stream, routes.clone(), None));
             }
             Err(_) => sleep(RETRY).await,
         }

@@ -54,7 +54,7 @@ impl Daemon {
             match effect {
                 Effect::StoreRingSeq(seq) => node.handle_done(Instant::ZERO, Done::RingSeqStored(seq)),
                 Effect::StoreVotes { record, .. } => {
-                    node.handle_done(Instant::ZERO, Done::VotesStored(record))
+                    node.handle_done(Instant::ZERO, Done::VotesStored(record));
                 }
                 Effect::Event(position, event) => observer.note(position, &event),
                 _ => {}

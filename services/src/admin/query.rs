@@ -346,14 +346,14 @@ mod tests {
                             self.effects[at].pop_if(|it| matches!(it, Effect::Asked(_)))
                     {
                         self.with(at, |queries, out| {
-                            queries.handle_answer(asked, vec![0; length].into(), out)
+                            queries.handle_answer(asked, vec![0; length].into(), out);
                         });
                     }
                 }
                 let Some((sender, message)) = self.queue.pop_front() else { return };
                 for at in 0..3 {
                     self.with(at, |queries, out| {
-                        assert!(queries.handle_message(Instant::ZERO, sender, &message, out))
+                        assert!(queries.handle_message(Instant::ZERO, sender, &message, out));
                     });
                 }
             }

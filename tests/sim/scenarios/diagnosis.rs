@@ -23,37 +23,38 @@ fn the_checker_notices_each_kind_of_false_statement() {
     let one_way = Fault { paths: [(1, 3)].into(), ..Fault::new(FaultKind::Cut, [], 8_000, 9_000) };
     let cable = Fault { paths: [(1, 3), (3, 1), (2, 3), (3, 2)].into(), ..one_way.clone() };
     let pause = Fault::new(FaultKind::Pause, [3], 8_000, 9_000);
-    let lies: [(&str, &Fault, fn(&mut Diagnosis)); 12] = [
+    type Lie = fn(&mut Diagnosis);
+    let lies: [(&str, &Fault, Lie); 12] = [
         ("a healthy node", &pause, |it| problems(it).for_each(|problem| problem.nodes.extend([1]))),
         ("a healthy path", &one_way, |it| {
             problems(it)
                 .filter(|problem| problem.cause == Cause::OneWay)
-                .for_each(|problem| problem.nodes.extend([2]))
+                .for_each(|problem| problem.nodes.extend([2]));
         }),
         ("the wrong direction", &one_way, |it| {
             problems(it).for_each(|problem| {
                 if problem.cause == Cause::OneWay {
-                    std::mem::swap(&mut problem.nodes, &mut problem.peers)
+                    std::mem::swap(&mut problem.nodes, &mut problem.peers);
                 }
-            })
+            });
         }),
         ("a guess", &pause, |it| {
             problems(it)
                 .filter(|problem| problem.cause == Cause::Silent)
-                .for_each(|problem| problem.cause = Cause::Disconnected)
+                .for_each(|problem| problem.cause = Cause::Disconnected);
         }),
         ("a wrong length", &pause, |it| {
             problems(it)
                 .filter(|problem| problem.cause == Cause::Paused)
-                .for_each(|problem| problem.measure = Some(Measure::Milliseconds(4_000)))
+                .for_each(|problem| problem.measure = Some(Measure::Milliseconds(4_000)));
         }),
         ("an early start", &cable, |it| {
-            it.incidents.iter_mut().for_each(|incident| incident.start_ms -= 3_000)
+            it.incidents.iter_mut().for_each(|incident| incident.start_ms -= 3_000);
         }),
         ("an early end", &cable, |it| {
             it.incidents
                 .iter_mut()
-                .for_each(|incident| incident.end_ms = incident.end_ms.map(|end| end - 3_000))
+                .for_each(|incident| incident.end_ms = incident.end_ms.map(|end| end - 3_000));
         }),
         ("no end", &cable, |it| it.incidents.iter_mut().for_each(|incident| incident.end_ms = None)),
         ("a wrong count", &cable, |it| it.incidents.iter_mut().for_each(|incident| incident.count += 1)),
@@ -61,18 +62,18 @@ fn the_checker_notices_each_kind_of_false_statement() {
             it.incidents
                 .iter_mut()
                 .flat_map(|incident| &mut incident.effects)
-                .for_each(|effect| effect.start_ms -= 3_000)
+                .for_each(|effect| effect.start_ms -= 3_000);
         }),
         ("an effect that is too short", &pause, |it| {
             it.incidents
                 .iter_mut()
                 .flat_map(|incident| &mut incident.effects)
-                .for_each(|effect| effect.lasted_ms = 0)
+                .for_each(|effect| effect.lasted_ms = 0);
         }),
         ("the start of a running daemon", &cable, |it| {
             for problem in problems(it).filter(|problem| problem.cause == Cause::Silent) {
                 problem.remedy.iter_mut().for_each(|remedy| {
-                    (remedy.action, remedy.on) = (Action::StartDaemon, problem.nodes.clone())
+                    (remedy.action, remedy.on) = (Action::StartDaemon, problem.nodes.clone());
                 });
             }
         }),

@@ -152,7 +152,7 @@ impl Net {
     /// Root sends a command of the admin API.
     fn administer(&mut self, node: u32, command: Command) {
         self.with(node, |executive, now| {
-            executive.handle_command(now, CommandId(1), ClientProcess::ROOT, command)
+            executive.handle_command(now, CommandId(1), ClientProcess::ROOT, command);
         });
     }
 

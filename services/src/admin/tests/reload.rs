@@ -635,7 +635,7 @@ fn a_change_that_is_refused_while_a_member_leaves_does_not_keep_that_member_in_t
     let refuse = |cluster: &mut Cluster, check| {
         for number in [1, 2] {
             cluster.with(number, |admin, out| {
-                admin.handle_checked(CheckId(check), bad("an older text"), None, out)
+                admin.handle_checked(CheckId(check), bad("an older text"), None, out);
             });
         }
     };

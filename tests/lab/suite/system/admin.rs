@@ -19,7 +19,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
 
 fn curl(cluster: &Cluster, number: NodeNumber, path: &str) -> Vec<u8> {
     let url = format!("http://localhost{path}");
-    cluster.run_on(number, "curl", &["-s", "--abstract-unix-socket", "corosync-admin", &url]).stdout
+    cluster.run_on(number, "curl", ["-s", "--abstract-unix-socket", "corosync-admin", &url]).stdout
 }
 
 /// Waits for an answer of node 1 that is as wanted.

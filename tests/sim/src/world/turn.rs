@@ -191,7 +191,7 @@ impl World {
                     executive.handle_client(now, OPERATOR, ClientChange::Gone);
                 }
                 ClientInput::Command(id, command) => {
-                    executive.handle_command(now, id, ClientProcess::ROOT, command)
+                    executive.handle_command(now, id, ClientProcess::ROOT, command);
                 }
                 ClientInput::Listener => {
                     executive.handle_client(

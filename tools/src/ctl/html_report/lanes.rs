@@ -68,7 +68,7 @@ pub(super) fn lanes(facts: &Facts, diagnosis: &Diagnosis, begin: i64) -> BTreeMa
             let (to, lasted) = (time(event), event.lasted_ms.unwrap_or(0).cast_signed());
             match event.kind {
                 EventKind::Paused => {
-                    bars.push(Bar { state: State::Paused, from: to.saturating_sub(lasted), to })
+                    bars.push(Bar { state: State::Paused, from: to.saturating_sub(lasted), to });
                 }
                 EventKind::Ring => bars.push(Bar { state: State::NewRing, from: to, to }),
                 _ => {}

@@ -166,7 +166,7 @@ fn a_request_that_is_delivered_during_the_sync_is_repeated() {
     let mut cluster = Cluster::new();
     cluster.ask(1);
     cluster.with(1, |admin, out| {
-        admin.handle_dropped(node(1), &out.messages.pop_front().expect("a request").head)
+        admin.handle_dropped(node(1), &out.messages.pop_front().expect("a request").head);
     });
     cluster.form(&[1, 2, 3], 2);
     cluster.order();
