@@ -53,7 +53,7 @@ fn a_client_that_objects_keeps_a_node_up_unless_it_is_forced() {
         last = objector.line();
     }
     assert_eq!(last, "gone");
-    cluster.node(1).wait_log("members=2");
+    cluster.node(1).wait_log("new ring of nodes 1 and 3, without node 2");
 }
 
 fn a_client_that_agrees_or_goes_away_lets_a_node_end() {
@@ -79,7 +79,7 @@ fn a_signal_behind_the_shutdown_of_a_client_does_not_cut_the_goodbye_short() {
     cluster.node_mut(3).terminate();
     assert_eq!(cluster.node_mut(3).wait_end(), Ended::Exit(0));
     cluster.node(3).wait_log("the node has left the ring");
-    cluster.node(1).wait_log("cause=Left(3)");
+    cluster.node(1).wait_log("node 3 left");
 }
 
 fn silence_is_an_objection_after_the_time_that_the_map_has() {
@@ -318,7 +318,7 @@ fn a_node_joins_after_a_reload_and_without_a_restart_of_the_others() {
     assert_eq!((code, errors.as_str()), (Some(0), ""));
     cluster.start_node(3);
     for number in 1..=3 {
-        cluster.node(number).wait_log("members=3");
+        cluster.node(number).wait_log("new ring of nodes 1, 2 and 3");
     }
 }
 
@@ -350,7 +350,7 @@ fn a_killed_node_names_the_node_that_killed_it() {
     cluster.node(3).wait_log("Killed by node 2 : ");
     for number in [1, 2] {
         cluster.node(number).wait_log("node is killed node=3 by=2");
-        cluster.node(number).wait_log("members=2");
+        cluster.node(number).wait_log("new ring of nodes 1 and 2, without node 3");
     }
 }
 
