@@ -255,7 +255,8 @@ impl Admin {
         command: Command,
         out: &mut Outbox,
     ) -> Result<(), Error> {
-        let member = |node| self.member(node).ok_or(Error::new(ErrorKind::Refused, "it is not in the ring"));
+        let absent = |node| Error::new(ErrorKind::Refused, format!("node {node} is not in the ring"));
+        let member = |node| self.member(node).ok_or_else(|| absent(node));
         match command {
             Command::Reload => self.reload.ask(now, Some(Requester::Admin(id)), None, out)?,
             Command::ReplaceConfig { text, .. } if text.len() > TEXT_BYTES_MAX => {
@@ -285,8 +286,10 @@ impl Admin {
                 self.pauses.ask(now, id, (target, seconds), out)?;
             }
             Command::Admit { node } => {
-                let node =
-                    NodeId::new(node).ok_or(Error::new(ErrorKind::BadRequest, "0 is not a node id"))?;
+                let listed = self.peers.iter().chain([&self.node]).find(|listed| listed.get() == node);
+                let unknown =
+                    || Error::new(ErrorKind::Refused, format!("node {node} is not in the node list"));
+                let node = *listed.ok_or_else(unknown)?;
                 out.messages.push_back(AdminMessage::Admit(node).send());
                 out.conclude(id, Ok(()));
             }

@@ -9,7 +9,7 @@ use hyper::{
     header::{ACCEPT, CONTENT_TYPE, HeaderValue},
     http::request::Parts,
 };
-use ipc::admin::{Error, ErrorKind, Health, NodeState, Wait};
+use ipc::admin::{Command, Error, ErrorKind, Health, NodeState, Wait};
 use serde::Serialize;
 use services::executive::Right;
 use tokio::{
@@ -85,9 +85,9 @@ impl Routes {
                 Ok(Answer::json(&self.main_loop.call(|reply| Call::Setting(key, reply)).await?))
             }
             ("POST", "/v1/commands") => {
-                let malformed =
-                    |error| Error::new(ErrorKind::BadRequest, format!("this is not a command: {error}"));
-                let command = serde_json::from_slice(&body).map_err(malformed)?;
+                let command = command(&body).map_err(|error| {
+                    Error::new(ErrorKind::BadRequest, format!("this is not a command: {error}"))
+                })?;
                 let outcome =
                     self.main_loop.call(|reply| Call::Command(caller.process, command, reply)).await;
                 outcome
@@ -150,6 +150,17 @@ fn health(state: &NodeState) -> Health {
 /// Method and path. The server leaves out the body of a response to `HEAD`.
 fn target(request: &Parts) -> (&str, &str) {
     (if request.method == Method::HEAD { "GET" } else { request.method.as_str() }, request.uri.path())
+}
+
+/// Parses a command. serde lets a variant without fields ignore all, but `"dry_run": true` must not cause a reload.
+fn command(body: &[u8]) -> serde_json::Result<Command> {
+    let fields: serde_json::Map<_, _> = serde_json::from_slice(body)?;
+    let command: Command = serde_json::from_slice(body)?;
+    let known = serde_json::to_value(&command)?;
+    match fields.keys().find(|name| known.get(name).is_none()) {
+        Some(name) => Err(serde::de::Error::custom(format_args!("unknown field {name:?}"))),
+        None => Ok(command),
+    }
 }
 
 fn since(request: &Parts) -> Result<Option<u64>, Error> {

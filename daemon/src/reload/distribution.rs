@@ -71,8 +71,8 @@ fn check_version(
     let (next, present) = (text.version(), running.version());
     if next <= present {
         return Err(format!(
-            "the new configuration has config_version {next}, but this node already has version {present} because of a \
-             concurrent change: repeat the change"
+            "the new configuration has config_version {next}, which is not above this node's {present}: if another change \
+             came first, repeat yours"
         ));
     }
     // After the removal of a node, the file is newer than the active configuration, until that node has left. A text that is

@@ -46,6 +46,18 @@ fn curl_gets_all_members_and_the_health_and_promtool_accepts_the_metrics() {
     }
     wait(&cluster, "/health", |health| health["is_healthy"] == json!(true));
 
+    for (command, refusal) in [
+        (json!({ "command": "reload", "dry_run": true }), "unknown field"),
+        (json!({ "command": "admit", "node": 77 }), "node 77 is not in the node list"),
+    ] {
+        let (body, url) = (command.to_string(), "http://localhost/v1/commands");
+        let said = cluster
+            .run_on(1, "curl", ["-s", "--abstract-unix-socket", "corosync-admin", "-d", &body, url])
+            .stdout;
+        let said = String::from_utf8_lossy(&said);
+        assert!(said.contains(refusal), "{command}: {said}");
+    }
+
     let file = sandbox::root().join("metrics");
     fs::write(&file, curl(&cluster, 2, "/metrics")).expect("written");
     assert!(fs::read_to_string(&file).expect("text").contains("\ncorosync_link_sent_bytes_total{"));
