@@ -86,7 +86,7 @@ const LEAVE_MAX: Duration = Duration::from_secs(3);
 pub(super) fn run(config: &Config, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
     let (mut file, force) = match config {
         Config::Show => {
-            let File { path, text, .. } = File::read(daemon)?;
+            let File { path, text, .. } = File::read_only(daemon)?;
             print(as_json, &Shown { file: &path, text: text.as_str() }, text.as_str())?;
             return Ok(Exit::Done);
         }
@@ -138,8 +138,17 @@ pub(super) struct File {
 }
 
 impl File {
-    /// Reads the file.
+    /// Reads the file in order to change it.
     pub(super) fn read(daemon: &Daemon) -> Result<Self, Failure> {
+        let file = Self::read_only(daemon)?;
+        // The daemon would refuse, too. But the checks before that fail on the key file, and would blame the configuration.
+        if rustix::fs::access(&file.path, rustix::fs::Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS) {
+            return Err(Failure::new("only root may change the configuration"));
+        }
+        Ok(file)
+    }
+
+    fn read_only(daemon: &Daemon) -> Result<Self, Failure> {
         let state = daemon.admin().node()?;
         let (path, version) = (PathBuf::from(&state.host.config.file), state.host.config.version);
         let text = config::text_of(&path)
