@@ -658,10 +658,10 @@ impl Services {
         self.admin.adopt(settings);
     }
 
-    /// The value in use of a configuration key. cmap has it under `runtime.config` if it can differ from that of the file.
+    /// The configured value of a key, or else the one in effect. They can differ: `totem.token` grows with the cluster.
     pub(crate) fn setting(&mut self, key: &str) -> Option<String> {
         let map = self.cmap.map();
-        map.get(&format!("runtime.config.{key}")).or_else(|| map.get(key)).map(Value::to_string)
+        map.get(key).or_else(|| map.get(&format!("runtime.config.{key}"))).map(Value::to_string)
     }
 
     /// Adds the services' part to the state of this node.
