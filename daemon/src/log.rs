@@ -163,7 +163,11 @@ mod tests {
     #[test]
     fn an_event_is_logged_at_the_level_of_its_subsystem() {
         let node = NodeId::new(2).expect("not zero");
-        let event = NodeEvent::PeerDown { node, cause: protocol::links::DownCause::Silent };
+        let event = NodeEvent::PeerDown {
+            node,
+            cause: protocol::links::DownCause::Silent,
+            waited: std::time::Duration::ZERO,
+        };
         let is_logged = |subsystem| {
             let log = tempfile::NamedTempFile::new().expect("a temporary file");
             let subscriber = tracing_subscriber::registry()

@@ -56,8 +56,15 @@ pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Ve
     for Incident { start_ms, end_ms, count, problem, .. } in
         incidents.iter_mut().filter(|incident| incident.count > 1)
     {
-        problem.text +=
-            &format!(" ({count} times in {})", duration(end_ms.unwrap_or(timeline.now) - *start_ms));
+        let time = duration(end_ms.unwrap_or(timeline.now) - *start_ms);
+        // These have the text of their last event.
+        let differ = problem.cause > Cause::DeviceNoVote
+            || matches!(problem.cause, Cause::Exited | Cause::SlowMachine);
+        problem.text += &if differ {
+            format!(" (the last of {count} such events in {time})")
+        } else {
+            format!(" ({count} times in {time})")
+        };
     }
     incidents.retain(|incident| incident.problem.cause != Cause::Awaited || !incident.effects.is_empty());
     incidents
@@ -73,7 +80,8 @@ pub(crate) fn findings(
     // The states know everything else better than the events.
     let is_absence = |symptom: &&Symptom<'_>| {
         let is_lost = symptom.separates() && symptom.link.is_none() && symptom.cause != Cause::Rejected;
-        symptom.is_open() && (is_lost || symptom.is_narrowest())
+        symptom.is_open()
+            && (is_lost || symptom.cause == Cause::PathMtu && timeline.now - symptom.start < DAY_MS)
     };
     let open = || past.iter().filter(is_absence).chain(present);
     let open =

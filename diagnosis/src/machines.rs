@@ -4,14 +4,14 @@ use ipc::admin::{self, EventKind as Kind, NodeState};
 
 use crate::{
     Cause, Measure,
-    network::Loss,
-    symptom::{RECONNECT_MS, SLACK_MS, Symptom},
+    network::{Loss, partial},
+    symptom::{SLACK_MS, Symptom},
     timeline::{OPEN, Row, Timeline, heard, ms},
 };
 
 /// All symptoms of single nodes in the events.
 pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symptom<'a>> {
-    let mut symptoms = pauses(timeline, losses);
+    let mut symptoms = pauses(timeline);
     for log in timeline.logs.values() {
         for (index, &row) in log.iter().enumerate() {
             let node = [row.node; 2];
@@ -85,20 +85,24 @@ fn report(row: Row<'_>) -> Option<Symptom<'_>> {
 /// When the run before `started` has ended without a record: when others lost it, or else at its last sign of life, which
 /// is vague.
 fn death(started: Row<'_>, last: Option<Row<'_>>, losses: &[Loss<'_>]) -> (i64, bool) {
-    let earliest = last.map_or(-OPEN, |last| last.at);
-    let is_witness = |loss: &&Loss<'_>| {
-        let is_then = (earliest - SLACK_MS..=started.at + SLACK_MS).contains(&loss.start);
-        loss.peer == started.node && loss.event.is_some() && is_then && loss.end >= started.at - SLACK_MS
-    };
-    let seen = losses.iter().filter(is_witness).map(|loss| loss.start).min();
     // The clock may have been set between the runs.
     let clock = last.unwrap_or(started);
     let alive = started.last_seen_ms.map(|time| clock.at + ms(time) - ms(clock.time_ms));
+    let earliest = last.map_or(-OPEN, |last| alive.unwrap_or(last.at).max(last.at));
+    let is_witness = |loss: &&Loss<'_>| {
+        let is_then = (earliest - SLACK_MS..=started.at + SLACK_MS).contains(&loss.start);
+        loss.peer == started.node
+            && loss.event.is_some()
+            && partial(loss.cause).is_none()
+            && is_then
+            && loss.end >= started.at - SLACK_MS
+    };
+    let seen = losses.iter().filter(is_witness).map(|loss| loss.start).min();
     (seen.or(alive).unwrap_or(clock.at).max(earliest).min(started.at), seen.is_none())
 }
 
 /// The pauses that daemons have measured, and those that their clocks have missed.
-fn pauses<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symptom<'a>> {
+fn pauses<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
     let announced =
         timeline.spans(Kind::PauseExpected, |span, event| span.is_ended_by(&[Kind::PauseOver], event));
     let measured = timeline.rows(Kind::Paused).map(|row| {
@@ -120,17 +124,10 @@ fn pauses<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<Symptom<'a>> 
             )
         }
     });
-    let missed = timeline.freezes.iter().filter_map(|freeze| {
-        let fits = |loss: &&Loss<'_>| {
-            let is_as_long = (-SLACK_MS..RECONNECT_MS).contains(&(loss.end - loss.start - freeze.lasted));
-            loss.peer == freeze.node && is_as_long && freeze.after < loss.seen && loss.seen < freeze.before
-        };
-        let start = losses.iter().filter(|loss| loss.cause == Some(admin::Cause::Silent)).find(fits)?.start;
-        (freeze.lasted > timeline.timeout / 2).then(|| Symptom {
-            measure: Some(Measure::Milliseconds(freeze.lasted)),
-            remark: Some("its clock has not counted that time, as in a live migration".to_owned()),
-            ..Symptom::new(Cause::Paused, [freeze.node; 2], start, start + freeze.lasted)
-        })
+    let missed = timeline.freezes.iter().map(|&(node, start, lasted)| Symptom {
+        measure: Some(Measure::Milliseconds(lasted)),
+        remark: Some("its clock has not counted that time, as in a live migration".to_owned()),
+        ..Symptom::new(Cause::Paused, [node; 2], start, start + lasted)
     });
     measured.chain(missed).collect()
 }

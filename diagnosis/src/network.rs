@@ -30,6 +30,9 @@ pub(crate) struct Loss<'a> {
 /// Packet loss below this is not held against a direction.
 const LOST_PERCENT_MIN: u32 = 3;
 
+/// One interruption can look like this much packet loss, until the daemon has measured for longer.
+const GAP_PERCENT_MAX: u32 = 13;
+
 /// Within this time, a daemon corrects a path MTU that was too low.
 const MTU_RETRIED_MS: i64 = 15_000;
 
@@ -38,23 +41,15 @@ const MEASURED_MS: i64 = 5_000;
 
 /// All times without a connection, including those from the start of a run.
 pub(crate) fn losses<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
-    let lost = |node, peer, cause, seen: i64, end, event| {
-        let waited = match cause {
-            Some(
-                admin::Cause::Silent
-                | admin::Cause::Unreachable
-                | admin::Cause::OneWay
-                | admin::Cause::BaseSizeLost,
-            ) => timeline.timeout,
-            _ => 0,
-        };
-        Loss { node, peer, start: seen - waited, seen, end, cause, event }
+    let lost = |node, peer, cause, seen, end| Loss { node, peer, start: seen, seen, end, cause, event: None };
+    let recorded = |Span { row, about, end }: Span<'a>| Loss {
+        start: row.at - row.lasted_ms.map_or(0, ms),
+        event: Some(row.event),
+        ..lost(row.node, about, row.cause, row.at, end)
     };
-    let spans = timeline.spans(Kind::PeerDown, |span, event| span.is_ended_by(&[Kind::PeerUp], event));
-    let mut losses: Vec<Loss<'a>> = spans
-        .iter()
-        .map(|Span { row, about, end }| lost(row.node, *about, row.cause, row.at, *end, Some(row.event)))
-        .collect();
+    let spans = timeline
+        .spans(Kind::PeerDown, |span, event| span.is_ended_by(&[Kind::PeerUp, Kind::PeerDown], event));
+    let mut losses: Vec<Loss<'a>> = spans.into_iter().map(recorded).collect();
     for state in timeline.states() {
         for (&peer, known) in state.nodes.iter().filter(|(_, known)| !known.links.is_empty()) {
             let mut is_recorded = false;
@@ -64,12 +59,12 @@ pub(crate) fn losses<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
                     .find(|row| matches!(row.kind, Kind::PeerUp | Kind::PeerDown) && row.nodes == [peer]);
                 let never = (rows[0].ring.is_none() && first.is_none()).then_some(end);
                 let until = first.filter(|first| first.kind == Kind::PeerUp).map(|up| up.at).or(never);
-                losses.extend(until.map(|until| lost(state.node, peer, None, rows[0].at, until, None)));
+                losses.extend(until.map(|until| lost(state.node, peer, None, rows[0].at, until)));
                 is_recorded = end == OPEN && (first.is_some() || never.is_some());
             }
             if known.run.is_none() && !is_recorded {
                 let ago = known.changed_ms_ago.or(known.links.iter().map(|link| link.changed_ms_ago).min());
-                losses.push(lost(state.node, peer, known.down, timeline.now - ago.map_or(0, ms), OPEN, None));
+                losses.push(lost(state.node, peer, known.down, timeline.now - ago.map_or(0, ms), OPEN));
             }
         }
     }
@@ -88,7 +83,22 @@ pub(crate) fn add_symptoms<'a>(
     present: &[Symptom<'a>],
     symptoms: &mut Vec<Symptom<'a>>,
 ) {
-    symptoms.extend(reports(timeline));
+    let mut reported = reports(timeline);
+    for symptom in reported.iter_mut().filter(|symptom| symptom.cause == Cause::LinkDown) {
+        // A paused node cannot notice that a link is back.
+        let is_last = |pause: &&Symptom<'_>| {
+            pause.cause == Cause::Paused
+                && symptom.involves(pause.from)
+                && pause.covers(symptom.end, RECONNECT_MS)
+        };
+        let paused = symptoms
+            .iter()
+            .find(is_last)
+            .map(|pause| pause.start)
+            .filter(|start| *start > symptom.start + timeline.timeout);
+        symptom.end = symptom.end.min(paused.unwrap_or(OPEN));
+    }
+    symptoms.append(&mut reported);
     let mut lost = Vec::new();
     for loss in losses {
         let is_explained_now = !obstacles(timeline, loss, present).is_empty();
@@ -143,7 +153,7 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         let mut links = links.filter(|(peer, link)| *peer == span.about && Some(link.link) == span.row.link);
         let is_confirmed = span.end.min(timeline.now) - span.row.at > MTU_RETRIED_MS
             || symptom.is_open() && links.any(|(_, link)| is_clean(link));
-        symptoms.extend((lower.is_some() && (is_confirmed || symptom.is_narrowest())).then_some(symptom));
+        symptoms.extend((lower.is_some() && is_confirmed).then_some(symptom));
     }
     let instants =
         |kind| timeline.spans(kind, |_, _| true).into_iter().map(|span| Span { end: span.row.at, ..span });
@@ -158,7 +168,13 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         let measured = if span.row.kind == Kind::Losses { MEASURED_MS } else { timeline.timeout };
         let symptom = Symptom { start: span.row.at - measured, link, ..outward(Cause::Latency, &span) };
         let rtt = span.row.lasted_ms.map(ms).filter(|_| span.about != span.row.node);
-        symptoms.extend(degraded(timeline, symptom, span.row.lost_percent.unwrap_or_default(), rtt));
+        symptoms.extend(degraded(
+            timeline,
+            symptom,
+            span.row.lost_percent.unwrap_or_default(),
+            span.row.kind == Kind::Losses,
+            rtt,
+        ));
     }
     for row in timeline.rows(Kind::SelectiveLoss) {
         let &[sender, receiver] = &row.nodes[..] else { continue };
@@ -188,11 +204,13 @@ fn degraded<'a>(
     timeline: &Timeline<'_>,
     latency: Symptom<'a>,
     lost: [u32; 2],
+    is_proven: bool,
     rtt: Option<i64>,
 ) -> Vec<Symptom<'a>> {
     let directions = [(latency.to, latency.from), (latency.from, latency.to)].into_iter().zip(lost);
-    let lossy =
-        directions.filter(|(_, percent)| *percent >= LOST_PERCENT_MIN).map(|((from, to), percent)| Symptom {
+    let lossy = directions
+        .filter(|(_, percent)| *percent >= if is_proven { LOST_PERCENT_MIN } else { GAP_PERCENT_MAX })
+        .map(|((from, to), percent)| Symptom {
             cause: Cause::PacketLoss,
             from,
             to,
@@ -233,7 +251,7 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
                         [link.lost_from_percent, link.lost_to_percent],
                         link.rtt_us.map(|us| ms(us / 1_000)),
                     );
-                    symptoms.extend(degraded(timeline, on_link(Cause::Latency), lost, rtt));
+                    symptoms.extend(degraded(timeline, on_link(Cause::Latency), lost, link.is_lossy, rtt));
                 }
                 if is_clean(link) && is_settled && link.mtu_bytes < widest.get(&link.link).copied() {
                     symptoms.push(Symptom {
@@ -250,8 +268,13 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
 /// The symptoms that rule out a connection during a loss, by their start.
 fn obstacles(timeline: &Timeline<'_>, loss: &Loss<'_>, symptoms: &[Symptom<'_>]) -> Vec<(i64, i64, Cause)> {
     let is_then = |symptom: &&Symptom<'_>| {
-        symptom.start - SLACK_MS <= loss.end
-            && symptom.covers(symptom.start.max(loss.seen), RECONNECT_MS + timeline.timeout)
+        // A session that a pause has broken, or that a new run replaces, ends a little later.
+        let is_late = matches!(symptom.cause, Cause::Paused | Cause::Awaited)
+            || loss.cause == Some(admin::Cause::Restarted);
+        // Packets that were rejected while the peer was reachable came from another machine.
+        (symptom.cause != Cause::Rejected || symptom.start >= loss.start - SLACK_MS)
+            && symptom.start - SLACK_MS <= loss.end
+            && loss.start <= symptom.end + if is_late { RECONNECT_MS } else { SLACK_MS }
     };
     let near = || {
         symptoms
@@ -296,13 +319,24 @@ fn unexplained<'a>(loss: &Loss<'a>, obstacles: &[(i64, i64, Cause)]) -> Vec<Loss
         rest = Loss {
             start,
             seen: start,
-            cause: rest.cause.and(Some(admin::Cause::Silent)),
+            cause: rest
+                .cause
+                .map(|cause| if partial(Some(cause)).is_some() { cause } else { admin::Cause::Silent }),
             event: None,
             ..rest
         };
     }
     parts.extend((rest.start < rest.end).then_some(rest));
     parts
+}
+
+/// The fault of a path on which some packets still arrive.
+pub(crate) const fn partial(cause: Option<admin::Cause>) -> Option<Cause> {
+    match cause {
+        Some(admin::Cause::OneWay) => Some(Cause::OneWay),
+        Some(admin::Cause::BaseSizeLost) => Some(Cause::PathMtu),
+        _ => None,
+    }
 }
 
 /// What an unexplained loss shows.
@@ -320,26 +354,16 @@ fn classify<'a>(
     let is_brief = |loss: &Loss<'_>| {
         loss.event.is_none() && loss.end.min(timeline.now) - loss.start <= RECONNECT_MS + timeline.timeout
     };
-    let partial = |cause| match cause {
-        Some(admin::Cause::OneWay) => Some(Cause::OneWay),
-        Some(admin::Cause::BaseSizeLost) => Some(Cause::PathMtu),
-        _ => None,
-    };
     let mut symptoms = Vec::new();
     let mut is_closed = loss.cause == Some(admin::Cause::Unreachable);
     if let Some(state) = timeline.state(loss.node).filter(|_| loss.end == OPEN) {
-        let links = state.links().filter(|(peer, _)| *peer == loss.peer);
-        let (failure, ago) = (links.filter_map(|(_, link)| link.failure).max(), heard(state, loss.peer));
-        let is_heard = ago.is_some_and(|ago| ago <= HELLO_MAX_MS);
-        match (partial(loss.cause), partial(failure).filter(|_| is_heard), ago) {
-            // What arrived when the peer was lost has stopped arriving.
-            (Some(cause), None, Some(ago)) if !is_heard => {
-                let end = loss.seen.max(timeline.now - ago);
-                symptoms.push(symptom(cause, outward, &Loss { end, ..loss }));
-                loss = Loss { start: end, seen: end, cause: Some(admin::Cause::Silent), event: None, ..loss };
-            }
-            (None, Some(_), _) => loss.cause = failure,
-            _ => {}
+        // What arrived when the peer was lost may have stopped arriving.
+        if let Some((cause, ago)) =
+            partial(loss.cause).zip(heard(state, loss.peer).filter(|ago| *ago > HELLO_MAX_MS))
+        {
+            let end = loss.seen.max(timeline.now - ago);
+            symptoms.push(symptom(cause, outward, &Loss { end, ..loss }));
+            loss = Loss { start: end, seen: end, cause: Some(admin::Cause::Silent), event: None, ..loss };
         }
         is_closed = is_refused(state, loss.peer);
     }
@@ -402,8 +426,7 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
         SelectiveLoss, Silent,
     };
     let near = RECONNECT_MS + 2 * timeline.timeout;
-    let is_open = other.is_open() && symptom.is_open();
-    if !is_open && (other.start - MEASURED_MS - near > symptom.start || other.end + near < symptom.start) {
+    if other.start - MEASURED_MS - near > symptom.end || other.end + near < symptom.start {
         return false;
     }
     let is_same_link = other.link.is_none() || symptom.link.is_none() || other.link == symptom.link;
@@ -421,10 +444,11 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
             other.from == symptom.from && overlaps && other.end >= symptom.end - near
         }
         // The probes that measure packet loss are that large, too.
-        (PacketLoss | Latency | LinkDown, PathMtu) if other.is_narrowest() => is_on_path,
-        (PathMtu, _) if symptom.is_narrowest() && other.is_narrowest() => {
-            is_on_path && symptom.measure.is_some() && other.measure.is_none()
+        (PacketLoss | Latency | LinkDown | PathMtu, PathMtu) => {
+            is_on_path && other.separates() && !symptom.separates()
         }
+        // A peer is poor because its links are.
+        (PacketLoss, PacketLoss) => is_on_path && symptom.link.is_none() && other.link.is_some(),
         (OneWay | Disconnected | Silent | LinkDown, PacketLoss) => is_on_path && is_short,
         (LinkDown, _) => is_on_path && other.separates() && overlaps && (is_short || other.link.is_some()),
         (PacketLoss | Latency, _) => {
@@ -434,7 +458,7 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
                 && overlaps
                 && other.start <= symptom.start + MEASURED_MS
         }
-        (PathMtu, PacketLoss) => is_on_path && !symptom.is_narrowest(),
+        (PathMtu, PacketLoss) => is_on_path && !symptom.separates(),
         (PathMtu, _) => {
             is_on_path
                 && symptom.measure.is_some()

@@ -83,11 +83,6 @@ impl<'a> Symptom<'a> {
         (Cause::Stopped..=Cause::Awaited).contains(&self.cause)
     }
 
-    /// Whether a path carries at most the smallest packets that the links need.
-    pub(crate) fn is_narrowest(&self) -> bool {
-        self.cause == Cause::PathMtu && self.measure <= Some(Measure::Bytes(576))
-    }
-
     /// Whether no connection is possible meanwhile, at least on its link.
     pub(crate) fn separates(&self) -> bool {
         use Cause::{AddressTaken, Disconnected, Interface, OneWay, PathMtu, PortClosed, Rejected, Silent};

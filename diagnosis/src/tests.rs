@@ -104,7 +104,8 @@ impl Cluster {
     /// These nodes lose those, and form a ring.
     fn lose(&mut self, at: f64, nodes: &[u32], lost: &[u32], cause: admin::Cause) {
         for (&node, &peer) in nodes.iter().flat_map(|node| lost.iter().map(move |peer| (node, peer))) {
-            self.add(node, at, Kind::PeerDown, &[peer], Some(cause));
+            self.add(node, at, Kind::PeerDown, &[peer], Some(cause)).lasted_ms =
+                (cause == admin::Cause::Silent).then_some(1_000);
             (self.peer(node, peer).run, self.peer(node, peer).links[0].is_up) = (None, false);
             (self.on(node).view.members, self.on(node).ring.members) = (nodes.to_vec(), nodes.to_vec());
         }

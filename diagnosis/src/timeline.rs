@@ -4,10 +4,10 @@ mod clocks;
 
 use std::{collections::BTreeMap, ops::Deref};
 
-use ipc::admin::{Event, EventKind, NodeState};
+use ipc::admin::{Cause, Event, EventKind, NodeState};
 
 use self::clocks::Freeze;
-use crate::{Facts, Names, Nodes, duration};
+use crate::{Facts, Names, Nodes, duration, symptom::SLACK_MS};
 
 /// The end of what continues.
 pub(crate) const OPEN: i64 = 1 << 60;
@@ -27,7 +27,8 @@ pub(crate) struct Timeline<'a> {
     /// The silence after which a peer is down.
     pub(crate) timeout: i64,
     pub(crate) logs: BTreeMap<u32, Vec<Row<'a>>>,
-    pub(crate) freezes: Vec<Freeze>,
+    /// The pauses that a node's clocks have missed: the node, the start and the length.
+    pub(crate) freezes: Vec<(u32, i64, i64)>,
     pub(crate) unconfirmed_before: Option<i64>,
 }
 
@@ -62,7 +63,8 @@ impl<'a> Timeline<'a> {
             let rows = corrected.times.remove(&node).unwrap_or_default().into_iter().zip(&state.events);
             (node, rows.map(|(at, event)| Row { at, event }).collect())
         };
-        let logs: BTreeMap<u32, Vec<Row<'a>>> = states.into_iter().map(log).collect();
+        let mut logs: BTreeMap<u32, Vec<Row<'a>>> = states.into_iter().map(log).collect();
+        let freezes = corrected.freezes.iter().filter_map(|freeze| locate(freeze, &mut logs)).collect();
         // A log that begins with a start knows the time before it from the system clock only.
         let restarts = logs.values().filter_map(|log| log.first()).filter(|row| row.last_seen_ms.is_some());
         let unconfirmed_before = restarts.map(|row| row.at).max().max(corrected.unconfirmed_before);
@@ -73,7 +75,7 @@ impl<'a> Timeline<'a> {
             now: now.or_else(|| logs.values().flatten().map(|row| row.at).max()).unwrap_or_default(),
             timeout: Some(ms(local.ring.peer_timeout_ms)).filter(|ms| *ms > 0).unwrap_or(TIMEOUT_DEFAULT_MS),
             logs,
-            freezes: corrected.freezes,
+            freezes,
             unconfirmed_before,
         }
     }
@@ -168,6 +170,26 @@ impl<'a> Timeline<'a> {
         }
         notes
     }
+}
+
+/// Finds the start of a freeze in the silence that another node has seen, and moves the events from before it back.
+fn locate(freeze: &Freeze, logs: &mut BTreeMap<u32, Vec<Row<'_>>>) -> Option<(u32, i64, i64)> {
+    let &Freeze { node, after, before, lasted } = freeze;
+    let is_silence = |row: &&Row<'_>| {
+        row.kind == EventKind::PeerDown && row.cause == Some(Cause::Silent) && row.nodes == [node]
+    };
+    let starts =
+        logs.values().flatten().filter(is_silence).map(|row| (row.at - row.lasted_ms.map_or(0, ms), row.at));
+    let fits = |(start, seen): &(i64, i64)| {
+        after < *seen && *seen < start + lasted + SLACK_MS && start + lasted < before + SLACK_MS
+    };
+    let (start, _) = starts.filter(fits).max()?;
+    let earlier = logs
+        .get_mut(&node)?
+        .iter_mut()
+        .filter(|row| (after + lasted..start + lasted - SLACK_MS).contains(&row.at));
+    earlier.for_each(|row| row.at -= lasted);
+    Some((node, start, lasted))
 }
 
 impl Deref for Row<'_> {

@@ -192,6 +192,13 @@ pub enum LinkEvent {
         /// The peer.
         node: NodeId,
     },
+    /// The peer is down, although its datagrams have been arriving for seconds. Repeated while that lasts.
+    Unanswered {
+        /// The peer.
+        node: NodeId,
+        /// Why no link connects.
+        cause: DownCause,
+    },
     /// Another running node uses the node id of `incumbent` and is refused. Reports about one node are throttled.
     DuplicateNode {
         /// The member that keeps the node id. It may be this node itself.
@@ -293,8 +300,11 @@ impl Links {
             return peer.on_frame(local, at?, sealed).map(Some);
         }
         let (claim, rest) = Claim::open(local, source, sealed).map_err(|error| at.err().unwrap_or(error))?;
-        if let Ok(at) = at {
-            peer.links[at].on_claim(local);
+        if let Some(cause) = at.ok().and_then(|at| peer.links[at].on_claim(local))
+            && !peer.is_up()
+            && peer.session.refused.is_none()
+        {
+            local.events.push_back(LinkEvent::Unanswered { node: peer.node, cause });
         }
         let was_up = peer.is_up();
         let result = peer.on_claim(local, claim, rest);

@@ -101,6 +101,8 @@ pub enum NodeEvent {
         node: NodeId,
         /// The evidence.
         cause: DownCause,
+        /// For how long it has been so, at least.
+        waited: Duration,
     },
     /// An additional link to a peer is up.
     LinkUp(PeerLink),
@@ -548,11 +550,11 @@ impl NodeEvent {
                 let text = format!("node {node} is reachable");
                 EventFacts::new(Kind::PeerUp, text).about(&[*node]).detail("address", *address)
             }
-            Self::PeerDown { node, cause } => {
+            Self::PeerDown { node, cause, waited } => {
                 let (word, clause) = down(*cause);
                 let level = if *cause == DownCause::BaseSizeLost { Level::WARN } else { Level::INFO };
                 let text = format!("node {node} is unreachable: {clause}");
-                EventFacts::new(Kind::PeerDown, text).about(&[*node]).because(word).logged_at(level)
+                EventFacts::new(Kind::PeerDown, text).about(&[*node]).because(word).lasting(*waited).logged_at(level)
             }
             Self::LinkUp(PeerLink { node, link, address }) => {
                 let text = format!("link {link} to node {node} is up");

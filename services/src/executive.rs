@@ -794,6 +794,7 @@ impl Executive {
             LinkEvent::QualityChanged { node, quality } => self.ring.handle_quality(now, node, quality),
             LinkEvent::AddressTaken { .. }
             | LinkEvent::DuplicateNode { .. }
+            | LinkEvent::Unanswered { .. }
             | LinkEvent::Losses { .. }
             | LinkEvent::PathMtu { .. } => {}
             LinkEvent::KeyAdopted => self.out.effects.push_back(Effect::KeyAdopted),

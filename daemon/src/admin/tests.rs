@@ -246,8 +246,22 @@ fn each_fault_moves_a_metric_that_names_its_cause_and_its_node() {
     let link = protocol::links::LinkId::default();
     let source = "192.0.2.9:5405".parse().expect("an address");
     let faults = [
-        (NodeEvent::PeerDown { node: node(3), cause: DownCause::Silent }, ["peer_down", "3", "silent"]),
-        (NodeEvent::PeerDown { node: node(3), cause: DownCause::OneWay }, ["peer_down", "3", "one_way"]),
+        (
+            NodeEvent::PeerDown {
+                node: node(3),
+                cause: DownCause::Silent,
+                waited: std::time::Duration::ZERO,
+            },
+            ["peer_down", "3", "silent"],
+        ),
+        (
+            NodeEvent::PeerDown {
+                node: node(3),
+                cause: DownCause::OneWay,
+                waited: std::time::Duration::ZERO,
+            },
+            ["peer_down", "3", "one_way"],
+        ),
         (NodeEvent::AddressTaken(node(2)), ["address_taken", "2", "address_taken"]),
         (
             NodeEvent::PathMtu { node: node(2), link, mtu: 1_400, before: 1_500 },

@@ -40,7 +40,7 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::QuorumForced { by: node, absent: vec![node] },
         NodeEvent::VotesWait(votes::Obstacle::NoQuorum),
         NodeEvent::PeerUp { node, address: Some(address) },
-        NodeEvent::PeerDown { node, cause: DownCause::Silent },
+        NodeEvent::PeerDown { node, cause: DownCause::Silent, waited: std::time::Duration::ZERO },
         NodeEvent::LinkUp(peer_link),
         NodeEvent::LinkDown(peer_link),
         NodeEvent::PathMtu { node, link, mtu: 1_420, before: 1_500 },

@@ -117,8 +117,8 @@ pub(super) fn quorum(timeline: &Timeline<'_>, local: &NodeState, known: &[Findin
     } else if !local.view.is_quorate {
         let wait = local.ring.waits_for.as_ref().map(Wait::to_string);
         let reason = wait
-            .or_else(|| quorum.reason.clone())
-            .unwrap_or_else(|| "this node is not in a ring yet".to_owned());
+            .or_else(|| quorum.reason.clone().filter(|_| quorum.cause != Some(ipc::admin::Cause::Majority)))
+            .unwrap_or_else(|| "the members have not confirmed it yet".to_owned());
         // Forcing quorum while other nodes run causes split brain.
         let may_be_off = |cause| {
             matches!(

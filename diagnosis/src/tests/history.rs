@@ -108,6 +108,25 @@ fn a_node_that_another_one_still_reaches_is_running() {
 }
 
 #[test]
+fn a_node_that_was_fenced_after_a_cut_has_two_incidents_and_the_cut_has_the_effects() {
+    let mut cluster = Cluster::new(3);
+    cluster.cut(10.0, &[3], &[1, 2]);
+    cluster.start(3, 70.0, Some(MachineRestart)).last_seen_ms = Some(EPOCH_MS + ms(10.0));
+    cluster.heal(71.0);
+    assert_eq!(cluster.incidents(), [at(Cause::Rebooted, &[3], &[]), at(Cause::Disconnected, &[3], &[1, 2])]);
+    assert_eq!(cluster.story(), ["node 3 rebooted or lost power"]);
+}
+
+#[test]
+fn packets_of_another_machine_do_not_explain_the_loss_of_a_node() {
+    let mut cluster = Cluster::new(2);
+    cluster.add(1, 8.0, Kind::Rejected, &[2], Some(admin::Cause::OtherAddress));
+    cluster.cut(10.0, &[1], &[2]);
+    cluster.heal(20.0);
+    assert_eq!(cluster.incidents()[0].0, Cause::Disconnected);
+}
+
+#[test]
 fn a_flapping_cable_is_one_incident_and_other_cables_are_others() {
     let mut cluster = Cluster::new(3);
     for start in [10.0, 16.0, 22.0, 28.0] {

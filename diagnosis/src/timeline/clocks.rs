@@ -41,9 +41,6 @@ struct Run<'a> {
 /// The members of a ring install it within this time.
 const SKEW_MS: i64 = 300;
 
-/// The events between the end of a freeze and the next ring take this long.
-const RESUMED_MS: i64 = 1_000;
-
 /// System clocks agree if they differ by less.
 const AGREE_MS: i64 = 1_500;
 
@@ -137,20 +134,14 @@ impl Run<'_> {
         let mut times: Vec<i64> = self.events.iter().map(|event| ms(event.monotonic_ms)).collect();
         let (mut has_changed, mut freezes, mut end, mut before) = (false, Vec::new(), times.len(), i64::MAX);
         for (index, ring, monotonic) in self.rings().rev() {
-            let later = std::mem::replace(&mut end, index + 1);
-            let segment = &mut times[end..later];
-            segment.iter_mut().for_each(|time| *time += offset);
+            times[index + 1..end].iter_mut().for_each(|time| *time += offset);
+            end = index + 1;
             let time = known.entry(ring).or_insert(i64::MAX);
             let lasted = (monotonic + offset).saturating_sub(*time);
             if lasted < -SKEW_MS {
                 (*time, has_changed) = (monotonic + offset, true);
             } else if lasted > SKEW_MS {
                 offset -= lasted;
-                // A machine that continues is in the next ring at once.
-                segment
-                    .iter_mut()
-                    .filter(|time| **time < before - RESUMED_MS)
-                    .for_each(|time| *time -= lasted);
                 freezes.push(Freeze { node: self.node, after: *time, before, lasted });
             }
             before = *time;

@@ -79,7 +79,7 @@ words! {
         QuorumForced "quorum_forced"
         VotesWait "votes_wait"
         PeerUp "peer_up"
-        /// The last link to the node is down.
+        /// The last link to the node is down, after a wait of `lasted_ms`. Repeated if the cause changes.
         PeerDown "peer_down"
         /// An additional link is up.
         LinkUp "link_up"

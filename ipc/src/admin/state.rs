@@ -300,8 +300,6 @@ pub struct Link {
     pub changed_ms_ago: u64,
     /// When the last authentic packet arrived.
     pub heard_ms_ago: Option<u64>,
-    /// Why it stayed down while packets were arriving, until then: `one_way` or `base_size_lost`.
-    pub failure: Option<Cause>,
     /// It has been losing packets for several seconds.
     pub is_lossy: bool,
     /// When the other machine last answered "port unreachable": no daemon listens there, or a firewall rejects packets.

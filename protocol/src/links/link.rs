@@ -37,8 +37,8 @@ pub(super) struct Link {
     /// While the link is not connected: how often the peer proved that it is alive, without proof that the path carries
     /// the base size.
     narrow: u32,
-    /// While the link is not connected: how many link frames of the peer have arrived without a long gap.
-    unanswered: u32,
+    /// While the link is not connected: since when the peer's frames have arrived without a long gap, and without a report.
+    greeted: Instant,
     /// The result of the last path MTU discovery.
     mtu_found: Option<usize>,
     /// Time at which the link was last connected or disconnected.
@@ -67,8 +67,8 @@ pub(super) struct Remote {
 /// small one sometimes gets through first.
 const NARROW_MIN: u32 = 8;
 
-/// A peer that is not connected sends several hellos within this many heartbeat intervals.
-const GAP_HEARTBEATS: u32 = 20;
+/// A link connects within this many heartbeat intervals if both directions work, even if it loses many packets.
+const UNANSWERED_HEARTBEATS: u32 = 30;
 
 impl Link {
     /// A link that is not connected; its first hello is due now.
@@ -84,7 +84,7 @@ impl Link {
             attempts: Attempts::new(now),
             traffic: LinkTraffic::default(),
             narrow: 0,
-            unanswered: 0,
+            greeted: now,
             mtu_found: None,
             since: now,
             heard: None,
@@ -284,12 +284,22 @@ impl Link {
         counter.count(1, local.post(self.node, self.to, &frame, bytes));
     }
 
-    /// Records an authentic link frame, with or without a session.
-    pub(super) fn on_claim(&mut self, local: &Endpoint) {
-        let gap = self.heard.replace(local.now).map(|before| local.now.since(before));
-        let continues = gap.is_some_and(|gap| gap < local.timeouts.heartbeat * GAP_HEARTBEATS);
-        self.unanswered =
-            if continues && !self.is_connected() { self.unanswered.saturating_add(1) } else { 0 };
+    /// Records an authentic link frame, with or without a session. If they keep arriving and the link does not connect, it
+    /// returns the reason from time to time.
+    pub(super) fn on_claim(&mut self, local: &Endpoint) -> Option<DownCause> {
+        let (now, long) = (local.now, local.timeouts.heartbeat * UNANSWERED_HEARTBEATS);
+        if self.heard.replace(now).is_none_or(|before| now.since(before) >= long / 2) || self.is_connected() {
+            self.greeted = now;
+        }
+        if now.since(self.greeted) < long {
+            return None;
+        }
+        self.greeted = now;
+        match self.narrow {
+            0 => Some(DownCause::OneWay),
+            NARROW_MIN.. => Some(DownCause::BaseSizeLost),
+            _ => None,
+        }
     }
 
     /// Records an authentic datagram of the proven session.
@@ -403,11 +413,6 @@ impl Link {
             is_in_use,
             since: self.since,
             heard: self.heard,
-            failure: (self.unanswered >= NARROW_MIN && !self.is_connected()).then_some(if self.narrow > 0 {
-                DownCause::BaseSizeLost
-            } else {
-                DownCause::OneWay
-            }),
             is_lossy: self.estimator.is_lossy(),
             refused: self.refused,
             srtt: self.health.as_ref().and_then(Health::rtt),

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use super::{DatagramError, DownCause, LinkId, Quality};
+use super::{DatagramError, LinkId, Quality};
 use crate::{
     crypto::{HeaderError, OpenError, replay::ReplayError},
     identity::{BootId, NodeId},
@@ -234,8 +234,6 @@ pub struct LinkStatus {
     pub since: Instant,
     /// When the last authentic datagram arrived, with or without a session. Without one, it may have been replayed.
     pub heard: Option<Instant>,
-    /// Why the link did not connect although the peer's datagrams kept arriving, until `heard`.
-    pub failure: Option<DownCause>,
     /// It has been losing packets for several seconds.
     pub is_lossy: bool,
     /// When the peer's machine last answered a datagram of this node with "port unreachable".

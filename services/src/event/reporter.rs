@@ -106,9 +106,21 @@ impl Reporter {
                 let address = to(node).find(|status| status.is_connected).map(|status| status.address);
                 Some(NodeEvent::PeerUp { node, address })
             }
-            LinkEvent::PeerDown { member, cause } => {
-                self.peers.insert(member.node, (now, Some(cause)));
-                Some(NodeEvent::PeerDown { node: member.node, cause })
+            LinkEvent::PeerDown { member: Member { node, .. }, cause }
+            | LinkEvent::Unanswered { node, cause } => {
+                if self.peers.get(&node).is_some_and(|(_, known)| *known == Some(cause)) {
+                    return None;
+                }
+                self.peers.insert(node, (now, Some(cause)));
+                // Packets that were refused while the node was reachable came from another machine.
+                self.refusals.remove(&node);
+                let is_sudden =
+                    matches!(cause, DownCause::Crashed | DownCause::Replaced | DownCause::Reconfigured);
+                Some(NodeEvent::PeerDown {
+                    node,
+                    cause,
+                    waited: if is_sudden { Duration::ZERO } else { links.peer_timeout() },
+                })
             }
             LinkEvent::Link { node, link, frame_bytes } => {
                 // A peer's first link is covered by the peer-up event, and its last link by the peer-down event.

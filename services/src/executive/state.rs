@@ -106,7 +106,6 @@ fn link(now: Instant, status: &LinkStatus) -> Link {
         is_in_use: status.is_in_use,
         changed_ms_ago: ago(status.since),
         heard_ms_ago: status.heard.map(ago),
-        failure: status.failure.map(|cause| event::down(cause).0),
         is_lossy: status.is_lossy,
         refused_ms_ago: status.refused.map(ago),
         quality: match status.quality {

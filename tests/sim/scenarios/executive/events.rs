@@ -32,7 +32,8 @@ fn a_node_that_is_cut_off_is_named_by_the_others_and_reports_its_loss_of_quorum_
     net.run_for(Duration::from_secs(10));
     for node in [1, 2] {
         let down = net.reported(node, |event| matches!(event, NodeEvent::PeerDown { .. }));
-        assert_eq!(down, [NodeEvent::PeerDown { node: id(3), cause: DownCause::Silent }]);
+        let is_silent = |event: &NodeEvent| matches!(event, NodeEvent::PeerDown { node, cause: DownCause::Silent, .. } if *node == id(3));
+        assert!(down.len() == 1 && is_silent(&down[0]), "{down:?}");
         let rings = net.reported(node, |event| matches!(event, NodeEvent::Ring { .. }));
         let [NodeEvent::Ring { members, joined, lost, .. }] = &rings[..] else { panic!("{rings:?}") };
         assert_eq!((&members[..], &joined[..], &lost[..]), (&[id(1), id(2)][..], &[][..], &[id(3)][..]));
