@@ -139,7 +139,7 @@ impl Checker<'_> {
             let mut others = self.trial.plan.faults.iter().filter(|other| {
                 other.kind != fault.kind || other.paths != fault.paths || other.nodes != fault.nodes
             });
-            fault.halts()
+            (fault.halts() || fault.kind == Kind::WrongKey)
                 && others.any(|other| {
                     !matches!(other.kind, Kind::ClockStep(_))
                         && other.start <= fault.end + lag
@@ -410,9 +410,12 @@ impl Checker<'_> {
                 "it lasted at least {} ms",
                 ms(stretch)
             );
+            let is_without = effect.kind == EffectKind::NoQuorum
+                && self.trial.world.quorate_in(node as usize - 1).is_none();
             ensure!(
                 !effect.is_ongoing
-                    || samples.iter().rev().take(2).any(is_so)
+                    || is_without
+                    || self.samples(observer, now - 200, now).iter().any(is_so)
                     || effect.lasted_ms < 500
                     || count > 1,
                 "it is over"

@@ -69,7 +69,7 @@ pub enum FaultKind {
     Pause,
     /// The machine is stopped, and its clocks with it.
     Freeze,
-    /// The daemon is not scheduled for half of the time.
+    /// The daemon is not scheduled for most of the time.
     Slow,
     /// The daemon is restarted with another key, and later with the right one.
     WrongKey,
@@ -191,6 +191,15 @@ impl Plan {
                 |node: &u32| first.iter().any(|fault| restarts(fault) && fault.nodes.contains(node));
             let is_free = |fault: &Fault| !restarts(fault) || !fault.nodes.iter().any(is_taken);
             plan.faults = second.into_iter().filter(is_free).chain(first.iter().cloned()).collect();
+            // A freeze shows only in the clock of another daemon that runs through it.
+            let is_lost =
+                |node| plan.faults.iter().any(|fault| restarts(fault) && fault.nodes.contains(&node));
+            if (1..=plan.nodes).all(is_lost) {
+                plan.faults
+                    .iter_mut()
+                    .filter(|fault| fault.kind == FaultKind::Freeze)
+                    .for_each(|fault| fault.kind = FaultKind::Pause);
+            }
         } else {
             plan.faults = plan.faults_of(rng, &[name], START);
         }
@@ -317,7 +326,7 @@ impl Plan {
                 };
                 Fault { paths, link: rng.chance(500).then_some(0), ..of_node(Kind::Local(fault)) }
             }
-            "dropped client" => Fault::new(Kind::ClientDropped, [node], start, 1_000),
+            "dropped client" => of_node(Kind::ClientDropped),
             "quorum device" => {
                 self.has_device = true;
                 rng.pick(&[

@@ -6,7 +6,7 @@ use std::{fmt::Write as _, time::Duration};
 use diagnosis::{Diagnosis, Facts, Nodes};
 use ipc::{
     admin::{Event, EventKind, LocalLink, Members, NodeState},
-    message::{Request, votequorum},
+    message::{Request, RingId, votequorum},
 };
 use protocol::{
     Instant,
@@ -276,7 +276,7 @@ impl Trial {
                     FaultKind::PowerLoss if begins => self.end(index, PreviousRun::MachineRestarted),
                     FaultKind::Pause if begins => self.world.pause_node(index, lasts),
                     FaultKind::Freeze if begins => self.world.stall_node(index, lasts),
-                    FaultKind::Slow if now % 200 == 0 => self.world.pause_node(index, duration(2 * TICK)),
+                    FaultKind::Slow if now % 200 == 100 => self.world.pause_node(index, duration(3 * TICK)),
                     FaultKind::WrongKey if begins || fault.end == now => {
                         self.world.set_key(&format!("n{}", index + 1), begins.into());
                         self.end(index, PreviousRun::Stopped);
@@ -346,27 +346,26 @@ impl Trial {
                 self.start(index);
             }
         }
-        let mut sample = self.hosts[index].samples.last().cloned().unwrap_or_default();
-        sample.is_quorate = self.world.quorate_in(index).is_some();
-        if self.world.nodes()[index].is_up() {
-            let executive = self.world.nodes()[index].executive.as_ref().expect("it runs");
-            let (run, ring) = (executive.position(Instant::ZERO).run, executive.position(Instant::ZERO).ring);
-            sample.device = sample.device.filter(|_| sample.run == Some(run));
-            sample.members = ring
-                .map(|ring| self.world.history.rings.members(ring).iter().copied().collect())
-                .unwrap_or_default();
-            sample.run = Some(run);
-            self.run_daemon(index, id);
-            if let Some(ring) = ring.filter(|_| self.plan.has_device && self.now % 200 == 150) {
-                self.run_device(
-                    index,
-                    id,
-                    ipc::message::RingId { nodeid: ring.rep.get(), seq: ring.seq.0 },
-                    &mut sample,
-                );
+        let mut sample = Sample::default();
+        if let Some(executive) = &self.world.nodes()[index].executive {
+            let EventPosition { run, ring, .. } = executive.position(Instant::ZERO);
+            let last = self.hosts[index].samples.last().filter(|last| last.run == Some(run));
+            let members =
+                ring.iter().flat_map(|ring| self.world.history.rings.members(*ring)).copied().collect();
+            let is_quorate = self.world.quorate_in(index).is_some();
+            sample =
+                Sample { run: Some(run), is_quorate, members, device: last.and_then(|last| last.device) };
+            if self.world.nodes()[index].is_up() {
+                self.run_daemon(index, id);
+                if let Some(ring) = ring.filter(|_| self.plan.has_device && self.now % 200 == 50) {
+                    self.run_device(
+                        index,
+                        id,
+                        RingId { nodeid: ring.rep.get(), seq: ring.seq.0 },
+                        &mut sample,
+                    );
+                }
             }
-        } else if self.world.nodes()[index].executive.is_none() {
-            sample = Sample::default();
         }
         self.hosts[index].samples.push(sample);
     }
@@ -398,7 +397,7 @@ impl Trial {
     }
 
     /// corosync-qdevice, with a server that votes for the ring of node 1.
-    fn run_device(&mut self, index: usize, id: u32, ring: ipc::message::RingId, sample: &mut Sample) {
+    fn run_device(&mut self, index: usize, id: u32, ring: RingId, sample: &mut Sample) {
         let has =
             |kind: FaultKind| self.active().any(|fault| fault.kind == kind && fault.nodes.contains(&id));
         let name = votequorum::DeviceName::new(b"device");
