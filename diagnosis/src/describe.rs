@@ -105,7 +105,9 @@ fn of_nodes(
             };
             // A bad cable is still bad when the carrier is back.
             let remedy = there(FixNetwork, fix).filter(|_| is_now || detail == Some(Detail::NoCarrier));
-            (format!("link {link} of {who} {is} down: {what}"), remedy)
+            // Other peers may still be reachable over the link.
+            let state = if group.peers.is_empty() { "down" } else { "faulty" };
+            (format!("link {link} of {who} {is} {state}: {what}"), remedy)
         }
         (Cause::Stopped, Some(Detail::Restart)) => {
             (format!("corosync on {who} was restarted by corosyncctl restart"), None)
@@ -339,7 +341,11 @@ fn of_paths(
                 tense("arrives", "arrived")
             );
             let check = if common.contains(&own) && peers.contains(&own) {
-                format!("this node has lost several at once, so check {parts} and its firewall first")
+                format!("this node hears none of them, so check {parts} and its firewall first")
+            } else if nodes.len() > 1 {
+                format!(
+                    "check the power of {who}, and the switch that they share; `corosyncctl doctor` there tells more"
+                )
             } else {
                 format!(
                     "check that {who} is powered on and responds on its console; `corosyncctl doctor` there tells more"

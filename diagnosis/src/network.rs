@@ -440,6 +440,7 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
         (OneWay, PathMtu) | (Disconnected | Silent, OneWay | PathMtu) => {
             is_on_path && other.separates() && overlaps && (other.is_open() || !symptom.is_open())
         }
+        (Cause::AddressTaken, Cause::PacketFilter) => is_on_path && overlaps,
         (Silent, Cause::PortClosed) => {
             other.from == symptom.from && overlaps && other.end >= symptom.end - near
         }
