@@ -92,6 +92,8 @@ struct Host {
     paths: Vec<(Member, usize)>,
     /// The number of [`LinkEvent::Losses`].
     loss_reports: usize,
+    /// Why a peer that greets was last reported not to connect.
+    unanswered: Option<DownCause>,
     frames: Vec<(Member, Vec<u8>)>,
     errors: Vec<DatagramError>,
     /// All datagrams that it sends are lost.
@@ -113,6 +115,7 @@ impl Host {
         while let Some(event) = self.links.poll_event() {
             match event {
                 LinkEvent::Path { member, frame_bytes } => self.paths.push((member, frame_bytes)),
+                LinkEvent::Unanswered { cause, .. } => self.unanswered = Some(cause),
                 LinkEvent::Losses { .. } => self.loss_reports += 1,
                 LinkEvent::QualityChanged { .. } | LinkEvent::Link { .. } | LinkEvent::PathMtu { .. } => {}
                 event => self.events.push((now, event)),
@@ -257,6 +260,7 @@ impl World {
             events: Vec::new(),
             paths: Vec::new(),
             loss_reports: 0,
+            unanswered: None,
             frames: Vec::new(),
             errors: Vec::new(),
             mute: false,

@@ -162,6 +162,7 @@ fn a_peer_that_hears_nothing_goes_down_although_it_is_heard() {
     assert_eq!(world.host(2).take_events(), [down(member(1, 1), DownCause::Silent)]);
     world.run(ms(10_000));
     assert_eq!(world.host(1).take_events(), [], "and stays down while only one way works");
+    assert_eq!([1, 2].map(|boot| world.host(boot).unanswered), [Some(DownCause::OneWay), None]);
     world.host(1).mute = false;
     world.run(ms(150));
     assert_eq!(world.host(1).take_events(), [up(2)]);

@@ -36,6 +36,7 @@ fn a_session_ends_when_datagrams_of_the_base_size_no_longer_pass() {
     assert_eq!(world.host(2).take_events(), [down(member(1, 1), DownCause::BaseSizeLost)]);
     world.run(ms(30_000));
     assert_eq!(world.host(1).take_events(), [], "and does not come back");
+    assert_eq!(world.host(1).unanswered, Some(DownCause::BaseSizeLost));
     world.weather = Weather::default();
     world.run(ms(150));
     assert_eq!(world.host(1).take_events(), [LinkEvent::PeerUp(member(2, 2))]);
