@@ -139,8 +139,16 @@ enum Exit {
 
 /// Runs the tool with the arguments of this process.
 pub fn main() -> ExitCode {
-    let matches = help::grouped(Options::command()).get_matches();
-    let options = Options::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let parsed = help::grouped(Options::command())
+        .try_get_matches()
+        .and_then(|matches| Options::from_arg_matches(&matches));
+    let options = parsed.unwrap_or_else(|error| {
+        if error.use_stderr() && std::env::args_os().any(|argument| argument == "--json") {
+            let text = error.to_string();
+            print_error(text.lines().next().unwrap_or_default().trim_start_matches("error: "));
+        }
+        error.exit()
+    });
     match run(&options) {
         Ok(exit) => ExitCode::from(exit as u8),
         Err(Failure { message, code }) => {
@@ -154,10 +162,17 @@ pub fn main() -> ExitCode {
 
 fn complain(as_json: bool, message: &str) {
     if as_json {
-        // A failed write cannot be reported anywhere.
-        let _ = writeln!(io::stdout(), "{}", json!({ "error": message }));
+        print_error(message);
     }
+    // It may quote an argument or another node.
+    let message =
+        message.replace(|letter: char| letter.is_control() && letter != '\n' && letter != '\t', " ");
     say(&format!("corosyncctl: {message}"));
+}
+
+fn print_error(message: &str) {
+    // A failed write cannot be reported anywhere.
+    let _ = writeln!(io::stdout(), "{}", json!({ "error": message }));
 }
 
 fn run(options: &Options) -> Result<Exit, Failure> {

@@ -60,7 +60,9 @@ fn text(findings: &[Finding], facts: &Facts) -> Text {
     }
     let (local, states) = (&facts.members.local, facts.members.states());
     let mut summary = format!("{} of {} nodes have reported.", states.clone().count(), local.nodes.len());
-    let key_age = states.filter_map(|state| state.host.files.as_ref()?.key_age_s).max();
+    let key_age = states
+        .filter_map(|state| state.host.files.as_ref().filter(|files| !files.has_other_key)?.key_age_s)
+        .max();
     if let Some((key, seconds)) = local.host.config.key.as_ref().zip(key_age) {
         summary += &format!(" Cluster key {key}, changed {} ago.", age(seconds.saturating_mul(1_000)));
     }

@@ -88,6 +88,9 @@ const FOLLOW_INTERVAL: Duration = Duration::from_secs(2);
 const FOLLOW_MARGIN: Duration = Duration::from_secs(600);
 
 pub(super) fn run(history: &History, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    if history.until.is_some_and(|until| until < history.period.since) {
+        return Err(Failure::with_code("--until is earlier than --since, which is yesterday by default", 2));
+    }
     let since = Timestamp::now() - FOLLOW_MARGIN;
     let recent = || {
         Ok(history

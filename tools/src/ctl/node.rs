@@ -127,7 +127,7 @@ pub(super) fn run(node: &Node, daemon: &Daemon, as_json: bool) -> Result<Exit, F
             let index = file.numbered(name)?;
             config::edit::check_node_name(new_name).map_err(refused)?;
             file.text.change_node(index, "name", Some(new_name)).map_err(refused)?;
-            finish(file, daemon, *force, as_json, &format!("{name} was renamed to {new_name}"))
+            finish(file, daemon, *force, as_json, &format!("node {name} was renamed to {new_name}"))
         }
     }
 }

@@ -90,6 +90,17 @@ impl Text {
         self.0.append(&mut rows);
     }
 
+    /// Ends each longer line with an ellipsis, if its last span has room for one.
+    pub(super) fn clipped(mut self, width: usize) -> Self {
+        for line in self.0.iter_mut().filter(|line| length(line) > width) {
+            let Some((last, before)) = line.split_last_mut() else { continue };
+            if let Some(room) = width.checked_sub(length(before) + 3) {
+                last.text = last.text.chars().take(room).chain("...".chars()).collect();
+            }
+        }
+        self
+    }
+
     /// Replaces the end of a longer text by a line that says how much is missing.
     pub(super) fn at_most(mut self, lines: usize) -> Self {
         if self.0.len() > lines.max(2) {

@@ -233,6 +233,19 @@ fn a_reload_ends_as_the_cluster_says() {
 }
 
 #[test]
+fn a_wrong_period_is_refused_also_as_json() {
+    for period in [["--since", "bla", "--until", "1h"], ["--since", "1h", "--until", "2h"]] {
+        let tool = start(TOOL, &[&["--json", "history"], period.as_slice()].concat());
+        let (code, text, _) = outcome(&tool.wait_with_output().expect("our child"));
+        let value: serde_json::Value = serde_json::from_str(&text).expect("JSON");
+        assert!(
+            code == 2 && value["error"].as_str().is_some_and(|error| error.contains("--since")),
+            "{value}"
+        );
+    }
+}
+
+#[test]
 fn without_a_daemon_it_says_so() {
     let tool = start(TOOL, &["status", "--instance", "no_such_instance", "--json"]);
     let (code, text, said) = outcome(&tool.wait_with_output().expect("our child"));

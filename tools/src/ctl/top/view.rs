@@ -137,7 +137,7 @@ impl View {
         // One row is enough for this node, unless its other links have faults.
         let own = state.host.sockets.iter().enumerate().filter_map(|(index, socket)| {
             let fault = Some(own_end(state, socket)).filter(|end| end.tone != Tone::Plain);
-            let end = fault.or_else(|| (index == 0).then(|| plain("this node")))?;
+            let end = fault.or_else(|| (index == 0).then(|| plain("local")))?;
             Some([start(state.node, socket.link, socket.address), vec![end]].concat())
         });
         let others = state.links().zip(&self.per_second.links).map(|((node, link), rates)| {
