@@ -179,9 +179,10 @@ fn of_nodes(
                     FixClient,
                     "find out why that process misbehaved, and restart it if it has not reconnected",
                 ),
-                Cause::StateDir => {
-                    while_open(FixHost, "df -h; free space or repair the disk, a restart is not needed")
-                }
+                Cause::StateDir => while_open(
+                    FixHost,
+                    "df -h; findmnt; free space or repair the disk, a restart is not needed",
+                ),
                 Cause::Duplicate => remedy(
                     Configure,
                     &Nodes::new(),
@@ -369,8 +370,7 @@ fn rejected(detail: Option<Detail>) -> (&'static str, &'static str) {
     match detail {
         Some(Detail::OtherKey | Detail::FormerKey) => (
             "the cluster keys differ",
-            "if that lasts, copy the key file from a quorate node to the node that is outside, then there: systemctl restart \
-             corosync",
+            "copy the key file from a quorate node to the node that is outside, then there: corosyncctl reload",
         ),
         Some(Detail::OtherCluster) => (
             "the cluster names differ",

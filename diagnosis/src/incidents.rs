@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ipc::admin::EventKind;
+
 use crate::{
     Cause, Finding, Incident, Measure, Nodes, Severity,
     describe::describe,
@@ -125,7 +127,14 @@ fn recent(timeline: &Timeline<'_>, incident: &Incident) -> Option<Finding> {
         ClientDropped, Crashed, Duplicate, Exited, InvitationReused, Paused, Rebooted, Restarted, SlowMachine,
     };
     let (ago, problem) = (timeline.now - incident.end_ms?, &incident.problem);
+    let mut reloads = timeline.facts.members.local.events.iter().map(|event| event.kind);
     let severity = match problem.cause {
+        Cause::ReloadRefused
+            if reloads.rfind(|kind| matches!(kind, EventKind::Reloaded | EventKind::ReloadRefused))
+                == Some(EventKind::Reloaded) =>
+        {
+            return None;
+        }
         Paused if problem.measure < Some(Measure::Milliseconds(timeline.timeout)) => Severity::Note,
         Paused
         | Crashed
@@ -258,6 +267,7 @@ impl Group<'_> {
                     | Cause::PathMtu
                     | Cause::SelectiveLoss
                     | Cause::Duplicate
+                    | Cause::StateDir
             );
             *counts.entry((event.node, symptom.from, symptom.to)).or_default() += u32::from(!is_lasting);
         }

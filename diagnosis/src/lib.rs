@@ -76,7 +76,17 @@ pub fn diagnose(facts: &Facts) -> Diagnosis {
     findings.sort_by_key(|Finding { severity, problem, end_ms, .. }| {
         let is_own = problem.cause <= Cause::NoSocket && problem.nodes.contains(&own);
         let is_own = is_own || facts.no_daemon.is_some() && problem.cause != Cause::NoDaemon;
-        (Reverse(*severity), end_ms.is_some(), !is_own, problem.cause)
+        // What has always been so comes after what has just happened.
+        let is_standing = matches!(
+            problem.cause,
+            Cause::NoRealTime
+                | Cause::NotLocked
+                | Cause::NoKey
+                | Cause::NoProvider
+                | Cause::NoFencing
+                | Cause::OldVersion
+        );
+        (Reverse(*severity), is_standing, end_ms.is_some(), !is_own, problem.cause)
     });
     let all = findings.iter_mut().map(|finding| &mut finding.problem);
     all.chain(incidents.iter_mut().map(|incident| &mut incident.problem)).for_each(|problem| {

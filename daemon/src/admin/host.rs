@@ -1,6 +1,6 @@
 //! The daemon's part of a node's state: its machine, its process and its files.
 
-use std::{path::PathBuf, time::Instant};
+use std::{collections::BTreeMap, path::PathBuf, time::Instant};
 
 use config::{Config, TypedValue};
 use ipc::{
@@ -153,6 +153,7 @@ fn check_files(preview: Preview) -> Files {
         restart_failure: systemd::restart_file()
             .map(|path| path.with_extension("failed"))
             .and_then(last_line),
+        loaded: shared_keys(&running),
         next_file: config::next_file(&running.file, running.choice).map(|next| next.display().to_string()),
         key_age_s: key_file.and_then(|file| Some(file.modified().ok()?.elapsed().ok()?.as_secs())),
         ..Files::default()
@@ -160,6 +161,7 @@ fn check_files(preview: Preview) -> Files {
     match found {
         Ok(candidate) => Files {
             digest: Some(candidate.config.executive.common_digest()),
+            written: shared_keys(&candidate.config),
             changes: limited(candidate.delta.lines()),
             restart_changes: limited(candidate.delta.at_restart()),
             has_other_key: candidate.config.executive.links.cluster_key() != key,
@@ -170,6 +172,30 @@ fn check_files(preview: Preview) -> Files {
         Err(Checked::Good(_) | Checked::Unlisted) => files,
     }
 }
+
+/// The plain keys of `totem` and `quorum`, without those about the cluster key and the file itself.
+fn shared_keys(config: &Config) -> BTreeMap<String, String> {
+    let is_shared = |name: &str| match name.split_once('.') {
+        Some(("totem" | "quorum", key)) => {
+            !key.contains('.') && !key.starts_with("key") && key != "config_version"
+        }
+        _ => false,
+    };
+    let text = |value: &TypedValue| match value {
+        TypedValue::U8(number) => number.to_string(),
+        TypedValue::U16(number) => number.to_string(),
+        TypedValue::I32(number) => number.to_string(),
+        TypedValue::U32(number) => number.to_string(),
+        TypedValue::U64(number) => number.to_string(),
+        TypedValue::String(text) => text.clone(),
+    };
+    let entries = config.cmap_entries().filter(|(name, _)| is_shared(name));
+    let entries = entries.map(|(name, value)| (name.to_owned(), text(value)));
+    entries.filter(|(name, value)| name.len() + value.len() <= LINE_BYTES_MAX).take(KEYS_MAX).collect()
+}
+
+/// More than these sections have, unless the file has unknown keys.
+const KEYS_MAX: usize = 64;
 
 fn limited(mut lines: Vec<String>) -> Vec<String> {
     lines.truncate(LINES_MAX);

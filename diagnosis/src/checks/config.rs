@@ -1,6 +1,6 @@
 //! Checks that all nodes have the same configuration, key and version, in use and in their files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ipc::admin::{Files, NodeState};
 
@@ -10,16 +10,15 @@ use crate::{
     Severity::{Critical, Note, Warning},
     duration,
     incidents::DAY_MS,
+    printable,
     timeline::{Timeline, ms},
 };
 
 const RELOAD: &str = "corosyncctl reload";
 const ROTATE: &str = "corosyncctl key rotate";
 
-/// The remedy if the active files differ: no reload would accept them. Changes are refused until this is fixed, because each
-/// could undo what was edited on another node.
-const CHOOSE: &str = "corosyncctl config set totem.config_version NUMBER, with a higher number than now, on a node with \
- the correct file: it is copied to all nodes";
+/// Refuses to end quorum, unlike a restart by the service manager.
+pub(super) const RESTART: &str = "corosyncctl restart NODE";
 
 /// The nodes whose files were checked.
 fn checked<'a>(timeline: &Timeline<'a>) -> impl Iterator<Item = (&'a NodeState, &'a Files)> {
@@ -33,8 +32,28 @@ pub(super) fn files(timeline: &Timeline<'_>) -> Vec<Finding> {
     for (index, section) in ["nodelist", "totem", "quorum"].into_iter().enumerate() {
         let odd = outliers(timeline, |state| state.host.config.digest[index]);
         let text = format!("the running configuration differs from the other nodes in section {section}");
-        let problem = Problem::new(Cause::ConfigDiffers, odd, text)
-            .remedy(Configure, if differ { CHOOSE } else { RELOAD });
+        // No reload would accept files that differ. Changes are refused until then, because each could undo an edit.
+        let version =
+            timeline.states().map(|state| state.host.config.version).max().unwrap_or(0).saturating_add(1);
+        let choose = format!(
+            "corosyncctl config set totem.config_version {version}, on a node with the correct file: it is copied to all nodes"
+        );
+        let [odd_one, usual] = [true, false]
+            .map(|is_odd| checked(timeline).find(|(state, _)| odd.contains(&state.node) == is_odd));
+        let evidence = odd_one.zip(usual).and_then(|((odd_one, there), (usual, elsewhere))| {
+            let (key, [there, elsewhere]) = difference(section, &there.loaded, &elsewhere.loaded)?;
+            let [odd_one, usual] = [odd_one, usual].map(|state| timeline.names.label(state.node));
+            Some(printable(&format!(
+                "{key} is {} on {odd_one}, and {} on {usual}",
+                shown(there),
+                shown(elsewhere)
+            )))
+        });
+        let problem = Problem {
+            evidence: evidence.into_iter().collect(),
+            ..Problem::new(Cause::ConfigDiffers, odd, text)
+        }
+        .remedy(Configure, if differ { &choose } else { RELOAD });
         findings.extend((!problem.nodes.is_empty()).then(|| problem.is(Warning)));
     }
     let next = || checked(timeline).filter(|(_, files)| files.errors.is_empty() && files.next_file.is_some());
@@ -69,16 +88,29 @@ pub(super) fn files(timeline: &Timeline<'_>) -> Vec<Finding> {
                 Cause::RestartNeeded,
                 format!("changes in its configuration file take effect when it restarts: {keys}"),
             );
-            findings.push(problem.remedy_there(RestartDaemon, "systemctl restart corosync").is(Note));
+            findings.push(problem.remedy(RestartDaemon, RESTART).is(Note));
         }
         let mut changes = files.changes.iter().filter(|_| files.next_file.is_none());
         let Some(change) = changes.find(|change| !change.starts_with("totem.keyfile ")) else { continue };
+        let edit = difference("", &files.written, &files.loaded);
+        let change = edit.map_or_else(
+            || change.clone(),
+            |(key, [written, loaded])| {
+                format!("{key} is {} in the file, and {} in use", shown(written), shown(loaded))
+            },
+        );
         let problem = if differ && files.digest != Some(state.host.config.digest) {
-            let key =
-                change.split(' ').next().filter(|key| key.contains('.') && !key.starts_with("nodelist"));
-            let remedy = key.map_or("make the files identical on all nodes, then: corosyncctl reload".to_owned(), |key| {
-                format!("corosyncctl config set {key} VALUE, on a node whose file has a different value: that file is copied to all nodes")
-            });
+            // The command copies the file of its own node to all, if it changes that file.
+            let remedy = edit.map_or_else(
+                || "make the files identical on all nodes, then: corosyncctl reload".to_owned(),
+                |(key, values)| {
+                    let [apply, undo] = values.map(|value| match value {
+                        Some(value) => format!("corosyncctl config set {key} {value}"),
+                        None => format!("corosyncctl config unset {key}"),
+                    });
+                    format!("to undo the edit, there: {undo}; to apply it, on a node without it: {apply}")
+                },
+            );
             new(
                 Cause::FileDiffers,
                 format!("its configuration file differs from those of other nodes: {change}"),
@@ -96,6 +128,23 @@ pub(super) fn files(timeline: &Timeline<'_>) -> Vec<Finding> {
     findings
 }
 
+/// The first key with this prefix whose values differ. `None` is a key that is not set.
+fn difference<'a>(
+    prefix: &str,
+    one: &'a BTreeMap<String, String>,
+    other: &'a BTreeMap<String, String>,
+) -> Option<(&'a str, [Option<&'a str>; 2])> {
+    let key = one
+        .keys()
+        .chain(other.keys())
+        .find(|key| key.starts_with(prefix) && one.get(*key) != other.get(*key))?;
+    Some((key, [one, other].map(|values| values.get(key).map(String::as_str))))
+}
+
+fn shown(value: Option<&str>) -> &str {
+    value.unwrap_or("not set")
+}
+
 /// The cluster key: in use, in the files, and its age.
 pub(super) fn keys(timeline: &Timeline<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -109,10 +158,20 @@ pub(super) fn keys(timeline: &Timeline<'_>) -> Vec<Finding> {
             "corosync-keygen; copy the key to all nodes, set totem.crypto_cipher, and restart all nodes";
         findings.push(Problem::new(Cause::NoKey, [], text).remedy(Configure, remedy).is(Warning));
     }
+    // The file is the odd one only if a quorate ring has the key in use on its disks. Otherwise it may be the repair.
+    let is_key_settled =
+        checked(timeline).any(|(state, files)| state.view.is_quorate && !files.has_other_key);
     for (state, _) in checked(timeline).filter(|(_, files)| files.has_other_key) {
-        let text = "its key file differs from the key in use: it cannot rejoin after a restart";
+        let (text, remedy) = if is_key_settled {
+            (
+                "its key file differs from the key that the other nodes have: it cannot rejoin after a restart",
+                ROTATE,
+            )
+        } else {
+            ("its key file has a key that is not in use yet", "if that is the right key: corosyncctl reload")
+        };
         findings.push(
-            Problem::new(Cause::KeyFileDiffers, [state.node], text).remedy(Configure, ROTATE).is(Warning),
+            Problem::new(Cause::KeyFileDiffers, [state.node], text).remedy(Configure, remedy).is(Warning),
         );
     }
     // A file can also be newer than its key, for example after a copy.
@@ -133,8 +192,7 @@ pub(super) fn versions(timeline: &Timeline<'_>) -> Vec<Finding> {
     let finding = |state: &NodeState| {
         let text = format!("runs version {}, while other nodes run {}", state.version, newest.version);
         // Often the node only needs a restart.
-        let remedy =
-            format!("install version {} if it is not there yet; systemctl restart corosync", newest.version);
+        let remedy = format!("install version {} if it is not there yet; {RESTART}", newest.version);
         Problem::new(Cause::OldVersion, [state.node], text).remedy_there(RestartDaemon, remedy).is(Warning)
     };
     timeline.states().filter(|state| numbers(state) < numbers(&newest)).map(finding).collect()

@@ -2,6 +2,7 @@
 
 use ipc::admin::{Check, NodeState};
 
+use super::config::RESTART;
 use crate::{
     Action::{Configure, FixHost, Investigate, RestartDaemon},
     Cause, Finding, Measure, Problem,
@@ -25,16 +26,19 @@ fn disk(state: &NodeState) -> Option<Finding> {
     let (host, directory) = (&state.host, &state.host.state_dir);
     let disk = host.disk.clone().unwrap_or_default();
     let space = format!("df -h {directory}; free space or repair the disk, a restart is not needed");
+    let mount = format!(
+        "findmnt -T {directory}; dmesg | tail -n 30; repair the file system, a restart is not needed"
+    );
     let (severity, cause, text, remedy) = if host.late.contains(&Check::Disk) {
         let remedy = "dmesg | tail -n 30 shows the disk: repair it, a restart is not needed";
         (Critical, Cause::StateDir, "the disk with the state directory is not responding".to_owned(), remedy)
     } else if let Some(error) = disk.error.as_ref().or(host.state_error.as_ref()) {
-        (
-            Critical,
-            Cause::StateDir,
-            format!("cannot write to the state directory {directory}: {error}"),
-            &*space,
-        )
+        // The daemon's own sentence begins with what it could not write.
+        let error = error.split_once("cannot be written: ").map_or(error.as_str(), |(_, error)| error);
+        let text = format!(
+            "cannot write to the state directory {directory}, so events and changes of the votes are not stored: {error}"
+        );
+        (Critical, Cause::StateDir, text, if error.contains("No space") { &*space } else { &*mount })
     } else if let Some(free) = disk.free_bytes.filter(|free| *free < FREE_BYTES_MIN) {
         (
             Warning,
@@ -58,14 +62,16 @@ fn process(state: &NodeState) -> Vec<Finding> {
         );
     };
     let text = "the daemon runs without real-time priority: high CPU load can cause token timeouts and get the node fenced";
-    let remedy = "systemctl restart corosync; a container needs the capability CAP_SYS_NICE";
+    let remedy =
+        &format!("set LimitRTPRIO=99 for the service (a container needs CAP_SYS_NICE), then: {RESTART}");
     check(host.is_real_time == Some(false), Warning, Cause::NoRealTime, text, RestartDaemon, remedy);
     let text = "the daemon runs without real-time priority, because system.sched_rr is off";
-    let remedy = "corosyncctl config unset system.sched_rr; then: systemctl restart corosync";
+    let remedy = &format!("corosyncctl config unset system.sched_rr; then: {RESTART}");
     check(host.is_real_time.is_none(), Note, Cause::NoRealTime, text, Configure, remedy);
     let text =
         "the daemon's memory is not locked: swapping can stall it and can write the cluster key to disk";
-    let remedy = "systemctl restart corosync; a container needs an unlimited RLIMIT_MEMLOCK";
+    let remedy =
+        &format!("set LimitMEMLOCK=infinity for the service and any container around it, then: {RESTART}");
     check(host.is_memory_locked == Some(false), Warning, Cause::NotLocked, text, RestartDaemon, remedy);
     let text = "the configuration check timed out: a disk or DNS server is not responding";
     let remedy = "corosync -t shows what it waits for; use addresses instead of names";

@@ -56,7 +56,7 @@ fn a_fault_that_several_nodes_have_is_listed_once() {
     let mut cluster = Cluster::new(3);
     [1, 3].into_iter().for_each(|node| cluster.on(node).host.is_memory_locked = Some(false));
     assert_eq!(cluster.findings(), [(Cause::NotLocked, Warning, vec![1, 3])]);
-    assert!(remedies(&cluster.facts(1)).starts_with("on nodes 1 and 3: systemctl restart"));
+    assert!(remedies(&cluster.facts(1)).starts_with("on nodes 1 and 3: set LimitMEMLOCK"));
     let mut two = Cluster::new(2);
     two.on(2).host.time_ms -= 2_000;
     assert_eq!(two.findings(), [(Cause::Clocks, Warning, vec![1, 2])], "neither clock is known to be right");
@@ -68,10 +68,16 @@ fn a_file_that_one_node_has_alone_differs_and_one_that_all_have_is_not_applied()
     let changed = Files {
         digest: Some([0, 7, 0]),
         changes: vec!["totem.token changes".to_owned()],
+        written: [("totem.token".to_owned(), "4000".to_owned())].into(),
         ..Files::default()
     };
     *files(cluster.on(3)) = changed.clone();
     assert_eq!(cluster.findings(), [(Cause::FileDiffers, Warning, vec![3])]);
+    assert_eq!(
+        remedies(&cluster.facts(1)),
+        "to undo the edit, there: corosyncctl config unset totem.token; to apply it, on a node without it: corosyncctl \
+         config set totem.token 4000"
+    );
     (1..=2).for_each(|node| *files(cluster.on(node)) = changed.clone());
     assert_eq!(cluster.findings(), [(Cause::NotApplied, Warning, vec![1, 2, 3])]);
 
@@ -79,7 +85,19 @@ fn a_file_that_one_node_has_alone_differs_and_one_that_all_have_is_not_applied()
     in_use.on(2).host.config.digest = [0, 7, 0];
     assert_eq!(remedies(&in_use.facts(1)), "corosyncctl reload");
     files(in_use.on(2)).digest = Some([0, 7, 0]);
-    assert!(remedies(&in_use.facts(1)).starts_with("corosyncctl config set totem.config_version "));
+    assert!(remedies(&in_use.facts(1)).starts_with("corosyncctl config set totem.config_version 1,"));
+    files(in_use.on(1)).loaded = [("totem.token".to_owned(), "2000".to_owned())].into();
+    assert_eq!(
+        in_use.diagnose().findings[0].problem.evidence,
+        ["totem.token is not set on node 2, and 2000 on node 1"]
+    );
+}
+
+#[test]
+fn a_key_file_that_may_be_the_repair_is_not_rotated_away() {
+    let mut alone = Cluster::new(1);
+    files(alone.on(1)).has_other_key = true;
+    assert_eq!(remedies(&alone.facts(1)), "if that is the right key: corosyncctl reload");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! What only the daemon knows of a node: its machine, its process and its files.
 
-use std::net::SocketAddr;
+use std::{collections::BTreeMap, net::SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -124,6 +124,10 @@ pub struct Files {
     pub next_file: Option<String>,
     /// Its shared settings. `None` if it has errors.
     pub digest: Option<Digest>,
+    /// Its keys of the sections `totem` and `quorum`, with their values as they are written.
+    pub written: BTreeMap<String, String>,
+    /// The same for the configuration in use.
+    pub loaded: BTreeMap<String, String>,
     /// Its errors.
     pub errors: Vec<String>,
     /// What a reload would change.

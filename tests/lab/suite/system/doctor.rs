@@ -50,7 +50,8 @@ fn each_fault_is_found_with_its_node() {
     assert!(is_healthy.is_some(), "{diagnosis:#}");
 
     cluster.node(2).edit_config(|text| text.replace("token = 1000", "token = 1500"));
-    wait_finding(&cluster, "file_differs", 2);
+    let found = wait_finding(&cluster, "file_differs", 2).to_string();
+    assert!(found.contains("totem.token is 1500 in the file, and 1000 in use"), "{found}");
 
     cluster.node_mut(3).break_state(StateFault::Full);
     let found = wait_finding(&cluster, "state_dir", 3);

@@ -401,11 +401,7 @@ impl Scene {
         let concerned = if nodes.is_empty() { &[asked][..] } else { &nodes };
         let starts =
             remedy.contains("systemctl start corosync") || remedy.contains("systemctl restart corosync");
-        if starts
-            && !concerned.iter().all(|&node| self.down == Some(node))
-            && cause != "no_real_time"
-            && cause != "not_locked"
-        {
+        if starts && !concerned.iter().all(|&node| self.down == Some(node)) {
             return false;
         }
         let all_paths = |is_so: &dyn Fn(NodeNumber, NodeNumber) -> bool| {
