@@ -186,7 +186,7 @@ fn cmap_requests() -> [cmap::Request; 10] {
     ]
 }
 
-fn cfg_requests() -> [cfg::Request; 19] {
+fn cfg_requests() -> [cfg::Request; 12] {
     [
         cfg::Request::RingStatusGet,
         cfg::Request::RingReenable,
