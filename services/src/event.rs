@@ -626,7 +626,7 @@ impl NodeEvent {
             Self::Paused { late } => {
                 // corosync's phrase, which administrators search for.
                 let text = format!(
-                    "corosync main process was not scheduled for {} ms: the machine was paused or overloaded",
+                    "corosync main process was not scheduled for {} ms: it was stopped, or the machine was paused or overloaded",
                     late.as_millis()
                 );
                 EventFacts::new(Kind::Paused, text).because(Cause::Paused).lasting(*late).warns()

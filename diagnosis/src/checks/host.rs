@@ -30,8 +30,10 @@ fn disk(state: &NodeState) -> Option<Finding> {
         "findmnt -T {directory}; dmesg | tail -n 30; repair the file system, a restart is not needed"
     );
     let (severity, cause, text, remedy) = if host.late.contains(&Check::Disk) {
-        let remedy = "dmesg | tail -n 30 shows the disk: repair it, a restart is not needed";
-        (Critical, Cause::StateDir, "the disk with the state directory is not responding".to_owned(), remedy)
+        let text = format!(
+            "a test write to {directory} has not finished in time: its disk hangs, or the machine is overloaded"
+        );
+        (Critical, Cause::StateDirSlow, text, "dmesg | tail -n 30; iostat -x 1 3; a restart is not needed")
     } else if let Some(error) = disk.error.as_ref().or(host.state_error.as_ref()) {
         // The daemon's own sentence begins with what it could not write.
         let error = error.split_once("cannot be written: ").map_or(error.as_str(), |(_, error)| error);

@@ -25,7 +25,7 @@ fn a_fault_of_one_node_is_found_with_its_node() {
     type Case = (fn(&mut NodeState), Cause, Severity);
     let cases: [Case; 17] = [
         (|it| it.host.state_error = Some("No space".to_owned()), Cause::StateDir, Critical),
-        (|it| it.host.late = vec![Check::Disk], Cause::StateDir, Critical),
+        (|it| it.host.late = vec![Check::Disk], Cause::StateDirSlow, Critical),
         (|it| disk(it).free_bytes = Some(65_536), Cause::StateDirSpace, Warning),
         (|it| disk(it).write_us = Some(350_000), Cause::StateDirSlow, Warning),
         (|it| it.host.is_real_time = Some(false), Cause::NoRealTime, Warning),
