@@ -263,7 +263,7 @@ ring0_addr = \"127.0.0.1\"
         let directory = tempfile::tempdir().expect("a temporary directory");
         let running = running(&directory);
         let refused = |text: &str| lines(store(&running, text));
-        assert!(refused(TEXT).contains("has config_version 0, but this node already has version 0"));
+        assert!(refused(TEXT).contains("has config_version 0, which is not above this node's 0"));
         assert!(refused(&next(1, "token = 1")).contains("corosync.toml:3:9: token is 1"));
         assert!(refused(&next(1, "cluster_name = \"b\"")).contains("a reload cannot change it"));
         assert!(refused("totem {\n}\n").contains("corosync.toml"));

@@ -121,10 +121,7 @@ impl Node {
                         | Request::Evs(
                             evs::Request::MulticastJoined { .. } | evs::Request::MulticastGroups { .. }
                         )
-                        | Request::Cfg(
-                            cfg::Request::TryShutdown { .. }
-                                | cfg::Request::ReloadConfig
-                        )
+                        | Request::Cfg(cfg::Request::TryShutdown { .. } | cfg::Request::ReloadConfig)
                 );
                 let before = self.owed.get(&client).copied().unwrap_or(0);
                 self.owed.insert(client, before + usize::from(!silent));

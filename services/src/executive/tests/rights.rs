@@ -132,14 +132,17 @@ fn every_command_needs_its_right() {
 }
 
 #[test]
-fn a_setting_is_the_value_in_use() {
+fn a_setting_is_the_configured_value_or_else_the_one_in_effect() {
     let mut single = node();
     let entry = |key: &str, value: u32| (Key::new(key.to_owned()).unwrap(), Value::from(value));
-    let entries =
-        vec![entry("totem.token", 1000), entry("runtime.config.totem.token", 1650), entry("totem.join", 50)];
+    let entries = vec![
+        entry("totem.token", 1000),
+        entry("runtime.config.totem.token", 1650),
+        entry("runtime.config.totem.join", 50),
+    ];
     single.with(|node, now| node.configure(now, ConfigureReason::Reload, entries));
     let values = ["totem.token", "totem.join", "totem.hold"].map(|key| single.executive.setting(key));
-    assert_eq!(values, [Some("1650".to_owned()), Some("50".to_owned()), None]);
+    assert_eq!(values, [Some("1000".to_owned()), Some("50".to_owned()), None]);
 }
 
 #[test]
