@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, ops::Deref};
 use ipc::admin::{Cause, Event, EventKind, NodeState};
 
 use self::clocks::Freeze;
-use crate::{Facts, Names, Nodes, duration, symptom::SLACK_MS};
+use crate::{
+    Facts, Names, Nodes, duration,
+    symptom::{RECONNECT_MS, SLACK_MS},
+};
 
 /// The end of what continues.
 pub(crate) const OPEN: i64 = 1 << 60;
@@ -178,8 +181,15 @@ fn locate(freeze: &Freeze, logs: &mut BTreeMap<u32, Vec<Row<'_>>>) -> Option<(u3
     let is_silence = |row: &&Row<'_>| {
         row.kind == EventKind::PeerDown && row.cause == Some(Cause::Silent) && row.nodes == [node]
     };
+    let start = |row: &Row<'_>| row.at - row.lasted_ms.map_or(0, ms);
+    // In a silence that is much longer than the freeze, something else has happened too, perhaps first.
+    let is_no_longer = |down: &&Row<'_>| {
+        let is_back =
+            |row: &&Row<'_>| row.kind == EventKind::PeerUp && row.nodes == [node] && row.at > down.at;
+        logs[&down.node].iter().find(is_back).is_none_or(|up| up.at < start(down) + lasted + RECONNECT_MS)
+    };
     let starts =
-        logs.values().flatten().filter(is_silence).map(|row| (row.at - row.lasted_ms.map_or(0, ms), row.at));
+        logs.values().flatten().filter(is_silence).filter(is_no_longer).map(|row| (start(row), row.at));
     let fits = |(start, seen): &(i64, i64)| {
         after < *seen && *seen < start + lasted + SLACK_MS && start + lasted < before + SLACK_MS
     };
