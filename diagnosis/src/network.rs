@@ -130,8 +130,15 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         symptoms.push(Symptom { detail: span.row.cause, ..symptom });
     }
     for span in until(Kind::AddressTaken, &[Kind::PeerUp]) {
+        // The report can come before the loss of the peer, or shortly after it.
+        let is_its_loss = |row: &Row<'_>| {
+            let is_recent = (span.row.at - 2 * timeline.timeout..=span.row.at).contains(&row.at);
+            is_recent && row.node == span.row.node && row.nodes == [span.about]
+        };
+        let lost =
+            timeline.rows(Kind::PeerDown).filter(is_its_loss).map(|row| row.at - row.lasted_ms.map_or(0, ms));
         symptoms.push(Symptom {
-            start: span.row.at - 2 * timeline.timeout,
+            start: lost.max().unwrap_or(span.row.at),
             ..outward(Cause::AddressTaken, &span)
         });
     }
