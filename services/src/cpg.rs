@@ -30,6 +30,7 @@ mod joinlist;
 mod message;
 mod payload;
 mod process;
+mod progress;
 
 use bytes::Bytes;
 use ipc::message::{
@@ -53,6 +54,7 @@ use self::{
     message::{CpgContent, CpgMessage, HeadPool},
     payload::Payload,
     process::{FragmentCheck, FragmentError, ProcessId},
+    progress::GroupProgress,
 };
 use crate::{
     dlm::DlmUse,
@@ -86,6 +88,7 @@ pub(crate) struct Cpg {
     heads: HeadPool,
     handles: HandleSource,
     joins: JoinLimit,
+    pub(crate) progress: GroupProgress,
 }
 
 /// The configuration whose sync completed last, as clients receive it.
@@ -114,6 +117,7 @@ pub(crate) fn ring_need(request: &Request) -> RingNeed {
         | Request::Finalize
         | Request::MembershipGet { .. }
         | Request::LocalGet
+        | Request::GroupStatus { .. }
         | Request::IterationInitialize { .. }
         | Request::IterationNext { .. }
         | Request::IterationFinalize { .. } => RingNeed::Nothing,
@@ -132,6 +136,7 @@ impl Cpg {
             heads: HeadPool::default(),
             handles: HandleSource::new(seed),
             joins: JoinLimit::default(),
+            progress: GroupProgress::default(),
         }
     }
 
@@ -213,6 +218,8 @@ impl Cpg {
                 }
             }
             Request::MembershipGet { group } => Reply::MembershipGet(self.membership(group)),
+            // With a quorum provider, the dispatcher answers.
+            Request::GroupStatus { .. } => Reply::GroupStatus(Err(CsError::NotSupported)),
             Request::LocalGet => Reply::LocalGet { nodeid: self.node.get() },
             Request::IterationInitialize { group, kind } => {
                 Reply::IterationInitialize(self.iteration_initialize(client, group, kind))
@@ -240,6 +247,7 @@ impl Cpg {
             return false;
         };
         let process = ProcessId { node: sender, pid };
+        self.progress.count(group, matches!(content, CpgContent::Down(_)));
         match content {
             CpgContent::Message(payload) => {
                 self.on_message(process, group, &Payload::new(payload, rest), out)
@@ -294,6 +302,7 @@ impl Cpg {
             id: RingId { nodeid: completion.ring.rep.get(), seq: completion.ring.seq.0 },
             members: nodes.take(EVENT_LIST_MAX).collect(),
         };
+        self.progress.enter(ring.id);
         let before = std::mem::replace(&mut self.ring, ring);
         if before.members.is_empty() {
             // The node's first ring is not a change: clients get the same events as if they had connected in it.

@@ -11,6 +11,7 @@ use ipc::{
         ClientId, CsError, Reply, Request, ServerStats, Service,
         cfg::Request as CfgRequest,
         cmap::{Key, Value},
+        cpg::{GroupName, GroupStatus},
     },
 };
 use protocol::{
@@ -198,6 +199,7 @@ impl Services {
         match topic {
             Some(Topic::Cpg) if self.barrier.admits_clients() => {
                 let fits = self.cpg.handle_message(delivery, out);
+                self.cpg.progress.date(now);
                 self.dropped.unfit += u64::from(!fits);
             }
             Some(Topic::Cpg) => {
@@ -407,6 +409,12 @@ impl Services {
             {
                 out.reply(client, Reply::Cpg(ipc::message::cpg::Reply::Join(CsError::TryAgain)));
             }
+            Request::Cpg(ipc::message::cpg::Request::GroupStatus { group: Some(group) })
+                if self.votequorum.is_some() =>
+            {
+                let status = self.group_status(now, &group);
+                out.reply(client, Reply::Cpg(ipc::message::cpg::Reply::GroupStatus(Ok(status))));
+            }
             Request::Cpg(request) => self.cpg.handle_request(now, client, request, out),
             Request::Evs(request) => self.evs.handle_request(client, request, out),
             Request::Quorum(request) => {
@@ -420,6 +428,13 @@ impl Services {
             },
             Request::Unknown => out.reply(client, Reply::Refused(CsError::NotSupported)),
         }
+    }
+
+    fn group_status(&self, now: Instant, group: &GroupName) -> GroupStatus {
+        let votes = self.votequorum.as_ref();
+        let is_quorate = votes.is_some_and(|votes| votes.quorate_in(now).is_some());
+        let tally = votes.and_then(Votequorum::tally).filter(|_| is_quorate);
+        self.cpg.progress.status(now, group, tally, self.barrier.is_complete())
     }
 
     /// Whether a process has the right to a command.
@@ -727,7 +742,7 @@ impl Services {
         {
             votequorum.write_keys(self.cmap.map());
         }
-        self.announce_quorum(out);
+        self.announce_quorum(now, out);
         self.cmap.handle_timeout(now)
     }
 
@@ -743,7 +758,7 @@ impl Services {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.watch(now, ring, answers, out);
         }
-        self.announce_quorum(out);
+        self.announce_quorum(now, out);
     }
 
     /// The configuration for which clients have quorum. A later ring may be installed already.
@@ -826,7 +841,7 @@ impl Services {
         if let Some(completion) = &completion {
             self.quorum.activate(completion, out);
         }
-        self.announce_quorum(out);
+        self.announce_quorum(now, out);
         if let Some(completion) = &completion {
             self.cmap.activate(completion);
             self.admin.activate(now, completion, self.cmap.map(), out);
@@ -835,9 +850,10 @@ impl Services {
         self.advance_admin(now, out);
     }
 
-    fn announce_quorum(&mut self, out: &mut Outbox) {
+    fn announce_quorum(&mut self, now: Instant, out: &mut Outbox) {
         if let Some(announcement) = self.votequorum.as_mut().and_then(Votequorum::take_announcement) {
             self.quorum.announce(&announcement, out);
+            self.cpg.progress.handle_quorum(now, announcement.quorate.then_some(announcement.ring));
             if let Some(votequorum) = &self.votequorum {
                 votequorum.write_keys(self.cmap.map());
             }
@@ -868,7 +884,7 @@ impl Services {
                     votequorum.activate(now, &completion, out);
                 }
                 // A node that was cut off says so before it names the new members.
-                self.announce_quorum(out);
+                self.announce_quorum(now, out);
                 if let Some(votequorum) = &mut self.votequorum {
                     votequorum.settle(now, out);
                     votequorum.write_keys(self.cmap.map());

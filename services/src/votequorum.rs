@@ -554,6 +554,11 @@ impl Votequorum {
         tally.sets().iter().flat_map(|set| set.seats()).filter_map(|seat| NodeId::new(seat.node)).collect()
     }
 
+    /// This node's id, and the members with their votes.
+    pub(crate) fn tally(&self) -> Option<(u32, votes::Tally<'_>)> {
+        Some((self.this.get(), self.node.vote_state()?.tally()))
+    }
+
     /// Whether the other members have quorum without this one, by their own vote reports.
     pub(crate) fn keeps_quorum_without(&self, node: NodeId) -> bool {
         let others = |state: &VoteState| state.tally().only(|member| member.node != node.get()).verdict();

@@ -156,7 +156,8 @@ impl<'a> Tally<'a> {
         &self.members
     }
 
-    pub(crate) fn member(&self, node: u32) -> Option<&'a VoteReport> {
+    /// The report of a member.
+    pub fn member(&self, node: u32) -> Option<&'a VoteReport> {
         Some(self.members[self.members.binary_search_by_key(&node, |member| member.node).ok()?])
     }
 

@@ -325,6 +325,7 @@ pub(crate) fn rule(request: &Request) -> (Right, &'static str) {
         },
         Request::Cpg(request) => match request {
             cpg::Request::MembershipGet { .. } => (Read, "cpg_membership_get"),
+            cpg::Request::GroupStatus { .. } => (Read, "the status of a group"),
             cpg::Request::LocalGet => (Read, "cpg_local_get"),
             cpg::Request::IterationInitialize { .. } => (Read, "cpg_iteration_initialize"),
             cpg::Request::IterationNext { .. } => (Read, "cpg_iteration_next"),

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{
-    ATOMIC_MESSAGE_BYTES_MAX, Address, Event, Fragment, GroupName, IterationKind, MEMBERS_MAX, Reason, Reply,
-    Request, ZeroCopy, id,
+    ATOMIC_MESSAGE_BYTES_MAX, Address, Event, Fragment, GroupName, GroupStatus, IterationKind, MEMBERS_MAX,
+    Reason, Reply, Request, ZeroCopy, id,
 };
 use crate::message::{CsError, Incoming, MessageError, RingId, fields::Fields};
 
@@ -26,6 +26,7 @@ pub(in crate::message) fn decode(message: &Bytes) -> Result<Incoming, MessageErr
             Request::Multicast { guarantee: fields.u32(24), message }
         }
         id::MEMBERSHIP_GET => Request::MembershipGet { group: name_in(fields.need(152)?, 16) },
+        id::GROUP_STATUS => Request::GroupStatus { group: name_in(fields.need(152)?, 16) },
         id::LOCAL_GET => Request::LocalGet,
         id::ITERATION_INITIALIZE => {
             let fields = fields.need(160)?;
@@ -79,6 +80,21 @@ pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Re
         Request::Finalize => Reply::Finalize(error),
         Request::Multicast { .. } | Request::ZeroCopyExecute { .. } => Reply::ZeroCopyExecute(error),
         Request::PartialMulticast { .. } => Reply::PartialMulticast(error),
+        Request::GroupStatus { .. } if error != CsError::Ok => Reply::GroupStatus(Err(error)),
+        Request::GroupStatus { .. } => {
+            let fields = fields.need(96)?;
+            Reply::GroupStatus(Ok(GroupStatus {
+                ring: fields.ring(24),
+                position: fields.u64(40),
+                quorate_since: fields.flag(88).then(|| fields.u64(48)),
+                stable_ms: fields.u64(56),
+                quiet_ms: fields.u64(64),
+                voter_set: fields.u64(72),
+                votes: fields.u32(80),
+                blocking_votes: fields.u32(84),
+                is_complete: fields.flag(89),
+            }))
+        }
     })
 }
 

@@ -17,7 +17,9 @@ impl Encode for Reply {
             | Self::Finalize(_)
             | Self::ZeroCopyBuffer(_)
             | Self::ZeroCopyExecute(_)
-            | Self::PartialMulticast(_) => RESPONSE_HEADER_BYTES,
+            | Self::PartialMulticast(_)
+            | Self::GroupStatus(Err(_)) => RESPONSE_HEADER_BYTES,
+            Self::GroupStatus(Ok(_)) => 96,
             Self::MembershipGet(_) => 32 + MEMBERSHIP_ADDRESSES_MAX * Address::BYTES,
             Self::LocalGet { .. } | Self::IterationInitialize(_) => 32,
             Self::IterationNext(_) => 168,
@@ -56,6 +58,19 @@ impl Encode for Reply {
             Self::ZeroCopyBuffer(error) => bare(0, *error).put(sink),
             Self::ZeroCopyExecute(error) => bare(2, *error).put(sink),
             Self::PartialMulticast(error) => bare(18, *error).put(sink),
+            Self::GroupStatus(Err(error)) => bare(id::GROUP_STATUS, *error).put(sink),
+            Self::GroupStatus(Ok(status)) => Fixed::<96>::response(id::GROUP_STATUS, bytes, CsError::Ok)
+                .u32(24, status.ring.nodeid)
+                .u64(32, status.ring.seq)
+                .u64(40, status.position)
+                .u64(48, status.quorate_since.unwrap_or_default())
+                .u64(56, status.stable_ms)
+                .u64(64, status.quiet_ms)
+                .u64(72, status.voter_set)
+                .u32(80, status.votes)
+                .u32(84, status.blocking_votes)
+                .bytes(88, &[status.quorate_since.is_some().into(), status.is_complete.into()])
+                .put(sink),
         }
     }
 }
@@ -151,7 +166,7 @@ impl Encode for Request {
             Self::Multicast { message, .. } | Self::ZeroCopyExecute { message, .. } => {
                 Self::multicast_bytes(message)
             }
-            Self::MembershipGet { .. } => 152,
+            Self::MembershipGet { .. } | Self::GroupStatus { .. } => 152,
             Self::LocalGet | Self::Finalize => 16,
             Self::IterationNext { .. } | Self::IterationFinalize { .. } => 24,
             Self::PartialMulticast { fragment, .. } => 56 + fragment.len(),
@@ -174,6 +189,7 @@ impl Encode for Request {
             Self::MembershipGet { group } => {
                 group_request::<152>(id::MEMBERSHIP_GET, group.as_ref()).put(sink);
             }
+            Self::GroupStatus { group } => group_request::<152>(id::GROUP_STATUS, group.as_ref()).put(sink),
             Self::LocalGet => Fixed::<16>::request(id::LOCAL_GET, bytes).put(sink),
             Self::IterationInitialize { group, kind } => {
                 group_request::<160>(id::ITERATION_INITIALIZE, group.as_ref())

@@ -83,7 +83,7 @@ fn every_request_of_every_service_needs_its_right() {
                 (Service::Cfg, 1..=4 | 7 | 8 | 10) => Right::Manage,
                 (Service::Cmap, 2 | 4..=9) => Right::Read,
                 (Service::Cmap, 0 | 1 | 3) => Right::Manage,
-                (Service::Cpg, 1 | 3..=8) => Right::Read,
+                (Service::Cpg, 1 | 3..=8 | 1000) => Right::Read,
                 (Service::Cpg, 0 | 2 | 11 | 12) => Right::Use,
                 (Service::Evs, 1 | 4) => Right::Read,
                 (Service::Evs, 0 | 2 | 3) => Right::Use,
