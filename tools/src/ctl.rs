@@ -16,6 +16,7 @@ mod history;
 mod html_report;
 mod init;
 mod key;
+mod lock;
 mod node;
 mod pause_expected;
 mod quorum;
@@ -36,8 +37,8 @@ use serde_json::json;
 
 use self::{
     bench::Bench, config::Config, convert::Convert, history::History, html_report::Report, init::Init,
-    key::Key, node::Node, pause_expected::PauseExpected, restart::Restart, takeover::Takeover, top::Top,
-    what_if::WhatIf,
+    key::Key, lock::Lock, node::Node, pause_expected::PauseExpected, restart::Restart, takeover::Takeover,
+    top::Top, what_if::WhatIf,
 };
 use crate::{Failure, local_daemon::Daemon, say};
 
@@ -88,6 +89,11 @@ enum Command {
     ///
     /// The other nodes wait for it, so that it does not cause a failover.
     PauseExpected(PauseExpected),
+    /// Run a command on one node at a time.
+    ///
+    /// Waits for a cluster-wide lock, without limit unless --timeout is given. The command gets a fencing token in
+    /// COROSYNC_LOCK_TOKEN, and is killed if the lock is lost. Exits with the command's status, or 75 after a loss.
+    Lock(Lock),
     /// Create a new cluster with this machine as its first node.
     ///
     /// Writes the key and the configuration, and starts the daemon.
@@ -196,6 +202,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Reload => command::reload(daemon, options.json),
         Command::Restart(restart) => restart::run(restart, daemon, options.json),
         Command::PauseExpected(pause) => pause_expected::run(pause, daemon, options.json),
+        Command::Lock(lock) => lock::run(lock, daemon),
         Command::Init(init) => init::run(init, daemon, options.json),
         Command::Node(node) => node::run(node, daemon, options.json),
         Command::Config(config) => config::run(config, daemon, options.json),

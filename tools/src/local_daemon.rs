@@ -15,13 +15,15 @@ pub(crate) struct Daemon {
     #[arg(long, global = true, value_name = "NAME")]
     instance: Option<String>,
 
-    /// How long to wait for a busy daemon.
-    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10)]
-    timeout: u32,
+    /// How long to wait for a busy daemon [default: 10].
+    #[arg(long, global = true, value_name = "SECONDS")]
+    timeout: Option<u32>,
 }
 
 /// Exit status if the daemon stays busy: corosync's number for `CS_ERR_TRY_AGAIN`.
 pub(crate) const BUSY: u8 = 6;
+
+const TIMEOUT_SECONDS: u32 = 10;
 
 /// The minimum timeout for the daemon to answer a connection.
 const ANSWER_MIN: Duration = Duration::from_secs(1);
@@ -29,7 +31,10 @@ const ANSWER_MIN: Duration = Duration::from_secs(1);
 impl Daemon {
     /// The same daemon, but with the timeout capped at `seconds`.
     pub(crate) fn within(&self, seconds: u32) -> Self {
-        Self { instance: self.instance.clone(), timeout: self.timeout.min(seconds) }
+        Self {
+            instance: self.instance.clone(),
+            timeout: Some(self.timeout.unwrap_or(TIMEOUT_SECONDS).min(seconds)),
+        }
     }
 
     /// A client of the admin API.
@@ -84,7 +89,7 @@ impl Daemon {
         if !matches!(error, Error::Service(CsError::TryAgain)) {
             return Failure::new(message);
         }
-        let (seconds, reason) = (self.timeout, self.waits_for());
+        let (seconds, reason) = (self.timeout().as_secs(), self.waits_for());
         Failure::with_code(
             format_args!("{message}\nthe daemon is still busy after {seconds} s: {reason}"),
             BUSY,
@@ -113,6 +118,11 @@ impl Daemon {
 
     /// How long to wait for a busy daemon.
     pub(crate) fn timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout.into())
+        self.given_timeout().unwrap_or(Duration::from_secs(TIMEOUT_SECONDS.into()))
+    }
+
+    /// The timeout on the command line.
+    pub(crate) fn given_timeout(&self) -> Option<Duration> {
+        self.timeout.map(|seconds| Duration::from_secs(seconds.into()))
     }
 }

@@ -17,6 +17,9 @@
 //! Each module has a `Client` for threads. With the feature `async` it also has an `AsyncClient` for tasks of a tokio
 //! runtime, whose events are a [`Stream`](futures_core::Stream). Both offer the same calls.
 //!
+//! With the feature `replicated`, the module `replicated` has state machines, a map and locks that survive faults. Start there
+//! unless you need your own protocol.
+//!
 //! With the feature `admin`, the module `admin` is a client of the admin API of this project's daemon.
 //!
 //! # Behaviour of calls
@@ -70,11 +73,15 @@ mod error;
 pub mod evs;
 pub mod quorum;
 pub mod reconnect;
+#[cfg(feature = "replicated")]
+pub mod replicated;
 mod service;
 pub mod votequorum;
 
 pub use error::{Error, InvalidData};
 pub use ipc::{client::Impostor, message::CsError};
+#[cfg(feature = "replicated")]
+pub use replicated::{Lock, Map, Replicated, Snapshot, StateMachine};
 
 /// When a message is delivered. The order of messages is the same with both guarantees.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

@@ -85,6 +85,12 @@ impl Default for Spec {
 }
 
 impl Spec {
+    /// The default, with votequorum in its `corosync.toml`.
+    #[must_use]
+    pub fn with_quorum() -> Self {
+        Self { totem: "[quorum]\nprovider = \"corosync_votequorum\"\n".to_owned(), ..Self::default() }
+    }
+
     /// The name of the configuration file in a node's directory.
     #[must_use]
     pub fn file_name(&self) -> &'static str {

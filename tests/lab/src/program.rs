@@ -88,6 +88,13 @@ impl Program {
         })
     }
 
+    /// Waits until the program has closed its output, and returns all lines.
+    #[must_use]
+    pub fn whole_output(mut self) -> Vec<String> {
+        self.history.extend(self.lines.iter());
+        self.history
+    }
+
     /// All lines received so far.
     pub fn history(&mut self) -> &[String] {
         self.history.extend(self.lines.try_iter());

@@ -30,7 +30,6 @@ const SMOKE: &[&str] = &[
     "system::doctor::the_members",
     "system::evs::c_programs_on_three_nodes",
     "system::evs::survivors",
-    "system::examples::a_lock_is_held",
     "system::examples::the_example_of_each_service",
     "system::failover::a_killed_daemon",
     "system::failover::a_node_that_is_cut_off",
@@ -46,6 +45,7 @@ const SMOKE: &[&str] = &[
     "system::cfg::a_signal_reloads",
     "system::quorum::a_change_reaches",
     "system::quorum::a_daemon_that_was_left_out",
+    "system::replicated::the_examples",
     "system::upgrade::one_command",
 ];
 
@@ -53,6 +53,8 @@ const EXCLUSIVE: &[&str] = &[
     "interop::differential::",
     "system::control::",
     "system::order::",
+    "system::replicated::a_newcomer",
+    "system::replicated::histories",
     "system::hostile::packets_without",
     "system::hostile::forged",
 ];

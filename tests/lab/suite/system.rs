@@ -28,6 +28,7 @@ mod mtu;
 mod nodes;
 mod order;
 mod quorum;
+mod replicated;
 mod report;
 mod rights;
 mod start;
@@ -61,6 +62,7 @@ pub(crate) fn tests() -> Vec<Test> {
         nodes::tests(),
         order::tests(),
         quorum::tests(),
+        replicated::tests(),
         report::tests(),
         rights::tests(),
         start::tests(),

@@ -7,7 +7,7 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Inspect", &["status", "doctor", "history", "top", "report", "quorum", "bench"]),
     ("Configure", &["init", "node", "config", "key", "reload"]),
-    ("Maintain", &["restart", "pause-expected"]),
+    ("Maintain", &["restart", "pause-expected", "lock"]),
     ("Install and migrate", &["takeover", "convert", "completions"]),
 ];
 
