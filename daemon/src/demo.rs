@@ -6,7 +6,6 @@
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
 
-mod daemons;
 mod member;
 mod steps;
 mod timeline;
@@ -23,15 +22,15 @@ use tokio::{
     sync::oneshot,
 };
 
-use self::{daemons::Daemons, steps::Demo, timeline::Timeline};
-use crate::cli::Exit;
+use self::{steps::Demo, timeline::Timeline};
+use crate::{cli::Exit, local_cluster::Daemons};
 
 /// Time limit for the whole demo.
 const TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
-enum DemoError {
+pub(crate) enum DemoError {
     #[error("cannot set up the cluster: {0}")]
     Setup(String),
     #[error("node {node}: {error}")]

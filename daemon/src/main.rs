@@ -17,6 +17,7 @@ mod crash_notifier;
 mod demo;
 mod driver;
 mod join;
+mod local_cluster;
 mod log;
 mod net;
 mod observe;

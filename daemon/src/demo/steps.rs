@@ -14,10 +14,10 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
     DemoError,
-    daemons::Daemons,
     member::{Delivered, Member},
     timeline::{Timeline, thousands},
 };
+use crate::local_cluster::Daemons;
 
 /// The running demo.
 #[derive(Debug)]

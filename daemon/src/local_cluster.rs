@@ -16,8 +16,7 @@ use std::{
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::DemoError;
-use crate::sys;
+use crate::{demo::DemoError, sys};
 
 /// Daemons on 127.0.0.1, 127.0.0.2, and so on. Dropping this value stops them and removes their directory.
 #[derive(Debug)]
