@@ -11,7 +11,7 @@ use crate::{Failure, node_list::text};
 /// The options of all tools that connect to the daemon.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Daemon {
-    /// Connect to the daemon with this system.ipc_instance.
+    /// Connect to the daemon with this system.ipc_instance. Defaults to $COROSYNC_INSTANCE.
     #[arg(long, global = true, value_name = "NAME")]
     instance: Option<String>,
 
@@ -44,7 +44,7 @@ impl Daemon {
 
     /// Whether this is the daemon that the system's service starts.
     pub(crate) fn is_the_systems(&self) -> bool {
-        self.instance.is_none()
+        corosync_client::instance(self.instance()).is_none()
     }
 }
 

@@ -66,8 +66,9 @@ pub(crate) enum Next {
 impl Instance {
     /// Connects to the evs service of the local daemon.
     pub(crate) fn connect() -> Result<Self, CsError> {
+        let name = std::env::var("COROSYNC_INSTANCE").ok().filter(|name| !name.is_empty());
         let Connection { requests, replies, events } =
-            Connection::open(None, Service::Evs).map_err(|error| code_of(&error))?;
+            Connection::open(name.as_deref(), Service::Evs).map_err(|error| code_of(&error))?;
         Ok(Self {
             calls: Mutex::new(Calls { requests, replies }),
             readiness: events.readiness(),

@@ -67,9 +67,12 @@ const COMMAND_MAX: Duration = Duration::from_secs(120);
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 impl Client {
-    /// A client of the daemon with this `system.ipc_instance`, which waits for it for `timeout`, but at least a second.
+    /// A client of the daemon with this [instance](crate::instance) name, which waits for it for `timeout`, but at least a second.
     pub fn new(instance: Option<&str>, timeout: Duration) -> Self {
-        Self { socket: socket_name(instance), timeout: timeout.max(Duration::from_secs(1)) }
+        Self {
+            socket: socket_name(crate::instance(instance).as_deref()),
+            timeout: timeout.max(Duration::from_secs(1)),
+        }
     }
 
     /// The state of this node. The daemon answers at once, also without a ring.

@@ -70,7 +70,8 @@ pub(crate) enum Room {
 
 impl<P: Protocol> Core<P> {
     pub(crate) fn connect(instance: Option<&str>) -> Result<Self, Error> {
-        let Connection { requests, replies, events } = Connection::open(instance, P::SERVICE)?;
+        let Connection { requests, replies, events } =
+            Connection::open(crate::instance(instance).as_deref(), P::SERVICE)?;
         Ok(Self {
             process: std::process::id(),
             replies: Mutex::new(replies),

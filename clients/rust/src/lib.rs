@@ -83,6 +83,15 @@ pub use ipc::{client::Impostor, message::CsError};
 #[cfg(feature = "replicated")]
 pub use replicated::{Lock, Map, Replicated, Snapshot, StateMachine};
 
+/// The `system.ipc_instance` of the daemon that a client connects to: `given`, or else the environment variable
+/// `COROSYNC_INSTANCE`. An empty name, or none, means the system's daemon.
+pub fn instance(given: Option<&str>) -> Option<String> {
+    given
+        .map(str::to_owned)
+        .or_else(|| std::env::var("COROSYNC_INSTANCE").ok())
+        .filter(|name| !name.is_empty())
+}
+
 /// When a message is delivered. The order of messages is the same with both guarantees.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[repr(u32)]

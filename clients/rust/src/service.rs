@@ -16,8 +16,8 @@ macro_rules! clients {
         }
 
         impl Client {
-            #[doc = concat!("Connects to the ", $service, " service of the local daemon. `instance` must equal")]
-            /// `system.ipc_instance` in the daemon's configuration, or be `None` if that is not set.
+            #[doc = concat!("Connects to the ", $service, " service of the local daemon. `instance` is usually")]
+            /// `None`; see [`instance`](crate::instance).
             ///
             /// # Errors
             /// [`Error::NotRunning`](crate::Error::NotRunning), [`NotReady`](crate::Error::NotReady) or
@@ -86,8 +86,8 @@ macro_rules! clients {
 
         #[cfg(feature = "async")]
         impl AsyncClient {
-            #[doc = concat!("Connects to the ", $service, " service of the local daemon. `instance` must equal")]
-            /// `system.ipc_instance` in the daemon's configuration, or be `None` if that is not set.
+            #[doc = concat!("Connects to the ", $service, " service of the local daemon. `instance` is usually")]
+            /// `None`; see [`instance`](crate::instance).
             ///
             /// # Errors
             /// [`Error::NotRunning`](crate::Error::NotRunning), [`NotReady`](crate::Error::NotReady) or

@@ -53,7 +53,9 @@ impl NodeList {
     fn distribute(&self, text: &str) -> Result<(), String> {
         const BUSY_MAX: Duration = Duration::from_secs(10);
         let command = Command::ReplaceConfig { text: text.to_owned(), force: false };
-        Client::new(self.instance.as_deref(), BUSY_MAX).run(&command).map_err(|error| match error {
+        // Never `None`, which would let the environment choose another daemon.
+        let instance = self.instance.as_deref().unwrap_or_default();
+        Client::new(Some(instance), BUSY_MAX).run(&command).map_err(|error| match error {
             ClientError::Daemon(Error { kind: ErrorKind::NoQuorum, .. }) => {
                 "the cluster has no quorum for this change; run `corosyncctl quorum explain` there".to_owned()
             }

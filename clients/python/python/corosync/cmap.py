@@ -40,7 +40,7 @@ class Client(Connection[Event]):
     """
 
     def __init__(self, instance: str | None = None, *, within: float = 0.0) -> None:
-        """``instance`` is ``system.ipc_instance`` of the daemon's configuration, if that is set.
+        """``instance`` is the daemon's ``system.ipc_instance``. The default is ``$COROSYNC_INSTANCE``, if that is set.
 
         ``within``: how long opening waits for a daemon that is not running or not ready, in seconds. ``math.inf`` is
         possible.
