@@ -67,6 +67,11 @@ pub(crate) enum Command {
         #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=8))]
         nodes: u8,
     },
+    /// Run a cluster on this machine to develop clients against, or inject a fault into it.
+    ///
+    /// Without a command, this starts the cluster and runs until Ctrl-C. It needs neither root nor a configuration. The
+    /// commands can be typed at its prompt, or given from another terminal or a script.
+    Dev(crate::dev::Options),
     /// Join this machine to an existing cluster.
     ///
     /// Run `corosyncctl node add` on a cluster node to get an invitation. This command asks for it, or reads it from
@@ -108,7 +113,7 @@ pub(crate) const CONFIG_DIR: &str = "/etc/corosync";
 const EXIT_STATUS: &str = "\
 Exit status:
   0   the node left the cluster, the daemon started in the background, or the configuration file is valid
-  1   `demo` or `join` failed
+  1   `demo`, `dev` or `join` failed
   2   invalid command line
   8   invalid configuration file; all errors are printed to standard error
   13  the IPC server for local clients cannot start
@@ -130,7 +135,7 @@ pub(crate) fn tell(line: impl Display) {
 pub(crate) enum Exit {
     /// The node left the ring, or the check or demo succeeded.
     Done = 0,
-    /// The demo, or an attempt to join a cluster, failed.
+    /// The demo, a development cluster, or an attempt to join a cluster, failed.
     Failed = 1,
     /// The configuration file is invalid.
     Config = 8,

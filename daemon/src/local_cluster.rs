@@ -1,180 +1,221 @@
-//! The daemons of the demo and their temporary directory.
+//! Several daemons on this machine, for `corosync demo` and `corosync dev`.
+//!
+//! They run from this binary on loopback addresses, with a fresh key, and need no privileges. All their files are in one
+//! temporary directory. If this process is killed, the kernel kills the daemons, and the next cluster removes the directory.
+
+#![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "for commands of their own")]
+
+mod relay;
 
 use std::{
-    fs,
+    collections::BTreeMap,
+    env,
+    fs::{self, File},
     io::{self, Write},
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddr, UdpSocket},
     os::unix::{
-        fs::{DirBuilderExt, OpenOptionsExt},
+        fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
         process::CommandExt,
     },
     path::{Path, PathBuf},
-    process::{Child, Command, ExitStatus, Stdio},
+    process::{self, Child, Command, ExitStatus, Stdio},
     thread,
     time::{Duration, Instant},
 };
 
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-use crate::{demo::DemoError, sys};
+use self::relay::Relay;
+use crate::{net::bind_udp, sys};
 
-/// Daemons on 127.0.0.1, 127.0.0.2, and so on. Dropping this value stops them and removes their directory.
+/// The nodes 1, 2, and so on. Dropping this value stops their daemons and removes their directory.
 #[derive(Debug)]
-pub(super) struct Daemons {
+pub(crate) struct LocalCluster {
+    name: String,
+    size: u32,
     directory: PathBuf,
-    nodes: Vec<Node>,
+    /// The lock on the directory, which shows that it is in use. `None` after [`Self::close`].
+    lock: Option<File>,
+    /// The daemons that have not been reaped, so that their process ids are still theirs.
+    daemons: BTreeMap<u32, Child>,
     port: u16,
-    /// Set when the cluster is shut down: no further daemon may start.
-    closed: bool,
+    relay: Option<Relay>,
 }
 
-#[derive(Debug)]
-struct Node {
-    id: u32,
-    child: Option<Child>,
+/// How the nodes reach each other.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Topology {
+    /// Directly, on 127.0.0.1, 127.0.0.2, and so on. The cluster has no quorum provider.
+    Direct,
+    /// Through a relay in this process, which can partition them. A majority of the nodes has quorum.
+    Partitionable,
 }
 
-/// How long daemons may take to leave after an interrupt. After that they are killed.
-const GRACE: Duration = Duration::from_secs(3);
-
-/// Interval between checks whether a daemon has exited.
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
-
-/// Number of log lines shown for each node after a failure.
-const LOG_LINES: usize = 25;
-
-impl Daemons {
-    /// Creates a temporary directory with a key and a configuration for each node.
-    pub(super) fn prepare(nodes: u8) -> Result<Self, DemoError> {
-        let setup = |error: io::Error| DemoError::Setup(error.to_string());
-        let directory = std::env::temp_dir().join(format!("corosync-demo-{}", std::process::id()));
-        fs::DirBuilder::new().mode(0o700).create(&directory).map_err(setup)?;
-        let nodes: Vec<_> = (1..=u32::from(nodes)).map(|id| Node { id, child: None }).collect();
+impl LocalCluster {
+    /// Creates a temporary directory with a key and a configuration for each node. No daemon runs yet.
+    pub(crate) fn prepare(name: String, size: u8, topology: Topology) -> io::Result<Self> {
+        remove_abandoned();
+        let directory = std::path::absolute(env::temp_dir())?.join(format!("{PREFIX}{}", process::id()));
+        fs::DirBuilder::new().mode(0o700).create(&directory).map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot create {}: {error}", directory.display()))
+        })?;
+        let lock = Some(File::open(&directory)?);
         // From here on, `Drop` removes the directory after any error.
-        let mut cluster = Self { directory, nodes, port: 0, closed: false };
-        cluster.port = free_port(&cluster.nodes()).map_err(setup)?;
-        cluster.write_files().map_err(setup)?;
+        let mut cluster =
+            Self { name, size: size.into(), directory, lock, daemons: BTreeMap::new(), port: 0, relay: None };
+        cluster.lock.iter().try_for_each(File::lock)?;
+        let own = cluster.nodes().into_iter().map(|node| cluster_address(topology, node));
+        let mut addresses: Vec<_> = own.collect();
+        if topology == Topology::Partitionable {
+            addresses.extend(cluster.nodes().into_iter().map(relay::public_address));
+        }
+        let mut sockets = bind_all(&addresses)?;
+        cluster.port = sockets[0].local_addr()?.port();
+        if topology == Topology::Partitionable {
+            cluster.relay = Some(Relay::start(sockets.split_off(size.into()))?);
+        }
+        cluster.write_files()?;
         Ok(cluster)
     }
 
     /// The node ids.
-    pub(super) fn nodes(&self) -> Vec<u32> {
-        self.nodes.iter().map(|node| node.id).collect()
+    pub(crate) fn nodes(&self) -> Vec<u32> {
+        (1..=self.size).collect()
     }
 
     /// The UDP port, the same for all nodes.
-    pub(super) fn port(&self) -> u16 {
+    pub(crate) fn port(&self) -> u16 {
         self.port
     }
 
+    /// The temporary directory.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
     /// The configuration file of a node.
-    pub(super) fn config_file(&self, node: u32) -> PathBuf {
+    pub(crate) fn config_file(&self, node: u32) -> PathBuf {
         self.directory_of(node).join("corosync.toml")
     }
 
     /// The IPC instance name of a node's daemon, by which clients connect to it.
-    pub(super) fn instance(node: u32) -> String {
-        format!("demo_{}_{node}", std::process::id())
+    pub(crate) fn instance(&self, node: u32) -> String {
+        format!("{}{node}", self.name)
     }
 
-    /// Starts the daemon of a node, and returns its process id.
-    pub(super) fn start(&mut self, node: u32) -> Result<u32, DemoError> {
-        if self.closed {
-            return Err(DemoError::Interrupted);
+    /// The process id of a node's daemon, unless it was killed or has [ended](Self::ended).
+    pub(crate) fn pid(&self, node: u32) -> Option<u32> {
+        self.daemons.get(&node).map(Child::id)
+    }
+
+    /// Starts the daemon of a node, and returns its process id. It is killed when the calling thread exits.
+    pub(crate) fn start(&mut self, node: u32) -> io::Result<u32> {
+        if self.lock.is_none() {
+            return Err(io::ErrorKind::Interrupted.into());
         }
-        let child = self.spawn(node).map_err(|error| DemoError::Setup(error.to_string()))?;
-        let pid = child.id();
-        self.child(node).replace(child);
-        Ok(pid)
-    }
-
-    /// Kills the daemon of a node with SIGKILL.
-    pub(super) fn kill(&mut self, node: u32) {
-        if let Some(mut child) = self.child(node).take() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
-
-    /// Sends SIGTERM to the daemon of a node, which then leaves the ring and exits. Does not wait.
-    pub(super) fn terminate(&mut self, node: u32) {
-        if let Some(child) = self.child(node) {
-            terminate(child);
-        }
-    }
-
-    /// The exit status of a node's daemon, if it has exited.
-    pub(super) fn ended(&mut self, node: u32) -> Option<ExitStatus> {
-        let child = self.child(node);
-        let status = child.as_mut()?.try_wait().ok()??;
-        *child = None;
-        Some(status)
-    }
-
-    /// The last lines that each daemon has logged.
-    pub(super) fn logs(&self) -> Vec<(u32, Vec<String>)> {
-        let last = |node: &Node| {
-            let log = fs::read_to_string(self.directory_of(node.id).join("log")).unwrap_or_default();
-            let lines: Vec<_> = log.lines().map(str::to_owned).collect();
-            let skipped = lines.len().saturating_sub(LOG_LINES);
-            (node.id, lines.into_iter().skip(skipped).collect())
-        };
-        self.nodes.iter().map(last).collect()
-    }
-
-    /// Stops all daemons and removes all files.
-    pub(super) fn close(&mut self) {
-        self.closed = true;
-        let mut children: Vec<_> = self.nodes.iter_mut().filter_map(|node| node.child.take()).collect();
-        children.iter_mut().for_each(terminate);
-        let deadline = Instant::now() + GRACE;
-        while Instant::now() < deadline
-            && children.iter_mut().any(|child| matches!(child.try_wait(), Ok(None)))
-        {
-            thread::sleep(POLL_INTERVAL);
-        }
-        for mut child in children {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-        let _ = fs::remove_dir_all(&self.directory);
-    }
-
-    fn spawn(&self, node: u32) -> io::Result<Child> {
-        let directory = self.directory_of(node);
-        let log = fs::OpenOptions::new().append(true).create(true).open(directory.join("log"))?;
-        let mut command = Command::new(std::env::current_exe()?);
+        self.kill(node);
+        let log = fs::OpenOptions::new().append(true).create(true).open(self.log_file(node))?;
+        // A build may have replaced the file since. The link still works then, but gives the process a meaningless name.
+        let binary = env::current_exe().ok().filter(|binary| binary.exists());
+        let mut command = Command::new(binary.unwrap_or_else(|| "/proc/self/exe".into()));
         command.arg("-f").arg("-c").arg(self.config_file(node));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         for inherited in ["NOTIFY_SOCKET", "WATCHDOG_USEC", "JOURNAL_STREAM"] {
             command.env_remove(inherited);
         }
         // A separate process group keeps Ctrl-C from reaching the daemon: this process stops the daemons itself.
-        sys::die_with_parent(command.process_group(0)).spawn()
+        let child = sys::die_with_parent(command.process_group(0)).spawn()?;
+        Ok(self.daemons.entry(node).or_insert(child).id())
+    }
+
+    /// Kills the daemon of a node with SIGKILL.
+    pub(crate) fn kill(&mut self, node: u32) {
+        if let Some(mut child) = self.daemons.remove(&node) {
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+
+    /// Sends a signal to the daemon of a node, if it runs.
+    pub(crate) fn signal(&self, node: u32, signal: Signal) {
+        if let Some(child) = self.daemons.get(&node) {
+            let _ = kill_process(Pid::from_child(child), signal);
+        }
+    }
+
+    /// Lets these daemons leave the cluster, and kills those that take longer than [`GRACE`].
+    pub(crate) fn stop(&mut self, nodes: &[u32]) {
+        let deadline = Instant::now() + GRACE;
+        for &node in nodes {
+            self.signal(node, Signal::TERM);
+            self.signal(node, Signal::CONT);
+        }
+        for &node in nodes {
+            while self.pid(node).is_some() && self.ended(node).is_none() && Instant::now() < deadline {
+                thread::sleep(POLL_INTERVAL);
+            }
+            self.kill(node);
+        }
+    }
+
+    /// The exit status of a node's daemon, if it has exited. It is returned only once.
+    pub(crate) fn ended(&mut self, node: u32) -> Option<ExitStatus> {
+        let status = self.daemons.get_mut(&node)?.try_wait().ok()??;
+        self.daemons.remove(&node);
+        Some(status)
+    }
+
+    /// The relay of a [partitionable](Topology::Partitionable) cluster.
+    pub(crate) fn relay(&self) -> &Relay {
+        self.relay.as_ref().expect("only a partitionable cluster is asked")
+    }
+
+    /// The last lines that a node's daemon has logged.
+    pub(crate) fn log(&self, node: u32, lines: usize) -> Vec<String> {
+        let log = fs::read_to_string(self.log_file(node)).unwrap_or_default();
+        log.lines().skip(log.lines().count().saturating_sub(lines)).map(str::to_owned).collect()
+    }
+
+    /// Stops all daemons and removes all files. No further daemon can start.
+    pub(crate) fn close(&mut self) {
+        if let Some(_lock) = self.lock.take() {
+            self.stop(&self.nodes());
+            let _ = fs::remove_dir_all(&self.directory);
+        }
     }
 
     fn write_files(&self) -> io::Result<()> {
         let mut key = [0; 256];
         getrandom::fill(&mut key).map_err(io::Error::other)?;
-        write_private(&self.directory.join("authkey"), &key)?;
-        for node in &self.nodes {
-            let directory = self.directory_of(node.id);
-            fs::DirBuilder::new().mode(0o700).create(&directory)?;
-            write_private(&self.config_file(node.id), self.configuration(node.id).as_bytes())?;
+        for node in self.nodes() {
+            fs::DirBuilder::new().mode(0o700).create(self.directory_of(node))?;
+            write_private(&self.directory_of(node).join("authkey"), &key)?;
+            write_private(&self.config_file(node), self.configuration(node).as_bytes())?;
         }
         Ok(())
     }
 
     fn configuration(&self, node: u32) -> String {
         let mut text = format!(
-            "[totem]\ncluster_name = \"demo\"\nkeyfile = \"../authkey\"\nmcastport = {}\n\n\
+            "[totem]\ncluster_name = \"{}\"\nkeyfile = \"authkey\"\nmcastport = {}\n\n\
              [system]\nlocal_nodeid = {node}\nstate_dir = \"state\"\nipc_instance = \"{}\"\n",
+            self.name,
             self.port,
-            Self::instance(node)
+            self.instance(node)
         );
-        for node in &self.nodes {
-            let address = address(node.id);
-            text += &format!("\n[[nodelist.node]]\nnodeid = {}\nring0_addr = \"{address}\"\n", node.id);
+        if self.relay.is_some() {
+            text += "\n[quorum]\nprovider = \"corosync_votequorum\"\n";
+        }
+        for node in self.nodes() {
+            text += &format!("\n[[nodelist.node]]\nnodeid = {node}\n");
+            text += &match self.relay {
+                None => format!("ring0_addr = \"{}\"\n", cluster_address(Topology::Direct, node)),
+                Some(_) => format!(
+                    "ring0_addr = \"{}\"\nring0_bind = \"{}\"\n",
+                    relay::public_address(node),
+                    relay::private_address(node)
+                ),
+            };
         }
         text
     }
@@ -183,46 +224,63 @@ impl Daemons {
         self.directory.join(format!("node{node}"))
     }
 
-    fn child(&mut self, node: u32) -> &mut Option<Child> {
-        let node = self.nodes.iter_mut().find(|candidate| candidate.id == node);
-        &mut node.expect("only nodes of the cluster are asked for").child
+    fn log_file(&self, node: u32) -> PathBuf {
+        self.directory_of(node).join("log")
     }
 }
 
-impl Drop for Daemons {
+impl Drop for LocalCluster {
     fn drop(&mut self) {
-        if !self.closed {
-            self.close();
+        self.close();
+    }
+}
+
+/// The address that a node's daemon binds.
+fn cluster_address(topology: Topology, node: u32) -> Ipv4Addr {
+    match topology {
+        Topology::Direct => loopback(0, node),
+        Topology::Partitionable => relay::private_address(node),
+    }
+}
+
+/// 127.0.`subnet`.`node`.
+fn loopback(subnet: u8, node: u32) -> Ipv4Addr {
+    Ipv4Addr::from_bits(Ipv4Addr::new(127, 0, subnet, 0).to_bits() | node)
+}
+
+/// Binds one UDP port on all these addresses. After a socket is closed, another process may take the port before the daemon
+/// does, which then logs an error.
+fn bind_all(addresses: &[Ipv4Addr]) -> io::Result<Vec<UdpSocket>> {
+    let attempt = || {
+        let port = bind_udp((Ipv4Addr::LOCALHOST, 0).into())?.local_addr()?.port();
+        addresses.iter().map(|&address| bind_udp(SocketAddr::from((address, port)))).collect()
+    };
+    (0..100).fold(attempt(), |result: io::Result<_>, _| result.or_else(|_| attempt()))
+}
+
+/// Removes this user's directories of clusters whose process was killed. A directory is locked before it gets its first node.
+fn remove_abandoned() {
+    for entry in fs::read_dir(env::temp_dir()).into_iter().flatten().flatten() {
+        let is_own = |about: fs::Metadata| about.is_dir() && about.uid() == geteuid().as_raw();
+        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+            && entry.metadata().is_ok_and(is_own)
+            && entry.path().join("node1").exists()
+            && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok())
+        {
+            let _ = fs::remove_dir_all(entry.path());
         }
     }
-}
-
-fn terminate(child: &mut Child) {
-    // A child that has not been reaped keeps its process id, so the signal cannot reach another process.
-    if let Some(pid) = i32::try_from(child.id()).ok().and_then(Pid::from_raw) {
-        let _ = kill_process(pid, Signal::TERM);
-    }
-}
-
-fn address(node: u32) -> Ipv4Addr {
-    Ipv4Addr::from_bits(Ipv4Addr::new(127, 0, 0, 0).to_bits() | node)
-}
-
-/// A UDP port that is free on all addresses. Another process may still take it before the daemons start; they then log an
-/// error.
-fn free_port(nodes: &[u32]) -> io::Result<u16> {
-    let mut last = io::ErrorKind::AddrInUse.into();
-    for _ in 0..100 {
-        let port = crate::net::bind_udp((Ipv4Addr::LOCALHOST, 0).into())?.local_addr()?.port();
-        let bind = |&node: &u32| crate::net::bind_udp(SocketAddr::from((address(node), port)));
-        match nodes.iter().map(bind).collect::<io::Result<Vec<_>>>() {
-            Ok(_) => return Ok(port),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }
 
 fn write_private(file: &Path, bytes: &[u8]) -> io::Result<()> {
     fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(file)?.write_all(bytes)
 }
+
+/// The name of a cluster's directory, before the process id.
+const PREFIX: &str = "corosync-cluster-";
+
+/// How long daemons may take to leave the cluster.
+const GRACE: Duration = Duration::from_secs(3);
+
+/// Interval between checks whether a daemon has exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(2);

@@ -15,6 +15,7 @@ mod cluster_key;
 mod cmap_keys;
 mod crash_notifier;
 mod demo;
+mod dev;
 mod driver;
 mod join;
 mod local_cluster;
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
     let (config_file, choice) = cli.config_file();
     match cli.command {
         Some(cli::Command::Demo { nodes }) => demo::run(nodes).into(),
+        Some(cli::Command::Dev(options)) => dev::run(options).into(),
         Some(cli::Command::Join { arguments, directory, force }) => {
             join::run(&arguments, &directory, force).into()
         }

@@ -10,19 +10,22 @@ use corosync_client::{
     Guarantee,
     cpg::{Client, Reason},
 };
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::{
+    event::{PollFd, PollFlags, Timespec, poll},
+    process::Signal,
+};
 
 use super::{
     DemoError,
     member::{Delivered, Member},
     timeline::{Timeline, thousands},
 };
-use crate::local_cluster::Daemons;
+use crate::local_cluster::LocalCluster;
 
 /// The running demo.
 #[derive(Debug)]
 pub(super) struct Demo {
-    cluster: Arc<Mutex<Daemons>>,
+    cluster: Arc<Mutex<LocalCluster>>,
     timeline: Timeline,
     /// All nodes of the cluster.
     nodes: Vec<u32>,
@@ -51,7 +54,7 @@ const ROUND_SAFE: Round =
     Round { name: "safe", guarantee: Guarantee::Safe, messages: 500, bytes_max: 1 << 16 };
 
 impl Demo {
-    pub(super) fn new(cluster: Arc<Mutex<Daemons>>, timeline: Timeline) -> Self {
+    pub(super) fn new(cluster: Arc<Mutex<LocalCluster>>, timeline: Timeline) -> Self {
         let nodes = cluster.lock().unwrap_or_else(PoisonError::into_inner).nodes();
         Self { cluster, timeline, nodes, members: Vec::new() }
     }
@@ -201,7 +204,7 @@ impl Demo {
         let others = self.without(node);
         self.timeline.event("leave", format_args!("shut down node {node} cleanly (SIGTERM)"));
         let start = Instant::now();
-        self.cluster().terminate(node);
+        self.cluster().signal(node, Signal::TERM);
         self.members.retain(|member| member.node != node);
         self.wait_until("a ring without the stopped node", |members| {
             members.iter().all(|member| member.is_in_ring_of(&others))
@@ -217,7 +220,7 @@ impl Demo {
         let others: Vec<_> = self.nodes.iter().copied().rev().skip(1).collect();
         self.timeline.event("end", "shut down the remaining nodes (SIGTERM)");
         for &node in &others {
-            self.cluster().terminate(node);
+            self.cluster().signal(node, Signal::TERM);
         }
         for &node in &others {
             self.check_ended(node)?;
@@ -228,9 +231,9 @@ impl Demo {
 
     /// Connects to a daemon that is starting. Repeats until the daemon accepts clients.
     fn connect(&self, node: u32) -> Result<Client, DemoError> {
-        let deadline = Instant::now() + STEP_TIMEOUT;
+        let (deadline, instance) = (Instant::now() + STEP_TIMEOUT, self.cluster().instance(node));
         loop {
-            match Client::connect(Some(&Daemons::instance(node))) {
+            match Client::connect(Some(&instance)) {
                 Ok(client) => return Ok(client),
                 Err(error) if error.is_transient() && Instant::now() < deadline => {}
                 Err(error) => return Err(DemoError::Client { node, error }),
@@ -336,7 +339,7 @@ impl Demo {
     /// of this machine.
     fn failure_bound(&self, node: u32) -> Result<Duration, DemoError> {
         let config = config::load(&self.cluster().config_file(node));
-        let ring = config.map_err(|error| DemoError::Setup(error.to_string()))?.executive.ring;
+        let ring = config.map_err(|error| DemoError::Wrong(error.to_string()))?.executive.ring;
         Ok(ring.token_timeout + ring.consensus + Duration::from_millis(200))
     }
 
@@ -354,7 +357,7 @@ impl Demo {
         self.nodes.iter().copied().filter(|&other| other != node).collect()
     }
 
-    fn cluster(&self) -> MutexGuard<'_, Daemons> {
+    fn cluster(&self) -> MutexGuard<'_, LocalCluster> {
         self.cluster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,6 +5,7 @@
 mod background;
 mod command_line;
 mod demo;
+mod dev;
 mod life;
 mod node;
 mod systemd_unit;
