@@ -1,4 +1,4 @@
-# packaging/build calls rpmbuild with this file, and defines `tree`, `number` and `revision`.
+# packaging/build calls rpmbuild with this file, and defines `tree`, `libevs`, `number` and `revision`.
 
 # The binaries are already built and stripped.
 %global debug_package %{nil}
@@ -22,8 +22,22 @@ Pacemaker and other clients of corosync's libraries run unmodified. The two
 daemons cannot form one cluster, so installing this package does not restart a
 running daemon: migrate all nodes together afterwards.
 
+%package -n libevs
+Summary: Extended virtual synchrony for corosync clusters
+
+%description -n libevs
+With libevs, programs on the nodes of a cluster multicast messages in one total
+order, and see each membership change at its position in that order.
+
+%package -n libevs-devel
+Summary: Header, pkg-config file and manual pages of libevs
+Requires: libevs = %{epoch}:%{version}-%{release}
+
+%description -n libevs-devel
+Files for developing programs with libevs. evs_overview(3) has an example.
+
 %install
-cp -a %{tree}/. %{buildroot}/
+cp -a %{tree}/. %{libevs}/. %{buildroot}/
 
 %post
 # pcs names a log file there, and the unit does not let the daemon create the directory.
@@ -56,7 +70,7 @@ fi
 /usr/share/fish/vendor_completions.d/corosyncctl.fish
 /usr/share/zsh/site-functions/_corosyncctl
 %doc /usr/share/doc/corosync
-%doc /usr/share/man/man*/*
+%doc /usr/share/man/man[58]/*
 %config(noreplace) /etc/apparmor.d/corosync
 %config(noreplace) /etc/logrotate.d/corosync
 %config(noreplace) /etc/sysconfig/corosync
@@ -64,3 +78,14 @@ fi
 %dir /etc/corosync/uidgid.d
 %dir /var/lib/corosync
 %dir /var/log/corosync
+
+%files -n libevs
+/usr/lib64/libevs.so.*
+%doc /usr/share/doc/libevs4
+
+%files -n libevs-devel
+%dir /usr/include/corosync
+/usr/include/corosync/evs.h
+/usr/lib64/libevs.so
+/usr/lib64/pkgconfig/libevs.pc
+%doc /usr/share/man/man3/*

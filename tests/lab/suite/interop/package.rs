@@ -17,6 +17,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
         [Machines(&[])] a_purge_leaves_the_key_and_nothing_else,
         [Machines(&[])] a_machine_has_no_package_of_the_host_that_the_test_does_not_declare,
+        [Packages(&["debhelper", "gcc", "pkg-config"])] the_example_of_the_manual_works_with_the_packages_of_libevs,
         [Packages(&["debhelper", "rpm"])] an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one,
     ]
 }
@@ -141,7 +142,35 @@ fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
     };
     let expected = names(r#"dpkg-deb --fsys-tarfile "$1" | tar --list"#, package());
     assert!(expected.contains("corosync.service\n") && expected.contains("corosync.8\n"), "{expected}");
-    assert_eq!(names(r#"rpm --query --package --list "$1""#, &build_package("rpm")), expected);
+    let rpm = build_package("rpm");
+    assert_eq!(names(r#"rpm --query --package --list "$1""#, &rpm), expected);
+    let libevs = shell(r#"rpm --query --package --list --provides "${1%/*}"/libevs*.rpm"#, &rpm);
+    for name in
+        ["/libevs.so.4\n", "/libevs.so\n", "/evs.h\n", "/libevs.pc\n", "/evs_overview.3\n", "libevs.so.4()"]
+    {
+        assert!(libevs.contains(name), "{name}: {libevs}");
+    }
+}
+
+fn the_example_of_the_manual_works_with_the_packages_of_libevs() {
+    let script = r#"
+        for name in libevs4 libevs-dev; do dpkg-deb --extract "${1%/*}/$name"_*.deb root; done
+        zcat root/usr/share/man/man3/evs_overview.3.gz | sed -n '/^#include/,/^\.EE/{/^\.EE/q; s/\\e/\\/g; p}' >hello.c
+        lib=$(echo "$PWD"/root/usr/lib/*)
+        export PKG_CONFIG_SYSROOT_DIR=$PWD/root PKG_CONFIG_LIBDIR=$lib/pkgconfig
+        cc -Wall -Wextra -Werror -o hello hello.c $(pkg-config --cflags --libs libevs)
+        "$2" dev >&2 &
+        "$2" dev wait >&2
+        LD_LIBRARY_PATH=$lib COROSYNC_INSTANCE=dev2 timeout 60 ./hello || true
+        "$2" dev quit"#;
+    assert_eq!(shell(script, package()), "node 2 says hello\n");
+}
+
+/// Runs a script in the test's directory, with a package as `$1` and the daemon as `$2`.
+fn shell(script: &str, package: &Path) -> String {
+    let mut command = Command::new("sh");
+    command.args(["-ec", script, "sh"]).arg(package).arg(sandbox::program("corosync"));
+    sandbox::run(command.current_dir(sandbox::root()))
 }
 
 /// The host has systemd-container, or it could not boot the machine.
