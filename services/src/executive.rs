@@ -411,6 +411,7 @@ impl Executive {
         self.addresses.handle_timeout(now, &mut self.links);
         self.config_sync.handle_timeout(now);
         self.links.handle_timeout(now);
+        self.reporter.on_timeout(now, &self.links, &mut self.out.events);
         self.ring.handle_timeout(now);
         if self.services.handle_timeout(now, &mut self.out) {
             self.refresh_stats(now);

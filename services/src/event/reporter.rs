@@ -44,6 +44,9 @@ const REJECTED_INTERVAL: Duration = Duration::from_secs(600);
 /// A node whose packets are refused sends again within this time.
 pub(crate) const REFUSAL_MAX: Duration = Duration::from_secs(30);
 
+/// A node without a connection sends several hellos in this time, unless its heartbeat interval was raised.
+const HELLO_MAX: Duration = Duration::from_secs(2);
+
 /// Maximum number of reports in this interval, and of nodes whose refusal is remembered. Forged packets can carry any node id.
 const REJECTED_MAX: usize = 32;
 
@@ -161,6 +164,22 @@ impl Reporter {
             }
             LinkEvent::Cloned => Some(NodeEvent::Cloned),
             LinkEvent::QualityChanged { .. } | LinkEvent::Path { .. } | LinkEvent::Refused { .. } => None,
+        }
+    }
+
+    /// Adds an event for each unreachable peer whose packets were still arriving, and have stopped. Otherwise a one-way
+    /// fault would seem to last until the peer is back.
+    pub(crate) fn on_timeout(&mut self, now: Instant, links: &Links, events: &mut Vec<NodeEvent>) {
+        for (&node, (_, cause)) in &mut self.peers {
+            if !matches!(cause, Some(DownCause::OneWay | DownCause::BaseSizeLost)) {
+                continue;
+            }
+            let heard = links.links().filter(|link| link.node == node).filter_map(|link| link.heard).max();
+            let waited = heard.map_or(Duration::ZERO, |heard| now.since(heard));
+            if waited > HELLO_MAX.max(2 * links.peer_timeout()) {
+                *cause = Some(DownCause::Silent);
+                events.push(NodeEvent::PeerDown { node, cause: DownCause::Silent, waited });
+            }
         }
     }
 
