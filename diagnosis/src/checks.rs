@@ -7,7 +7,7 @@ mod timeouts;
 
 use ipc::admin::NodeState;
 
-pub(crate) use self::timeouts::set_timeout;
+pub(crate) use self::timeouts::{INTERRUPTION_MAX_MS, set_timeout};
 use crate::{
     Action::{Configure, Investigate, StartDaemon, Wait},
     Cause, Facts, Finding, Incident, Problem,
@@ -37,11 +37,10 @@ pub(crate) fn add(
     // The checks write their texts without a subject, so that a fault of many nodes can be listed once.
     let mut merged: Vec<Finding> = Vec::new();
     for mut finding in checked {
-        let remedy = |finding: &Finding| finding.problem.remedy.as_ref().map(|remedy| remedy.text.clone());
-        match merged
-            .iter_mut()
-            .find(|known| known.problem.text == finding.problem.text && remedy(known) == remedy(&finding))
-        {
+        let claim = |Finding { problem, .. }: &Finding| {
+            (problem.text.clone(), problem.measure, problem.remedy.as_ref().map(|remedy| remedy.text.clone()))
+        };
+        match merged.iter_mut().find(|known| claim(known) == claim(&finding)) {
             Some(Finding { problem: known, .. }) => {
                 known.nodes.append(&mut finding.problem.nodes);
                 known

@@ -58,7 +58,10 @@ fn of_nodes(
     let there = |action, text: &str| remedy(action, &group.nodes, text);
     let while_open = |action, text: &str| there(action, text).filter(|_| is_now);
     // Only a machine that rejects packets is known to be up without its daemon.
-    let is_startable = group.nodes.iter().all(|node| timeline.states().any(|state| is_refused(state, *node)));
+    let is_startable = group
+        .symptoms
+        .iter()
+        .all(|it| it.is_open() && timeline.states().any(|state| is_refused(state, it.from)));
     let after_exit = |log: Option<&str>| match (is_now, is_startable) {
         (true, true) => there(
             StartDaemon,
@@ -70,6 +73,14 @@ fn of_nodes(
         (false, _) => log.and_then(|log| there(Investigate, log)),
     };
     let log = Some("journalctl -u corosync shows why");
+    // Other nodes have seen the end of a daemon, but cannot see a start whose packets do not reach them.
+    let is_unseen =
+        !is_startable && group.symptoms.iter().any(|it| it.event.is_some_and(|event| event.node != it.from));
+    let ended = |how| match (is_unseen, is_now) {
+        (false, _) => format!("corosync on {who} {how}"),
+        (true, true) => format!("corosync on {who} {how}, and is still down or unreachable"),
+        (true, false) => format!("corosync on {who} {how}, and then was down or unreachable"),
+    };
     match (first.cause, first.detail) {
         (Cause::PacketFilter, _) => (
             format!(
@@ -83,12 +94,8 @@ fn of_nodes(
         ),
         (Cause::Interface, detail) => {
             let (has, is) = (tense("has", "had"), tense("is", "was"));
-            let state = timeline.states().find(|state| group.nodes.contains(&state.node));
-            let own = state.and_then(|state| state.host.network.iter().find(|own| own.link == link));
-            let up = format!(
-                "ip link set {} up",
-                own.and_then(|own| own.interface.as_deref()).unwrap_or("DEVICE")
-            );
+            let up =
+                format!("ip link set {} up", device(timeline, first.from, first.link).unwrap_or("DEVICE"));
             let (what, fix) = match detail {
                 Some(Detail::InterfaceDown) => (format!("its interface {is} down"), up.as_str()),
                 Some(Detail::NoCarrier) => (
@@ -112,8 +119,8 @@ fn of_nodes(
         (Cause::Stopped, Some(Detail::Restart)) => {
             (format!("corosync on {who} was restarted by corosyncctl restart"), None)
         }
-        (Cause::Stopped, _) => (format!("corosync on {who} was stopped"), after_exit(None)),
-        (Cause::Crashed, _) => (format!("corosync on {who} crashed or was killed"), after_exit(log)),
+        (Cause::Stopped, _) => (ended("was stopped"), after_exit(None)),
+        (Cause::Crashed, _) => (ended("crashed or was killed"), after_exit(log)),
         (Cause::Restarted, _) => (format!("corosync on {who} restarted"), after_exit(log)),
         (Cause::Rebooted, _) => {
             let shared = if group.nodes.len() > 1 {
@@ -126,7 +133,7 @@ fn of_nodes(
             );
             (format!("{who} rebooted or lost power"), there(Investigate, &text))
         }
-        (Cause::Paused | Cause::Awaited, detail) => paused(timeline, problem, detail),
+        (Cause::Paused | Cause::Awaited, detail) => paused(timeline, group, problem, detail),
         (Cause::DeviceClient, Some(Detail::Stopped)) => (
             format!(
                 "the quorum device {} not vote for {who}: corosync-qdevice {} not running there",
@@ -147,13 +154,13 @@ fn of_nodes(
         ),
         (Cause::DeviceNoVote, _) => (
             format!(
-                "the quorum device {} not vote for {who}: corosync-qdevice runs, but cannot reach corosync-qnetd, or that votes \
-                 for other nodes",
+                "the quorum device {} not vote for {who}: corosync-qdevice is registered, but casts no vote",
                 tense("does", "did")
             ),
             while_open(
                 Investigate,
-                "corosync-qdevice-tool -s shows the connection; check the machine of corosync-qnetd and the network to it",
+                "corosync-qdevice-tool -s shows whether it reaches corosync-qnetd, which may also vote for other nodes; check that \
+                 machine and the network to it",
             ),
         ),
         (cause, _) => {
@@ -197,7 +204,18 @@ fn of_nodes(
     }
 }
 
-fn paused(timeline: &Timeline<'_>, problem: &Problem, detail: Option<Detail>) -> (String, Option<Remedy>) {
+/// The interface of a node on a link, or else on its only link, if the node has told it.
+fn device<'a>(timeline: &Timeline<'a>, node: u32, link: Option<u8>) -> Option<&'a str> {
+    let all = &timeline.state(node)?.host.network;
+    all.iter().find(|own| link.map_or(all.len() == 1, |link| own.link == link))?.interface.as_deref()
+}
+
+fn paused(
+    timeline: &Timeline<'_>,
+    group: &Group<'_>,
+    problem: &Problem,
+    detail: Option<Detail>,
+) -> (String, Option<Remedy>) {
     let Some(Measure::Milliseconds(longest)) = problem.measure else { return Default::default() };
     let (who, lasted, count) = (timeline.names.list(&problem.nodes), duration(longest), problem.nodes.len());
     if problem.cause == Cause::Awaited {
@@ -218,11 +236,17 @@ fn paused(timeline: &Timeline<'_>, problem: &Problem, detail: Option<Detail>) ->
             (text, "look at what they share: their host, its storage, or a backup job")
         }
     };
-    let longer = checks::set_timeout(&timeline.facts.members.local, longest * 3 / 2);
-    let tolerate = if longest < timeline.timeout {
-        String::new()
-    } else {
-        format!("; to tolerate such pauses, at the cost of a slower failover: {longer}")
+    // A longer timeout slows down every failover, so it is proposed only for a length that one node has had twice.
+    let all = || group.symptoms.iter().map(|pause| (pause.from, pause.start, pause.end - pause.start));
+    let recurs =
+        |one: &(u32, i64, i64)| all().any(|other| other.0 == one.0 && other.1 != one.1 && other.2 >= one.2);
+    let tolerate = match all().filter(recurs).map(|(.., lasted)| lasted).max() {
+        Some(lasted) if (timeline.timeout..checks::INTERRUPTION_MAX_MS).contains(&lasted) => format!(
+            "; to tolerate the repeated pauses of up to {}, at the cost of a slower failover: {}",
+            duration(lasted),
+            checks::set_timeout(&timeline.facts.members.local, lasted * 3 / 2)
+        ),
+        _ => String::new(),
     };
     (text, remedy(FixHost, &Nodes::new(), format!("{check}{tolerate}")))
 }
@@ -295,8 +319,11 @@ fn of_paths(
                     tense("carries", "carried")
                 ),
             },
-            fix("ip link set DEVICE mtu SIZE: all interfaces, tunnels and switch ports need the same MTU"
-                .to_owned()),
+            fix(same_mtu(
+                timeline,
+                if common.is_empty() { nodes | peers } else { common.clone() },
+                problem.link,
+            )),
         ),
         (Cause::PacketLoss, Some(Measure::Percent(percent))) => (
             format!("{path} {} packets, up to {percent} %", tense("loses", "lost")),
@@ -363,6 +390,16 @@ fn of_paths(
             ),
         ),
     }
+}
+
+/// The advice on a small path MTU. `ends`: the nodes at which the fault can be.
+fn same_mtu(timeline: &Timeline<'_>, ends: Nodes, link: Option<u8>) -> String {
+    let show = |node| {
+        let device = device(timeline, node, link).map(|name| format!(" {name}")).unwrap_or_default();
+        format!("on {}: ip link show{device}; ", timeline.names.label(node))
+    };
+    ends.into_iter().map(show).collect::<String>()
+        + "all interfaces, tunnels and switch ports on the path need the same MTU"
 }
 
 /// Why packets are rejected, and what to do on the node that differs.

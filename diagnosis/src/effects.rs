@@ -95,6 +95,8 @@ fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Opti
             .symptoms
             .iter()
             .filter(move |symptom| can_cause && symptom.covers(at, RECONNECT_MS + timeline.timeout));
+        // What a daemon has recorded came before its own end, even if that is dated by the same event.
+        let active = active.filter(move |symptom| !symptom.is_vague || symptom.from != span.row.node);
         let is_concerned = !is_ring || group.involves(span.about) || group.involves(span.row.node);
         active.map(move |symptom| {
             let is_direct = is_ring && symptom.is_between([span.about, span.row.node]);

@@ -210,7 +210,7 @@ fn locate<'a>(mut symptoms: Vec<&'a Symptom<'a>>) -> Vec<Group<'a>> {
     }
     let paths: BTreeSet<(u32, u32)> = symptoms.iter().map(|symptom| (symptom.from, symptom.to)).collect();
     let is_one_way = match symptoms[0].cause {
-        Cause::PacketLoss => paths.iter().all(|(from, to)| !paths.contains(&(*to, *from))),
+        Cause::PacketLoss | Cause::Rejected => paths.iter().all(|(from, to)| !paths.contains(&(*to, *from))),
         cause => !matches!(cause, Cause::Disconnected | Cause::LinkDown | Cause::PathMtu | Cause::Latency),
     };
     let mut groups = Vec::new();

@@ -5,7 +5,7 @@ use ipc::admin::{self, EventKind as Kind, NodeState};
 use crate::{
     Cause, Measure,
     network::{Loss, partial},
-    symptom::{SLACK_MS, Symptom},
+    symptom::{RECONNECT_MS, SLACK_MS, Symptom},
     timeline::{OPEN, Row, Timeline, heard, ms},
 };
 
@@ -145,8 +145,14 @@ fn add_witnessed<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>], symptoms: &mu
     let all = left
         .chain(ended(admin::Cause::Crashed, Cause::Crashed))
         .chain(ended(admin::Cause::Restarted, Cause::Restarted));
-    let signs: Vec<Row<'_>> =
-        [Kind::PeerUp, Kind::Rejected].into_iter().flat_map(|kind| timeline.rows(kind)).collect();
+    // When packets of a node have arrived. Those of a new run may be rejected before the end of the old one is recorded.
+    let sign = |row: &Row<'_>| match row.kind {
+        Kind::PeerUp => Some(row.at),
+        Kind::Rejected => Some(row.at + SLACK_MS),
+        Kind::PeerDown => partial(row.cause).map(|_| row.at - row.lasted_ms.map_or(0, ms)),
+        _ => None,
+    };
+    let signs: Vec<_> = timeline.logs.values().flatten().filter_map(|row| Some((sign(row)?, row))).collect();
     for (cause, node, at, event) in all {
         // The ring without a node that leaves, or the session of a new run, may come a little after its restart.
         let after = if cause == Cause::Crashed { SLACK_MS } else { timeline.timeout };
@@ -156,11 +162,8 @@ fn add_witnessed<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>], symptoms: &mu
                 && known.covers(at, after)
         };
         if !symptoms.iter().any(is_known) {
-            let is_sign = |row: &&Row<'_>| {
-                row.at >= at - if row.kind == Kind::Rejected { SLACK_MS } else { 0 }
-                    && row.nodes.contains(&node)
-            };
-            let back = signs.iter().filter(is_sign).map(|row| row.at.max(at)).min();
+            let later = signs.iter().filter(|(time, row)| *time >= at && row.nodes.contains(&node));
+            let back = later.map(|(time, row)| row.at.min(*time).max(at)).min();
             let greets = |state: &NodeState| {
                 let is_rejected = state.nodes.get(&node).is_some_and(|peer| peer.rejected.is_some());
                 is_rejected || heard(state, node).is_some_and(|ago| timeline.now - ago > at + SLACK_MS)
@@ -199,8 +202,10 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
             closed
                 .map(|socket| Symptom { link: Some(socket.link), ..new(Cause::NoSocket, state.node, None) }),
         );
-        // While a ring forms, the device has not been asked yet.
-        let is_settled = state.ring.waits_for.is_none();
+        // Each ring asks the device again, and a state does not tell "no" from an answer that is still to come.
+        let formed = timeline.logs[&state.node].iter().rfind(|row| row.kind == Kind::Ring);
+        let is_settled = state.ring.waits_for.is_none()
+            && formed.is_none_or(|row| ms(state.monotonic_ms) - ms(row.monotonic_ms) > RECONNECT_MS);
         symptoms.extend(match state.quorum.as_ref().and_then(|quorum| quorum.device.as_ref()) {
             Some(device) if device.name.is_none() => {
                 Some(new(Cause::DeviceClient, state.node, Some(admin::Cause::Stopped)))

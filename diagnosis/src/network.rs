@@ -10,7 +10,7 @@ use ipc::admin::{self, Event, EventKind as Kind, NodeState, Quality};
 use crate::{
     Cause, Measure,
     symptom::{RECONNECT_MS, SLACK_MS, Symptom},
-    timeline::{HELLO_MAX_MS, OPEN, Row, Span, Timeline, heard, is_refused, ms},
+    timeline::{OPEN, Row, Span, Timeline, is_refused, ms},
 };
 
 /// A time in which a node had no connection to a peer.
@@ -50,6 +50,13 @@ pub(crate) fn losses<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
     let spans = timeline
         .spans(Kind::PeerDown, |span, event| span.is_ended_by(&[Kind::PeerUp, Kind::PeerDown], event));
     let mut losses: Vec<Loss<'a>> = spans.into_iter().map(recorded).collect();
+    // Some packets have arrived only until the next loss began, which is before it was noticed.
+    let starts: BTreeMap<_, _> =
+        losses.iter().map(|loss| ((loss.node, loss.peer, loss.seen), loss.start)).collect();
+    for loss in losses.iter_mut().filter(|loss| partial(loss.cause).is_some()) {
+        loss.end =
+            starts.get(&(loss.node, loss.peer, loss.end)).map_or(loss.end, |next| loss.seen.max(*next));
+    }
     for state in timeline.states() {
         for (&peer, known) in state.nodes.iter().filter(|(_, known)| !known.links.is_empty()) {
             let mut is_recorded = false;
@@ -83,22 +90,18 @@ pub(crate) fn add_symptoms<'a>(
     present: &[Symptom<'a>],
     symptoms: &mut Vec<Symptom<'a>>,
 ) {
-    let mut reported = reports(timeline);
-    for symptom in reported.iter_mut().filter(|symptom| symptom.cause == Cause::LinkDown) {
-        // A paused node cannot notice that a link is back.
-        let is_last = |pause: &&Symptom<'_>| {
-            pause.cause == Cause::Paused
-                && symptom.involves(pause.from)
-                && pause.covers(symptom.end, RECONNECT_MS)
+    symptoms.append(&mut reports(timeline));
+    // A fault whose end is noticed after a pause is known only until that pause.
+    let pauses: Vec<_> = symptoms.iter().filter(|symptom| symptom.cause == Cause::Paused).cloned().collect();
+    for symptom in symptoms.iter_mut().filter(|symptom| !symptom.is_outage()) {
+        let seen = symptom.start + if symptom.cause == Cause::LinkDown { timeline.timeout } else { 0 };
+        let hides = |pause: &&Symptom<'_>| {
+            let is_observer =
+                pause.from == symptom.from || pause.from == symptom.to && symptom.cause > Cause::NoSocket;
+            is_observer && pause.start > seen && pause.covers(symptom.end, RECONNECT_MS)
         };
-        let paused = symptoms
-            .iter()
-            .find(is_last)
-            .map(|pause| pause.start)
-            .filter(|start| *start > symptom.start + timeline.timeout);
-        symptom.end = symptom.end.min(paused.unwrap_or(OPEN));
+        symptom.end = symptom.end.min(pauses.iter().find(hides).map_or(OPEN, |pause| pause.start));
     }
-    symptoms.append(&mut reported);
     let mut lost = Vec::new();
     for loss in losses {
         let is_explained_now = !obstacles(timeline, loss, present).is_empty();
@@ -127,7 +130,10 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
             span.end
         };
         let symptom = Symptom::of(Cause::Rejected, [span.about, span.row.node], span.row, end);
-        symptoms.push(Symptom { detail: span.row.cause, ..symptom });
+        // The node with a former key sees just another one.
+        let detail =
+            span.row.cause.map(|it| if it == admin::Cause::FormerKey { admin::Cause::OtherKey } else { it });
+        symptoms.push(Symptom { detail, ..symptom });
     }
     for span in until(Kind::AddressTaken, &[Kind::PeerUp]) {
         // The report can come before the loss of the peer, or shortly after it.
@@ -159,7 +165,7 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
         let links = timeline.state(span.row.node).into_iter().flat_map(NodeState::links);
         let mut links = links.filter(|(peer, link)| *peer == span.about && Some(link.link) == span.row.link);
         let is_confirmed = span.end.min(timeline.now) - span.row.at > MTU_RETRIED_MS
-            || symptom.is_open() && links.any(|(_, link)| is_clean(link));
+            || symptom.is_open() && links.any(|(peer, link)| is_clean(timeline, [span.row.node, peer], link));
         symptoms.extend((lower.is_some() && is_confirmed).then_some(symptom));
     }
     let instants =
@@ -195,9 +201,16 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
     symptoms
 }
 
-/// Whether a link loses no packets at random. Otherwise the search for its MTU can end too low.
-fn is_clean(link: &admin::Link) -> bool {
-    link.is_up && link.lost_from_percent.max(link.lost_to_percent) == 0 && link.quality == Quality::Good
+/// Whether a link loses no packets at random, and has not since the last search for its MTU, which would have ended too low.
+fn is_clean(timeline: &Timeline<'_>, [node, peer]: [u32; 2], link: &admin::Link) -> bool {
+    let mut recent =
+        timeline.logs[&node].iter().rev().take_while(|row| timeline.now - row.at < MTU_RETRIED_MS);
+    link.is_up
+        && link.lost_from_percent.max(link.lost_to_percent) == 0
+        && link.quality == Quality::Good
+        && !link.is_lossy
+        && !recent
+            .any(|row| row.kind == Kind::LossesOver && row.nodes == [peer] && row.link == Some(link.link))
 }
 
 /// Whether the peer was lost at the end of the span, or may still be.
@@ -260,7 +273,8 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
                     );
                     symptoms.extend(degraded(timeline, on_link(Cause::Latency), lost, link.is_lossy, rtt));
                 }
-                if is_clean(link) && is_settled && link.mtu_bytes < widest.get(&link.link).copied() {
+                let is_narrow = link.mtu_bytes < widest.get(&link.link).copied();
+                if is_narrow && is_settled && is_clean(timeline, [state.node, id], link) {
                     symptoms.push(Symptom {
                         measure: link.mtu_bytes.map(Measure::Bytes),
                         ..on_link(Cause::PathMtu)
@@ -352,7 +366,7 @@ fn classify<'a>(
     mut loss: Loss<'a>,
     losses: &[Loss<'a>],
     known: &[Symptom<'a>],
-) -> Vec<Symptom<'a>> {
+) -> Option<Symptom<'a>> {
     let (outward, inward) = ([loss.node, loss.peer], [loss.peer, loss.node]);
     let symptom = |cause, path, loss: &Loss<'a>| Symptom {
         event: loss.event,
@@ -361,30 +375,21 @@ fn classify<'a>(
     let is_brief = |loss: &Loss<'_>| {
         loss.event.is_none() && loss.end.min(timeline.now) - loss.start <= RECONNECT_MS + timeline.timeout
     };
-    let mut symptoms = Vec::new();
-    let mut is_closed = loss.cause == Some(admin::Cause::Unreachable);
-    if let Some(state) = timeline.state(loss.node).filter(|_| loss.end == OPEN) {
-        // What arrived when the peer was lost may have stopped arriving.
-        if let Some((cause, ago)) =
-            partial(loss.cause).zip(heard(state, loss.peer).filter(|ago| *ago > HELLO_MAX_MS))
-        {
-            let end = loss.seen.max(timeline.now - ago);
-            symptoms.push(symptom(cause, outward, &Loss { end, ..loss }));
-            loss = Loss { start: end, seen: end, cause: Some(admin::Cause::Silent), event: None, ..loss };
-        }
-        is_closed = is_refused(state, loss.peer);
-    }
     if let Some(cause) = partial(loss.cause) {
-        symptoms.extend((!is_brief(&loss)).then(|| symptom(cause, outward, &loss)));
+        (!is_brief(&loss)).then(|| symptom(cause, outward, &loss))
     } else if let Some(since) = running_since(timeline, &loss, losses, known) {
         if since > loss.seen {
             (loss.start, loss.event) = (since, None);
         }
-        symptoms.extend((!is_brief(&loss)).then(|| symptom(Cause::Disconnected, inward, &loss)));
-    } else if !is_brief(&loss) && (loss.cause.is_some() || loss.end == OPEN) {
-        symptoms.push(symptom(if is_closed { Cause::PortClosed } else { Cause::Silent }, inward, &loss));
+        (!is_brief(&loss)).then(|| symptom(Cause::Disconnected, inward, &loss))
+    } else {
+        let state = timeline.state(loss.node).filter(|_| loss.end == OPEN);
+        let was_closed = loss.cause == Some(admin::Cause::Unreachable);
+        let is_closed = state.map_or(was_closed, |state| is_refused(state, loss.peer));
+        let cause = if is_closed { Cause::PortClosed } else { Cause::Silent };
+        (!is_brief(&loss) && (loss.cause.is_some() || loss.end == OPEN))
+            .then(|| symptom(cause, inward, &loss))
     }
-    symptoms
 }
 
 /// Since when the lost peer was certainly running, until the end of the loss: by its own events, or because another node has
@@ -397,7 +402,7 @@ fn running_since(
 ) -> Option<i64> {
     let end = loss.end.min(timeline.now);
     let watches_since = |node| {
-        let state = timeline.state(node)?;
+        let state = timeline.state(node).filter(|_| !timeline.may_be_frozen(node, loss.start, end))?;
         let before_first = if state.events_omitted { OPEN } else { -OPEN };
         let run = timeline.runs(node).enumerate().filter(|(_, (rows, _))| rows[0].at < end).last();
         let Some((index, (rows, until))) = run else {

@@ -50,7 +50,7 @@ pub struct Finding {
 pub struct Incident {
     /// When it began, in milliseconds since 1970.
     pub start_ms: i64,
-    /// When it ended. `None`: it continues, as far as is known.
+    /// When it ended, or was last observed if another fault has hidden its end. `None`: it continues, as far as is known.
     pub end_ms: Option<i64>,
     /// How often it occurred in this time.
     pub count: u32,

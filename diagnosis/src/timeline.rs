@@ -4,13 +4,10 @@ mod clocks;
 
 use std::{collections::BTreeMap, ops::Deref};
 
-use ipc::admin::{Cause, Event, EventKind, NodeState};
+use ipc::admin::{Cause, Event, EventKind, Node, NodeState};
 
 use self::clocks::Freeze;
-use crate::{
-    Facts, Names, Nodes, duration,
-    symptom::{RECONNECT_MS, SLACK_MS},
-};
+use crate::{Facts, Names, Nodes, duration, symptom::SLACK_MS};
 
 /// The end of what continues.
 pub(crate) const OPEN: i64 = 1 << 60;
@@ -32,6 +29,8 @@ pub(crate) struct Timeline<'a> {
     pub(crate) logs: BTreeMap<u32, Vec<Row<'a>>>,
     /// The pauses that a node's clocks have missed: the node, the start and the length.
     pub(crate) freezes: Vec<(u32, i64, i64)>,
+    /// Those whose start is not known.
+    undated: Vec<Freeze>,
     pub(crate) unconfirmed_before: Option<i64>,
 }
 
@@ -67,7 +66,13 @@ impl<'a> Timeline<'a> {
             (node, rows.map(|(at, event)| Row { at, event }).collect())
         };
         let mut logs: BTreeMap<u32, Vec<Row<'a>>> = states.into_iter().map(log).collect();
-        let freezes = corrected.freezes.iter().filter_map(|freeze| locate(freeze, &mut logs)).collect();
+        let (mut freezes, mut undated) = (Vec::new(), Vec::new());
+        for freeze in corrected.freezes {
+            match locate(&freeze, &mut logs) {
+                Some(located) => freezes.push(located),
+                None => undated.extend((freeze.lasted > TIMEOUT_DEFAULT_MS).then_some(freeze)),
+            }
+        }
         // A log that begins with a start knows the time before it from the system clock only.
         let restarts = logs.values().filter_map(|log| log.first()).filter(|row| row.last_seen_ms.is_some());
         let unconfirmed_before = restarts.map(|row| row.at).max().max(corrected.unconfirmed_before);
@@ -79,6 +84,7 @@ impl<'a> Timeline<'a> {
             timeout: Some(ms(local.ring.peer_timeout_ms)).filter(|ms| *ms > 0).unwrap_or(TIMEOUT_DEFAULT_MS),
             logs,
             freezes,
+            undated,
             unconfirmed_before,
         }
     }
@@ -91,6 +97,11 @@ impl<'a> Timeline<'a> {
 
     pub(crate) fn state(&self, node: u32) -> Option<&'a NodeState> {
         self.states().find(|state| state.node == node)
+    }
+
+    /// Whether a node may have been frozen in this time. It is then not known to have run, nor when its events happened.
+    pub(crate) fn may_be_frozen(&self, node: u32, start: i64, end: i64) -> bool {
+        self.undated.iter().any(|it| it.node == node && it.after < end && start < it.before - SLACK_MS)
     }
 
     /// The events of one kind, node by node.
@@ -117,7 +128,7 @@ impl<'a> Timeline<'a> {
                 spans.extend(
                     open.extract_if(.., |span| ends(span, &row)).map(|span| Span { end: row.at, ..span }),
                 );
-                if row.kind == kind {
+                if row.kind == kind && !self.may_be_frozen(row.node, row.at, row.at) {
                     let nodes = row.nodes.iter().copied().chain(row.nodes.is_empty().then_some(row.node));
                     open.extend(nodes.map(|about| Span { row, about, end }));
                 }
@@ -182,11 +193,11 @@ fn locate(freeze: &Freeze, logs: &mut BTreeMap<u32, Vec<Row<'_>>>) -> Option<(u3
         row.kind == EventKind::PeerDown && row.cause == Some(Cause::Silent) && row.nodes == [node]
     };
     let start = |row: &Row<'_>| row.at - row.lasted_ms.map_or(0, ms);
-    // In a silence that is much longer than the freeze, something else has happened too, perhaps first.
+    // In a silence that is longer than the freeze, something else has happened too, perhaps first.
     let is_no_longer = |down: &&Row<'_>| {
         let is_back =
             |row: &&Row<'_>| row.kind == EventKind::PeerUp && row.nodes == [node] && row.at > down.at;
-        logs[&down.node].iter().find(is_back).is_none_or(|up| up.at < start(down) + lasted + RECONNECT_MS)
+        logs[&down.node].iter().find(is_back).is_none_or(|up| up.at < start(down) + lasted + 3 * SLACK_MS)
     };
     let starts =
         logs.values().flatten().filter(is_silence).filter(is_no_longer).map(|row| (start(row), row.at));
@@ -220,21 +231,22 @@ impl Span<'_> {
     }
 }
 
-/// A daemon that reaches nobody greets each peer several times in this interval.
-pub(crate) const HELLO_MAX_MS: i64 = 2_000;
+/// Kernels answer "port unreachable" about once a second, so several times in this interval.
+const REFUSED_MAX_MS: i64 = 4_000;
 
 /// How long ago the last packet of a peer arrived.
 pub(crate) fn heard(state: &NodeState, peer: u32) -> Option<i64> {
     state.nodes.get(&peer)?.links.iter().filter_map(|link| link.heard_ms_ago).min().map(ms)
 }
 
-/// Whether the machine of a peer answers "port unreachable". Kernels send that about once a second.
+/// Whether the machine of a peer answers "port unreachable", and no daemon there has sent anything since.
 pub(crate) fn is_refused(state: &NodeState, peer: u32) -> bool {
-    let refused =
-        state.links().filter(|(node, _)| *node == peer).filter_map(|(_, link)| link.refused_ms_ago).min();
-    refused
-        .map(ms)
-        .is_some_and(|ago| ago < 2 * HELLO_MAX_MS && heard(state, peer).is_none_or(|heard| ago < heard))
+    // Rejected packets show only after the session has ended, so an earlier answer may be outdated.
+    let is_gone = |node: &&Node| node.run.is_none() && node.rejected.is_none();
+    let Some(node) = state.nodes.get(&peer).filter(is_gone) else { return false };
+    let refused = node.links.iter().filter_map(|link| link.refused_ms_ago).min().map(ms);
+    let limit = [heard(state, peer), node.changed_ms_ago.map(|ago| ms(ago) + 1)].into_iter().flatten();
+    refused.is_some_and(|ago| ago < limit.fold(REFUSED_MAX_MS, i64::min))
 }
 
 /// A number of another node, limited so that sums of such numbers cannot overflow.

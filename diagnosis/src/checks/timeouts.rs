@@ -15,8 +15,8 @@ const MARGIN: i64 = 2;
 /// No shorter timeout is proposed: it would leave room for only a few lost heartbeats.
 const TIMEOUT_MIN_MS: i64 = 500;
 
-/// A longer interruption of the network is an outage, which no timeout should hide.
-const INTERRUPTION_MAX_MS: i64 = 30_000;
+/// A longer interruption is an outage, which no timeout should hide.
+pub(crate) const INTERRUPTION_MAX_MS: i64 = 30_000;
 
 /// Proposes a longer timeout if the network needs it, or a shorter one if that would have been safe.
 pub(super) fn check(timeline: &Timeline<'_>, local: &NodeState, incidents: &[Incident]) -> Option<Finding> {
@@ -24,7 +24,9 @@ pub(super) fn check(timeline: &Timeline<'_>, local: &NodeState, incidents: &[Inc
         .states()
         .flat_map(NodeState::links)
         .filter(|(node, link)| link.is_in_use && local.is_member(*node));
-    let rtt_us = in_use.filter_map(|(_, link)| link.rtt_us).max().map_or(0, ms);
+    // An average far below the maximum may come from a few answers that have waited for a paused node.
+    let steady = in_use.filter_map(|(_, link)| link.rtt_us.filter(|rtt| *rtt >= link.rtt_max_us / 2));
+    let rtt_us = steady.max().map_or(0, ms);
     // The token needs half a round trip for each hop.
     let rotation = rtt_us / 2_000 * ms(local.view.members.len() as u64);
     let token = ms(local.ring.token_timeout_ms);

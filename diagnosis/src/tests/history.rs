@@ -147,7 +147,7 @@ fn a_flapping_cable_is_one_incident_and_other_cables_are_others() {
 }
 
 #[test]
-fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_longest_counts() {
+fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_timeout_fits_those_that_recur() {
     let mut cluster = Cluster::new(3);
     for (start, lasts) in [(10.0, 5.0), (40.0, 14.0), (90.0, 6.0)] {
         (1..=3).for_each(|node| cluster.pause(node, start, lasts));
@@ -157,7 +157,10 @@ fn pauses_of_all_nodes_at_once_point_at_their_host_and_the_longest_counts() {
         ["all nodes were paused at the same moment, for up to 14 s (3 times in 86 s)"]
     );
     let remedy = remedies(&cluster.facts(1));
-    assert!(remedy.contains("their host") && remedy.ends_with("totem.token 21000"), "{remedy}");
+    assert!(remedy.contains("their host") && remedy.ends_with("totem.token 9000"), "{remedy}");
+    let mut once = Cluster::new(3);
+    (1..=3).for_each(|node| once.pause(node, 10.0, 14.0));
+    assert!(remedies(&once.facts(1)).ends_with("or a backup job"));
 }
 
 #[test]

@@ -126,6 +126,16 @@ fn bad_links_are_found_in_the_states() {
 }
 
 #[test]
+fn the_advice_on_a_small_mtu_names_the_interface() {
+    let mut cluster = Cluster::new(3);
+    [1, 3].into_iter().for_each(|node| cluster.peer(node, 2).links[0].mtu_bytes = Some(1_400));
+    let interface = Some("eth7".to_owned());
+    cluster.on(2).host.network =
+        vec![LocalLink { link: 0, address: [10, 0, 0, 2].into(), interface, fault: None }];
+    assert!(remedies(&cluster.facts(1)).starts_with("on node 2: ip link show eth7; "));
+}
+
+#[test]
 fn a_node_begins_with_its_own_network_and_blames_no_other() {
     for (fault, cause, words) in [
         (NetworkFault::NoCarrier, Cause::Interface, "no carrier"),

@@ -144,7 +144,10 @@ impl Run<'_> {
                 offset -= lasted;
                 freezes.push(Freeze { node: self.node, after: *time, before, lasted });
             }
-            before = *time;
+            // No other clock has dated a ring of one node, so it may be from before the freeze.
+            if self.events[index].members.len() > 1 {
+                before = *time;
+            }
         }
         times[..end].iter_mut().for_each(|time| *time += offset);
         (self.times, self.freezes) = (times, freezes);

@@ -13,6 +13,35 @@ fn random_incidents_get_their_true_cause_and_nothing_false() {
     assert!(tally.percent() >= if seeds < 1_000 { 90.0 } else { 95.0 }, "too few true causes");
 }
 
+#[test]
+fn incidents_that_once_got_a_false_statement_get_none() {
+    let seeds = [
+        1009, 1088, 1139, 1182, 1203, 1235, 1272, 1279, 1367, 1510, 1642, 1782, 1882, 2019, 2045, 2490, 2537,
+        2583, 2871, 2966, 3203,
+    ];
+    let found = play(seeds, &diagnose).false_statements;
+    assert!(found.is_empty(), "{}", found.join("\n"));
+}
+
+#[test]
+fn a_dead_unused_link_is_a_finding_within_seconds() {
+    for (nodes, limit) in [(2, 6_000), (3, 8_000), (5, 10_000)] {
+        let paths = (2..=nodes).flat_map(|node| [(1, node), (node, 1)]).collect();
+        let cut = Fault { paths, link: Some(1), ..Fault::new(FaultKind::Cut, [], 20_000, 60_000) };
+        let mut trial = Trial::new(1, Plan { links: 2, faults: vec![cut], ..Plan::healthy(nodes) });
+        let is_found = |now: &i64| {
+            trial.run_until(20_000 + now);
+            diagnose(&trial.collect(2))
+                .findings
+                .iter()
+                .any(|finding| finding.problem.cause == Cause::LinkDown)
+        };
+        let took = (0..limit).step_by(250).find(is_found);
+        println!("{nodes} nodes: {took:?} ms");
+        assert!(took.is_some(), "{nodes} nodes need more than {limit} ms");
+    }
+}
+
 fn problems(diagnosis: &mut Diagnosis) -> impl Iterator<Item = &mut Problem> {
     let findings = diagnosis.findings.iter_mut().map(|finding| &mut finding.problem);
     findings.chain(diagnosis.incidents.iter_mut().map(|incident| &mut incident.problem))

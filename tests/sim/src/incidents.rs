@@ -8,7 +8,7 @@ mod plan;
 mod score;
 mod trial;
 
-use std::{collections::BTreeMap, fmt, ops::Range};
+use std::{collections::BTreeMap, fmt};
 
 use diagnosis::{Diagnosis, Facts};
 
@@ -35,7 +35,7 @@ pub struct Tally {
 }
 
 /// Plays the incidents of these seeds, and checks what `diagnose` says about them.
-pub fn play(seeds: Range<u64>, diagnose: &dyn Fn(&Facts) -> Diagnosis) -> Tally {
+pub fn play(seeds: impl IntoIterator<Item = u64>, diagnose: &dyn Fn(&Facts) -> Diagnosis) -> Tally {
     let mut tally = Tally::default();
     for seed in seeds {
         tally.play(seed, Plan::draw(&mut Rng::new(seed)), diagnose);

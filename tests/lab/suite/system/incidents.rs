@@ -23,6 +23,8 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] a_firewall_rejects_incoming_packets,
         [] one_node_loses_power_and_another_is_paused,
         [] a_cable_flaps,
+        [] a_daemon_restarts_while_its_cable_is_out,
+        [] the_ring_waits_for_a_stalled_member,
         [] a_daemon_is_killed_and_restarts_at_once,
         [Libcpg] a_client_floods,
         [] one_direction_between_two_nodes_is_lost,
@@ -185,6 +187,44 @@ fn a_cable_flaps() {
         assert!(finding.contains("carrier"), "{finding}");
         let incident = scene.wait(1, "history", &["interface"], &[3]);
         assert_eq!(incident["count"], 3, "one cable is one incident: {incident:#}");
+    });
+}
+
+fn a_daemon_restarts_while_its_cable_is_out() {
+    play(|scene| {
+        scene.isolate(3);
+        scene.faults = vec![("stopped", 3), ("interface", 3)];
+        scene.cluster.node_mut(3).terminate();
+        scene.cluster.node_mut(3).wait_end();
+        scene.cluster.network().set_cable(3, false);
+        scene.cluster.start_node(3);
+        wait_metric(&scene.cluster, 3, "corosync_ring_members 1");
+        scene.wait_finding(3, &["interface"], &[3]);
+        let is_open = || {
+            scene.text(1, "doctor").contains("was stopped, and is still down or unreachable").then_some(())
+        };
+        assert!(eventually(HANG, is_open).is_some(), "{}", scene.text(1, "doctor"));
+        let started = scene.ask(3, &["status"])["host"]["time_ms"].as_i64().expect("a time");
+        scene.cluster.network().set_cable(3, true);
+        scene.wait_whole();
+        scene.wait(1, "history", &["interface"], &[3]);
+        let stop = scene.wait(1, "history", &["stopped"], &[3]);
+        assert!(stop["end_ms"].as_i64().is_some_and(|end| end < started), "{stop:#}");
+    });
+}
+
+fn the_ring_waits_for_a_stalled_member() {
+    let patient = |cluster: &mut Cluster| {
+        for number in ALL {
+            cluster.node(number).edit_config(|text| text.replace("token = 1000", "token = 60000"));
+        }
+    };
+    play_with(patient, |scene| {
+        scene.cluster.node_mut(3).pause();
+        let line = "the token is overdue; members that are silent: 3";
+        let is_shown = || scene.text(1, "status").contains(line).then_some(());
+        assert!(eventually(HANG, is_shown).is_some(), "{}", scene.text(1, "status"));
+        scene.cluster.node_mut(3).resume();
     });
 }
 

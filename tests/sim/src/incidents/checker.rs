@@ -97,6 +97,11 @@ impl Checker<'_> {
         self.facts.members.states().all(|state| is_frozen(state.node))
     }
 
+    fn has_whole_log(&self, node: u32) -> bool {
+        let events = self.trial.hosts[node as usize - 1].history.len();
+        self.facts.members.states().any(|state| state.node == node && state.events.len() == events)
+    }
+
     fn period(&self, start: Option<i64>, end: Option<i64>) -> Option<Period> {
         let is_exempt = start.is_some_and(|start| self.is_unknowable(start) || self.has_lost_time());
         (!is_exempt)
@@ -134,12 +139,15 @@ impl Checker<'_> {
         };
         let (start, end) =
             period.map_or((0, now), |period| (period.start.unwrap_or(now), period.end.unwrap_or(now)));
-        // A node that is back cannot be seen to be back if another fault hides it.
+        // Without its own log, a node cannot be seen to be back if another fault hides it.
         let is_hidden = |fault: &Fault| {
             let mut others = self.trial.plan.faults.iter().filter(|other| {
                 other.kind != fault.kind || other.paths != fault.paths || other.nodes != fault.nodes
             });
+            let is_told = (Cause::Stopped..=Cause::Rebooted).contains(&cause)
+                && problem.nodes.iter().all(|node| self.has_whole_log(*node));
             (fault.halts() || fault.kind == Kind::WrongKey)
+                && !is_told
                 && others.any(|other| {
                     !matches!(other.kind, Kind::ClockStep(_))
                         && other.start <= fault.end + lag

@@ -63,9 +63,9 @@ pub(super) fn score(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis, is_over
         }
         _ => first.nodes == nodes,
     };
-    // Each link has its own incident, and each direction of rejected packets.
-    let is_one = problems.iter().all(|other| other.cause == first.cause)
-        && (has_key || problems.len() <= trial.plan.links.into());
+    // Each link has its own incident.
+    let is_one =
+        problems.iter().all(|other| other.cause == first.cause) && problems.len() <= trial.plan.links.into();
     Some(if is_over && is_single && !(is_exact && is_one) { Verdict::Missed } else { verdict })
 }
 

@@ -36,7 +36,7 @@ pub struct Trial {
 pub(super) struct Host {
     /// By how much its system clock is ahead.
     pub(super) clock_error: i64,
-    history: Vec<Event>,
+    pub(super) history: Vec<Event>,
     previous: Option<PreviousRun>,
     /// When its daemon has last shown on the disk that it runs, by its clock.
     last_seen_ms: Option<u64>,
