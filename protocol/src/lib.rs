@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod arbiter;
 pub mod crypto;
 pub mod groups;
 mod guarantee;

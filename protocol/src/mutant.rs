@@ -221,6 +221,22 @@ mutants! {
     /// A node does not reach the voters that its file lacks.
     UnlistedVotersDropped,
 
+    // The arbiter.
+    /// An arbiter that starts does not wait for the grants from before.
+    ArbiterForgets,
+    /// A claim replaces the grant for a later one of the same node.
+    LateClaimCounts,
+    /// A node relies on its grant although it has claimed another side since.
+    ReplacedGrantKept,
+    /// A node accepts the renewal of a grant that has expired meanwhile.
+    LateRenewalCounts,
+    /// A node counts on a grant for as long as the arbiter does, without a margin for clock drift.
+    GrantWithoutMargin,
+    /// The quorum lease of a ring that needs the arbiters outlasts their grants.
+    LeaseOutlastsGrant,
+    /// The vote of one set of arbiters counts in a voter set that names another.
+    AnyArbiterVotes,
+
     // Config sync.
     /// A file that no quorate ring has agreed on is handed to other nodes.
     UnagreedFileSpreads,

@@ -7,8 +7,11 @@
 //!
 //! Rings and files are not part of the state. Instead, each state is checked for all pairs of disjoint rings.
 //!
-//! Not covered: leases (see the simulator), and what is outside the promise (`docs/reference/guarantees.md`).
+//! [`Leases`] is a second model, of the arbiters' grants.
+//!
+//! Not covered: quorum leases (see the simulator), and what is outside the promise (`docs/reference/guarantees.md`).
 
+mod arbiter;
 mod cluster;
 mod menus;
 #[cfg(test)]
@@ -17,7 +20,7 @@ mod searches;
 use protocol::mutant::{self, Mutant};
 use stateright::{Checker, HasDiscoveries, Model};
 
-pub use self::cluster::Cluster;
+pub use self::{arbiter::Leases, cluster::Cluster};
 
 /// The result of a search.
 #[derive(Debug)]

@@ -54,3 +54,28 @@ fn founding() {
     holds(|changes| Cluster::of_three(changes).unfounded(), [2, 2, 3]);
     holds(|changes| Cluster::of_four(changes).unfounded(), [1, 2, 3]);
 }
+
+/// Checks the first bounds in the short run, and the second in the others.
+fn leases_hold(short: Leases, full: Leases) {
+    let is_full = ["FULL", "DEEP"].iter().any(|name| std::env::var_os(name).is_some());
+    let Outcome { states, violation } = if is_full { full } else { short }.check();
+    println!("{states} states");
+    assert_eq!(violation, None);
+}
+
+#[test]
+fn an_arbiter_that_restarts() {
+    leases_hold(Leases::of_pair(1, 2, 1, 3), Leases::of_pair(1, 3, 1, 3));
+}
+
+#[test]
+fn three_arbiters() {
+    leases_hold(Leases::of_pair(3, 2, 0, 0), Leases::of_pair(3, 2, 1, 0));
+}
+
+#[test]
+fn an_arbiter_of_four_nodes() {
+    let sides = vec![vec![vec![1, 2], vec![1, 3]], vec![vec![2, 4], vec![2, 3]], vec![vec![3, 4]]];
+    let bounds = |claims, ticks| Leases { sides: sides.clone(), arbiters: 1, claims, restarts: 0, ticks };
+    leases_hold(bounds(3, 0), bounds(3, 2));
+}

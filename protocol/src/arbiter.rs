@@ -1,0 +1,42 @@
+//! The arbiter's protocol: a third machine lends its vote to one side of a cluster at a time.
+//!
+//! A node *claims* the vote for a *side*, a set of nodes. The arbiter keeps one rule:
+//!
+//! > Two grants that are valid at the same time have a node in common.
+//!
+//! A grant lasts [`LEASE`]. So the side of all nodes is in nobody's way, and of two halves only one gets the vote. With several
+//! arbiters a side needs most of them, and two majorities share an arbiter. [`Grants`] is the arbiter's half of the rule, and
+//! [`Claimant`] the node's half. The reasons are in `docs/decisions/0019-arbiter.md`.
+
+mod claimant;
+mod grants;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::{collections::BTreeSet, net::SocketAddr, time::Duration};
+
+pub use self::{
+    claimant::{Claimant, Grant},
+    grants::Grants,
+    wire::{Answer, ArbiterKey, ArbiterKeyId, Claim, Cookie, DATAGRAM_BYTES_MAX, Ruling},
+};
+use crate::NodeId;
+
+/// The nodes for which a claim asks. An empty side gives up the claimant's grant.
+pub type Side = BTreeSet<NodeId>;
+
+/// How long an arbiter respects a grant. It is a constant, because an arbiter that restarts has to know it.
+pub const LEASE: Duration = Duration::from_secs(5);
+
+/// The default UDP port of an arbiter.
+pub const PORT: u16 = 5404;
+
+/// How a node reaches one arbiter.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ArbiterSettings {
+    /// The key that the cluster shares with this arbiter.
+    pub key: ArbiterKey,
+    /// Its addresses, at least one. All belong to one machine.
+    pub addresses: Vec<SocketAddr>,
+}

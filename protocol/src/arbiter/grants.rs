@@ -1,0 +1,87 @@
+//! The arbiter's half of the rule. It needs no disk and no time of day.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{Answer, Claim, Cookie, LEASE, Ruling, Side};
+use crate::{Instant, Member, mutant};
+
+/// What an arbiter has granted to the nodes of one cluster. There must be only one such value for each key.
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+pub struct Grants {
+    instance: u64,
+    /// Until then, grants may be valid that this value does not know.
+    unsure_until: Instant,
+    /// The latest grant of each claimant.
+    granted: BTreeMap<Member, Entry>,
+}
+
+#[derive(Clone, Debug, Eq, Hash, PartialEq)]
+struct Entry {
+    sent_at: Instant,
+    side: Side,
+    until: Instant,
+}
+
+/// For how long a cookie is accepted, and so for how long a recorded claim can be replayed.
+const COOKIE_LIFE: Duration = LEASE;
+
+/// The most incarnations that have a grant at one time. This bounds the memory for a cluster.
+const CLAIMANTS_MAX: usize = 256;
+
+impl Grants {
+    /// An arbiter starts to serve a cluster. `instance` must be random, and `now` come from a monotonic clock.
+    pub fn new(instance: u64, now: Instant) -> Self {
+        let wait = if mutant!(ArbiterForgets) { Duration::ZERO } else { LEASE };
+        Self { instance, unsure_until: now + wait, granted: BTreeMap::new() }
+    }
+
+    /// Decides an authentic claim. `None`: a later claim of the same node has overtaken it, and it gets no answer.
+    pub fn decide(&mut self, now: Instant, claim: &Claim) -> Option<Answer> {
+        self.granted.retain(|_, entry| now < entry.until);
+        let is_overtaken = self.granted.get(&claim.from).is_some_and(|entry| claim.sent_at < entry.sent_at);
+        if is_overtaken && !mutant!(LateClaimCounts) {
+            return None;
+        }
+        let ruling = self.rule(now, claim);
+        if matches!(ruling, Ruling::Granted | Ruling::Renewed | Ruling::Released) {
+            let entry = Entry { sent_at: claim.sent_at, side: claim.side.clone(), until: now + LEASE };
+            self.granted.insert(claim.from, entry);
+        }
+        let cookie = Cookie { instance: self.instance, issued_at: now };
+        Some(Answer { to: claim.from, sent_at: claim.sent_at, cookie, ruling })
+    }
+
+    fn rule(&mut self, now: Instant, claim: &Claim) -> Ruling {
+        let Cookie { instance, issued_at } = claim.cookie;
+        if instance != self.instance || now.since(issued_at) > COOKIE_LIFE {
+            return Ruling::Stale;
+        }
+        if issued_at > now {
+            // The machine was restored from a snapshot, and has forgotten the grants since.
+            self.unsure_until = now + LEASE;
+            return Ruling::Stale;
+        }
+        let is_rival = |(holder, entry): (&Member, &Entry)| {
+            *holder != claim.from && !entry.side.is_empty() && entry.side.is_disjoint(&claim.side)
+        };
+        if self.granted.len() >= CLAIMANTS_MAX && !self.granted.contains_key(&claim.from) {
+            Ruling::Taken
+        } else if claim.side.is_empty() {
+            Ruling::Released
+        } else if self.granted.iter().any(is_rival) {
+            Ruling::Taken
+        } else if now >= self.unsure_until {
+            Ruling::Granted
+        } else if claim.is_renewal {
+            Ruling::Renewed
+        } else {
+            Ruling::Starting
+        }
+    }
+
+    /// The sides that have the vote now, with their claimants.
+    pub fn sides(&self, now: Instant) -> impl Iterator<Item = (Member, &Side)> {
+        let valid = self.granted.iter().filter(move |(_, entry)| now < entry.until && !entry.side.is_empty());
+        valid.map(|(member, entry)| (*member, &entry.side))
+    }
+}

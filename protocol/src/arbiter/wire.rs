@@ -1,0 +1,224 @@
+//! The datagrams between a node and an arbiter. They hold nothing secret, so they are authenticated and not encrypted.
+//!
+//! | bytes   | field   | note                                                                     |
+//! |---------|---------|--------------------------------------------------------------------------|
+//! | 0       | version | 1                                                                        |
+//! | 1..9    | key id  | [`ArbiterKeyId`]: selects the cluster                                    |
+//! | 9       | kind    | 1: claim; 2: claim that renews a grant; from 16: answer, see [`Ruling`]  |
+//! | 10..22  | sender  | node (4) and incarnation (8) of the claimant                             |
+//! | 22..30  | sent at | the claimant's clock in nanoseconds; an answer repeats it                |
+//! | 30..46  | cookie  | [`Cookie`]: instance (8) and time (8); a claim repeats the latest one    |
+//! | 46..    | side    | only in a claim: node ids (4 each)                                       |
+//! | last 16 | tag     | HMAC-SHA256 of all bytes before it, truncated as in RFC 4868             |
+//!
+//! Integers are big-endian. An answer is never longer than a claim.
+
+use std::fmt;
+
+use bytes::{Buf, BufMut};
+use hkdf::Hkdf;
+use hmac::{Hmac, KeyInit, Mac};
+use sha2::Sha256;
+use zeroize::Zeroizing;
+
+use super::Side;
+use crate::{BootId, Instant, Member, NodeId, crypto::TAG_BYTES};
+
+/// A node asks for the arbiter's vote.
+#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Claim {
+    /// The claimant.
+    pub from: Member,
+    /// Its clock. It orders the claims of one incarnation.
+    pub sent_at: Instant,
+    /// From the latest answer.
+    pub cookie: Cookie,
+    /// The nodes for which it asks.
+    pub side: Side,
+    /// The claimant has a valid grant for this side.
+    pub is_renewal: bool,
+}
+
+/// The arbiter's reply to a claim.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Answer {
+    /// The claimant.
+    pub to: Member,
+    /// As in the claim.
+    pub sent_at: Instant,
+    /// For the next claim.
+    pub cookie: Cookie,
+    /// The decision.
+    pub ruling: Ruling,
+}
+
+/// Proves that a claim is recent. Otherwise a recorded claim could hold the vote for a node that is gone.
+#[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct Cookie {
+    /// Random for each start of the arbiter.
+    pub instance: u64,
+    /// The arbiter's clock.
+    pub issued_at: Instant,
+}
+
+/// What an arbiter has decided.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub enum Ruling {
+    /// The side has the vote for a lease.
+    Granted = 16,
+    /// The same, if the grant that the claim renews is still valid. The arbiter has just started, and cannot check that.
+    Renewed = 17,
+    /// Another side has the vote.
+    Taken = 18,
+    /// The arbiter has just started, and waits until the grants from before have expired.
+    Starting = 19,
+    /// The cookie is too old. Nothing was decided.
+    Stale = 20,
+    /// The claim was for no nodes. The claimant has no grant any more.
+    Released = 21,
+}
+
+/// The secret that one cluster shares with one arbiter. `Debug` does not print it.
+#[derive(Clone, Eq, PartialEq)]
+pub struct ArbiterKey {
+    secret: Zeroizing<[u8; 32]>,
+    id: ArbiterKeyId,
+}
+
+/// Names a key without revealing it.
+#[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+pub struct ArbiterKeyId(pub u64);
+
+/// The length of the longest claim, in bytes.
+pub const DATAGRAM_BYTES_MAX: usize = HEAD_BYTES + 4 * SIDE_MAX + TAG_BYTES;
+
+const VERSION: u8 = 1;
+const CLAIM: u8 = 1;
+const RENEWAL: u8 = 2;
+const HEAD_BYTES: usize = 46;
+/// Twice the largest cluster.
+const SIDE_MAX: usize = 256;
+
+impl ArbiterKey {
+    /// The key with these bytes.
+    pub fn new(secret: Zeroizing<[u8; 32]>) -> Self {
+        let mut key = Self { secret, id: ArbiterKeyId(0) };
+        key.id = ArbiterKeyId(key.mac(b"arbiter key id").finalize().into_bytes().as_slice().get_u64());
+        key
+    }
+
+    /// Derives the key from a secret of the cluster and from the `salt` that the configuration has for this arbiter. The
+    /// secret cannot be computed from it.
+    pub fn derive(cluster_secret: &[u8], salt: &[u8]) -> Self {
+        let mut secret = Zeroizing::new([0; 32]);
+        Hkdf::<Sha256>::new(Some(salt), cluster_secret)
+            .expand(b"totem arbiter 1", &mut *secret)
+            .expect("32 bytes are within HKDF's limit");
+        Self::new(secret)
+    }
+
+    /// The bytes, for the arbiter's invitation and its state directory.
+    pub fn secret(&self) -> &[u8; 32] {
+        &self.secret
+    }
+
+    /// The name of the key in datagrams.
+    pub fn id(&self) -> ArbiterKeyId {
+        self.id
+    }
+
+    fn mac(&self, bytes: &[u8]) -> Hmac<Sha256> {
+        Hmac::new_from_slice(&*self.secret)
+            .map(|mac: Hmac<Sha256>| mac.chain_update(bytes))
+            .expect("any length")
+    }
+
+    fn seal(&self, (kind, member, sent_at, cookie): Head, side: &Side) -> Vec<u8> {
+        let mut out = vec![VERSION];
+        out.put_u64(self.id.0);
+        out.put_u8(kind);
+        out.put_u32(member.node.get());
+        [member.boot.0, sent_at.as_nanos(), cookie.instance, cookie.issued_at.as_nanos()]
+            .into_iter()
+            .for_each(|number| out.put_u64(number));
+        side.iter().for_each(|node| out.put_u32(node.get()));
+        let tag = self.mac(&out).finalize().into_bytes();
+        out.put_slice(&tag[..TAG_BYTES]);
+        out
+    }
+
+    fn open(&self, datagram: &[u8]) -> Option<(Head, Side)> {
+        ArbiterKeyId::of(datagram).filter(|id| *id == self.id)?;
+        let (text, tag) = datagram.split_last_chunk::<TAG_BYTES>()?;
+        self.mac(text).verify_truncated_left(tag).ok()?;
+        let (mut head, side) = text[9..].split_at(HEAD_BYTES - 9);
+        let kind = head.get_u8();
+        let member = Member { node: NodeId::new(head.get_u32())?, boot: BootId(head.get_u64()) };
+        let sent_at = Instant::from_nanos(head.get_u64());
+        let cookie = Cookie { instance: head.get_u64(), issued_at: Instant::from_nanos(head.get_u64()) };
+        let (nodes, []) = side.as_chunks() else { return None };
+        let side = nodes.iter().map(|node| NodeId::new(u32::from_be_bytes(*node))).collect::<Option<_>>()?;
+        Some(((kind, member, sent_at, cookie), side))
+    }
+}
+
+/// The fields that claims and answers share.
+type Head = (u8, Member, Instant, Cookie);
+
+impl fmt::Debug for ArbiterKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ArbiterKey({})", self.id)
+    }
+}
+
+impl ArbiterKeyId {
+    /// The key that a datagram names, not authenticated. `None` if its version or its length is wrong.
+    pub fn of(datagram: &[u8]) -> Option<Self> {
+        let is_valid = (HEAD_BYTES + TAG_BYTES..=DATAGRAM_BYTES_MAX).contains(&datagram.len());
+        (is_valid && datagram[0] == VERSION).then(|| Self((&datagram[1..]).get_u64()))
+    }
+}
+
+impl fmt::Display for ArbiterKeyId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl Claim {
+    /// The datagram.
+    pub fn seal(&self, key: &ArbiterKey) -> Vec<u8> {
+        key.seal(
+            (if self.is_renewal { RENEWAL } else { CLAIM }, self.from, self.sent_at, self.cookie),
+            &self.side,
+        )
+    }
+
+    /// `None` unless the datagram is a claim that was sealed with this key.
+    pub fn open(key: &ArbiterKey, datagram: &[u8]) -> Option<Self> {
+        let ((kind, from, sent_at, cookie), side) = key.open(datagram)?;
+        matches!(kind, CLAIM | RENEWAL).then_some(Self {
+            from,
+            sent_at,
+            cookie,
+            side,
+            is_renewal: kind == RENEWAL,
+        })
+    }
+}
+
+impl Answer {
+    /// The datagram.
+    pub fn seal(&self, key: &ArbiterKey) -> Vec<u8> {
+        key.seal((self.ruling as u8, self.to, self.sent_at, self.cookie), &Side::new())
+    }
+
+    /// `None` unless the datagram is an answer that was sealed with this key.
+    pub fn open(key: &ArbiterKey, datagram: &[u8]) -> Option<Self> {
+        use Ruling::{Granted, Released, Renewed, Stale, Starting, Taken};
+        let ((kind, to, sent_at, cookie), _) = key.open(datagram)?;
+        let ruling =
+            [Granted, Renewed, Taken, Starting, Stale, Released].into_iter().find(|it| *it as u8 == kind)?;
+        Some(Self { to, sent_at, cookie, ruling })
+    }
+}
