@@ -21,7 +21,7 @@ use protocol::{
     links::{FailureDetection, LinkSettings, PeerSettings},
     ring::RingSettings,
 };
-use services::executive::{Accounts, ExecutiveSettings, Right};
+use services::executive::{Accounts, ArbiterList, ExecutiveSettings, Right};
 
 use self::interfaces::{Interfaces, link_mode};
 use crate::{
@@ -85,6 +85,11 @@ pub(crate) fn check(
         report.error(&totem.location, error.to_string());
     }
     let ring = ring(&timers, &window, &links);
+    let device = quorum.as_ref().and_then(|quorum| quorum.device.as_ref());
+    let arbiters = device.map_or_else(ArbiterList::default, |device| ArbiterList {
+        arbiters: device.arbiters.iter().map(|arbiter| arbiter.settings(&links.protection)).collect(),
+        preferred: device.prefer,
+    });
     let mut config = Config {
         file: PathBuf::from(&*document.start.file),
         choice: FileChoice::default(),
@@ -93,6 +98,7 @@ pub(crate) fn check(
             ring,
             links,
             quorum: quorum.as_ref().map(|quorum| quorum.settings.clone()),
+            arbiters,
             addresses: cluster.local.addresses.clone(),
             accounts: Accounts {
                 own_uid: rustix::process::geteuid().as_raw(),

@@ -113,6 +113,16 @@ impl Entries {
             // The file may leave it out.
             self.number(&format!("nodelist.node.{index}.nodeid"), node.node.get());
         }
+        // corosync-qdevice would use its own default.
+        if let Some(device) = config.quorum.as_ref().and_then(|quorum| quorum.device.as_ref())
+            && device.arbiters.is_empty()
+            && device.timeout != votes::DeviceSettings::TIMEOUT
+        {
+            self.number(
+                "quorum.device.timeout",
+                u32::try_from(device.timeout.as_millis()).unwrap_or(u32::MAX),
+            );
+        }
         self.number("totem.version", 2);
         // Always `knet`, regardless of the file: clients then use the calls for the status of nodes and links, which
         // this daemon supports.

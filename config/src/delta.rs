@@ -12,7 +12,7 @@ use services::executive::Right;
 use crate::{
     cmap_entries,
     keys::{self, Reloadable, STOP_THIS},
-    settings::{Config, KeyChange, LogLevel, NodeSettings, QuorumSettings},
+    settings::{Config, DeviceSettings, KeyChange, LogLevel, NodeSettings, QuorumSettings},
 };
 
 /// The changes made by a reload.
@@ -221,7 +221,17 @@ impl Comparison {
         self.value("quorum.allow_downscale", was.allow_downscale, is.allow_downscale);
         self.value("quorum.expected_votes_tracking", was.expected_votes_tracking, is.expected_votes_tracking);
         self.value("quorum.lease", was.settings.lease, is.settings.lease);
-        let device = |settings: &QuorumSettings| format!("{:?}", settings.device);
+        let arbiters = |settings: &QuorumSettings| {
+            let listed = settings.device.iter().flat_map(|device| &device.arbiters);
+            listed.map(ToString::to_string).collect::<Vec<_>>().join(" ")
+        };
+        self.text("quorum.device.arbiters", &arbiters(was), &arbiters(is));
+        let device = |settings: &QuorumSettings| {
+            format!(
+                "{:?}",
+                settings.device.clone().map(|device| DeviceSettings { arbiters: Vec::new(), ..device })
+            )
+        };
         self.text("quorum.device", &device(was), &device(is));
     }
 

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod arbiters;
 mod check;
 mod cmap_entries;
 pub mod convert;

@@ -215,6 +215,10 @@ pub struct DeviceSettings {
     pub timeout: Duration,
     /// How long nodes wait for a decision of the device after a change of membership.
     pub sync_timeout: Duration,
+    /// `arbiters`. Empty unless the model is `arbiter`.
+    pub arbiters: Vec<crate::arbiters::ListedArbiter>,
+    /// `prefer`: with arbiters, the half with this node wins an even split.
+    pub prefer: Option<NodeId>,
     /// Number of votes of the device.
     pub votes: u32,
     /// `master_wins`: the partition that has the device's vote is quorate regardless of all other votes.

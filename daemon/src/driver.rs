@@ -121,7 +121,7 @@ impl<'a> Driver<'a> {
         };
         let Handles { clients, network, .. } = &mut self.executor.io;
         let clients = (!self.intake.readiness.is_paused()).then(|| clients.as_fd());
-        wait::wait(self.signals.as_fd(), self.wakeup.as_fd(), clients, &mut network.endpoint, timeout)
+        wait::wait(self.signals.as_fd(), self.wakeup.as_fd(), clients, network, timeout)
     }
 
     /// When the loop must wake up even if no source has input.
@@ -163,6 +163,11 @@ impl<'a> Driver<'a> {
             Pending::Drained
         };
         self.take_errors(now, datagrams);
+        if woken.arbiters {
+            let Executor { node, io, .. } = &mut self.executor;
+            io.network.arbiters.receive(|datagram| node.handle_arbiter_datagram(now, datagram));
+            self.executor.carry_out(now);
+        }
         if asked && due {
             requests = self.intake.take_requests(now, &mut self.executor);
         }

@@ -4,6 +4,7 @@
 //! had lost it. The protocol above retransmits what is needed, so a full queue or a missing route never blocks the
 //! loop.
 
+mod arbiter_sockets;
 mod endpoint;
 mod errors;
 mod filter;
@@ -27,6 +28,7 @@ use rustix::{event::PollFlags, net::sockopt};
 use socket2::SockRef;
 use tracing::{debug, warn};
 
+pub(crate) use self::arbiter_sockets::ArbiterSockets;
 pub(crate) use self::endpoint::Endpoint;
 pub(crate) use self::errors::Reason;
 pub(crate) use self::limits::{Connections, CpuBudget};

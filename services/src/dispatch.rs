@@ -719,7 +719,7 @@ impl Services {
         self.cmap.reconfigure(settings.addresses_by_node());
         // The quorum provider cannot be added or removed while the node runs.
         if let (Some(votequorum), Some(quorum)) = (&mut self.votequorum, &settings.quorum) {
-            votequorum.set_addresses(&settings.addresses_by_node());
+            votequorum.set_addresses(&settings.addresses_by_node(), &settings.arbiters);
             votequorum.reconfigure(now, (quorum.clone(), settings.cluster_id()), patience, out);
             votequorum.write_keys(self.cmap.map());
         }
@@ -752,7 +752,7 @@ impl Services {
         &mut self,
         now: Instant,
         ring: RingWatch,
-        answers: impl Iterator<Item = (NodeId, Instant)>,
+        answers: impl Iterator<Item = (NodeId, Instant)> + Clone,
         out: &mut Outbox,
     ) {
         if let Some(votequorum) = &mut self.votequorum {
@@ -782,6 +782,13 @@ impl Services {
     pub(crate) fn handle_ended(&mut self, now: Instant, member: Member, out: &mut Outbox) {
         if let Some(votequorum) = &mut self.votequorum {
             votequorum.handle_ended(now, member, out);
+        }
+    }
+
+    /// Handles a datagram that may be the answer of an arbiter.
+    pub(crate) fn handle_arbiter_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+        if let Some(votequorum) = &mut self.votequorum {
+            votequorum.handle_arbiter_datagram(now, datagram, out);
         }
     }
 

@@ -225,6 +225,13 @@ pub enum NodeEvent {
     DeviceLost(DeviceLoss),
     /// The quorum device votes for this node.
     DeviceVotes,
+    /// An arbiter has begun to answer, or its vote cannot be had any more.
+    Arbiter {
+        /// Its first address.
+        address: std::net::SocketAddr,
+        /// What it says now.
+        status: ipc::admin::ArbiterStatus,
+    },
     /// A client was disconnected because it broke a rule.
     ClientCutOff {
         /// The name of its process.
@@ -655,6 +662,17 @@ impl NodeEvent {
                 EventFacts::new(Kind::DeviceLost, text).because(word).warns()
             }
             Self::DeviceVotes => EventFacts::new(Kind::DeviceVotes, "the quorum device votes for this node"),
+            Self::Arbiter { address, status: ipc::admin::ArbiterStatus::Silent } => {
+                let text = format!("the arbiter at {address} does not answer");
+                EventFacts::new(Kind::ArbiterLost, text).because(Cause::Silent).warns()
+            }
+            Self::Arbiter { address, status: ipc::admin::ArbiterStatus::Duplicate } => {
+                let text = format!("two machines answer as the arbiter at {address}, so its vote does not count");
+                EventFacts::new(Kind::ArbiterLost, text).because(Cause::Duplicate).warns()
+            }
+            Self::Arbiter { address, .. } => {
+                EventFacts::new(Kind::ArbiterAnswers, format!("the arbiter at {address} answers"))
+            }
             Self::ClientCutOff { program, pid, uid, cause } => {
                 let text = format!("client \"{program}\" (process {pid}) was disconnected: {cause}");
                 EventFacts::new(Kind::ClientCutOff, text).because(Cause::Program).warns().detail("uid", Some(*uid))

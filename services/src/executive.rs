@@ -72,7 +72,7 @@ pub use crate::{
             RecordId, Right, Verbosity,
         },
         installed_file::{Agreement, InstalledFile},
-        settings::{ExecutiveSettings, KEY_LASTING_BYTES},
+        settings::{ArbiterList, ExecutiveSettings, KEY_LASTING_BYTES},
     },
 };
 
@@ -144,7 +144,9 @@ impl Executive {
         let (this, cluster) = (Member { node, boot: boot.id }, settings.cluster_id());
         let mut votequorum =
             settings.quorum.map(|quorum| Votequorum::new(quorum, this, cluster, patience(&ring)));
-        votequorum.iter_mut().for_each(|votequorum| votequorum.set_addresses(&addresses));
+        if let Some(votequorum) = &mut votequorum {
+            votequorum.set_addresses(&addresses, &settings.arbiters);
+        }
         let mut executive = Self {
             node,
             nodes_configured: settings.links.peers.len() + 1,
@@ -260,6 +262,13 @@ impl Executive {
             }
         }
         self.ring.handle_drained(now);
+        self.settle(now);
+    }
+
+    /// Handles a datagram that has come back for an [`Effect::Claim`]. Anyone may have sent it.
+    pub fn handle_arbiter_datagram(&mut self, now: Instant, datagram: &[u8]) {
+        self.notice_pause(now);
+        self.services.handle_arbiter_datagram(now, datagram, &mut self.out);
         self.settle(now);
     }
 
@@ -588,7 +597,13 @@ impl Executive {
                 self.addresses.set_needed(now, needed, &mut self.links);
                 continue;
             }
-            if !self.send_queue.submit(now, &mut self.ring, &mut self.services, &mut self.out) {
+            if self.send_queue.submit(now, &mut self.ring, &mut self.services, &mut self.out) {
+                continue;
+            }
+            // The arbiters' vote may have changed, which the members must learn.
+            let queued = self.out.messages.len();
+            self.watch(now);
+            if self.out.messages.len() == queued {
                 break;
             }
         }
@@ -596,7 +611,6 @@ impl Executive {
             self.config_sync.keep(now, file.clone());
             self.out.effects.push_back(Effect::RecordAgreement(file));
         }
-        self.watch(now);
         self.ring.set_stake(now, self.services.stake(self.nodes_configured));
         self.publish(now);
         let state = self.send_state();

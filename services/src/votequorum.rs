@@ -4,6 +4,8 @@
 //! order, and answers and notifies clients. [`lease`] says how long a verdict is valid, [`holders`] when a new one may be
 //! announced.
 
+mod arbiters;
+mod arbitration;
 mod device;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
@@ -48,6 +50,8 @@ use votes::{
 
 pub(crate) use self::lease::RingWatch;
 use self::{
+    arbiters::Arbiters,
+    arbitration::{Arbitration, Situation},
     device::LocalDevice,
     holders::LeaseHolders,
     lease::{Notification, QuorumLease},
@@ -67,6 +71,7 @@ use crate::{
     node::{
         effect::RecordId,
         outbox::{OrderedMessage, Outbox, RingNeed},
+        settings::ArbiterList,
         sync::{Completion, Effectiveness},
     },
 };
@@ -80,6 +85,7 @@ pub(crate) struct Votequorum {
     lease: QuorumLease,
     rotations: RotationMonitor,
     device: LocalDevice,
+    arbitration: Arbitration,
     configuration: Configuration,
     /// What the members have sent in this sync so far, and when it arrived.
     staged: BTreeMap<NodeId, (SyncPart, Instant)>,
@@ -158,6 +164,7 @@ impl Votequorum {
             lease,
             rotations: RotationMonitor::default(),
             device,
+            arbitration: Arbitration::new(member),
             configuration: Configuration {
                 installed: None,
                 ring: None,
@@ -192,9 +199,15 @@ impl Votequorum {
         self.store_votes(out);
     }
 
-    /// The configuration has these addresses. Call this at the start, and before [`Self::reconfigure`].
-    pub(crate) fn set_addresses(&mut self, nodes: &BTreeMap<NodeId, Addresses>) {
+    /// The configuration has these addresses and arbiters. Call this at the start, and before [`Self::reconfigure`].
+    pub(crate) fn set_addresses(&mut self, nodes: &BTreeMap<NodeId, Addresses>, arbiters: &ArbiterList) {
         self.store.set_addresses(nodes);
+        self.arbitration.list(arbiters.clone());
+    }
+
+    /// Handles a datagram that may be the answer of an arbiter. [`Self::watch`] must follow.
+    pub(crate) fn handle_arbiter_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+        self.arbitration.handle_datagram(now, datagram, out);
     }
 
     /// A record of votes is on stable storage.
@@ -209,10 +222,13 @@ impl Votequorum {
         &mut self,
         now: Instant,
         ring: RingWatch,
-        answers: impl Iterator<Item = (NodeId, Instant)>,
+        answers: impl Iterator<Item = (NodeId, Instant)> + Clone,
         out: &mut Outbox,
     ) {
         self.started.get_or_insert(now);
+        if self.arbitration.arbiters().is_some() {
+            self.watch_arbiters(now, ring, answers.clone(), out);
+        }
         // Counting answers is too slow for every turn of a busy ring.
         let is_overdue = ring.visits.is_some_and(|visits| now.since(visits.previous) > self.patience.1 / 3);
         let confirmed = is_overdue.then(|| self.confirmed(now, answers)).flatten();
@@ -223,6 +239,49 @@ impl Votequorum {
         if let Some(rotation) = self.rotations.watch(visits, limit) {
             out.events.push(NodeEvent::SlowToken { rotation, limit, slowest: None });
         }
+    }
+
+    /// Lets the arbiters extend the lease, and reports their vote to the members.
+    fn watch_arbiters(
+        &mut self,
+        now: Instant,
+        ring: RingWatch,
+        answers: impl Iterator<Item = (NodeId, Instant)>,
+        out: &mut Outbox,
+    ) {
+        if self.lease.is_backed() {
+            let visit =
+                ring.visits.filter(|_| ring.operational).map_or(Instant::ZERO, |visits| visits.previous);
+            answers.for_each(|(node, at)| self.arbitration.on_promise(node, at.max(visit)));
+        }
+        let situation = Situation {
+            node: &self.node,
+            is_current: self.configuration.current,
+            view: &self.configuration.members,
+            is_unrivalled: self.holders.expire_at(now).is_none(),
+            absence_max: self.patience.1,
+        };
+        self.arbitration.watch(now, &situation, &mut self.lease, out);
+        let Some(state) = self.node.vote_state().filter(|_| self.configuration.current) else { return };
+        let is_alive = self.arbitration.arbiters().is_some_and(|arbiters| arbiters.is_alive(now));
+        let casts = now < self.arbitration.vote_until(now, state);
+        // Waiting for the vote can only save a lease.
+        if self.device.report_arbiters(is_alive, casts, !self.lease.is_valid(now)) {
+            self.announce_device(out);
+        }
+    }
+
+    /// The voter sets or the file may name other arbiters now.
+    fn select_arbiters(&mut self, out: &mut Outbox) {
+        if !self.device.use_arbiters(self.arbitration.select(&self.node)) {
+            return;
+        }
+        self.lease.set_backing(Instant::ZERO);
+        self.roster.unregister_own_device();
+        if let Some(name) = self.device.name().filter(|_| self.configuration.current) {
+            self.multicast(&VoteMessage::Register(name.clone()), out);
+        }
+        self.announce_device(out);
     }
 
     /// The time of the last roll call that so many members have answered that no other partition can have quorum.
@@ -612,10 +671,18 @@ impl Votequorum {
     /// When to call [`Self::handle_timeout`] next.
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
         let inquiry = self.leases.poll_timeout();
-        [self.lease.poll_timeout(), inquiry, self.window, self.device.deadline(), self.wait.poll_timeout()]
-            .into_iter()
-            .flatten()
-            .min()
+        let claim = self.arbitration.arbiters().map(Arbiters::poll_timeout);
+        [
+            self.lease.poll_timeout(),
+            inquiry,
+            claim,
+            self.window,
+            self.device.deadline(),
+            self.wait.poll_timeout(),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 }
 
@@ -626,6 +693,7 @@ impl Votequorum {
         let Some(vote_state) = self.node.vote_state() else { return };
         let (verdict, pending) = (vote_state.verdict(), vote_state.is_pending());
         let quorate = verdict.is_quorate();
+        self.lease.set_needs_arbiters(vote_state.tally().needs_arbiters());
         if verdict.expected != std::mem::replace(&mut self.expected, verdict.expected) {
             self.clients
                 .notify(out, |context| Event::ExpectedVotes { context, expected_votes: verdict.expected });
@@ -654,6 +722,9 @@ impl Votequorum {
             self.quorate = Some(quorate);
             let (total, quorum, expected) = (verdict.total, verdict.quorum, verdict.expected);
             info!(quorate, reason = %verdict.reason, total, quorum, expected, "quorum");
+            if quorate && !is_delayed {
+                self.arbitration.begin_view(now, vote_state, &mut self.lease);
+            }
             let notification = self.lease.decide(now, quorate, is_delayed);
             self.notify(notification.or(view.map(|_| Notification { quorate: false })), out);
             if let Some(until) = self.holders.expire_at(now).filter(|_| is_delayed) {
@@ -790,6 +861,7 @@ impl Votequorum {
             this: self.this,
             node: &self.node,
             device: &self.device,
+            arbiters: self.arbitration.arbiters(),
             members: &self.configuration.members,
             is_quorate: self.view.is_some(),
             is_decided: self.quorate.is_some(),
@@ -805,6 +877,7 @@ impl Votequorum {
                 || self.holders.nodes().any(|holder| holder.get() == node)
         };
         self.store.write(&self.node, self.lease.length(), holds, out);
+        self.select_arbiters(out);
         self.announce_stored(out);
     }
 
@@ -1037,13 +1110,14 @@ impl Votequorum {
     }
 
     /// Refuses a quorum device if `two_node`, `auto_tie_breaker`, `last_man_standing` or `allow_downscale` is set: they
-    /// cannot be combined with a device.
+    /// cannot be combined with a device. Neither can arbiters.
     fn device_allowed(&self) -> Result<(), CsError> {
         let settings = self.node.settings();
         let excluded = settings.voter_set.rules().two_node
             || settings.voter_set.rules().tie_breaker.is_some()
             || settings.last_man_standing.is_some()
-            || settings.downscale_floor.is_some();
+            || settings.downscale_floor.is_some()
+            || self.arbitration.arbiters().is_some();
         if excluded { Err(CsError::Access) } else { Ok(()) }
     }
 }

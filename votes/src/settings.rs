@@ -55,6 +55,8 @@ pub struct DeviceOptions {
     pub sync_timeout: Option<Duration>,
     /// `master_wins`: the device's vote alone gives quorum.
     pub master_wins: bool,
+    /// See [`Rules::arbiters`].
+    pub arbiters: u64,
 }
 
 /// The checked settings of a node.
@@ -90,6 +92,8 @@ pub struct DeviceSettings {
     pub sync_timeout: Duration,
     /// The device's vote alone gives quorum.
     pub master_wins: bool,
+    /// See [`Rules::arbiters`].
+    pub arbiters: u64,
 }
 
 impl DeviceSettings {
@@ -262,6 +266,7 @@ impl Options {
         let rules = Rules {
             extra_votes: expected - total,
             device_votes: device.map_or(0, |device| device.votes),
+            arbiters: device.map_or(0, |device| device.arbiters),
             master_wins: device.is_some_and(|device| device.master_wins),
             two_node,
             tie_breaker: self.tie_breaker.clone(),
@@ -326,6 +331,7 @@ impl Options {
             timeout: options.timeout.unwrap_or(DeviceSettings::TIMEOUT),
             sync_timeout: options.sync_timeout.unwrap_or(DeviceSettings::SYNC_TIMEOUT),
             master_wins: options.master_wins,
+            arbiters: options.arbiters,
         }
     }
 

@@ -355,7 +355,7 @@ fn with_device() -> Options {
 }
 
 fn device(casts: bool) -> Device {
-    Device { registered: true, alive: true, polled: true, casts, master_wins: false }
+    Device { registered: true, alive: true, polled: true, casts, ..Device::default() }
 }
 
 #[test]

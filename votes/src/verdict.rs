@@ -163,26 +163,46 @@ impl<'a> Tally<'a> {
 
     /// The verdict.
     pub fn verdict(&self) -> Verdict {
-        let devices = || self.members.iter().map(|member| member.device);
-        let cast = |casting: &dyn Fn(&Device) -> bool| match devices()
-            .filter(casting)
-            .map(|it| it.master_wins)
-            .max()
-        {
-            None => Cast::Nothing,
-            Some(false) => Cast::Votes,
-            Some(true) => Cast::Master,
+        let cast = |set: &VoterSet, is_casting: &dyn Fn(&Device) -> bool| {
+            let devices = self.devices(set).filter(is_casting);
+            match devices.map(|device| device.master_wins).max() {
+                None => Cast::Nothing,
+                Some(false) => Cast::Votes,
+                Some(true) => Cast::Master,
+            }
         };
-        let verdict = self.decide(cast(&|device| device.alive && device.casts));
+        // Each member needs a grant of its own from the arbiters. One that still waits for it would lose its lease.
+        let is_awaited = |device: Device| device.arbiters != 0 && device.alive && !device.polled;
+        let verdict = self.decide(&|set| {
+            let is_open = self.devices(set).any(is_awaited);
+            cast(set, &|device| device.alive && device.casts && !is_open)
+        });
         let device_decides =
-            !verdict.is_quorate() && self.decide(cast(&|device| device.registered)).is_quorate();
+            !verdict.is_quorate() && self.decide(&|set| cast(set, &|device| device.registered)).is_quorate();
         Verdict { device_decides, ..verdict }
     }
 
-    fn decide(&self, cast: Cast) -> Verdict {
+    /// Whether the members have quorum if these arbiters vote for them: see [`Rules::arbiters`](crate::Rules::arbiters).
+    pub fn wins_with(&self, arbiters: u64) -> bool {
+        self.decide(&|set| if set.rules().arbiters == arbiters { Cast::Votes } else { Cast::Nothing })
+            .is_quorate()
+    }
+
+    /// Whether the members' quorum is exclusive only while arbiters vote for them.
+    pub fn needs_arbiters(&self) -> bool {
+        self.sets.iter().any(|set| set.rules().arbiters != 0 && !self.dominates(set))
+    }
+
+    /// What the members report of the device that `set` names.
+    fn devices(&self, set: &VoterSet) -> impl Iterator<Item = Device> {
+        let is_named = |device: &Device| device.arbiters == set.rules().arbiters || mutant!(AnyArbiterVotes);
+        self.members.iter().map(|member| member.device).filter(is_named)
+    }
+
+    fn decide(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Verdict {
         // A reason against quorum is reported before one for it, and a special reason before a plain majority.
         let rank = |verdict: &Verdict| (verdict.is_quorate(), verdict.reason == Reason::Majority);
-        let worst = self.sets.iter().map(|set| self.count(set, cast)).min_by_key(rank);
+        let worst = self.sets.iter().map(|set| self.count(set, cast(set))).min_by_key(rank);
         let nobody =
             Verdict { reason: Reason::Nobody, expected: 0, total: 0, quorum: 1, device_decides: false };
         let verdict = worst.unwrap_or(nobody);
@@ -192,7 +212,7 @@ impl<'a> Tally<'a> {
 
     /// The votes of nodes and of the device that `wait_for_all` still waits for. Nodes that were taken out of all files are not awaited, except with
     /// `two_node`, where nothing else keeps them from having quorum.
-    fn awaited_votes(&self, cast: Cast) -> Option<u32> {
+    fn awaited_votes(&self, cast: &dyn Fn(&VoterSet) -> Cast) -> Option<u32> {
         let is_released = self.members.iter().any(|member| member.quorate && !member.is_waiting);
         if is_released || !self.members.iter().any(|member| member.is_waiting) {
             return None;
@@ -200,7 +220,7 @@ impl<'a> Tally<'a> {
         let missing = |set: &Arc<VoterSet>| {
             set.expected()
                 - set.rules().extra_votes
-                - count(set, |seat| self.member(seat.node).is_some(), cast).total
+                - count(set, |seat| self.member(seat.node).is_some(), cast(set)).total
         };
         let is_pair = self.sets.iter().any(|set| set.rules().two_node);
         let is_all_listed = !is_pair && self.members.iter().all(|member| missing(&member.wish.file) == 0);

@@ -94,4 +94,6 @@ pub struct Device {
     pub casts: bool,
     /// The device wants its vote alone to give quorum.
     pub master_wins: bool,
+    /// The arbiters that the device consists of: see [`Rules::arbiters`](crate::Rules::arbiters).
+    pub arbiters: u64,
 }

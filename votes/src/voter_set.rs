@@ -4,8 +4,8 @@
 //! version=0.3 expected=4 device=1 1:1:5f3a09c1d2e4b677 2:1:0c11aa904be27d35 3:1
 //! ```
 //!
-//! A seat is the node, its votes and the id of its state directory. The other words are `master_wins=1`, `two_node=1`, and
-//! `tie_breaker=` with `lowest`, `highest` or a list of nodes. Unknown words with `=` are ignored.
+//! A seat is the node, its votes and the id of its state directory. The other words are `master_wins=1`, `two_node=1`,
+//! `arbiters=` with their id, and `tie_breaker=` with `lowest`, `highest` or a list of nodes. Unknown words with `=` are ignored.
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -53,6 +53,9 @@ pub struct Rules {
     pub extra_votes: u32,
     /// The votes of the quorum device; 0 without one.
     pub device_votes: u32,
+    /// Identifies the arbiters that the device consists of; 0 for corosync-qdevice. Other arbiters know nothing of their
+    /// grants, so replacing them is a change of the voter set.
+    pub arbiters: u64,
     /// The device may give quorum to any one voter (`master_wins`).
     pub master_wins: bool,
     /// One of two nodes has quorum alone (`two_node`). Has no effect with another number of seats.
@@ -99,7 +102,7 @@ impl VoterSet {
     pub const VOTERS_MAX: usize = 1_024;
 
     /// Maximum length of the text form in bytes.
-    pub const TEXT_BYTES_MAX: usize = 160 + (39 + 11) * Self::VOTERS_MAX;
+    pub const TEXT_BYTES_MAX: usize = 192 + (39 + 11) * Self::VOTERS_MAX;
 
     /// A voter set with the default version.
     ///
@@ -122,6 +125,7 @@ impl VoterSet {
             return Err(VotesError::None);
         }
         rules.two_node &= seats.len() == 2;
+        rules.arbiters = if rules.device_votes == 0 { 0 } else { rules.arbiters };
         Ok(Self { version: Version::default(), seats, rules })
     }
 
@@ -187,6 +191,9 @@ impl fmt::Display for VoterSet {
             .iter()
             .filter(|(_, value)| *value > 0)
             .try_for_each(|(name, value)| write!(f, " {name}={value}"))?;
+        if self.rules.arbiters != 0 {
+            write!(f, " arbiters={}", self.rules.arbiters)?;
+        }
         match tie_breaker {
             None => {}
             Some(TieBreaker::Lowest) => f.write_str(" tie_breaker=lowest")?,
@@ -215,6 +222,7 @@ impl FromStr for VoterSet {
                 Some(("version", value)) => version = value.split_once('.'),
                 Some(("expected", value)) => expected = number(value)?,
                 Some(("device", value)) => rules.device_votes = number(value)?,
+                Some(("arbiters", value)) => rules.arbiters = number(value)?,
                 Some(("master_wins", value)) => rules.master_wins = value == "1",
                 Some(("two_node", value)) => rules.two_node = value == "1",
                 Some(("tie_breaker", "lowest")) => rules.tie_breaker = Some(TieBreaker::Lowest),

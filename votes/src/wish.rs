@@ -72,7 +72,7 @@ pub(crate) fn of_file(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> 
             rules.device_votes.min(seats.iter().map(|seat| seat.votes).sum::<u32>().saturating_sub(1));
     }
     let is_asked_for = rules.master_wins || tally.members().iter().any(|member| member.device.master_wins);
-    rules.master_wins = is_asked_for && rules.device_votes > 0;
+    rules.master_wins = is_asked_for && rules.device_votes > 0 && rules.arbiters == 0;
     seated(tally, seats, rules)
 }
 

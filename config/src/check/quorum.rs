@@ -7,10 +7,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use protocol::NodeId;
+use protocol::{NodeId, links::FailureDetection};
 use votes::{Caution, Contradiction, DeviceOptions, Options, Voter};
 
 use crate::{
+    arbiters::{self, ListedArbiter},
     diagnostic::{Location, Report},
     parser::{
         document::Document,
@@ -42,7 +43,48 @@ pub(crate) fn check(
         return None;
     }
     let net = document.repeated("quorum.device.net").first();
-    Checker { cluster, section: &section, device, net, report }.check()
+    let arbiters = device.map_or(Some(Vec::new()), |device| listed_arbiters(device, report))?;
+    let detection = super::detection(document);
+    Checker { cluster, section: &section, device, net, arbiters, detection, report }.check()
+}
+
+/// The default of `timeout` with fast failure detection. With corosync's 10 s, two nodes would fail over after 15 s.
+const FAST_DEVICE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The arbiters of a device; none with another model. `None` after an error was reported.
+fn listed_arbiters(device: &Found, report: &mut Report) -> Option<Vec<ListedArbiter>> {
+    if device.has_invalid() {
+        return None;
+    }
+    let location = |name| device.given().find(|(key, ..)| key.name == name).map(|(_, location, _)| location);
+    if device.text("model").value != arbiters::MODEL {
+        for (key, location) in
+            ["arbiters", "prefer"].into_iter().filter_map(|key| Some((key, location(key)?)))
+        {
+            report.warning(location, format!("{key} has no effect unless model is \"arbiter\""));
+        }
+        return Some(Vec::new());
+    }
+    let (at, listed) = (location("arbiters").unwrap_or(&device.location), device.text("arbiters").value);
+    let error = match arbiters::parse(&listed) {
+        Ok(listed) if listed.is_empty() => {
+            "model \"arbiter\" needs the key arbiters; `corosyncctl arbiter add` writes it".into()
+        }
+        Ok(_) if device.boolean("master_wins").value => "master_wins cannot be combined with arbiters".into(),
+        Ok(listed) => {
+            if listed.len() % 2 == 0 {
+                let (count, needed) = (listed.len(), listed.len() / 2 + 1);
+                report.warning(
+                    at,
+                    format!("the vote needs {needed} of these {count} arbiters: use an odd number of them"),
+                );
+            }
+            return Some(listed);
+        }
+        Err(error) => error,
+    };
+    report.error(at, error);
+    None
 }
 
 /// The special features that are enabled, with conflicts resolved.
@@ -59,6 +101,8 @@ struct Checker<'a> {
     section: &'a Found,
     device: Option<&'a Found>,
     net: Option<&'a Found>,
+    arbiters: Vec<ListedArbiter>,
+    detection: FailureDetection,
     report: &'a mut Report,
 }
 
@@ -153,10 +197,17 @@ impl Checker<'_> {
         let (lease, tracking) = (flag("lease"), flag("expected_votes_tracking") || features.allow_downscale);
         let window = self.section.integer("last_man_standing_window");
         let voters = self.cluster.nodes.iter().map(|node| Voter { node: node.node.get(), votes: node.votes });
+        // Arbiters break ties. With an odd sum there are none, and one more vote would only raise quorum.
+        let sum: u32 = self.cluster.nodes.iter().map(|node| node.votes).sum();
+        let tie_votes = (!self.arbiters.is_empty()).then_some(1 - sum % 2);
         let device = self.device.map(|device| DeviceOptions {
             // A single voter could not have a majority without the device.
-            votes: if self.has_one_voter() { Some(0) } else { count(&device.integer("votes")) },
-            timeout: Some(milliseconds(&device.integer("timeout"))),
+            votes: if self.has_one_voter() { Some(0) } else { count(&device.integer("votes")).or(tie_votes) },
+            timeout: match device.integer("timeout") {
+                timeout if timeout.is_given() => Some(milliseconds(&timeout)),
+                _ => (self.detection == FailureDetection::Fast).then_some(FAST_DEVICE_TIMEOUT),
+            },
+            arbiters: arbiters::id(&self.arbiters),
             sync_timeout: Some(milliseconds(&device.integer("sync_timeout"))),
             master_wins: device.boolean("master_wins").value,
         });
@@ -255,6 +306,11 @@ impl Checker<'_> {
         if self.has_one_voter() {
             self.report
                 .note(&device.location, "the quorum device has no vote as long as only one node has one");
+        } else if checked.votes == 0 && !device.has("votes") && !self.arbiters.is_empty() {
+            self.report.note(
+                &device.location,
+                "the arbiters have no vote as long as the nodes' votes cannot be split evenly",
+            );
         } else if checked.votes == 0 {
             let message =
                 "the quorum device has 0 votes and no effect; remove [quorum.device] or set its votes";
@@ -264,7 +320,17 @@ impl Checker<'_> {
             let votes = count(&device.integer("votes")).unwrap_or(checked.votes);
             self.check_net(location, votes);
         }
+        let setting = device.integer("prefer");
+        let prefer = count(&setting).and_then(NodeId::new).filter(|_| !self.arbiters.is_empty());
+        if let (Some(node), Some(location)) = (prefer, setting.location())
+            && self.cluster.nodes.iter().all(|listed| listed.node != node)
+        {
+            self.report
+                .warning(location, format!("prefer names nodeid {node}, but no node of the list has it"));
+        }
         Some(DeviceSettings {
+            arbiters: self.arbiters.clone(),
+            prefer,
             model: model.value,
             timeout: checked.timeout,
             sync_timeout: checked.sync_timeout,

@@ -94,22 +94,42 @@ const fn flag(name: &'static str) -> super::Key {
 }
 
 static DEVICE: Section = Section {
-    doc: "A quorum device: an external arbitrator with its own votes. corosync-qdevice(8) connects it to the cluster. It \
-     cannot \
-          be combined with two_node, auto_tie_breaker, last_man_standing and allow_downscale.",
+    doc: "A quorum device: an external arbitrator with its own votes. It is either one or more arbiters, \
+          which `corosyncctl arbiter add` configures, or corosync-qdevice(8). It cannot be combined with two_node, auto_tie_breaker, last_man_standing and allow_downscale.",
     keys: &[
         text("model", 255)
             .shared()
             .required("\"net\"")
             .reloads()
-            .doc("The model of the device, as corosync-qdevice(8) defines it."),
+            .doc("`arbiter`, or a model of corosync-qdevice(8)."),
+        text("arbiters", 4095)
+            .shared()
+            .absent("no arbiters", "\"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.3:5404\"")
+            .common()
+            .reloads()
+            .ours()
+            .doc(
+                "For the model arbiter: one word for each arbiter, at most 5. A word is a random salt for its key, @, and the \
+                 IP addresses of its machine, with commas between them. The device votes if most arbiters do. See \
+                 corosync-arbiter(8).",
+            ),
+        integer("prefer", 1, 4_294_967_295, Unit::None)
+            .absent("the member with the lowest nodeid", "1")
+            .common()
+            .reloads()
+            .ours()
+            .doc("For the model arbiter: after an even split, the half with this node asks first, and so keeps quorum."),
         integer("votes", 0, VOTES_MAX, Unit::None)
-            .derived("the sum of quorum_votes - 1, if every node has one vote", "1")
+            .derived(
+                "the sum of quorum_votes - 1, if every node has one vote; with arbiters 1 if that sum is even, otherwise 0",
+                "1",
+            )
             .common()
             .reloads()
             .doc("The number of votes of the device. The algorithm ffsplit requires 1, lms the default."),
-        milliseconds("timeout", 1, 3_600_000).or("10000").reloads().doc(
-            "If corosync-qdevice(8) does not report within this time, the vote of the device does not count.",
+        milliseconds("timeout", 1, 3_600_000).derived("3000, or 10000 if totem.failure_detection is compatible", "3000").reloads().doc(
+            "If corosync-qdevice(8) does not report within this time, the vote of the device does not count. With two nodes, \
+             failover takes 1.5 times as long. Arbiters do not use it.",
         ),
         milliseconds("sync_timeout", 1, 3_600_000)
             .or("30000")

@@ -93,6 +93,9 @@ impl<'a> Executor<'a> {
                 self.io.network.endpoint.send_batch(batch);
                 batch.clear();
             }
+            Effect::Claim { to, datagram } => {
+                self.io.network.arbiters.send(to, &datagram, &self.io.reload.running().cluster.local.bound);
+            }
             Effect::StoreRingSeq(seq) => {
                 if self.io.store.request(seq) {
                     self.done.push_back(Done::RingSeqStored(seq));

@@ -9,13 +9,14 @@ use tracing::warn;
 use super::sockets::Sockets;
 use crate::{
     cluster_key,
-    net::{Endpoint, Monitor, Pending, SocketOptions},
+    net::{ArbiterSockets, Endpoint, Monitor, Pending, SocketOptions},
 };
 
 /// The open sockets, and those that are still to be bound.
 pub(crate) struct Network {
     pub(super) endpoint: Endpoint,
     pub(super) sockets: Sockets,
+    pub(super) arbiters: ArbiterSockets,
     pub(super) monitor: Monitor,
     options: SocketOptions,
     /// The cluster's tag in all packets.
@@ -29,6 +30,7 @@ impl Network {
         Self {
             endpoint: Endpoint::new(),
             sockets: Sockets::new(config.cluster.local.bound.clone()),
+            arbiters: ArbiterSockets::default(),
             monitor,
             options: options(config),
             cluster_tag: cluster_key::cluster_tag(config),

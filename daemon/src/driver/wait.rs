@@ -9,10 +9,10 @@ use rustix::{
 };
 use smallvec::SmallVec;
 
-use crate::net::Endpoint;
+use super::network::Network;
 
-/// Signals, threads, clients, and a socket for each link.
-const SOURCES_MAX: usize = 3 + LinkId::COUNT;
+/// Signals, threads, clients, two sockets for arbiters, and one for each link.
+const SOURCES_MAX: usize = 5 + LinkId::COUNT;
 
 /// The sources that have input.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +21,7 @@ pub(super) struct Woken {
     pub(super) threads: bool,
     /// Always false while the loop does not wait for clients, see [`crate::readiness`].
     pub(super) clients: bool,
+    pub(super) arbiters: bool,
     /// Datagrams, or errors about those that were sent.
     pub(super) network: bool,
 }
@@ -30,11 +31,15 @@ pub(super) fn wait(
     signals: BorrowedFd<'_>,
     threads: BorrowedFd<'_>,
     clients: Option<BorrowedFd<'_>>,
-    endpoint: &mut Endpoint,
+    Network { endpoint, arbiters, .. }: &mut Network,
     timeout: Option<Duration>,
 ) -> Woken {
     let timeout = timeout.and_then(|timeout| Timespec::try_from(timeout).ok());
-    let all = [signals, threads].into_iter().chain(clients).chain(endpoint.descriptors());
+    let all = [signals, threads]
+        .into_iter()
+        .chain(clients)
+        .chain(arbiters.descriptors())
+        .chain(endpoint.descriptors());
     let mut sources: SmallVec<[PollFd<'_>; SOURCES_MAX]> =
         all.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
     // This fails if a signal arrives meanwhile. Its descriptor is readable in the next turn.
@@ -47,6 +52,7 @@ pub(super) fn wait(
         signals: has_input(),
         threads: has_input(),
         clients: clients.is_some() && has_input(),
+        arbiters: arbiters.descriptors().filter(|_| has_input()).count() > 0,
         network: endpoint.set_ready(found),
     }
 }

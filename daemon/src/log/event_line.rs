@@ -43,6 +43,8 @@ pub(crate) fn log_event(facts: &EventFacts, ring: Option<RingId>, suppressed: u6
         | Kind::QuorumMissing
         | Kind::QuorumGained
         | Kind::SlowToken
+        | Kind::ArbiterLost
+        | Kind::ArbiterAnswers
         | Kind::DeviceLost
         | Kind::DeviceVotes => log!("services::votequorum::event"),
         Kind::Reloaded | Kind::ReloadRefused | Kind::KeyChanged => log!("services::cfg::event"),

@@ -99,6 +99,8 @@ pub(crate) const fn message_id(kind: EventKind) -> &'static str {
         EventKind::PauseOver => "be7c9b91e38e4869898883c412629490",
         EventKind::Slow => "8184ab0fb5364c6b822dee8119f526dd",
         EventKind::SlowToken => "d4367bc4617f4b448f0906a69d917898",
+        EventKind::ArbiterLost => "6b0d52c7e3a94f1d8a27c94e05b6f318",
+        EventKind::ArbiterAnswers => "d41e8f36097b4c5aa3f2b7c1586e9d04",
         EventKind::DeviceLost => "af04b12158be4317b45ce97197b4bf65",
         EventKind::DeviceVotes => "589dbb09c1bd4dec91b1fe0c1ecc11de",
         EventKind::ClientCutOff => "8601c3cb51424c8aac459be601d17d46",

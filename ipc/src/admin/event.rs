@@ -113,6 +113,8 @@ words! {
         SlowToken "slow_token"
         DeviceLost "device_lost"
         DeviceVotes "device_votes"
+        ArbiterLost "arbiter_lost"
+        ArbiterAnswers "arbiter_answers"
         ClientCutOff "client_cut_off"
         /// With `clock_moved_ms`.
         ClockSet "clock_set"
@@ -152,7 +154,7 @@ words! {
         OtherVersion "other_version" OtherCluster "other_cluster" OtherCipher "other_cipher" OtherKey "other_key"
         FormerKey "former_key" OtherAddress "other_address" NotListed "not_listed" Other "other"
         // Why the quorum device does not vote. Also `silent`.
-        Stopped "stopped" NoVote "no_vote"
+        Stopped "stopped" NoVote "no_vote" Duplicate "duplicate"
         // Why the wait for an announced pause ended.
         Returned "returned" Revoked "revoked" TimeOver "time_over" Needed "needed"
         RingEnded "ring_ended"

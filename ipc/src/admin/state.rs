@@ -230,6 +230,42 @@ pub struct Device {
     pub casts_vote: bool,
     /// Its vote alone gives quorum.
     pub master_wins: bool,
+    /// The arbiters that the device consists of. Empty with corosync-qdevice. `is_alive` then means that most of them answer.
+    pub arbiters: Vec<Arbiter>,
+}
+
+/// An arbiter, as the reporting node sees it.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Arbiter {
+    /// Its addresses, with their UDP ports.
+    pub addresses: Vec<std::net::SocketAddr>,
+    /// What it says to this node.
+    pub status: ArbiterStatus,
+    /// The latest round-trip time in milliseconds. `None` while it does not answer.
+    pub round_trip_ms: Option<u64>,
+}
+
+/// What an arbiter says to a node.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ArbiterStatus {
+    /// It votes for this node.
+    Votes,
+    /// It answers, and this node does not ask for its vote: the vote would not give quorum, or the node is about to ask.
+    Idle,
+    /// It votes for nodes in another partition.
+    Taken,
+    /// It has started less than 5 s ago, and gives no new vote yet.
+    Starting,
+    /// Two machines answer with its key, so its vote does not count.
+    Duplicate,
+    /// It has not answered for 3 s: it is off, out of reach, or has not joined this cluster.
+    Silent,
+    /// The node has only just begun to ask it, or a later version reports something else.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// One node, as the reporting node sees it.

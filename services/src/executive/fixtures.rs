@@ -48,7 +48,7 @@ pub fn settings(node: u32, nodes: u32) -> ExecutiveSettings {
         peers: links.peers.len(),
     };
     let (addresses, accounts) = (address(node).into(), Accounts::default());
-    ExecutiveSettings { ring, links, quorum: None, addresses, accounts }
+    ExecutiveSettings { ring, links, quorum: None, arbiters: Default::default(), addresses, accounts }
 }
 
 /// Settings with a quorum provider and this token timeout.

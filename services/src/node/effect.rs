@@ -175,6 +175,14 @@ impl DisconnectCause {
 pub enum Effect {
     /// Datagrams wait in [`Executive::transmits`](crate::Executive::transmits): send them and clear it.
     Transmit,
+    /// Send a datagram to an arbiter, over every link. Pass what comes back to
+    /// [`Executive::handle_arbiter_datagram`](crate::Executive::handle_arbiter_datagram).
+    Claim {
+        /// One of the arbiter's addresses.
+        to: std::net::SocketAddr,
+        /// The bytes.
+        datagram: Vec<u8>,
+    },
     /// Put the ring sequence number on stable storage off the event loop, then submit [`Done::RingSeqStored`]. This and all
     /// other asynchronous effects may never complete: the node and the cluster keep running.
     StoreRingSeq(RingSeq),

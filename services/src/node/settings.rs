@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use protocol::{
     NodeId,
+    arbiter::ArbiterSettings,
     crypto::{ClusterKey, ClusterSecret, Protection},
     links::{Addresses, FailureDetection, LinkSettings},
     ring::RingSettings,
@@ -27,10 +28,21 @@ pub struct ExecutiveSettings {
     pub links: LinkSettings,
     /// How quorum is decided. `None`: there is no quorum provider, and every partition counts as quorate.
     pub quorum: Option<votes::Settings>,
+    /// The arbiters, if `quorum` has a device that consists of them.
+    pub arbiters: ArbiterList,
     /// The addresses at which the other nodes reach this one. `links` has the peers' addresses.
     pub addresses: Addresses,
     /// Users and groups of this machine that need no `uidgid` section.
     pub accounts: Accounts,
+}
+
+/// The arbiters of a configuration file.
+#[derive(Clone, Debug, Default)]
+pub struct ArbiterList {
+    /// Their keys and addresses.
+    pub arbiters: Vec<ArbiterSettings>,
+    /// The half with this node wins an even split. `None`: the half with the lowest id.
+    pub preferred: Option<NodeId>,
 }
 
 impl ExecutiveSettings {

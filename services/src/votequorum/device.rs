@@ -1,4 +1,4 @@
-//! The quorum device of this node: a local client that registers, and must then poll regularly.
+//! The quorum device of this node: a local client that registers and must then poll regularly, or the arbiters.
 
 use std::time::Duration;
 
@@ -109,6 +109,30 @@ impl LocalDevice {
         self.state = Device { master_wins: self.master_wins, ..Device::default() };
     }
 
+    /// The device consists of these arbiters from now on, or of none with 0. Returns whether that is new.
+    pub(super) fn use_arbiters(&mut self, arbiters: u64) -> bool {
+        if self.state.arbiters == arbiters {
+            return false;
+        }
+        self.unregister();
+        self.is_told_to_vote = false;
+        if arbiters != 0 {
+            // pcs and crmsh recognise the device in the output of corosync-quorumtool by this name.
+            self.name = DeviceName::new(b"Qdevice");
+            self.state = Device { registered: true, arbiters, ..Device::default() };
+        }
+        true
+    }
+
+    /// What the arbiters say in this configuration. `is_final`: the verdict need not wait for their vote. Returns whether the
+    /// state has changed.
+    pub(super) fn report_arbiters(&mut self, is_alive: bool, casts: bool, is_final: bool) -> bool {
+        self.deadline = None;
+        let polled = self.state.polled || casts || is_final;
+        let next = Device { alive: is_alive || casts, polled, casts, ..self.state };
+        std::mem::replace(&mut self.state, next) != next
+    }
+
     pub(super) fn rename(&mut self, name: DeviceName) {
         self.name = Some(name);
     }
@@ -157,7 +181,11 @@ impl LocalDevice {
     pub(super) fn news(&mut self) -> Option<NodeEvent> {
         let Device { registered, alive, polled, casts, .. } = self.state;
         let votes = alive && casts;
-        if alive && !polled || std::mem::replace(&mut self.is_told_to_vote, votes) == votes {
+        // Each arbiter has events of its own.
+        if self.state.arbiters != 0
+            || alive && !polled
+            || std::mem::replace(&mut self.is_told_to_vote, votes) == votes
+        {
             return None;
         }
         Some(match (registered, alive, casts) {
@@ -187,7 +215,7 @@ mod tests {
     fn a_reload_switches_master_wins_on_and_off_and_otherwise_the_device_decides() {
         let options = |master_wins| {
             let (votes, timeout, sync_timeout) = (1, DeviceSettings::TIMEOUT, DeviceSettings::SYNC_TIMEOUT);
-            DeviceSettings { votes, timeout, sync_timeout, master_wins }
+            DeviceSettings { votes, timeout, sync_timeout, master_wins, arbiters: 0 }
         };
         let mut device = LocalDevice::new(Some(&options(false)));
         assert!(device.configure(Some(&options(true))) && device.state().master_wins);

@@ -13,10 +13,11 @@
 //!   different views (no split brain), and a majority that stays together always has quorum in one.
 //! - If the new configuration has no quorum, the lease ends immediately.
 //! - With a quorum device, the lease lasts until the device can have voted: see [`length_for`].
+//! - Grants of arbiters extend the lease. If the ring needs them, nothing else does.
 
 use std::time::Duration;
 
-use protocol::{Instant, ring::Visits};
+use protocol::{Instant, mutant, ring::Visits};
 use votes::Settings;
 
 /// The state of the ring at one moment.
@@ -58,6 +59,10 @@ pub(crate) struct QuorumLease {
     last_visit: Option<Instant>,
     /// The installed ring has or had quorum, so answers of its members renew the lease, also after its end.
     is_backed: bool,
+    /// Another partition could have quorum beside the ring, unless the arbiters vote for it. So its token renews nothing.
+    needs_arbiters: bool,
+    /// Until then the arbiters keep other partitions from having quorum, whatever `expires` says.
+    backing: Instant,
     /// Quorum is not announced before this time.
     gap_until: Option<Instant>,
     length: Duration,
@@ -81,6 +86,9 @@ pub(crate) fn without_margin(rest: Duration) -> Duration {
 /// The time that a quorum device needs to vote, once its server knows of both partitions.
 const DEVICE_VOTE: Duration = Duration::from_secs(1);
 
+/// The time that is added for a claim to reach the arbiters and come back, with repetitions.
+const ARBITER_VOTE: Duration = Duration::from_millis(500);
+
 /// The length of a lease in a ring that waits for `absence_max` after a visit of its token.
 ///
 /// Nodes that need the quorum device cannot renew their lease by a roll call, so it has to last until the device has voted. If
@@ -90,6 +98,7 @@ const DEVICE_VOTE: Duration = Duration::from_secs(1);
 pub(crate) fn length_for(absence_max: Duration, settings: &Settings) -> Duration {
     let usual = without_margin(absence_max);
     match settings.device.filter(|device| device.votes > 0 && settings.lease) {
+        Some(device) if device.arbiters != 0 => usual + ARBITER_VOTE,
         Some(device) if settings.voter_set.seats().len() == 2 => {
             (usual + DEVICE_VOTE).max(device.timeout * 3 / 2)
         }
@@ -114,6 +123,8 @@ impl QuorumLease {
             up: false,
             last_visit: None,
             is_backed: false,
+            needs_arbiters: false,
+            backing: Instant::ZERO,
             gap_until: None,
             length,
         }
@@ -127,6 +138,26 @@ impl QuorumLease {
     /// Changes the length. Before it becomes longer, the other nodes must know the new value.
     pub(crate) fn set_length(&mut self, length: Duration) {
         self.length = length;
+    }
+
+    /// There is a verdict, which needs the arbiters or not.
+    pub(crate) fn set_needs_arbiters(&mut self, needs_arbiters: bool) {
+        self.needs_arbiters = needs_arbiters && !mutant!(LeaseOutlastsGrant);
+    }
+
+    /// The arbiters keep other partitions from having quorum until then. The time may be earlier than the last one.
+    pub(crate) fn set_backing(&mut self, until: Instant) {
+        self.backing = until;
+    }
+
+    /// Whether the installed ring has or had quorum, so that its members' promises count.
+    pub(crate) fn is_backed(&self) -> bool {
+        self.is_backed
+    }
+
+    /// When the lease ends unless it is renewed. `None`: never.
+    fn end_at(&self) -> Option<Instant> {
+        self.expires.map(|at| at.max(self.backing))
     }
 
     /// How much longer the lease of another member may be valid, if it has this length: counted from the last visit of the
@@ -164,8 +195,12 @@ impl QuorumLease {
     /// granted again when the token or the answers are back.
     fn renew(&mut self, now: Instant, since: Option<Instant>) -> Option<Notification> {
         if matches!(self.decision, LeaseDecision::Quorate | LeaseDecision::Delayed) {
-            let expires = since.map(|since| since + self.length);
-            let stands = expires.is_none_or(|at| now < at);
+            let expires = if self.needs_arbiters {
+                self.expires.or(Some(Instant::ZERO))
+            } else {
+                since.map(|since| since + self.length)
+            };
+            let stands = expires.is_none_or(|at| now < at.max(self.backing));
             if self.announced {
                 self.expires = expires;
             } else if stands && self.decision == LeaseDecision::Quorate && self.gap_until.is_none() {
@@ -189,7 +224,7 @@ impl QuorumLease {
         if was_there {
             self.last_visit = Some(visits.last);
             let was_open = std::mem::replace(&mut self.decision, LeaseDecision::Open) == LeaseDecision::Open;
-            if self.announced && !(was_open && self.expires.is_some()) {
+            if self.announced && !((was_open || self.needs_arbiters) && self.expires.is_some()) {
                 self.expires = self.expires.max(Some(visits.previous + self.length));
             }
         }
@@ -211,7 +246,7 @@ impl QuorumLease {
             self.decision = LeaseDecision::Delayed;
             return self.handle_timeout(now);
         }
-        Some(self.tell(quorate))
+        Some(self.tell(now, quorate))
     }
 
     /// The verdict is not final: the last announcement stays until its lease expires.
@@ -227,7 +262,7 @@ impl QuorumLease {
     /// Handles the timers that have expired.
     pub(crate) fn handle_timeout(&mut self, now: Instant) -> Option<Notification> {
         self.gap_until.take_if(|until| *until <= now);
-        self.expires.filter(|at| *at <= now).and_then(|_| self.revoke())
+        self.end_at().filter(|at| *at <= now).and_then(|_| self.revoke())
     }
 
     /// Ends the lease.
@@ -242,13 +277,13 @@ impl QuorumLease {
     }
 
     pub(crate) fn poll_timeout(&self) -> Option<Instant> {
-        self.expires.into_iter().chain(self.gap_until).min()
+        self.end_at().into_iter().chain(self.gap_until).min()
     }
 
-    fn tell(&mut self, quorate: bool) -> Notification {
+    fn tell(&mut self, now: Instant, quorate: bool) -> Notification {
         self.decision = if quorate { LeaseDecision::Quorate } else { LeaseDecision::Inquorate };
-        self.announced = quorate && self.gap_until.is_none();
-        self.expires = None;
+        self.announced = quorate && self.gap_until.is_none() && (!self.needs_arbiters || now < self.backing);
+        self.expires = (self.announced && self.needs_arbiters).then_some(Instant::ZERO);
         Notification { quorate: self.announced }
     }
 
@@ -259,7 +294,7 @@ impl QuorumLease {
 
     /// Whether clients may rely on quorum now.
     pub(crate) fn is_valid(&self, now: Instant) -> bool {
-        self.announced && self.expires.is_none_or(|at| now < at)
+        self.announced && self.end_at().is_none_or(|at| now < at)
     }
 }
 

@@ -6,7 +6,7 @@
 //! |--------|------------|-----------------------------------------------------------------|
 //! | 0..4   | node       |                                                                 |
 //! | 4..12  | disk       | the id of its state directory                                   |
-//! | 12..14 | flags      | see [`bit`]                                                     |
+//! | 12..14 | flags      | see [`bit`]; with `ARBITERS`, their id (8) follows              |
 //! | 14..   | wish       | `wait_for_all` (1), the floor of downscaling (4, 0: none), file |
 //! | ..     | voter sets | a count (1), the decided one if flagged, then the pending ones  |
 //!
@@ -96,6 +96,7 @@ mod bit {
     pub(super) const CASTS: u16 = 1 << 9;
     pub(super) const MASTER_WINS: u16 = 1 << 10;
     pub(super) const JOINING: u16 = 1 << 11;
+    pub(super) const ARBITERS: u16 = 1 << 12;
 }
 
 /// The kinds of changes.
@@ -161,7 +162,7 @@ impl VoteMessage {
         out.put_u32(ring.rep.get());
         out.put_u32(ring.nonce);
         match self {
-            Self::Change(Change::Device(device)) => out.put_u16(device_flags(*device)),
+            Self::Change(Change::Device(device)) => put_flags(&mut out, 0, *device),
             Self::Change(Change::Wish(wish)) => put_wish(&mut out, wish),
             Self::Change(Change::Expected(expected)) => out.put_u32(*expected),
             Self::Change(Change::Votes { node, votes }) => {
@@ -201,7 +202,7 @@ impl VoteMessage {
         let kind = rest.try_get_u8()?;
         let (seq, rep, nonce) = (RingSeq(rest.try_get_u64()?), get_node(&mut rest)?, rest.try_get_u32()?);
         let change = match kind {
-            kind::DEVICE => Change::Device(get_device(rest.try_get_u16()?)),
+            kind::DEVICE => Change::Device(get_flags(&mut rest)?.1),
             kind::WISH => Change::Wish(get_wish(&mut rest)?),
             kind::SHRINK => Change::Shrink,
             kind::FORCE => Change::Force,
@@ -244,14 +245,15 @@ fn put_vote_report(out: &mut BytesMut, vote_report: &VoteReport) {
         (vote_report.is_overridden, bit::OVERRIDDEN),
         (decided.is_some(), bit::DECIDED),
     ];
-    out.put_u16(flags(&own) | device_flags(vote_report.device));
+    put_flags(out, flags(&own), vote_report.device);
     put_wish(out, &vote_report.wish);
     out.put_u8(u8::try_from(pending.len()).unwrap_or(u8::MAX));
     decided.iter().chain(pending).for_each(|voter_set| put_voter_set(out, voter_set));
 }
 
 fn get_vote_report(rest: &mut &[u8]) -> Result<VoteReport, MessageError> {
-    let (node, disk, flags) = (get_node(rest)?.get(), DiskId(rest.try_get_u64()?), rest.try_get_u16()?);
+    let (node, disk, (flags, device)) =
+        (get_node(rest)?.get(), DiskId(rest.try_get_u64()?), get_flags(rest)?);
     let is = |bit| flags & bit != 0;
     let (wish, count) = (get_wish(rest)?, rest.try_get_u8()?);
     if usize::from(count) > KnownSets::PENDING_MAX {
@@ -270,7 +272,7 @@ fn get_vote_report(rest: &mut &[u8]) -> Result<VoteReport, MessageError> {
         quorate: is(bit::QUORATE),
         is_waiting: is(bit::WAITING),
         leaving: is(bit::LEAVING),
-        device: get_device(flags),
+        device,
     })
 }
 
@@ -293,25 +295,34 @@ fn flags(flags: &[(bool, u16)]) -> u16 {
     flags.iter().filter(|(on, _)| *on).fold(0, |sum, (_, bit)| sum | bit)
 }
 
-fn device_flags(device: Device) -> u16 {
-    flags(&[
+/// Writes the flags of a device together with `others`.
+fn put_flags(out: &mut BytesMut, others: u16, device: Device) {
+    let own = flags(&[
         (device.registered, bit::REGISTERED),
         (device.alive, bit::ALIVE),
         (device.polled, bit::POLLED),
         (device.casts, bit::CASTS),
         (device.master_wins, bit::MASTER_WINS),
-    ])
+        (device.arbiters != 0, bit::ARBITERS),
+    ]);
+    out.put_u16(own | others);
+    if device.arbiters != 0 {
+        out.put_u64(device.arbiters);
+    }
 }
 
-fn get_device(flags: u16) -> Device {
+fn get_flags(rest: &mut &[u8]) -> Result<(u16, Device), MessageError> {
+    let flags = rest.try_get_u16()?;
     let is = |bit| flags & bit != 0;
-    Device {
+    let device = Device {
         registered: is(bit::REGISTERED),
         alive: is(bit::ALIVE),
         polled: is(bit::POLLED),
         casts: is(bit::CASTS),
         master_wins: is(bit::MASTER_WINS),
-    }
+        arbiters: if is(bit::ARBITERS) { rest.try_get_u64()? } else { 0 },
+    };
+    Ok((flags, device))
 }
 
 fn put_voter_set(out: &mut BytesMut, voter_set: &VoterSet) {

@@ -7,7 +7,7 @@ use ipc::{
 use protocol::{Instant, NodeId};
 use votes::{NodeVotes, Verdict, VoteState};
 
-use super::{device::LocalDevice, holders::LeaseHolders, wait_report::WaitReport};
+use super::{arbiters::Arbiters, device::LocalDevice, holders::LeaseHolders, wait_report::WaitReport};
 use crate::{
     cmap::{Map, well_known::QUORUM_PENDING},
     event::{self, milliseconds},
@@ -18,6 +18,7 @@ pub(super) struct QuorumKeys<'a> {
     pub(super) this: NodeId,
     pub(super) node: &'a NodeVotes,
     pub(super) device: &'a LocalDevice,
+    pub(super) arbiters: Option<&'a Arbiters>,
     /// Ascending.
     pub(super) members: &'a [u32],
     /// Clients were told that there is quorum.
@@ -92,6 +93,7 @@ impl QuorumKeys<'_> {
                 is_alive: device.alive,
                 casts_vote: device.alive && device.casts,
                 master_wins: device.master_wins,
+                arbiters: self.arbiters.map_or_else(Vec::new, |arbiters| arbiters.describe(now)),
             }),
         });
     }

@@ -185,7 +185,14 @@ impl Cluster {
     fn report(&self, machine: usize, record: &StoredVotes, file: usize, has_device: bool) -> VoteReport {
         let node = self.start(machine, record, file);
         let master_wins = node.settings().voter_set.rules().master_wins;
-        let device = Device { registered: true, alive: true, polled: true, casts: has_device, master_wins };
+        let device = Device {
+            registered: true,
+            alive: true,
+            polled: true,
+            casts: has_device,
+            master_wins,
+            arbiters: 0,
+        };
         VoteReport { device, ..node.vote_report() }
     }
 

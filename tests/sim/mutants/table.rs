@@ -1,6 +1,6 @@
 //! For each rule, the run that is known to detect its breach.
 
-use model::Cluster;
+use model::{Cluster, Leases};
 use protocol::mutant::Mutant;
 
 use crate::{probe::Probe, scenarios};
@@ -68,6 +68,15 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
         | M::ProposalIgnored => {
             vec![Probe::Scenario { name: "the model", run: small_clusters_keep_one_quorate_side }]
         }
+        M::ArbiterForgets
+        | M::LateClaimCounts
+        | M::ReplacedGrantKept
+        | M::LateRenewalCounts
+        | M::GrantWithoutMargin => {
+            vec![Probe::Scenario { name: "the model of leases", run: one_side_has_the_vote }]
+        }
+        M::LeaseOutlastsGrant => scenario!(a_member_without_a_grant_of_its_own_has_no_quorum),
+        M::AnyArbiterVotes => scenario!(an_edited_file_brings_no_second_arbiter),
         M::AnnouncedAtOnce => random(&[5]),
         M::NeededMemberAwaited => scenario!(nobody_waits_for_a_node_that_may_have_quorum_alone),
         M::RestartForgetsToWait => random(&[21]),
@@ -117,6 +126,15 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
 fn small_clusters_keep_one_quorate_side() {
     for cluster in [Cluster::of_three(1), Cluster::of_pair_with_device(2)] {
         if let Some(violation) = model::check(cluster.with_twin()).violation {
+            panic!("{violation}");
+        }
+    }
+}
+
+fn one_side_has_the_vote() {
+    let alone = vec![vec![vec![1]], vec![vec![2]]];
+    for leases in [Leases::of_pair(1, 3, 0, 0), Leases { sides: alone, ..Leases::of_pair(1, 3, 1, 2) }] {
+        if let Some(violation) = leases.check().violation {
             panic!("{violation}");
         }
     }

@@ -3,6 +3,7 @@
 
 mod administration;
 mod admission;
+mod arbiter;
 mod asymmetry;
 mod availability;
 mod barrier;

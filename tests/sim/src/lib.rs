@@ -5,6 +5,7 @@
 
 pub mod administration;
 pub mod admission;
+pub mod arbitration;
 pub mod availability;
 pub mod case;
 pub mod client;

@@ -182,6 +182,8 @@ pub struct Node {
     pub came_again: u64,
     /// "Port unreachable" messages: the node's own datagrams, with the unreachable address as `source`.
     pub refusals: Vec<Packet>,
+    /// Datagrams of arbiters that wait for the next turn.
+    pub(crate) arbiter_answers: Vec<Rc<[u8]>>,
     /// Clients' inputs that the node has not read.
     pub inputs: VecDeque<ClientInput>,
     /// Completed effects that the node has not handled.
@@ -261,6 +263,7 @@ impl Node {
             came: None,
             came_again: 0,
             refusals: Vec::new(),
+            arbiter_answers: Vec::new(),
             inputs: VecDeque::new(),
             done: VecDeque::new(),
             effects: Vec::new(),
@@ -358,6 +361,7 @@ impl Node {
         self.packets.clear();
         self.packet_bytes = 0;
         self.refusals.clear();
+        self.arbiter_answers.clear();
         self.inputs.clear();
         self.done.clear();
         self.effects.clear();

@@ -286,6 +286,8 @@ fn options(rng: &mut Rng) -> Options {
     let timing = Timing::for_token(Duration::from_millis(token));
     let heartbeat = timing.peer_timeout / u32::try_from(rng.range(4..8)).expect("few");
     Options {
+        arbiters: Vec::new(),
+        preferred: None,
         timing: Timing { heartbeat: heartbeat.min(Duration::from_millis(500)), ..timing },
         protection,
         quality,

@@ -6,6 +6,7 @@ use std::{
     net::SocketAddr,
     ops::Range,
     panic::Location,
+    rc::Rc,
     time::Duration,
 };
 
@@ -33,6 +34,7 @@ use crate::{
     workload::Workload,
 };
 
+mod arbiters;
 mod clients;
 mod health_checks;
 mod injection;
@@ -46,6 +48,7 @@ mod script;
 mod settings;
 mod turn;
 
+pub use arbiters::ArbiterMachines;
 pub use machines::{Cut, Fault, Machine, Machines, Stage};
 pub use queries::{DeliveryGap, RingsTold};
 pub use settings::{CLUSTER_NAME, Release, Timing, settings};
@@ -120,6 +123,10 @@ pub struct Options {
     pub groups: Vec<&'static str>,
     /// The quorum options; `None` runs without votequorum. The list of nodes is filled in later.
     pub quorum: Option<votes::Options>,
+    /// The numbers of the arbiters that the device in `quorum` consists of; see [`ArbiterMachines`].
+    pub arbiters: Vec<usize>,
+    /// The node whose half the arbiters should prefer.
+    pub preferred: Option<NodeId>,
     /// The nodes' votes, in the order of the nodes. Missing entries count one vote.
     pub votes: Vec<u32>,
     /// What the clients of [`groups`](Self::groups) send in addition to the test's own messages.
@@ -154,6 +161,8 @@ impl Default for Options {
             drift: 100,
             groups: vec!["alpha"],
             quorum: None,
+            arbiters: Vec::new(),
+            preferred: None,
             votes: Vec::new(),
             workload: None,
             releases: BTreeMap::new(),
@@ -193,6 +202,10 @@ enum Event {
     Arrive { to: usize, packet: Packet },
     /// A node receives "port unreachable" for an address, with the datagram that it had sent there.
     Unreachable { node: usize, packet: Packet },
+    /// A datagram of a node arrives at an arbiter.
+    Claim { node: usize, arbiter: usize, datagram: Rc<[u8]> },
+    /// A datagram of an arbiter arrives at a node.
+    Answer { node: usize, datagram: Rc<[u8]> },
     /// A node processes its inputs.
     Turn { node: usize, life: u64 },
     /// A node's timer expires.
@@ -257,6 +270,8 @@ pub struct World {
     pub options: Options,
     /// The nodes' files, after [`World::set_files`].
     pub machines: Machines,
+    /// The arbiters, and the network to them.
+    pub arbiters: ArbiterMachines,
     now: Instant,
     rng: Rng,
     seed: Seed,
@@ -318,6 +333,7 @@ impl World {
             history: History::default(),
             options,
             machines: Machines::default(),
+            arbiters: ArbiterMachines::new(seed.value),
             now: Instant::ZERO,
             rng,
             seed,
@@ -623,6 +639,11 @@ impl World {
                 self.nodes[node].refusals.push(packet);
                 self.wants_turn(node);
             }
+            Event::Claim { node, arbiter, datagram } => self.on_claim(node, arbiter, &datagram),
+            Event::Answer { node, datagram } if self.nodes[node].executive.is_some() => {
+                self.nodes[node].arbiter_answers.push(datagram);
+                self.wants_turn(node);
+            }
             Event::Turn { node, life } if alive(self, node, life) => self.turn(node),
             Event::Wake { node, life } if alive(self, node, life) => self.woken(node),
             Event::Stored { node, life } if alive(self, node, life) => self.stored(node),
@@ -635,6 +656,7 @@ impl World {
             Event::Fault { node, fault, lasts } => self.begin_fault(node, fault, lasts),
             Event::FaultEnds { node, fault } => self.end_fault(node, fault),
             Event::Unreachable { .. }
+            | Event::Answer { .. }
             | Event::JobDue { .. }
             | Event::JobDone { .. }
             | Event::Turn { .. }

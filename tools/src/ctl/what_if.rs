@@ -275,6 +275,7 @@ impl<'a> Polling<'a> {
                 polled: casts,
                 casts,
                 master_wins: self.device.master_wins,
+                arbiters: self.known.decided.as_ref().unwrap_or(&self.file).rules().arbiters,
             },
         }
     }

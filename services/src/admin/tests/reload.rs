@@ -52,7 +52,14 @@ fn settings(node_number: u32, nodes: u32, token_ms: u64) -> ExecutiveSettings {
         peers: peers.len(),
     };
     let address = SocketAddr::new(ip(&format!("10.0.0.{node_number}")), 5405);
-    ExecutiveSettings { ring, links, quorum: None, addresses: address.into(), accounts: Accounts::default() }
+    ExecutiveSettings {
+        ring,
+        links,
+        quorum: None,
+        arbiters: Default::default(),
+        addresses: address.into(),
+        accounts: Accounts::default(),
+    }
 }
 
 fn good(node: u32) -> Checked {

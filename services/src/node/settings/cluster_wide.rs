@@ -95,6 +95,10 @@ impl CommonSettings {
         add("last_man_standing", quorum.last_man_standing.map_or_else(off, milliseconds));
         add("allow_downscale", quorum.downscale_floor.map_or_else(off, |floor| format!("down to {floor}")));
         add("device", quorum.device.map_or_else(off, |device| format!("{} votes", device.votes)));
+        if let Some(device) = quorum.device.filter(|device| device.arbiters != 0) {
+            add("device.arbiters", format!("a list with hash {:016x}", device.arbiters));
+        }
+        settings.arbiters.preferred.iter().for_each(|node| add("device.prefer", node.to_string()));
     }
 
     fn add(&mut self, name: String, value: String) {

@@ -120,3 +120,22 @@ pub(crate) fn a_piece_of_another_message_ends_none() {
         "two messages became one"
     );
 }
+
+/// Its partner could be paused while the grant ends, and would then not withdraw the vote.
+pub(crate) fn a_member_without_a_grant_of_its_own_has_no_quorum() {
+    let mut world = sim::arbitration::cluster(seed!(), 4, sim::arbitration::options(4, &[0]));
+    sim::arbitration::cut_arbiter(&mut world, 1, 0);
+    world.cut(["a", "b"], ["c", "d"]);
+    world.run_for(Duration::from_secs(10));
+    assert!(world.is_quorate("a") && !world.is_quorate("b"));
+}
+
+pub(crate) fn an_edited_file_brings_no_second_arbiter() {
+    let mut world = sim::arbitration::cluster(seed!(), 2, sim::arbitration::options(2, &[0]));
+    world.cut(["a"], ["b"]);
+    world.crash("b");
+    world.options.arbiters = vec![1];
+    world.restart("b");
+    world.run_for(Duration::from_secs(10));
+    assert!(world.is_quorate("a") && !world.is_quorate("b"));
+}

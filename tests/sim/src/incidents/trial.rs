@@ -77,7 +77,7 @@ impl Trial {
     pub fn new(seed: u64, plan: Plan) -> Self {
         let timeout = Some(duration(DEVICE_TIMEOUT_MS));
         let device =
-            votes::DeviceOptions { votes: Some(1), timeout, sync_timeout: timeout, master_wins: false };
+            votes::DeviceOptions { votes: Some(1), timeout, sync_timeout: timeout, ..Default::default() };
         let every = Duration::from_millis(100)..Duration::from_millis(600);
         let needs_key = plan.faults.iter().any(|fault| fault.kind == FaultKind::WrongKey);
         let options = Options {

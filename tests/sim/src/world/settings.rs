@@ -8,10 +8,10 @@ use protocol::{
     links::{Addresses, FailureDetection, LinkSettings, PeerSettings},
     ring::RingSettings,
 };
-use services::executive::{Accounts, ExecutiveSettings};
+use services::executive::{Accounts, ArbiterList, ExecutiveSettings};
 use votes::Voter;
 
-use super::Options;
+use super::{Options, arbiters::listed};
 use crate::node::Identity;
 
 /// The name of every simulated cluster.
@@ -152,11 +152,15 @@ pub fn settings(options: &Options, nodes: &[&Identity], index: usize) -> Executi
         let votes = options.votes.iter().copied().chain(std::iter::repeat(1));
         let voters = nodes.iter().zip(votes).filter(|(node, _)| node.expected || node.id == own.id);
         let nodes = voters.map(|(node, votes)| Voter { node: node.id.get(), votes }).collect();
-        let quorum = votes::Options { node: own.id.get(), nodes, ..quorum.clone() };
+        let arbiters = options.arbiters.iter().map(|arbiter| 1 << arbiter).sum();
+        let device = quorum.device.map(|device| votes::DeviceOptions { arbiters, ..device });
+        let quorum = votes::Options { node: own.id.get(), nodes, device, ..quorum.clone() };
         quorum.check().expect("options that go together").0
     });
     let (addresses, accounts) = (own.addresses.clone(), Accounts::default());
-    ExecutiveSettings { ring, links, quorum, addresses, accounts }
+    let arbiters = options.arbiters.iter().copied().map(listed).collect();
+    let arbiters = ArbiterList { arbiters, preferred: options.preferred };
+    ExecutiveSettings { ring, links, quorum, arbiters, addresses, accounts }
 }
 
 fn protection(protection: &Protection, key: u8) -> Protection {

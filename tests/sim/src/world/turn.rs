@@ -99,6 +99,12 @@ impl World {
                 return ended;
             }
         }
+        for datagram in std::mem::take(&mut self.nodes[index].arbiter_answers) {
+            executive.handle_arbiter_datagram(now, &datagram);
+            if let ended @ Running::No(_) = self.carry_out(index, executive) {
+                return ended;
+            }
+        }
         while let Some(done) = self.nodes[index].done.pop_front() {
             executive.handle_done(now, done);
             if let ended @ Running::No(_) = self.carry_out(index, executive) {
@@ -274,6 +280,7 @@ impl World {
             let Some(effect) = self.on_files(index, executive, effect) else { continue };
             match effect {
                 Effect::Transmit => self.transmit(index, executive),
+                Effect::Claim { to, datagram } => self.send_claim(index, to, &datagram),
                 Effect::StoreRingSeq(_) if self.nodes[index].crash_at_store == Some(Moment::BeforeStore) => {
                     return Running::No(End::Crashed);
                 }

@@ -1,0 +1,58 @@
+//! The sockets for claims to arbiters. They have ephemeral ports, because only the node begins an exchange.
+
+use std::{
+    net::{IpAddr, SocketAddr, UdpSocket},
+    os::fd::{AsFd, BorrowedFd},
+};
+
+use protocol::{arbiter::DATAGRAM_BYTES_MAX, links::Addresses};
+use quinn_udp::{Transmit, UdpSockRef, UdpSocketState};
+use tracing::debug;
+
+use super::bind_udp_for;
+
+/// One socket for each IP version, opened by the first claim that needs it.
+#[derive(Debug, Default)]
+pub(crate) struct ArbiterSockets([Option<(UdpSocket, UdpSocketState)>; 2]);
+
+/// The most datagrams that one turn of the loop reads from a socket.
+const BATCH_MAX: usize = 16;
+
+impl ArbiterSockets {
+    /// Sends a claim from the address that the kernel chooses, and from each of the node's `links`: routing rules may give
+    /// them paths of their own. A claim that cannot be sent is lost, and the node reports the arbiter's silence.
+    pub(crate) fn send(&mut self, destination: SocketAddr, contents: &[u8], links: &Addresses) {
+        let slot = &mut self.0[usize::from(destination.is_ipv6())];
+        if slot.is_none() {
+            let opened = bind_udp_for(destination).and_then(|socket| {
+                UdpSocketState::new(UdpSockRef::from(&socket)).map(|state| (socket, state))
+            });
+            *slot = opened.inspect_err(|error| debug!(%error, "cannot open a socket for the arbiter")).ok();
+        }
+        let Some((socket, state)) = slot else { return };
+        let is_usable = |ip: &IpAddr| ip.is_ipv6() == destination.is_ipv6() && !ip.is_unspecified();
+        for src_ip in links.iter().map(|(_, address)| address.ip()).filter(is_usable).map(Some).chain([None])
+        {
+            let transmit = Transmit { destination, ecn: None, contents, segment_size: None, src_ip };
+            if let Err(error) = state.try_send(UdpSockRef::from(&*socket), &transmit) {
+                debug!(%destination, ?src_ip, %error, "claim was not sent");
+            }
+        }
+    }
+
+    /// The descriptors to wait on, for input.
+    pub(crate) fn descriptors(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
+        self.0.iter().flatten().map(|(socket, _)| socket.as_fd())
+    }
+
+    /// Receives a bounded number of datagrams. Never blocks.
+    pub(crate) fn receive(&self, mut deliver: impl FnMut(&[u8])) {
+        let mut buffer = [0; DATAGRAM_BYTES_MAX];
+        for (socket, _) in self.0.iter().flatten() {
+            for _ in 0..BATCH_MAX {
+                let Ok(length) = socket.recv(&mut buffer) else { break };
+                deliver(&buffer[..length]);
+            }
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! The arbiters of this node's cluster: which side it claims from them and when, and what their grants are worth.
+//!
+//! Safety rests on [`protocol::arbiter`] and on [`Arbiters::backing`]. The rest decides which side wins, and how soon.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use ipc::admin::{self, ArbiterStatus};
+use protocol::{
+    Instant, Member, NodeId,
+    arbiter::{Answer, ArbiterSettings, Claimant, Grant, LEASE, Ruling, Side},
+    random,
+};
+
+use crate::{
+    event::{NodeEvent, milliseconds},
+    node::{effect::Effect, outbox::Outbox},
+};
+
+/// The arbiters that vote together as one quorum device.
+#[derive(Debug)]
+pub(super) struct Arbiters {
+    /// See [`votes::Rules::arbiters`].
+    id: u64,
+    this: Member,
+    contacts: Vec<Contact>,
+    /// The side of the claims, and since when.
+    claimed: (Side, Instant),
+    /// The side that this node wants the vote for.
+    wanted: Side,
+    /// When `wanted` is claimed, if it is not yet.
+    claim_at: Option<Instant>,
+    /// Since when the claimed side has had some grants, but too few.
+    split_since: Option<Instant>,
+    send_at: Instant,
+    seed: u64,
+}
+
+/// One arbiter.
+#[derive(Debug)]
+struct Contact {
+    settings: ArbiterSettings,
+    claimant: Claimant,
+    /// For how long claims have gone unanswered. Pauses of this node do not count.
+    unanswered: Duration,
+    round_trip: Duration,
+    /// Two machines have answered one claim. Until then, no grant counts.
+    duplicate_until: Instant,
+    /// The last event about it.
+    reported: ArbiterStatus,
+}
+
+/// The interval of claims. A grant survives eight lost ones in a row.
+const RENEW: Duration = Duration::from_millis(500);
+/// The interval while a new side waits for its grant, during at most [`SILENCE`].
+const RETRY: Duration = Duration::from_millis(50);
+/// An arbiter that has not answered for this long is reported.
+const SILENCE: Duration = Duration::from_secs(3);
+/// A side with too few grants gives them up after this time, and then waits for up to twice as long.
+const SPLIT_VOTE: Duration = Duration::from_secs(1);
+
+impl Arbiters {
+    /// `before`: the arbiters that these replace. Those that stay keep their grants.
+    pub(super) fn new(id: u64, this: Member, listed: &[ArbiterSettings], before: Option<Self>) -> Self {
+        let mut known = before.map_or_else(Vec::new, |before| before.contacts);
+        let contact = |settings: &ArbiterSettings| match known.iter().position(|it| it.settings == *settings)
+        {
+            Some(index) => known.swap_remove(index),
+            None => Contact {
+                settings: settings.clone(),
+                claimant: Claimant::new(this),
+                unanswered: Duration::ZERO,
+                round_trip: Duration::ZERO,
+                duplicate_until: Instant::ZERO,
+                reported: ArbiterStatus::Unknown,
+            },
+        };
+        Self {
+            id,
+            this,
+            contacts: listed.iter().map(contact).collect(),
+            claimed: (Side::new(), Instant::ZERO),
+            wanted: Side::new(),
+            claim_at: None,
+            split_since: None,
+            send_at: Instant::ZERO,
+            seed: this.boot.0,
+        }
+    }
+
+    pub(super) fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// The side of the claims. Every grant is for these nodes, or for more.
+    pub(super) fn claimed(&self) -> &Side {
+        &self.claimed.0
+    }
+
+    /// This node wants the vote for `side`. If that is new, it asks after `delay`.
+    pub(super) fn want(&mut self, now: Instant, side: Side, delay: Duration) {
+        if side != self.wanted {
+            (self.wanted, self.claim_at) = (side, Some(now + delay));
+        }
+    }
+
+    /// Sends the claims that are due, and reports what has changed. Returns whether the claimed side has.
+    pub(super) fn advance(&mut self, now: Instant, out: &mut Outbox) -> bool {
+        let holding = self.contacts.iter().filter(|contact| contact.claimant.holds(now)).count();
+        let is_split = holding < self.majority() && holding > 0 && self.count(now, ArbiterStatus::Taken) > 0;
+        self.split_since = is_split.then(|| self.split_since.unwrap_or(now));
+        let next = if self.split_since.take_if(|since| now.since(*since) >= SPLIT_VOTE).is_some() {
+            // As in Raft's elections, a random wait lets one of the sides collect the grants.
+            let wait = random::next(&mut self.seed) % (2 * milliseconds(SPLIT_VOTE));
+            self.claim_at = Some(now + RETRY + Duration::from_millis(wait));
+            Some(Side::new())
+        } else {
+            self.claim_at.take_if(|at| *at <= now).map(|_| self.wanted.clone())
+        };
+        let is_new = next.is_some();
+        if let Some(side) = next {
+            (self.claimed, self.send_at) = ((side, now), now);
+        }
+        if self.send_at <= now {
+            self.send(now, out);
+        }
+        out.events.extend(self.contacts.iter_mut().filter_map(|contact| contact.news(now)));
+        is_new
+    }
+
+    fn send(&mut self, now: Instant, out: &mut Outbox) {
+        let (side, since) = &self.claimed;
+        let is_settled = |contact: &&Contact| {
+            let is_done = |answer: &Answer| {
+                matches!(answer.ruling, Ruling::Granted | Ruling::Renewed | Ruling::Released)
+            };
+            contact.claimant.latest().is_some_and(|answer| answer.sent_at >= *since && is_done(answer))
+        };
+        let is_settled = self.contacts.iter().filter(is_settled).count() >= self.majority();
+        let interval = if is_settled || now.since(*since) > SILENCE { RENEW } else { RETRY };
+        for contact in &mut self.contacts {
+            contact.send(now, side, out);
+            contact.unanswered += interval;
+        }
+        self.send_at = now + interval;
+    }
+
+    /// Handles a datagram that may be an answer.
+    pub(super) fn handle_datagram(&mut self, now: Instant, datagram: &[u8], out: &mut Outbox) {
+        for contact in &mut self.contacts {
+            let answer =
+                Answer::open(&contact.settings.key, datagram).filter(|answer| answer.to == self.this);
+            let Some(answer) = answer else { continue };
+            let is_twin = |other: &Answer| {
+                other.sent_at == answer.sent_at && other.cookie.instance != answer.cookie.instance
+            };
+            if contact.claimant.latest().is_some_and(is_twin) {
+                contact.duplicate_until = now + 2 * LEASE;
+            }
+            if contact.claimant.handle_answer(now, &answer) {
+                (contact.unanswered, contact.round_trip) = (Duration::ZERO, now.since(answer.sent_at));
+                // With two machines, each refuses the other's cookie.
+                if answer.ruling == Ruling::Stale && now >= contact.duplicate_until {
+                    contact.send(now, &self.claimed.0, out);
+                }
+            }
+        }
+    }
+
+    /// Until when no other partition can have quorum, if the claimed side wins with the arbiters. Such a partition would have to
+    /// share a node with one of the grants, and wait for that node's promise: `promised` has when each ends.
+    pub(super) fn backing(&self, now: Instant, promised: impl Fn(NodeId) -> Instant) -> Instant {
+        let end = |grant: &Grant| {
+            let others = grant.side.iter().filter(|node| **node != self.this.node);
+            others.map(|node| promised(*node)).fold(grant.until, Instant::min)
+        };
+        let ends = self.contacts.iter().filter_map(|contact| contact.grant(now)).map(end);
+        let is_shared =
+            |until: &Instant| ends.clone().filter(|other| other >= until).count() >= self.majority();
+        ends.clone().filter(is_shared).max().unwrap_or(Instant::ZERO)
+    }
+
+    /// Whether most arbiters answer.
+    pub(super) fn is_alive(&self, now: Instant) -> bool {
+        self.contacts.iter().filter(|contact| answers(contact.status(now))).count() >= self.majority()
+    }
+
+    pub(super) fn poll_timeout(&self) -> Instant {
+        self.claim_at.map_or(self.send_at, |at| at.min(self.send_at))
+    }
+
+    pub(super) fn describe(&self, now: Instant) -> Vec<admin::Arbiter> {
+        let describe = |contact: &Contact| admin::Arbiter {
+            addresses: contact.settings.addresses.clone(),
+            status: contact.status(now),
+            round_trip_ms: answers(contact.status(now)).then(|| milliseconds(contact.round_trip)),
+        };
+        self.contacts.iter().map(describe).collect()
+    }
+
+    fn count(&self, now: Instant, status: ArbiterStatus) -> usize {
+        self.contacts.iter().filter(|contact| contact.status(now) == status).count()
+    }
+
+    fn majority(&self) -> usize {
+        self.contacts.len() / 2 + 1
+    }
+}
+
+impl Contact {
+    fn send(&mut self, now: Instant, side: &Side, out: &mut Outbox) {
+        let datagram = self.claimant.claim(now, side).seal(&self.settings.key);
+        let claims =
+            self.settings.addresses.iter().map(|&to| Effect::Claim { to, datagram: datagram.clone() });
+        out.effects.extend(claims);
+    }
+
+    fn grant(&self, now: Instant) -> Option<&Grant> {
+        self.claimant.grant(now).filter(|_| now >= self.duplicate_until)
+    }
+
+    fn status(&self, now: Instant) -> ArbiterStatus {
+        match self.claimant.latest().map(|answer| answer.ruling) {
+            _ if now < self.duplicate_until => ArbiterStatus::Duplicate,
+            _ if self.unanswered > SILENCE => ArbiterStatus::Silent,
+            _ if self.claimant.holds(now) => ArbiterStatus::Votes,
+            None => ArbiterStatus::Unknown,
+            Some(Ruling::Taken) => ArbiterStatus::Taken,
+            Some(Ruling::Starting) => ArbiterStatus::Starting,
+            Some(_) => ArbiterStatus::Idle,
+        }
+    }
+
+    /// An event if the arbiter has become usable or unusable.
+    fn news(&mut self, now: Instant) -> Option<NodeEvent> {
+        let status = self.status(now);
+        let before = std::mem::replace(&mut self.reported, status);
+        let address = *self.settings.addresses.first()?;
+        (status != before && !(answers(status) && answers(before)))
+            .then_some(NodeEvent::Arbiter { address, status })
+    }
+}
+
+fn answers(status: ArbiterStatus) -> bool {
+    !matches!(status, ArbiterStatus::Silent | ArbiterStatus::Duplicate | ArbiterStatus::Unknown)
+}
+
+/// For each other node, the latest time from which it respects this node's quorum lease.
+pub(super) type Promises = BTreeMap<NodeId, Instant>;

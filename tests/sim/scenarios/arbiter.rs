@@ -1,0 +1,190 @@
+//! Arbiters, with the defaults of `corosync.toml`. The invariant *one quorate side* is checked after every turn.
+
+use std::{panic, thread, time::Duration};
+
+use ipc::message::{Request, cfg};
+use protocol::NodeId;
+use sim::{
+    arbitration::{self, cluster, cut_arbiter, fail_over, options},
+    network::Quality,
+    seed,
+    world::{Options, Seed, Timing, World},
+};
+
+fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+fn lose_power(world: &mut World, name: &str) {
+    world.set_powered(world.index(name), false);
+    world.crash(name);
+}
+
+fn come_back(world: &mut World, name: &str) {
+    world.set_powered(world.index(name), true);
+    world.restart(name);
+    world.run_until_quorate(&["a", "b"], seconds(60));
+    let wait = world.dice().duration(seconds(1)..seconds(2));
+    world.run_for(wait);
+}
+
+#[test]
+fn either_node_outlives_the_other_without_a_gap() {
+    for arbiters in [&[0][..], &[0, 1, 2]] {
+        let mut world = cluster(seed!(), 2, options(2, arbiters));
+        for (victim, survivor) in [("a", "b"), ("b", "a")] {
+            lose_power(&mut world, victim);
+            let took = fail_over(&mut world, &[survivor]);
+            assert!(took < Duration::from_millis(1_800), "{took:?}");
+            come_back(&mut world, victim);
+            world.crash(victim);
+            let took = fail_over(&mut world, &[survivor]);
+            assert!(took < Duration::from_millis(100), "{took:?}");
+            come_back(&mut world, victim);
+            world.leave(victim);
+            fail_over(&mut world, &[survivor]);
+            world.run_for(seconds(1));
+            come_back(&mut world, victim);
+        }
+        world.finish();
+    }
+}
+
+#[test]
+fn a_distant_arbiter_that_loses_packets_leaves_no_gap() {
+    for round in 0..20 {
+        let mut world = cluster(Seed { value: round, ..seed!() }, 2, options(2, &[0]));
+        world.arbiters.network.heal(Quality {
+            delay: Duration::from_millis(200),
+            loss: 100,
+            ..Quality::default()
+        });
+        let wait = world.dice().duration(seconds(1)..seconds(2));
+        world.run_for(wait);
+        lose_power(&mut world, "a");
+        fail_over(&mut world, &["b"]);
+        world.check_invariants();
+    }
+}
+
+#[test]
+fn the_preferred_half_wins_an_even_split() {
+    let cases: [(usize, u32, &[&str], &[&str]); 4] = [
+        (2, 0, &["a"], &["b"]),
+        (2, 2, &["b"], &["a"]),
+        (4, 0, &["a", "d"], &["b", "c"]),
+        (4, 3, &["b", "c"], &["a", "d"]),
+    ];
+    for (nodes, preferred, winners, losers) in cases {
+        for timing in [Timing::of_daemon(nodes), Timing::compatible(seconds(3))] {
+            let preferred = NodeId::new(preferred);
+            let mut world = cluster(seed!(), nodes, Options { preferred, timing, ..options(nodes, &[0]) });
+            world.cut(winners.iter().copied(), losers.iter().copied());
+            fail_over(&mut world, winners);
+            world.heal();
+            world.run_until_operational();
+            world.finish();
+        }
+    }
+}
+
+#[test]
+fn the_half_that_reaches_the_arbiter_wins_although_it_is_not_preferred() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    cut_arbiter(&mut world, 0, 0);
+    world.cut(["a"], ["b"]);
+    fail_over(&mut world, &["b"]);
+    world.check_invariants();
+}
+
+#[test]
+fn of_four_nodes_two_go_on_when_the_others_crash_one_by_one() {
+    let mut world = cluster(seed!(), 4, options(4, &[0]));
+    world.crash("a");
+    fail_over(&mut world, &["b", "c", "d"]);
+    world.crash("b");
+    fail_over(&mut world, &["c", "d"]);
+    world.check_invariants();
+}
+
+/// Runs for `time`, during which the node must keep the view in which it has quorum.
+fn keeps_its_view(world: &mut World, name: &str, time: Duration) {
+    let (view, end) = (world.quorate_in(world.index(name)), world.now() + time);
+    while world.now() < end {
+        world.run_for(Duration::from_millis(5));
+        assert!(view.is_some() && world.quorate_in(world.index(name)) == view, "at {}", world.now());
+    }
+}
+
+#[test]
+fn losing_the_arbiter_costs_nothing_while_the_nodes_are_together() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    assert_eq!(world.info("a", 0).map(|info| info.total_votes), Some(3));
+    world.stop_arbiter(0);
+    keeps_its_view(&mut world, "a", seconds(10));
+    assert_eq!(world.info("a", 0).map(|info| info.total_votes), Some(2));
+    world.finish();
+}
+
+#[test]
+fn a_survivor_keeps_quorum_while_the_arbiter_restarts_and_loses_it_when_the_arbiter_stays_away() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    world.cut(["a"], ["b"]);
+    fail_over(&mut world, &["a"]);
+    world.stop_arbiter(0);
+    keeps_its_view(&mut world, "a", seconds(2));
+    world.start_arbiter(0);
+    keeps_its_view(&mut world, "a", seconds(12));
+    cut_arbiter(&mut world, 0, 0);
+    world.run_until_quorate(&["b"], seconds(7));
+    world.check_invariants();
+}
+
+#[test]
+fn two_of_three_arbiters_are_enough_and_a_split_vote_is_resolved() {
+    let mut world = cluster(seed!(), 2, options(2, &[0, 1, 2]));
+    world.stop_arbiter(2);
+    cut_arbiter(&mut world, 0, 1);
+    world.cut(["a"], ["b"]);
+    // Node a gets arbiter 0 first, and can never get a second one.
+    world.run_for(seconds(1));
+    world.run_until_quorate(&["b"], seconds(30));
+    keeps_its_view(&mut world, "b", seconds(10));
+    world.check_invariants();
+}
+
+#[test]
+fn an_arbiter_is_replaced_while_the_cluster_runs_but_not_while_a_node_is_absent() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    world.crash("b");
+    fail_over(&mut world, &["a"]);
+    world.options.arbiters = vec![1];
+    world.operate("a", Request::Cfg(cfg::Request::ReloadConfig));
+    keeps_its_view(&mut world, "a", seconds(8));
+    come_back(&mut world, "b");
+    world.stop_arbiter(0);
+    keeps_its_view(&mut world, "b", seconds(6));
+    lose_power(&mut world, "a");
+    fail_over(&mut world, &["b"]);
+    world.check_invariants();
+}
+
+/// `FROM` and `SEEDS` choose the runs.
+#[test]
+fn random() {
+    let number =
+        |name, default| std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default);
+    let (from, count): (u64, u64) = (number("FROM", 0), number("SEEDS", 40));
+    let fails = |value: &u64| {
+        let repeat = format!("FROM={value} SEEDS=1 tests/run arbitration");
+        panic::catch_unwind(|| arbitration::run(Seed { value: *value, repeat })).is_err()
+    };
+    let failed: Vec<u64> = thread::scope(|scope| {
+        let half = |first| {
+            scope.spawn(move || (from + first..from + count).step_by(2).filter(fails).collect::<Vec<_>>())
+        };
+        [half(0), half(1)].into_iter().flat_map(|half| half.join().expect("panics are caught")).collect()
+    });
+    println!("{count} seeds");
+    assert!(failed.is_empty(), "{} seeds fail: {failed:?}", failed.len());
+}
