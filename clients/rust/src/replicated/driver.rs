@@ -291,7 +291,7 @@ impl Link {
     fn open(instance: Option<&str>, group: GroupName) -> Result<Self, crate::Error> {
         // If the daemon restarts in between, the first connection is dead. So all answers come from the member's daemon.
         let member = cpg::Client::connect(instance)?;
-        let status = Connection::open(instance, Service::Cpg)?;
+        let status = Connection::open(crate::instance(instance).as_deref(), Service::Cpg)?;
         member.join_with(group, JOIN_INITIAL_TOTEM_CONF)?;
         Ok(Self { member, status, is_asking: false, must_ask: false, held: None })
     }
