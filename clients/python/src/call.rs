@@ -76,7 +76,7 @@ impl Call {
 impl Call {
     /// Waits for the answer on this thread, for at most `timeout` seconds.
     #[pyo3(signature = (timeout=None))]
-    fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
+    pub(crate) fn wait(&self, py: Python<'_>, timeout: Option<f64>) -> PyResult<Py<PyAny>> {
         let deadline = timeout.map(duration).transpose()?.flatten().map(|timeout| Instant::now() + timeout);
         let notifier = Arc::new(Notifier::new()?);
         let waker = Waker::from(Arc::clone(&notifier));

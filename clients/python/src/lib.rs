@@ -11,6 +11,7 @@ mod cpg;
 mod error;
 mod evs;
 mod quorum;
+mod replicated;
 mod runtime;
 mod wakers;
 
@@ -24,6 +25,7 @@ mod _native {
         cpg::Cpg,
         evs::Evs,
         quorum::Quorum,
+        replicated::{Guard, Lock, Map, Replicated, Watch},
         wakers::LoopNotifier,
     };
 }

@@ -1,4 +1,4 @@
-"""A client library for corosync: process groups, quorum and cmap.
+"""A client library for corosync: replicated state, locks, process groups, quorum and cmap.
 
     from corosync import cpg
 
@@ -8,7 +8,8 @@
         async for event in client:
             print(event)
 
-Each service has a module with a ``Client`` and its events:
+Most programs need only `Map`, `Lock` or `Replicated`; see the module `replicated`. Below these, each service has a
+module with a ``Client`` and its events:
 
 =========  =======================================================================================
 `cpg`      process groups: membership, and messages that all members get in the same order
@@ -40,8 +41,12 @@ After a fork
     The child must open connections of its own. Those of the parent continue there.
 """
 
-from . import cmap, cpg, evs, quorum
+from . import cmap, cpg, evs, quorum, replicated
 from ._common import Disconnected, Error, ErrorCode, RingId
 from ._native import Call
+from .replicated import Lock, Locked, Map, OutcomeUnknown, Replicated, StateLost, StateMachine, Unavailable
 
-__all__ = ["Call", "Disconnected", "Error", "ErrorCode", "RingId", "cmap", "cpg", "evs", "quorum"]
+__all__ = [
+    "Call", "Disconnected", "Error", "ErrorCode", "Lock", "Locked", "Map", "OutcomeUnknown", "Replicated", "RingId",
+    "StateLost", "StateMachine", "Unavailable", "cmap", "cpg", "evs", "quorum", "replicated",
+]
