@@ -33,6 +33,7 @@ mod report;
 mod rights;
 mod start;
 mod state_dir;
+mod tutorial;
 mod upgrade;
 
 pub(crate) fn tests() -> Vec<Test> {
@@ -68,6 +69,7 @@ pub(crate) fn tests() -> Vec<Test> {
         start::tests(),
         state_dir::tests(),
         control::tests(),
+        tutorial::tests(),
         upgrade::tests(),
     ]
     .concat()
