@@ -123,6 +123,8 @@ struct Configuration {
     members: Arc<[u32]>,
     /// The members of the installed ring, from the end of its sync until clients may be told of it.
     next: Option<Arc<[u32]>>,
+    /// Clients of votequorum were told of the installed ring before the others, for corosync-qdevice.
+    is_named_early: bool,
     /// Clients of some member have quorum in an earlier view.
     has_view: bool,
     /// The last sync was that of the installed ring, and no ring is being formed.
@@ -170,6 +172,7 @@ impl Votequorum {
                 ring: None,
                 members: [].into(),
                 next: None,
+                is_named_early: false,
                 has_view: false,
                 current: false,
             },
@@ -264,7 +267,7 @@ impl Votequorum {
         self.arbitration.watch(now, &situation, &mut self.lease, out);
         let Some(state) = self.node.vote_state().filter(|_| self.configuration.current) else { return };
         let is_alive = self.arbitration.arbiters().is_some_and(|arbiters| arbiters.is_alive(now));
-        let casts = now < self.arbitration.vote_until(now, state);
+        let casts = now < self.arbitration.vote_until(now, |node| state.member(node.get()).is_some());
         // Waiting for the vote can only save a lease.
         if self.device.report_arbiters(is_alive, casts, !self.lease.is_valid(now)) {
             self.announce_device(out);
@@ -398,13 +401,13 @@ impl Votequorum {
         self.configuration.next = Some(Arc::clone(&members));
         self.configuration.current = true;
         self.holders.unite(now, &completion.members, &staged);
-        let was_cut_off = self.was_cut_off(&completion.survivors);
         // A member of the view that clients still have comes from another configuration with quorum.
         let has_missed_views = staged.iter().any(|(node, (part, _))| {
             part.vote_report.quorate
                 && self.configuration.members.contains(&node.get())
                 && completion.survivors.iter().all(|member| member.node != *node)
         });
+        let was_cut_off = self.was_cut_off(now, &completion.survivors, has_missed_views);
         self.roster
             .set_devices(staged.iter().filter_map(|(node, (part, _))| Some((*node, part.device.clone()?))));
         let before = self.node.own().known.decided.clone();
@@ -423,8 +426,10 @@ impl Votequorum {
                 self.lease.begin_gap(now);
             }
         }
-        // A quorum device needs the members before it votes.
-        if self.node.settings().device.is_some() {
+        // corosync-qdevice needs the members before it votes.
+        self.configuration.is_named_early =
+            self.node.settings().device.is_some_and(|device| device.arbiters == 0);
+        if self.configuration.is_named_early {
             self.announce_members(&completion.ring, &members, out);
         }
         self.device.await_poll(now + self.sync_timeout());
@@ -439,12 +444,20 @@ impl Votequorum {
 
     /// Whether the members that have stayed together had no quorum by themselves. Then others may have continued without them,
     /// even if the lease seems valid: a machine's clock may not count a pause. dlm_controld kills the other side of a merge
-    /// unless it hears of that.
-    fn was_cut_off(&self, survivors: &[Member]) -> bool {
+    /// unless it hears of that. `has_rival`: other members of the old view had quorum until now.
+    fn was_cut_off(&self, now: Instant, survivors: &[Member], has_rival: bool) -> bool {
         let has_stayed =
             |member: &VoteReport| survivors.iter().any(|survivor| survivor.node.get() == member.node);
-        let verdict = self.node.vote_state().map(|state| state.tally().only(has_stayed).verdict());
-        verdict.is_some_and(|verdict| !verdict.is_quorate() && !verdict.device_decides)
+        let tally = self.node.vote_state().map(|state| state.tally().only(has_stayed));
+        let stays = |node: NodeId| survivors.iter().any(|survivor| survivor.node == node);
+        let has_lost = has_rival
+            && self.arbitration.arbiters().is_some()
+            && self.arbitration.vote_until(now, stays) <= now;
+        let needs_arbiters = tally.as_ref().is_some_and(votes::Tally::needs_arbiters);
+        has_lost && needs_arbiters
+            || tally
+                .map(|tally| tally.verdict())
+                .is_some_and(|verdict| !verdict.is_quorate() && !verdict.device_decides)
     }
 
     /// Handles a message at its position in the total order. `false`: it is malformed.
@@ -710,7 +723,7 @@ impl Votequorum {
         if let Some((members, ring)) = &view {
             (self.configuration.ring, self.configuration.members, self.quorate) =
                 (Some(*ring), Arc::clone(members), None);
-            if self.node.settings().device.is_none() {
+            if !self.configuration.is_named_early {
                 self.announce_members(ring, members, out);
             }
         }
@@ -1011,8 +1024,8 @@ impl Votequorum {
         let quorate = self.lease.is_valid(now);
         let Announcement { mut ring, mut members, .. } = self.latest(quorate);
         // A quorum device that starts meanwhile has to vote for the installed ring.
-        if let (Some(next), Some(installed), Some(_)) =
-            (&self.configuration.next, &self.configuration.installed, self.node.settings().device)
+        if let (Some(next), Some(installed), true) =
+            (&self.configuration.next, &self.configuration.installed, self.configuration.is_named_early)
         {
             (ring, members) = (client_ring(installed), Arc::clone(next));
         }

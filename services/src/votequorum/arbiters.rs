@@ -106,7 +106,7 @@ impl Arbiters {
     /// Sends the claims that are due, and reports what has changed. Returns whether the claimed side has.
     pub(super) fn advance(&mut self, now: Instant, out: &mut Outbox) -> bool {
         let holding = self.contacts.iter().filter(|contact| contact.claimant.holds(now)).count();
-        let is_split = holding < self.majority() && holding > 0 && self.count(now, ArbiterStatus::Taken) > 0;
+        let is_split = (1..self.majority()).contains(&holding);
         self.split_since = is_split.then(|| self.split_since.unwrap_or(now));
         let next = if self.split_since.take_if(|since| now.since(*since) >= SPLIT_VOTE).is_some() {
             // As in Raft's elections, a random wait lets one of the sides collect the grants.
@@ -195,10 +195,6 @@ impl Arbiters {
             round_trip_ms: answers(contact.status(now)).then(|| milliseconds(contact.round_trip)),
         };
         self.contacts.iter().map(describe).collect()
-    }
-
-    fn count(&self, now: Instant, status: ArbiterStatus) -> usize {
-        self.contacts.iter().filter(|contact| contact.status(now) == status).count()
     }
 
     fn majority(&self) -> usize {

@@ -96,13 +96,12 @@ impl Arbitration {
     /// The view of the installed ring is announced now. From here on, its lease rests on its own members only.
     pub(super) fn begin_view(&mut self, now: Instant, state: &VoteState, lease: &mut QuorumLease) {
         self.promises.retain(|node, _| state.member(node.get()).is_some());
-        lease.set_backing(self.vote_until(now, state));
+        lease.set_backing(self.vote_until(now, |node| state.member(node.get()).is_some()));
     }
 
-    /// Until when the arbiters vote for these members.
-    pub(super) fn vote_until(&self, now: Instant, state: &VoteState) -> Instant {
-        let end =
-            |node: NodeId| if state.member(node.get()).is_some() { Instant::NEVER } else { Instant::ZERO };
+    /// Until when the arbiters vote for the nodes that are in a side.
+    pub(super) fn vote_until(&self, now: Instant, is_in_side: impl Fn(NodeId) -> bool) -> Instant {
+        let end = |node| if is_in_side(node) { Instant::NEVER } else { Instant::ZERO };
         self.arbiters.as_ref().map_or(Instant::ZERO, |arbiters| arbiters.backing(now, end))
     }
 
