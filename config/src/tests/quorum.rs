@@ -312,3 +312,36 @@ fn keys_for_the_devices_program_are_passed_on_and_others_are_unknown() {
         ["c:11:1: warning: [quorum.device] has no effect without `model`"]
     );
 }
+
+const ARBITER: &str =
+    "[quorum.device]\nmodel = \"arbiter\"\narbiters = \"5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.9\"\n";
+
+#[test]
+fn arbiters_have_a_vote_only_where_the_nodes_can_tie() {
+    for (votes, expected) in [(&[1, 1][..], 3), (&[1, 1, 1], 3), (&[1, 1, 1, 1], 5), (&[2, 1, 1], 5)] {
+        let config = parse(&nodes(votes, ARBITER)).unwrap_or_else(|problems| panic!("{problems}"));
+        assert_eq!(config.quorum.expect("it has a provider").expected_votes, expected, "{votes:?}");
+        assert_eq!(config.executive.arbiters.arbiters.len(), 1);
+    }
+}
+
+#[test]
+fn mistakes_about_arbiters_are_named() {
+    let second = ARBITER.replace(".9", ".9 0f3a09c1d2e4b6770c11aa904be27d35@192.0.2.8");
+    for (more, words) in [
+        ("[quorum.device]\nmodel = \"arbiter\"\n", "needs the key arbiters"),
+        (&ARBITER.replace("192.0.2.9", "gamma"), "is not an arbiter"),
+        (&format!("{ARBITER}master_wins = true\n"), "cannot be combined with arbiters"),
+        (&format!("{ARBITER}prefer = 7\n"), "prefer names nodeid 7"),
+        (&second, "use an odd number"),
+    ] {
+        assert!(matches!(&said(more)[..], [only] if only.contains(words)), "{:?}", said(more));
+    }
+}
+
+#[test]
+fn corosync_qdevice_gets_a_timeout_that_fits_the_failure_detection() {
+    let config = good("[quorum]\nprovider = \"corosync_votequorum\"\n[quorum.device]\nmodel = \"net\"\n");
+    let published = config.cmap_entries().find(|(key, _)| *key == "quorum.device.timeout");
+    assert_eq!(published.map(|(_, value)| value), Some(&crate::TypedValue::U32(3_000)));
+}
