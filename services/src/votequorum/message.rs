@@ -369,6 +369,10 @@ fn get_lease_holder(rest: &mut &[u8]) -> Result<(Member, Duration), MessageError
 mod tests {
     use super::*;
 
+    fn device(flags: u16) -> Device {
+        get_flags(&mut &[&flags.to_be_bytes()[..], &[7; 8]].concat()[..]).unwrap().1
+    }
+
     fn voter_set(number: u64) -> Arc<VoterSet> {
         Arc::new(
             format!("version=0.{number} expected=7 tie_breaker=3,1 1:1:ab 2:2 3:3")
@@ -394,7 +398,7 @@ mod tests {
                 quorate: true,
                 is_waiting: false,
                 leaving: false,
-                device: get_device(bit::REGISTERED | bit::CASTS),
+                device: device(bit::REGISTERED | bit::CASTS),
             },
             lease: Duration::from_millis(1_500),
             lease_holders: vec![(
@@ -411,7 +415,7 @@ mod tests {
 
     fn all() -> Vec<VoteMessage> {
         let changes = [
-            Change::Device(get_device(bit::ALIVE | bit::POLLED)),
+            Change::Device(device(bit::ALIVE | bit::POLLED)),
             Change::Wish(wish()),
             Change::Shrink,
             Change::Force,
