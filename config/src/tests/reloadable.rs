@@ -6,6 +6,8 @@ use crate::{
     keys::{Key, Kind, ROOT, Reloadable, Section, Support},
 };
 
+const ARBITER: &str = "5f3a09c1d2e4b6770c11aa904be27d35@192.0.2.9";
+
 /// Two values that a key can have, in the syntax of corosync.conf. `None`: the key is missing.
 fn two_values(key: &Key) -> [Option<String>; 2] {
     let both = |one: &str, other: &str| [Some(one.to_owned()), Some(other.to_owned())];
@@ -23,6 +25,7 @@ fn two_values(key: &Key) -> [Option<String>; 2] {
         Kind::Account => both("1", "2"),
         Kind::Any if key.name == "priority" => both("max", "min"),
         Kind::Text { .. } if key.name == "metrics_address" => both("127.0.0.1:9664", "[::1]:9664"),
+        Kind::Text { .. } if key.name == "arbiters" => both(ARBITER, &format!("{ARBITER}0")),
         Kind::Text { .. } | Kind::Path | Kind::Address | Kind::Any => both("a", "b"),
     }
 }
@@ -39,6 +42,9 @@ fn with(section: &Section, key: &Key, value: Option<&str>) -> String {
         ("quorum", "auto_tie_breaker_node") => format!("{quorum}quorum {{\nauto_tie_breaker: 1\n}}\n"),
         ("quorum", "last_man_standing_window") => format!("{quorum}quorum {{\nlast_man_standing: 1\n}}\n"),
         ("quorum", _) => quorum.to_owned(),
+        ("quorum.device", "arbiters" | "prefer") => {
+            format!("{quorum}quorum {{\ndevice {{\nmodel: arbiter\narbiters: {ARBITER}\n}}\n}}\n")
+        }
         (path, _) if path.starts_with("quorum.") => {
             format!("{quorum}quorum {{\ndevice {{\nmodel: net\n}}\n}}\n")
         }

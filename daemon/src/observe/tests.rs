@@ -70,6 +70,8 @@ fn one_of_each_kind() -> Vec<NodeEvent> {
         NodeEvent::SlowToken { rotation: time, limit: time, slowest: Some(node) },
         NodeEvent::DeviceLost(DeviceLoss::Silent),
         NodeEvent::DeviceVotes,
+        NodeEvent::Arbiter { address, status: ipc::admin::ArbiterStatus::Silent },
+        NodeEvent::Arbiter { address, status: ipc::admin::ArbiterStatus::Votes },
         // A client chooses its name, and must not be able to choose the id.
         NodeEvent::ClientCutOff {
             program: ProcessName::new(b"\nMESSAGE_ID=0"),
