@@ -15,6 +15,7 @@ mod half_load;
 mod libraries;
 mod matrix;
 mod quorum;
+mod replicated;
 mod resilience;
 mod security;
 mod syscalls;
@@ -40,6 +41,8 @@ enum Benchmark {
     Syscalls(syscalls::Syscalls),
     /// Compare the latency of the Rust client library with that of libcpg.
     Libraries(libraries::Libraries),
+    /// Measure map writes and lock handovers beside a three-node etcd, which must be on PATH.
+    Replicated(replicated::Replicated),
     #[command(flatten)]
     Failover(failover::Trial),
     /// Measure link failures, idle cost, node failures and bandwidth for several cluster sizes. Takes about two hours.
@@ -82,6 +85,7 @@ fn run(benchmark: &Benchmark) -> bool {
             libraries::run(options);
             true
         }
+        Benchmark::Replicated(options) => replicated::run(options),
         Benchmark::Failover(trial) => failover::run(trial),
         Benchmark::Resilience(options) => resilience::run(options),
         Benchmark::Quorum(trial) => quorum::run(*trial),
