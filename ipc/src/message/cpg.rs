@@ -253,7 +253,7 @@ pub struct GroupStatus {
     /// The sequence number of the ring since which this node has had quorum without a gap. `None` without quorum. With
     /// `two_node`, quorum counts only while both nodes are members.
     pub quorate_since: Option<u64>,
-    /// How long this ring has had quorum without a gap, in milliseconds. 0 once its end has begun.
+    /// How long this ring has had quorum without a gap, in milliseconds. 0 only without quorum, or once its end has begun.
     pub stable_ms: u64,
     /// No process of the group has ended without a leave for at least this long, in milliseconds.
     pub quiet_ms: u64,

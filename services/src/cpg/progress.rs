@@ -75,7 +75,11 @@ impl GroupProgress {
         let set = sets.first().filter(|set| sets.len() == 1 && !set.rules().master_wins);
         GroupStatus {
             quorate_since: Some(first),
-            stable_ms: if is_regular && ring == self.ring { milliseconds(now.since(since)) } else { 0 },
+            stable_ms: if is_regular && ring == self.ring {
+                milliseconds(now.since(since)).max(1)
+            } else {
+                0
+            },
             voter_set: set.map_or(0, |set| set.version.number),
             votes: set.and_then(|set| set.seat(node)).map_or(0, |seat| seat.votes),
             blocking_votes: set.map_or(u32::MAX, |set| set.expected() / 2 + 1),

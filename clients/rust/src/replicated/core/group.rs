@@ -28,8 +28,13 @@ pub struct Group {
     pub(super) joined: u64,
     /// The latest status, and when it was requested.
     pub(super) answer: Option<(Duration, GroupStatus)>,
-    /// When the open request for the status was made, and whether its answer is still wanted.
-    request: Option<(Duration, bool)>,
+    /// How much of a replica's log this ring has delivered, and how much of that in its regular configuration.
+    pub(super) delivered: u64,
+    pub(super) committed: u64,
+    /// The next request does not wait for the interval.
+    pub(super) is_urgent: bool,
+    /// When the open request for the status was made, and `delivered` at that time. `None` if its answer is not wanted any more.
+    request: Option<(Duration, Option<u64>)>,
     interval: Duration,
     outbox: VecDeque<(Guarantee, Vec<u8>)>,
 }
@@ -51,15 +56,18 @@ impl Group {
     pub fn poll_request(&mut self, now: Duration) -> bool {
         let is_due = self.request_due() <= now;
         if is_due {
-            self.request = Some((now, true));
+            (self.request, self.is_urgent) = (Some((now, Some(self.delivered))), false);
         }
         is_due
     }
 
     /// The daemon has answered the request, and the member's connection was alive after that.
     pub fn handle_status(&mut self, status: GroupStatus) {
-        if let Some((asked, true)) = self.request.take() {
+        if let Some((asked, Some(delivered))) = self.request.take() {
             self.answer = Some((asked, status));
+            if Some(status.ring) == self.ring && status.stable_ms > 0 {
+                self.committed = delivered;
+            }
         }
     }
 
@@ -67,7 +75,7 @@ impl Group {
         if self.request.is_some() || self.ring.is_none() {
             return Duration::MAX;
         }
-        self.answer.map_or(Duration::ZERO, |(asked, _)| asked + self.interval)
+        self.answer.filter(|_| !self.is_urgent).map_or(Duration::ZERO, |(asked, _)| asked + self.interval)
     }
 
     pub(super) fn set_interval(&mut self, interval: Duration) {
@@ -77,7 +85,7 @@ impl Group {
     /// Discards the status. The next one is requested after this moment.
     pub(super) fn refresh(&mut self) {
         self.answer = None;
-        self.request = self.request.map(|(asked, _)| (asked, false));
+        self.request = self.request.map(|(asked, _)| (asked, None));
     }
 
     /// The status, if it is about the ring that the events have reached.
@@ -111,6 +119,7 @@ impl Group {
                 if self.ring.replace(ring).is_none() {
                     self.joined = ring.seq;
                 }
+                (self.delivered, self.committed) = (0, 0);
                 self.refresh();
                 GroupEvent::Ring
             }

@@ -3,11 +3,11 @@
 //! ```text
 //!   membership change -> Ask -> Hello from each -+-> Start, by a replica that can prove that it has all committed entries
 //!                                                +-> Fetch, if another replica is active -> Chunks
-//!   active: entries (Safe) -> Ack (Agreed) -> apply
+//!   active: entries (Safe) -> status of the group -> apply
 //! ```
 //!
-//! An Ack that is delivered in the ring of its entry proves that the entry was delivered in the regular configuration. So every
-//! node of the ring has it, and it is committed.
+//! If the daemon is still in the regular configuration after it has delivered an entry, every node of the ring has that entry, and
+//! it is committed.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -51,8 +51,6 @@ pub struct Replica<M> {
     uploads: VecDeque<Upload>,
     chunks_in_flight: usize,
     calls: Calls,
-    /// When to acknowledge the entries that are not committed.
-    ack_due: Duration,
 }
 
 /// The encoded result of a command; empty for a read.
@@ -99,10 +97,6 @@ enum Message {
         epoch: Epoch,
         base: Option<LogEnd>,
         entry: Entry,
-    },
-    Ack {
-        epoch: Epoch,
-        count: u64,
     },
     /// A piece of the length of the [`Applied`], that itself, and the snapshot. An empty one ends the transfer.
     Chunk(Nonce, ByteBuf),
@@ -159,7 +153,6 @@ impl<M: StateMachine> Replica<M> {
             uploads: VecDeque::new(),
             chunks_in_flight: 0,
             calls: Calls::default(),
-            ack_due: Duration::MAX,
         }
     }
 
@@ -206,11 +199,11 @@ impl<M: StateMachine> Replica<M> {
         self.end().filter(|_| self.standing == Standing::Active).map(|end| end.epoch)
     }
 
-    fn activate(&mut self, now: Duration, history: History) {
+    fn activate(&mut self, history: History) {
         self.newest = history.end().epoch.ring_seq;
         self.voter_set = self.group.status().map(|status| status.voter_set);
         (self.history, self.standing, self.download) = (Some(history), Standing::Active, None);
-        (self.is_forcing, self.ack_due) = (false, now);
+        (self.is_forcing, self.group.is_urgent) = (false, true);
         // It is a donor now.
         self.answer_again();
         (self.calls.sent, self.calls.batches_in_flight) = (0, 0);
@@ -239,7 +232,7 @@ impl<M: StateMachine> Replica<M> {
                 }
             }
             Message::Entry { epoch, base, entry: entry @ Entry::Start { .. } } => {
-                self.on_start(now, sender, epoch, base, entry)
+                self.on_start(sender, epoch, base, entry)
             }
             Message::Chunk(transfer, chunk) => {
                 self.chunks_in_flight = self.chunks_in_flight.saturating_sub(usize::from(is_own));
@@ -249,20 +242,19 @@ impl<M: StateMachine> Replica<M> {
                 let is_batch = is_own && matches!(entry, Entry::Commands { .. });
                 self.calls.batches_in_flight =
                     self.calls.batches_in_flight.saturating_sub(usize::from(is_batch));
-                self.append(now, sender, entry);
+                self.append(sender, entry);
             }
-            Message::Ack { epoch, count } if Some(epoch) == self.epoch() => self.commit(now, count)?,
             Message::Entry { entry: Entry::Fetch { transfer, .. }, .. }
                 if self.download.as_ref().is_some_and(|download| download.transfer == transfer) =>
             {
                 self.download.iter_mut().for_each(|download| download.backlog = Some(Vec::new()));
             }
-            Message::Entry { .. } | Message::Ack { .. } => self.defer(sender, Some(bytes.clone())),
+            Message::Entry { .. } => self.defer(sender, Some(bytes.clone())),
         }
         Ok(())
     }
 
-    fn on_start(&mut self, now: Duration, sender: Process, epoch: Epoch, base: Option<LogEnd>, entry: Entry) {
+    fn on_start(&mut self, sender: Process, epoch: Epoch, base: Option<LogEnd>, entry: Entry) {
         let is_valid = |exchange: &&mut Exchange| exchange.nonce == epoch.exchange && !exchange.is_started;
         let Some(exchange) = self.exchange.as_mut().filter(is_valid) else { return };
         exchange.is_started = true;
@@ -270,25 +262,24 @@ impl<M: StateMachine> Replica<M> {
         if is_peer && base == self.end() {
             let mut history = self.history.take().unwrap_or_default();
             history.append(sender, entry);
-            self.activate(now, history);
+            self.activate(history);
         } else {
             self.newest = epoch.ring_seq;
         }
     }
 
-    fn append(&mut self, now: Duration, sender: Process, entry: Entry) {
-        // Others acknowledge an entry only if its sender does not.
-        let is_awaited =
+    fn append(&mut self, sender: Process, entry: Entry) {
+        // Nobody waits for the other entries here.
+        self.group.is_urgent |=
             self.group.me == Some(if let Entry::Fetch { donor, .. } = entry { donor } else { sender });
-        self.ack_due = self.ack_due.min(if is_awaited { now } else { now + ACK_DELAY });
         if let Some(history) = &mut self.history {
             history.append(sender, entry);
         }
     }
 
-    fn commit(&mut self, now: Duration, count: u64) -> Result<(), Error> {
+    fn commit(&mut self) -> Result<(), Error> {
         let Some(history) = &mut self.history else { return Ok(()) };
-        while history.tail.front().is_some_and(|(.., end)| end.count <= count) {
+        while history.tail.front().is_some_and(|(.., end)| end.count <= self.group.committed) {
             let Some(next) = history.tail.pop_front() else { break };
             history.applied.apply(&mut self.machine, &next)?;
             match next {
@@ -322,9 +313,6 @@ impl<M: StateMachine> Replica<M> {
                 }
                 _ => {}
             }
-        }
-        if self.ack_due > now {
-            self.ack_due = if history.tail.is_empty() { Duration::MAX } else { now + ACK_DELAY };
         }
         Ok(())
     }
@@ -377,11 +365,11 @@ impl<M: StateMachine> Replica<M> {
                 self.calls.fail_first(Wait::Transfer);
             }
         }
-        self.activate(now, History { applied, tail: VecDeque::new() });
+        self.activate(History { applied, tail: VecDeque::new() });
         for (sender, message) in download.backlog.unwrap_or_default() {
             match message {
                 Some(message) => self.on_message(now, sender, &message)?,
-                None => self.append(now, sender, Entry::Left),
+                None => self.append(sender, Entry::Left),
             }
         }
         Ok(())
@@ -496,13 +484,8 @@ impl<M: StateMachine> Replica<M> {
         );
     }
 
-    /// Sends acknowledgements, commands and chunks.
-    fn serve(&mut self, now: Duration, end: LogEnd) {
-        let epoch = end.epoch;
-        if self.ack_due <= now {
-            self.ack_due = Duration::MAX;
-            self.group.send(Guarantee::Agreed, &Message::Ack { epoch, count: end.count });
-        }
+    /// Sends commands and chunks.
+    fn serve(&mut self, epoch: Epoch) {
         while let Some(entry) = self.calls.batch(self.id) {
             self.group.send(Guarantee::Safe, &Message::Entry { epoch, base: None, entry });
         }
@@ -521,7 +504,7 @@ impl<M: StateMachine> Replica<M> {
         if self.standing == Standing::Active {
             self.standing = Standing::Intact;
         }
-        (self.exchange, self.has_asked, self.download, self.ack_due) = (None, false, None, Duration::MAX);
+        (self.exchange, self.has_asked, self.download) = (None, false, None);
         self.uploads.clear();
     }
 }
@@ -543,7 +526,7 @@ impl<M: StateMachine> Participant for Replica<M> {
                     match (reason, self.standing) {
                         // It may go on in another partition.
                         (Reason::NodeDown, _) => {}
-                        (_, Standing::Active) => self.append(now, member, Entry::Left),
+                        (_, Standing::Active) => self.append(member, Entry::Left),
                         _ => self.defer(member, None),
                     }
                 }
@@ -558,6 +541,7 @@ impl<M: StateMachine> Participant for Replica<M> {
     }
 
     fn advance(&mut self, now: Duration) -> Result<(), Error> {
+        self.commit()?;
         while self.calls.open.first_key_value().is_some_and(|(_, call)| call.deadline <= now) {
             let wait = self.waits_for().unwrap_or(Wait::Ring);
             self.calls.fail_first(wait);
@@ -571,21 +555,26 @@ impl<M: StateMachine> Participant for Replica<M> {
         if let Some(end) = active {
             let status = self.group.status().filter(|status| status.quorate_since.is_some());
             self.voter_set = status.map(|status| status.voter_set).or(self.voter_set);
-            self.serve(now, end);
+            self.group.delivered = end.count;
+            self.serve(end.epoch);
         }
-        self.group.set_interval(if active.is_some() { STATUS_ACTIVE } else { STATUS_WAITING });
+        self.group.set_interval(match active {
+            Some(end) if end.count > self.group.committed => STATUS_UNCOMMITTED,
+            Some(_) => STATUS_ACTIVE,
+            None => STATUS_WAITING,
+        });
         Ok(())
     }
 
     fn poll_timeout(&self) -> Duration {
         let call = self.calls.open.first_key_value().map(|(_, call)| call.deadline);
         let download = self.download.as_ref().map(|download| download.expires);
-        call.into_iter().chain(download).fold(self.ack_due.min(self.group.request_due()), Duration::min)
+        call.into_iter().chain(download).fold(self.group.request_due(), Duration::min)
     }
 
     fn waits_for(&self) -> Option<Wait> {
         if self.standing == Standing::Active {
-            return None;
+            return self.group.waits_for();
         }
         let hellos = self.exchange.as_ref().map(|exchange| &exchange.hellos);
         let all = hellos.filter(|hellos| self.group.members.iter().all(|member| hellos.contains_key(member)));
@@ -650,7 +639,8 @@ const CHUNKS_IN_FLIGHT: usize = 4;
 /// A transfer starts again if more entries come meanwhile, or if the donor sends nothing for this long.
 const BACKLOG_BYTES_MAX: usize = 1 << 30;
 const DONOR_SILENCE: Duration = Duration::from_secs(10);
-const ACK_DELAY: Duration = Duration::from_millis(20);
 const FOUNDING_DELAY: Duration = Duration::from_secs(1);
+/// The intervals at which it requests the status.
+const STATUS_UNCOMMITTED: Duration = Duration::from_millis(10);
 const STATUS_WAITING: Duration = Duration::from_millis(50);
 const STATUS_ACTIVE: Duration = Duration::from_secs(2);
