@@ -33,6 +33,7 @@ mod pause;
 mod progress;
 mod quorum;
 mod recovery;
+mod replicated;
 mod restart;
 mod rings;
 mod rule_book;

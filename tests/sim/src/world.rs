@@ -36,6 +36,7 @@ use crate::{
 
 mod arbiters;
 mod clients;
+mod connections;
 mod health_checks;
 mod injection;
 mod links;
@@ -49,6 +50,7 @@ mod settings;
 mod turn;
 
 pub use arbiters::ArbiterMachines;
+pub use connections::{Incoming, RawConnection};
 pub use machines::{Cut, Fault, Machine, Machines, Stage};
 pub use queries::{DeliveryGap, RingsTold};
 pub use settings::{CLUSTER_NAME, Release, Timing, settings};
@@ -287,6 +289,7 @@ pub struct World {
     by_address: BTreeMap<(LinkId, SocketAddr), usize>,
     clients: BTreeMap<ClientId, Client>,
     clients_made: u64,
+    raw: connections::RawConnections,
     /// One for each link.
     networks: Vec<Network>,
     arrivals: Vec<Arrival>,
@@ -348,6 +351,7 @@ impl World {
             by_address: BTreeMap::new(),
             clients: BTreeMap::new(),
             clients_made: 0,
+            raw: connections::RawConnections::default(),
             networks,
             arrivals: Vec::new(),
             outgoing: Vec::new(),

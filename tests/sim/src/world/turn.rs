@@ -262,6 +262,7 @@ impl World {
                 }
                 continue;
             }
+            let Some(effect) = self.raw.take(effect) else { continue };
             match &effect {
                 Effect::Notify { event, .. } => self.check_views(index, executive, event),
                 Effect::Disconnect { .. } => self.nodes[index].views.forget_cpg(),
