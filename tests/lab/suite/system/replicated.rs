@@ -23,6 +23,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [] the_examples_share_a_counter_a_map_and_a_job,
         [] a_command_runs_under_the_lock_and_is_killed_before_the_next_one,
         [] a_stale_replica_waits_until_it_is_forced,
+        [] what_cannot_be_safe_is_refused_with_its_reason,
         [] a_newcomer_joins_a_large_map_while_writers_go_on,
         [] histories_of_the_map_and_of_100_contenders_are_linearizable,
     ]
@@ -39,6 +40,9 @@ fn open(cluster: &Cluster, node: NodeNumber, name: &str, timeout: Duration) -> M
 }
 
 fn the_examples_share_a_counter_a_map_and_a_job() {
+    let (readme, example) =
+        (include_str!("../../../../README.md"), include_str!("../../../../clients/rust/examples/map.rs"));
+    assert!(readme.contains(example), "the README must show the example that runs here");
     let cluster = cluster();
     let start = |node, example| Program::start(&mut cluster.command(node, sandbox::example(example)));
     let (mut first, mut leader) = (start(1, "counter"), start(1, "leader"));
@@ -141,6 +145,33 @@ fn a_stale_replica_waits_until_it_is_forced() {
     assert_eq!(stale.get("k").wait().ok(), Some(Some("old".into())));
     cluster.network().heal();
     assert!(matches!(current.get("k").wait(), Err(Error::StateLost)));
+}
+
+fn what_cannot_be_safe_is_refused_with_its_reason() {
+    let is_failure =
+        |result: Result<_, Error>, why| matches!(result, Err(Error::Failed(text)) if text.contains(why));
+    let without_provider = Cluster::start(Spec { nodes: 1, ..Spec::default() });
+    assert!(is_failure(open(&without_provider, 1, "m", HANG).get("k").wait(), "no quorum provider"));
+
+    let pair = Cluster::start(Spec {
+        nodes: 2,
+        totem: Spec::with_quorum().totem + "two_node = true\n",
+        ..Spec::default()
+    });
+    let map = open(&pair, 1, "m", HANG);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    runtime.block_on(map.put("k", vec![1; 999_983])).expect("the largest write");
+    assert!(matches!(map.put("k", vec![1; 1_000_000]).wait(), Err(Error::Invalid(_))));
+    assert!(is_failure(open(&pair, 1, "m", HANG).get("k").wait(), "opened the name already"));
+
+    // Each node has quorum now.
+    pair.network().cut(&[1], &[2]);
+    assert!(eventually(HANG, || (map.waits_for() == Some(Wait::Quorum)).then_some(())).is_some());
+    let locked = pair.run_on(1, sandbox::program("corosyncctl"), ["lock", "-n", "job", "--", "true"]);
+    assert_eq!(locked.status.code(), Some(3));
+    let put = map.put("k", "later");
+    pair.network().heal();
+    put.wait().expect("it waits for the other node");
 }
 
 fn a_newcomer_joins_a_large_map_while_writers_go_on() {
