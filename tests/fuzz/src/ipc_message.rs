@@ -29,7 +29,7 @@ pub fn run(bytes: &[u8]) {
             }
         }
         (_, Service::Cpg) => {
-            let asked = &cpg_requests()[usize::from(to) % 12];
+            let asked = &cpg_requests()[usize::from(to) % 13];
             if let Ok(reply) = Reply::decode(asked, message) {
                 let _ = encoded(&reply);
             }
@@ -127,12 +127,13 @@ fn request(service: Service, message: Bytes) {
 
 /// Whether all fields of the request have an encoding. Invalid names and kinds have none.
 fn has_every_field(request: &cpg::Request) -> bool {
-    use cpg::Request::{IterationInitialize, Join, Leave, MembershipGet, PartialMulticast};
+    use cpg::Request::{GroupStatus, IterationInitialize, Join, Leave, MembershipGet, PartialMulticast};
     !matches!(
         request,
         Join { group: None, .. }
             | Leave { group: None, .. }
             | MembershipGet { group: None }
+            | GroupStatus { group: None }
             | IterationInitialize { group: None, .. }
             | IterationInitialize { kind: None, .. }
             | PartialMulticast { kind: None, .. }
@@ -147,7 +148,7 @@ fn encoded(value: &impl Encode) -> Bytes {
     out.into()
 }
 
-fn cpg_requests() -> [cpg::Request; 12] {
+fn cpg_requests() -> [cpg::Request; 13] {
     let group = cpg::GroupName::new(b"g");
     [
         cpg::Request::Join { group, pid: 1, flags: 0 },
@@ -159,6 +160,7 @@ fn cpg_requests() -> [cpg::Request; 12] {
         cpg::Request::IterationNext { handle: 1 },
         cpg::Request::IterationFinalize { handle: 1 },
         cpg::Request::Finalize,
+        cpg::Request::GroupStatus { group: None },
         cpg::Request::ZeroCopyExecute { guarantee: 2, message: Bytes::new() },
         cpg::Request::PartialMulticast {
             guarantee: 2,
