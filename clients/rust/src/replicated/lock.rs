@@ -165,6 +165,18 @@ struct OpenRequest {
     _held: Sender<()>,
 }
 
+impl OpenRequest {
+    /// Fails if the program may have seen the lease end, because this thread was paused after the renewal.
+    fn renew(&self, until: Duration) -> bool {
+        let mut lease = lock(&self.lease);
+        let is_valid = now() < *lease;
+        if is_valid {
+            *lease = until;
+        }
+        is_valid
+    }
+}
+
 impl Drop for OpenRequest {
     fn drop(&mut self) {
         *lock(&self.lease) = Duration::ZERO;
@@ -184,12 +196,7 @@ impl Served for Server {
                     open.result.send(Ok(token));
                 }),
                 LockEvent::Renewed(id, until) => {
-                    // This thread may have been paused since the renewal, and the program may have seen the lease end.
-                    let is_renewed = self.open.get(&id).is_some_and(|open| {
-                        let mut lease = lock(&open.lease);
-                        now() < *lease && std::mem::replace(&mut *lease, until) <= until
-                    });
-                    if !is_renewed {
+                    if self.open.get(&id).is_some_and(|open| !open.renew(until)) {
                         self.open.remove(&id);
                     }
                 }
