@@ -11,7 +11,9 @@ use crate::{Failure, node_list::text};
 /// The options of all tools that connect to the daemon.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Daemon {
-    /// Connect to the daemon with this system.ipc_instance. Defaults to $COROSYNC_INSTANCE.
+    /// Connect to the daemon with this system.ipc_instance.
+    ///
+    /// Defaults to $COROSYNC_INSTANCE.
     #[arg(long, global = true, value_name = "NAME")]
     instance: Option<String>,
 
