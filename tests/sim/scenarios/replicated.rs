@@ -6,7 +6,13 @@ mod process;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use corosync_client::replicated::{Error, Wait};
+use corosync_client::{
+    cpg,
+    replicated::{
+        Error, Wait,
+        core::{Contender, Participant as _},
+    },
+};
 use histories::{KeyCall, Operation, Tenure};
 use ipc::message::cpg::GroupStatus;
 use protocol::Instant;
@@ -79,6 +85,16 @@ fn waiters_keep_their_order_through_a_partition() {
         order.extend(served);
     }
     assert_eq!(order, [5, 4, 3, 2, 1, 0]);
+}
+
+#[test]
+fn a_ring_that_forms_before_the_join_does_not_make_a_contender_think_it_is_alone() {
+    let mut contender = Contender::default();
+    contender.request(1, Duration::MAX, false);
+    let ring =
+        cpg::Event::TotemConfigurationChange { ring: cpg::RingId { nodeid: 1, seq: 8 }, members: vec![1, 2] };
+    contender.handle_event(Duration::ZERO, ring).and(contender.advance(Duration::ZERO)).expect("no error");
+    assert_eq!(contender.group().poll_message(), None);
 }
 
 #[test]

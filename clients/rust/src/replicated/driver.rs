@@ -325,6 +325,8 @@ impl Link {
         }
         let Some(reply) = self.status.replies.wait(patience).map_err(client)? else { return Ok(false) };
         self.is_asking = false;
+        // This connection is told of each ring, too.
+        while self.status.events.try_next().map_err(client)?.is_some() {}
         match message::Reply::decode(&request, reply).map_err(client)? {
             message::Reply::Cpg(message::cpg::Reply::GroupStatus(Ok(status))) => {
                 self.member.check_alive()?;

@@ -115,6 +115,10 @@ impl Group {
         let process = |address: &Address| (address.nodeid, address.pid);
         Ok(match event {
             cpg::Event::Deliver { nodeid, pid, message, .. } => GroupEvent::Message((nodeid, pid), message),
+            // All connections get it. Before the own join, the members are not known, and the ring comes again after that.
+            cpg::Event::TotemConfigurationChange { .. } if self.me.is_none() => {
+                GroupEvent::Members { joined: Vec::new(), left: Vec::new() }
+            }
             cpg::Event::TotemConfigurationChange { ring, .. } => {
                 if self.ring.replace(ring).is_none() {
                     self.joined = ring.seq;
