@@ -3,6 +3,7 @@
 //! It complements corosync's own tools, which are in [`crate::compat`].
 
 mod admit;
+mod arbiter;
 mod bench;
 mod command;
 mod config;
@@ -36,9 +37,9 @@ use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use serde_json::json;
 
 use self::{
-    bench::Bench, config::Config, convert::Convert, history::History, html_report::Report, init::Init,
-    key::Key, lock::Lock, node::Node, pause_expected::PauseExpected, restart::Restart, takeover::Takeover,
-    top::Top, what_if::WhatIf,
+    arbiter::Arbiter, bench::Bench, config::Config, convert::Convert, history::History, html_report::Report,
+    init::Init, key::Key, lock::Lock, node::Node, pause_expected::PauseExpected, restart::Restart,
+    takeover::Takeover, top::Top, what_if::WhatIf,
 };
 use crate::{Failure, local_daemon::Daemon, say};
 
@@ -101,6 +102,9 @@ enum Command {
     /// List, add, remove, readdress, rename or admit nodes.
     #[command(subcommand)]
     Node(Node),
+    /// List, add or remove arbiters, the third vote for two nodes.
+    #[command(subcommand)]
+    Arbiter(Arbiter),
     /// Show the configuration, or change it on all nodes at once.
     #[command(subcommand)]
     Config(Config),
@@ -205,6 +209,7 @@ fn run(options: &Options) -> Result<Exit, Failure> {
         Command::Lock(lock) => lock::run(lock, daemon),
         Command::Init(init) => init::run(init, daemon, options.json),
         Command::Node(node) => node::run(node, daemon, options.json),
+        Command::Arbiter(arbiter) => arbiter::run(arbiter, daemon, options.json),
         Command::Config(config) => config::run(config, daemon, options.json),
         Command::Key(key) => key::run(key, daemon, options.json),
         Command::Status => status::run(daemon, options.json),

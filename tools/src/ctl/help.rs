@@ -6,7 +6,7 @@ use clap::Command;
 /// The commands by task.
 const GROUPS: [(&str, &[&str]); 4] = [
     ("Inspect", &["status", "doctor", "history", "top", "report", "quorum", "bench"]),
-    ("Configure", &["init", "node", "config", "key", "reload"]),
+    ("Configure", &["init", "node", "arbiter", "config", "key", "reload"]),
     ("Maintain", &["restart", "pause-expected", "lock"]),
     ("Install and migrate", &["takeover", "convert", "completions"]),
 ];

@@ -10,7 +10,7 @@ use super::{
     Exit,
     findings::count,
     print,
-    status::{device, field, verdict_rows},
+    status::{arbiters, device, field, verdict_rows},
     style::{Text, Tone, plain},
     what_if::{self, Assumption, Change, Explanation, Outcome, Part, WhatIf},
 };
@@ -124,6 +124,7 @@ fn explanation_text(state: &NodeState, explanation: &Explanation) -> String {
         rows.push(vec![plain(label), plain(votes), tone.of(presence)]);
     }
     rows.extend(quorum.device.iter().map(|it| vec![plain("  device"), device(it)]));
+    rows.extend(quorum.device.iter().flat_map(arbiters).map(|it| vec![plain("  arbiter"), it]));
     text.table(rows);
     let mut out = text.to_string();
     let is_pending =

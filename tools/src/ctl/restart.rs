@@ -169,11 +169,12 @@ fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
     let has_device = local.quorum.as_ref().is_some_and(|quorum| quorum.device.is_some());
     let lacks_device = |other: &&u32| has_device && **other != node && !has_device_vote(local, **other);
     let remedy = if let Some(other) = local.view.members.iter().find(lacks_device) {
-        format!(": {}", without_device(&local.label(*other)))
+        format!(": {}", without_device(local, &local.label(*other)))
     } else if local.nodes.keys().any(|listed| !local.is_member(*listed)) {
         ": start the missing nodes first".to_owned()
     } else if local.nodes.len() == 2 && !has_device {
-        ": one of two nodes needs a quorum device or quorum.two_node for that".to_owned()
+        ": one of two nodes needs a quorum device or quorum.two_node for that; see `corosyncctl arbiter add`"
+            .to_owned()
     } else {
         String::new()
     };
@@ -185,8 +186,10 @@ fn would_end_quorum(local: &NodeState, node: u32) -> Failure {
     Failure::with_code(text, Exit::NotQuorate as u8)
 }
 
-fn without_device(label: &str) -> String {
-    format!("the quorum device does not vote for {label}; check `systemctl status corosync-qdevice` there")
+fn without_device(local: &NodeState, label: &str) -> String {
+    let has_arbiters = local.quorum.iter().flat_map(|it| &it.device).any(|it| !it.arbiters.is_empty());
+    let command = if has_arbiters { "corosyncctl arbiter list" } else { "systemctl status corosync-qdevice" };
+    format!("the quorum device does not vote for {label}; check `{command}` there")
 }
 
 /// Waits until the first node of `rest` has rejoined. Returns its version.
@@ -247,7 +250,7 @@ fn missing(all: &Members, Target { label, local: before, .. }: &Target) -> Optio
     lost(has_vote)
         .map(|label| format!("{label} has no vote: `corosyncctl quorum explain` there shows why"))
         // corosync-qdevice restarts with the daemon, and has to connect to its server again.
-        .or_else(|| lost(has_device_vote).map(|label| without_device(&label)))
+        .or_else(|| lost(has_device_vote).map(|label| without_device(now, &label)))
 }
 
 fn not_rejoined(label: &str) -> String {

@@ -5,7 +5,7 @@ use diagnosis::{Diagnosis, Finding, diagnose};
 use serde::Serialize;
 
 use super::{
-    Exit, exit,
+    Exit, arbiter, exit,
     facts::{Scope, gather},
     findings::{age, count, headlines},
     print,
@@ -61,6 +61,7 @@ pub(super) fn summary(state: &NodeState) -> Vec<Vec<Span>> {
             format!("{} present, {} expected, {} needed", quorum.total, quorum.expected, quorum.needed);
         rows.push(field("Votes", plain(votes)));
         rows.push(field("Device", quorum.device.as_ref().map_or_else(|| plain("none"), device)));
+        rows.extend(quorum.device.iter().flat_map(arbiters).map(|it| field("Arbiter", it)));
     }
     rows
 }
@@ -100,6 +101,12 @@ fn ring(state: &NodeState) -> Span {
 
 pub(super) fn device(device: &Device) -> Span {
     let (tone, state) = match device {
+        Device { is_alive: false, arbiters, .. } if !arbiters.is_empty() => {
+            (Tone::Bad, "has no vote: too few arbiters answer")
+        }
+        Device { votes: 0, arbiters, .. } if !arbiters.is_empty() => {
+            (Tone::Plain, "not needed, because the nodes cannot tie")
+        }
         Device { name: None, .. } => (Tone::Bad, "corosync-qdevice is not running on this node"),
         Device { is_alive: false, .. } => (Tone::Bad, "corosync-qdevice does not respond"),
         Device { casts_vote: false, .. } => (Tone::Bad, "has no vote for this node"),
@@ -107,6 +114,14 @@ pub(super) fn device(device: &Device) -> Span {
     };
     let model = device.model.as_ref().map(|model| format!("model {model}, ")).unwrap_or_default();
     tone.of(format_args!("{state} ({model}{})", count(device.votes as usize, "vote")))
+}
+
+/// One line for each arbiter of the device.
+pub(super) fn arbiters(device: &Device) -> impl Iterator<Item = Span> {
+    device.arbiters.iter().filter_map(|it| {
+        let Span { text, tone } = arbiter::status(it);
+        Some(tone.of(format_args!("{} {text}", it.addresses.first()?)))
+    })
 }
 
 /// The file, and what of it is not in effect yet.

@@ -1,0 +1,102 @@
+//! The line that `corosyncctl arbiter add` prints and `corosync-arbiter join` reads. It is in base32, like that for a node.
+//!
+//! | bytes  | field   | note                                        |
+//! |--------|---------|---------------------------------------------|
+//! | 0      | format  | 128; the invitations of nodes have less     |
+//! | 1..33  | key     |                                             |
+//! | ..     | cluster | its name, for people: 1 to 64 bytes         |
+//! | last 2 | check   | CRC-16; detects mistakes, and is no defence |
+
+use crc::{CRC_16_IBM_3740, Crc};
+use data_encoding::{Encoding, Specification};
+use protocol::arbiter::ArbiterKey;
+use zeroize::Zeroizing;
+
+/// All that an arbiter knows about a cluster.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Invitation {
+    cluster: String,
+    /// The key that the cluster shares with this arbiter, and with no other.
+    pub key: ArbiterKey,
+}
+
+/// Why a text is not an invitation for an arbiter.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
+pub enum InvitationError {
+    /// It is incomplete or mistyped.
+    #[error(
+        "this invitation is incomplete or has a mistake: copy the whole line that `corosyncctl arbiter add` has printed"
+    )]
+    Damaged,
+    /// It comes from `corosyncctl node add`.
+    #[error("this invitation is for a node: `corosyncctl arbiter add` prints one for an arbiter")]
+    ForNode,
+    /// It was created by a later version.
+    #[error(
+        "this invitation comes from a later version of corosync: install that version of corosync-arbiter"
+    )]
+    Later,
+}
+
+const FORMAT: u8 = 128;
+const NAME_BYTES_MAX: usize = 64;
+const CHECK: Crc<u16> = Crc::<u16>::new(&CRC_16_IBM_3740);
+
+impl Invitation {
+    /// The limit for the text, with white space around it.
+    pub const TEXT_BYTES_MAX: usize = 512;
+
+    /// The name is made one word of at most 64 printable ASCII characters, because it appears in logs and on command lines.
+    pub fn new(cluster: &str, key: ArbiterKey) -> Self {
+        let printable = |letter: char| if letter.is_ascii_graphic() { letter } else { '_' };
+        let cluster = if cluster.is_empty() { "unnamed" } else { cluster };
+        Self { cluster: cluster.chars().take(NAME_BYTES_MAX).map(printable).collect(), key }
+    }
+
+    /// The name of the cluster. Several clusters may have the same.
+    pub fn cluster(&self) -> &str {
+        &self.cluster
+    }
+
+    /// The text to paste. It is a secret.
+    pub fn to_text(&self) -> Zeroizing<String> {
+        let mut bytes = Zeroizing::new(Vec::with_capacity(Self::TEXT_BYTES_MAX));
+        bytes.push(FORMAT);
+        bytes.extend(self.key.secret());
+        bytes.extend(self.cluster.as_bytes());
+        let check = CHECK.checksum(&bytes);
+        bytes.extend(check.to_be_bytes());
+        Zeroizing::new(base32().encode(&bytes))
+    }
+
+    /// Parses the output of [`to_text`](Self::to_text), also in upper case.
+    ///
+    /// # Errors
+    /// See [`InvitationError`].
+    pub fn from_text(text: &str) -> Result<Self, InvitationError> {
+        use InvitationError::{Damaged, ForNode, Later};
+        if text.len() > Self::TEXT_BYTES_MAX {
+            return Err(Damaged);
+        }
+        let text = Zeroizing::new(text.trim().to_ascii_lowercase());
+        let bytes = Zeroizing::new(base32().decode(text.as_bytes()).map_err(|_| Damaged)?);
+        let (content, check) = bytes.split_last_chunk().ok_or(Damaged)?;
+        match content {
+            _ if CHECK.checksum(content).to_be_bytes() != *check => Err(Damaged),
+            [] => Err(Damaged),
+            [..FORMAT, ..] => Err(ForNode),
+            [FORMAT, rest @ ..] => {
+                let (secret, name) = rest.split_first_chunk().ok_or(Damaged)?;
+                Ok(Self::new(&String::from_utf8_lossy(name), ArbiterKey::new(Zeroizing::new(*secret))))
+            }
+            _ => Err(Later),
+        }
+    }
+}
+
+/// Without padding, and without the look-alikes l, o, 0 and 1.
+fn base32() -> Encoding {
+    let mut specification = Specification::new();
+    specification.symbols.push_str("abcdefghijkmnpqrstuvwxyz23456789");
+    specification.encoding().expect("the alphabet has 32 distinct symbols")
+}

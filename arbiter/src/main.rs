@@ -1,0 +1,152 @@
+//! `corosync-arbiter`: the program on the third machine.
+
+#![forbid(unsafe_code)]
+
+mod service;
+mod store;
+
+use std::{
+    env,
+    io::{self, Write as _},
+    net::SocketAddr,
+    path::PathBuf,
+    process::ExitCode,
+};
+
+use arbiter::Invitation;
+use clap::{Parser, Subcommand};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use zeroize::Zeroizing;
+
+use self::store::Store;
+
+/// Give clusters a tie-breaking vote, so that one of two nodes can keep quorum.
+#[derive(Debug, Parser)]
+#[command(name = "corosync-arbiter", version)]
+struct Options {
+    #[command(subcommand)]
+    command: Command,
+
+    /// The directory for the invitations.
+    #[arg(long, global = true, value_name = "DIRECTORY", default_value = "/var/lib/corosync-arbiter")]
+    state_dir: PathBuf,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Serve one more cluster: read the invitation from `corosyncctl arbiter add`.
+    Join,
+    /// List the clusters that were joined, with the ids of their keys.
+    List,
+    /// Stop serving a cluster, and delete its key.
+    Leave {
+        /// The name of the cluster, or the id of its key.
+        name: String,
+    },
+    /// Run the service in the foreground. It needs no privileges.
+    ///
+    /// It also serves the invitations in the environment variable COROSYNC_ARBITER_INVITATIONS.
+    Serve {
+        /// The address and UDP port. Default: port 5404 of all IPv4 and IPv6 addresses.
+        #[arg(long, value_name = "ADDRESS:PORT")]
+        listen: Option<SocketAddr>,
+    },
+}
+
+fn main() -> ExitCode {
+    let Options { command, state_dir } = Options::parse();
+    // A failed write cannot be reported anywhere.
+    match run(command, Store(state_dir)) {
+        Ok(text) => io::stdout().write_all(text.as_bytes()).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS),
+        Err(error) => {
+            let _ = writeln!(io::stderr(), "corosync-arbiter: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Returns the output.
+fn run(command: Command, store: Store) -> Result<String, String> {
+    let failed = |error: io::Error| {
+        let hint = if error.kind() == io::ErrorKind::PermissionDenied { "; run this as root" } else { "" };
+        format!("cannot use {}: {error}{hint}", store.0.display())
+    };
+    let row = |it: &Invitation| format!("{}  {}\n", it.key.id(), it.cluster());
+    match command {
+        Command::Join => {
+            let known = store.read().map_err(failed)?.invitations;
+            let line = read_hidden().map_err(|error| format!("cannot read the invitation: {error}"))?;
+            let new = Invitation::from_text(str::from_utf8(&line).unwrap_or_default());
+            let new = new.map_err(|error| error.to_string())?;
+            store.add(&new).map_err(failed)?;
+            let mut text = format!("This machine is now an arbiter of the cluster \"{}\".\n", new.cluster());
+            for other in known.iter().filter(|it| it.cluster() == new.cluster() && **it != new) {
+                let id = other.key.id();
+                text += &format!(
+                    "It has another key for that name. If that is obsolete: corosync-arbiter leave {id}\n"
+                );
+            }
+            if !store.is_served() {
+                text += "The service is not running. Start it: systemctl enable --now corosync-arbiter\n";
+            }
+            Ok(text)
+        }
+        Command::List => {
+            let stored = store.read().map_err(failed)?;
+            let errors = stored.errors.iter().map(|error| format!("unusable: {error}\n"));
+            Ok(stored.invitations.iter().map(row).chain(errors).collect())
+        }
+        Command::Leave { name } => {
+            let mut found = store.read().map_err(failed)?.invitations;
+            found.retain(|it| it.cluster() == name || it.key.id().to_string() == name);
+            match &found[..] {
+                [] => Err(format!("there is no cluster {name:?}: `corosync-arbiter list` shows all")),
+                [one] => {
+                    store.remove(one).map_err(failed)?;
+                    Ok(format!(
+                        "This machine is no longer an arbiter of the cluster \"{}\".\n",
+                        one.cluster()
+                    ))
+                }
+                all => Err(format!(
+                    "several clusters have that name: give the id of the key, which `corosyncctl arbiter list` shows on a \
+                     node\n{}",
+                    all.iter().map(row).collect::<String>().trim_end()
+                )),
+            }
+        }
+        Command::Serve { listen } => {
+            let log = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).with_target(false);
+            // The journal has its own time stamps.
+            if env::var_os("JOURNAL_STREAM").is_some() {
+                log.without_time().init()
+            } else {
+                log.init()
+            }
+            match service::run(store, listen)? {}
+        }
+    }
+}
+
+/// Reads one line from standard input. A terminal gets a prompt, and does not echo the line.
+fn read_hidden() -> io::Result<Zeroizing<Vec<u8>>> {
+    let input = rustix::stdio::stdin();
+    let terminal = tcgetattr(input).ok();
+    if let Some(mut silent) = terminal.clone() {
+        silent.local_modes = silent.local_modes.difference(LocalModes::ECHO) | LocalModes::ECHONL;
+        tcsetattr(input, OptionalActions::Now, &silent)?;
+        let _ = write!(io::stderr(), "Invitation (input is hidden): ");
+    }
+    let (mut line, mut byte) = (Zeroizing::new(Vec::with_capacity(Invitation::TEXT_BYTES_MAX)), [0]);
+    let end = loop {
+        match rustix::io::read(input, &mut byte) {
+            Ok(1) if byte != *b"\n" && line.len() < Invitation::TEXT_BYTES_MAX => line.extend(byte),
+            end => break end,
+        }
+    };
+    if let Some(terminal) = terminal {
+        let _ = tcsetattr(input, OptionalActions::Flush, &terminal);
+    }
+    end?;
+    Ok(line)
+}

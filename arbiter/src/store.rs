@@ -1,0 +1,136 @@
+//! The state directory: one file `KEY-ID.invitation` for each cluster. Grants are never stored.
+
+use std::{
+    fs::{self, DirBuilder, File},
+    io::{self, Read as _, Write as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, fchown},
+    path::{Path, PathBuf},
+    thread,
+    time::Duration,
+};
+
+use arbiter::Invitation;
+use zeroize::Zeroizing;
+
+/// The directory. It need not exist.
+#[derive(Clone, Debug)]
+pub(crate) struct Store(pub(crate) PathBuf);
+
+/// The invitations in the directory, and what is wrong with its other files of that kind.
+#[derive(Debug, Default)]
+pub(crate) struct Stored {
+    pub(crate) invitations: Vec<Invitation>,
+    pub(crate) errors: Vec<String>,
+}
+
+const EXTENSION: &str = "invitation";
+
+impl Store {
+    /// The content, sorted by cluster name.
+    pub(crate) fn read(&self) -> io::Result<Stored> {
+        let mut stored = Stored::default();
+        let entries = match fs::read_dir(&self.0) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(stored),
+            entries => entries?,
+        };
+        for entry in entries {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == EXTENSION) {
+                match read_file(&path) {
+                    Ok(invitation) => stored.invitations.push(invitation),
+                    Err(error) => stored.errors.push(format!("{}: {error}", path.display())),
+                }
+            }
+        }
+        stored.invitations.sort_by_key(|it| (it.cluster().to_owned(), it.key.id()));
+        Ok(stored)
+    }
+
+    /// Stores an invitation atomically and durably. Only the owner of the directory can read it.
+    pub(crate) fn add(&self, invitation: &Invitation) -> io::Result<()> {
+        let directory = self.open()?;
+        let path = self.path(invitation);
+        let draft = path.with_extension("new");
+        let _ = fs::remove_file(&draft);
+        // The directory belongs to the service, so root must not follow a link in it.
+        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
+        if rustix::process::geteuid().is_root() {
+            let owner = directory.metadata()?;
+            fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
+        }
+        file.write_all(invitation.to_text().as_bytes())?;
+        file.sync_all()?;
+        fs::rename(draft, path)?;
+        directory.sync_all()
+    }
+
+    pub(crate) fn remove(&self, invitation: &Invitation) -> io::Result<()> {
+        fs::remove_file(self.path(invitation))?;
+        self.open()?.sync_all()
+    }
+
+    /// Keeps other processes from serving these keys while the result lives: two arbiters with one key could vote for both sides.
+    /// `None` if another process serves them.
+    pub(crate) fn lock(&self) -> io::Result<Option<File>> {
+        let directory = self.open()?;
+        // `is_served` holds the lock for a moment.
+        for _ in 0..20 {
+            match directory.try_lock() {
+                Ok(()) => return Ok(Some(directory)),
+                Err(fs::TryLockError::WouldBlock) => thread::sleep(Duration::from_millis(50)),
+                Err(fs::TryLockError::Error(error)) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn is_served(&self) -> bool {
+        File::open(&self.0).is_ok_and(|it| matches!(it.try_lock_shared(), Err(fs::TryLockError::WouldBlock)))
+    }
+
+    fn open(&self) -> io::Result<File> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+        File::open(&self.0)
+    }
+
+    fn path(&self, invitation: &Invitation) -> PathBuf {
+        self.0.join(format!("{}.{EXTENSION}", invitation.key.id()))
+    }
+}
+
+fn read_file(path: &Path) -> io::Result<Invitation> {
+    let mut text = Zeroizing::new(String::with_capacity(2 * Invitation::TEXT_BYTES_MAX));
+    File::open(path)?.take(Invitation::TEXT_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
+    Invitation::from_text(&text).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use protocol::arbiter::ArbiterKey;
+
+    use super::*;
+
+    #[test]
+    fn invitations_are_private_and_a_damaged_file_hides_no_other() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let store = Store(directory.path().join("state"));
+        let invitation = Invitation::new("../shop", ArbiterKey::new(Zeroizing::new([1; 32])));
+        store.add(&invitation).expect("stored");
+        assert_eq!(fs::metadata(store.path(&invitation)).expect("a file").mode() & 0o777, 0o600);
+        fs::write(store.0.join("other.invitation"), "nonsense").expect("written");
+        let stored = store.read().expect("readable");
+        assert_eq!((&stored.invitations[..], stored.errors.len()), (std::slice::from_ref(&invitation), 1));
+        store.remove(&invitation).expect("removed");
+        assert!(store.read().expect("readable").invitations.is_empty());
+    }
+
+    #[test]
+    fn only_one_process_serves_a_directory() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let store = Store(directory.path().to_owned());
+        assert!(!store.is_served());
+        let lock = store.lock().expect("no error");
+        assert!(lock.is_some() && store.is_served());
+        assert!(store.lock().expect("no error").is_none());
+    }
+}

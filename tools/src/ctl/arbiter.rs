@@ -1,0 +1,265 @@
+//! `corosyncctl arbiter`: lists, adds, replaces and removes the arbiters of a running cluster.
+
+use std::net::{SocketAddr, ToSocketAddrs as _};
+
+use arbiter::Invitation;
+use clap::{Args, Subcommand};
+use config::arbiters::{self, ListedArbiter};
+use corosync_client::admin::{self, ArbiterStatus};
+use protocol::arbiter::PORT;
+use serde::Serialize;
+use serde_json::json;
+
+use super::{
+    Exit,
+    config::{File, Force, refused, report},
+    print,
+    style::{Span, Text, Tone, heading, plain},
+};
+use crate::{Failure, local_daemon::Daemon, say};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Arbiter {
+    /// List the arbiters, and what they say to this node.
+    List,
+    /// Add an arbiter: print the invitation for `corosync-arbiter join` on the third machine.
+    ///
+    /// The invitation is a secret, and is for one machine only. It cannot be printed again: use --replace to get a new one. Over
+    /// SSH: `corosyncctl arbiter add HOST | ssh root@HOST corosync-arbiter join`.
+    Add(Add),
+    /// Remove an arbiter. Removing the last one removes the quorum device.
+    Remove {
+        /// One of its addresses, or its host name.
+        address: String,
+        #[command(flatten)]
+        force: Force,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct Add {
+    /// The addresses or host names of one machine, each with an optional port (default 5404). Names are resolved now.
+    #[arg(value_name = "ADDRESS", required = true)]
+    addresses: Vec<String>,
+    /// The half with this node wins an even split. Default: the lowest nodeid.
+    #[arg(long, value_name = "NODE")]
+    prefer: Option<String>,
+    /// Remove the arbiter with this address in the same change.
+    #[arg(long, value_name = "ADDRESS")]
+    replace: Option<String>,
+    #[command(flatten)]
+    force: Force,
+}
+
+/// A row of `arbiter list`.
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    arbiter: &'a admin::Arbiter,
+    /// As `corosync-arbiter list` shows it. `None` if this user cannot read the cluster key.
+    key_id: Option<String>,
+}
+
+const MODEL: &str = "quorum.device.model";
+const ARBITERS: &str = "quorum.device.arbiters";
+
+pub(super) fn run(arbiter: &Arbiter, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    match arbiter {
+        Arbiter::List => list(daemon, as_json),
+        Arbiter::Add(options) => add(options, daemon, as_json),
+        Arbiter::Remove { address, force } => {
+            let mut file = File::read(daemon)?;
+            let mut all = listed(&file)?;
+            let removed = all.remove(find(&all, address)?);
+            let leave = leave_hint(&removed, &file.config()?);
+            store(&mut file, &all)?;
+            if let Some(exit) = file.distribute(daemon, *force, as_json)? {
+                return Ok(exit);
+            }
+            if !as_json {
+                say(&leave);
+                warn_if_even(all.len());
+            }
+            report(daemon, as_json, &format!("the arbiter {} was removed", removed.addresses[0]))
+        }
+    }
+}
+
+/// What an arbiter says to this node, for a table.
+pub(super) fn status(arbiter: &admin::Arbiter) -> Span {
+    match arbiter.status {
+        ArbiterStatus::Votes => Tone::Good.of("votes for this node"),
+        ArbiterStatus::Idle => plain("answers"),
+        ArbiterStatus::Taken => Tone::Bad.of("votes for another partition"),
+        ArbiterStatus::Starting => Tone::Warning.of("is starting"),
+        ArbiterStatus::Duplicate => Tone::Bad.of("runs on two machines"),
+        ArbiterStatus::Silent => Tone::Bad.of("does not answer"),
+        ArbiterStatus::Unknown => Tone::Warning.of("has not answered yet"),
+    }
+}
+
+fn list(daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let device = daemon.admin().node()?.quorum.and_then(|quorum| quorum.device).unwrap_or_default();
+    let keys = File::read(daemon).and_then(|file| Ok((listed(&file)?, file.config()?))).ok();
+    let mut rows = vec![heading(&["ADDRESSES", "STATE", "ROUND TRIP", "KEY"])];
+    let mut all = Vec::new();
+    for arbiter in &device.arbiters {
+        let key_id = keys.as_ref().and_then(|(listed, config)| {
+            Some(listed.iter().find(|it| it.addresses == arbiter.addresses)?.key(config).id().to_string())
+        });
+        let addresses: Vec<String> = arbiter.addresses.iter().map(SocketAddr::to_string).collect();
+        rows.push(vec![
+            plain(addresses.join(" ")),
+            status(arbiter),
+            plain(arbiter.round_trip_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"))),
+            plain(key_id.as_deref().unwrap_or("-")),
+        ]);
+        all.push(Listed { arbiter, key_id });
+    }
+    let mut text = Text::default();
+    if all.is_empty() {
+        text.line([plain("This cluster has no arbiter. `corosyncctl arbiter add ADDRESS` adds one.")]);
+    } else {
+        text.table(rows);
+    }
+    print(as_json, &json!({ "arbiters": all }), &text.to_string())?;
+    Ok(Exit::Done)
+}
+
+fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
+    let mut file = File::read(daemon)?;
+    if file.text.get(MODEL).is_some_and(|model| model != arbiters::MODEL) {
+        return Err(invalid(
+            "this cluster uses corosync-qdevice, and can have only one quorum device: stop corosync-qdevice on all nodes, and \
+             run `corosyncctl config unset quorum.device` first",
+        ));
+    }
+    let (mut all, config) = (listed(&file)?, file.config()?);
+    if config.executive.links.protection.key().is_none() {
+        return Err(invalid("an arbiter's key is derived from the cluster key, and this cluster has none"));
+    }
+    let replaced = options.replace.as_ref().map(|old| find(&all, old)).transpose()?.map(|at| all.remove(at));
+    let mut new = ListedArbiter { salt: [0; 16], addresses: Vec::new() };
+    getrandom::fill(&mut new.salt).map_err(Failure::new)?;
+    for text in &options.addresses {
+        for address in resolve(text)? {
+            check_address(&file, &all, address)?;
+            if !new.addresses.contains(&address) {
+                new.addresses.push(address);
+            }
+        }
+    }
+    all.push(new.clone());
+    store(&mut file, &all)?;
+    if let Some(name) = &options.prefer {
+        let nodeid = file.find(name)?.1.ok_or_else(|| invalid(format!("{name} has no nodeid")))?;
+        file.text.set("quorum.device.prefer", &nodeid.to_string()).map_err(refused)?;
+    }
+    let had_two_node = file.text.get("quorum.two_node").is_some();
+    file.text.unset("quorum.two_node").map_err(refused)?;
+    if let Some(exit) = file.distribute(daemon, options.force, as_json)? {
+        return Ok(exit);
+    }
+    let name = file.state.cluster_name.as_deref().unwrap_or_default();
+    let invitation = Invitation::new(name, new.key(&config)).to_text();
+    // Scripts and `ssh` need the invitation alone.
+    if !as_json {
+        if had_two_node {
+            say("quorum.two_node was removed: one node alone now needs the arbiter's vote.");
+        }
+        let votes: u64 = file.text.nodes().iter().map(|node| u64::from(node.votes)).sum();
+        if !votes.is_multiple_of(2) && file.text.get("quorum.device.votes").is_none() {
+            say(
+                "The nodes have an odd number of votes, so there can be no tie. The arbiter gets a vote when that changes.",
+            );
+        }
+        warn_if_even(all.len());
+        replaced.iter().for_each(|old| say(&leave_hint(old, &config)));
+        say(&format!(
+            "Run `corosync-arbiter join` as root on {}, and paste this invitation when it asks. All nodes must reach its UDP \
+             port {}.\nThe invitation is a secret, and is for that machine only:",
+            options.addresses[0],
+            new.addresses[0].port()
+        ));
+    }
+    let json = json!({ "invitation": *invitation, "addresses": new.addresses });
+    print(as_json, &json, &format!("{}\n", *invitation))?;
+    Ok(Exit::Done)
+}
+
+fn check_address(file: &File, others: &[ListedArbiter], address: SocketAddr) -> Result<(), Failure> {
+    if others.iter().any(|other| other.addresses.contains(&address)) {
+        return Err(invalid(format!(
+            "{address} is already an arbiter. Its invitation cannot be printed again, because two machines must never share a \
+             key. If the machine or the invitation was lost, repeat this command with `--replace {address}`"
+        )));
+    }
+    let mut nodes = file.state.nodes.iter();
+    if let Some((&node, _)) = nodes.find(|(_, node)| node.addresses.contains(&address.ip())) {
+        say(&format!(
+            "warning: {} is {}, so this arbiter fails together with it",
+            address.ip(),
+            file.state.label(node)
+        ));
+    }
+    Ok(())
+}
+
+fn listed(file: &File) -> Result<Vec<ListedArbiter>, Failure> {
+    file.text.get(ARBITERS).map_or(Ok(Vec::new()), |text| arbiters::parse(&text).map_err(invalid))
+}
+
+fn store(file: &mut File, all: &[ListedArbiter]) -> Result<(), Failure> {
+    if all.is_empty() {
+        return file.text.unset("quorum.device").map_err(refused);
+    }
+    let words: Vec<String> = all.iter().map(ToString::to_string).collect();
+    file.text
+        .set(MODEL, arbiters::MODEL)
+        .and_then(|()| file.text.set(ARBITERS, &words.join(" ")))
+        .map_err(refused)
+}
+
+/// The index of the arbiter with this address or name.
+fn find(all: &[ListedArbiter], text: &str) -> Result<usize, Failure> {
+    let addresses = resolve(text)?;
+    let index = all.iter().position(|it| it.addresses.iter().any(|address| addresses.contains(address)));
+    index.ok_or_else(|| invalid(format!("{text} is not an arbiter: `corosyncctl arbiter list` shows all")))
+}
+
+/// At least one address. Of a name, the first of each family: the others may belong to other machines.
+fn resolve(text: &str) -> Result<Vec<SocketAddr>, Failure> {
+    if let Some(address) = arbiters::parse_address(text) {
+        return Ok(vec![address]);
+    }
+    let found = if text.contains(':') { text.to_socket_addrs() } else { (text, PORT).to_socket_addrs() };
+    let mut found: Vec<_> =
+        found.map_err(|error| invalid(format!("cannot resolve {text}: {error}")))?.collect();
+    // Each node would take a loopback address for itself.
+    found.retain(|address| !address.ip().is_loopback());
+    found.sort_by_key(SocketAddr::is_ipv6);
+    found.dedup_by_key(|address| address.is_ipv6());
+    if found.is_empty() {
+        return Err(invalid(format!("{text} has no address that other nodes can reach")));
+    }
+    Ok(found)
+}
+
+fn leave_hint(old: &ListedArbiter, config: &config::Config) -> String {
+    let (address, id) = (old.addresses[0].ip(), old.key(config).id());
+    format!("If {address} still has the former key, delete it there: corosync-arbiter leave {id}")
+}
+
+fn warn_if_even(count: usize) {
+    if count > 0 && count.is_multiple_of(2) {
+        say(&format!(
+            "The vote needs {} of the {count} arbiters, so they tolerate no more failures than {} would. Use an odd number.",
+            count / 2 + 1,
+            count - 1
+        ));
+    }
+}
+
+fn invalid(text: impl std::fmt::Display) -> Failure {
+    Failure::with_code(text, Exit::Config as u8)
+}
