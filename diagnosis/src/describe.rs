@@ -134,6 +134,30 @@ fn of_nodes(
             (format!("{who} rebooted or lost power"), there(Investigate, &text))
         }
         (Cause::Paused | Cause::Awaited, detail) => paused(timeline, group, problem, detail),
+        (Cause::ArbiterLost, detail) => {
+            let address = first.arbiter.map(|address| address.to_string()).unwrap_or_default();
+            let replace = format!("corosyncctl arbiter add --replace {address} ADDRESS");
+            if detail == Some(Detail::Duplicate) {
+                let text =
+                    format!("two machines {} {who} as the arbiter {address}", tense("answer", "answered"));
+                (
+                    text,
+                    while_open(
+                        FixDevice,
+                        &format!("stop the copy, or give one of them a new key: {replace}"),
+                    ),
+                )
+            } else {
+                let fix = format!(
+                    "on its machine, check `systemctl status corosync-arbiter`, `corosync-arbiter list` and the firewall; if it \
+                     is lost: {replace}"
+                );
+                (
+                    format!("the arbiter {address} {} not answer {who}", tense("does", "did")),
+                    while_open(FixDevice, &fix),
+                )
+            }
+        }
         (Cause::DeviceClient, Some(Detail::Stopped)) => (
             format!(
                 "the quorum device {} not vote for {who}: corosync-qdevice {} not running there",

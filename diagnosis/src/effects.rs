@@ -89,7 +89,8 @@ pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut
 fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Option<usize> {
     let (at, is_ring) = (span.row.at, span.row.kind == Kind::Ring);
     let candidates = groups.iter().enumerate().flat_map(|(index, group)| {
-        let is_device = matches!(group.symptoms[0].cause, Cause::DeviceClient | Cause::DeviceNoVote);
+        let is_device =
+            matches!(group.symptoms[0].cause, Cause::ArbiterLost | Cause::DeviceClient | Cause::DeviceNoVote);
         let can_cause = group.symptoms[0].cause < Cause::Unexplained || is_device && !is_ring;
         let active = group
             .symptoms

@@ -112,8 +112,8 @@ pub(crate) fn findings(
         let start_ms = Some(group.start())
             .filter(|start| *start < timeline.now)
             .or(incident.map(|incident| incident.start_ms));
-        let costs_votes =
-            group.symptoms[0].separates() || matches!(problem.cause, Cause::DeviceClient | Cause::PacketLoss);
+        let costs_votes = group.symptoms[0].separates()
+            || matches!(problem.cause, Cause::ArbiterLost | Cause::DeviceClient | Cause::PacketLoss);
         let severity = if costs_votes && !is_quorate { Severity::Critical } else { Severity::Warning };
         findings.push(Finding { start_ms, ..problem.is(severity) });
     }
@@ -183,7 +183,9 @@ fn together<'a>(
                 | Cause::NoSocket
                 | Cause::Exited
                 | Cause::SlowMachine => false,
-                Cause::DeviceClient | Cause::DeviceNoVote => is_present || gap < RECONNECT_MS,
+                Cause::ArbiterLost | Cause::DeviceClient | Cause::DeviceNoVote => {
+                    is_present || gap < RECONNECT_MS
+                }
                 cause if cause > Cause::Unexplained || cause == Cause::Duplicate => false,
                 // These are noticed late, and not by all nodes at once.
                 Cause::PacketLoss | Cause::PathMtu | Cause::Latency | Cause::Rejected => {

@@ -6,7 +6,7 @@ use crate::{
     Cause, Measure,
     network::{Loss, partial},
     symptom::{RECONNECT_MS, SLACK_MS, Symptom},
-    timeline::{OPEN, Row, Timeline, heard, ms},
+    timeline::{OPEN, Row, Span, Timeline, heard, ms},
 };
 
 /// All symptoms of single nodes in the events.
@@ -53,6 +53,7 @@ pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<
             symptoms.push(Symptom { detail: Some(detail), ..symptom });
         }
     }
+    symptoms.extend(lost_arbiters(timeline));
     let is_bound = |link, event: &admin::Event| event.kind == Kind::LinkUp && event.link == link;
     for span in timeline.spans(Kind::NoSocket, |span, event| is_bound(span.row.link, event)) {
         let sockets = timeline.state(span.about).map_or(&[][..], |state| &state.host.sockets);
@@ -63,6 +64,25 @@ pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<
         symptoms.push(Symptom::of(Cause::NoSocket, [span.about; 2], span.row, end));
     }
     symptoms
+}
+
+/// When arbiters did not count.
+fn lost_arbiters<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
+    let spans = timeline.spans(Kind::ArbiterLost, |span, event| event.arbiter == span.row.arbiter);
+    let symptom = |span: &Span<'a>| {
+        let Span { row, about, end } = *span;
+        let is_listed = |state| arbiters(state).any(|it| it.addresses.first() == row.arbiter.as_ref());
+        // An arbiter that was removed never answers again.
+        let is_removed = end == OPEN && timeline.state(about).is_some_and(|state| !is_listed(state));
+        let mut reloads = timeline.rows(Kind::Reloaded).filter(|it| it.node == about && it.at >= row.at);
+        let end = if is_removed { reloads.next().unwrap_or(row).at } else { end };
+        Symptom { detail: row.cause, ..Symptom::of(Cause::ArbiterLost, [about; 2], row, end) }
+    };
+    spans.iter().map(symptom).collect()
+}
+
+pub(crate) fn arbiters(state: &NodeState) -> impl Iterator<Item = &admin::Arbiter> {
+    state.quorum.iter().flat_map(|quorum| &quorum.device).flat_map(|device| &device.arbiters)
 }
 
 /// The symptom of an event that says all by itself.
@@ -202,11 +222,21 @@ pub(crate) fn present<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
             closed
                 .map(|socket| Symptom { link: Some(socket.link), ..new(Cause::NoSocket, state.node, None) }),
         );
+        for arbiter in arbiters(state) {
+            let detail = match arbiter.status {
+                admin::ArbiterStatus::Silent => admin::Cause::Silent,
+                admin::ArbiterStatus::Duplicate => admin::Cause::Duplicate,
+                _ => continue,
+            };
+            let arbiter = arbiter.addresses.first().copied();
+            symptoms.push(Symptom { arbiter, ..new(Cause::ArbiterLost, state.node, Some(detail)) });
+        }
         // Each ring asks the device again, and a state does not tell "no" from an answer that is still to come.
         let formed = timeline.logs[&state.node].iter().rfind(|row| row.kind == Kind::Ring);
         let is_settled = state.ring.waits_for.is_none()
             && formed.is_none_or(|row| ms(state.monotonic_ms) - ms(row.monotonic_ms) > RECONNECT_MS);
         symptoms.extend(match state.quorum.as_ref().and_then(|quorum| quorum.device.as_ref()) {
+            Some(device) if !device.arbiters.is_empty() => None,
             Some(device) if device.name.is_none() => {
                 Some(new(Cause::DeviceClient, state.node, Some(admin::Cause::Stopped)))
             }

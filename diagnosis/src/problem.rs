@@ -238,6 +238,8 @@ causes! {
     RingWaits "ring_waits"
     /// A member has not answered the query.
     NoAnswer "no_answer"
+    /// An arbiter does not answer, or two machines answer for it.
+    ArbiterLost "arbiter_lost"
     /// corosync-qdevice is not running on a node, or has hung.
     DeviceClient "device_client"
     /// corosync-qdevice runs, and casts no vote.

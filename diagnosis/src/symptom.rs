@@ -1,5 +1,7 @@
 //! One thing that was observed to be wrong, on one node or on one path.
 
+use std::net::SocketAddr;
+
 use ipc::admin::{self, Event};
 
 use crate::{
@@ -16,6 +18,7 @@ pub(crate) struct Symptom<'a> {
     pub(crate) from: u32,
     pub(crate) to: u32,
     pub(crate) link: Option<u8>,
+    pub(crate) arbiter: Option<SocketAddr>,
     pub(crate) start: i64,
     pub(crate) end: i64,
     /// It may have begun some seconds after `start`.
@@ -41,6 +44,7 @@ impl<'a> Symptom<'a> {
             from,
             to,
             link: None,
+            arbiter: None,
             start,
             end,
             is_vague: false,
@@ -52,12 +56,17 @@ impl<'a> Symptom<'a> {
 
     /// A symptom that begins with this event.
     pub(crate) fn of(cause: Cause, path: [u32; 2], row: Row<'a>, end: i64) -> Self {
-        Self { link: row.link, event: Some(row.event), ..Self::new(cause, path, row.at, end) }
+        Self {
+            link: row.link,
+            arbiter: row.arbiter,
+            event: Some(row.event),
+            ..Self::new(cause, path, row.at, end)
+        }
     }
 
     /// Symptoms of the same kind get the same text.
-    pub(crate) const fn kind(&self) -> (Cause, Option<admin::Cause>, Option<u8>, bool) {
-        (self.cause, self.detail, self.link, self.from == self.to)
+    pub(crate) const fn kind(&self) -> (Cause, Option<admin::Cause>, Option<u8>, Option<SocketAddr>, bool) {
+        (self.cause, self.detail, self.link, self.arbiter, self.from == self.to)
     }
 
     pub(crate) const fn is_open(&self) -> bool {

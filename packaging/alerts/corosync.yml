@@ -26,6 +26,15 @@ groups:
         for: 1m
         annotations: *finding
 
+      # CorosyncWarning fires too, but cannot name the arbiter.
+      - alert: CorosyncArbiterDown
+        expr: corosync_arbiter_up == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "the arbiter {{ $labels.address }} does not answer {{ $labels.instance }}"
+          action: "Run `systemctl status corosync-arbiter` on its machine, and check the network to it."
+
       # Senders that are not nodes of the cluster have no finding.
       - alert: CorosyncForeignPackets
         expr: increase(corosync_dropped_packets_total{reason=~"other_key|other_cipher|other_cluster|forged"}[15m]) > 0

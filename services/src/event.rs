@@ -662,16 +662,17 @@ impl NodeEvent {
                 EventFacts::new(Kind::DeviceLost, text).because(word).warns()
             }
             Self::DeviceVotes => EventFacts::new(Kind::DeviceVotes, "the quorum device votes for this node"),
-            Self::Arbiter { address, status: ipc::admin::ArbiterStatus::Silent } => {
-                let text = format!("the arbiter at {address} does not answer");
-                EventFacts::new(Kind::ArbiterLost, text).because(Cause::Silent).warns()
-            }
-            Self::Arbiter { address, status: ipc::admin::ArbiterStatus::Duplicate } => {
-                let text = format!("two machines answer as the arbiter at {address}, so its vote does not count");
-                EventFacts::new(Kind::ArbiterLost, text).because(Cause::Duplicate).warns()
-            }
-            Self::Arbiter { address, .. } => {
-                EventFacts::new(Kind::ArbiterAnswers, format!("the arbiter at {address} answers"))
+            Self::Arbiter { address, status } => {
+                let lost = |cause, text: String| EventFacts::new(Kind::ArbiterLost, text).because(cause).warns();
+                let facts = match status {
+                    ipc::admin::ArbiterStatus::Silent => lost(Cause::Silent, format!("the arbiter at {address} does not answer")),
+                    ipc::admin::ArbiterStatus::Duplicate => lost(
+                        Cause::Duplicate,
+                        format!("two machines answer as the arbiter at {address}, so its vote does not count"),
+                    ),
+                    _ => EventFacts::new(Kind::ArbiterAnswers, format!("the arbiter at {address} answers")),
+                };
+                facts.with(|event| event.arbiter = Some(*address))
             }
             Self::ClientCutOff { program, pid, uid, cause } => {
                 let text = format!("client \"{program}\" (process {pid}) was disconnected: {cause}");

@@ -144,6 +144,12 @@ impl Metrics {
         if let Some(device) = &quorum.device {
             let help = "Whether the quorum device votes for this node.";
             self.plain(Gauge, &[("quorum_device_votes", help, device.casts_vote.into())]);
+            let answers = device.arbiters.iter().filter_map(|arbiter| {
+                use ipc::admin::ArbiterStatus::{Duplicate, Silent, Unknown};
+                let is_up = !matches!(arbiter.status, Duplicate | Silent | Unknown);
+                Some((vec![("address", arbiter.addresses.first()?.to_string())], is_up.into()))
+            });
+            self.add(Gauge, "arbiter_up", "Whether an arbiter answers this node.", answers);
         }
     }
 

@@ -310,10 +310,10 @@ fn dashboard_and_alert_rules_use_only_metrics_that_exist() {
     for file in ["grafana/corosync.json", "alerts/corosync.yml"] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../packaging").join(file);
         let text = fs::read_to_string(path).expect("text");
-        // Only clusters with a quorum device have this one.
+        // Only clusters with a quorum device have these.
         let missing: Vec<_> = names(&text)
             .difference(&there)
-            .filter(|name| **name != "corosync_quorum_device_votes")
+            .filter(|name| !["corosync_quorum_device_votes", "corosync_arbiter_up"].contains(*name))
             .copied()
             .collect();
         assert!(missing.is_empty() && !names(&text).is_empty(), "{file} uses {missing:?}");

@@ -127,12 +127,17 @@ pub(super) fn quorum(timeline: &Timeline<'_>, local: &NodeState, known: &[Findin
                     | Cause::Crashed
                     | Cause::Silent
                     | Cause::PortClosed
+                    | Cause::ArbiterLost
                     | Cause::DeviceClient
                     | Cause::DeviceNoVote
             )
         };
         let is_reachable = absent.iter().any(|node| local.nodes[node].run.is_some());
-        let can_force = !absent.is_empty() && !is_reachable && present().all(may_be_off);
+        let is_taken =
+            crate::machines::arbiters(local).any(|it| it.status == ipc::admin::ArbiterStatus::Taken);
+        let reason =
+            if is_taken { format!("{reason}; an arbiter votes for another partition") } else { reason };
+        let can_force = !absent.is_empty() && !is_reachable && !is_taken && present().all(may_be_off);
         let force = if can_force {
             "; if the missing nodes are certainly powered off: corosyncctl quorum force"
         } else {
@@ -146,10 +151,14 @@ pub(super) fn quorum(timeline: &Timeline<'_>, local: &NodeState, known: &[Findin
         let is_any = local.view.members.iter().all(|node| quorum.decisive.contains(node));
         let lost = if is_any { "any one node".to_owned() } else { timeline.names.list(&quorum.decisive) };
         let text = format!("quorum would be lost if {lost} failed");
-        let lacks_device = present().any(|cause| matches!(cause, Cause::DeviceClient | Cause::DeviceNoVote));
+        let lacks_device = present().any(|cause| matches!(cause, Cause::DeviceClient | Cause::DeviceNoVote))
+            || quorum.device.as_ref().is_some_and(|device| device.votes > 0 && !device.is_alive);
         let fragile = if absent.is_empty() && !lacks_device {
-            let device =
-                if quorum.device.is_some() { "" } else { ", or add a quorum device: corosync-qdevice(8)" };
+            let device = if quorum.device.is_some() {
+                ""
+            } else {
+                ", or add a quorum device: corosyncctl arbiter add ADDRESS"
+            };
             new(Cause::FragileQuorum, &text, Configure, &format!("corosyncctl node add NAME{device}"))
                 .is(Note)
         } else {

@@ -38,6 +38,9 @@ pub struct Event {
     /// The link that it concerns.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<u8>,
+    /// The first address of the arbiter that it concerns.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arbiter: Option<std::net::SocketAddr>,
     /// The members of a ring.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<u32>,
@@ -113,6 +116,7 @@ words! {
         SlowToken "slow_token"
         DeviceLost "device_lost"
         DeviceVotes "device_votes"
+        /// With `arbiter`. Causes: `silent`, `duplicate`.
         ArbiterLost "arbiter_lost"
         ArbiterAnswers "arbiter_answers"
         ClientCutOff "client_cut_off"
