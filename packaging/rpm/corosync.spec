@@ -1,4 +1,4 @@
-# packaging/build calls rpmbuild with this file, and defines `tree`, `libevs`, `number` and `revision`.
+# packaging/build calls rpmbuild with this file, and defines `tree`, `arbiter`, `libevs`, `number` and `revision`.
 
 # The binaries are already built and stripped.
 %global debug_package %{nil}
@@ -22,6 +22,13 @@ Pacemaker and other clients of corosync's libraries run unmodified. The two
 daemons cannot form one cluster, so installing this package does not restart a
 running daemon: migrate all nodes together afterwards.
 
+%package arbiter
+Summary: Tie-breaking vote for corosync clusters of two nodes
+
+%description arbiter
+An arbiter runs on a third machine, and lets one half of a cluster keep quorum.
+It needs no privileges and no certificates, and serves many clusters.
+
 %package -n libevs
 Summary: Extended virtual synchrony for corosync clusters
 
@@ -37,7 +44,7 @@ Requires: libevs = %{epoch}:%{version}-%{release}
 Files for developing programs with libevs. evs_overview(3) has an example.
 
 %install
-cp -a %{tree}/. %{libevs}/. %{buildroot}/
+cp -a %{tree}/. %{arbiter}/. %{libevs}/. %{buildroot}/
 
 %post
 # pcs names a log file there, and the unit does not let the daemon create the directory.
@@ -58,7 +65,19 @@ if [ "$1" -eq 0 ]; then
     if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 fi
 
+%post arbiter
+if [ -d /run/systemd/system ]; then
+    systemctl daemon-reload || :
+    # It answers nobody until `corosync-arbiter join`.
+    if [ "$1" -eq 1 ]; then systemctl enable --now corosync-arbiter.service; else systemctl try-restart corosync-arbiter.service; fi || :
+fi
+
+%preun arbiter
+if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now corosync-arbiter.service || :; fi
+
 %files
+%exclude /usr/sbin/corosync-arbiter
+%exclude /usr/share/man/man8/corosync-arbiter.8
 /usr/sbin/corosync*
 /usr/libexec/corosync
 /usr/lib/systemd/system/corosync.service
@@ -89,3 +108,9 @@ fi
 /usr/lib64/libevs.so
 /usr/lib64/pkgconfig/libevs.pc
 %doc /usr/share/man/man3/*
+
+%files arbiter
+/usr/sbin/corosync-arbiter
+/usr/lib/systemd/system/corosync-arbiter.service
+%doc /usr/share/doc/corosync-arbiter
+%doc /usr/share/man/man8/corosync-arbiter.8
