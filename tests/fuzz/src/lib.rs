@@ -10,6 +10,7 @@
 //! | [`conf_text`] | `corosync.conf` in corosync's own syntax, and its conversion |
 //! | [`keyfile`] | the cluster's key |
 //! | [`join`] | the messages of `corosync join`, both sides |
+//! | [`arbiter`](mod@arbiter) | the port of an arbiter with two clusters, and its invitations |
 //! | [`ipc_setup`] | the set-up of a client's connection, both sides |
 //! | [`ipc_message`] | requests, replies and events of all services |
 //! | [`state_record`] | the file with the ring sequence |
@@ -21,6 +22,7 @@
 //! The last two targets also check the use of memory, see [`memory`]. The two targets for text also check the time,
 //! see [`text`].
 
+pub mod arbiter;
 pub mod assembly;
 pub mod conf_text;
 pub mod config_text;
@@ -45,7 +47,8 @@ pub mod wire;
 pub type Target = fn(&[u8]);
 
 /// All targets by name.
-pub const TARGETS: [(&str, Target); 15] = [
+pub const TARGETS: [(&str, Target); 16] = [
+    ("arbiter", arbiter::run),
     ("assembly", assembly::run),
     ("conf_text", conf_text::run),
     ("config_text", config_text::run),
