@@ -84,6 +84,10 @@ impl Containers {
         run(&mut shell(r#"mkdir "$1"; mount -t tmpfs tmpfs "$1""#, &directory));
         image::create(&directory.join("image"), &[BASE_PACKAGES, packages].concat());
         fs::copy(package(), directory.join("image/opt/ours.deb")).expect("copy the package");
+        let name = package().file_name().unwrap_or_default().to_string_lossy();
+        let arbiter = package().with_file_name(name.replacen("corosync_", "corosync-arbiter_", 1));
+        // `COROSYNC_DEB` may name a package without the others. Only the arbiter's tests fail then.
+        drop(fs::copy(arbiter, directory.join("image/opt/arbiter.deb")));
         let mut hosts = String::from("127.0.0.1 localhost\n");
         for number in 1..=count {
             let _ = writeln!(hosts, "{} node{number}", Network::address(number));

@@ -9,6 +9,7 @@
 //! No test sleeps to let something happen. It waits for an event: readiness, a membership, a delivery, the end of a
 //! process. The limits of those waits only prevent a test from hanging; they are not measurements.
 
+pub mod arbiter;
 mod attack;
 mod client;
 mod cluster;

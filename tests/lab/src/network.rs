@@ -351,11 +351,12 @@ impl Faults {
             "table bridge faults {}\ndelete table bridge faults\ntable bridge faults {\n chain forward {\n  \
              type filter hook forward priority 0;\n",
         );
+        let port = |link, number| {
+            if link == 0 && self.delayed == Some(number) { "slow1".to_owned() } else { port(link, number) }
+        };
         for &(from, to) in &self.cuts {
             for link in 0..links {
-                let is_delayed = |number| link == 0 && self.delayed == Some(number);
-                let port = |number| if is_delayed(number) { "slow1".to_owned() } else { port(link, number) };
-                let (from, to) = (port(from), port(to));
+                let (from, to) = (port(link, from), port(link, to));
                 rules.push_str(&format!("  iifname \"{from}\" oifname \"{to}\" drop\n"));
             }
         }

@@ -2,6 +2,7 @@
 
 use lab::sandbox::Test;
 
+mod arbiter;
 mod crmsh;
 mod debian;
 mod differential;
@@ -19,6 +20,7 @@ mod tools;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        arbiter::tests(),
         crmsh::tests(),
         debian::tests(),
         differential::tests(),

@@ -21,6 +21,7 @@ const SMOKE: &[&str] = &[
     "interop::debian::libcpg",
     "interop::debian::our_cpgtool",
     "interop::pacemaker::a_resource_fails_over",
+    "system::arbiter::either_node_outlives_a_killed",
     "system::changes::a_forced_removal_gives_the_last_of_three",
     "system::changes::a_node_that_could_win_with_the_device",
     "system::clients::a_daemon_that_dies",

@@ -3,6 +3,7 @@
 use lab::sandbox::Test;
 
 mod admin;
+mod arbiter;
 mod cfg;
 mod changes;
 mod clients;
@@ -38,6 +39,7 @@ mod upgrade;
 
 pub(crate) fn tests() -> Vec<Test> {
     [
+        arbiter::tests(),
         cfg::tests(),
         changes::tests(),
         clients::tests(),

@@ -29,6 +29,7 @@ fn the_commands_of_the_guide_do_what_it_says() {
 
 fn the_commands_for_two_nodes_do_what_the_guide_says() {
     let machines = Containers::boot(3, 1, DEVICE_PACKAGES);
+    machines.run(3, "cp /opt/arbiter.deb /root/corosync-arbiter_1_amd64.deb");
     let key = machines.run(
         1,
         "mkdir -m 700 /root/.ssh; cd /root/.ssh; ssh-keygen -q -t ed25519 -N '' -f id_ed25519; cat *.pub",
@@ -162,7 +163,9 @@ fn number(place: &str) -> Option<NodeNumber> {
 /// The command, with the invitation that the reader pastes.
 fn complete(command: &str, said: &str) -> String {
     match said.lines().next_back() {
-        Some(invitation) if command == "corosync join" => format!("echo {invitation} | {command}"),
+        Some(invitation) if ["corosync join", "corosync-arbiter join"].contains(&command) => {
+            format!("echo {invitation} | {command}")
+        }
         _ => command.to_owned(),
     }
 }
@@ -182,7 +185,8 @@ impl Reader {
     /// is as the guide shows it.
     fn run(&mut self, place: &str, command: &str, answer: Option<&[String]>) {
         let numbers: Vec<NodeNumber> = number(place).map_or_else(|| self.each.clone(), |number| vec![number]);
-        let shows = ["status", "history", "key status"].map(|word| format!("corosyncctl {word}"));
+        let shows =
+            ["status", "history", "key status", "arbiter list"].map(|word| format!("corosyncctl {word}"));
         let of_pacemaker = ["pcs status", "crm_resource --resource vip --locate", "ip -brief address show"];
         let mut shows = shows.iter().map(String::as_str).chain(of_pacemaker);
         let is_repeatable = shows.any(|show| command.starts_with(show));

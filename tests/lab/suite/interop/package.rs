@@ -16,6 +16,7 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
         [Machines(&[])] an_installation_reports_configuration_errors_and_restarts_no_daemon,
         [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
         [Machines(&[])] a_purge_leaves_the_key_and_nothing_else,
+        [Machines(&[])] the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged,
         [Machines(&[])] a_machine_has_no_package_of_the_host_that_the_test_does_not_declare,
         [Packages(&["debhelper", "gcc", "pkg-config"])] the_example_of_the_manual_works_with_the_packages_of_libevs,
         [Packages(&["debhelper", "rpm"])] an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one,
@@ -132,6 +133,27 @@ fn a_purge_leaves_the_key_and_nothing_else() {
     assert_eq!(left, "/etc/corosync\n/etc/corosync/authkey");
 }
 
+fn the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged() {
+    let machine = Machine::boot(&[]);
+    machine.run("dpkg --install /opt/ours.deb /opt/arbiter.deb");
+    machine.start_daemon();
+    machine.run(
+        "corosyncctl arbiter add 127.0.0.1 | corosync-arbiter join && corosync-arbiter list | grep ' one$'",
+    );
+    let served =
+        |count| format!("journalctl -u corosync-arbiter | grep -c 'serving a cluster' | grep -x {count}");
+    machine.0.wait(1, &served(1));
+    machine.run("dpkg --install /opt/arbiter.deb");
+    machine.0.wait(1, &served(2));
+    machine.0.wait(1, "corosyncctl arbiter list | grep ' ms '");
+    machine.run(
+        "cd /proc/$(systemctl show --property MainPID --value corosync-arbiter) &&
+         grep -P '^Uid:\t[1-9]' status && grep -P '^CapBnd:\t0+$' status && grep -P '^Seccomp:\t2' status",
+    );
+    machine.run("dpkg --purge corosync-arbiter && ! systemctl is-active corosync-arbiter");
+    assert_eq!(machine.run("find /var/lib -name 'corosync-arbiter*' -o -name '*.invitation'"), "");
+}
+
 fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
     let names = |list: &str, package: &Path| {
         let script = format!(
@@ -144,6 +166,10 @@ fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
     assert!(expected.contains("corosync.service\n") && expected.contains("corosync.8\n"), "{expected}");
     let rpm = build_package("rpm");
     assert_eq!(names(r#"rpm --query --package --list "$1""#, &rpm), expected);
+    assert_eq!(
+        names(r#"rpm --query --package --list "${1%/*}"/corosync-arbiter-*.rpm"#, &rpm),
+        "corosync-arbiter\ncorosync-arbiter.8\ncorosync-arbiter.service\n"
+    );
     let libevs = shell(r#"rpm --query --package --list --provides "${1%/*}"/libevs*.rpm"#, &rpm);
     for name in
         ["/libevs.so.4\n", "/libevs.so\n", "/evs.h\n", "/libevs.pc\n", "/evs_overview.3\n", "libevs.so.4()"]

@@ -1,0 +1,254 @@
+//! Two nodes with `corosync-arbiter`, as clients of libquorum and administrators see them.
+
+use std::{
+    env,
+    sync::atomic::{AtomicUsize, Ordering},
+    thread,
+    time::{Duration, SystemTime},
+};
+
+use lab::{
+    Flavour, HANG,
+    arbiter::{Arbiter, Failover, Fault, PORT, Pair, Tiebreaker, ctl},
+    assert_stable, eventually,
+    sandbox::{self, Outcome, program, run},
+    system_tests,
+    trials::Summary,
+};
+use serde_json::Value;
+
+use super::{
+    doctor::wait_finding,
+    history::{wait_incident, wait_metric},
+};
+
+pub(crate) fn tests() -> Vec<sandbox::Test> {
+    use sandbox::Need::{DebianCorosync, Libquorum, Qdevice};
+    system_tests![
+        [Libquorum] either_node_outlives_a_killed_daemon_without_a_gap,
+        [Libquorum] either_node_outlives_a_power_loss_without_a_gap,
+        [Libquorum] the_preferred_node_wins_a_cut_and_by_default_the_lowest,
+        [Libquorum] a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed,
+        [Libquorum] two_of_three_arbiters_give_the_vote_and_one_does_not,
+        [Libquorum] an_arbiter_replaces_two_node_and_not_corosync_qdevice,
+        [Libquorum, Qdevice, DebianCorosync] failover_is_measured_beside_corosync_qdevice,
+    ]
+}
+
+fn either_node_outlives_a_killed_daemon_without_a_gap() {
+    outlive(Fault::Kill);
+}
+
+fn either_node_outlives_a_power_loss_without_a_gap() {
+    outlive(Fault::PowerLoss);
+}
+
+fn outlive(fault: Fault) {
+    assert_stable(Duration::ZERO, || {
+        let mut pair = Pair::with(Tiebreaker::Arbiter);
+        let mut failovers = vec![pair.fail_over(fault, 1)];
+        pair.recover();
+        failovers.push(pair.fail_over(fault, 2));
+        println!("{failovers:?}");
+        failovers.retain(|failover| failover.has_gap);
+        (failovers, pair.cluster.longest_pause())
+    });
+}
+
+fn the_preferred_node_wins_a_cut_and_by_default_the_lowest() {
+    assert_stable(Duration::ZERO, || {
+        let mut pair = Pair::with(Tiebreaker::Arbiter);
+        let mut failovers = vec![pair.fail_over(Fault::Cut, 1)];
+        wait_list(&pair, 2, &["taken"]);
+        let doctor = pair.cluster.run_on(2, program("corosyncctl"), ["doctor"]).stdout;
+        let doctor = String::from_utf8_lossy(&doctor);
+        assert!(doctor.contains("no quorum") && !doctor.contains("quorum force"), "{doctor}");
+        assert!(!doctor.contains("qdevice"), "{doctor}");
+        pair.recover();
+        let address = pair.arbiter.as_ref().expect("an arbiter").address();
+        let next = Arbiter::start(&pair.cluster, PORT);
+        next.add_to(&pair.cluster, &["--replace", &address, "--prefer", "node2"]);
+        wait_log(&next, "nodes=[1, 2]");
+        pair.wait_votes(3);
+        failovers.push(pair.fail_over(Fault::Cut, 2));
+        wait_log(&next, "nodes=[2]");
+        println!("{failovers:?}");
+        failovers.retain(|failover| failover.has_gap);
+        (failovers, pair.cluster.longest_pause())
+    });
+}
+
+fn a_lost_arbiter_is_a_warning_and_can_be_replaced_and_removed() {
+    assert_stable(Duration::ZERO, || {
+        let mut pair = Pair::with(Tiebreaker::Arbiter);
+        let mut first = pair.arbiter.take().expect("an arbiter");
+        let (mark, address) = (pair.watch(1).mark(), first.address());
+        let second_service = first.command("serve").output().expect("run it");
+        assert!(String::from_utf8_lossy(&second_service.stderr).contains("already serves"));
+
+        let killed = SystemTime::now();
+        first.kill();
+        pair.wait_votes(2);
+        let finding = wait_finding(&pair.cluster, "arbiter_lost", 2).to_string();
+        assert!(finding.contains(&address) && finding.contains("warning"), "{finding}");
+        wait_incident(&pair.cluster, killed, &["the arbiter", &address]);
+        wait_metric(&pair.cluster, 1, &format!("corosync_arbiter_up{{address=\"{address}\"}} 0"));
+        for command in
+            [&["status"][..], &["doctor"], &["quorum", "explain"], &["top", "--once"], &["history"]]
+        {
+            let text = pair.cluster.run_on(1, program("corosyncctl"), command).stdout;
+            let text = String::from_utf8_lossy(&text);
+            assert!(
+                text.contains(&address) && !text.contains("qdevice") && !text.contains("qnetd"),
+                "{text}"
+            );
+        }
+        first.restart(pair.cluster.network().node(3));
+        pair.wait_votes(3);
+
+        first.kill();
+        wait_list(&pair, 1, &["silent"]);
+        assert!(refusal(&pair, &["arbiter", "add", &address]).contains("--replace"));
+        let second = Arbiter::start(&pair.cluster, PORT);
+        second.add_to(&pair.cluster, &["--replace", &address]);
+        wait_list(&pair, 2, &["votes"]);
+        pair.wait_votes(3);
+        let history: Value =
+            serde_json::from_str(&ctl(&pair.cluster, 1, &["history", "--json"])).expect("JSON");
+        let mut incidents = history["incidents"].as_array().expect("a list").iter();
+        assert!(
+            !incidents.any(|it| it["text"].to_string().contains(&address) && it["end_ms"].is_null()),
+            "{history:#}"
+        );
+        let listed = run(&mut second.command("list"));
+        let key = listed.split(' ').next().expect("a word");
+        assert!(listed.ends_with("  test\n") && ctl(&pair.cluster, 2, &["arbiter", "list"]).contains(key));
+
+        ctl(&pair.cluster, 2, &["arbiter", "remove", &second.address()]);
+        assert!(eventually(HANG, || (pair.watch(1).info().expected == 2).then_some(())).is_some());
+        assert!(!ctl(&pair.cluster, 1, &["config", "show"]).contains("device"));
+        run(second.command("leave").arg("test"));
+        wait_log(&second, "no longer serving");
+        (Vec::from_iter(pair.has_gap(1, mark).then_some("a gap")), pair.cluster.longest_pause())
+    });
+}
+
+fn two_of_three_arbiters_give_the_vote_and_one_does_not() {
+    let mut pair = Pair::start(Flavour::Ours, "");
+    let mut arbiters = [5501, 5502, 5503].map(|port| Arbiter::start(&pair.cluster, port));
+    for arbiter in &arbiters {
+        arbiter.add_to(&pair.cluster, &[]);
+        pair.cluster.wait_ring(&[1, 2]);
+    }
+    wait_list(&pair, 2, &["votes"; 3]);
+    pair.wait_votes(3);
+    arbiters[0].kill();
+    assert!(wait_finding(&pair.cluster, "arbiter_lost", 2).to_string().contains(":5501"));
+    pair.fail_over(Fault::Kill, 2);
+
+    let mark = pair.watch(2).mark();
+    arbiters[1].kill();
+    pair.watch(2).wait_quorum(mark, false, &[2]);
+    let mark = pair.watch(2).mark();
+    arbiters[0].restart(pair.cluster.network().outside());
+    pair.watch(2).wait_quorum(mark, true, &[2]);
+}
+
+fn an_arbiter_replaces_two_node_and_not_corosync_qdevice() {
+    let mut pair = Pair::start(Flavour::Ours, "two_node = true\n");
+    Arbiter::start(&pair.cluster, PORT).add_to(&pair.cluster, &[]);
+    assert!(!ctl(&pair.cluster, 2, &["config", "show"]).contains("two_node"));
+    pair.wait_votes(2);
+    assert!(refusal(&pair, &["arbiter", "remove", "192.0.2.1"]).contains("is not an arbiter"));
+
+    let pair = Pair::start(Flavour::Ours, "[quorum.device]\nmodel = \"net\"\nvotes = 1\n");
+    assert!(refusal(&pair, &["arbiter", "add", "192.0.2.1"]).contains("uses corosync-qdevice"));
+}
+
+/// Prints a table. `ARBITER_TRIALS` is the number of failovers with the arbiter; each other row has a sixth of that.
+fn failover_is_measured_beside_corosync_qdevice() -> Outcome {
+    let Some(trials) = env::var("ARBITER_TRIALS").ok().and_then(|text| text.parse::<usize>().ok()) else {
+        return Outcome::Skipped("`tests/run arbiter` runs it".to_owned());
+    };
+    let rows = [
+        ("arbiter", Tiebreaker::Arbiter, trials),
+        ("arbiter, 200 ms and 10 % loss each way", Tiebreaker::DistantArbiter, trials / 6),
+        ("corosync-qdevice", Tiebreaker::Qdevice(Flavour::Ours), trials / 6),
+        ("Debian's corosync, corosync-qdevice", Tiebreaker::Qdevice(Flavour::Debian), trials / 6),
+    ];
+    println!("Milliseconds from the fault to the survivor's quorate view: median (min to max)\n");
+    println!("| device | power loss | cut | kill -9 | trials | gaps |\n|---|---|---|---|---|---|");
+    let mut gaps = 0;
+    for (name, tiebreaker, trials) in rows {
+        let results = measure(tiebreaker, trials.max(FAULTS.len()));
+        let cells = FAULTS.map(|fault| {
+            let times: Vec<_> = results.iter().filter(|it| it.0 == fault).map(|it| it.1.time).collect();
+            let Summary { min_ms, median_ms, max_ms, .. } = Summary::new(&times);
+            format!("{median_ms:.0} ({min_ms:.0} to {max_ms:.0})")
+        });
+        let count = results.iter().filter(|it| it.1.has_gap).count();
+        println!("| {name} | {} | {} | {count} |", cells.join(" | "), results.len());
+        gaps += if tiebreaker == Tiebreaker::Arbiter { count } else { 0 };
+    }
+    let round_trip = |pair: Pair| {
+        let text = ctl(&pair.cluster, 1, &["bench", "--seconds", "5", "--share", "5", "--json"]);
+        serde_json::from_str::<Value>(&text).expect("JSON")["round_trip_median_us"].clone()
+    };
+    let without = round_trip(Pair::start(Flavour::Ours, ""));
+    let distant = round_trip(Pair::with(Tiebreaker::DistantArbiter));
+    println!(
+        "\nMedian round trip of a message: {without} µs without an arbiter, {distant} µs with the distant one"
+    );
+    assert_eq!(gaps, 0, "the survivor has lost quorum");
+    Outcome::Holds
+}
+
+const FAULTS: [Fault; 3] = [Fault::PowerLoss, Fault::Cut, Fault::Kill];
+
+/// Each trial has a new cluster. They mostly wait, so several run at a time.
+fn measure(tiebreaker: Tiebreaker, trials: usize) -> Vec<(Fault, Failover)> {
+    let next = AtomicUsize::new(0);
+    let trial = |number: usize| {
+        let fault = FAULTS[number % FAULTS.len()];
+        let survivor = if fault == Fault::Cut || number.is_multiple_of(2) { 1 } else { 2 };
+        let mut pair = Pair::with(tiebreaker);
+        // Not a wait: the faults must come at all phases of the periodic timers.
+        thread::sleep(Duration::from_millis(fastrand::u64(1_000..4_000)));
+        (fault, pair.fail_over(fault, survivor))
+    };
+    let work = || -> Vec<_> {
+        let numbers = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        numbers.take_while(|number| *number < trials).map(trial).collect()
+    };
+    thread::scope(|scope| {
+        let workers: Vec<_> = (0..10).map(|_| scope.spawn(work)).collect();
+        workers.into_iter().flat_map(|worker| worker.join().expect("each trial ends in a failover")).collect()
+    })
+}
+
+/// Waits until `arbiter list` on a node shows these states.
+fn wait_list(pair: &Pair, number: u8, states: &[&str]) {
+    let mut list = Value::Null;
+    let is_shown = eventually(HANG, || {
+        list = serde_json::from_str(&ctl(&pair.cluster, number, &["arbiter", "list", "--json"])).ok()?;
+        list["arbiters"]
+            .as_array()?
+            .iter()
+            .filter_map(|it| it["status"].as_str())
+            .eq(states.iter().copied())
+            .then_some(())
+    });
+    assert!(is_shown.is_some(), "not {states:?}: {list:#}");
+}
+
+fn wait_log(arbiter: &Arbiter, text: &str) {
+    let is_logged = eventually(HANG, || arbiter.log().contains(text).then_some(()));
+    assert!(is_logged.is_some(), "no {text:?}:\n{}", arbiter.log());
+}
+
+/// The message of a command that must change nothing.
+fn refusal(pair: &Pair, arguments: &[&str]) -> String {
+    let output = pair.cluster.run_on(1, program("corosyncctl"), arguments);
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(8), &[][..]), "{output:?}");
+    String::from_utf8_lossy(&output.stderr).into_owned()
+}
