@@ -736,6 +736,7 @@ impl Votequorum {
             let (total, quorum, expected) = (verdict.total, verdict.quorum, verdict.expected);
             info!(quorate, reason = %verdict.reason, total, quorum, expected, "quorum");
             if quorate && !is_delayed {
+                self.holders.begin_view();
                 self.arbitration.begin_view(now, vote_state, &mut self.lease);
             }
             let notification = self.lease.decide(now, quorate, is_delayed);

@@ -27,6 +27,9 @@ pub(super) struct LeaseHolders {
     expected: Duration,
     /// Members of former configurations, and when their leases expire.
     former: BTreeMap<Member, Instant>,
+    /// Members that were lost since the last view, without proof of their end. A node that has restarted meanwhile may have
+    /// promised them a longer lease than this one knows of.
+    lost: BTreeSet<Member>,
     /// The last incarnation of each node that is known to have left or ended. It holds no lease.
     ended: BTreeMap<NodeId, BootId>,
 }
@@ -62,8 +65,27 @@ impl LeaseHolders {
                 *until = (*until).max(now + rest);
             }
         }
+        self.lost.extend(self.former.keys().filter(|member| member.boot != ASSUMED));
+        self.lost
+            .retain(|lost| own.is_some() && self.members.iter().all(|(member, _)| member.node != lost.node));
         self.former.retain(|_, until| *until > now);
-        self.former.iter().map(|(member, until)| (*member, until.since(now))).chain(own).collect()
+        // Listed without time, they keep the assumptions of restarted members in force.
+        let lapsed = self
+            .lost
+            .iter()
+            .filter(|lost| !self.former.contains_key(lost))
+            .map(|lost| (*lost, Duration::ZERO));
+        self.former
+            .iter()
+            .map(|(member, until)| (*member, until.since(now)))
+            .chain(lapsed)
+            .chain(own)
+            .collect()
+    }
+
+    /// A view is announced, so no earlier lease is left.
+    pub(super) fn begin_view(&mut self) {
+        self.lost.clear();
     }
 
     /// A member has sent the length of its lease.
@@ -103,11 +125,13 @@ impl LeaseHolders {
     pub(super) fn end(&mut self, member: Member) {
         self.ended.insert(member.node, member.boot);
         self.former.remove(&member);
+        self.lost.remove(&member);
     }
 
     /// No incarnation of these nodes holds a lease.
     pub(super) fn release(&mut self, is_released: impl Fn(NodeId) -> bool) {
         self.former.retain(|member, _| !is_released(member.node));
+        self.lost.retain(|member| !is_released(member.node));
     }
 
     /// The sync is complete: merges what its `members` know of lease holders outside the configuration. `parts`: what they

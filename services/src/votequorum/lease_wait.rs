@@ -24,7 +24,7 @@ impl LeaseWait {
     /// The wait of a configuration whose members have sent these parts in the sync.
     pub(super) fn after_sync<'a>(members: &[u32], parts: impl Iterator<Item = &'a SyncPart>) -> Self {
         let mut holders = parts.flat_map(|part| &part.lease_holders);
-        let is_open = holders.any(|(holder, _)| !members.contains(&holder.node.get()));
+        let is_open = holders.any(|(holder, rest)| !rest.is_zero() && !members.contains(&holder.node.get()));
         if is_open { Self::Open(None) } else { Self::Over }
     }
 

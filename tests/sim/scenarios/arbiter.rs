@@ -169,6 +169,12 @@ fn an_arbiter_is_replaced_while_the_cluster_runs_but_not_while_a_node_is_absent(
     world.check_invariants();
 }
 
+/// Node a has promised leases to b and c, which do not reach each other. It restarts, and merges with b.
+#[test]
+fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {
+    arbitration::run(Seed { value: 1_299, ..seed!() });
+}
+
 /// `FROM` and `SEEDS` choose the runs.
 #[test]
 fn random() {
