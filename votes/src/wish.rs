@@ -71,6 +71,14 @@ pub(crate) fn of_file(tally: &Tally<'_>, latest: &VoterSet, file: &VoterSet) -> 
         rules.device_votes =
             rules.device_votes.min(seats.iter().map(|seat| seat.votes).sum::<u32>().saturating_sub(1));
     }
+    // Arbiters have no vote in a file with three nodes, but a pair needs them until the third one arrives.
+    if has_same_nodes
+        && seats.len() < file.seats().len()
+        && rules.device_votes == 0
+        && latest.rules().arbiters != 0
+    {
+        (rules.device_votes, rules.arbiters) = (latest.rules().device_votes, latest.rules().arbiters);
+    }
     let is_asked_for = rules.master_wins || tally.members().iter().any(|member| member.device.master_wins);
     rules.master_wins = is_asked_for && rules.device_votes > 0 && rules.arbiters == 0;
     seated(tally, seats, rules)

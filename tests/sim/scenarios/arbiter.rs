@@ -169,6 +169,23 @@ fn an_arbiter_is_replaced_while_the_cluster_runs_but_not_while_a_node_is_absent(
     world.check_invariants();
 }
 
+#[test]
+fn a_pair_keeps_its_arbiter_until_a_third_node_has_joined() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    world.add("c", 3, true, 0);
+    world
+        .options
+        .quorum
+        .iter_mut()
+        .flat_map(|quorum| &mut quorum.device)
+        .for_each(|device| device.votes = Some(0));
+    world.operate("a", Request::Cfg(cfg::Request::ReloadConfig));
+    keeps_its_view(&mut world, "a", seconds(3));
+    world.crash("b");
+    fail_over(&mut world, &["a"]);
+    world.check_invariants();
+}
+
 /// Node a has promised leases to b and c, which do not reach each other. It restarts, and merges with b.
 #[test]
 fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {
