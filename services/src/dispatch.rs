@@ -465,6 +465,12 @@ impl Services {
         command: Command,
         out: &mut Outbox,
     ) -> Result<(), Error> {
+        let is_force = matches!(command, Command::ForceQuorum | Command::ReplaceConfig { force: true, .. });
+        if is_force && self.votequorum.as_ref().is_some_and(|votes| votes.has_rival(now)) {
+            let message = "the arbiters vote for another partition, so it is running, and force would cause split brain; \
+                           power it off, and this one gets their vote after 5 s";
+            return Err(Error::new(ErrorKind::Refused, message));
+        }
         if command != Command::ForceQuorum {
             return self.admin.handle_command(now, id, command, out);
         }

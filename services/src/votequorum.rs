@@ -615,6 +615,11 @@ impl Votequorum {
         (self.node.own().known.decided_number(), self.store.decided_number())
     }
 
+    /// Whether the arbiters report that another partition has their vote.
+    pub(crate) fn has_rival(&self, now: Instant) -> bool {
+        self.arbitration.arbiters().is_some_and(|arbiters| arbiters.have_rival(now))
+    }
+
     /// How often quorum has been forced.
     pub(crate) fn forced(&self) -> u32 {
         self.node.voter_set().version.forced

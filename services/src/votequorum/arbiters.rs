@@ -27,6 +27,8 @@ pub(super) struct Arbiters {
     claimed: (Side, Instant),
     /// The side that this node wants the vote for.
     wanted: Side,
+    /// Another side could want the vote, too.
+    is_contested: bool,
     /// When `wanted` is claimed, if it is not yet.
     claim_at: Option<Instant>,
     /// Since when the claimed side has had some grants, but too few.
@@ -43,7 +45,9 @@ struct Contact {
     /// For how long claims have gone unanswered. Pauses of this node do not count.
     unanswered: Duration,
     round_trip: Duration,
-    /// Two machines have answered one claim. Until then, no grant counts.
+    /// The last claim that two instances have answered. A restart can cause that once.
+    twin_at: Option<Instant>,
+    /// Two machines answer. Until then, no grant counts.
     duplicate_until: Instant,
     /// The last event about it.
     reported: ArbiterStatus,
@@ -70,6 +74,7 @@ impl Arbiters {
                 claimant: Claimant::new(this),
                 unanswered: Duration::ZERO,
                 round_trip: Duration::ZERO,
+                twin_at: None,
                 duplicate_until: Instant::ZERO,
                 reported: ArbiterStatus::Unknown,
             },
@@ -80,6 +85,7 @@ impl Arbiters {
             contacts: listed.iter().map(contact).collect(),
             claimed: (Side::new(), Instant::ZERO),
             wanted: Side::new(),
+            is_contested: false,
             claim_at: None,
             split_since: None,
             send_at: Instant::ZERO,
@@ -91,13 +97,25 @@ impl Arbiters {
         self.id
     }
 
+    /// Whether these are the arbiters, with these keys.
+    pub(super) fn are(&self, listed: &[ArbiterSettings]) -> bool {
+        listed.iter().all(|settings| self.contacts.iter().any(|contact| contact.settings == *settings))
+    }
+
+    /// Whether most arbiters vote for another partition, which proves that it runs.
+    pub(super) fn have_rival(&self, now: Instant) -> bool {
+        self.contacts.iter().filter(|contact| contact.status(now) == ArbiterStatus::Taken).count()
+            >= self.majority()
+    }
+
     /// The side of the claims. Every grant is for these nodes, or for more.
     pub(super) fn claimed(&self) -> &Side {
         &self.claimed.0
     }
 
     /// This node wants the vote for `side`. If that is new, it asks after `delay`.
-    pub(super) fn want(&mut self, now: Instant, side: Side, delay: Duration) {
+    pub(super) fn want(&mut self, now: Instant, side: Side, is_contested: bool, delay: Duration) {
+        self.is_contested = is_contested;
         if side != self.wanted {
             (self.wanted, self.claim_at) = (side, Some(now + delay));
         }
@@ -106,7 +124,7 @@ impl Arbiters {
     /// Sends the claims that are due, and reports what has changed. Returns whether the claimed side has.
     pub(super) fn advance(&mut self, now: Instant, out: &mut Outbox) -> bool {
         let holding = self.contacts.iter().filter(|contact| contact.claimant.holds(now)).count();
-        let is_split = (1..self.majority()).contains(&holding);
+        let is_split = self.is_contested && (1..self.majority()).contains(&holding);
         self.split_since = is_split.then(|| self.split_since.unwrap_or(now));
         let next = if self.split_since.take_if(|since| now.since(*since) >= SPLIT_VOTE).is_some() {
             // As in Raft's elections, a random wait lets one of the sides collect the grants.
@@ -153,7 +171,12 @@ impl Arbiters {
             let is_twin = |other: &Answer| {
                 other.sent_at == answer.sent_at && other.cookie.instance != answer.cookie.instance
             };
-            if contact.claimant.latest().is_some_and(is_twin) {
+            if contact.claimant.latest().is_some_and(is_twin)
+                && contact
+                    .twin_at
+                    .replace(answer.sent_at)
+                    .is_some_and(|before| before != answer.sent_at && now.since(before) < LEASE)
+            {
                 contact.duplicate_until = now + 2 * LEASE;
             }
             if contact.claimant.handle_answer(now, &answer) {

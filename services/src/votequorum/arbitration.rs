@@ -79,7 +79,10 @@ impl Arbitration {
         let of_file = node.settings().device.map_or(0, |device| device.arbiters);
         let in_force = rules.find(|rules| rules.device_votes > 0).map_or(of_file, |rules| rules.arbiters);
         let used = self.arbiters.as_ref().map_or(0, Arbiters::id);
-        if in_force == 0 || used != in_force && used != of_file {
+        // The keys change with a new key file. The administrator should see that now, and not after a restart.
+        let has_new_keys =
+            used == of_file && self.arbiters.as_ref().is_some_and(|it| !it.are(&self.listed.arbiters));
+        if in_force == 0 || has_new_keys || used != in_force && used != of_file {
             let before = self.arbiters.take();
             self.arbiters = (in_force != 0 && of_file != 0)
                 .then(|| Arbiters::new(of_file, self.this, &self.listed.arbiters, before));
@@ -129,7 +132,8 @@ impl Arbitration {
                 // A side that cannot win would only keep the vote from another one.
                 let side = [present.clone(), members.collect()].into_iter().find(wins).unwrap_or_default();
                 let is_wider = !arbiters.claimed().is_empty() && side.is_superset(arbiters.claimed());
-                let delay = if side.is_empty() || is_wider || of_side(state, &side).is_decisive() {
+                let is_contested = !side.is_empty() && !of_side(state, &side).is_decisive();
+                let delay = if is_wider || !is_contested {
                     Duration::ZERO
                 } else if !lease.is_valid(now) {
                     // A side that runs the services goes first.
@@ -143,7 +147,7 @@ impl Arbitration {
                 } else {
                     TIE_DELAY
                 };
-                arbiters.want(now, side, delay);
+                arbiters.want(now, side, is_contested, delay);
                 self.present = Some(present);
             }
         }
