@@ -866,7 +866,13 @@ impl Services {
     fn announce_quorum(&mut self, now: Instant, out: &mut Outbox) {
         if let Some(announcement) = self.votequorum.as_mut().and_then(Votequorum::take_announcement) {
             self.quorum.announce(&announcement, out);
-            self.cpg.progress.handle_quorum(now, announcement.quorate.then_some(announcement.ring));
+            let tally = self.votequorum.as_ref().and_then(Votequorum::tally);
+            let is_decisive = tally.is_some_and(|(_, tally)| tally.is_decisive());
+            self.cpg.progress.handle_quorum(
+                now,
+                announcement.quorate.then_some(announcement.ring),
+                is_decisive,
+            );
             if let Some(votequorum) = &self.votequorum {
                 votequorum.write_keys(self.cmap.map());
             }

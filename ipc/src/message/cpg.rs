@@ -265,6 +265,9 @@ pub struct GroupStatus {
     pub blocking_votes: u32,
     /// All voters are members of the ring.
     pub is_complete: bool,
+    /// Another partition may have had quorum with a higher ring sequence number: this node owes its quorum to a device, and has
+    /// had a gap since it was last in a ring that needed none.
+    pub may_be_behind: bool,
 }
 
 impl Request {

@@ -20,6 +20,8 @@ pub(crate) struct GroupProgress {
     position: u64,
     /// The sequence number of the first ring of the unbroken quorum; the latest one, and when its quorum began.
     quorum: Option<(u64, RingId, Instant)>,
+    /// A ring of the unbroken quorum has shared a node with every earlier ring that had quorum.
+    is_latest: bool,
     /// When a process last ended without a leave. Groups share the slots, because an empty group has no state.
     ended: BTreeMap<u8, Instant>,
     /// The slot of the last message, if that has reported such an end.
@@ -43,8 +45,9 @@ impl GroupProgress {
         self.ended.extend(self.undated.take().map(|slot| (slot, now)));
     }
 
-    /// Clients were told that there is quorum in this ring, or none.
-    pub(crate) fn handle_quorum(&mut self, now: Instant, ring: Option<RingId>) {
+    /// Clients were told that there is quorum in this ring, or none. `is_decisive`: no other nodes can have it.
+    pub(crate) fn handle_quorum(&mut self, now: Instant, ring: Option<RingId>, is_decisive: bool) {
+        self.is_latest = ring.is_some() && (self.is_latest || is_decisive);
         self.quorum = ring.map(|ring| match self.quorum {
             Some(same @ (_, latest, _)) if latest == ring => same,
             Some((first, ..)) => (first, ring, now),
@@ -84,6 +87,7 @@ impl GroupProgress {
             votes: set.and_then(|set| set.seat(node)).map_or(0, |seat| seat.votes),
             blocking_votes: set.map_or(u32::MAX, |set| set.expected() / 2 + 1),
             is_complete,
+            may_be_behind: !self.is_latest && !tally.is_decisive(),
             ..status
         }
     }

@@ -88,6 +88,32 @@ fn waiters_keep_their_order_through_a_partition() {
 }
 
 #[test]
+fn a_side_that_gets_the_arbiters_vote_late_grants_no_lock_before_the_merge() {
+    let mut run = Run::new(1, 2, None);
+    let seed = Seed { value: 1, repeat: String::new() };
+    run.world = sim::arbitration::cluster(
+        seed,
+        2,
+        Options { groups: Vec::new(), ..sim::arbitration::options(2, &[0]) },
+    );
+    run.processes = [0, 1].map(|node| Process::new(node, false, &mut run.records)).into();
+    run.run_for(Duration::from_secs(5));
+    let grants = |run: &mut Run| {
+        run.run_for(Duration::from_secs(10));
+        let before = [0, 1].map(|index| run.processes[index].successes);
+        run.run_for(Duration::from_secs(10));
+        [0, 1].map(|index| run.processes[index].successes > before[index])
+    };
+    run.world.cut(["a"], ["b"]);
+    assert_eq!(grants(&mut run), [true, false]);
+    sim::arbitration::cut_arbiter(&mut run.world, 0, 0);
+    assert_eq!(grants(&mut run), [false, false]);
+    assert!(run.world.is_quorate("b"));
+    run.world.heal();
+    assert_eq!(grants(&mut run), [true, true]);
+}
+
+#[test]
 fn a_ring_that_forms_before_the_join_does_not_make_a_contender_think_it_is_alone() {
     let mut contender = Contender::default();
     contender.request(1, Duration::MAX, false);

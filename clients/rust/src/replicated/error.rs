@@ -41,8 +41,8 @@ pub enum Wait {
     /// This partition has no quorum. With `two_node`, both nodes are needed.
     #[error("waiting for quorum")]
     Quorum,
-    /// No replica here has a state, and one on an absent node might.
-    #[error("waiting for all nodes, because an absent one may have the state")]
+    /// No replica here has a state, and one on an absent node might. For a lock: absent nodes may have issued higher tokens.
+    #[error("waiting for all nodes, because an absent one may have the latest state")]
     Nodes,
     /// Replicas that are absent or have ended may have had a newer state than those here.
     #[error("waiting for absent replicas, because they may have a newer state")]

@@ -93,6 +93,7 @@ pub(in crate::message) fn decode_reply(request: &Request, message: &Bytes) -> Re
                 votes: fields.u32(80),
                 blocking_votes: fields.u32(84),
                 is_complete: fields.flag(89),
+                may_be_behind: fields.flag(90),
             }))
         }
     })

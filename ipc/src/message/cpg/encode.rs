@@ -69,7 +69,14 @@ impl Encode for Reply {
                 .u64(72, status.voter_set)
                 .u32(80, status.votes)
                 .u32(84, status.blocking_votes)
-                .bytes(88, &[status.quorate_since.is_some().into(), status.is_complete.into()])
+                .bytes(
+                    88,
+                    &[
+                        status.quorate_since.is_some().into(),
+                        status.is_complete.into(),
+                        status.may_be_behind.into(),
+                    ],
+                )
                 .put(sink),
         }
     }

@@ -202,6 +202,7 @@ impl Contender {
         let Some((id, since)) = self.head.filter(|_| self.group.status().is_some()) else { return };
         let is_long = |ms| Duration::from_millis(ms) >= HANDOVER;
         let is_free = is_long(status.stable_ms)
+            && !status.may_be_behind
             && (self.is_released || is_long(status.quiet_ms) || since + HANDOVER <= now);
         let Some(request) = self.requests.get_mut(&id) else { return };
         if is_free && matches!(request.phase, Phase::Waiting | Phase::Trying) {
@@ -283,6 +284,8 @@ impl Participant for Contender {
         let is_waiting =
             |(id, _)| self.requests.get(&id).is_some_and(|request| request.phase != Phase::Holding);
         let members = (!self.knows_queue()).then_some(Wait::Members);
-        self.group.waits_for().or(members).or(self.head.is_some_and(is_waiting).then_some(Wait::Lease))
+        let is_behind = self.group.answer.is_some_and(|(_, status)| status.may_be_behind);
+        let turn = if is_behind { Wait::Nodes } else { Wait::Lease };
+        self.group.waits_for().or(members).or(self.head.is_some_and(is_waiting).then_some(turn))
     }
 }
