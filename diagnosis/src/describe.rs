@@ -57,11 +57,15 @@ fn of_nodes(
     let tense = |now, past| if is_now { now } else { past };
     let there = |action, text: &str| remedy(action, &group.nodes, text);
     let while_open = |action, text: &str| there(action, text).filter(|_| is_now);
-    // Only a machine that rejects packets is known to be up without its daemon.
+    // Only a machine that rejects packets is known to be up without its daemon. A node whose ring has not answered may just
+    // have been frozen, so what it knows may be old.
+    let current = timeline
+        .states()
+        .filter(|state| state.ring.members.iter().all(|member| timeline.state(*member).is_some()));
     let is_startable = group
         .symptoms
         .iter()
-        .all(|it| it.is_open() && timeline.states().any(|state| is_refused(state, it.from)));
+        .all(|it| it.is_open() && current.clone().any(|state| is_refused(state, it.from)));
     let after_exit = |log: Option<&str>| match (is_now, is_startable) {
         (true, true) => there(
             StartDaemon,

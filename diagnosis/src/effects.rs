@@ -11,6 +11,9 @@ use crate::{
     timeline::{OPEN, Span, Timeline, ms},
 };
 
+/// A daemon marks this often that it runs.
+const ALIVE_MS: i64 = 5_000;
+
 /// Adds the effects to the incidents of the groups, and an incident for those that have no known cause.
 pub(crate) fn add(timeline: &Timeline<'_>, groups: &[Group<'_>], incidents: &mut Vec<Incident>) {
     let mut spans = timeline
@@ -96,8 +99,11 @@ fn cause(timeline: &Timeline<'_>, groups: &[Group<'_>], span: &Span<'_>) -> Opti
             .symptoms
             .iter()
             .filter(move |symptom| can_cause && symptom.covers(at, RECONNECT_MS + timeline.timeout));
-        // What a daemon has recorded came before its own end, even if that is dated by the same event.
-        let active = active.filter(move |symptom| !symptom.is_vague || symptom.from != span.row.node);
+        // What a daemon has recorded came before its own end, and may have come before any end that nobody saw.
+        let active = active.filter(move |symptom| {
+            let latest = (symptom.start + ALIVE_MS).min(symptom.end - SLACK_MS);
+            !symptom.is_vague || symptom.from != span.row.node && at >= latest
+        });
         let is_concerned = !is_ring || group.involves(span.about) || group.involves(span.row.node);
         active.map(move |symptom| {
             let is_direct = is_ring && symptom.is_between([span.about, span.row.node]);
@@ -122,7 +128,14 @@ fn unexplained(span: &Span<'_>, incidents: &mut Vec<Incident>) -> usize {
             Action::Investigate,
             "journalctl -u corosync on each node; look for packet loss and CPU load at that time",
         );
-        incidents.push(Incident { start_ms: at, end_ms: None, count: 1, problem, effects: Vec::new() });
+        incidents.push(Incident {
+            start_ms: at,
+            unnoticed_ms: 0,
+            end_ms: None,
+            count: 1,
+            problem,
+            effects: Vec::new(),
+        });
     }
     let index = incidents.len() - 1;
     incidents[index].end_ms = Some(at);

@@ -48,6 +48,7 @@ pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Ve
     }
     let incident = |group: &Group<'_>| Incident {
         start_ms: group.start(),
+        unnoticed_ms: network::unnoticed(timeline, group.symptoms[0].cause),
         end_ms: Some(group.end()).filter(|end| *end != OPEN),
         count: group.count(),
         problem: describe(timeline, group),
@@ -67,6 +68,12 @@ pub(crate) fn incidents(timeline: &Timeline<'_>, symptoms: &[Symptom<'_>]) -> Ve
         } else {
             format!(" ({count} times in {time})")
         };
+    }
+    for Incident { unnoticed_ms, problem, .. } in incidents.iter_mut().filter(|it| it.unnoticed_ms > 0) {
+        let interval = duration(*unnoticed_ms);
+        problem
+            .evidence
+            .push(format!("it may have begun up to {interval} earlier: idle paths are probed that often"));
     }
     incidents.retain(|incident| incident.problem.cause != Cause::Awaited || !incident.effects.is_empty());
     incidents

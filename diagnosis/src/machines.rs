@@ -29,7 +29,7 @@ pub(crate) fn symptoms<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>]) -> Vec<
                     let (start, is_vague) = death(row, log[..index].last().copied(), losses);
                     Some(Symptom { start, is_vague, ..Symptom::of(cause, node, row, row.at) })
                 }
-                _ => report(row),
+                _ => report(row).filter(|_| timeline.is_dated(row)),
             });
         }
     }
@@ -181,7 +181,10 @@ fn add_witnessed<'a>(timeline: &Timeline<'a>, losses: &[Loss<'a>], symptoms: &mu
                 && (Cause::Stopped..=Cause::Restarted).contains(&known.cause)
                 && known.covers(at, after)
         };
-        if !symptoms.iter().any(is_known) {
+        // A witness that was paused reads a notice late, when a new run has long begun.
+        let has_run = Some(at) > timeline.unconfirmed_before
+            && timeline.runs(node).any(|(rows, until)| rows[0].at < at && at + RECONNECT_MS < until);
+        if !has_run && !symptoms.iter().any(is_known) {
             let later = signs.iter().filter(|(time, row)| *time >= at && row.nodes.contains(&node));
             let back = later.map(|(time, row)| row.at.min(*time).max(at)).min();
             let greets = |state: &NodeState| {

@@ -39,6 +39,16 @@ const MTU_RETRIED_MS: i64 = 15_000;
 /// A daemon measures packet loss for this long before it reports it.
 const MEASURED_MS: i64 = 5_000;
 
+/// A path without traffic is probed once in this time for each link of a node to a peer.
+const PROBED_MS: i64 = 500;
+
+/// How long a fault can have gone unnoticed, if only a probe shows it. 0: no longer than any other fault.
+pub(crate) fn unnoticed(timeline: &Timeline<'_>, cause: Cause) -> i64 {
+    let interval = timeline.facts.members.local.links().map(|_| PROBED_MS).sum();
+    let is_probed = matches!(cause, Cause::OneWay | Cause::LinkDown | Cause::Disconnected);
+    if is_probed && interval >= RECONNECT_MS { interval } else { 0 }
+}
+
 /// All times without a connection, including those from the start of a run.
 pub(crate) fn losses<'a>(timeline: &Timeline<'a>) -> Vec<Loss<'a>> {
     let lost = |node, peer, cause, seen, end| Loss { node, peer, start: seen, seen, end, cause, event: None };
@@ -201,7 +211,7 @@ fn reports<'a>(timeline: &Timeline<'a>) -> Vec<Symptom<'a>> {
     symptoms
 }
 
-/// Whether a link loses no packets at random, and has not since the last search for its MTU, which would have ended too low.
+/// Whether a link loses no packets, and has not since the last search for its MTU, which would have ended too low.
 fn is_clean(timeline: &Timeline<'_>, [node, peer]: [u32; 2], link: &admin::Link) -> bool {
     let mut recent =
         timeline.logs[&node].iter().rev().take_while(|row| timeline.now - row.at < MTU_RETRIED_MS);
@@ -209,8 +219,7 @@ fn is_clean(timeline: &Timeline<'_>, [node, peer]: [u32; 2], link: &admin::Link)
         && link.lost_from_percent.max(link.lost_to_percent) == 0
         && link.quality == Quality::Good
         && !link.is_lossy
-        && !recent
-            .any(|row| row.kind == Kind::LossesOver && row.nodes == [peer] && row.link == Some(link.link))
+        && !recent.any(|row| matches!(row.kind, Kind::LossesOver | Kind::LinkUp) && row.nodes == [peer])
 }
 
 /// Whether the peer was lost at the end of the span, or may still be.
@@ -452,6 +461,8 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
         (OneWay, PathMtu) | (Disconnected | Silent, OneWay | PathMtu) => {
             is_on_path && other.separates() && overlaps && (other.is_open() || !symptom.is_open())
         }
+        // Not every rejection is recorded, so a node that is rejected by some may be by the others that it has never reached.
+        (Disconnected, Rejected) => symptom.event.is_none() && other.involves(symptom.to) && overlaps,
         (Cause::AddressTaken, Cause::PacketFilter) => is_on_path && overlaps,
         (Silent, Cause::PortClosed) => {
             other.from == symptom.from && overlaps && other.end >= symptom.end - near
@@ -464,6 +475,10 @@ pub(crate) fn explains(timeline: &Timeline<'_>, other: &Symptom<'_>, symptom: &S
         (PacketLoss, PacketLoss) => is_on_path && symptom.link.is_none() && other.link.is_some(),
         (OneWay | Disconnected | Silent | LinkDown, PacketLoss) => is_on_path && is_short,
         (LinkDown, _) => is_on_path && other.separates() && overlaps && (is_short || other.link.is_some()),
+        // A round trip that spans an interruption measures that.
+        (Latency, _) if other.separates() && other.start < symptom.start => {
+            is_on_path && other.covers(symptom.start, RECONNECT_MS)
+        }
         (PacketLoss | Latency, _) => {
             is_on_path
                 && other.separates()

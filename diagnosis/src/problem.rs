@@ -50,6 +50,8 @@ pub struct Finding {
 pub struct Incident {
     /// When it began, in milliseconds since 1970.
     pub start_ms: i64,
+    /// It may have begun this much earlier, because a node with many links seldom probes a path without traffic. Otherwise 0.
+    pub unnoticed_ms: i64,
     /// When it ended, or was last observed if another fault has hidden its end. `None`: it continues, as far as is known.
     pub end_ms: Option<i64>,
     /// How often it occurred in this time.

@@ -104,6 +104,14 @@ impl<'a> Timeline<'a> {
         self.undated.iter().any(|it| it.node == node && it.after < end && start < it.before - SLACK_MS)
     }
 
+    /// Whether it is known on which side of each freeze of its node an event has happened.
+    pub(crate) fn is_dated(&self, row: Row<'_>) -> bool {
+        let is_near = |&(node, start, lasted): &(u32, i64, i64)| {
+            node == row.node && (start + lasted - row.at).abs() <= SLACK_MS
+        };
+        !self.may_be_frozen(row.node, row.at, row.at) && !self.freezes.iter().any(is_near)
+    }
+
     /// The events of one kind, node by node.
     pub(crate) fn rows(&self, kind: EventKind) -> impl Iterator<Item = Row<'a>> {
         self.logs.values().flatten().copied().filter(move |row| row.kind == kind)

@@ -24,6 +24,7 @@ pub(super) fn members(timeline: &Timeline<'_>, local: &NodeState, known: &[Findi
         |id| open().any(|it| it.nodes.contains(&id) || it.peers.contains(&id) || it.cause <= Cause::NoSocket);
     let is_damped = local.nodes.get(&local.node).is_some_and(|own| own.damped.is_some());
     for (&id, node) in &local.nodes {
+        let is_outside = id != local.node && !local.ring.members.contains(&id);
         if let Some(damping) = node.damped {
             let text = format!(
                 "lost repeatedly or in a stall, so flap damping keeps it out of the ring for {} more",
@@ -38,11 +39,11 @@ pub(super) fn members(timeline: &Timeline<'_>, local: &NodeState, known: &[Findi
                 "corosyncctl history shows the losses; to end the wait{place}: corosyncctl node admit {id}"
             );
             findings.push(Problem::new(Cause::Damped, [id], text).remedy(Admit, remedy).is(Warning));
-        } else if id != local.node && node.run.is_some() && !local.ring.members.contains(&id) && !is_damped {
+        } else if is_outside && node.run.is_some() && !is_damped {
             let text = "reachable from this node, but not in its ring";
             let remedy = "a ring needs good connections between all of its members; `corosyncctl doctor` there tells more";
             findings.push(Problem::new(Cause::Outside, [id], text).remedy(Investigate, remedy).is(Warning));
-        } else if id != local.node && node.run.is_none() && !is_explained(id) {
+        } else if is_outside && node.run.is_none() && !is_explained(id) {
             findings.push(
                 Problem::new(Cause::Outside, [id], "not connected yet")
                     .remedy(Action::Wait, AGAIN)

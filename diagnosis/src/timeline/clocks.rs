@@ -93,11 +93,17 @@ fn bridge(runs: &mut [Run<'_>], unconfirmed_before: &mut Option<i64>) -> bool {
         Some((index, offset, restart, ring))
     };
     let candidates: Vec<_> = runs.iter().enumerate().filter_map(candidate).collect();
+    // A run that has outlived another one also knows when that one's last ring was formed.
+    let mut times = BTreeMap::<RingId, Vec<i64>>::new();
+    for &(index, offset, ..) in &candidates {
+        for (_, ring, monotonic) in runs[index].rings() {
+            times.entry(ring).or_default().push(monotonic + offset);
+        }
+    }
     let votes = |ring: Option<(RingId, i64)>| {
-        let others = candidates.iter().filter_map(|other| other.3.zip(ring));
-        let agree: Vec<bool> = others
-            .filter(|(one, other)| one.0 == other.0)
-            .map(|(one, other)| (one.1 - other.1).abs() < AGREE_MS)
+        let agree: Vec<bool> = ring
+            .into_iter()
+            .flat_map(|(ring, own)| times[&ring].iter().map(move |other| (other - own).abs() < AGREE_MS))
             .collect();
         (agree.iter().filter(|agrees| **agrees).count(), agree.len())
     };

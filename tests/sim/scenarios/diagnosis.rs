@@ -16,8 +16,9 @@ fn random_incidents_get_their_true_cause_and_nothing_false() {
 #[test]
 fn incidents_that_once_got_a_false_statement_get_none() {
     let seeds = [
-        1009, 1088, 1139, 1182, 1203, 1235, 1272, 1279, 1367, 1510, 1642, 1782, 1882, 2019, 2045, 2490, 2537,
-        2583, 2871, 2966, 3203,
+        353, 1009, 1088, 1139, 1182, 1203, 1235, 1272, 1279, 1367, 1510, 1642, 1782, 1882, 2019, 2045, 2490,
+        2537, 2583, 2715, 2734, 2871, 2966, 3098, 3203, 3615, 3868, 3994, 4090, 4228, 4719, 5206, 5722, 6010,
+        7260,
     ];
     let found = play(seeds, &diagnose).false_statements;
     assert!(found.is_empty(), "{}", found.join("\n"));
@@ -53,7 +54,7 @@ fn the_checker_notices_each_kind_of_false_statement() {
     let cable = Fault { paths: [(1, 3), (3, 1), (2, 3), (3, 2)].into(), ..one_way.clone() };
     let pause = Fault::new(FaultKind::Pause, [3], 8_000, 9_000);
     type Lie = fn(&mut Diagnosis);
-    let lies: [(&str, &Fault, Lie); 12] = [
+    let lies: [(&str, &Fault, Lie); 13] = [
         ("a healthy node", &pause, |it| problems(it).for_each(|problem| problem.nodes.extend([1]))),
         ("a healthy path", &one_way, |it| {
             problems(it)
@@ -79,6 +80,9 @@ fn the_checker_notices_each_kind_of_false_statement() {
         }),
         ("an early start", &cable, |it| {
             it.incidents.iter_mut().for_each(|incident| incident.start_ms -= 3_000);
+        }),
+        ("a needlessly vague start", &cable, |it| {
+            it.incidents.iter_mut().for_each(|incident| incident.unnoticed_ms = 4_000);
         }),
         ("an early end", &cable, |it| {
             it.incidents

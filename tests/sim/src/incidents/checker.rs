@@ -17,6 +17,9 @@ const LAG_MS: i64 = 3_500;
 /// Packet loss and the path MTU are measured over time, so their end is noticed later.
 const MEASURED_LAG_MS: i64 = 35_000;
 
+/// A path without traffic is probed once in this time for each link of a node to a peer.
+const PROBED_MS: i64 = 500;
+
 type Checked = Result<(), String>;
 
 macro_rules! ensure {
@@ -39,6 +42,8 @@ struct Checker<'a> {
 struct Period {
     start: Option<i64>,
     end: Option<i64>,
+    /// It says that it may have begun this much earlier.
+    unnoticed: i64,
 }
 
 /// Returns the first false statement.
@@ -50,7 +55,13 @@ pub(super) fn check(trial: &Trial, facts: &Facts, diagnosis: &Diagnosis) -> Chec
     for finding in &diagnosis.findings {
         // A finding that continues is about the present. Its start is that of an incident, which was checked above.
         let start = finding.start_ms.filter(|_| finding.end_ms.is_some());
-        let checked = checker.problem(&finding.problem, checker.period(start, finding.end_ms), 1);
+        let its = diagnosis
+            .incidents
+            .iter()
+            .filter(|it| Some(it.start_ms) == start && it.problem.cause == finding.problem.cause);
+        let unnoticed = its.map(|incident| incident.unnoticed_ms).max().unwrap_or(0);
+        let period = checker.period(start, finding.end_ms).map(|it| Period { unnoticed, ..it });
+        let checked = checker.problem(&finding.problem, period, 1);
         checked
             .and_then(|_| checker.remedy(&finding.problem))
             .map_err(|error| format!("finding \"{}\": {error}", finding.problem))?;
@@ -104,12 +115,19 @@ impl Checker<'_> {
 
     fn period(&self, start: Option<i64>, end: Option<i64>) -> Option<Period> {
         let is_exempt = start.is_some_and(|start| self.is_unknowable(start) || self.has_lost_time());
-        (!is_exempt)
-            .then(|| Period { start: start.map(|ms| self.time(ms)), end: end.map(|ms| self.time(ms)) })
+        (!is_exempt).then(|| Period {
+            start: start.map(|ms| self.time(ms)),
+            end: end.map(|ms| self.time(ms)),
+            unnoticed: 0,
+        })
     }
 
     fn incident(&self, incident: &Incident) -> Checked {
-        let period = self.period(Some(incident.start_ms), incident.end_ms);
+        let (plan, unnoticed) = (&self.trial.plan, incident.unnoticed_ms);
+        let probed = PROBED_MS * i64::from((plan.nodes - 1) * u32::from(plan.links));
+        ensure!(unnoticed <= probed, "each path is probed within {probed} ms");
+        let period =
+            self.period(Some(incident.start_ms), incident.end_ms).map(|it| Period { unnoticed, ..it });
         ensure!(incident.end_ms.is_none_or(|end| incident.start_ms <= end), "it ends before it starts");
         let began = self.problem(&incident.problem, period, incident.count)?;
         self.remedy(&incident.problem)?;
@@ -211,7 +229,8 @@ impl Checker<'_> {
             && !is_measured
             && cause != Cause::SelectiveLoss
         {
-            let begins = times.iter().any(|time| (-early..=LAG_MS).contains(&(start - time)));
+            let late = LAG_MS.max(period.unnoticed + ERROR_MS);
+            let begins = times.iter().any(|time| (-early..=late).contains(&(start - time)));
             ensure!(period.start.is_none() || begins, "nothing began at {start}");
             let ends = faults.iter().any(|fault| (-ERROR_MS..=lag).contains(&(end - fault.end)));
             ensure!(period.end.is_none() || ends, "nothing ended at {end}");
