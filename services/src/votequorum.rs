@@ -255,7 +255,8 @@ impl Votequorum {
         if self.lease.is_backed() {
             let visit =
                 ring.visits.filter(|_| ring.operational).map_or(Instant::ZERO, |visits| visits.previous);
-            answers.for_each(|(node, at)| self.arbitration.on_promise(node, at.max(visit)));
+            answers
+                .for_each(|(node, at)| self.arbitration.on_promise(node, at.max(visit), self.lease.length()));
         }
         let situation = Situation {
             node: &self.node,

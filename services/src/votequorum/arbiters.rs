@@ -2,7 +2,7 @@
 //!
 //! Safety rests on [`protocol::arbiter`] and on [`Arbiters::backing`]. The rest decides which side wins, and how soon.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use ipc::admin::{self, ArbiterStatus};
 use protocol::{
@@ -262,6 +262,3 @@ impl Contact {
 fn answers(status: ArbiterStatus) -> bool {
     !matches!(status, ArbiterStatus::Silent | ArbiterStatus::Duplicate | ArbiterStatus::Unknown)
 }
-
-/// For each other node, the latest time from which it respects this node's quorum lease.
-pub(super) type Promises = BTreeMap<NodeId, Instant>;

@@ -9,15 +9,12 @@
 //!
 //! The times are those of `corosync.toml`; the side that is not preferred claims at the time in brackets.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use protocol::{Instant, Member, NodeId, arbiter::Side};
 use votes::{NodeVotes, Tally, VoteState};
 
-use super::{
-    arbiters::{Arbiters, Promises},
-    lease::QuorumLease,
-};
+use super::{arbiters::Arbiters, lease::QuorumLease};
 use crate::node::{outbox::Outbox, settings::ArbiterList};
 
 /// This node's dealings with arbiters. Without any, it does nothing.
@@ -28,7 +25,8 @@ pub(super) struct Arbitration {
     listed: ArbiterList,
     /// The arbiters of the voter set. They differ from those of the file while a change waits.
     arbiters: Option<Arbiters>,
-    promises: Promises,
+    /// For each other node: the latest time from which it respects this node's lease, and the length that it knew then.
+    promises: BTreeMap<NodeId, (Instant, Duration)>,
     /// The members that were present when the side was last chosen. `None`: the votes have changed since.
     present: Option<Side>,
     /// Whether the claimed side has quorum with the arbiters.
@@ -53,7 +51,7 @@ const TIE_DELAY: Duration = Duration::from_millis(250);
 
 impl Arbitration {
     pub(super) fn new(this: Member) -> Self {
-        let (listed, promises) = (ArbiterList::default(), Promises::new());
+        let (listed, promises) = (ArbiterList::default(), BTreeMap::new());
         Self { this, listed, arbiters: None, promises, present: None, is_winning: false }
     }
 
@@ -91,9 +89,9 @@ impl Arbitration {
     }
 
     /// A ring with quorum has shown that this member respects this node's lease from then on.
-    pub(super) fn on_promise(&mut self, node: NodeId, since: Instant) {
+    pub(super) fn on_promise(&mut self, node: NodeId, since: Instant, length: Duration) {
         let known = self.promises.entry(node).or_default();
-        *known = since.max(*known);
+        *known = (since, length).max(*known);
     }
 
     /// The view of the installed ring is announced now. From here on, its lease rests on its own members only.
@@ -119,7 +117,7 @@ impl Arbitration {
         let Some(arbiters) = &mut self.arbiters else { return lease.set_backing(Instant::ZERO) };
         let (id, state) = (arbiters.id(), ring.node.vote_state());
         let wins = |side: &Side| state.is_some_and(|state| of_side(state, side).wins_with(id));
-        let promised = |node: NodeId| self.promises.get(&node).copied().unwrap_or(Instant::ZERO);
+        let promised = |node: NodeId| self.promises.get(&node).map_or(Instant::ZERO, |(since, _)| *since);
         let mut is_changed = self.present.is_none();
         if let Some(state) = state.filter(|_| ring.is_current || lease.is_backed()) {
             // By then, members that can be reached have answered the roll call with a promise.
@@ -156,7 +154,9 @@ impl Arbitration {
             self.is_winning = wins(arbiters.claimed());
         }
         let length = lease.length();
-        let end = |node| self.promises.get(&node).map_or(Instant::ZERO, |since| *since + length);
+        let end = |node| {
+            self.promises.get(&node).map_or(Instant::ZERO, |(since, known)| *since + length.min(*known))
+        };
         lease.set_backing(if self.is_winning { arbiters.backing(now, end) } else { Instant::ZERO });
     }
 }

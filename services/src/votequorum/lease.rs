@@ -194,6 +194,8 @@ impl QuorumLease {
     /// The ring is installed, as far as this node knows; the others may have moved on already. A lease that has expired is
     /// granted again when the token or the answers are back.
     fn renew(&mut self, now: Instant, since: Option<Instant>) -> Option<Notification> {
+        // The members know only the length in this ring. A lease from an earlier one may be longer.
+        self.expires = self.expires.map(|at| since.map_or(at, |since| at.min(since + self.length)));
         if matches!(self.decision, LeaseDecision::Quorate | LeaseDecision::Delayed) {
             let expires = if self.needs_arbiters {
                 self.expires.or(Some(Instant::ZERO))

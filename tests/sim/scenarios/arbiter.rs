@@ -192,6 +192,12 @@ fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {
     arbitration::run(Seed { value: 1_299, ..seed!() });
 }
 
+/// A ring with a poor link has long leases. The next ring has short ones, waits for a lost node, and is cut meanwhile.
+#[test]
+fn a_long_lease_does_not_outlive_the_ring_that_knew_its_length() {
+    arbitration::run(Seed { value: 2_859, ..seed!() });
+}
+
 /// `FROM` and `SEEDS` choose the runs.
 #[test]
 fn random() {
