@@ -119,9 +119,9 @@ fn run(command: Command, store: Store) -> Result<String, String> {
             let log = tracing_subscriber::fmt().with_writer(io::stderr).with_ansi(false).with_target(false);
             // The journal has its own time stamps.
             if env::var_os("JOURNAL_STREAM").is_some() {
-                log.without_time().init()
+                log.without_time().init();
             } else {
-                log.init()
+                log.init();
             }
             match service::run(store, listen)? {}
         }

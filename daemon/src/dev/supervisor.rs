@@ -63,7 +63,7 @@ pub(super) fn run(name: &str, nodes: u8) -> io::Result<()> {
         match next_request(&listener) {
             Some((Action::Quit, stream)) => break Some(stream),
             Some((action, stream)) => {
-                answer(&stream, supervisor.apply(action).map(|()| supervisor.snapshot()))
+                answer(&stream, supervisor.apply(action).map(|()| supervisor.snapshot()));
             }
             None => {}
         }

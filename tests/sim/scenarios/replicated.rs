@@ -125,7 +125,8 @@ fn a_ring_that_forms_before_the_join_does_not_make_a_contender_think_it_is_alone
 
 #[test]
 fn replicas_go_on_after_faults_that_break_the_quorum() {
-    let faults: [(&str, fn(&mut Run)); 2] = [
+    type Fault = fn(&mut Run);
+    let faults: [(&str, Fault); 2] = [
         ("two of three are back after a total partition", |run| {
             run.world.cut(["a"], ["b", "c"]);
             run.world.cut(["b"], ["c"]);
@@ -161,7 +162,7 @@ impl Planted {
     fn falsify(self, status: &mut GroupStatus) {
         match self {
             Self::AlwaysQuorate => {
-                (status.quorate_since, status.stable_ms) = (Some(0), status.stable_ms.max(1))
+                (status.quorate_since, status.stable_ms) = (Some(0), status.stable_ms.max(1));
             }
             Self::NoLeaseWait => status.stable_ms = status.stable_ms.saturating_mul(10_000),
             Self::AgreedForSafe => {}

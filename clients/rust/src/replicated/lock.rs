@@ -202,7 +202,7 @@ impl Served for Server {
                 }
                 LockEvent::Lost(id) => drop(self.open.remove(&id)),
                 LockEvent::Failed(id, error) => {
-                    self.open.remove(&id).into_iter().for_each(|open| open.result.send(Err(error.clone())))
+                    self.open.remove(&id).into_iter().for_each(|open| open.result.send(Err(error.clone())));
                 }
             }
         }

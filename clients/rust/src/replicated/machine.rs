@@ -153,7 +153,7 @@ impl<M: StateMachine> Replicated<M> {
                 match std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| finish(machine, outcome?))) {
                     Ok(result) => sender.send(result),
                     Err(_) => {
-                        sender.send(Err(Error::Invalid("the closure of a read has panicked".to_owned())))
+                        sender.send(Err(Error::Invalid("the closure of a read has panicked".to_owned())));
                     }
                 }
             };

@@ -168,7 +168,7 @@ impl Process {
                     self.participant().group().handle_status(status);
                 }
                 Incoming::Reply(Reply::Cpg(wire::Reply::Join(CsError::TryAgain)) | Reply::Refused(_)) => {
-                    is_alive = false
+                    is_alive = false;
                 }
                 _ => {}
             }
@@ -258,7 +258,7 @@ impl Process {
                             self.successes += 1;
                         }
                         (LockEvent::Renewed(_, new), Some(LockCall { held: Some((_, until, _)), .. })) => {
-                            *until = new
+                            *until = new;
                         }
                         (LockEvent::Lost(_), Some(LockCall { held: Some((_, until, release)), .. })) => {
                             // It takes most of the grace to stop its work.

@@ -232,7 +232,7 @@ impl<M: StateMachine> Replica<M> {
                 }
             }
             Message::Entry { epoch, base, entry: entry @ Entry::Start { .. } } => {
-                self.on_start(sender, epoch, base, entry)
+                self.on_start(sender, epoch, base, entry);
             }
             Message::Chunk(transfer, chunk) => {
                 self.chunks_in_flight = self.chunks_in_flight.saturating_sub(usize::from(is_own));
