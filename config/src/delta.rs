@@ -227,9 +227,13 @@ impl Comparison {
         };
         self.text("quorum.device.arbiters", &arbiters(was), &arbiters(is));
         let device = |settings: &QuorumSettings| {
+            let Some(device) = &settings.device else { return String::new() };
+            let DeviceSettings { model, votes, timeout, sync_timeout, master_wins, .. } = device;
+            let prefer = device.prefer.map(|node| format!(", prefer {node}")).unwrap_or_default();
             format!(
-                "{:?}",
-                settings.device.clone().map(|device| DeviceSettings { arbiters: Vec::new(), ..device })
+                "model {model} (votes {votes}, timeout {} ms, sync_timeout {} ms, master_wins {master_wins}{prefer})",
+                timeout.as_millis(),
+                sync_timeout.as_millis()
             )
         };
         self.text("quorum.device", &device(was), &device(is));
