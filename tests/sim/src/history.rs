@@ -331,6 +331,11 @@ impl History {
         }
     }
 
+    /// Records a pause that ends at `until`. To the node, it looks like a jump of its clock.
+    pub fn paused(&mut self, node: usize, until: Instant, by: Duration) {
+        self.nodes[node].lives.last_mut().into_iter().for_each(|life| life.jumps.push((until, by)));
+    }
+
     /// Records that a node's write is durable.
     pub fn stored(&mut self, node: usize, seq: RingSeq) {
         self.trace.number(seq.0);

@@ -542,6 +542,7 @@ impl World {
             node.paused_until = Some(until);
             let life = node.life;
             self.schedule(until, Event::Resume { node: index, life });
+            self.history.paused(index, until, duration);
             self.log(index, || format!("is paused for {duration:?}"));
         }
     }
