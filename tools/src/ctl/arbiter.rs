@@ -174,6 +174,9 @@ fn add(options: &Add, daemon: &Daemon, as_json: bool) -> Result<Exit, Failure> {
             );
         }
         warn_if_even(all.len());
+        if replaced.is_some() && all.len() == 1 || all.len() == 2 {
+            say("Until 5 s after the new arbiter has joined, one node alone cannot get the vote.");
+        }
         replaced.iter().for_each(|old| say(&leave_hint(old, &config)));
         say(&format!(
             "Run `corosync-arbiter join` as root on {}, and paste this invitation when it asks. All nodes must reach its UDP \
@@ -192,6 +195,12 @@ fn check_address(file: &File, others: &[ListedArbiter], address: SocketAddr) -> 
         return Err(invalid(format!(
             "{address} is already an arbiter. Its invitation cannot be printed again, because two machines must never share a \
              key. If the machine or the invitation was lost, repeat this command with `--replace {address}`"
+        )));
+    }
+    let is_local = |node: &corosync_client::admin::Node| node.addresses.iter().all(|ip| ip.is_loopback());
+    if address.ip().is_loopback() && !file.state.nodes.values().all(is_local) {
+        return Err(invalid(format!(
+            "{address} is another machine on each node, and two arbiters with one key cause split brain"
         )));
     }
     let mut nodes = file.state.nodes.iter();
