@@ -156,8 +156,8 @@ fn dashboard_and_alert_rules_use_metrics_of_a_real_daemon() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../packaging").join(file);
         let used = names(&fs::read_to_string(path).expect("text"));
         let missing: Vec<_> = used.difference(&there).collect();
-        // There are no clients here, and there may be no findings.
-        let absent = ["corosync_clients", "corosync_finding"];
+        // There are no clients and no arbiters here, and there may be no findings. `system::arbiter` reads that metric.
+        let absent = ["corosync_arbiter_up", "corosync_clients", "corosync_finding"];
         assert!(missing.iter().all(|name| absent.contains(&name.as_str())), "{file} uses {missing:?}");
     }
 }
