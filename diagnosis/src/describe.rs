@@ -80,8 +80,15 @@ fn of_nodes(
     // Other nodes have seen the end of a daemon, but cannot see a start whose packets do not reach them.
     let is_unseen =
         !is_startable && group.symptoms.iter().any(|it| it.event.is_some_and(|event| event.node != it.from));
+    let absent: crate::Nodes = group.symptoms.iter().filter(|it| it.is_open()).map(|it| it.from).collect();
     let ended = |how| match (is_unseen, is_now) {
         (false, _) => format!("corosync on {who} {how}"),
+        (true, true) if !absent.is_empty() && !group.nodes.is_subset(&absent) => {
+            format!(
+                "corosync on {who} {how}, and is still down or unreachable on {}",
+                timeline.names.list(&absent)
+            )
+        }
         (true, true) => format!("corosync on {who} {how}, and is still down or unreachable"),
         (true, false) => format!("corosync on {who} {how}, and then was down or unreachable"),
     };
