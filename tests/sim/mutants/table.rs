@@ -76,7 +76,7 @@ pub(crate) fn known(mutant: Mutant) -> Vec<Probe> {
             vec![Probe::Scenario { name: "the model of leases", run: one_side_has_the_vote }]
         }
         M::LeaseOutlastsGrant => scenario!(a_member_without_a_grant_of_its_own_has_no_quorum),
-        M::AnyArbiterVotes => scenario!(an_edited_file_brings_no_second_arbiter),
+        M::AnyArbiterVotes => scenario!(only_the_arbiters_of_the_voter_set_count),
         M::AnnouncedAtOnce => random(&[5]),
         M::NeededMemberAwaited => scenario!(nobody_waits_for_a_node_that_may_have_quorum_alone),
         M::RestartForgetsToWait => random(&[21]),

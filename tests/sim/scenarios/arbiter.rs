@@ -186,6 +186,17 @@ fn a_pair_keeps_its_arbiter_until_a_third_node_has_joined() {
     world.check_invariants();
 }
 
+#[test]
+fn an_edited_file_brings_no_second_arbiter() {
+    let mut world = cluster(seed!(), 2, options(2, &[0]));
+    world.cut(["a"], ["b"]);
+    world.crash("b");
+    world.options.arbiters = vec![1];
+    world.restart("b");
+    world.run_for(seconds(10));
+    assert!(world.is_quorate("a") && !world.is_quorate("b"));
+}
+
 /// Node a has promised leases to b and c, which do not reach each other. It restarts, and merges with b.
 #[test]
 fn a_restarted_node_waits_for_a_lease_that_only_its_last_incarnation_knew() {

@@ -130,12 +130,24 @@ pub(crate) fn a_member_without_a_grant_of_its_own_has_no_quorum() {
     assert!(world.is_quorate("a") && !world.is_quorate("b"));
 }
 
-pub(crate) fn an_edited_file_brings_no_second_arbiter() {
-    let mut world = sim::arbitration::cluster(seed!(), 2, sim::arbitration::options(2, &[0]));
-    world.cut(["a"], ["b"]);
-    world.crash("b");
-    world.options.arbiters = vec![1];
-    world.restart("b");
-    world.run_for(Duration::from_secs(10));
-    assert!(world.is_quorate("a") && !world.is_quorate("b"));
+/// A node claims only from the arbiters of its voter set. But a vote that it has reported outlasts a change of that set.
+pub(crate) fn only_the_arbiters_of_the_voter_set_count() {
+    let options =
+        votes::Options { node: 1, nodes: vec![votes::Voter { node: 1, votes: 1 }], ..Default::default() };
+    let (settings, _) = options.check().expect("valid options");
+    let mut report =
+        votes::NodeVotes::new(settings, votes::VoteHistory::FirstStart, votes::DiskId(1)).vote_report();
+    let voters = "version=0.1 expected=3 device=1 arbiters=7 1:1:1 2:1:2".parse().expect("a voter set");
+    report.known.decided = Some(std::sync::Arc::new(voters));
+    for (arbiters, is_quorate) in [(7, true), (8, false), (0, false)] {
+        report.device = votes::Device {
+            registered: true,
+            alive: true,
+            polled: true,
+            casts: true,
+            master_wins: false,
+            arbiters,
+        };
+        assert_eq!(votes::evaluate(std::slice::from_ref(&report)).is_quorate(), is_quorate, "{arbiters}");
+    }
 }
