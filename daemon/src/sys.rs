@@ -1,6 +1,11 @@
 //! All unsafe code of the daemon: a hook between fork and exec, the CPU's time-stamp counter, and system calls
 //! for messages, scheduling, memory, signals and descriptor tables.
 
+#[cfg(not(target_env = "gnu"))]
+compile_error!(
+    "unsupported C library: the corosync-rs daemon needs glibc, because it shares glibc's semaphores with libqb's clients"
+);
+
 mod sendmmsg;
 
 use std::{io, os::unix::process::CommandExt, process::Command};
@@ -84,22 +89,17 @@ pub(crate) fn lock_memory() -> io::Result<()> {
 
 /// Makes the allocator keep up to 16 MiB of freed memory for later messages. By default it repeatedly returns memory to
 /// the kernel, and each page that it gets back costs a page fault of up to a few microseconds.
-///
-/// Only glibc has these settings. With another C library, nothing changes.
 pub(crate) fn keep_freed_memory() {
-    #[cfg(target_env = "gnu")]
-    {
-        // Each larger block gets its own mapping. Messages are smaller, and the send queue has 8 MiB.
-        const BLOCK_BYTES_MAX: libc::c_int = 2 << 20;
-        const KEPT_BYTES_MAX: libc::c_int = 16 << 20;
-        // SAFETY: the call changes an allocator parameter, and takes no pointers.
-        unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, BLOCK_BYTES_MAX) };
-        // SAFETY: as above.
-        unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, KEPT_BYTES_MAX) };
-    }
+    // Each larger block gets its own mapping. Messages are smaller, and the send queue has 8 MiB.
+    const BLOCK_BYTES_MAX: libc::c_int = 2 << 20;
+    const KEPT_BYTES_MAX: libc::c_int = 16 << 20;
+    // SAFETY: the call changes an allocator parameter, and takes no pointers.
+    unsafe { libc::mallopt(libc::M_MMAP_THRESHOLD, BLOCK_BYTES_MAX) };
+    // SAFETY: as above.
+    unsafe { libc::mallopt(libc::M_TRIM_THRESHOLD, KEPT_BYTES_MAX) };
 }
 
-#[cfg(all(test, target_env = "gnu"))]
+#[cfg(test)]
 mod tests {
     use std::{fs, hint::black_box};
 

@@ -6,6 +6,19 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests have no loop"))]
 #![deny(unsafe_code)]
 
+// Elsewhere the code might compile, and then corrupt messages: libqb rounds the size of its rings differently on POWER and
+// MIPS, and glibc's semaphore depends on the word size and the byte order.
+#[cfg(not(all(
+    target_os = "linux",
+    any(target_arch = "x86_64", target_arch = "aarch64"),
+    target_pointer_width = "64",
+    target_endian = "little"
+)))]
+compile_error!(
+    "unsupported platform: the corosync-rs daemon and its clients need Linux on x86-64 or arm64 (64-bit, little-endian), \
+     because they share memory with libqb in the layout of those platforms"
+);
+
 pub mod admin;
 pub mod client;
 #[cfg(fuzzing)]

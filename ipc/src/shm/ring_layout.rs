@@ -1,4 +1,4 @@
-//! The layout of a ring's two files: that of libqb 2 on 64-bit little-endian Linux with glibc.
+//! The layout of a ring's two files: that of libqb 2 on Linux with glibc, on x86-64 and arm64.
 //!
 //! The header file:
 //!
@@ -19,9 +19,6 @@
 use std::ops::RangeInclusive;
 
 use crate::message::MESSAGE_BYTES_MAX;
-
-#[cfg(not(all(target_pointer_width = "64", target_endian = "little")))]
-compile_error!("the layouts of shared memory are those of 64-bit little-endian machines");
 
 pub(super) const WRITE_INDEX: usize = 0;
 pub(super) const READ_INDEX: usize = 4;
@@ -50,21 +47,12 @@ pub(crate) fn data_file_bytes() -> usize {
 
 /// Size of a data file on a machine with this page size, in bytes.
 pub(super) const fn data_file_bytes_for(page_bytes: usize) -> usize {
-    let unit = if page_bytes < ALIGNMENT_MIN { ALIGNMENT_MIN } else { page_bytes };
-    (MESSAGE_BYTES_MAX + CHUNK_MARGIN_BYTES + 1).next_multiple_of(unit)
+    (MESSAGE_BYTES_MAX + CHUNK_MARGIN_BYTES + 1).next_multiple_of(page_bytes)
 }
 
 /// The sizes of a data file that a client accepts from a server, in bytes.
 pub(super) const DATA_FILE_BYTES: RangeInclusive<usize> =
     data_file_bytes_for(4096)..=data_file_bytes_for(4 << 20);
-
-/// On some architectures, libqb aligns shared mappings to 16 KiB even if pages are smaller (`QB_FORCE_SHM_ALIGN`).
-const ALIGNMENT_MIN: usize =
-    if cfg!(any(target_arch = "powerpc64", target_arch = "mips64", target_arch = "mips64r6")) {
-        16 * 1024
-    } else {
-        4096
-    };
 
 /// Words in front of a chunk's payload.
 pub(super) const CHUNK_HEADER_WORDS: u32 = 2;
@@ -84,7 +72,7 @@ pub(super) const CONTROL_FILE_BYTES: usize = 24;
 pub(super) const CONTROL_FLOW: usize = 4;
 
 const _: () = {
-    assert!(ALIGNMENT_MIN > 4096 || data_file_bytes_for(4096) == 1_052_672);
+    assert!(data_file_bytes_for(4096) == 1_052_672);
     assert!(data_file_bytes_for(16_384) == 1_064_960);
     assert!(data_file_bytes_for(65_536) == 1_114_112);
 };

@@ -42,7 +42,7 @@ const COMMITTED: u32 = 0xA1A1_A1A1;
 
 /// The size of a ring in words: libqb rounds it up to whole pages.
 fn ring_words() -> u32 {
-    let unit = rustix::param::page_size().max(if cfg!(target_arch = "powerpc64") { 16_384 } else { 4_096 });
+    let unit = rustix::param::page_size();
     u32::try_from(1_048_589_usize.next_multiple_of(unit) / 4).expect("small")
 }
 
