@@ -11,7 +11,7 @@
 //! | connects the links, the ring and the services | [`executive`] |
 //! | routes deliveries and requests to the services | `dispatch` |
 //! | the services | `admin`, `cfg`, `cmap`, `cpg`, `evs`, `quorum`, `votequorum`, `overrun` |
-//! | what all services share | `node`, [`dlm`], [`event`] |
+//! | what all services share | `node`, [`dlm`], [`event`], [`text`] |
 
 #![forbid(unsafe_code)]
 
@@ -31,6 +31,7 @@ pub mod fuzzing;
 mod node;
 mod overrun;
 mod quorum;
+pub mod text;
 mod votequorum;
 
 pub use executive::Executive;

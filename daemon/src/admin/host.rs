@@ -12,6 +12,7 @@ use rustix::time::{ClockId, clock_gettime};
 use services::{
     event::milliseconds,
     executive::{Checked, SocketStats},
+    text::cut,
 };
 use tokio::sync::oneshot;
 
@@ -199,6 +200,6 @@ const KEYS_MAX: usize = 64;
 
 fn limited(mut lines: Vec<String>) -> Vec<String> {
     lines.truncate(LINES_MAX);
-    lines.iter_mut().for_each(|line| line.truncate(line.floor_char_boundary(LINE_BYTES_MAX)));
+    lines.iter_mut().for_each(|line| line.truncate(cut(line, LINE_BYTES_MAX).len()));
     lines
 }

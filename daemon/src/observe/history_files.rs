@@ -216,8 +216,7 @@ const SUFFIX: &str = ".jsonl";
 
 /// The leading rows of a text made of whole rows: at most `bytes_max` bytes, but at least one row.
 fn whole_rows(rows: &str, bytes_max: usize) -> &str {
-    let end = |part: &str| part.rfind('\n').map(|at| at + 1);
-    let fitting = rows.get(..rows.floor_char_boundary(bytes_max)).and_then(end);
+    let fitting = services::text::cut(rows, bytes_max).rfind('\n').map(|at| at + 1);
     let first = || rows.find('\n').map(|at| at + 1);
     fitting.or_else(first).and_then(|end| rows.get(..end)).unwrap_or(rows)
 }

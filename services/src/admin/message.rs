@@ -62,11 +62,14 @@ use protocol::{
     ring::{Class, Guarantee},
 };
 
-use crate::node::{
-    effect::{FileProposal, KeyProposal, Proposal},
-    installed_file::{Agreement, InstalledFile},
-    outbox::{OrderedMessage, Topic},
-    settings::{CommonSettings, Digest, SEPARATOR},
+use crate::{
+    node::{
+        effect::{FileProposal, KeyProposal, Proposal},
+        installed_file::{Agreement, InstalledFile},
+        outbox::{OrderedMessage, Topic},
+        settings::{CommonSettings, Digest, SEPARATOR},
+    },
+    text::cut,
 };
 
 /// Maximum size in bytes of the lines in one verdict. The last line then gives the number of lines that were left out.
@@ -412,11 +415,6 @@ fn put_nodes(nodes: &[NodeId], bytes: &mut BytesMut) {
 
 fn take_nodes(rest: &mut &[u8]) -> Result<Vec<NodeId>, AdminMessageError> {
     (0..rest.try_get_u16()?).map(|_| node(rest.try_get_u32()?)).collect()
-}
-
-/// Truncates a text to at most `bytes_max` bytes, at a character boundary.
-fn cut(text: &str, bytes_max: usize) -> &str {
-    text.get(..text.floor_char_boundary(bytes_max)).unwrap_or_default()
 }
 
 /// Joins the lines to one text. If they exceed [`LINES_BYTES_MAX`], the last line gives the number of missing lines.

@@ -17,7 +17,10 @@ use ipc::message::{
 };
 use protocol::NodeId;
 
-use crate::cmap::{Map, well_known};
+use crate::{
+    cmap::{Map, well_known},
+    text::cut,
+};
 
 /// Prefix of the keys for single nodes.
 const ERROR_PREFIX: &str = "config.reload_error.";
@@ -75,8 +78,7 @@ fn forget_reasons(map: &mut Map) {
 
 /// Truncates a text to [`TEXT_BYTES_MAX`] and replaces zero bytes, which a text in cmap cannot contain.
 fn text(text: &str) -> String {
-    let text = text.replace('\0', " ");
-    text.get(..text.floor_char_boundary(TEXT_BYTES_MAX)).unwrap_or_default().to_owned()
+    cut(text, TEXT_BYTES_MAX).replace('\0', " ")
 }
 
 #[cfg(test)]

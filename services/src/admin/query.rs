@@ -214,7 +214,10 @@ impl Queries {
 
     /// Sends the next part, unless one is in transit. The askers take turns, so that none waits for a long answer to another.
     fn send_next(&mut self, out: &mut Outbox) {
-        let Some((asked, mut rest)) = self.uploads.pop_front_if(|_| !self.is_sending) else { return };
+        if self.is_sending {
+            return;
+        }
+        let Some((asked, mut rest)) = self.uploads.pop_front() else { return };
         let part = rest.split_to(rest.len().min(PART_BYTES));
         let is_last = rest.is_empty();
         self.uploads.extend((!is_last).then_some((asked, rest)));

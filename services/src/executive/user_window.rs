@@ -41,9 +41,10 @@ impl UserWindows {
             let mut cost = 0;
             window.senders.retain(|&sender_id, unsent| {
                 let queued = queue.queued_by(sender_id);
-                while let Some(oldest) =
-                    unsent.lengths.pop_front_if(|oldest| unsent.bytes - *oldest >= queued)
+                while let Some(&oldest) = unsent.lengths.front()
+                    && unsent.bytes - oldest >= queued
                 {
+                    unsent.lengths.pop_front();
                     unsent.bytes -= oldest;
                 }
                 cost += queued + unsent.lengths.len() * EVENT_OVERHEAD_BYTES;

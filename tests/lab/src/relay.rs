@@ -93,7 +93,9 @@ impl Switch {
                     self.take(from, &buffer[..length]);
                 }
             }
-            while let Some(frame) = self.way.pop_front_if(|frame| frame.due <= Instant::now()) {
+            while self.way.front().is_some_and(|frame| frame.due <= Instant::now())
+                && let Some(frame) = self.way.pop_front()
+            {
                 self.deliver(&frame);
             }
         }
