@@ -9,7 +9,7 @@ use std::{
 };
 
 /// What runs on each node. Its comments describe how the nodes recover if this command is interrupted.
-const AGENT: &str = include_str!("agent.sh");
+const AGENT: &str = include_str!("../../../../packaging/takeover-agent");
 
 /// How often each node is told that this command is still running. The script waits for four seconds.
 const HEARTBEAT: Duration = Duration::from_secs(1);
