@@ -57,7 +57,7 @@ fn main() -> ExitCode {
         let _ = writeln!(
             io::stdout(),
             "Corosync Cluster Engine, version '{COROSYNC_VERSION}'\nCompatible with the API and configuration of that \
-             version; this is corosync in Rust {}",
+             version; this is corosync-rs {}",
             env!("CARGO_PKG_VERSION")
         );
         return Exit::Done.into();

@@ -1,31 +1,35 @@
-# packaging/build calls rpmbuild with this file, and defines `tree`, `arbiter`, `libevs`, `number` and `revision`.
+# packaging/build calls rpmbuild with this file, and defines `tree`, `arbiter`, `libevs`, `number`, `revision`
+# and `compatible`.
 
 # The binaries are already built and stripped.
 %global debug_package %{nil}
 %global __os_install_post %{nil}
+%global _build_id_links none
+%global daemon /usr/libexec/corosync-rs/corosync
 
-Name: corosync
-# With the epoch, an update does not replace this package by a later version of the corosync project.
-Epoch: 1
+Name: corosync-rs
 Version: %{number}
 Release: %{revision}
 Summary: Cluster membership, quorum and messaging for high availability
 License: MIT OR Apache-2.0
+# For pacemaker and other clients, where the distribution's corosync is not installed.
+Provides: corosync = %{compatible}
+Requires(post): (policycoreutils-python-utils if selinux-policy)
 
 %description
-Corosync provides cluster membership, quorum and totally ordered messaging
-(Totem) for Pacemaker high-availability clusters. This is a drop-in replacement
-written in Rust. All cluster traffic is encrypted and authenticated.
+corosync-rs provides cluster membership, quorum and totally ordered messaging
+(Totem) for Pacemaker high-availability clusters. It is a replacement for
+corosync, written in Rust, and independent of the corosync project. All cluster
+traffic is encrypted and authenticated.
 
-It replaces the daemon and the tools of the corosync project's package.
-Pacemaker and other clients of corosync's libraries run unmodified. The two
-daemons cannot form one cluster, so installing this package does not restart a
-running daemon: migrate all nodes together afterwards.
+Pacemaker and other clients of corosync's libraries run unmodified. The package
+can be installed beside corosync, and does not affect a running cluster.
+"corosyncctl takeover" then migrates all nodes together.
 
-%package arbiter
-Summary: Tie-breaking vote for corosync clusters of two nodes
+%package -n corosync-arbiter
+Summary: Tie-breaking vote for corosync-rs clusters of two nodes
 
-%description arbiter
+%description -n corosync-arbiter
 An arbiter runs on a third machine, and lets one half of a cluster keep quorum.
 It needs no privileges and no certificates, and serves many clusters.
 
@@ -38,7 +42,7 @@ order, and see each membership change at its position in that order.
 
 %package -n libevs-devel
 Summary: Header, pkg-config file and manual pages of libevs
-Requires: libevs = %{epoch}:%{version}-%{release}
+Requires: libevs = %{version}-%{release}
 
 %description -n libevs-devel
 Files for developing programs with libevs. evs_overview(3) has an example.
@@ -49,54 +53,58 @@ cp -a %{tree}/. %{arbiter}/. %{libevs}/. %{buildroot}/
 %post
 # pcs names a log file there, and the unit does not let the daemon create the directory.
 mkdir -p -m 750 /var/log/cluster
-if [ -d /run/systemd/system ]; then
-    if [ "$1" -eq 1 ]; then systemctl preset corosync.service || :; fi
-    systemctl daemon-reload || :
+# Not as files of the package: RPM refuses a directory that the distribution's corosync has with another mode.
+mkdir -p /etc/corosync/uidgid.d /var/lib/corosync
+# With the label of the distribution's daemon, this one runs in the domain cluster_t, which sbd and dlm_controld may talk to.
+if command -v semanage >/dev/null; then
+    semanage fcontext --add --type cluster_exec_t %{daemon} 2>/dev/null || :
+    restorecon %{daemon} || :
 fi
-/usr/libexec/corosync/after-install || :
+if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+/usr/libexec/corosync-rs/after-install || :
+
+%triggerin -- corosync
+/usr/sbin/corosync-select --refresh || :
+
+%triggerpostun -- corosync
+/usr/sbin/corosync-select --refresh || :
 
 %preun
-if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now corosync.service corosync-restart.path || :; fi
+if [ "$1" -eq 0 ]; then /usr/libexec/corosync-rs/before-remove; fi
 
 %postun
 if [ "$1" -eq 0 ]; then
-    # The corosync project's daemon would read a wrong ring sequence number from these files.
-    rm -f /var/lib/corosync/ringid_* /var/lib/corosync/votes_*
+    if command -v semanage >/dev/null; then semanage fcontext --delete %{daemon} || :; fi
     if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 fi
 
-%post arbiter
+%post -n corosync-arbiter
 if [ -d /run/systemd/system ]; then
     systemctl daemon-reload || :
     # It answers nobody until `corosync-arbiter join`.
     if [ "$1" -eq 1 ]; then systemctl enable --now corosync-arbiter.service; else systemctl try-restart corosync-arbiter.service; fi || :
 fi
 
-%preun arbiter
+%preun -n corosync-arbiter
 if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now corosync-arbiter.service || :; fi
 
 %files
 %exclude /usr/sbin/corosync-arbiter
-%exclude /usr/share/man/man8/corosync-arbiter.8
+%exclude /usr/share/man/man8/corosync-arbiter.8.gz
 /usr/sbin/corosync*
-/usr/libexec/corosync
-/usr/lib/systemd/system/corosync.service
+/usr/libexec/corosync-rs
+/usr/share/corosync-rs
+/usr/lib/systemd/system/corosync-takeover.service
 /usr/lib/systemd/system/corosync-restart.path
 /usr/lib/systemd/system/corosync-restart.service
 /usr/lib/systemd/system/run-corosync-ipc.mount
-/usr/lib/sysctl.d/05-corosync.conf
+/usr/lib/sysctl.d/05-corosync-rs.conf
 /usr/share/bash-completion/completions/corosyncctl
 /usr/share/fish/vendor_completions.d/corosyncctl.fish
 /usr/share/zsh/site-functions/_corosyncctl
-%doc /usr/share/doc/corosync
+%doc /usr/share/doc/corosync-rs
 %doc /usr/share/man/man[58]/*
-%config(noreplace) /etc/apparmor.d/corosync
-%config(noreplace) /etc/logrotate.d/corosync
-%config(noreplace) /etc/sysconfig/corosync
-%dir /etc/corosync
-%dir /etc/corosync/uidgid.d
-%dir /var/lib/corosync
-%dir /var/log/corosync
+%config(noreplace) /etc/apparmor.d/corosync-rs
 
 %files -n libevs
 /usr/lib64/libevs.so.*
@@ -109,8 +117,8 @@ if [ "$1" -eq 0 ] && [ -d /run/systemd/system ]; then systemctl disable --now co
 /usr/lib64/pkgconfig/libevs.pc
 %doc /usr/share/man/man3/*
 
-%files arbiter
+%files -n corosync-arbiter
 /usr/sbin/corosync-arbiter
 /usr/lib/systemd/system/corosync-arbiter.service
 %doc /usr/share/doc/corosync-arbiter
-%doc /usr/share/man/man8/corosync-arbiter.8
+%doc /usr/share/man/man8/corosync-arbiter.8.gz

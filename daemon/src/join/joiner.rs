@@ -1,4 +1,4 @@
-//! `corosync join`: the new machine's side. It fetches its files from a node, checks them, and starts the daemon.
+//! `corosync-rs join`: the new machine's side. It fetches its files from a node, checks them, and starts the daemon.
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a command of its own")]
 
@@ -70,7 +70,7 @@ enum JoinError {
     #[error(
         "join takes no arguments, because all users can read a command line, and shells and sudo record it. If that was an \
          invitation, revoke it now with `corosyncctl node revoke NAME` on the node that issued it, and create a new one. \
-         Then run `corosync join` and paste it, or pass it on standard input"
+         Then run `corosync-rs join` and paste it, or pass it on standard input"
     )]
     Argument,
     #[error("cannot read the invitation from standard input: {0}")]
@@ -78,7 +78,7 @@ enum JoinError {
     #[error(transparent)]
     Invitation(#[from] InvitationError),
     #[error(
-        "{} already contains a cluster configuration, and `corosync join` belongs on the new machine. If this is the new \
+        "{} already contains a cluster configuration, and `corosync-rs join` belongs on the new machine. If this is the new \
          machine and it should leave its cluster, repeat the command with --force; the old files are kept as backups",
         .0.display()
     )]
@@ -323,6 +323,10 @@ fn start(directory: &Path, file: &Path, config: &Config) -> Exit {
         // The service's daemon would read a different configuration.
         tell(format_args!("To make it a member, start the daemon with `corosync -c {}`.", file.display()));
         return Exit::Done;
+    }
+    if let Err(error) = config::selection::select_this_daemon() {
+        tell(format_args!("corosync: the files were written, but {error}"));
+        return Exit::Failed;
     }
     if !Path::new("/run/systemd/system").exists() {
         tell(

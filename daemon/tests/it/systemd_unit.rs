@@ -5,13 +5,13 @@ use std::{fs, process::Command};
 #[test]
 fn systemd_finds_nothing_wrong_with_the_units() {
     let unit = include_str!("../../../packaging/corosync.service");
-    let installed = "ExecStart=/usr/sbin/corosync ";
+    let installed = "ExecStart=/usr/libexec/corosync-rs/corosync ";
     assert!(unit.contains(installed));
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("corosync.service");
     // systemd checks that the programs exist.
     let here = env!("CARGO_BIN_EXE_corosync");
-    let unit = unit.replace("=/usr/sbin/corosync-cfgtool ", &format!("={here} "));
+    let unit = unit.replace("=/usr/libexec/corosync-rs/corosync-cfgtool ", &format!("={here} "));
     fs::write(&file, unit.replace(installed, &format!("ExecStart={here} "))).expect("written");
     let mount = directory.path().join("run-corosync-ipc.mount");
     fs::write(&mount, include_str!("../../../packaging/run-corosync-ipc.mount")).expect("written");
@@ -21,7 +21,7 @@ fn systemd_finds_nothing_wrong_with_the_units() {
     let unit = include_str!("../../../packaging/corosync-restart.service");
     let packaging =
         fs::canonicalize(concat!(env!("CARGO_MANIFEST_DIR"), "/../packaging")).expect("it exists");
-    fs::write(&restart, unit.replace("/usr/libexec/corosync", &packaging.to_string_lossy()))
+    fs::write(&restart, unit.replace("/usr/libexec/corosync-rs", &packaging.to_string_lossy()))
         .expect("written");
     let verified = Command::new("systemd-analyze")
         .args(["verify", "--man=no"])

@@ -63,7 +63,16 @@ impl Containers {
     /// node to the others, and the service `work` is a resource for pacemaker. It needs [`CLUSTER_PACKAGES`].
     #[must_use]
     pub fn boot_cluster(count: NodeNumber, cib: &str) -> Self {
-        let mut containers = Self::create(count, 1, CLUSTER_PACKAGES);
+        let mut containers = Self::create_cluster(count, 0, cib, CLUSTER_PACKAGES);
+        containers.power_on(&containers.numbers());
+        containers
+    }
+
+    /// Like [`boot_cluster`](Self::boot_cluster), but all machines are still off, and `others` more have the cluster's files
+    /// without being in its node list. `packages` must include [`CLUSTER_PACKAGES`].
+    #[must_use]
+    pub fn create_cluster(count: NodeNumber, others: NodeNumber, cib: &str, packages: &[&str]) -> Self {
+        let containers = Self::create(count + others, 1, packages);
         let mut nodes = String::new();
         for number in 1..=count {
             let address = Network::address(number);
@@ -72,8 +81,12 @@ impl Containers {
         }
         let configuration = format!("{TOTEM}nodelist {{\n{nodes}}}\n");
         run(shell(CONFIGURE_CLUSTER, &containers.directory).args([&configuration, cib]));
-        containers.power_on(&containers.numbers());
         containers
+    }
+
+    /// Runs a shell script in the file system of a machine that is off.
+    pub fn prepare(&self, number: NodeNumber, script: &str) {
+        run(shell(r#"chroot "$1/node$2" sh -euc "$3""#, &self.directory).args([&number.to_string(), script]));
     }
 
     fn create(count: NodeNumber, links: LinkNumber, packages: &[&str]) -> Self {
@@ -85,7 +98,7 @@ impl Containers {
         image::create(&directory.join("image"), &[BASE_PACKAGES, packages].concat());
         fs::copy(package(), directory.join("image/opt/ours.deb")).expect("copy the package");
         let name = package().file_name().unwrap_or_default().to_string_lossy();
-        let arbiter = package().with_file_name(name.replacen("corosync_", "corosync-arbiter_", 1));
+        let arbiter = package().with_file_name(name.replacen("corosync-rs_", "corosync-arbiter_", 1));
         // `COROSYNC_DEB` may name a package without the others. Only the arbiter's tests fail then.
         drop(fs::copy(arbiter, directory.join("image/opt/arbiter.deb")));
         let mut hosts = String::from("127.0.0.1 localhost\n");
@@ -126,10 +139,14 @@ impl Containers {
         }
     }
 
-    /// Installs this project's package on all nodes, unless Debian's corosync is [under test](Flavour::under_test).
+    /// Installs this project's package on all nodes and selects it for the next start, unless Debian's corosync is
+    /// [under test](Flavour::under_test).
     pub fn install_daemon(&self) {
         if Flavour::under_test() == Flavour::Ours {
-            self.run_on(&self.numbers(), "dpkg --install /opt/ours.deb");
+            self.run_on(
+                &self.numbers(),
+                "dpkg --install /opt/ours.deb && corosync-select --force corosync-rs",
+            );
         }
     }
 
@@ -247,6 +264,13 @@ impl Containers {
         let line = self.run(number, &format!("corosync-cmapctl -g {key}"));
         let value = line.split_once(" = ").map(|(_, value)| value.to_owned());
         value.unwrap_or_else(|| panic!("node{number} has no {key}: {line}"))
+    }
+
+    /// Copies a file of the host to a node.
+    pub fn copy(&self, file: &Path, number: NodeNumber, path: &str) {
+        let file = File::open(file).expect("open a file");
+        let status = self.command(number, &format!("cat >{path}")).stdin(file).status();
+        assert!(status.is_ok_and(|status| status.success()), "cannot write {path} on node{number}");
     }
 
     /// Whether a file exists on a node.

@@ -75,6 +75,10 @@ pub(super) fn run(init: &Init, daemon: &Daemon, as_json: bool) -> Result<Exit, F
     let is_managed = init.directory.is_none() && MANAGERS.iter().any(|program| Path::new(program).exists());
     let file = write(directory, if is_managed { CONF } else { TOML }, init, (&name, &addresses))?;
 
+    if init.directory.is_none() {
+        let failed = |error| Failure::new(format_args!("{} was written, but {error}", file.display()));
+        config::selection::select_this_daemon().map_err(failed)?;
+    }
     let is_started = init.directory.is_none() && Path::new("/run/systemd/system").exists();
     let next = if is_started {
         start(daemon, &file)?;

@@ -1,17 +1,15 @@
 //! `corosyncctl takeover`: migrates all nodes from corosync to this daemon, or rolls back, without stopping resources.
 //!
-//! A shell script does the work on each node, because nodes that run corosync have none of our binaries. This command sends
-//! the script one step at a time and evaluates the replies. If the command is interrupted, the nodes converge on one daemon
-//! on their own; the script describes how.
+//! A shell script does the work on each node, `packaging/takeover-agent`. This command sends it one step at a time over SSH,
+//! and evaluates the replies. If the command is interrupted, the nodes converge on one daemon on their own; the script describes
+//! how.
 
 mod progress;
 mod remote;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt, fs, io,
-    path::PathBuf,
-    thread,
+    fmt, io, thread,
     time::{Duration, Instant},
 };
 
@@ -26,9 +24,6 @@ use crate::Failure;
 
 #[derive(Args, Debug)]
 pub(crate) struct Takeover {
-    /// The package to install, if no node has it installed yet.
-    package: Option<PathBuf>,
-
     /// Run the preflight checks only.
     #[arg(long)]
     check: bool,
@@ -48,7 +43,7 @@ const RETURN_MAX: Duration = Duration::from_secs(60);
 /// How often the nodes are asked for their state.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One of the two daemons. They have the same unit, and their packages have the same name.
+/// One of the two daemons. Their units have the same name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Implementation {
     /// The corosync project's.
@@ -74,21 +69,13 @@ impl Implementation {
             Self::New => Duration::from_secs(10),
         }
     }
-
-    /// The script's name for it.
-    fn word(self) -> &'static str {
-        match self {
-            Self::Old => "old",
-            Self::New => "new",
-        }
-    }
 }
 
 impl fmt::Display for Implementation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Old => "corosync",
-            Self::New => "the new daemon",
+            Self::New => "corosync-rs",
         })
     }
 }
@@ -158,15 +145,16 @@ impl Cluster {
     fn lead(&mut self, target: Implementation, options: &Takeover) -> Result<Outcome, Failure> {
         let states = self.ask("state");
         if let Some(names) = self.lost() {
-            let text =
-                format!("no connection to {names}; \"ssh root@NODE\" must work from here without a prompt");
+            let text = format!(
+                "cannot reach corosync-rs on {names}; its package must be installed on all nodes, and \"ssh root@NODE\" \
+                 must work from here without a prompt"
+            );
             return Err(Failure::new(text));
         }
         let members: BTreeSet<&str> = self.nodes.iter().map(|node| node.id.as_str()).collect();
         if states.iter().flat_map(|state| &state.lines).all(|state| has_joined(state, target, &members)) {
             return Ok(Outcome::new(Exit::Done, "unchanged", format!("all nodes already run {target}")));
         }
-        self.distribute_packages(options)?;
         if !self.check(target) {
             return Ok(Outcome::new(
                 Exit::Config,
@@ -199,51 +187,9 @@ impl Cluster {
         })
     }
 
-    /// Copies both packages to each node, because each node may have to roll back on its own.
-    fn distribute_packages(&mut self, options: &Takeover) -> Result<(), Failure> {
-        if let Some(package) = &options.package {
-            let name = package.display();
-            let path = fs::canonicalize(package)
-                .map_err(|error| Failure::new(format_args!("cannot read {name}: {error}")))?;
-            let answer = self.nodes[0].ask(&format!("take {}", path.display()));
-            if answer.end != End::Done {
-                return Err(Failure::new(format_args!("cannot use {name}: {}", answer.lines.join("; "))));
-            }
-        }
-        let stocks = self.ask("packages");
-        for daemon in [Implementation::Old, Implementation::New] {
-            let word = daemon.word();
-            let has_it = |stock: &Answer| stock.lines.iter().any(|line| line == word);
-            let Some(source) = stocks.iter().position(has_it) else {
-                let advice = match daemon {
-                    // All nodes have the new package installed already.
-                    Implementation::Old => "get it with \"apt download 'corosync=3.*'\" and name its file",
-                    Implementation::New => "name its file",
-                };
-                return Err(Failure::new(format_args!(
-                    "no node has the package of {daemon}; {advice}: corosyncctl takeover FILE"
-                )));
-            };
-            let needy: Vec<usize> = (0..stocks.len()).filter(|&index| !has_it(&stocks[index])).collect();
-            if needy.is_empty() {
-                continue;
-            }
-            let package = self.nodes[source].ask(&format!("send {word}")).lines.concat();
-            for index in needy {
-                let node = &mut self.nodes[index];
-                let answer = node.send(&format!("receive {word} {}", package.len()), &package);
-                if answer.end != End::Done {
-                    let (name, reason) = (&node.name, answer.lines.join("; "));
-                    return Err(Failure::new(format_args!("cannot copy the package to {name}: {reason}")));
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// Whether all nodes can be switched. Reports all findings at once.
     fn check(&mut self, target: Implementation) -> bool {
-        let answers = self.ask(&format!("check {} {}", target.word(), self.nodes.len()));
+        let answers = self.ask(&format!("check {target} {}", self.nodes.len()));
         let checks: Vec<_> = self.nodes.iter().map(|node| node.name.as_str()).zip(&answers).collect();
         let mut is_possible = answers.iter().all(|answer| answer.end == End::Done);
         for finding in findings(&checks) {
@@ -256,9 +202,9 @@ impl Cluster {
     /// Does everything that is possible while the current daemon is running. Returns whether all nodes are alive and
     /// ready to switch.
     fn prepare(&mut self, target: Implementation) -> bool {
-        let (before, word) = (target.other(), target.word());
+        let before = target.other();
         self.order(&format!("begin {}", self.nodes.len()), "prepared")
-            && self.order(&format!("install {word}"), &format!("{target} is installed, {before} still runs"))
+            && self.order(&format!("choose {target}"), &format!("{target} is selected, {before} still runs"))
             && self.order_one("maintain")
             && self.gather(before, CONFIRMATION_MAX)
             && self.lost().is_none()
@@ -269,16 +215,13 @@ impl Cluster {
     fn change(&mut self, target: Implementation) -> bool {
         let before = target.other();
         // A node on which this fails is missing from the ring.
-        self.order(
-            &format!("swap {}", target.word()),
-            &format!("{before} has been stopped and {target} started"),
-        );
+        self.order(&format!("swap {target}"), &format!("{before} has been stopped and {target} started"));
         self.gather(target, target.formation_max())
     }
 
     /// Rolls back. Returns whether all live nodes have rolled back.
     fn go_back(&mut self, daemon: Implementation) -> bool {
-        self.order(&format!("swap {}", daemon.word()), &format!("back to {daemon}"));
+        self.order(&format!("swap {daemon}"), &format!("back to {daemon}"));
         self.gather(daemon, RETURN_MAX)
     }
 
@@ -286,7 +229,7 @@ impl Cluster {
     fn end(&mut self, daemon: Implementation) -> bool {
         self.order_one("supervise") && {
             // A node that is lost now ends maintenance mode on its own.
-            self.order(&format!("finish {}", daemon.word()), "finished");
+            self.order(&format!("finish {daemon}"), "finished");
             true
         }
     }
@@ -385,7 +328,8 @@ fn names<'a>(nodes: &[(&'a Node, &Answer)], accept: impl Fn(&str) -> bool) -> Ve
 /// daemon, whether there is quorum, whether pacemaker has its attributes back, and the members.
 fn has_joined(state: &str, daemon: Implementation, nodes: &BTreeSet<&str>) -> bool {
     let words: Vec<&str> = state.split(' ').collect();
-    words.starts_with(&["active", daemon.word(), "yes"]) && nodes.iter().all(|node| words[3..].contains(node))
+    words.starts_with(&["active", &daemon.to_string(), "yes"])
+        && nodes.iter().all(|node| words[3..].contains(node))
 }
 
 /// Whether pacemaker has restored the node's attributes.
@@ -436,17 +380,17 @@ mod tests {
     #[test]
     fn a_node_has_joined_when_it_is_ready_and_sees_all_others() {
         let nodes = BTreeSet::from(["1", "2"]);
-        assert!(has_joined("active new yes yes 1 2 3", Implementation::New, &nodes));
+        assert!(has_joined("active corosync-rs yes yes 1 2 3", Implementation::New, &nodes));
         for state in [
-            "active old yes yes 1 2 3",
-            "active new yes yes 1 3",
-            "active new no yes 1 2 3",
+            "active corosync yes yes 1 2 3",
+            "active corosync-rs yes yes 1 3",
+            "active corosync-rs no yes 1 2 3",
             "activating none no yes ",
             "",
         ] {
             assert!(!has_joined(state, Implementation::New, &nodes), "{state}");
         }
-        assert!(is_ready("active new yes yes 1 2 3") && !is_ready("active new yes no 1 2 3"));
+        assert!(is_ready("active corosync-rs yes yes 1 2 3") && !is_ready("active corosync-rs yes no 1 2 3"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //!
 //! A block that begins with `console` has commands as they are typed, after the name of the machine, and their answers:
 //! `alpha# corosyncctl status`. After `each#`, a command runs on all machines. In an answer, numbers are examples, `...` at the end
-//! of a word or of a line stands for the rest, and alone for any lines. `corosync join` gets the last line of the last
+//! of a word or of a line stands for the rest, and alone for any lines. `corosync-rs join` gets the last line of the last
 //! answer as its input. Comments such as `<!-- gamma# COMMAND -->` are what happens between the commands, and `<!-- EDITOR=COMMAND -->`
 //! types instead of the reader.
 
@@ -55,7 +55,7 @@ const PACEMAKER_PACKAGES: &[&str] = &["pcs", "resource-agents"];
 /// Types the commands of these pages. `each#` means the first `nodes` machines.
 fn follow(pages: &str, machines: Containers, nodes: NodeNumber) {
     let each: Vec<_> = (1..=nodes).collect();
-    machines.run_on(&each, "cp /opt/ours.deb /root/corosync_1_amd64.deb");
+    machines.run_on(&each, "cp /opt/ours.deb /root/corosync-rs_1_amd64.deb");
     let mut reader =
         Reader { machines, each, editor: String::new(), said: String::new(), faults: Vec::new() };
     let (mut section, mut begin, mut commands) = (String::new(), Instant::now(), 0);
@@ -163,7 +163,7 @@ fn number(place: &str) -> Option<NodeNumber> {
 /// The command, with the invitation that the reader pastes.
 fn complete(command: &str, said: &str) -> String {
     match said.lines().next_back() {
-        Some(invitation) if ["corosync join", "corosync-arbiter join"].contains(&command) => {
+        Some(invitation) if ["corosync-rs join", "corosync-arbiter join"].contains(&command) => {
             format!("echo {invitation} | {command}")
         }
         _ => command.to_owned(),
@@ -276,5 +276,5 @@ fn an_answer_may_differ_from_the_guide_in_its_numbers_and_in_what_is_left_out() 
     ));
     assert!(!is_shown(&lines("all nodes"), "no nodes") && !is_shown(&[], "a line"));
     assert!(is_same("changed 1 second ago: it ...", "changed 20 seconds ago: it was so"));
-    assert_eq!(complete("corosync join", "Run:\nsecret\n"), "echo secret | corosync join");
+    assert_eq!(complete("corosync-rs join", "Run:\nsecret\n"), "echo secret | corosync-rs join");
 }

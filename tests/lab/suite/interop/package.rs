@@ -1,4 +1,4 @@
-//! The Debian package, on a machine where Debian's corosync is installed, as on a node that migrates to this daemon.
+//! The packages, beside Debian's corosync and without it.
 //!
 //! `COROSYNC_DEB=PATH` tests a package from `packaging/build deb`.
 
@@ -12,10 +12,13 @@ use lab::{
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::{Machines, Packages};
     system_tests![
-        [Machines(REPACK)] a_running_daemon_survives_migration_and_rollback_of_the_package,
+        [Machines(REPACK)] only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it,
+        [Machines(REPACK)] the_package_works_without_corosync_and_stays_selected_when_that_is_installed,
+        [Machines(&[])] an_interrupted_selection_leaves_a_daemon_that_starts_and_can_be_repeated,
+        [Machines(RPM)] the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses,
         [Machines(&[])] an_installation_reports_configuration_errors_and_restarts_no_daemon,
         [Machines(&[])] the_unit_keeps_a_compromised_daemon_from_running_commands_as_root,
-        [Machines(&[])] a_purge_leaves_the_key_and_nothing_else,
+        [Machines(&[])] a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else,
         [Machines(&[])] the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged,
         [Machines(&[])] a_machine_has_no_package_of_the_host_that_the_test_does_not_declare,
         [Packages(&["debhelper", "gcc", "pkg-config"])] the_example_of_the_manual_works_with_the_packages_of_libevs,
@@ -23,32 +26,112 @@ pub(crate) fn tests() -> Vec<sandbox::Test> {
     ]
 }
 
-fn a_running_daemon_survives_migration_and_rollback_of_the_package() {
+fn only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it() {
     let machine = Machine::boot(REPACK);
     machine.run("cd /opt && dpkg-repack corosync");
-    let settings = machine.settings();
+    let files = machine.files();
     let corosync = machine.start_daemon();
-    assert!(!corosync.contains(" in Rust "), "{corosync}");
+    assert!(!is_ours(&corosync), "{corosync}");
 
     let report = machine.run("dpkg --install /opt/ours.deb");
-    assert!(report.contains("migrate all nodes together"), "{report}");
-    assert!(report.contains("migrating-from-corosync.md in /usr/share/doc/corosync"), "{report}");
-    machine.run("dpkg --listfiles corosync | grep -qx /usr/share/doc/corosync/migrating-from-corosync.md");
+    assert!(report.contains("corosync stays in use"), "{report}");
+    assert!(report.contains("migrating-from-corosync.md in /usr/share/doc/corosync-rs"), "{report}");
+    machine
+        .run("dpkg --listfiles corosync-rs | grep -qx /usr/share/doc/corosync-rs/migrating-from-corosync.md");
     assert_eq!(machine.daemon(), corosync, "the installation must not touch corosync");
-    // The dependencies of all packages, pacemaker's among them.
-    machine.run("apt-get check");
     machine.run("systemctl stop corosync");
-    let ours = machine.start_daemon();
-    assert!(ours.contains(" in Rust "), "{ours}");
+    assert!(!is_ours(&machine.start_daemon()), "nor its next start");
+    let refusal = machine.run("! corosync-select corosync-rs");
+    assert!(refusal.contains("corosync is running"), "{refusal}");
 
-    let report = machine.run("dpkg --install /opt/corosync_3*.deb");
-    assert!(report.contains("Stop it on all nodes"), "{report}");
-    assert_eq!(machine.daemon(), ours, "the rollback must not touch our daemon");
-    machine.run("systemctl stop corosync && rm /var/lib/corosync/ringid_* /var/lib/corosync/votes_*");
-    machine.run("systemctl unmask --runtime corosync");
+    machine.run("systemctl stop corosync && corosync-select corosync-rs");
+    let ours = machine.start_daemon();
+    assert!(is_ours(&ours) && is_ours(&machine.run("corosync -v")), "{ours}");
+    machine.run(IS_INTACT);
+    machine.run("dpkg --install /opt/ours.deb");
+    assert_eq!(machine.daemon(), ours, "an upgrade must not touch our daemon");
+    // pcs does the first, and an upgrade of corosync restarts the unit.
+    machine.run(
+        "systemctl disable corosync && systemctl enable corosync && dpkg --install /opt/corosync_3*.deb",
+    );
+    assert!(is_ours(&machine.start_daemon()) && is_ours(&machine.run("corosync -v")));
+    machine.run("systemctl show --property NoNewPrivileges corosync | grep yes");
+    machine.run(IS_INTACT);
+
+    let report = machine.run("dpkg --purge corosync-rs && ! systemctl is-active corosync");
+    assert!(report.contains("belongs to the distribution's corosync again"), "{report}");
+    assert_eq!(machine.files(), files);
+    machine.run(IS_INTACT);
+    assert!(!is_ours(&machine.start_daemon()));
+}
+
+fn the_package_works_without_corosync_and_stays_selected_when_that_is_installed() {
+    let machine = Machine::boot(REPACK);
+    machine.run("cd /opt && dpkg-repack corosync && dpkg --purge --force-depends corosync");
+    machine.run("dpkg --install /opt/ours.deb && apt-get check && systemctl is-enabled corosync");
+    // As on a Proxmox host that is in no cluster.
+    assert_eq!(machine.run("systemctl start corosync; systemctl is-active corosync || true"), "inactive");
+    machine.run(
+        "corosyncctl init one 127.0.0.1 && systemctl start pacemaker && test -e /etc/logrotate.d/corosync-rs",
+    );
+    machine.0.wait(1, "crm_node --quorum | grep -x 1");
+    let ours = machine.daemon();
+
+    machine.run("dpkg --install /opt/corosync_3*.deb && ! test -e /etc/logrotate.d/corosync-rs");
+    assert_eq!(machine.daemon(), ours);
+    assert_eq!(machine.run("corosync-select"), "corosync-rs");
+    machine.run(IS_INTACT);
+}
+
+/// The selection is killed before one of its steps after another, in both directions.
+fn an_interrupted_selection_leaves_a_daemon_that_starts_and_can_be_repeated() {
+    let machine = Machine::boot(&[]);
+    machine.run("dpkg --install /opt/ours.deb");
+    let files = machine.files();
+    let report = machine.run(
+        r#"
+        grep -v '^main "' /usr/sbin/corosync-select - --no-filename >/opt/select <<'END'
+            step() { [ $((LEFT -= 1)) -gt 0 ] || kill -9 $$; command "$@"; }
+            ln() { step ln "$@"; }; mv() { step mv "$@"; }; rm() { step rm "$@"; }; reload() { :; }
+            main "$@"
+END
+        left=1
+        while :; do
+            finished=0
+            for name in corosync-rs corosync; do
+                if LEFT=$left sh /opt/select --force $name 2>/dev/null; then finished=$((finished + 1)); fi
+                corosync -v >/dev/null && grep -q ^ExecStart= /lib/systemd/system/corosync.service || exit
+                LEFT=999 sh /opt/select --force $name && [ $(corosync-select) = $name ] || exit
+            done
+            [ $finished -lt 2 ] || break
+            # Most of the later steps repeat the first ones for another file.
+            left=$((left + 1 + left / 6))
+        done 2>/dev/null
+        echo $left"#,
+    );
+    assert!(report.parse::<u32>().is_ok_and(|steps| steps > 20), "{report}");
+    assert_eq!(machine.files(), files);
+    machine.run(IS_INTACT);
+}
+
+/// This runs the package's scripts, but neither on an RPM-based distribution nor under SELinux.
+fn the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses() {
+    let machine = Machine::boot(RPM);
+    machine.0.copy(&build_package("rpm"), 1, "/opt/ours.rpm");
+    let files = machine.files();
     let corosync = machine.start_daemon();
-    assert!(!corosync.contains(" in Rust "), "{corosync}");
-    assert_eq!(machine.settings(), settings);
+    machine.run("rpm --install --nodeps --force-debian /opt/ours.rpm");
+    assert_eq!(machine.daemon(), corosync);
+    machine.run("systemctl stop corosync && corosync-select corosync-rs && systemctl disable corosync");
+    let ours = machine.start_daemon();
+    assert!(is_ours(&ours) && is_ours(&machine.run("/usr/local/sbin/corosync -v")), "{ours}");
+    machine
+        .run("grep -P '^NoNewPrivs:\t0' /proc/$(systemctl show --property MainPID --value corosync)/status");
+    machine.run(IS_INTACT);
+
+    machine.run("rpm --erase --force-debian corosync-rs && systemctl enable corosync");
+    assert_eq!(machine.files(), files);
+    assert!(!is_ours(&machine.start_daemon()));
 }
 
 fn an_installation_reports_configuration_errors_and_restarts_no_daemon() {
@@ -57,7 +140,7 @@ fn an_installation_reports_configuration_errors_and_restarts_no_daemon() {
     machine.run("sed -i 's/nodeid: 1/nodeid: one/' /etc/corosync/corosync.conf");
     let report = machine.run("dpkg --install /opt/ours.deb");
     assert!(report.contains("/etc/corosync/corosync.conf:10:"), "{report}");
-    assert!(report.contains("Fix it before restarting the daemon"), "{report}");
+    assert!(report.contains("Fix it before you start this daemon"), "{report}");
     assert_eq!(machine.daemon(), corosync);
 }
 
@@ -71,7 +154,7 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
         "test -n \"$(find /run /var -type s ! -name notify ! -path '*/journal/socket' ! -name dev-log)\"",
         "ls /proc/*/root/run/systemd/private",
         "mkdir -p /var/lib/corosync-takeover",
-        "touch /var/lib/corosync-old.deb",
+        "touch /usr/share/corosync-rs/planted",
         "echo >>/var/log/dpkg.log",
         "touch /etc/logrotate.d/planted",
         "touch /etc/corosync/uidgid.d/planted",
@@ -84,8 +167,9 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
         "cp /bin/sh /dev/shm/planted && chmod u+s /dev/shm/planted",
     ];
     let machine = Machine::boot(&[]);
+    machine.0.install_daemon();
     machine.run(
-        "dpkg --install /opt/ours.deb && mkdir -p /etc/corosync/qdevice /var/log/cluster /run/resolvconf && cd /etc &&
+        "mkdir -p /etc/corosync/qdevice /var/log/cluster /run/resolvconf && cd /etc &&
          printf 'logging {\nto_syslog: yes\nto_stderr: no\nto_logfile: yes\nlogfile: /var/log/cluster/corosync.log\n}\n' \\
              >>corosync/corosync.conf &&
          echo nameserver 127.0.0.1 >/run/resolvconf/resolv.conf && ln -sf /run/resolvconf/resolv.conf resolv.conf &&
@@ -117,15 +201,16 @@ fn the_unit_keeps_a_compromised_daemon_from_running_commands_as_root() {
     );
 }
 
-fn a_purge_leaves_the_key_and_nothing_else() {
+fn a_purge_of_the_only_daemon_leaves_the_key_and_nothing_else() {
     let machine = Machine::boot(&[]);
-    machine.run("dpkg --install /opt/ours.deb");
+    machine.run("dpkg --purge --force-depends corosync && dpkg --install /opt/ours.deb");
+    machine.configure();
     machine.start_daemon();
     // `corosyncctl` keeps the previous configuration.
     machine
         .run("cd /etc/corosync && cp corosync.conf corosync.conf.old && cp corosync.conf corosync.toml.old");
     // Other packages depend on it, and would have to go first.
-    machine.run("dpkg --purge --force-depends corosync");
+    machine.run("dpkg --purge --force-depends corosync-rs");
     let left = machine.run(
         "find /etc /lib/systemd /usr/sbin /usr/libexec /var/lib /var/log -xdev -path /var/lib/dpkg -prune -o \
              -path '*corosync*' ! -path '*qdevice*' ! -path '*qnetd*' -print | sort",
@@ -135,7 +220,7 @@ fn a_purge_leaves_the_key_and_nothing_else() {
 
 fn the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged() {
     let machine = Machine::boot(&[]);
-    machine.run("dpkg --install /opt/ours.deb /opt/arbiter.deb");
+    machine.run("dpkg --install /opt/ours.deb /opt/arbiter.deb && corosync-select corosync-rs");
     machine.start_daemon();
     machine.run(
         "corosyncctl arbiter add 127.0.0.1 | corosync-arbiter join && corosync-arbiter list | grep ' one$'",
@@ -157,13 +242,13 @@ fn the_arbiter_runs_without_privileges_keeps_its_clusters_and_is_purged() {
 fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
     let names = |list: &str, package: &Path| {
         let script = format!(
-            r"{list} | grep -E '/usr/sbin/[a-z]|\.(service|mount|5|8)(\.gz)?$' | sed 's/.*\///; s/\.gz$//' | sort"
+            r"{list} | grep -E '/usr/(sbin|libexec/corosync-rs)/[a-z]|\.(service|mount|5|8)(\.gz)?$' | sed 's/.*\///; s/\.gz$//' | sort"
         );
         let output = Command::new("sh").args(["-c", &script, "sh"]).arg(package).output().expect("run sh");
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
     let expected = names(r#"dpkg-deb --fsys-tarfile "$1" | tar --list"#, package());
-    assert!(expected.contains("corosync.service\n") && expected.contains("corosync.8\n"), "{expected}");
+    assert!(expected.contains("corosync.service\n") && expected.contains("corosync-rs.8\n"), "{expected}");
     let rpm = build_package("rpm");
     assert_eq!(names(r#"rpm --query --package --list "$1""#, &rpm), expected);
     assert_eq!(
@@ -172,7 +257,7 @@ fn an_rpm_package_has_the_binaries_units_and_manual_pages_of_the_debian_one() {
     );
     let libevs = shell(r#"rpm --query --package --list --provides "${1%/*}"/libevs*.rpm"#, &rpm);
     for name in
-        ["/libevs.so.4\n", "/libevs.so\n", "/evs.h\n", "/libevs.pc\n", "/evs_overview.3\n", "libevs.so.4()"]
+        ["/libevs.so.4\n", "/libevs.so\n", "/evs.h\n", "/libevs.pc\n", "/evs_overview.3", "libevs.so.4()"]
     {
         assert!(libevs.contains(name), "{name}: {libevs}");
     }
@@ -214,39 +299,54 @@ struct Machine(Containers);
 impl Machine {
     fn boot(packages: &[&str]) -> Self {
         let machine = Self(Containers::boot(1, 1, packages));
-        machine.run(&format!("printf %s '{CONFIGURATION}' >/etc/corosync/corosync.conf"));
-        machine.run("head -c 256 /dev/urandom >/etc/corosync/authkey && chmod 400 /etc/corosync/authkey");
+        machine.configure();
         // As the installation of Debian's package does.
         machine.run("update-rc.d corosync defaults");
         machine.run("DPKG_MAINTSCRIPT_PACKAGE=corosync deb-systemd-helper enable corosync.service");
         machine
     }
 
+    fn configure(&self) {
+        self.run(&format!("printf %s '{CONFIGURATION}' >/etc/corosync/corosync.conf"));
+        self.run("head -c 256 /dev/urandom >/etc/corosync/authkey && chmod 400 /etc/corosync/authkey");
+    }
+
     fn run(&self, script: &str) -> String {
         self.0.run(1, script)
     }
 
-    /// Starts the installed daemon, and returns [`Self::daemon`].
+    /// Starts the selected daemon, and returns [`Self::daemon`].
     fn start_daemon(&self) -> String {
         self.run("systemctl start corosync && corosync-quorumtool -s");
         self.daemon()
     }
 
-    /// The process id and the version of the running daemon, whichever is installed.
+    /// The process id and the version of the running daemon, whichever is selected.
     fn daemon(&self) -> String {
         self.run(
             "pid=$(systemctl show --property MainPID --value corosync) && echo $pid && /proc/$pid/exe -v",
         )
     }
 
-    /// All files that an administrator may have changed.
-    fn settings(&self) -> String {
+    /// What an administrator may have changed, what a selection touches, and dpkg's diversions.
+    fn files(&self) -> String {
         self.run(
-            "cd /etc && find corosync default/corosync logrotate.d/corosync -type f | sort | xargs sha256sum",
+            "mkdir -p /usr/local && find /etc/corosync /etc/default /etc/logrotate.d /etc/systemd /usr/sbin /usr/local /usr/lib/systemd /usr/share/man \
+                 -path '*corosync*' ! -type d | sort | xargs sha256sum && dpkg-divert --list | sort",
         )
     }
 }
 
+fn is_ours(version: &str) -> bool {
+    version.contains("corosync-rs")
+}
+
+/// Whether Debian's corosync has all its files, as they were installed. A minimal host has no documentation, and the machines
+/// have their own configuration.
+pub(super) const IS_INTACT: &str =
+    "apt-get check && ! dpkg --verify corosync | grep -v -e ' c /etc/' -e '^missing */usr/share/'";
+
+const RPM: &[&str] = &["rpm"];
 const REPACK: &[&str] = &["dpkg-repack"];
 
 const CONFIGURATION: &str = "\

@@ -1,4 +1,4 @@
-//! `corosyncctl takeover` on three nodes with Debian's corosync, pacemaker, systemd and SSH.
+//! `corosyncctl takeover` on nodes with Debian's corosync, pacemaker, systemd and SSH.
 
 mod rounds;
 
@@ -9,16 +9,20 @@ use std::{
 };
 
 use lab::{
+    Network, NodeNumber,
     containers::{CLUSTER_PACKAGES, Containers},
     sandbox, system_tests,
 };
 
 use self::rounds::a_resource_keeps_running_through_many_changes_while_nodes_die;
+use super::package::IS_INTACT;
 
 pub(crate) fn tests() -> Vec<sandbox::Test> {
     use sandbox::Need::Machines;
     let mut tests = system_tests![
         [Machines(CLUSTER_PACKAGES)] a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running,
+        [Machines(SBD_PACKAGES)] a_cluster_with_sbd_gets_corosync_rs_and_loses_it_again_without_restarting_a_resource,
+        [Machines(DEVICE_PACKAGES)] two_nodes_with_a_qdevice_get_corosync_rs_and_lose_it_again_without_restarting_a_resource,
     ];
     // They take half an hour. `tests/run takeover` runs them.
     if env::var_os(rounds::NUMBER).is_some() {
@@ -36,20 +40,18 @@ fn a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running() {
     let process = nodes.run(2, PROCESS);
     assert_eq!(daemons(&nodes), ["corosync"; 3]);
 
-    // The other nodes get the package from this one.
-    nodes.run(1, "dpkg --install /opt/ours.deb");
+    nodes.run_on(&[1, 2], INSTALL);
+    let refusal = nodes.run(1, "! corosyncctl takeover");
+    assert!(refusal.contains("node3: the package corosync-rs is not installed"), "{refusal}");
+    nodes.run(3, INSTALL);
     let report = nodes.run(1, "corosyncctl takeover --check");
-    assert!(report.ends_with("all nodes can migrate to the new daemon"), "{report}");
+    assert!(report.ends_with("all nodes can migrate to corosync-rs"), "{report}");
     assert!(report.contains("a silent or paused node stays a member for"), "{report}");
-    for number in [2, 3] {
-        nodes.run(number, IS_UNTOUCHED);
-    }
+    nodes.run_on(&[1, 2, 3], IS_UNTOUCHED);
     let report = nodes.run(1, "corosyncctl takeover");
-    assert!(report.ends_with("all nodes run the new daemon"), "{report}");
+    assert!(report.ends_with("all nodes run corosync-rs"), "{report}");
     nodes.wait(2, IS_SUPERVISED);
-    assert_eq!(daemons(&nodes), ["corosync in Rust"; 3]);
-    // Their copy of the package is complete.
-    nodes.run(2, "test -e /etc/apparmor.d/corosync && test -e /etc/needrestart/conf.d/corosync.conf");
+    assert_eq!(daemons(&nodes), ["corosync-rs"; 3]);
     assert_eq!(nodes.run(2, PROCESS), process, "the resource must keep running");
 
     // During the rollback, the leading node loses power when all nodes have stopped their daemon.
@@ -70,13 +72,69 @@ fn a_cluster_migrates_and_rolls_back_while_a_resource_keeps_running() {
     nodes.wait(2, &format!("now=$({PROCESS}) && [ $now -ne 0 ] && [ $now -ne {process} ]"));
 }
 
+fn a_cluster_with_sbd_gets_corosync_rs_and_loses_it_again_without_restarting_a_resource() {
+    let cib = CIB.replace(
+        r#"name="stonith-enabled" value="false"/>"#,
+        r#"name="stonith-enabled" value="true"/><nvpair id="options-sbd" name="stonith-watchdog-timeout" value="20"/>"#,
+    );
+    let mut nodes = Containers::create_cluster(3, 0, &cib, SBD_PACKAGES);
+    for number in [1, 2, 3] {
+        nodes.prepare(number, ENABLE_SBD);
+    }
+    nodes.power_on(&[1, 2, 3]);
+    go_there_and_back(&nodes, &[1, 2, 3], "systemctl is-active sbd && pgrep -f 'sbd: watcher: Cluster'");
+}
+
+fn two_nodes_with_a_qdevice_get_corosync_rs_and_lose_it_again_without_restarting_a_resource() {
+    let mut nodes = Containers::create_cluster(2, 1, CIB, DEVICE_PACKAGES);
+    let host = Network::address(3);
+    let device = format!(
+        r"device {{\nmodel: net\nvotes: 1\nnet {{\nhost: {host}\ntls: off\nalgorithm: ffsplit\n}}\n}}"
+    );
+    for number in [1, 2] {
+        let configure = format!(r"sed -i 's/corosync_votequorum/&\n{device}/' /etc/corosync/corosync.conf");
+        nodes.prepare(number, &format!("{configure}; systemctl --quiet --root=/ enable corosync-qdevice"));
+    }
+    nodes.prepare(3, "systemctl --quiet --root=/ disable corosync pacemaker");
+    nodes.power_on(&[3]);
+    nodes.run(3, "mkdir -p /run/corosync-qnetd && systemd-run corosync-qnetd -f -s off");
+    nodes.power_on(&[1, 2]);
+    go_there_and_back(&nodes, &[1, 2], "corosync-quorumtool -s | grep '^Total votes: *3'");
+}
+
+/// Installs the package, migrates, rolls back and purges the package. `condition` must hold on all nodes after each step.
+fn go_there_and_back(nodes: &Containers, numbers: &[NodeNumber], condition: &str) {
+    let is_supervised =
+        if numbers.len() == 2 { IS_SUPERVISED.replace(" node3", "") } else { IS_SUPERVISED.to_owned() };
+    let settle = |daemon: &str| {
+        nodes.wait(2, &is_supervised);
+        for &number in numbers {
+            nodes.wait(number, condition);
+            assert_eq!(daemon_of(nodes, number), daemon);
+        }
+        nodes.run_on(numbers, IS_INTACT);
+        nodes.run(2, PROCESS)
+    };
+    let process = settle("corosync");
+    nodes.run_on(numbers, INSTALL);
+    for (command, daemon) in
+        [("corosyncctl takeover", "corosync-rs"), ("corosyncctl takeover --back", "corosync")]
+    {
+        println!("{}", nodes.run(1, command));
+        assert_eq!(settle(daemon), process, "the resource must keep running");
+    }
+    let ring = nodes.wait_ring(numbers);
+    nodes.run_on(numbers, "dpkg --purge corosync-rs");
+    assert_eq!((settle("corosync"), nodes.wait_ring(numbers)), (process, ring));
+}
+
 fn all_nodes_roll_back_if_the_new_daemon_does_not_start_on_one() {
     let nodes = Containers::boot_cluster(3, CIB);
     nodes.wait(2, IS_SUPERVISED);
     let process = nodes.run(2, PROCESS);
     nodes.run(3, OLD_DAEMON_ONLY);
 
-    nodes.run(1, "dpkg --install /opt/ours.deb");
+    nodes.run_on(&[1, 2, 3], INSTALL);
     let output =
         nodes.command(1, "corosyncctl takeover").output().expect("run nsenter, a part of util-linux");
     let report = String::from_utf8_lossy(&output.stdout);
@@ -89,26 +147,41 @@ fn all_nodes_roll_back_if_the_new_daemon_does_not_start_on_one() {
 
 /// The running daemon of each node.
 fn daemons(nodes: &Containers) -> [&'static str; 3] {
-    [1, 2, 3].map(|number| {
-        let version = nodes.run(number, "/proc/$(systemctl show --property MainPID --value corosync)/exe -v");
-        if version.contains("corosync in Rust") { "corosync in Rust" } else { "corosync" }
-    })
+    [1, 2, 3].map(|number| daemon_of(nodes, number))
+}
+
+fn daemon_of(nodes: &Containers, number: NodeNumber) -> &'static str {
+    let version = nodes.run(number, "/proc/$(systemctl show --property MainPID --value corosync)/exe -v");
+    if version.contains("corosync-rs") { "corosync-rs" } else { "corosync" }
 }
 
 /// The process of the resource.
 const PROCESS: &str = "systemctl show --property MainPID --value work";
 
-/// Makes the service fail to start while this project's package is installed. `takeover --check` does not detect that.
+/// Makes the service fail to start while this daemon is selected. `takeover --check` does not detect that.
 const OLD_DAEMON_ONLY: &str = r"
     mkdir -p /etc/systemd/system/corosync.service.d
-    printf '[Service]\nExecStartPre=/usr/bin/test ! -e /usr/sbin/corosyncctl\n' >/etc/systemd/system/corosync.service.d/old.conf
+    printf '[Service]\nExecStartPre=/usr/bin/test ! -L /usr/sbin/corosync\n' >/etc/systemd/system/corosync.service.d/old.conf
     systemctl daemon-reload
 ";
 
-/// Whether a node has corosync's package, and nothing of a takeover. Only this project's package has a version with an epoch.
-const IS_UNTOUCHED: &str = r"
-    ! test -e /var/lib/corosync-takeover &&
-    dpkg-query --show --showformat '${Version}\n' corosync | grep --quiet --invert-match :
+const INSTALL: &str = "dpkg --install /opt/ours.deb";
+
+/// Whether corosync is selected, and nothing of a takeover is left.
+const IS_UNTOUCHED: &str = "! test -e /var/lib/corosync-takeover && test $(corosync-select) = corosync";
+
+const SBD_PACKAGES: &[&str] = &["openssh-server", "openssh-client", "sbd"];
+const DEVICE_PACKAGES: &[&str] = &["openssh-server", "openssh-client", "corosync-qdevice", "corosync-qnetd"];
+
+/// sbd without a disk. There is no watchdog, but sbd resets the machine itself when it finds fault with the cluster.
+const ENABLE_SBD: &str = r"
+    sed -i 's|/dev/watchdog$|/dev/null|; s/^\(SBD_WATCHDOG_TIMEOUT\)=.*/\1=10/; s/^\(SBD_MOVE_TO_ROOT_CGROUP\)=.*/\1=no/' \
+        /etc/default/sbd
+    grep -qx SBD_WATCHDOG_DEV=/dev/null /etc/default/sbd
+    # The reset must hit the container, and never the host.
+    mkdir /etc/systemd/system/sbd.service.d
+    printf '[Service]\nExecStartPre=test ! -w /proc/sysrq-trigger\n' >/etc/systemd/system/sbd.service.d/host.conf
+    systemctl --quiet --root=/ enable sbd
 ";
 
 /// Whether pacemaker runs on all nodes and supervises the resource, and no takeover is in progress.

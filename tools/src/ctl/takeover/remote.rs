@@ -9,7 +9,7 @@ use std::{
 };
 
 /// What runs on each node. Its comments describe how the nodes recover if this command is interrupted.
-const AGENT: &str = include_str!("../../../../packaging/takeover-agent");
+const AGENT: &str = "/usr/libexec/corosync-rs/takeover-agent";
 
 /// How often each node is told that this command is still running. The script waits for four seconds.
 const HEARTBEAT: Duration = Duration::from_secs(1);
@@ -62,26 +62,18 @@ pub(super) enum End {
 impl Node {
     /// Starts the script on another machine, or locally if no host is given. It does not wait for the connection.
     pub(super) fn connect(id: &str, name: &str, host: Option<&str>) -> io::Result<Self> {
-        let bytes = AGENT.len();
         let start = format!(
-            "agent=$(mktemp /run/corosync-takeover.XXXXXX) && head -c {bytes} >$agent && exec sh $agent attend"
+            "test -x {AGENT} || {{ echo the package corosync-rs is not installed; exit 1; }}; exec {AGENT} attend"
         );
-        let mut command = match host {
-            None => Command::new("sh"),
-            Some(host) => {
-                let mut command = Command::new("ssh");
-                // The remote user may have a different shell.
-                command.args(SSH).args([host, "sh"]);
-                command
-            }
+        let mut command = Command::new(if host.is_some() { "ssh" } else { "sh" });
+        match host {
+            None => command.args(["-c", &start]),
+            // ssh joins the words, and the remote user's shell, which may be another one, splits them again.
+            Some(host) => command.args(SSH).args([host, "sh", "-c", &format!("'{start}'")]),
         };
-        // ssh joins the words, and the remote shell splits them again.
-        let start = if host.is_some() { format!("'{start}'") } else { start };
-        let mut child = command.args(["-c", &start]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let input = Arc::new(Mutex::new(child.stdin.take().expect("the input is piped")));
         let output = BufReader::new(child.stdout.take().expect("the output is piped"));
-        // If the connection has failed, the first answer reports it.
-        let _ = write(&input, AGENT.as_bytes());
         keep_lease(Arc::downgrade(&input));
         Ok(Self {
             id: id.to_owned(),
@@ -101,14 +93,9 @@ impl Node {
 
     /// Sends a command to the node, and waits until it has finished.
     pub(super) fn ask(&mut self, command: &str) -> Answer {
-        self.send(command, "")
-    }
-
-    /// Sends a command to the node, with this text as its input.
-    pub(super) fn send(&mut self, command: &str, text: &str) -> Answer {
         if let Some(input) = &self.input {
             // If the connection has ended, so has the output.
-            let _ = write(input, format!("{command}\n{text}").as_bytes());
+            let _ = write(input, format!("{command}\n").as_bytes());
         }
         let mut lines = Vec::new();
         loop {
@@ -157,15 +144,16 @@ fn keep_lease(input: Weak<Mutex<ChildStdin>>) {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, process::Output};
-
-    use super::*;
+    use std::{
+        fs,
+        process::{Command, Output},
+    };
 
     /// A directory with the script, which keeps its own files there.
     fn directory() -> tempfile::TempDir {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let path = |name: &str| directory.path().join(name).display().to_string();
-        let script = AGENT
+        let script = include_str!("../../../../packaging/takeover-agent")
             .replace("/var/lib/corosync-takeover", &path("takeover"))
             .replace("/run/corosync-takeover", &path("lease"));
         fs::create_dir(path("takeover")).expect("the directory is ours");
@@ -214,7 +202,7 @@ mod tests {
             printf '#!/bin/sh\necho "system.state_dir (str) = /x\\$(touch ran)"\n' >corosync-cmapctl
             chmod +x corosync-cmapctl
             systemctl() { :; }
-            PATH=$PWD:$PATH unit=unit at_boot=at_boot
+            PATH=$PWD:$PATH at_boot=at_boot
             begin 3"#;
         let said = String::from_utf8_lossy(&call(&directory, commands).stdout).into_owned();
         assert!(said.contains("system.state_dir has other characters"), "{said}");

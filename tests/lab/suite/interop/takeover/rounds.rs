@@ -12,7 +12,7 @@ use std::{
 
 use lab::{NodeNumber, containers::Containers};
 
-use super::{CIB, IS_SUPERVISED, PROCESS, daemons};
+use super::{CIB, INSTALL, IS_SUPERVISED, PROCESS, daemons};
 
 /// A node that loses its power.
 struct Fault {
@@ -46,6 +46,7 @@ pub(super) fn a_resource_keeps_running_through_many_changes_while_nodes_die() {
     let mut nodes = Containers::boot_cluster(3, CIB);
     nodes.wait(2, IS_SUPERVISED);
     let process = nodes.run(2, PROCESS);
+    nodes.run_on(&[1, 2, 3], INSTALL);
     let mut watcher = nodes.background(2, WATCH).stdout(Stdio::null()).spawn().expect("run nsenter");
 
     let mut longest: f64 = 0.0;
@@ -78,7 +79,6 @@ fn change_daemon(nodes: &mut Containers, fault: Option<&Fault>) -> Change {
     let before = daemons(nodes);
     let begin = uptime();
     let mut command = if before[0] == "corosync" {
-        nodes.run(1, "dpkg --install /opt/ours.deb");
         nodes.command(1, "corosyncctl takeover")
     } else {
         nodes.command(1, "corosyncctl takeover --back")
@@ -141,7 +141,7 @@ fn uptime() -> f64 {
 /// What `corosyncctl takeover` prints after each step.
 const STEPS: [&str; 7] = [
     "prepared",
-    "is installed",
+    "is selected",
     "maintenance mode",
     "in one ring",
     "has been stopped",
