@@ -1,7 +1,7 @@
 //! The invitation string that a new machine uses to join a cluster: the addresses on which a node listens, and a
 //! single-use secret.
 //!
-//! `corosyncctl node add` prints it, and `corosync join` reads it. It consists of lower-case letters and digits, 5 bits
+//! `corosyncctl node add` prints it, and `corosync-rs join` reads it. It consists of lower-case letters and digits, 5 bits
 //! each, so that it can be pasted, or read over the phone:
 //!
 //! | bytes | field     | note                                                         |

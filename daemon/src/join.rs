@@ -1,7 +1,7 @@
 //! How a new machine joins a cluster: with a single-use invitation that an administrator copies to it.
 //!
 //! ```text
-//!   corosyncctl node add delta           corosync join
+//!   corosyncctl node add delta           corosync-rs join
 //!     | invitation .......................  |      by an administrator, on standard input
 //!   a node of the cluster                the new machine
 //!     | <---------------------- connects    |      TCP, to the port of the cluster

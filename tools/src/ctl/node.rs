@@ -25,13 +25,13 @@ use crate::{Failure, local_daemon::Daemon, say};
 pub(crate) enum Node {
     /// List the nodes with their state, votes and addresses.
     List,
-    /// Add a node: print a single-use invitation for `corosync join` on the new machine.
+    /// Add a node: print a single-use invitation for `corosync-rs join` on the new machine.
     ///
     /// The new machine fetches the configuration and the cluster key from this node over TCP, on the same port number as the
     /// cluster's UDP port. The cluster does not change until then. If NAME is a configured node that is absent, the new
     /// machine replaces it. Repeat the command to renew an invitation.
     ///
-    /// The invitation is a secret. Over SSH: `corosyncctl node add NAME | ssh root@NAME corosync join`.
+    /// The invitation is a secret. Over SSH: `corosyncctl node add NAME | ssh root@NAME corosync-rs join`.
     Add {
         /// The name of the new node, usually its host name.
         name: String,
@@ -207,7 +207,7 @@ fn add(
     // Scripts and `ssh` need the invitation alone.
     if !as_json {
         say(&format!(
-            "Run `corosync join` as root on {name}, and paste this invitation when it asks. It connects to TCP port {} on this \
+            "Run `corosync-rs join` as root on {name}, and paste this invitation when it asks. It connects to TCP port {} on this \
              node.\nThe invitation gives access to the cluster key, can be used once, and expires in {}:",
             ports.join(" or "),
             words(seconds)

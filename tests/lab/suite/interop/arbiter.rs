@@ -16,7 +16,7 @@ fn pacemaker_moves_a_virtual_ip_to_the_survivor_of_two_nodes() {
     machines.run(1, "corosyncctl init shop 10.77.0.1");
     let invitation =
         |command: &str| machines.run(1, &format!("corosyncctl {command} 2>/dev/null")).trim().to_owned();
-    machines.run(2, &format!("echo {} | corosync join", invitation("node add node2")));
+    machines.run(2, &format!("echo {} | corosync-rs join", invitation("node add node2")));
     machines.wait_ring(&[1, 2]);
     machines.run(3, &format!("echo {} | corosync-arbiter join", invitation("arbiter add node3")));
     machines.run_on(&[1, 2], "systemctl start pacemaker");
