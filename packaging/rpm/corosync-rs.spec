@@ -5,6 +5,10 @@
 %global debug_package %{nil}
 %global __os_install_post %{nil}
 %global _build_id_links none
+# For reproducible builds.
+%global _buildhost reproducible
+%global use_source_date_epoch_as_buildtime 1
+%global clamp_mtime_to_source_date_epoch 1
 %global daemon /usr/libexec/corosync-rs/corosync
 
 Name: corosync-rs
