@@ -81,6 +81,21 @@ fn the_package_works_without_corosync_and_stays_selected_when_that_is_installed(
     assert_eq!(machine.daemon(), ours);
     assert_eq!(machine.run("corosync-select"), "corosync-rs");
     machine.run(IS_INTACT);
+
+    // corosync would read a file of another cluster.
+    machine.configure();
+    machine.run("sed -i 's/cluster_name: one/cluster_name: debian/' /etc/corosync/corosync.conf");
+    let check = "/usr/libexec/corosync-rs/takeover-agent check corosync 1";
+    assert!(machine.run(check).contains("fault corosync would read /etc/corosync/corosync.conf"));
+    machine.run("sed -i 's/cluster_name: debian/cluster_name: one/' /etc/corosync/corosync.conf");
+    let report = machine.run(check);
+    assert!(!report.contains("would read"), "{report}");
+    let refusal =
+        machine.run("systemctl enable pacemaker && systemctl stop corosync && ! corosync-select corosync");
+    assert!(refusal.contains("corosync does not read /etc/corosync/corosync.toml"), "{refusal}");
+    machine.run(
+        "dpkg --remove corosync-rs && ! systemctl is-enabled corosync && ! systemctl is-enabled pacemaker",
+    );
 }
 
 /// The selection is killed before one of its steps after another, in both directions.
