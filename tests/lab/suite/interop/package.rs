@@ -44,7 +44,10 @@ fn only_a_selection_changes_the_daemon_and_corosyncs_files_survive_it() {
     let refusal = machine.run("! corosync-select corosync-rs");
     assert!(refusal.contains("corosync is running"), "{refusal}");
 
-    machine.run("systemctl stop corosync && corosync-select corosync-rs");
+    machine.run("systemctl stop corosync && cp /lib/systemd/system/corosync.service /etc/systemd/system");
+    let refusal = machine.run("! corosync-select corosync-rs && rm /etc/systemd/system/corosync.service");
+    assert!(refusal.contains("would hide the unit"), "{refusal}");
+    machine.run("corosync-select corosync-rs");
     let ours = machine.start_daemon();
     assert!(is_ours(&ours) && is_ours(&machine.run("corosync -v")), "{ours}");
     machine.run(IS_INTACT);
@@ -137,7 +140,7 @@ fn the_rpm_package_shadows_corosync_and_leaves_out_what_selinux_refuses() {
     let corosync = machine.start_daemon();
     machine.run("rpm --install --nodeps --force-debian /opt/ours.rpm");
     assert_eq!(machine.daemon(), corosync);
-    machine.run("systemctl stop corosync && corosync-select corosync-rs && systemctl disable corosync");
+    machine.run("systemctl stop corosync && corosync-select corosync-rs && systemctl disable corosync && systemctl revert corosync");
     let ours = machine.start_daemon();
     assert!(is_ours(&ours) && is_ours(&machine.run("/usr/local/sbin/corosync -v")), "{ours}");
     machine
