@@ -164,7 +164,11 @@ impl Dlm {
     }
 
     fn uevent(&self, node: NodeNumber, action: &str, lockspace: &str) {
-        let event = format!("{action}@/kernel/dlm/{lockspace}");
+        // Version 4.2 of dlm_controld reads the first line, and 4.3 the variables.
+        let path = format!("/kernel/dlm/{lockspace}");
+        let event = format!(
+            "{action}@{path}\0ACTION={action}\0DEVPATH={path}\0SUBSYSTEM=dlm\0LOCKSPACE={lockspace}\0"
+        );
         let socket = UnixDatagram::unbound().expect("create a socket");
         socket.send_to(event.as_bytes(), self.root(node).join("uevents")).expect("dlm_controld runs");
     }
