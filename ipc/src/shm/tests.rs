@@ -194,13 +194,16 @@ fn our_own_indexes_are_not_read_back() {
 
 #[test]
 fn a_file_that_is_cut_breaks_its_ring_and_nothing_else() {
-    for (cut_header, bytes) in [(true, 0), (true, 4096), (false, 0), (false, 4096)] {
+    // Only whole pages disappear. The rest of a page becomes zeros, which the peer could also have written.
+    let page = rustix::param::page_size();
+    let before_semaphore = SEMAPHORE / page * page;
+    for (cut_header, bytes) in [(true, 0), (true, before_semaphore), (false, 0), (false, page)] {
         let (files, mut writer, mut reader) = ends();
         let (_other_files, mut other_writer, mut other_reader) = ends();
         let large = vec![1; 100_000];
         writer.write(&large[..]).expect("room");
         let file = if cut_header { &files.header } else { &files.data };
-        ftruncate(file, bytes).expect("cut");
+        ftruncate(file, bytes as u64).expect("cut");
         let mut pool = BytesMut::new();
         assert_eq!(reader.read(&mut pool), Err(RingError::Truncated));
         assert_eq!(reader.read(&mut pool), Err(RingError::Truncated), "for good");
