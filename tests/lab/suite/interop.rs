@@ -8,6 +8,7 @@ mod debian;
 mod differential;
 mod dlm;
 mod guide;
+mod notifyd;
 mod pacemaker;
 mod package;
 mod pcs;
@@ -26,6 +27,7 @@ pub(crate) fn tests() -> Vec<Test> {
         differential::tests(),
         dlm::tests(),
         guide::tests(),
+        notifyd::tests(),
         pacemaker::tests(),
         package::tests(),
         pcs::tests(),
