@@ -137,7 +137,7 @@ pub(crate) enum Exit {
     Done = 0,
     /// The demo, a development cluster, or an attempt to join a cluster, failed.
     Failed = 1,
-    /// The configuration file is invalid.
+    /// The configuration file is invalid, or the state directory is of a later release.
     Config = 8,
     /// The IPC server cannot start.
     Ipc = 13,

@@ -1,6 +1,6 @@
 //! Errors that keep the daemon from starting.
 
-use std::{io, net::SocketAddr};
+use std::{io, net::SocketAddr, path::PathBuf};
 
 use ipc::server::BindError;
 use tracing::error;
@@ -16,6 +16,10 @@ pub(crate) enum StartError {
     Running(SocketAddr),
     #[error("cannot create the socket for {0}: {1}")]
     Socket(SocketAddr, io::Error),
+    #[error(
+        "cannot use {0}: {1}; install that release again, or move the file away and start this node while the others have quorum"
+    )]
+    LaterState(PathBuf, String),
     #[error("{0}: {1}")]
     System(&'static str, io::Error),
 }
@@ -27,6 +31,7 @@ impl StartError {
         launch.explain(&self.to_string());
         match self {
             Self::Running(_) | Self::Ipc(BindError::InUse { .. }) => Exit::Running,
+            Self::LaterState(..) => Exit::Config,
             Self::Ipc(_) => Exit::Ipc,
             Self::Socket(..) | Self::System(..) => Exit::System,
         }

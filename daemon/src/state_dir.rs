@@ -9,7 +9,8 @@
 //!
 //! [`StateDir`] reads and writes the files. [`Store`] does this in a separate thread. If the directory is full,
 //! read-only, damaged or does not respond, the node still joins its cluster: `protocol/src/ring/state/commit.rs` describes
-//! what then keeps ring ids unique, and `votes` how vote changes wait until they are stored.
+//! what then keeps ring ids unique, and `votes` how vote changes wait until they are stored. Only a file in the format of a
+//! later release stops the daemon, before it writes anything: see [`StateDir::later_file`].
 
 #[cfg(test)]
 mod crash_tests;
@@ -121,6 +122,22 @@ impl StateDir {
     /// The file with the votes.
     pub(crate) fn votes_file(&self) -> PathBuf {
         self.disk.path(&self.votes_name())
+    }
+
+    /// A file that only a later release can read, and the error. The node must not start: it would replace the file, and forget
+    /// votes that the others count on.
+    pub(crate) fn later_file(&self, found: &Found) -> Option<(PathBuf, RecordError)> {
+        let later = |file, cause: &Unusable| match cause {
+            Unusable::Record(error @ RecordError::Later { .. }) => Some((file, *error)),
+            _ => None,
+        };
+        if let LoadedVotes::Unusable(cause) = &found.votes
+            && let Some(later) = later(self.votes_file(), cause)
+        {
+            return Some(later);
+        }
+        let Origin::Unusable(cause) = &found.ring_seq.origin else { return None };
+        later(self.ring_seq_file(), cause)
     }
 }
 

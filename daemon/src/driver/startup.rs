@@ -9,7 +9,10 @@ use tracing::{error, info};
 use votes::VoteHistory;
 
 use super::{executor::Executor, network::Network};
-use crate::state_dir::{Loaded, LoadedVotes, Origin, StateDir, Unusable};
+use crate::{
+    start_error::StartError,
+    state_dir::{Loaded, LoadedVotes, Origin, StateDir, Unusable},
+};
 
 /// Startup progress. Afterwards, it retries the sockets that are missing.
 #[derive(Debug)]
@@ -59,6 +62,12 @@ impl Startup {
     /// Runs the startup steps that can proceed now.
     pub(super) fn advance(&mut self, now: Instant, executor: &mut Executor<'_>) {
         if let Step::State { until } = self.step {
+            if let Some((file, cause)) =
+                executor.io.store.found().and_then(|found| self.state.later_file(found))
+            {
+                let failed = StartError::LaterState(file, cause.to_string());
+                return executor.shutdown.exit_now(failed.exit(executor.io.launch));
+            }
             let found = match executor.io.store.take_found() {
                 Some(found) => found,
                 None if until <= now => executor.io.store.give_up(),

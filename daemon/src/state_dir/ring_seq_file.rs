@@ -6,7 +6,8 @@
 //!
 //! The number after the name is the version of the format. A later release may add fields before the checksum without
 //! changing the version; this release ignores them, so a node can be downgraded. The version changes only for a file that
-//! earlier releases must not use.
+//! earlier releases must not use. All versions keep the name, the version and the checksum in their places, and the size limit,
+//! so that a file of a later release can be told from a damaged one.
 
 use protocol::{NodeId, RingSeq};
 
@@ -26,9 +27,14 @@ pub(crate) enum RecordError {
         /// Length of the file in bytes.
         have: usize,
     },
-    /// Another release wrote the file.
-    #[error("it has the format of another release")]
-    Version,
+    /// The file is intact, and a later release wrote it.
+    #[error("a later release has written it in format {found}, and this release reads format {known}")]
+    Later {
+        /// The version in the file.
+        found: u32,
+        /// The version of this release.
+        known: u32,
+    },
     /// The checksum does not match, or a field is missing.
     #[error("its content is damaged")]
     Damaged,
@@ -51,10 +57,10 @@ impl Record {
 
     /// Reads a record of this release, or of a later one with the same version.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
-        if bytes.len() < BYTES {
-            return Err(RecordError::Length { have: bytes.len() });
-        }
-        let text = checked(bytes, MAGIC, VERSION)?;
+        let text = checked(bytes, MAGIC, VERSION).map_err(|error| match error {
+            RecordError::Damaged if bytes.len() < BYTES => RecordError::Length { have: bytes.len() },
+            error => error,
+        })?;
         let field = |name: &str| {
             let mut fields = text.split(' ').filter_map(|word| word.split_once('='));
             let (_, digits) = fields.find(|(found, _)| *found == name)?;
@@ -69,13 +75,14 @@ impl Record {
 /// The text of a file before its checksum. The file begins with `magic` and the version, and ends with the checksum.
 pub(super) fn checked<'a>(bytes: &'a [u8], magic: &str, version: u32) -> Result<&'a str, RecordError> {
     let text = std::str::from_utf8(bytes).map_err(|_| RecordError::Damaged)?;
-    let rest = text.strip_prefix(magic).ok_or(RecordError::Damaged)?;
-    if rest.split(' ').next().and_then(|found| found.parse().ok()) != Some(version) {
-        return Err(RecordError::Version);
-    }
     let (text, sum) = text.rfind("crc=").map(|at| text.split_at(at)).ok_or(RecordError::Damaged)?;
     let is_whole = sum == format!("crc={:08x}\n", crc32(text.as_bytes()));
-    if is_whole { Ok(text) } else { Err(RecordError::Damaged) }
+    match text.strip_prefix(magic).filter(|_| is_whole).and_then(|rest| rest.split(' ').next()?.parse().ok())
+    {
+        Some(found) if found == version => Ok(text),
+        Some(found) if found > version => Err(RecordError::Later { found, known: version }),
+        _ => Err(RecordError::Damaged),
+    }
 }
 
 /// The CRC-32 of zlib and Ethernet.
@@ -116,9 +123,12 @@ mod tests {
     }
 
     #[test]
-    fn a_later_version_is_named_as_such() {
-        let later = record().encode().replacen(" 1 ", " 2 ", 1);
-        assert_eq!(Record::decode(later.as_bytes()), Err(RecordError::Version));
+    fn a_later_version_is_told_from_a_damaged_one() {
+        let body = "corosync-ringid 2 ";
+        let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
+        assert_eq!(Record::decode(later.as_bytes()), Err(RecordError::Later { found: 2, known: 1 }));
+        let damaged = record().encode().replacen(" 1 ", " 3 ", 1);
+        assert_eq!(Record::decode(damaged.as_bytes()), Err(RecordError::Damaged));
     }
 
     #[test]

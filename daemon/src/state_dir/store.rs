@@ -126,7 +126,12 @@ impl Store {
         self.order(|work| work.read = true);
     }
 
-    /// The state of earlier incarnations, when it was read. Ring sequences above theirs are reserved then.
+    /// The state of earlier incarnations, when it was read. Nothing is written before it is taken.
+    pub(crate) fn found(&self) -> Option<&Found> {
+        self.found.as_deref()
+    }
+
+    /// Takes that state. Ring sequences above theirs are reserved then.
     pub(crate) fn take_found(&mut self) -> Option<Found> {
         let found = self.found.take()?;
         Some(self.continue_from(*found))

@@ -170,8 +170,9 @@ mod tests {
 
     #[test]
     fn a_later_version_is_named_as_such() {
-        let later = record().encode().replacen(" 2 ", " 3 ", 1);
-        assert_eq!(VotesRecord::decode(later.as_bytes()), Err(RecordError::Version));
+        let body = "corosync-votes 3 node=2\n";
+        let later = format!("{body}crc={:08x}\n", crc32(body.as_bytes()));
+        assert_eq!(VotesRecord::decode(later.as_bytes()), Err(RecordError::Later { found: 3, known: 2 }));
     }
 
     #[test]

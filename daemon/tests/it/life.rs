@@ -237,6 +237,24 @@ fn a_damaged_state_file_is_named_and_never_believed() {
 }
 
 #[test]
+fn a_state_file_of_a_later_release_stops_the_daemon_and_stays_unchanged() {
+    for (file, body) in [("ringid_1", "corosync-ringid 7 new=1 "), ("votes_1", "corosync-votes 7 new=1\n")] {
+        let cluster = Cluster::of(&["127.0.0.1"]);
+        let state = cluster.prepare(1, "one").join("state");
+        let sum = crc::Crc::<u32>::new(&crc::CRC_32_ISO_HDLC).checksum(body.as_bytes());
+        let text = format!("{body}crc={sum:08x}\n");
+        fs::create_dir(&state).expect("created");
+        fs::write(state.join(file), &text).expect("written");
+        let mut daemon = cluster.start("one");
+        assert_eq!(daemon.wait().code(), Some(8));
+        let log = daemon.log();
+        assert!(log.contains(&format!("state/{file}: a later release has written it in format 7")), "{log}");
+        assert_eq!(fs::read_to_string(state.join(file)).expect("it is there"), text);
+        assert!(!(state.join("ringid_1").exists() && state.join("votes_1").exists()));
+    }
+}
+
+#[test]
 fn a_state_file_of_corosync_is_a_note() {
     let cluster = Cluster::of(&["127.0.0.1"]);
     let directory = cluster.prepare(1, "one");
