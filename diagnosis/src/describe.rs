@@ -116,6 +116,10 @@ fn of_nodes(
                 Some(Detail::NoRoute) => {
                     (format!("it {has} no route to {peers}"), "ip route; restore the route")
                 }
+                Some(Detail::Unknown) => (
+                    format!("its interface {is} not usable"),
+                    "corosyncctl doctor; that node runs a later release",
+                ),
                 _ => (
                     format!("no interface {has} its address"),
                     "ip -br addr; restore the address, a restart is not needed",

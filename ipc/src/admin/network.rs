@@ -40,6 +40,9 @@ pub enum NetworkFault {
         /// These peers.
         nodes: Vec<u32>,
     },
+    /// A fault that another release reports.
+    #[serde(other)]
+    Unknown,
 }
 
 impl NetworkFault {
@@ -51,13 +54,14 @@ impl NetworkFault {
             Self::NoAddress => Cause::NoAddress,
             Self::NoRoute { .. } => Cause::NoRoute,
             Self::Filtered { .. } => Cause::Filtered,
+            Self::Unknown => Cause::Unknown,
         }
     }
 
     /// The peers that it concerns. Empty: all.
     pub fn nodes(&self) -> &[u32] {
         match self {
-            Self::InterfaceDown | Self::NoCarrier | Self::NoAddress => &[],
+            Self::InterfaceDown | Self::NoCarrier | Self::NoAddress | Self::Unknown => &[],
             Self::NoRoute { nodes } | Self::Filtered { nodes } => nodes,
         }
     }
@@ -69,6 +73,7 @@ impl fmt::Display for NetworkFault {
             Self::InterfaceDown => return f.write_str("the interface is down"),
             Self::NoCarrier => return f.write_str("the interface has no carrier"),
             Self::NoAddress => return f.write_str("no interface has the address"),
+            Self::Unknown => return f.write_str("the interface cannot be used"),
             Self::NoRoute { nodes } => ("there is no route", nodes),
             Self::Filtered { nodes } => ("the local packet filter blocks packets", nodes),
         };
