@@ -61,6 +61,12 @@ impl Arbiter {
     /// The answer to a datagram, which is never longer than that. Only an authentic claim gets one, and it affects only its own
     /// cluster. `from` is for the log.
     pub fn handle_datagram(&mut self, now: Instant, from: SocketAddr, datagram: &[u8]) -> Option<Vec<u8>> {
+        if let Some((key, version)) = ArbiterKeyId::of_later(datagram) {
+            let cluster = self.clusters.get(&key)?.invitation.cluster();
+            let suppressed = self.strangers.admit(now, ())?;
+            warn!(%from, cluster, version, suppressed, "ignoring a later protocol version: upgrade corosync-arbiter");
+            return None;
+        }
         let key = ArbiterKeyId::of(datagram)?;
         let Some(cluster) = self.clusters.get_mut(&key) else {
             if let Some(suppressed) = self.strangers.admit(now, ()) {

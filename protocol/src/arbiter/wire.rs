@@ -11,7 +11,7 @@
 //! | 46..    | side    | only in a claim: node ids (4 each)                                       |
 //! | last 16 | tag     | HMAC-SHA256 of all bytes before it, truncated as in RFC 4868             |
 //!
-//! Integers are big-endian. An answer is never longer than a claim.
+//! Integers are big-endian. An answer is never longer than a claim. All versions begin with the version and the key id.
 
 use std::fmt;
 
@@ -176,6 +176,12 @@ impl ArbiterKeyId {
     pub fn of(datagram: &[u8]) -> Option<Self> {
         let is_valid = (HEAD_BYTES + TAG_BYTES..=DATAGRAM_BYTES_MAX).contains(&datagram.len());
         (is_valid && datagram[0] == VERSION).then(|| Self((&datagram[1..]).get_u64()))
+    }
+
+    /// The key that a datagram of a later version names, and that version. Neither is authenticated.
+    pub fn of_later(datagram: &[u8]) -> Option<(Self, u8)> {
+        let (version, mut rest) = datagram.split_first().filter(|(version, _)| **version > VERSION)?;
+        Some((Self(rest.try_get_u64().ok()?), *version))
     }
 }
 
