@@ -182,7 +182,7 @@ fn complain(as_json: bool, message: &str) {
 
 fn print_error(message: &str) {
     // A failed write cannot be reported anywhere.
-    let _ = writeln!(io::stdout(), "{}", json!({ "error": message }));
+    let _ = print_json(&json!({ "error": message }));
 }
 
 fn run(options: &Options) -> Result<Exit, Failure> {
@@ -224,9 +224,17 @@ fn exit(quorate: bool) -> Exit {
 }
 
 fn print(as_json: bool, json: &impl serde::Serialize, text: &str) -> io::Result<()> {
-    if as_json {
-        writeln!(io::stdout(), "{}", serde_json::to_string_pretty(json)?)
-    } else {
-        write!(anstream::stdout(), "{text}")
+    if as_json { print_json(json) } else { write!(anstream::stdout(), "{text}") }
+}
+
+/// Prints the fields of a struct or a map, after the version of the format. That changes only if a field is removed, renamed or
+/// retyped: see `docs/reference/stability.md`.
+fn print_json(fields: &impl serde::Serialize) -> io::Result<()> {
+    #[derive(serde::Serialize)]
+    struct Document<T> {
+        format_version: u32,
+        #[serde(flatten)]
+        fields: T,
     }
+    writeln!(io::stdout(), "{}", serde_json::to_string_pretty(&Document { format_version: 1, fields })?)
 }

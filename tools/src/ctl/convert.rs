@@ -10,7 +10,7 @@ use clap::Args;
 use config::convert::{Change, Conversion, Fate, convert, pointer};
 use serde_json::{Value, json};
 
-use super::Exit;
+use super::{Exit, print_json};
 use crate::Failure;
 
 #[derive(Args, Debug)]
@@ -39,7 +39,7 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
         Err(problems) => {
             if as_json {
                 let list: Vec<String> = problems.iter().map(ToString::to_string).collect();
-                writeln!(io::stdout(), "{:#}", json!({ "errors": list }))?;
+                print_json(&json!({ "errors": list }))?;
             }
             writeln!(io::stderr(), "{problems}")?;
             return Ok(Exit::Config);
@@ -66,7 +66,7 @@ pub(crate) fn run(options: &Convert, as_json: bool) -> Result<Exit, Failure> {
         if options.output.is_none() {
             value["text"] = conversion.text.into();
         }
-        writeln!(io::stdout(), "{value:#}")?;
+        print_json(&value)?;
         return Ok(Exit::Done);
     }
     for change in &conversion.changes {

@@ -51,7 +51,6 @@ impl Progress {
                 |step| json!({ "seconds": step.after.as_secs_f64(), "nodes": step.nodes, "text": step.text }),
             )
             .collect();
-        let _ =
-            writeln!(io::stdout(), "{:#}", json!({ "outcome": outcome, "message": text, "steps": steps }));
+        let _ = crate::ctl::print_json(&json!({ "outcome": outcome, "message": text, "steps": steps }));
     }
 }
