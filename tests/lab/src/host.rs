@@ -87,8 +87,14 @@ impl Host {
 
     /// Kills every process of the host, like a power failure.
     pub fn kill_all(&self) {
+        self.kill_all_but(0);
+    }
+
+    /// The same, except for one process.
+    pub fn kill_all_but(&self, spared: u32) {
         loop {
-            let victims = self.processes();
+            let mut victims = self.processes();
+            victims.retain(|&pid| pid != spared);
             if victims.is_empty() {
                 return;
             }

@@ -110,24 +110,35 @@ impl View {
     /// Waits until exactly these nodes agree that they are a quorate cluster in which the resource runs once. Returns
     /// the node on which it runs.
     pub fn wait_settled(cluster: &Cluster, nodes: &[NodeNumber]) -> NodeNumber {
+        let mut last = Err(String::new());
+        eventually(PATIENCE, || {
+            last = Self::settled(cluster, nodes);
+            last.is_ok().then_some(())
+        });
+        last.unwrap_or_else(|lack| panic!("nodes {nodes:?} do not form a cluster: {lack}"))
+    }
+
+    /// The same without waiting.
+    ///
+    /// # Errors
+    /// What is still missing.
+    pub fn settled(cluster: &Cluster, nodes: &[NodeNumber]) -> Result<NodeNumber, String> {
         let expected: BTreeSet<_> = nodes.iter().copied().collect();
         let is_ready = |view: &Self| {
             let is_settled = view.quorate && !view.unsettled && view.running_on.len() == 1;
             is_settled && view.online == expected && view.dc.is_some_and(|dc| expected.contains(&dc))
         };
-        let mut last = Vec::new();
-        let agreed = eventually(PATIENCE, || {
-            last = nodes.iter().map(|&number| Self::of(cluster, number)).collect();
-            let first = last[0].clone().filter(|view| is_ready(view))?;
-            let node = *first.running_on.first()?;
-            // Compare the report of `crm_mon` with the resource's state file.
-            let really = running_on(cluster).into_iter().filter(|number| expected.contains(number));
-            (last.iter().all(|view| view.as_ref() == Some(&first)) && really.eq([node])).then_some(node)
-        });
-        let running = running_on(cluster);
-        agreed.unwrap_or_else(|| {
-            panic!("nodes {nodes:?} do not form a cluster: {last:#?}; the resource runs on {running:?}")
-        })
+        let mut agreed = None;
+        for &number in nodes {
+            match Self::of(cluster, number) {
+                Some(view) if is_ready(&view) && *agreed.get_or_insert(view.clone()) == view => {}
+                view => return Err(format!("node {number} has {view:?}, the others {agreed:?}")),
+            }
+        }
+        // Compare the report of `crm_mon` with the resource's state file.
+        let really = &running_on(cluster) & &expected;
+        let node = really.first().filter(|_| agreed.as_ref().is_some_and(|view| view.running_on == really));
+        node.copied().ok_or_else(|| format!("they have {agreed:?}, but the resource runs on {really:?}"))
     }
 
     fn parse(xml: &str) -> Self {

@@ -32,6 +32,7 @@ mod quorum;
 mod replicated;
 mod report;
 mod rights;
+mod soak;
 mod start;
 mod state_dir;
 mod tutorial;
@@ -68,6 +69,7 @@ pub(crate) fn tests() -> Vec<Test> {
         replicated::tests(),
         report::tests(),
         rights::tests(),
+        soak::tests(),
         start::tests(),
         state_dir::tests(),
         control::tests(),
