@@ -339,4 +339,15 @@ mod tests {
         }
         assert_eq!(overruns.holds.len(), HOLDS_MAX);
     }
+
+    #[test]
+    fn messages_of_earlier_releases_are_read() {
+        let encode = |(reader, group): (Priority, Option<GroupName>)| {
+            message(reader, group.as_ref().map_or(Audience::Evs, Audience::Group)).head.to_vec()
+        };
+        let examples = [(Priority::Pacemaker, None), (Priority::Manager, GroupName::new(b"group"))];
+        samples::check_bytes("wire/overrun", &[1, 2], examples.map(encode), |bytes| {
+            decode(bytes).map(encode)
+        });
+    }
 }

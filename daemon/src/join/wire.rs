@@ -274,4 +274,19 @@ mod tests {
         assert!(forged.reply(&recording.hello, &Key::new([3; 32])).is_err());
         assert!(read(&recording, Key::default(), 2).is_err());
     }
+
+    #[test]
+    fn joins_of_earlier_releases_have_the_same_bytes() {
+        let Recording { hello, reply, request, answer } = record("text");
+        samples::check_equal("join/exchange", [&hello[..], &reply, &request, &answer]);
+        let welcome = |is_conf: bool| {
+            let key = is_conf.then(|| ClusterKey(b"key".to_vec().into()));
+            Ok(Welcome { nodeid: 4, is_conf, text: "text".into(), key, pending_key: b"pending".into() })
+        };
+        let examples =
+            [Err("reason".to_owned()), welcome(false), welcome(true)].map(|answer| encode_answer(&answer));
+        samples::check_bytes("join/answers", &[0], examples, |bytes| {
+            Some(encode_answer(&decode_answer(bytes)?).to_vec())
+        });
+    }
 }

@@ -41,3 +41,24 @@ pub(super) fn record(path: &Path, file: &InstalledFile) -> io::Result<()> {
     let Some(Agreement { forced, seq, rep, round }) = file.agreement else { return Ok(()) };
     replace::record(path, file.digest, &format!("{forced} {seq} {rep} {round}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn agreements_of_earlier_releases_are_read() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let [path, records] =
+            ["corosync.toml", "corosync.toml.agreed"].map(|name| directory.path().join(name));
+        let text = ConfigText::new("[totem]\ntoken = 900\n", &path).expect("valid");
+        let agreement = Some(Agreement { forced: 1, seq: 2, rep: 3, round: 4 });
+        record(&path, &InstalledFile { agreement, ..describe(&path, &text, Vec::new()) }).expect("written");
+        for (_, sample) in samples::files("agreed.txt", &fs::read(&records).expect("it is there")) {
+            fs::write(&records, sample).expect("written");
+            assert_eq!(describe(&path, &text, Vec::new()).agreement, agreement);
+        }
+    }
+}

@@ -209,4 +209,19 @@ mod tests {
         assert!(text.len() <= BYTES_MAX, "{} bytes", text.len());
         assert_eq!(VotesRecord::decode(text.as_bytes()), Ok(record));
     }
+
+    #[test]
+    fn votes_of_earlier_releases_are_read() {
+        let mut record = record();
+        let seats =
+            [(1, 2, Some(DiskId(3))), (4, 5, None)].map(|(node, votes, disk)| Seat { node, votes, disk });
+        let tie_breaker = Some(TieBreaker::List(vec![4, 1].into()));
+        let rules =
+            Rules { device_votes: 6, master_wins: true, tie_breaker, arbiters: 7, ..Rules::default() };
+        record.votes.known.pending.push(Arc::new(VoterSet::new(seats.into(), rules).expect("countable")));
+        record.votes.addresses = [((1, 0), "192.0.2.1:5405".parse().expect("an address"))].into();
+        for (path, sample) in samples::files("votes.txt", record.encode().as_bytes()) {
+            assert_eq!(VotesRecord::decode(&sample).as_ref(), Ok(&record), "{}", path.display());
+        }
+    }
 }

@@ -8,4 +8,5 @@ mod demo;
 mod dev;
 mod life;
 mod node;
+mod samples;
 mod systemd_unit;

@@ -25,6 +25,7 @@ mod reconfigure;
 mod redundancy;
 mod relay;
 mod replay;
+mod samples;
 mod sender_keys;
 mod sessions;
 mod sizes;

@@ -575,4 +575,21 @@ mod tests {
         assert_eq!(Note::decode(b"\x80\x03\x01"), Err(NoteError::Unknown(3, 1)));
         assert_eq!(Note::decode(b"\x80\x02\x05\0\0\0\0\0\0\0\0"), Err(NoteError::Unknown(2, 5)));
     }
+
+    #[test]
+    fn notes_of_earlier_releases_are_read() {
+        let examples = [
+            Note::News {
+                digest: 1,
+                version: 2,
+                agreement: Agreement { forced: 3, seq: 4, rep: 5, round: 6 },
+            },
+            Note::Have { digest: 1, edited: 2 },
+            Note::Ask(1, 2),
+            Note::Piece { digest: 1, offset: 2, total: 30, bytes: Bytes::from_static(b"text") },
+        ];
+        samples::check_bytes("wire/config-sync", &[1, 2], examples.map(|note| note.encode()), |bytes| {
+            Some(Note::decode(bytes).ok()?.encode().into())
+        });
+    }
 }

@@ -553,4 +553,52 @@ mod tests {
         assert_eq!(told.last().map(String::as_str), Some(format!("and {left_out} more lines").as_str()));
         assert!(bad(&["x".repeat(100_000)]).encode().len() <= 30 + LINES_BYTES_MAX);
     }
+
+    #[test]
+    fn messages_of_earlier_releases_are_read() {
+        let (target, text) = (Member { node: node(1), boot: BootId(2) }, || "text".to_owned());
+        let proposals = [false, true].into_iter().flat_map(|force| {
+            let file = FileProposal { text: Bytes::from_static(b"file"), base: [1, 2, 3], force };
+            [Proposal::Key(KeyProposal { wrapped: Bytes::from_static(b"key"), force }), Proposal::File(file)]
+        });
+        let reloads = (1..).zip(proposals.map(Some).chain([None]));
+        let common = CommonSettings { nodes: vec![node(1)], values: [("name".to_owned(), text())].into() };
+        let verdicts = [
+            CheckVerdict::Good(common),
+            CheckVerdict::Bad(vec![text()]),
+            CheckVerdict::NoQuorum("reason".to_owned()),
+            CheckVerdict::Absent(vec![node(1)]),
+        ];
+        let answers = [
+            RestartAnswer::Agreed,
+            RestartAnswer::Second,
+            RestartAnswer::Needed,
+            RestartAnswer::Refused(text()),
+        ];
+        let agreement = Some(Agreement { forced: 7, seq: 8, rep: 9, round: 10 });
+        let state = MemberState {
+            settings: Digest::from_parts([1, 2, 3]),
+            key: Fingerprint(4),
+            stored_key: Fingerprint(5),
+            stored_votes: 6,
+            file: InstalledFile {
+                agreement,
+                ..InstalledFile::new(Bytes::from_static(b"file"), 11, vec![node(12)])
+            },
+        };
+        let others = [
+            AdminMessage::Kill { target, reason: text() },
+            AdminMessage::ExpectPause { target, seconds: 3 },
+            AdminMessage::Restart(target),
+            AdminMessage::Admit(node(1)),
+            AdminMessage::State(state),
+        ];
+        let examples = (reloads.map(|(number, proposal)| AdminMessage::Reload { number, proposal }))
+            .chain(verdicts.map(|verdict| AdminMessage::CheckVerdict { round: round(), verdict }))
+            .chain(answers.map(AdminMessage::RestartAnswer))
+            .chain(others);
+        samples::check_bytes("wire/admin", &[1], examples.map(|message| message.encode()), |bytes| {
+            Some(AdminMessage::decode(&Bytes::copy_from_slice(bytes)).ok()?.encode().into())
+        });
+    }
 }

@@ -446,4 +446,24 @@ mod tests {
         }
         assert_eq!(decode(&bytes(&part(false).send())), None, "short parts could prolong a query");
     }
+
+    #[test]
+    fn messages_of_earlier_releases_are_read() {
+        let encode = |message: QueryMessage| {
+            let OrderedMessage { head, body, .. } = message.send();
+            [head, body].concat()
+        };
+        let examples = [
+            QueryMessage::Question { number: 1, question: Question { with_checks: true, history_ms: None } },
+            QueryMessage::Question {
+                number: 2,
+                question: Question { with_checks: false, history_ms: Some(3) },
+            },
+            QueryMessage::Part { to: node(1), number: 2, is_last: false, part: vec![0; PART_BYTES].into() },
+            QueryMessage::Part { to: node(1), number: 2, is_last: true, part: Bytes::from_static(b"{}") },
+        ];
+        samples::check_bytes("wire/query", &[1], examples.map(encode), |bytes| {
+            decode(&Bytes::copy_from_slice(bytes)).map(encode)
+        });
+    }
 }

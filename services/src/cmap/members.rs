@@ -226,4 +226,19 @@ mod tests {
             assert!(!members.handle_message(node(2), wrong, &mut map));
         }
     }
+
+    #[test]
+    fn messages_of_earlier_releases_are_read() {
+        let mut sender = Map::default();
+        sender.set(well_known::CONFIG_VERSION, 7u64);
+        samples::check_equal("wire/cmap-sync", Members::part(&sender));
+        samples::check_bytes("wire/cmap", &[1], [Members::message(&sender)], |bytes| {
+            let (mut members, mut map) = world();
+            members.handle_ring(&[life(2, 1)], &mut map);
+            members.handle_message(node(2), bytes, &mut map).then_some(())?;
+            let told = map.get(well_known::member(node(2), "config_version").as_str())?.clone();
+            map.set(well_known::CONFIG_VERSION, told);
+            Some(Members::message(&map).into())
+        });
+    }
 }

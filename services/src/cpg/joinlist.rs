@@ -228,4 +228,22 @@ mod tests {
             let _ = Staging::default().add(node(1), &bytes);
         }
     }
+
+    #[test]
+    fn joinlists_of_earlier_releases_are_read() {
+        let parts = |processes: Vec<(Vec<u8>, ProcessId)>| {
+            let mut groups = Groups::default();
+            for (name, process) in processes {
+                groups.insert(&name, process);
+            }
+            encode(&groups, node(1))
+        };
+        let example = [("one", 2), ("one", 3), ("other", 4)]
+            .map(|(name, pid)| (name.into(), ProcessId { node: node(1), pid }));
+        samples::check_bytes("wire/cpg-sync", &[], parts(example.into()), |bytes| {
+            let mut staging = Staging::default();
+            staging.add(node(1), bytes).ok()?;
+            Some(parts(staged(&staging)).concat())
+        });
+    }
 }

@@ -239,4 +239,27 @@ mod tests {
             let _ = decode(&Bytes::from(bytes));
         }
     }
+
+    #[test]
+    fn messages_of_earlier_releases_are_read() {
+        let encode = |pid, group: &[u8], content| {
+            let (head, body) =
+                HeadPool::default().encode(pid, &GroupName::new(group).expect("short"), content);
+            [head, body].concat()
+        };
+        let fragment =
+            |(kind, text)| CpgContent::Fragment { kind, message_bytes: 70, payload: Bytes::from(text) };
+        let fragments =
+            [(Fragment::First, "first"), (Fragment::Continued, "middle"), (Fragment::Last, "last")];
+        let others = [
+            CpgContent::Join(ClientId(1)),
+            CpgContent::Leave(ClientId(2)),
+            CpgContent::Down(ClientId(3)),
+            CpgContent::Message(Bytes::from("whole")),
+        ];
+        let examples = others.into_iter().chain(fragments.map(fragment)).map(|it| encode(4, b"group", it));
+        samples::check_bytes("wire/cpg", &[1], examples, |bytes| {
+            decode(&Bytes::copy_from_slice(bytes)).ok().map(|it| encode(it.pid, it.group, it.content))
+        });
+    }
 }

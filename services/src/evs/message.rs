@@ -109,4 +109,14 @@ mod tests {
             let _ = decode(&Bytes::from(bytes));
         }
     }
+
+    #[test]
+    fn messages_of_earlier_releases_are_read() {
+        let encode = |keys: &[[u8; Group::BYTES]], payload: &[u8]| {
+            [&encode_head(&keys.iter().copied().map(Group).collect::<Vec<_>>()), payload].concat()
+        };
+        samples::check_bytes("wire/evs", &[1], [encode(&[[1; 32], [2; 32]], b"payload")], |bytes| {
+            decode(&Bytes::copy_from_slice(bytes)).ok().map(|(keys, payload)| encode(keys, &payload))
+        });
+    }
 }

@@ -367,7 +367,7 @@ fn get_lease_holder(rest: &mut &[u8]) -> Result<(Member, Duration), MessageError
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use super::{super::inquiry, *};
 
     fn device(flags: u16) -> Device {
         get_flags(&mut &[&flags.to_be_bytes()[..], &[7; 8]].concat()[..]).unwrap().1
@@ -488,5 +488,36 @@ mod tests {
         let mut bytes = part().encode().to_vec();
         bytes[3] = 0;
         assert_eq!(SyncPart::decode(&bytes), Err(MessageError::Value { field: "node", value: 0 }));
+    }
+
+    #[test]
+    fn messages_of_earlier_releases_are_read() {
+        samples::check_bytes(
+            "wire/votes",
+            &[1],
+            all().iter().map(|message| message.encode(&ring())),
+            |bytes| VoteMessage::decode(bytes).ok().map(|(ring, message)| message.encode(&ring).into()),
+        );
+        let with_flag = |flag: u16| {
+            let mut part = part();
+            let (report, is) = (&mut part.vote_report, |bit| flag == bit);
+            (report.node, report.device) = (flag.ilog2() + 1, device(flag));
+            (report.quorate, report.is_waiting) = (is(bit::QUORATE), is(bit::WAITING));
+            (report.may_found, report.leaving) = (is(bit::MAY_FOUND), is(bit::LEAVING));
+            (report.is_overridden, report.is_joining) = (is(bit::OVERRIDDEN), is(bit::JOINING));
+            part.encode()
+        };
+        samples::check_bytes("wire/votes-sync", &[], (0..13).map(|bit| with_flag(1 << bit)), |bytes| {
+            Some(SyncPart::decode(bytes).ok()?.encode().into())
+        });
+        let question = inquiry::question(&ring());
+        samples::check_bytes(
+            "wire/lease-inquiry",
+            &[],
+            [inquiry::answer(&question, &[1, 2]), question],
+            |bytes| {
+                inquiry::decode(bytes).map(|(question, members)| inquiry::answer(question, &members).into())
+            },
+        );
     }
 }

@@ -332,7 +332,7 @@ fn the_old_file_can_become_a_pointer_to_the_new_one() {
 }
 
 /// A file of the simulated cluster, and the daemon that names it.
-fn with_file(name: &str) -> (Daemon, tempfile::TempDir, std::path::PathBuf) {
+pub(crate) fn with_file(name: &str) -> (Daemon, tempfile::TempDir, std::path::PathBuf) {
     let (mut daemon, directory) = (Daemon::new(name), tempfile::tempdir().expect("a temporary directory"));
     let file = directory.path().join("corosync.toml");
     let node = |number| format!("[[nodelist.node]]\nnodeid = {number}\nring0_addr = \"127.0.0.{number}\"\n");

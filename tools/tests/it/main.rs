@@ -10,3 +10,4 @@ mod manual;
 mod programs;
 mod quorumtool;
 mod running;
+mod samples;

@@ -202,4 +202,16 @@ mod tests {
         assert_ne!(fold(&["ab", "c"]), fold(&["a", "bc"]));
         assert_eq!(fold(&["ab", "c"]), fold(&["ab", "c"]));
     }
+
+    #[test]
+    fn the_settings_of_earlier_releases_have_the_same_names_and_digests() {
+        let settings = crate::executive::fixtures::voting(1, 3, Duration::from_secs(1));
+        let digest = Digest::of(&settings).parts().map(u64::to_be_bytes);
+        samples::check_equal("wire/settings-digest", digest);
+        let values = CommonSettings::of(&settings).values;
+        samples::check_words(
+            "wire/settings",
+            values.iter().map(|(name, value)| format!("{name}{SEPARATOR}{value}")),
+        );
+    }
 }

@@ -197,3 +197,34 @@ fn a_member_that_does_not_finish_is_named_with_the_service_that_it_has_got_to() 
     let expected = [(id(2), Service::Votequorum), (id(3), Service::Cfg), (id(4), Service::Cpg)];
     assert_eq!(round.awaited().collect::<Vec<_>>(), expected);
 }
+
+#[test]
+fn messages_of_earlier_releases_are_read() {
+    let whole = |(ring, message): (RingId, SyncMessage)| match message {
+        SyncMessage::Part { count, service, data } => {
+            Some([encode(&ring, count, Some(service?)), data].concat())
+        }
+        SyncMessage::Done { count } => Some(encode(&ring, count, None).into()),
+        SyncMessage::PartsReminder { count } => Some(encode_head(&ring, KIND_PARTS_REMINDER, count).into()),
+        SyncMessage::VotesReminder { count } => Some(encode_head(&ring, KIND_VOTES_REMINDER, count).into()),
+    };
+    let part = |service: Service| SyncMessage::Part {
+        count: 1,
+        service: Some(service),
+        data: service.name().into(),
+    };
+    let others = [
+        SyncMessage::Done { count: 2 },
+        SyncMessage::PartsReminder { count: 3 },
+        SyncMessage::VotesReminder { count: 4 },
+    ];
+    let examples = others.into_iter().chain(Service::ALL.map(part)).filter_map(|it| whole((ring(5), it)));
+    samples::check_bytes("wire/sync", &[1], examples, |bytes| {
+        whole(decode(&Bytes::copy_from_slice(bytes)).ok()?)
+    });
+
+    // A new topic needs a test like this one.
+    samples::check_bytes("wire/topics", &[0], (1..=8).map(|topic| [topic]), |bytes| {
+        Some(vec![Topic::of(bytes)? as u8])
+    });
+}
