@@ -55,7 +55,7 @@ fn contents(directory: &Path, prefix: &str) -> Vec<(String, Vec<u8>)> {
 #[test]
 fn state_directories_of_earlier_releases_are_used() {
     let (_, _, fresh) = run(&[]);
-    assert!(fresh.iter().map(|(name, _)| name).eq(FILES), "each file needs a sample: {fresh:?}");
+    assert_eq!(fresh.iter().map(|(name, _)| name).collect::<Vec<_>>(), FILES, "each file needs a sample");
     let samples: Vec<_> =
         fresh.iter().map(|(name, content)| samples::files(&format!("state/{name}"), content)).collect();
     for (release, _) in &samples[2] {

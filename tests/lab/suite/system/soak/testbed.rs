@@ -38,6 +38,8 @@ const PATIENCE: Duration = Duration::from_secs(420);
 const TICK: Duration = Duration::from_millis(700);
 /// A log is emptied at a checkpoint if it is longer.
 const LOG_BYTES_MAX: u64 = 8 << 20;
+/// The same for the history. A query needs memory in proportion to it, which would look like a leak.
+const HISTORY_BYTES_MAX: u64 = 32 << 10;
 
 /// The fields are dropped in this order.
 pub(super) struct Testbed {
@@ -424,9 +426,11 @@ impl Testbed {
     fn check_logs(&self, node: NodeNumber) {
         let node = self.cluster.node(node);
         assert_eq!(node.log().lines().find(|line| line.contains("panicked")), None);
-        for name in ["daemon.log", "pacemaker.log", "pacemakerd.stderr"] {
+        let logs = ["daemon.log", "pacemaker.log", "pacemakerd.stderr"].map(|name| (name, LOG_BYTES_MAX));
+        for (name, bytes_max) in logs.into_iter().chain([("state/history/00000001.jsonl", HISTORY_BYTES_MAX)])
+        {
             let path = node.directory().join(name);
-            if fs::metadata(&path).is_ok_and(|file| file.len() > LOG_BYTES_MAX) {
+            if fs::metadata(&path).is_ok_and(|file| file.len() > bytes_max) {
                 File::create(path).expect("empty a log");
             }
         }
