@@ -280,4 +280,28 @@ mod tests {
         drop(state);
         assert_eq!(drain(&changes, 3), [Change::Reset(vec![entry("k", "4096")]), Change::Delete("k".into())]);
     }
+
+    #[test]
+    fn commands_and_snapshots_of_earlier_releases_are_read() {
+        let encode = |command: MapCommand| postcard::to_stdvec(&command).expect("it has only bytes");
+        let commands = [
+            MapCommand::Set(bytes("key"), Some(bytes("value"))),
+            MapCommand::CompareAndSet(bytes("key"), Some(bytes("expected")), None),
+        ];
+        samples::check_bytes("clients/map-commands", &[0], commands.map(encode), |bytes| {
+            postcard::from_bytes(bytes).ok().map(encode)
+        });
+        let mut state = MapState::default();
+        state.set(b"key", Some(b"value"));
+        samples::check_bytes(
+            "clients/map-snapshot",
+            &[],
+            [state.snapshot().flatten().collect::<Vec<u8>>()],
+            |bytes| {
+                let mut state = MapState::default();
+                state.restore(bytes).ok()?;
+                Some(state.snapshot().flatten().collect())
+            },
+        );
+    }
 }

@@ -289,3 +289,11 @@ impl Participant for Contender {
         self.group.waits_for().or(members).or(self.head.is_some_and(is_waiting).then_some(turn))
     }
 }
+
+#[cfg(test)]
+#[test]
+fn messages_of_earlier_releases_are_read() {
+    let message =
+        Message { ring: RingId { nodeid: 1, seq: 2 }, requests: vec![((3, 4), 5)], has_released: true };
+    super::group::check_samples("clients/lock", &[0], &[message]);
+}

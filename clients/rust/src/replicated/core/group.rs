@@ -154,3 +154,20 @@ pub(super) fn decode<'a, T: Deserialize<'a>>((node, pid): Process, message: &'a 
 
 /// The first byte of each message.
 const FORMAT: u8 = 1;
+
+/// Checks one protocol's messages against the samples of earlier releases; see [`samples::check_bytes`].
+#[cfg(test)]
+pub(super) fn check_samples<T: Serialize + serde::de::DeserializeOwned>(
+    name: &str,
+    kinds_at: &[usize],
+    examples: &[T],
+) {
+    let encode = |message: &T| {
+        let mut group = Group::default();
+        group.send(Guarantee::Agreed, message);
+        group.poll_message().expect("it was sent").1
+    };
+    samples::check_bytes(name, kinds_at, examples.iter().map(encode), |bytes| {
+        Some(encode(&decode((1, 2), bytes).ok()?))
+    });
+}

@@ -169,3 +169,19 @@ fn run<M: StateMachine>(machine: &mut M, (node, pid): Process, command: &[u8]) -
         .map(ByteBuf::from)
         .map_err(|error| Error::Failed(format!("cannot encode the result of a command: {error}")))
 }
+
+#[cfg(test)]
+#[test]
+fn transfers_of_earlier_releases_are_read() {
+    let generation = Epoch { ring_seq: 1, exchange: (2, 3) };
+    let mut history = History::default();
+    history.append((4, 5), Entry::Start { epoch: generation, peers: BTreeMap::new(), is_new: true });
+    let session = Session { last: 9, used: 10, results: [(11, b"result".to_vec().into())].into() };
+    let applied = Applied {
+        generation,
+        end: history.end(),
+        peers: [((6, 7), 8)].into(),
+        sessions: [(8, session)].into(),
+    };
+    super::group::check_samples("clients/applied", &[], &[applied]);
+}

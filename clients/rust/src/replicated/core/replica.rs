@@ -644,3 +644,36 @@ const FOUNDING_DELAY: Duration = Duration::from_secs(1);
 const STATUS_UNCOMMITTED: Duration = Duration::from_millis(10);
 const STATUS_WAITING: Duration = Duration::from_millis(50);
 const STATUS_ACTIVE: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+#[test]
+fn messages_of_earlier_releases_are_read() {
+    use super::group::check_samples;
+
+    let epoch = Epoch { ring_seq: 1, exchange: (2, 3) };
+    let end = Some(LogEnd { epoch, count: 4, digest: 5 });
+    let hellos =
+        [(Standing::Behind, 10), (Standing::Intact, 11), (Standing::Active, 12)].map(|(standing, id)| {
+            Message::Hello(
+                (6, 7),
+                Hello { id, standing, end, joined: 8, newest: 9, votes: 13, is_forcing: true },
+            )
+        });
+    let entries = || {
+        [
+            Entry::Start { epoch, peers: [((6, 7), 8)].into(), is_new: true },
+            Entry::Commands {
+                from: 6,
+                settled: 7,
+                commands: vec![(8, None), (9, Some(b"command".to_vec().into()))],
+            },
+            Entry::Fetch { transfer: (6, 7), donor: (8, 9) },
+            Entry::Left,
+        ]
+    };
+    let examples =
+        [Message::Ask((1, 2)), Message::Chunk((1, 2), b"chunk".to_vec().into())].into_iter().chain(hellos);
+    let examples = examples.chain(entries().map(|entry| Message::Entry { epoch, base: end, entry }));
+    check_samples("clients/replica", &[0, 1], &examples.collect::<Vec<_>>());
+    check_samples("clients/entries", &[1], &entries());
+}
