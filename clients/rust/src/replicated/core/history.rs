@@ -1,6 +1,7 @@
 //! One replica's copy of the history: the applied part, and the entries that are not known to be committed.
 
 use std::{
+    cmp::Ordering,
     collections::{BTreeMap, VecDeque},
     hash::Hasher as _,
 };
@@ -18,19 +19,33 @@ pub(super) type ReplicaId = u64;
 pub(super) type Nonce = (ReplicaId, u64);
 
 /// The part of a history that one ring has ordered.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(super) struct Epoch {
     pub(super) ring_seq: u64,
     pub(super) exchange: Nonce,
 }
 
 /// The end of a log. Later ones are greater, and equal ones end equal logs.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(super) struct LogEnd {
     pub(super) epoch: Epoch,
     pub(super) count: u64,
     /// The last messages of a ring can differ between partitions, even if their number is the same.
     pub(super) digest: u64,
+}
+
+impl Ord for LogEnd {
+    /// The nonces of one ring's epochs have no order. But each of those epochs continues the longest log.
+    fn cmp(&self, other: &Self) -> Ordering {
+        let key = |end: &Self| (end.epoch.ring_seq, end.count, end.epoch.exchange, end.digest);
+        key(self).cmp(&key(other))
+    }
+}
+
+impl PartialOrd for LogEnd {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
