@@ -24,7 +24,7 @@ pub struct Map(Replicated<MapState>);
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Change {
     /// All keys with their values, sorted. It comes first. It also stands for the changes that a state transfer has skipped,
-    /// and for 4,096 changes that were not read.
+    /// and if the reader is behind by 4,096 changes, or has not caught up during 64 MiB of them.
     Reset(Vec<(Vec<u8>, Vec<u8>)>),
     /// A key was set to a value.
     Put(Vec<u8>, Vec<u8>),
@@ -93,7 +93,7 @@ impl Map {
         let (prefix, (sender, changes), map) = (prefix.as_ref().to_vec(), channel(), self.clone());
         let added = self.0.submit(None, false, |state, _| {
             sender.send(Change::Reset(state.list(&prefix)));
-            state.watchers.push((prefix, sender));
+            state.watchers.push(Watcher { prefix, sender, bytes: 0 });
             Ok(())
         });
         Call::new(async { added.await.map(|()| Watch { map, changes }) })
@@ -127,7 +127,14 @@ impl std::fmt::Debug for Watch {
 pub struct MapState {
     /// By the hash of the key. A snapshot shares them, and a write copies only its own.
     shards: Vec<Arc<Shard>>,
-    watchers: Vec<(Vec<u8>, Sender<Change>)>,
+    watchers: Vec<Watcher>,
+}
+
+struct Watcher {
+    prefix: Vec<u8>,
+    sender: Sender<Change>,
+    /// The size of the changes since its queue was last empty or reset.
+    bytes: usize,
 }
 
 type Shard = BTreeMap<Arc<[u8]>, Arc<[u8]>>;
@@ -164,15 +171,22 @@ impl MapState {
             Some(value) => shard.insert(key.into(), value.into()),
             None => shard.remove(key),
         };
-        self.watchers.retain(|(_, sender)| sender.has_receiver());
-        for (prefix, sender) in self.watchers.iter().filter(|(prefix, _)| key.starts_with(prefix)) {
+        let mut watchers = std::mem::take(&mut self.watchers);
+        watchers.retain(|watcher| watcher.sender.has_receiver());
+        for Watcher { prefix, sender, bytes } in watchers.iter_mut().filter(|w| key.starts_with(&w.prefix)) {
+            let unread = sender.len();
+            *bytes = if unread == 0 { 0 } else { *bytes } + key.len() + value.map_or(0, <[u8]>::len);
             match value {
                 None if before.is_none() => {}
-                _ if sender.len() >= CHANGES_MAX => sender.replace(Change::Reset(self.list(prefix))),
+                _ if unread >= CHANGES_MAX || *bytes > CHANGE_BYTES_MAX => {
+                    *bytes = 0;
+                    sender.replace(Change::Reset(self.list(prefix)));
+                }
                 Some(value) => sender.send(Change::Put(key.to_vec(), value.to_vec())),
                 None => sender.send(Change::Delete(key.to_vec())),
             }
         }
+        self.watchers = watchers;
         before.is_some()
     }
 }
@@ -221,7 +235,9 @@ impl StateMachine for MapState {
             snapshot = rest;
         }
         self.shards = restored.shards;
-        self.watchers.iter().for_each(|(prefix, sender)| sender.replace(Change::Reset(self.list(prefix))));
+        for Watcher { prefix, sender, .. } in &self.watchers {
+            sender.replace(Change::Reset(self.list(prefix)));
+        }
         Ok(())
     }
 }
@@ -238,6 +254,7 @@ fn shard(key: &[u8]) -> usize {
 
 const SHARDS: usize = 509;
 const CHANGES_MAX: usize = 4096;
+const CHANGE_BYTES_MAX: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -256,7 +273,7 @@ mod tests {
     fn a_snapshot_has_the_state_of_its_moment_and_resets_the_watchers() {
         let (mut state, mut other, (sender, changes)) = (MapState::default(), MapState::default(), channel());
         other.set(b"a/old", Some(b"0"));
-        other.watchers.push((b"a/".to_vec(), sender));
+        other.watchers.push(Watcher { prefix: b"a/".to_vec(), sender, bytes: 0 });
         state.set(b"a/2", Some(b""));
         state.set(b"a/1", Some(b"1"));
         state.set(b"b", Some(b"3"));
@@ -271,7 +288,7 @@ mod tests {
     #[test]
     fn a_watcher_that_does_not_read_gets_a_reset_in_place_of_its_changes() {
         let (mut state, (sender, changes)) = (MapState::default(), channel());
-        state.watchers.push((Vec::new(), sender));
+        state.watchers.push(Watcher { prefix: Vec::new(), sender, bytes: 0 });
         for count in 0..=CHANGES_MAX {
             state.set(b"k", Some(count.to_string().as_bytes()));
         }
@@ -303,5 +320,15 @@ mod tests {
                 Some(state.snapshot().flatten().collect())
             },
         );
+    }
+
+    #[test]
+    fn large_changes_that_are_not_read_are_replaced_earlier() {
+        let (mut state, (sender, _changes)) = (MapState::default(), channel());
+        state.watchers.push(Watcher { prefix: Vec::new(), sender, bytes: 0 });
+        for _ in 0..64 {
+            state.set(b"k", Some(&vec![0; 1 << 20]));
+        }
+        assert_eq!(state.watchers[0].sender.len(), 1);
     }
 }
